@@ -8,29 +8,31 @@ use rustix::fs::{Mode, OFlags};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::LazyLock;
 
-/// Buffer size for the longest executable path plus the first argument.
-const COMMAND_LINE_BYTES: usize = 4_096 + 64;
+/// Size of the buffer for reading this process's command line. It fits the longest executable path plus the
+/// first argument.
+const COMMAND_LINE_BUFFER_BYTES: usize = 4_096 + 64;
 
 /// Whether this process is the compiler's child process. Computed once, on the first allocation.
 static IS_COMPILE_CHILD: LazyLock<bool> = LazyLock::new(is_compile_child);
 
-/// Checks the first command-line argument. Must not allocate, so it cannot use `std::env::args`.
+/// Returns whether this process was started as the compiler's child process, based on its first command-line
+/// argument. Must not allocate, so it cannot use `std::env::args`.
 fn is_compile_child() -> bool {
-    let mut line = [0; COMMAND_LINE_BYTES];
+    let mut line = [0; COMMAND_LINE_BUFFER_BYTES];
     let file = rustix::fs::open(c"/proc/self/cmdline", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
     let length = file.and_then(|file| rustix::io::read(file, &mut line)).unwrap_or(0);
     line[..length].split(|byte| *byte == 0).nth(1) == Some(orbweave_wasm::COMPILE_ARGUMENT.as_bytes())
 }
 
-struct Allocator;
+struct MimallocOrSystemAllocator;
 
 #[global_allocator]
-static ALLOCATOR: Allocator = Allocator;
+static ALLOCATOR: MimallocOrSystemAllocator = MimallocOrSystemAllocator;
 
 #[allow(unsafe_code)]
 // SAFETY: every call is forwarded unchanged to one allocator, which stays the same for the lifetime of the
 // process.
-unsafe impl GlobalAlloc for Allocator {
+unsafe impl GlobalAlloc for MimallocOrSystemAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { if *IS_COMPILE_CHILD { System.alloc(layout) } else { MiMalloc.alloc(layout) } }

@@ -19,12 +19,13 @@ mod tests;
 /// Fixed cost added to each round-trip time, so that a difference of microseconds between two nearby replicas
 /// does not dominate the choice.
 pub const SERVICE_FLOOR_US: u64 = 500;
-/// One in this many picks takes a random replica without comparing costs, so that a replica that once had a
-/// bad round-trip time is measured again.
+/// The inverse of the exploration rate: one in this many picks takes a random replica without comparing
+/// costs, so that a replica that once had a bad round-trip time is measured again.
 pub const EXPLORE_ONE_IN: u64 = 32;
 /// Minimum delay before a hedged request starts.
 pub const HEDGE_AFTER_MIN: Duration = Duration::from_millis(250);
-/// The hedging delay, as a multiple of the route's typical latency.
+/// The delay before a hedged request (a second attempt on another replica), as a multiple of the route's
+/// typical latency.
 pub const HEDGE_TYPICAL_TIMES: u32 = 3;
 /// Maximum delay before a hedged request starts, however slow the route is.
 pub const HEDGE_AFTER_MAX: Duration = Duration::from_secs(10);
@@ -45,7 +46,8 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    /// Returns the expected latency of one more call. Lower is better.
+    /// Returns the estimated cost of sending one more call to this replica: its expected latency in
+    /// microseconds, halved for a local replica. Lower is better.
     fn cost(&self) -> u64 {
         let latency = u64::from(self.rtt_us) + SERVICE_FLOOR_US;
         let cost = (u64::from(self.outstanding) + 1).saturating_mul(latency);
@@ -89,20 +91,20 @@ fn remove_random<'a>(from: &mut Vec<(usize, &'a Candidate)>, random: u64) -> Opt
     Some(from.swap_remove(index))
 }
 
-/// The typical call latency of one route: a smoothed mean and deviation in integers, as RFC 6298 computes
-/// them for round-trip times.
+/// The typical call latency of one route: a smoothed mean and deviation, computed in integers as RFC 6298
+/// does for round-trip times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Typical {
     mean_us: u64,
     deviation_us: u64,
-    samples: u32,
+    sample_count: u32,
 }
 
 impl Typical {
     /// Records the latency of a completed call.
     pub fn observe(&mut self, latency: Duration) {
         let latency_us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX).min(u64::MAX / 16);
-        if self.samples == 0 {
+        if self.sample_count == 0 {
             self.mean_us = latency_us;
             self.deviation_us = latency_us / 2;
         } else {
@@ -110,18 +112,18 @@ impl Typical {
             self.deviation_us = (3 * self.deviation_us + error) / 4;
             self.mean_us = (7 * self.mean_us + latency_us) / 8;
         }
-        self.samples = self.samples.saturating_add(1);
+        self.sample_count = self.sample_count.saturating_add(1);
     }
 
     /// Returns the smoothed mean, or `None` before the first sample.
     pub fn mean(&self) -> Option<Duration> {
-        (self.samples > 0).then(|| Duration::from_micros(self.mean_us))
+        (self.sample_count > 0).then(|| Duration::from_micros(self.mean_us))
     }
 
     /// Returns how long a retryable call waits before it is also sent to a second replica. Before the first
     /// sample, this is a multiple of the minimum delay.
     pub fn hedge_after(&self) -> Duration {
-        if self.samples == 0 {
+        if self.sample_count == 0 {
             return HEDGE_AFTER_MIN * (HEDGE_TYPICAL_TIMES + 1);
         }
         let typical = Duration::from_micros(self.mean_us + self.deviation_us);

@@ -1,5 +1,5 @@
-//! Selects the node for a slot. Candidates are filtered and then scored by small terms, each of which can
-//! explain its result.
+//! Types for choosing the node for a slot. Candidate nodes are filtered and then scored by placement terms,
+//! each of which can explain its result.
 
 use crate::policy::{OVER_NODES, Policy, SPREADS_MAX, Spread};
 use crate::verdict::Verdict;
@@ -7,23 +7,24 @@ use orbweave_model::{Labels, NodeId, Resources, Selector, Word};
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
-/// Maximum number of candidates that a placer scores, sampled at random from those that fit. With 16, the
-/// best sample is in the top tenth of all candidates with a probability of 81 %. If the policy has `near`
-/// targets, all candidates are scored, because the top tenth is not good enough for distances.
+/// Maximum number of candidate nodes that are scored for one slot, sampled at random from those that fit.
+/// With 16 samples, the best of them is in the top tenth of all candidates with a probability of 81 %. If the
+/// policy has `near` targets, all candidates are scored, because the top tenth is not good enough for
+/// distances.
 pub const SCORED_MAX: usize = 16;
 
 /// The round-trip time from a node to a target, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum RoundTrip {
-    /// Not known to the placer. The candidate checks it when it receives the offer.
+    /// The round-trip time is not known to the placer. The candidate checks it when it receives the offer.
     #[default]
     Unknown,
     /// There is no path to the target.
     NoWay,
-    /// Measured by one of the two endpoints.
+    /// The round-trip time was measured by the node or the target.
     Measured(u32),
-    /// Estimated from [coordinates](crate::coordinate). It is scored like a measurement, but never rejects a
-    /// candidate because it may be wrong.
+    /// The round-trip time was estimated from [coordinates](crate::coordinate). An estimate is scored like a
+    /// measurement, but never rejects a candidate because it may be wrong.
     Estimated(u32),
 }
 
@@ -57,8 +58,8 @@ pub struct Candidate<'a> {
     pub free: Resources,
     /// Number of this workload's slots that the node holds.
     pub held: u32,
-    /// Number of the `held` slots that are terminating. Constraints count them until they have stopped;
-    /// preferences do not.
+    /// Number of the `held` slots whose replicas are terminating. Hard constraints count these replicas until
+    /// they have stopped; scoring does not.
     pub ending: u32,
     /// Number of slots that the node holds, across all workloads.
     pub load: u32,
@@ -100,50 +101,50 @@ pub struct Choice<'a> {
     pub(crate) need: Need<'a>,
     pub(crate) candidates: &'a [Candidate<'a>],
     /// Replica counts for each entry of the policy's `spread`.
-    pub(crate) domains: Vec<Domains<'a>>,
+    pub(crate) spread_domains: Vec<SpreadDomains<'a>>,
 }
 
 /// The number of replicas on a node or in a spread domain, and how many of them are terminating.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ReplicaCount {
-    pub held: u32,
+    pub total: u32,
     terminating: u32,
 }
 
 impl ReplicaCount {
     /// Returns the replica count of one node.
     pub fn on_node(candidate: &Candidate) -> Self {
-        Self { held: candidate.held, terminating: candidate.ending }
+        Self { total: candidate.held, terminating: candidate.ending }
     }
 
     /// Returns the number of replicas that are not terminating.
     pub fn active(&self) -> u32 {
-        self.held.saturating_sub(self.terminating)
+        self.total.saturating_sub(self.terminating)
     }
 }
 
 /// Replica counts per spread domain: per value of one label, or per node.
 #[derive(Debug)]
-pub(crate) struct Domains<'a> {
+pub(crate) struct SpreadDomains<'a> {
     /// The label's key, or `None` when spreading over nodes.
     label: Option<Word<&'a str>>,
     /// Replica count for each label value that has replicas.
-    replicas: BTreeMap<Word<&'a str>, ReplicaCount>,
+    replicas_by_value: BTreeMap<Word<&'a str>, ReplicaCount>,
     /// The lowest replica count among the domains that could take a replica; 0 if there is no `max_skew`.
     pub min_replicas: u32,
 }
 
-impl<'a> Domains<'a> {
-    /// Counts the replicas per domain. This is repeated for each decision, which adds up to seconds with
-    /// 10,000 replicas and a constraint on a label.
-    fn count(spread: &'a Spread, need: &Need<'a>, candidates: &'a [Candidate<'a>]) -> Self {
+impl<'a> SpreadDomains<'a> {
+    /// Counts the replicas in each domain of a spread rule. The count is repeated for each placement
+    /// decision, which adds up to seconds for 10,000 replicas with a constraint on a label.
+    fn count_replicas(spread: &'a Spread, need: &Need<'a>, candidates: &'a [Candidate<'a>]) -> Self {
         let label = (spread.over != OVER_NODES).then(|| Word::new(spread.over.as_str()));
-        let mut domains = Self { label, replicas: BTreeMap::new(), min_replicas: 0 };
+        let mut domains = Self { label, replicas_by_value: BTreeMap::new(), min_replicas: 0 };
         if let Some(label) = label {
             for candidate in candidates.iter().filter(|candidate| candidate.held > 0) {
                 if let Some(value) = candidate.labels.value(label) {
-                    let count = domains.replicas.entry(value.borrow()).or_default();
-                    count.held = count.held.saturating_add(candidate.held);
+                    let count = domains.replicas_by_value.entry(value.borrow()).or_default();
+                    count.total = count.total.saturating_add(candidate.held);
                     count.terminating = count.terminating.saturating_add(candidate.ending);
                 }
             }
@@ -151,7 +152,7 @@ impl<'a> Domains<'a> {
         if spread.max_skew.is_some() {
             let eligible = candidates.iter().filter(|candidate| counts_for_skew(need, candidate));
             domains.min_replicas =
-                eligible.filter_map(|c| Some(domains.replicas_for(c)?.held)).min().unwrap_or(0);
+                eligible.filter_map(|c| Some(domains.replicas_for(c)?.total)).min().unwrap_or(0);
         }
         domains
     }
@@ -160,12 +161,12 @@ impl<'a> Domains<'a> {
     fn replicas_for(&self, candidate: &Candidate) -> Option<ReplicaCount> {
         let Some(label) = self.label else { return Some(ReplicaCount::on_node(candidate)) };
         let value = candidate.labels.value(label)?;
-        Some(self.replicas.get(&value.borrow()).copied().unwrap_or_default())
+        Some(self.replicas_by_value.get(&value.borrow()).copied().unwrap_or_default())
     }
 }
 
-/// Returns whether the candidate counts towards the skew. A domain in which nothing may run must not block
-/// the others.
+/// Returns whether the candidate's spread domain is included when the skew is computed. Nodes that may not
+/// run the workload are excluded, so that their empty domain does not block the other domains.
 fn counts_for_skew(need: &Need, candidate: &Candidate) -> bool {
     let is_excluded = match candidate.hindrance {
         Some(Verdict::Cordoned | Verdict::Leaving | Verdict::Gone) => true,
@@ -197,13 +198,14 @@ impl<'a> Choice<'a> {
     /// Prepares a decision among `candidates`. Replica counts are derived from the candidates, so they must
     /// include nodes that hold replicas but cannot take the slot.
     pub fn new(need: Need<'a>, candidates: &'a [Candidate<'a>]) -> Self {
-        let domains = need.policy.spread.iter().map(|spread| Domains::count(spread, &need, candidates));
-        Self { need, candidates, domains: domains.collect() }
+        let domains =
+            need.policy.spread.iter().map(|spread| SpreadDomains::count_replicas(spread, &need, candidates));
+        Self { need, candidates, spread_domains: domains.collect() }
     }
 
     pub(crate) fn context_for<'c>(&self, candidate: &'c Candidate<'c>) -> CandidateContext<'c> {
         let mut domain_replicas = [None; SPREADS_MAX];
-        for (domain_replicas, domains) in domain_replicas.iter_mut().zip(&self.domains) {
+        for (domain_replicas, domains) in domain_replicas.iter_mut().zip(&self.spread_domains) {
             *domain_replicas = domains.replicas_for(candidate);
         }
         CandidateContext { candidate, domain_replicas }

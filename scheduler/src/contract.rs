@@ -10,46 +10,47 @@ use std::time::Duration;
 /// Maximum value of `lost_after_ms` and `stop_after_ms`.
 pub const CONTRACT_TIME_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
-/// A workload's partition contract. The default suits replicated work: a holder that is declared down is
-/// replaced immediately, and an isolated holder keeps running.
+/// A workload's partition contract: how its replicas are treated when the node that holds them (the holder)
+/// is unreachable. By default, a holder that is declared down is replaced immediately, and an isolated holder
+/// keeps running, which suits replicated work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
 #[cbor(map)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Contract {
-    /// How long a holder keeps its slots after it was last considered present, in milliseconds.
+    /// How long an unreachable node keeps its slots after it was last considered present, in milliseconds.
     #[n(0)]
     pub lost_after_ms: u64,
-    /// How long a holder may be cut off from the majority of the mesh before it stops its replicas, in
-    /// milliseconds. They stay stopped until it reaches the majority again.
+    /// How long a node may be cut off from the majority of the mesh before it stops its replicas, in
+    /// milliseconds. They stay stopped until the node reaches the majority again.
     #[n(1)]
     pub stop_after_ms: Option<u64>,
-    /// The policy for replacing an absent holder.
+    /// The policy for replacing the replicas of an unreachable node.
     #[n(2)]
     pub replace: Replace,
 }
 
-/// The policy for replacing an absent holder.
+/// The policy for replacing the replicas of an unreachable node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
 #[cbor(index_only)]
 #[serde(rename_all = "kebab-case")]
 pub enum Replace {
-    /// Replace the holder once it is lost, but not while it is unreachable as planned.
+    /// Replace the replicas once their node is lost, but not while it is out of contact as scheduled.
     #[n(0)]
     #[default]
     Lost,
-    /// Never replace the holder: its slots wait for it to return.
+    /// Never replace the replicas: their slots wait for the node to return.
     #[n(1)]
     Never,
-    /// Run a temporary surrogate, even while the holder is unreachable as planned. The surrogate gives the
-    /// slot back when the holder returns.
+    /// Run a temporary replica (a surrogate) on another node, even while the original node is out of contact
+    /// as scheduled. The surrogate gives the slot back when that node returns.
     #[n(2)]
     Surrogate,
 }
 
-/// The reason why a holder is absent.
+/// The reason why the node that holds a slot is unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Absence {
-    /// The holder is on scheduled links and has been unreachable, as planned, for this long.
+    /// The holder has scheduled links, and has been between contacts for this long.
     Dark(Duration),
     /// The holder has been considered down for this long.
     Lost(Duration),
@@ -84,8 +85,8 @@ impl Contract {
         self.stop_after_ms.map(Duration::from_millis)
     }
 
-    /// Checks the limits. If one is exceeded, returns a description of the value and its maximum in
-    /// milliseconds.
+    /// Validates the contract's durations. If one exceeds [`CONTRACT_TIME_MAX`], returns a description of the
+    /// value and its maximum in milliseconds.
     pub fn beyond(&self) -> Option<(&'static str, u64)> {
         let max = CONTRACT_TIME_MAX.as_millis() as u64;
         let longest = self.lost_after_ms.max(self.stop_after_ms.unwrap_or(0));

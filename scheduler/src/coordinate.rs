@@ -25,16 +25,18 @@ pub const MOVE_MAX_US: f64 = 25_000.0;
 
 /// The unit of a coordinate: a hundredth of a millisecond, so that each component encodes in at most three
 /// bytes.
-const UNIT_US: f64 = 10.0;
+const COORDINATE_UNIT_US: f64 = 10.0;
 /// Maximum absolute value of a coordinate's components.
-const COMPONENT_MAX: i32 = 60_000;
-/// Upper limit for a sample: longer round trips are clamped to ten seconds.
+const COORDINATE_COMPONENT_MAX: i32 = 60_000;
+/// Maximum value of a round-trip time sample, in microseconds. Longer round trips are clamped to it.
 const ROUND_TRIP_MAX_US: u32 = 10_000_000;
-/// Minimum height. It is above zero so that a height can grow again.
+/// Minimum height of a coordinate, which models the latency of the node's access link. It is above zero so
+/// that a height can grow again.
 const HEIGHT_MIN: u32 = 1;
-/// Minimum error estimate, in thousandths.
+/// Minimum relative error estimate of a coordinate, in thousandths.
 const ERROR_MIN_MILLI: u16 = 50;
-/// Maximum error estimate, in thousandths, for a node whose position is unknown.
+/// Maximum relative error estimate of a coordinate, in thousandths. A node whose position is unknown has this
+/// value.
 const ERROR_MAX_MILLI: u16 = 1_000;
 /// Error estimate at or above which a coordinate is too unreliable for estimating distances.
 const ERROR_UNRELIABLE_MILLI: u16 = 500;
@@ -73,68 +75,78 @@ impl Coordinate {
 
     /// Returns the estimated round-trip time to `other`, in microseconds.
     pub fn distance_us(&self, other: &Coordinate) -> u32 {
-        HeightVector::between(&Point::from_coordinate(self), &Point::from_coordinate(other)).length().round()
-            as u32
+        HeightVector::between(
+            &FloatCoordinate::from_coordinate(self),
+            &FloatCoordinate::from_coordinate(other),
+        )
+        .length()
+        .round() as u32
     }
 
     /// Updates the coordinate with a round-trip time measured to a peer at `peer`. `ends` holds the IDs of
     /// this node and the peer, which determine the direction to move in if both are at the same position.
     pub fn observe(&mut self, peer: &Coordinate, rtt_us: u32, ends: [NodeId; 2]) {
-        let (here, there) = (Point::from_coordinate(self), Point::from_coordinate(peer));
+        let (here, there) = (FloatCoordinate::from_coordinate(self), FloatCoordinate::from_coordinate(peer));
         let displacement = HeightVector::between(&here, &there);
         let rtt = f64::from(rtt_us.clamp(1, ROUND_TRIP_MAX_US));
-        let weight = here.error / (here.error + there.error);
+        let weight = here.relative_error / (here.relative_error + there.relative_error);
         let sample_error = ((displacement.length() - rtt).abs() / rtt).min(1.0);
-        let error = sample_error * ERROR_GAIN * weight + here.error * (1.0 - ERROR_GAIN * weight);
+        let error = sample_error * ERROR_GAIN * weight + here.relative_error * (1.0 - ERROR_GAIN * weight);
         let force = (MOVE_GAIN * weight * (rtt - displacement.length())).clamp(-MOVE_MAX_US, MOVE_MAX_US);
         let (along, up) = displacement.direction(force, ends);
-        for ((own, from), along) in self.position.iter_mut().zip(here.position).zip(along) {
-            *own = (((from + force * along) / UNIT_US).round() as i32).clamp(-COMPONENT_MAX, COMPONENT_MAX);
+        for ((own, from), along) in self.position.iter_mut().zip(here.position_us).zip(along) {
+            *own = (((from + force * along) / COORDINATE_UNIT_US).round() as i32)
+                .clamp(-COORDINATE_COMPONENT_MAX, COORDINATE_COMPONENT_MAX);
         }
-        let height = ((here.height + force * up) / UNIT_US).round() as u32;
-        self.height = height.clamp(HEIGHT_MIN, COMPONENT_MAX.unsigned_abs());
+        let height = ((here.height_us + force * up) / COORDINATE_UNIT_US).round() as u32;
+        self.height = height.clamp(HEIGHT_MIN, COORDINATE_COMPONENT_MAX.unsigned_abs());
         self.error_milli = ((error * 1_000.0).round() as u16).clamp(ERROR_MIN_MILLI, ERROR_MAX_MILLI);
     }
 }
 
 /// A coordinate, clamped and converted to floating point. Only operations that give identical results on
 /// every machine are used, so that nodes with the same inputs agree.
-struct Point {
-    position: [f64; 3],
-    height: f64,
-    error: f64,
+struct FloatCoordinate {
+    position_us: [f64; 3],
+    height_us: f64,
+    relative_error: f64,
 }
 
-impl Point {
+impl FloatCoordinate {
     fn from_coordinate(coordinate: &Coordinate) -> Self {
         Self {
-            position: coordinate
-                .position
-                .map(|part| f64::from(part.clamp(-COMPONENT_MAX, COMPONENT_MAX)) * UNIT_US),
-            height: f64::from(coordinate.height.clamp(HEIGHT_MIN, COMPONENT_MAX.unsigned_abs())) * UNIT_US,
-            error: f64::from(coordinate.error_milli.clamp(ERROR_MIN_MILLI, ERROR_MAX_MILLI)) / 1_000.0,
+            position_us: coordinate.position.map(|part| {
+                f64::from(part.clamp(-COORDINATE_COMPONENT_MAX, COORDINATE_COMPONENT_MAX))
+                    * COORDINATE_UNIT_US
+            }),
+            height_us: f64::from(
+                coordinate.height.clamp(HEIGHT_MIN, COORDINATE_COMPONENT_MAX.unsigned_abs()),
+            ) * COORDINATE_UNIT_US,
+            relative_error: f64::from(coordinate.error_milli.clamp(ERROR_MIN_MILLI, ERROR_MAX_MILLI))
+                / 1_000.0,
         }
     }
 }
 
-/// The height vector between two points: down to the network, across it, and up again.
+/// The difference between two Vivaldi coordinates with heights. It models a path from one node over its
+/// access link, across the network core, and over the other node's access link.
 struct HeightVector {
     /// The first position minus the second.
     offset: [f64; 3],
     /// Sum of both heights.
-    heights: f64,
+    height_sum: f64,
 }
 
 impl HeightVector {
-    fn between(one: &Point, other: &Point) -> Self {
-        let [x, y, z] = one.position;
-        let [a, b, c] = other.position;
-        Self { offset: [x - a, y - b, z - c], heights: one.height + other.height }
+    fn between(one: &FloatCoordinate, other: &FloatCoordinate) -> Self {
+        let [x, y, z] = one.position_us;
+        let [a, b, c] = other.position_us;
+        Self { offset: [x - a, y - b, z - c], height_sum: one.height_us + other.height_us }
     }
 
     /// Returns the length, which is never zero because heights are positive.
     fn length(&self) -> f64 {
-        length(self.offset) + self.heights
+        euclidean_length(self.offset) + self.height_sum
     }
 
     /// Returns the unit vector that points away from the second point, as position and height components.
@@ -143,20 +155,20 @@ impl HeightVector {
             return (separation_direction(ends), 0.0);
         }
         let length = self.length();
-        (self.offset.map(|part| part / length), self.heights / length)
+        (self.offset.map(|part| part / length), self.height_sum / length)
     }
 }
 
-fn length([x, y, z]: [f64; 3]) -> f64 {
+fn euclidean_length([x, y, z]: [f64; 3]) -> f64 {
     (x * x + y * y + z * z).sqrt()
 }
 
-/// Returns the direction in which the first node moves if both are at the same position. The second node
-/// moves in the opposite direction.
+/// Returns the direction in which the first of two nodes moves if both have the same coordinate position. The
+/// second node moves in the opposite direction.
 fn separation_direction([one, other]: [NodeId; 2]) -> [f64; 3] {
     let ([x, y, z, ..], [a, b, c, ..]) = (*one.as_bytes(), *other.as_bytes());
     let difference = [(x, a), (y, b), (z, c)].map(|(one, other)| f64::from(one) - f64::from(other));
-    let length = length(difference);
+    let length = euclidean_length(difference);
     if length > 0.0 { difference.map(|part| part / length) } else { [1.0, 0.0, 0.0] }
 }
 
@@ -177,7 +189,7 @@ mod tests {
     /// Returns the true round-trip time between two nodes, each given as x, y and height.
     fn round_trip(positions: &[[f64; 3]], one: usize, other: usize) -> u32 {
         let ([x, y, height], [a, b, other_height]) = (positions[one], positions[other]);
-        (length([x - a, y - b, 0.0]) + height + other_height) as u32
+        (euclidean_length([x - a, y - b, 0.0]) + height + other_height) as u32
     }
 
     /// Places nodes in a plane 100 ms wide, and returns their true positions and learned coordinates.
@@ -236,9 +248,9 @@ mod tests {
             let mut after = before;
             after.observe(&lie, rtt_us, [id(1), id(2)]);
             let across = [0, 1, 2].map(|i| f64::from(after.position[i] - before.position[i]));
-            let moved = length(across) + f64::from(after.height.abs_diff(before.height));
+            let moved = euclidean_length(across) + f64::from(after.height.abs_diff(before.height));
             // Allow for the rounding of each component.
-            prop_assert!(moved <= MOVE_MAX_US / UNIT_US + 2.0, "{moved}");
+            prop_assert!(moved <= MOVE_MAX_US / COORDINATE_UNIT_US + 2.0, "{moved}");
             prop_assert_eq!(after.distance_us(&lie), lie.distance_us(&after));
         }
     }

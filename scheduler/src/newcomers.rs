@@ -6,8 +6,8 @@
 
 use orbweave_model::NodeId;
 
-/// Minimum number of slots by which a donor's load must exceed the new member's, so that a moved slot does
-/// not move back.
+/// Minimum number of slots by which a node's load must exceed a new member's load before the node hands over
+/// a slot, so that a moved slot does not move back.
 pub const DIFFERENCE: u32 = 2;
 
 /// A node's load, as seen by another node.
@@ -21,17 +21,19 @@ pub struct Load {
     pub is_newcomer: bool,
 }
 
-/// The recipient of a node's slot, and the node's position in the order of donors.
+/// A planned handover of a slot to a new member: the recipient, and this node's position among the nodes that
+/// hand over slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Turn {
     /// The least loaded new member.
     pub to: NodeId,
-    /// Number of donors that go before this node.
+    /// Number of nodes that hand over a slot before this node does.
     pub rank: u32,
 }
 
-/// Returns to which node, and at which rank, `me` should hand over a slot. Returns `None` if no new member is
-/// below its share, or if `me` is unknown or not above its own share.
+/// Returns the new member to which `me` should hand over a slot, and the position of `me` among the nodes
+/// that do so. Returns `None` if no new member is below its fair share of slots, or if `me` is unknown or not
+/// above its own share.
 pub fn turn(me: NodeId, loads: &[Load]) -> Option<Turn> {
     let total: u64 = loads.iter().map(|load| u64::from(load.slots)).sum();
     let share = u32::try_from(total / (loads.len() as u64).max(1)).unwrap_or(u32::MAX);

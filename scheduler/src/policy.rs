@@ -53,8 +53,8 @@ pub struct Preference {
     /// The preferred labels.
     #[n(0)]
     pub wants: Selector,
-    /// The weight, from 1 to [`WEIGHT_MAX`]. The maximum weight offsets the penalty for one replica already
-    /// on the node.
+    /// The weight of the preference, from 1 to [`WEIGHT_MAX`]. At the maximum weight, a match adds as much to
+    /// a node's score as one existing replica on the node subtracts.
     #[n(1)]
     pub weight: u32,
 }
@@ -64,7 +64,7 @@ pub struct Preference {
 #[cbor(map)]
 #[serde(rename_all = "camelCase")]
 pub struct Spread {
-    /// The label's key, or [`OVER_NODES`].
+    /// The key of the label over whose values replicas are spread, or [`OVER_NODES`].
     #[n(0)]
     pub over: String,
     /// Maximum number of replicas per label value.
@@ -82,7 +82,7 @@ pub struct Spread {
 #[cbor(map)]
 #[serde(rename_all = "camelCase")]
 pub struct Near {
-    /// The target.
+    /// The node, label selector or workload that replicas should be near.
     #[n(0)]
     pub to: Target,
     /// Maximum round-trip time in milliseconds. If unset, nearer nodes are only preferred.
@@ -124,7 +124,8 @@ impl Policy {
         *self == Self::default()
     }
 
-    /// Checks the limits. Returns a description of the first value that is out of range, and its maximum.
+    /// Validates the policy against its limits. Returns a description of the first value that is out of
+    /// range, and that value's maximum.
     pub fn beyond(&self) -> Option<(&'static str, u64)> {
         let has_invalid_weight = self.prefers.iter().any(|p| !(1..=WEIGHT_MAX).contains(&p.weight));
         let is_one_per_node = |spread: &Spread| spread.over == OVER_NODES && spread.at_most == Some(1);

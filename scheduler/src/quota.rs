@@ -72,17 +72,18 @@ pub struct Demand<'a> {
     pub steps: Vec<(u64, u32)>,
 }
 
-/// The part of a workload that fits within its quota.
+/// The number of a workload's replicas that fit within the namespace's quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Covered {
-    /// Number of replicas covered, starting from the first slot.
+    /// Number of replicas that fit within the quota, starting from the first slot.
     pub replicas: u32,
-    /// The resource that ran out, if some replicas are not covered.
+    /// The resource whose quota ran out, if some replicas do not fit.
     pub short_of: Option<Bounded>,
 }
 
-/// Returns the covered replicas of each demand, in the order of `demands`. The steps of all demands are
-/// processed by time, then by name. Runs in time linear in the number of steps, apart from sorting them.
+/// Returns how many replicas of each workload fit within the quota `bounds`, in the order of `demands`. The
+/// scale-up steps of all workloads are granted in order of time, then of workload name. Runs in time linear
+/// in the number of steps, apart from sorting them.
 pub fn cover(bounds: &Bounds, demands: &[Demand<'_>]) -> Vec<Covered> {
     let mut steps: Vec<(u64, &str, usize, u32)> = demands
         .iter()
@@ -106,7 +107,7 @@ pub fn cover(bounds: &Bounds, demands: &[Demand<'_>]) -> Vec<Covered> {
 }
 
 impl Bounds {
-    /// Pairs each limit with the amount that one replica needs.
+    /// Returns, for each resource, its limit and the amount that one replica needs.
     fn limits_with_usage(&self, per_replica: &Resources) -> [(Bounded, Option<u64>, u64); 4] {
         [
             (Bounded::Cpu, self.cpu_milli, u64::from(per_replica.cpu_milli)),

@@ -6,21 +6,21 @@ use orbweave_model::NodeId;
 /// Returns how many of `nodes` rank before `me` as placers of this slot. Rank 0 acts immediately.
 pub fn rank_of(me: NodeId, workload: &str, slot: u32, nodes: impl Iterator<Item = NodeId>) -> usize {
     let key = slot_key(workload, slot);
-    let mine = (weight(key, me), me);
-    nodes.filter(|&node| node != me && (weight(key, node), node) > mine).count()
+    let mine = (rendezvous_weight(key, me), me);
+    nodes.filter(|&node| node != me && (rendezvous_weight(key, node), node) > mine).count()
 }
 
 /// Returns the first `n` placers of this slot, in order of rank.
 pub fn placers(workload: &str, slot: u32, nodes: impl Iterator<Item = NodeId>, n: usize) -> Vec<NodeId> {
     let key = slot_key(workload, slot);
-    let mut order: Vec<_> = nodes.map(|node| (weight(key, node), node)).collect();
+    let mut order: Vec<_> = nodes.map(|node| (rendezvous_weight(key, node), node)).collect();
     order.sort_unstable_by(|a, b| b.cmp(a));
     order.into_iter().take(n).map(|(_, node)| node).collect()
 }
 
-/// Returns whether `me`, which is assumed to fit, is among the first `n` placers that fit. `fits` is called
-/// only for nodes that rank before `me`, and only until the result is known, which takes few calls on
-/// average.
+/// Returns whether `me` is among the first `n` placers of this slot, counting only nodes for which `fits` is
+/// true (which is assumed for `me`). `fits` is called only for nodes that rank before `me`, and only until
+/// the result is known, which takes few calls on average.
 pub fn is_placer(
     me: NodeId,
     workload: &str,
@@ -30,8 +30,8 @@ pub fn is_placer(
     fits: impl Fn(NodeId) -> bool,
 ) -> bool {
     let key = slot_key(workload, slot);
-    let mine = (weight(key, me), me);
-    let before = nodes.filter(|&node| (weight(key, node), node) > mine && fits(node));
+    let mine = (rendezvous_weight(key, me), me);
+    let before = nodes.filter(|&node| (rendezvous_weight(key, node), node) > mine && fits(node));
     before.take(n).count() < n
 }
 
@@ -47,26 +47,26 @@ impl SlotKey {
 
     /// Returns the rendezvous weight of `node` for this slot, used to break ties.
     pub fn weight(self, node: NodeId) -> u64 {
-        weight(self.0, node)
+        rendezvous_weight(self.0, node)
     }
 }
 
 fn slot_key(workload: &str, slot: u32) -> u64 {
     let mut hasher = blake3::Hasher::new();
     hasher.update(workload.as_bytes()).update(&slot.to_le_bytes());
-    first_word(hasher.finalize().as_bytes())
+    first_u64(hasher.finalize().as_bytes())
 }
 
-fn weight(key: u64, node: NodeId) -> u64 {
-    mix(key ^ first_word(node.as_bytes()))
+fn rendezvous_weight(key: u64, node: NodeId) -> u64 {
+    splitmix64_finalize(key ^ first_u64(node.as_bytes()))
 }
 
-fn first_word(bytes: &[u8; 32]) -> u64 {
+fn first_u64(bytes: &[u8; 32]) -> u64 {
     u64::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3], bytes[4], bytes[5], bytes[6], bytes[7]])
 }
 
-/// The finaliser of SplitMix64 (Steele, Lea and Flood, 2014).
-fn mix(mut x: u64) -> u64 {
+/// Scrambles the bits of `x` with the finaliser of SplitMix64 (Steele, Lea and Flood, 2014).
+fn splitmix64_finalize(mut x: u64) -> u64 {
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     x ^ (x >> 31)

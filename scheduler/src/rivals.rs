@@ -40,9 +40,10 @@ pub enum Reconcile {
 /// One node's claim on a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Holding {
-    /// The claimant.
+    /// The node that claims the slot.
     pub holder: NodeId,
-    /// Orders the claims on a slot: one more than the highest epoch that the claimant had seen.
+    /// The number that orders the claims on a slot: one more than the highest epoch that the claiming node
+    /// had seen.
     pub epoch: u64,
     /// The lifecycle phase of the claimant's replica.
     pub phase: Phase,
@@ -52,8 +53,8 @@ pub struct Holding {
     pub yields: bool,
 }
 
-/// Returns the winning claim. A draining claim wins only if all claims are draining. Among the rest, a
-/// yielding claim wins only if all are yielding.
+/// Returns the claim that wins a slot under `rule`. A draining claim wins only if all claims are draining.
+/// Among the other claims, one that yields (wants to move to another node) wins only if all of them yield.
 pub fn keeper<'a>(rule: Reconcile, claims: impl IntoIterator<Item = &'a Holding>) -> Option<&'a Holding> {
     claims.into_iter().max_by_key(|h| {
         let stays = (h.phase != Phase::Draining, !h.yields);

@@ -13,7 +13,7 @@ impl<'a> Choice<'a> {
     pub fn judge(&self, candidate: &Candidate) -> Verdict {
         let place = self.context_for(candidate);
         let refuses = |term: &&Term| term.fits.is_some_and(|fits| !fits(self, &place));
-        term::ALL.iter().find(refuses).map_or(Verdict::Fits, |term| (term.verdict)(self, &place))
+        term::ALL.iter().find(refuses).map_or(Verdict::Fits, |term| (term.rejection_reason)(self, &place))
     }
 
     /// Returns each term's non-zero contribution to the candidate's score.
@@ -68,7 +68,8 @@ impl<'a> Choice<'a> {
         let key = SlotKey::new(self.need.workload, self.need.slot);
         let rank = |score: i64, node: NodeId| (score, key.weight(node), node);
         let best = if self.need.policy.near.is_empty() {
-            let fitting = self.shuffled(rng).filter_map(|c| Some(rank(self.score_if_fits(c)?, c.node)));
+            let fitting =
+                self.shuffled_candidates(rng).filter_map(|c| Some(rank(self.score_if_fits(c)?, c.node)));
             fitting.take(SCORED_MAX).max()
         } else {
             // Few candidates beat the best so far, so check constraints only for those that do.
@@ -87,7 +88,7 @@ impl<'a> Choice<'a> {
     }
 
     /// Returns all candidates in random order, shuffling lazily.
-    fn shuffled(&self, rng: &mut impl Rng) -> impl Iterator<Item = &'a Candidate<'a>> {
+    fn shuffled_candidates(&self, rng: &mut impl Rng) -> impl Iterator<Item = &'a Candidate<'a>> {
         let mut order: Vec<&Candidate<'a>> = self.candidates.iter().collect();
         (0..order.len()).map(move |i| {
             let j = rng.random_range(i..order.len());

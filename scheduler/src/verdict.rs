@@ -14,7 +14,7 @@ pub enum Verdict {
     /// The node can take the slot.
     #[n(0)]
     Fits,
-    /// The node's labels do not satisfy this condition.
+    /// The node's labels do not satisfy the contained condition.
     #[n(1)]
     Label(#[n(0)] String),
     /// Not enough CPU: the required and free amounts, in thousandths of a core.
@@ -44,10 +44,10 @@ pub enum Verdict {
     /// Not enough accelerator capacity: the required and free amounts, in thousandths of an accelerator.
     #[n(10)]
     Accelerator(#[n(0)] u32, #[n(1)] u32),
-    /// The node denies this interface to all guests.
+    /// The node denies the named interface to all guests.
     #[n(11)]
     Capability(#[n(0)] String),
-    /// The node holds this workload, which must not share a node with the one being placed.
+    /// The node holds the named workload, which must not share a node with the workload being placed.
     #[n(12)]
     Apart(#[n(0)] String),
     /// The node's spread domain has reached its replica limit: label key, label value, limit.
@@ -76,7 +76,7 @@ pub enum Verdict {
     /// An operator has cordoned the node.
     #[n(20)]
     Cordoned,
-    /// The quota of this namespace does not cover the slot.
+    /// The quota of the named namespace is too small for the slot.
     #[n(21)]
     Quota(#[n(0)] String),
     /// Not enough power budget: the required and free amounts, in milliwatts.
@@ -93,9 +93,10 @@ pub enum Verdict {
 /// A reason why nodes cannot take a slot, and the number of nodes that it applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reason {
-    /// The reason. For a shortage, this is the verdict of the node with the smallest shortfall.
+    /// The reason why the nodes cannot take the slot. For a resource shortage, this is the verdict of the
+    /// node with the smallest shortfall.
     pub verdict: Verdict,
-    /// The number of nodes.
+    /// Number of nodes that the reason applies to.
     pub nodes: usize,
 }
 
@@ -132,7 +133,8 @@ impl Verdict {
         }
     }
 
-    /// Returns how far the node falls short, for comparison with verdicts of the same kind.
+    /// Returns the amount by which the node misses the requirement, such as missing memory, for comparison
+    /// with verdicts of the same kind.
     fn shortfall(&self) -> u64 {
         match self {
             Verdict::Cpu(need, free) | Verdict::Accelerator(need, free) | Verdict::Power(need, free) => {

@@ -1,23 +1,24 @@
-//! Assigns slots to zones. Zones are filtered and scored like nodes, by the kinds of node that they contain.
-//! The result is a pure function of the reports of all zone leaders, so each leader can determine which slots
-//! its zone takes, and its rank for the others.
+//! Assigns slots to zones. Each zone is represented by the kinds of node that it contains, which are filtered
+//! and scored like individual nodes. The result is a pure function of the reports of all zone leaders, so
+//! each leader can determine which slots its zone takes, and its zone's rank for the other slots.
 
 use crate::candidate::{Candidate, Choice, Need};
 use crate::rank::SlotKey;
 use orbweave_model::{Resources, SlotRange};
 use std::cmp::Reverse;
 
-/// Approximate number of batches in which the slots of a large workload are assigned, so that a zone's share
-/// consists of few ranges. The slots of a small workload are assigned individually.
-const BATCHES_MIN: usize = 64;
-/// Minimum number of batches per zone, so that the shares are even.
-const BATCHES_PER_ZONE: usize = 8;
+/// Approximate number of batches into which the slots of a large workload are divided for assignment to
+/// zones, so that a zone's share consists of few slot ranges. The slots of a small workload are assigned
+/// individually.
+const ASSIGNMENT_BATCHES_MIN: usize = 64;
+/// Minimum number of slot batches per zone, so that all zones get about the same number of slots.
+const BATCHES_PER_ZONE_MIN: usize = 8;
 
 /// A zone that could take slots of a workload.
 #[derive(Debug, Clone)]
 pub struct Zone<'a> {
-    /// One candidate for each kind of node in the zone. It has the free resources of the best such node, and
-    /// the slot counts (`held` and `load`) of the whole zone.
+    /// One candidate for each kind of node in the zone. Each candidate has the free resources of the best
+    /// node of its kind, and the slot counts (`held` and `load`) of the whole zone.
     pub places: Vec<Candidate<'a>>,
     /// Number of replicas for which the zone has capacity.
     pub room: u32,
@@ -58,11 +59,12 @@ pub fn turns(
     vacant: &[SlotRange],
 ) -> Vec<(SlotRange, usize)> {
     // A power of two, so that leaders whose zone counts differ by one usually compute the same batches.
-    let batches = BATCHES_MIN.max(zones.len().saturating_mul(BATCHES_PER_ZONE)).next_power_of_two();
+    let batches =
+        ASSIGNMENT_BATCHES_MIN.max(zones.len().saturating_mul(BATCHES_PER_ZONE_MIN)).next_power_of_two();
     let batches = u32::try_from(batches).unwrap_or(u32::MAX);
     let size = slots.div_ceil(batches).max(1);
     let by_load = usize::try_from(slots).is_ok_and(|slots| slots < zones.len());
-    let score = |zone: &Zone<'_>, assigned| score(need, zone, assigned, by_load);
+    let score = |zone: &Zone<'_>, assigned| zone_score(need, zone, assigned, by_load);
     let mut assigned = vec![0_u32; zones.len()];
     let mut scores: Vec<Option<i64>> = zones.iter().map(|zone| score(zone, 0)).collect();
     let mut ranked: Vec<(SlotRange, usize)> = Vec::new();
@@ -100,7 +102,7 @@ pub fn turns(
 }
 
 /// Returns the zone's best score after it has taken `assigned` slots, or `None` if no further slot fits.
-fn score(need: &Need<'_>, zone: &Zone<'_>, assigned: u32, by_load: bool) -> Option<i64> {
+fn zone_score(need: &Need<'_>, zone: &Zone<'_>, assigned: u32, by_load: bool) -> Option<i64> {
     if assigned >= zone.room {
         return None;
     }
@@ -241,7 +243,7 @@ mod tests {
         let zones: Vec<_> = (0..4).map(|name| zone(name, &none, 0, 10_000)).collect();
         let first_zones = first_zone_per_slot(&zones, "", 6_400);
         let changes = first_zones.windows(2).filter(|pair| pair[0] != pair[1]).count();
-        assert!(changes < BATCHES_MIN, "{changes}");
+        assert!(changes < ASSIGNMENT_BATCHES_MIN, "{changes}");
         for me in 0..4 {
             assert_eq!(first_zones.iter().filter(|first| **first == Some(me)).count(), 1_600);
         }

@@ -3,32 +3,33 @@
 
 use std::ops::Range;
 
-/// Minimum length of a byte string that may be a record. The signature alone takes most of this.
+/// Minimum length that a CBOR byte string must have to be treated as a possible record. A record's signature
+/// alone takes most of this length.
 pub(crate) const RECORD_BYTES_MIN: usize = 100;
 
 /// The head of a CBOR item, and its content if it is a string.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Token {
+pub(crate) struct CborToken {
     /// CBOR major type: 0 is an unsigned integer, 2 bytes, 3 text, 4 an array, 5 a map.
-    pub major: u8,
+    pub major_type: u8,
     /// Byte range of the head's argument; empty if the argument is encoded in the first byte.
-    pub argument: Range<usize>,
+    pub argument_range: Range<usize>,
     /// Byte range of the string's content.
-    pub content: Range<usize>,
+    pub content_range: Range<usize>,
 }
 
 /// Iterates over all CBOR items in order, including those nested in arrays and maps, until the input ends or
 /// is invalid. The content of byte strings is not parsed.
-pub(crate) fn tokens(bytes: &[u8]) -> impl Iterator<Item = Token> + '_ {
+pub(crate) fn tokenize(bytes: &[u8]) -> impl Iterator<Item = CborToken> + '_ {
     let mut at = 0;
     std::iter::from_fn(move || {
         let token = parse_token(bytes, at)?;
-        at = token.content.end;
+        at = token.content_range.end;
         Some(token)
     })
 }
 
-fn parse_token(bytes: &[u8], at: usize) -> Option<Token> {
+fn parse_token(bytes: &[u8], at: usize) -> Option<CborToken> {
     let first = *bytes.get(at)?;
     let (major, short) = (first >> 5, first & 31);
     let width = match short {
@@ -45,7 +46,7 @@ fn parse_token(bytes: &[u8], at: usize) -> Option<Token> {
     let length = if matches!(major, 2 | 3) && short != 31 { usize::try_from(value).ok()? } else { 0 };
     let content = argument.end..argument.end.checked_add(length)?;
     bytes.get(content.clone())?;
-    Some(Token { major, argument, content })
+    Some(CborToken { major_type: major, argument_range: argument, content_range: content })
 }
 
 #[cfg(test)]
@@ -56,10 +57,10 @@ mod tests {
     fn nested_strings_are_found() {
         // [1, {0: h'aabb'}, "x", 1000]
         let bytes = [0x84, 1, 0xa1, 0, 0x42, 0xaa, 0xbb, 0x61, b'x', 0x19, 3, 0xe8];
-        let all: Vec<Token> = tokens(&bytes).collect();
-        assert_eq!(all.iter().map(|t| t.major).collect::<Vec<_>>(), [4, 0, 5, 0, 2, 3, 0]);
-        assert_eq!(&bytes[all[4].content.clone()], [0xaa, 0xbb]);
-        assert_eq!(all[6].argument, 10..12);
-        assert_eq!(tokens(&[0x58, 200, 1]).count(), 0);
+        let all: Vec<CborToken> = tokenize(&bytes).collect();
+        assert_eq!(all.iter().map(|t| t.major_type).collect::<Vec<_>>(), [4, 0, 5, 0, 2, 3, 0]);
+        assert_eq!(&bytes[all[4].content_range.clone()], [0xaa, 0xbb]);
+        assert_eq!(all[6].argument_range, 10..12);
+        assert_eq!(tokenize(&[0x58, 200, 1]).count(), 0);
     }
 }

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 const MILLION: i128 = 1_000_000;
 
-/// How a host's clocks differ from true time.
+/// The offset and drift of a host's clocks relative to true time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ClockModel {
     /// Offset of the wall clock, in milliseconds. A machine without a clock battery boots in 1970: see
     /// [`ClockModel::epoch`].
     pub skew_ms: i64,
-    /// Rate by which both clocks run fast, in parts per million. A quartz clock stays within 100.
+    /// Drift of the monotonic and wall clocks, in parts per million. Positive values run fast. A quartz clock
+    /// drifts by at most 100 ppm.
     pub drift_ppm: i32,
 }
 
@@ -24,7 +25,8 @@ impl ClockModel {
     }
 
     /// Steps the wall clock, which currently reads `shown`, forward or back by `ms`. Like an operating
-    /// system, never sets it before 1970, where it would stand still.
+    /// system, this method never sets the clock to before 1970, because the simulated clock would stand still
+    /// there.
     pub(crate) fn jump(&mut self, ms: i64, shown: Wall) {
         let back_max = i64::try_from(shown.0).unwrap_or(i64::MAX);
         self.skew_ms = self.skew_ms.saturating_add(ms.max(-back_max));

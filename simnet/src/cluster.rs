@@ -5,19 +5,19 @@ pub(crate) mod adversary;
 mod clones;
 mod control;
 pub(crate) mod data;
-mod effects;
 mod event;
+mod exclusive_counters;
 pub(crate) mod messages;
 pub(crate) mod network;
 pub(crate) mod observe;
 pub(crate) mod outputs;
-pub(crate) mod reader;
+pub(crate) mod record_reader;
 pub(crate) mod stability;
 mod step;
 mod stores;
 
 use crate::Queue;
-use crate::decision_timer::DecisionTimer;
+use crate::decision_timer::ProcessingTimer;
 use crate::dice::Dice;
 use crate::fault::Faults;
 use crate::gossip::Gossip;
@@ -31,21 +31,22 @@ use crate::transfer::{CompletionTimer, Transfers};
 use crate::world::World;
 use adversary::Adversary;
 use data::DataClients;
-use effects::Effects;
 use event::HostEvent;
+use exclusive_counters::ExclusiveCounters;
 use messages::MessageLog;
 use network::paths::PathNetwork;
-use network::{Packet, Stream, StreamId};
+use network::{Packet, StreamId, SyncStream};
 use observe::{Checker, Violation};
 use orbweave_model::{Hash, Mono, NodeId};
-use reader::RecordCache;
+use record_reader::RecordCache;
 use stability::Calm;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use stores::SharedStores;
+use stores::SharedStoreHistory;
 
-/// Returns the hosts of each island, with islands in order of their first host, and the island of each host.
+/// Groups hosts by island (independent mesh). Returns the host indices of each island, with islands in order
+/// of their first host, and the island index of each host.
 fn group_by_island(hosts: &[Host]) -> (Vec<Vec<usize>>, Vec<usize>) {
     let mut known = BTreeMap::new();
     let mut islands: Vec<Vec<usize>> = Vec::new();
@@ -62,34 +63,36 @@ fn group_by_island(hosts: &[Host]) -> (Vec<Vec<usize>>, Vec<usize>) {
     (islands, island_of)
 }
 
-/// Virtual time for which one island runs before the next, if there are several.
+/// Span of virtual time for which one island (independent mesh) is simulated before the next, in runs with
+/// several islands.
 const ISLAND_TIME_SLICE: Duration = Duration::from_secs(5);
 /// Interval at which [`Cluster::until`] evaluates its condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const CONDITION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Ids of independent random number streams, so that one use of randomness does not affect another.
-pub(crate) mod luck {
-    pub const LINKS: u64 = 1;
+pub(crate) mod rng_stream {
+    pub const LINKS_STREAM: u64 = 1;
     pub const HOSTS: u64 = 2;
-    pub const NODES: u64 = 3;
-    pub const GOSSIP: u64 = 4;
-    pub const PATHS: u64 = 5;
+    pub const NODES_STREAM: u64 = 3;
+    pub const GOSSIP_STREAM: u64 = 4;
+    pub const PATHS_STREAM: u64 = 5;
 }
 
 /// An event in the simulator's queue.
 #[derive(Debug)]
 pub(crate) enum QueuedEvent {
-    /// A node's timer. It is stale unless the host's timer is armed for exactly this time.
-    Wake(u32),
-    Arrival(Parcel<Packet>),
+    /// The expiry of a node's timer, with the host index. The event is ignored unless the host's timer is
+    /// still armed for exactly this time.
+    NodeTimer(u32),
+    PacketArrival(Parcel<Packet>),
     /// A delayed event for one incarnation of a host.
     Host {
         host: u32,
         incarnation: u32,
         event: HostEvent,
     },
-    Adversary(usize),
-    Transfer(CompletionTimer),
+    AdversaryAction(usize),
+    TransferCompletion(CompletionTimer),
 }
 
 /// A set of simulated nodes and their environment.
@@ -98,36 +101,36 @@ pub struct Cluster {
     pub world: World,
     /// The fault settings. All but the link model may be changed between calls to [`Cluster::run`].
     pub faults: Faults,
-    /// The machines.
+    /// The simulated machines, by host index.
     pub hosts: Vec<Host>,
     pub(crate) time: Mono,
-    pub(crate) dice: Dice,
-    pub(crate) gossip_dice: Dice,
+    pub(crate) rng: Dice,
+    pub(crate) gossip_rng: Dice,
     pub(crate) signature_cache: Arc<Memo>,
-    pub(crate) host_index: Lookup<NodeId, u32>,
-    /// The latest clone of each host that has been cloned.
-    pub(crate) clones: BTreeMap<usize, usize>,
-    /// The hosts of each island. `island_of` is the inverse mapping.
-    pub(crate) islands: Vec<Vec<usize>>,
-    pub(crate) island_of: Vec<usize>,
+    pub(crate) host_index_by_id: Lookup<NodeId, u32>,
+    /// The index of the latest clone of each cloned host, by the index of the original.
+    pub(crate) clone_by_original: BTreeMap<usize, usize>,
+    /// The host indices of each island (independent mesh). `island_by_host` is the inverse mapping.
+    pub(crate) hosts_by_island: Vec<Vec<usize>>,
+    pub(crate) island_by_host: Vec<usize>,
     pub(crate) links: Links<Packet>,
-    /// The path selection model, in runs with a `[paths]` table.
-    pub(crate) paths: Option<Box<PathNetwork>>,
-    pub(crate) streams: BTreeMap<StreamId, Stream>,
+    /// The model of NAT, relays and path selection, in runs with a `[paths]` table.
+    pub(crate) path_network: Option<Box<PathNetwork>>,
+    pub(crate) sync_streams: BTreeMap<StreamId, SyncStream>,
     pub(crate) gossip: Gossip,
-    pub(crate) shelf: BytesInterner,
-    pub(crate) transfers: Transfers,
+    pub(crate) bytes_interner: BytesInterner,
+    pub(crate) blob_transfers: Transfers,
     /// Blobs that belong to jobs.
     pub(crate) job_blobs: BTreeSet<Hash>,
-    pub(crate) effects: Effects,
+    pub(crate) exclusive_counters: ExclusiveCounters,
     pub(crate) message_log: MessageLog,
-    pub(crate) stores: SharedStores,
+    pub(crate) store_history: SharedStoreHistory,
     /// The storage clients, in runs with a `[data]` table.
-    pub(crate) data: Option<Box<DataClients>>,
+    pub(crate) data_clients: Option<Box<DataClients>>,
     /// The queue of future events of each island.
-    pub(crate) queues: Vec<Queue<QueuedEvent>>,
-    pub(crate) events: u64,
-    pub(crate) decision_timer: DecisionTimer,
+    pub(crate) event_queues: Vec<Queue<QueuedEvent>>,
+    pub(crate) event_count: u64,
+    pub(crate) decision_timer: ProcessingTimer,
     pub(crate) last_command_id: u64,
     pub(crate) trace: Trace,
     pub(crate) checkers: Vec<Box<dyn Checker>>,
@@ -152,12 +155,12 @@ impl Cluster {
     ) -> Self {
         let world = World::new(seed);
         let dice = Dice::new(seed);
-        let mut links = Links::new(dice.child(luck::LINKS).roll(), topology);
+        let mut links = Links::new(dice.child(rng_stream::LINKS_STREAM).roll(), topology);
         links.weather = faults.weather;
         let make = |(i, options): (usize, HostOptions)| {
             let name = options.name.clone().unwrap_or_else(|| format!("node-{i}"));
             let (key, certificate) = (world.node_key(&name), world.certificate(&name, options.certified_ago));
-            Host::new(name, key, certificate, dice.child(luck::HOSTS).child(i as u64), options)
+            Host::new(name, key, certificate, dice.child(rng_stream::HOSTS).child(i as u64), options)
         };
         let hosts: Vec<Host> = hosts.into_iter().enumerate().map(make).collect();
         let mut index = Lookup::default();
@@ -172,26 +175,26 @@ impl Cluster {
             gossip: Gossip::new(hosts.len()),
             hosts,
             time: Mono(0),
-            dice,
-            gossip_dice: dice.child(luck::GOSSIP),
+            rng: dice,
+            gossip_rng: dice.child(rng_stream::GOSSIP_STREAM),
             signature_cache: Arc::default(),
-            host_index: index,
-            clones: BTreeMap::new(),
-            islands,
-            island_of,
+            host_index_by_id: index,
+            clone_by_original: BTreeMap::new(),
+            hosts_by_island: islands,
+            island_by_host: island_of,
             links,
-            paths: None,
-            streams: BTreeMap::new(),
-            shelf: BytesInterner::default(),
-            transfers: Transfers::default(),
+            path_network: None,
+            sync_streams: BTreeMap::new(),
+            bytes_interner: BytesInterner::default(),
+            blob_transfers: Transfers::default(),
             job_blobs: BTreeSet::new(),
-            effects: Effects::default(),
+            exclusive_counters: ExclusiveCounters::default(),
             message_log: MessageLog::default(),
-            stores: SharedStores::default(),
-            data: None,
-            queues,
-            events: 0,
-            decision_timer: DecisionTimer::default(),
+            store_history: SharedStoreHistory::default(),
+            data_clients: None,
+            event_queues: queues,
+            event_count: 0,
+            decision_timer: ProcessingTimer::default(),
             last_command_id: 0,
             trace: Trace::default(),
             checkers: Vec::new(),
@@ -233,27 +236,27 @@ impl Cluster {
 
     /// Returns the number of events processed so far, such as message arrivals, timers and completed writes.
     pub fn events(&self) -> u64 {
-        self.events
+        self.event_count
     }
 
     /// Returns the number of outputs that nodes have emitted so far.
     pub fn outputs(&self) -> u64 {
-        self.trace.outputs()
+        self.trace.output_count()
     }
 
     /// Returns the peak number of queued events.
     pub fn queued_max(&self) -> usize {
-        self.queues.iter().map(Queue::capacity).sum()
+        self.event_queues.iter().map(Queue::capacity).sum()
     }
 
-    /// Returns the counters of bytes sent, by host index.
+    /// Returns the traffic meter, which counts the bytes that each host has sent.
     pub fn meter(&self) -> &Meter {
         &self.links.meter
     }
 
     /// Returns the index of the host with this id. If the host has been cloned, returns the original.
     pub fn host_of(&self, id: &NodeId) -> Option<usize> {
-        self.host_index.get(id).map(|i| *i as usize)
+        self.host_index_by_id.get(id).map(|i| *i as usize)
     }
 
     /// Advances virtual time by `duration`.
@@ -261,15 +264,15 @@ impl Cluster {
         self.run_until(self.time + duration);
     }
 
-    /// Advances virtual time to `end`. Islands are independent, so each runs for a slice of virtual time in
-    /// turn, which keeps its working set in the CPU cache.
+    /// Advances virtual time to `end`. Islands (separate meshes) are independent, so they are simulated one
+    /// after another in slices of virtual time. This keeps each island's state in the CPU cache.
     pub fn run_until(&mut self, end: Mono) {
         loop {
             let start = self.time;
             let until = if self.islands() == 1 { end } else { end.min(start + ISLAND_TIME_SLICE) };
             for island in 0..self.islands() {
                 self.time = start;
-                while !self.should_stop() && self.step(island, until) {}
+                while !self.should_stop() && self.process_next_event(island, until) {}
             }
             self.time = start.max(until);
             if self.time >= end {
@@ -297,7 +300,7 @@ impl Cluster {
             if self.time.since(start) >= limit {
                 return None;
             }
-            self.run(POLL_INTERVAL);
+            self.run(CONDITION_POLL_INTERVAL);
         }
     }
 

@@ -7,27 +7,27 @@ pub type WallClock = Rc<dyn Fn() -> f64>;
 
 /// Accumulator of the real time that nodes spend processing.
 #[derive(Default)]
-pub(crate) struct DecisionTimer {
+pub(crate) struct ProcessingTimer {
     clock: Option<WallClock>,
-    seconds: f64,
+    total_seconds: f64,
 }
 
-impl DecisionTimer {
+impl ProcessingTimer {
     /// Creates a timer that measures with `clock`.
     pub fn with_clock(clock: WallClock) -> Self {
-        Self { clock: Some(clock), seconds: 0.0 }
+        Self { clock: Some(clock), total_seconds: 0.0 }
     }
 
     /// Calls `decide` and adds its duration to the total.
-    pub fn time(&mut self, decide: impl FnOnce()) {
+    pub fn measure(&mut self, decide: impl FnOnce()) {
         let Some(clock) = &self.clock else { return decide() };
         let start = clock();
         decide();
-        self.seconds += clock() - start;
+        self.total_seconds += clock() - start;
     }
 
     /// Returns the total measured time in seconds, or 0 if there is no clock.
-    pub fn seconds(&self) -> f64 {
-        self.seconds
+    pub fn total_seconds(&self) -> f64 {
+        self.total_seconds
     }
 }

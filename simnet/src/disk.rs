@@ -33,13 +33,13 @@ impl DiskModel {
 }
 
 /// Delay between attempts to write to a failing disk. In production the delay grows to 5 s.
-pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(2);
+pub(crate) const WRITE_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
 enum PendingWrite {
     PutRecord(Arc<[u8]>, Arc<[u8]>),
     DropRecord(Vec<u8>),
-    PutSelf(Vec<u8>),
+    PutOwnState(Vec<u8>),
     PutRelease(Vec<u8>, Vec<u8>),
     SetEntry(Vec<u8>, Option<Vec<u8>>),
 }
@@ -51,52 +51,52 @@ pub struct Disk {
     own_state: Option<Vec<u8>>,
     releases: BTreeMap<Vec<u8>, Vec<u8>>,
     entries: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// The uploads whose contents are stored on this disk.
+    /// The object uploads whose contents are stored on this disk, as workload and upload number.
     pub(crate) objects: BTreeSet<(WorkloadName, u64)>,
-    pending: VecDeque<(BatchId, Vec<PendingWrite>)>,
+    pending_batches: VecDeque<(BatchId, Vec<PendingWrite>)>,
     /// Number of pending batches, oldest first, that belong to the current transaction.
-    in_transaction: usize,
+    batches_in_transaction: usize,
     /// Whether the last transaction failed because the disk was full.
     is_full: bool,
     /// Whether the contents were restored from a backup.
-    rolled_back: bool,
+    is_rolled_back: bool,
 }
 
 impl Disk {
-    /// Queues a batch, which is not yet durable.
-    pub(crate) fn write(&mut self, shelf: &mut BytesInterner, batch: BatchId, writes: Vec<Write>) {
+    /// Queues a batch of writes. The batch becomes durable in a later transaction.
+    pub(crate) fn write(&mut self, interner: &mut BytesInterner, batch: BatchId, writes: Vec<Write>) {
         let mut entry = |write| match write {
             Write::PutRecord { key, value } => {
-                PendingWrite::PutRecord(shelf.intern(&key), shelf.intern(&value))
+                PendingWrite::PutRecord(interner.intern(&key), interner.intern(&value))
             }
             Write::DropRecord { key } => PendingWrite::DropRecord(key),
-            Write::PutSelf { value } => PendingWrite::PutSelf(value),
+            Write::PutSelf { value } => PendingWrite::PutOwnState(value),
             Write::PutRelease { key, value } => PendingWrite::PutRelease(key, value),
             Write::PutEntry { key, value } => PendingWrite::SetEntry(key, Some(value)),
             Write::DropEntry { key } => PendingWrite::SetEntry(key, None),
         };
-        self.pending.push_back((batch, writes.into_iter().map(&mut entry).collect()));
+        self.pending_batches.push_back((batch, writes.into_iter().map(&mut entry).collect()));
     }
 
     /// Starts a transaction with all pending batches. Returns `false` if one is in progress or no batch is
     /// pending.
     pub(crate) fn begin_transaction(&mut self) -> bool {
-        let begins = self.in_transaction == 0 && !self.pending.is_empty();
+        let begins = self.batches_in_transaction == 0 && !self.pending_batches.is_empty();
         if begins {
-            self.in_transaction = self.pending.len();
+            self.batches_in_transaction = self.pending_batches.len();
         }
         begins
     }
 
     /// Returns the number of batches in the current transaction that are not yet durable.
-    pub(crate) fn in_transaction(&self) -> usize {
-        self.in_transaction
+    pub(crate) fn batches_in_transaction(&self) -> usize {
+        self.batches_in_transaction
     }
 
     /// Makes the oldest pending batch durable, and returns its id and records.
-    pub(crate) fn sync_one(&mut self) -> Option<(BatchId, Vec<Arc<[u8]>>)> {
-        let (batch, entries) = self.pending.pop_front()?;
-        self.in_transaction = self.in_transaction.saturating_sub(1);
+    pub(crate) fn sync_oldest_batch(&mut self) -> Option<(BatchId, Vec<Arc<[u8]>>)> {
+        let (batch, entries) = self.pending_batches.pop_front()?;
+        self.batches_in_transaction = self.batches_in_transaction.saturating_sub(1);
         let mut put = Vec::new();
         for entry in entries {
             match entry {
@@ -105,7 +105,7 @@ impl Disk {
                     self.records.insert(key, value);
                 }
                 PendingWrite::DropRecord(key) => drop(self.records.remove(&key[..])),
-                PendingWrite::PutSelf(value) => self.own_state = Some(value),
+                PendingWrite::PutOwnState(value) => self.own_state = Some(value),
                 PendingWrite::PutRelease(key, value) => drop(self.releases.insert(key, value)),
                 PendingWrite::SetEntry(key, Some(value)) => drop(self.entries.insert(key, value)),
                 PendingWrite::SetEntry(key, None) => drop(self.entries.remove(&key)),
@@ -119,34 +119,36 @@ impl Disk {
         self.records.insert(key.into(), record);
     }
 
-    /// Returns a backup of the durable contents, marked as rolled back for when it is restored.
+    /// Returns a copy of the durable contents. The copy is marked as rolled back, so that a later restore of
+    /// this backup can be recognized.
     pub(crate) fn backup(&self) -> Self {
         Self {
-            pending: VecDeque::new(),
-            in_transaction: 0,
+            pending_batches: VecDeque::new(),
+            batches_in_transaction: 0,
             is_full: false,
-            rolled_back: true,
+            is_rolled_back: true,
             ..self.clone()
         }
     }
 
     /// Returns the number of batches that are not yet durable.
     pub fn pending(&self) -> usize {
-        self.pending.len()
+        self.pending_batches.len()
     }
 
     /// Simulates a power loss, which discards all writes that are not durable.
     pub(crate) fn crash(&mut self) {
-        self.pending.clear();
-        self.rolled_back = false;
-        (self.in_transaction, self.is_full) = (0, false);
+        self.pending_batches.clear();
+        self.is_rolled_back = false;
+        (self.batches_in_transaction, self.is_full) = (0, false);
     }
 
-    /// Records whether the current transaction found free space. If not, it will be retried together with the
-    /// batches that arrived since. Returns whether the outcome differs from that of the previous attempt.
+    /// Records whether the current transaction had enough disk space. Without space, the transaction is
+    /// retried together with the batches that have arrived since it began. Returns whether the outcome
+    /// differs from that of the previous attempt.
     pub(crate) fn record_write_outcome(&mut self, has_space: bool) -> bool {
         if !has_space {
-            self.in_transaction = self.pending.len();
+            self.batches_in_transaction = self.pending_batches.len();
         }
         std::mem::replace(&mut self.is_full, !has_space) == has_space
     }
@@ -168,7 +170,7 @@ impl Disk {
 
     /// Returns the latest version of the record with this encoded id, including pending writes.
     pub fn newest(&self, key: &[u8]) -> Option<&[u8]> {
-        let last = self.pending.iter().rev().flat_map(|(_, entries)| entries.iter().rev());
+        let last = self.pending_batches.iter().rev().flat_map(|(_, entries)| entries.iter().rev());
         let last = last.filter_map(|entry| match entry {
             PendingWrite::PutRecord(put, value) if put[..] == *key => Some(Some(&value[..])),
             PendingWrite::DropRecord(dropped) if dropped == key => Some(None),
@@ -179,15 +181,15 @@ impl Disk {
 
     /// Returns the durable records of a kind, optionally restricted to one key.
     pub fn durable_about(&self, kind: RecordKind, key: Option<&str>) -> Vec<&[u8]> {
-        self.starting_with(&key_prefix(kind, key)).map(|(_, value)| value).collect()
+        self.records_with_key_prefix(&key_prefix(kind, key)).map(|(_, value)| value).collect()
     }
 
     /// Returns the latest version of each record of a kind, including pending writes, optionally restricted
     /// to one key.
     pub fn about(&self, kind: RecordKind, key: Option<&str>) -> Vec<&[u8]> {
         let prefix = key_prefix(kind, key);
-        let mut found: BTreeMap<&[u8], &[u8]> = self.starting_with(&prefix).collect();
-        for entry in self.pending.iter().flat_map(|(_, entries)| entries) {
+        let mut found: BTreeMap<&[u8], &[u8]> = self.records_with_key_prefix(&prefix).collect();
+        for entry in self.pending_batches.iter().flat_map(|(_, entries)| entries) {
             match entry {
                 PendingWrite::PutRecord(key, value) if key.starts_with(&prefix) => {
                     found.insert(key, value);
@@ -199,7 +201,7 @@ impl Disk {
         found.into_values().collect()
     }
 
-    fn starting_with(&self, prefix: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    fn records_with_key_prefix(&self, prefix: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
         let range = (Bound::Included(prefix), Bound::Unbounded);
         let durable = self.records.range::<[u8], _>(range);
         durable.take_while(move |(key, _)| key.starts_with(prefix)).map(|(key, value)| (&key[..], &value[..]))
@@ -208,17 +210,18 @@ impl Disk {
     /// Returns the latest version of every record, including pending writes.
     pub(crate) fn latest_records(&self) -> Vec<&[u8]> {
         let mut found: BTreeMap<&[u8], &[u8]> = self.records.iter().map(|(k, v)| (&k[..], &v[..])).collect();
-        for entry in self.pending.iter().flat_map(|(_, entries)| entries) {
+        for entry in self.pending_batches.iter().flat_map(|(_, entries)| entries) {
             match entry {
                 PendingWrite::PutRecord(key, value) => drop(found.insert(key, value)),
                 PendingWrite::DropRecord(key) => drop(found.remove(&key[..])),
-                PendingWrite::PutSelf(_) | PendingWrite::PutRelease(..) | PendingWrite::SetEntry(..) => {}
+                PendingWrite::PutOwnState(_) | PendingWrite::PutRelease(..) | PendingWrite::SetEntry(..) => {}
             }
         }
         found.into_values().collect()
     }
 
-    /// Returns the values of all durable entries, which are stored separately from records.
+    /// Returns the values of all durable key-value entries. A node stores these entries separately from its
+    /// replicated records.
     pub(crate) fn entries(&self) -> impl Iterator<Item = &[u8]> {
         self.entries.values().map(Vec::as_slice)
     }
@@ -234,7 +237,7 @@ impl Disk {
 
     /// Returns whether a backup has been restored since the host last lost power.
     pub fn is_rolled_back(&self) -> bool {
-        self.rolled_back
+        self.is_rolled_back
     }
 
     /// Returns whether the disk was never written or has been wiped.

@@ -39,7 +39,7 @@ impl ExecutorModel {
         self.compile_base + Duration::from_nanos(bytes.saturating_mul(self.compile_ns_per_byte))
     }
 
-    /// Returns a random start time.
+    /// Returns a random duration for starting a compiled component.
     pub(crate) fn sample_start_time(&self, dice: &mut Dice) -> Duration {
         dice.duration(self.start)
     }

@@ -1,4 +1,5 @@
-//! The environment of a run and its persistent faults.
+//! The simulated environment of a run: the models of links, gossip, disks and executors, including faults
+//! that last for the whole run.
 
 use crate::disk::DiskModel;
 use crate::executor::ExecutorModel;
@@ -6,7 +7,8 @@ use crate::gossip::GossipModel;
 use crate::link::{LinkModel, Weather};
 use std::time::Duration;
 
-/// The environment of a run. The default is a fault-free LAN.
+/// The simulated environment of a run: the models of links, gossip, disks and executors. The default is a
+/// fault-free LAN.
 #[derive(Debug, Clone)]
 pub struct Faults {
     /// The model of each link, unless a [topology](crate::link::Topology) overrides it.
@@ -37,8 +39,8 @@ impl Default for Faults {
 }
 
 impl Faults {
-    /// Returns an environment with slow disks, in which 10 % of messages each are lost, duplicated and
-    /// reordered.
+    /// Returns an environment with slow disks, in which 10 % of messages are lost, 10 % are duplicated and 10
+    /// % are reordered.
     pub fn rough() -> Self {
         let tenth = 100_000;
         let weather = Weather {

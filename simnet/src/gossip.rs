@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a message is remembered as seen, as in gossipsub's duplicate cache.
-const SEEN_TTL: Duration = Duration::from_secs(120);
+const SEEN_MESSAGE_TTL: Duration = Duration::from_secs(120);
 /// Maximum number of peers tried each time a host's mesh is refilled.
-const FILL_ATTEMPTS_MAX: usize = 16;
+const MESH_REFILL_ATTEMPTS_MAX: usize = 16;
 
 /// Parameters of the gossip mesh. The defaults are those of gossipsub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,24 +31,24 @@ impl Default for GossipModel {
 }
 
 #[derive(Debug)]
-struct Message {
+struct GossipMessage {
     bytes: Arc<[u8]>,
     /// Bitset of the hosts that have seen the message.
-    seen: Vec<u64>,
+    seen_by_hosts: Vec<u64>,
 }
 
 /// The gossip meshes of all hosts, and the messages in circulation.
 #[derive(Debug, Default)]
 pub(crate) struct Gossip {
-    mesh: Vec<Vec<u32>>,
-    messages: BTreeMap<u64, Message>,
+    mesh_peers_by_host: Vec<Vec<u32>>,
+    messages: BTreeMap<u64, GossipMessage>,
     expiry_queue: VecDeque<(Mono, u64)>,
     last_message_id: u64,
 }
 
 impl Gossip {
     pub fn new(hosts: usize) -> Self {
-        Self { mesh: vec![Vec::new(); hosts], ..Self::default() }
+        Self { mesh_peers_by_host: vec![Vec::new(); hosts], ..Self::default() }
     }
 
     /// Registers a new message, marks it as seen by its publisher, and returns its id.
@@ -59,9 +59,10 @@ impl Gossip {
             }
         }
         self.last_message_id += 1;
-        let seen = vec![0; self.mesh.len().div_ceil(64)];
-        self.messages.insert(self.last_message_id, Message { bytes: bytes.into(), seen });
-        self.expiry_queue.push_back((now + SEEN_TTL, self.last_message_id));
+        let seen = vec![0; self.mesh_peers_by_host.len().div_ceil(64)];
+        self.messages
+            .insert(self.last_message_id, GossipMessage { bytes: bytes.into(), seen_by_hosts: seen });
+        self.expiry_queue.push_back((now + SEEN_MESSAGE_TTL, self.last_message_id));
         self.mark_seen(self.last_message_id, host);
         self.last_message_id
     }
@@ -69,7 +70,7 @@ impl Gossip {
     /// Marks a message as seen by a host. Returns its bytes if the host had not seen it before.
     pub fn mark_seen(&mut self, id: u64, host: u32) -> Option<Arc<[u8]>> {
         let message = self.messages.get_mut(&id)?;
-        let word = message.seen.get_mut(host as usize / 64)?;
+        let word = message.seen_by_hosts.get_mut(host as usize / 64)?;
         let bit = 1 << (host % 64);
         let first = *word & bit == 0;
         *word |= bit;
@@ -78,39 +79,40 @@ impl Gossip {
 
     /// Returns whether a host has seen a message. An expired message counts as seen by every host.
     pub fn has_seen(&self, id: u64, host: u32) -> bool {
-        let word = |message: &Message| message.seen.get(host as usize / 64).copied();
+        let word = |message: &GossipMessage| message.seen_by_hosts.get(host as usize / 64).copied();
         self.messages.get(&id).and_then(word).is_none_or(|word| word & (1 << (host % 64)) != 0)
     }
 
     /// Returns the size of a message in bytes.
-    pub fn size(&self, id: u64) -> u32 {
+    pub fn message_size_bytes(&self, id: u64) -> u32 {
         self.messages.get(&id).map_or(0, |m| u32::try_from(m.bytes.len()).unwrap_or(u32::MAX))
     }
 
     /// Returns the peers to which a host forwards messages.
     pub fn mesh_peers(&self, host: u32) -> &[u32] {
-        &self.mesh[host as usize]
+        &self.mesh_peers_by_host[host as usize]
     }
 
-    /// Makes two linked hosts mesh peers, if either needs more peers and neither is at the maximum.
+    /// Adds two newly linked hosts to each other's gossip mesh, if either needs more peers and neither has
+    /// the maximum number of peers.
     pub fn handle_link_up(&mut self, model: GossipModel, a: u32, b: u32) {
         let (has_a, has_b) = (self.mesh_peers(a).len(), self.mesh_peers(b).len());
         let wanted = has_a < model.degree || has_b < model.degree;
         if wanted && has_a.max(has_b) < model.degree_max && !self.mesh_peers(a).contains(&b) {
-            self.mesh[a as usize].push(b);
-            self.mesh[b as usize].push(a);
+            self.mesh_peers_by_host[a as usize].push(b);
+            self.mesh_peers_by_host[b as usize].push(a);
         }
     }
 
     /// Removes two hosts from each other's mesh after their link went down. The caller refills their meshes.
     pub fn handle_link_down(&mut self, a: u32, b: u32) {
-        self.mesh[a as usize].retain(|peer| *peer != b);
-        self.mesh[b as usize].retain(|peer| *peer != a);
+        self.mesh_peers_by_host[a as usize].retain(|peer| *peer != b);
+        self.mesh_peers_by_host[b as usize].retain(|peer| *peer != a);
     }
 
     /// Adds randomly chosen `peers` to a host's mesh, up to the target degree.
     pub fn fill_mesh(&mut self, model: GossipModel, dice: &mut Dice, host: u32, peers: &[u32]) {
-        for _ in 0..FILL_ATTEMPTS_MAX {
+        for _ in 0..MESH_REFILL_ATTEMPTS_MAX {
             if self.mesh_peers(host).len() >= model.degree {
                 return;
             }

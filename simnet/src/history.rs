@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// An operation on a register, together with its result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Op {
+pub enum RegisterOperation {
     /// A read that returned this value.
     Read(Option<u64>),
     /// A write of this value.
@@ -22,12 +22,13 @@ pub enum Op {
 /// One call in the history of a register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Call {
-    /// Start time.
+    /// Time at which the call started.
     pub start: u64,
-    /// Time of the response, if there was one. Without a response, the result in [`Op`] is ignored.
+    /// Time of the response, or `None` if the call got no response. Without a response, the result in
+    /// `operation` is ignored.
     pub end: Option<u64>,
     /// The operation and its result.
-    pub op: Op,
+    pub operation: RegisterOperation,
 }
 
 impl Call {
@@ -35,48 +36,53 @@ impl Call {
     /// call's result.
     fn apply_to(&self, value: Option<u64>) -> Option<Option<u64>> {
         let is_open = self.end.is_none();
-        match self.op {
-            Op::Read(read) => (is_open || read == value).then_some(value),
-            Op::Write(new) => Some(new),
-            Op::Swap(expected, new, done) => {
+        match self.operation {
+            RegisterOperation::Read(read) => (is_open || read == value).then_some(value),
+            RegisterOperation::Write(new) => Some(new),
+            RegisterOperation::Swap(expected, new, done) => {
                 let succeeds = expected == value;
                 (is_open || succeeds == done).then_some(if succeeds { Some(new) } else { value })
             }
-            Op::Add(delta, sum) => {
+            RegisterOperation::Add(delta, sum) => {
                 let new = value.unwrap_or(0) + delta;
                 (is_open || new == sum).then_some(Some(new))
             }
         }
     }
 
-    /// Returns whether this call can be omitted: it had no response, and no call observed the value it wrote.
+    /// Returns whether this call can be omitted from the linearizability check: it got no response, and no
+    /// other call observed the value that it wrote.
     fn is_unobserved(&self, calls: &[Self]) -> bool {
         let sees = |value: u64| {
-            let observes = |call: &Self| match call.op {
-                Op::Read(read) => call.end.is_some() && read == Some(value),
-                Op::Swap(expected, _, done) => (done || call.end.is_none()) && expected == Some(value),
-                Op::Write(_) | Op::Add(..) => false,
+            let observes = |call: &Self| match call.operation {
+                RegisterOperation::Read(read) => call.end.is_some() && read == Some(value),
+                RegisterOperation::Swap(expected, _, done) => {
+                    (done || call.end.is_none()) && expected == Some(value)
+                }
+                RegisterOperation::Write(_) | RegisterOperation::Add(..) => false,
             };
             calls.iter().any(observes)
         };
         self.end.is_none()
-            && match self.op {
-                Op::Read(_) => true,
-                Op::Write(Some(value)) | Op::Swap(_, value, _) => !sees(value),
-                Op::Write(None) | Op::Add(..) => false,
+            && match self.operation {
+                RegisterOperation::Read(_) => true,
+                RegisterOperation::Write(Some(value)) | RegisterOperation::Swap(_, value, _) => !sees(value),
+                RegisterOperation::Write(None) | RegisterOperation::Add(..) => false,
             }
     }
 }
 
-/// Maximum number of states explored per response. Beyond this, the history counts as linearizable: it has so
-/// many calls without a response that a contradiction is unlikely.
+/// Maximum number of states that the linearizability check explores per response. A history that exceeds this
+/// limit counts as linearizable, because it has so many calls without a response that a contradiction is
+/// unlikely.
 const SEARCH_STATES_MAX: usize = 20_000;
 
-/// A possible state so far: the register's value, and the open calls that have taken effect.
+/// A state in the search for a valid ordering: the register's value, and the indices of the unfinished calls
+/// that have already taken effect.
 type SearchState = (Option<u64>, BTreeSet<usize>);
 
 /// Returns the states that can result from call `next` taking effect. Calls without a response are ordered
-/// before it only where necessary, because they can otherwise take effect later.
+/// before `next` only where necessary, because they can also take effect later.
 fn successor_states(
     calls: &[Call],
     open: &BTreeSet<usize>,
@@ -99,11 +105,11 @@ fn successor_states(
         let candidates: Vec<usize> =
             open.difference(&done).copied().filter(|call| calls[*call].end.is_none()).collect();
         for (n, call) in candidates.iter().enumerate() {
-            let op = calls[*call].op;
+            let op = calls[*call].operation;
             // A write would discard the effect of the calls before it, and of identical calls only the first
             // needs trying.
-            let is_useless = matches!(op, Op::Write(_)) && !is_first;
-            if is_useless || candidates[..n].iter().any(|other| calls[*other].op == op) {
+            let is_useless = matches!(op, RegisterOperation::Write(_)) && !is_first;
+            if is_useless || candidates[..n].iter().any(|other| calls[*other].operation == op) {
                 continue;
             }
             if let Some(new) = calls[*call].apply_to(value).filter(|new| *new != value) {
@@ -126,9 +132,12 @@ pub fn check(calls: &[Call]) -> Result<(), String> {
         seen = seen.iter().filter(|call| !call.is_unobserved(&seen)).copied().collect();
     }
     // An omitted write may be the reason that a swap failed, so such swaps are omitted too.
-    let writes = |call: &&Call| !matches!(call.op, Op::Read(_)) && !seen.contains(call);
+    let writes = |call: &&Call| !matches!(call.operation, RegisterOperation::Read(_)) && !seen.contains(call);
     let unseen = calls.iter().filter(writes).map(|call| call.start).min().unwrap_or(u64::MAX);
-    seen.retain(|call| !(matches!(call.op, Op::Swap(.., false)) && call.end.is_some_and(|end| end > unseen)));
+    seen.retain(|call| {
+        !(matches!(call.operation, RegisterOperation::Swap(.., false))
+            && call.end.is_some_and(|end| end > unseen))
+    });
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
     for (i, call) in seen.iter().enumerate() {
         events.push((call.start, false, i));
@@ -164,7 +173,10 @@ pub fn check(calls: &[Call]) -> Result<(), String> {
         }
         open.remove(&i);
         if states.is_empty() {
-            return Err(format!("no valid ordering explains {:?}, which ended at {at}", seen[i]));
+            return Err(format!(
+                "no valid ordering of the calls explains the result of {:?}, which ended at time {at}",
+                seen[i]
+            ));
         }
     }
     Ok(())
@@ -174,13 +186,13 @@ pub fn check(calls: &[Call]) -> Result<(), String> {
 mod tests {
     use super::*;
 
-    fn call(start: u64, end: u64, op: Op) -> Call {
-        Call { start, end: (end > 0).then_some(end), op }
+    fn call(start: u64, end: u64, op: RegisterOperation) -> Call {
+        Call { start, end: (end > 0).then_some(end), operation: op }
     }
 
     #[test]
     fn linearizable_histories_pass_and_others_fail() {
-        use Op::{Add, Read, Swap, Write};
+        use RegisterOperation::{Add, Read, Swap, Write};
         for (is_linearizable, calls) in [
             (true, vec![call(1, 2, Write(Some(1))), call(3, 4, Read(Some(1)))]),
             (false, vec![call(1, 2, Write(Some(1))), call(3, 4, Read(None))]),

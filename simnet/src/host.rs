@@ -11,9 +11,9 @@ use orbweave_trust::SecretKey;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Minimum and maximum number of events kept per host for diagnosing a failure. Within these limits, the
+/// Minimum and maximum number of node events kept per host for diagnosing a failure. Within these limits, the
 /// hosts share `EVENTS_KEPT_TOTAL` evenly.
-const EVENTS_KEPT: (usize, usize) = (16, 400);
+const EVENTS_KEPT_PER_HOST_RANGE: (usize, usize) = (16, 400);
 const EVENTS_KEPT_TOTAL: usize = 40_000;
 
 /// The configuration of a host.
@@ -27,8 +27,8 @@ pub struct HostOptions {
     pub capacity: Resources,
     /// The skew and drift of the host's clocks.
     pub clock: ClockModel,
-    /// The host's zone. Each host is introduced to the first host of its zone, and that host to the first of
-    /// the island.
+    /// The host's zone. At startup, each host is given the address of the first host of its zone, and that
+    /// first host is given the address of the first host of the whole mesh (island).
     pub zone: String,
     /// The host's island: an independent mesh with no connection to the others.
     pub island: u32,
@@ -123,7 +123,7 @@ pub struct Host {
     pub disk_full: bool,
     /// The disk contents at the time of the last backup.
     pub backup: Option<Disk>,
-    pub(crate) dice: Dice,
+    pub(crate) rng: Dice,
     pub(crate) booted_at: Mono,
     /// Deadline of the current wake-up timer. Timers with other deadlines are stale.
     pub(crate) timer_deadline: Option<Mono>,
@@ -133,13 +133,13 @@ pub struct Host {
     pub(crate) clock_set_at: Mono,
     /// The peers to which the host has a link, with their incarnations.
     pub(crate) links: PeerLinks,
-    pub(crate) blobs: BTreeSet<Hash>,
+    pub(crate) stored_blobs: BTreeSet<Hash>,
     /// Job blobs that the node allows peers to fetch.
     pub(crate) shared_blobs: BTreeSet<Hash>,
     /// Hashes of the components that have been compiled.
-    pub(crate) compiled: BTreeSet<Hash>,
-    pub(crate) backlog: VecDeque<Input>,
-    pub(crate) submitted: BTreeMap<u64, Vec<u8>>,
+    pub(crate) compiled_components: BTreeSet<Hash>,
+    pub(crate) queued_inputs: VecDeque<Input>,
+    pub(crate) submitted_records: BTreeMap<u64, Vec<u8>>,
 }
 
 impl Host {
@@ -168,17 +168,17 @@ impl Host {
             slow_disk: None,
             disk_full: false,
             backup: None,
-            dice,
+            rng: dice,
             booted_at: Mono(0),
             timer_deadline: None,
             last_wakeup: (Mono(0), 0),
             clock_set_at: Mono(0),
             links: PeerLinks::default(),
-            blobs: BTreeSet::new(),
+            stored_blobs: BTreeSet::new(),
             shared_blobs: BTreeSet::new(),
-            compiled: BTreeSet::new(),
-            backlog: VecDeque::new(),
-            submitted: BTreeMap::new(),
+            compiled_components: BTreeSet::new(),
+            queued_inputs: VecDeque::new(),
+            submitted_records: BTreeMap::new(),
         }
     }
 
@@ -199,7 +199,7 @@ impl Host {
 
     /// Returns the record that was submitted with this command id.
     pub fn submission(&self, id: u64) -> Option<&[u8]> {
-        self.submitted.get(&id).map(Vec::as_slice)
+        self.submitted_records.get(&id).map(Vec::as_slice)
     }
 
     /// Returns the host's monotonic and wall-clock readings at the true time `time`.
@@ -208,12 +208,13 @@ impl Host {
     }
 
     /// Returns the true time of the node's next timeout.
-    pub(crate) fn wake_at(&self) -> Option<Mono> {
+    pub(crate) fn next_wakeup_at(&self) -> Option<Mono> {
         self.up().map(|node| self.options.clock.true_time_at(self.booted_at, node.next_timeout()))
     }
 
     pub(crate) fn record_event(&mut self, time: Mono, event: Event, hosts: usize) {
-        let kept = (EVENTS_KEPT_TOTAL / hosts.max(1)).clamp(EVENTS_KEPT.0, EVENTS_KEPT.1);
+        let kept = (EVENTS_KEPT_TOTAL / hosts.max(1))
+            .clamp(EVENTS_KEPT_PER_HOST_RANGE.0, EVENTS_KEPT_PER_HOST_RANGE.1);
         if self.events.len() >= kept {
             self.events.pop_front();
         }

@@ -8,18 +8,18 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub(crate) struct BytesInterner {
     entries: Lookup<Hash, Arc<[u8]>>,
-    sweep_at: usize,
+    next_sweep_len: usize,
 }
 
-/// Minimum number of entries before unreferenced ones are removed.
-const SWEEP_MIN: usize = 16_384;
+/// Minimum number of interned byte strings at which unreferenced strings are removed.
+const SWEEP_ENTRIES_MIN: usize = 16_384;
 
 impl BytesInterner {
     /// Returns a shared copy of `bytes`, reusing an existing one if possible.
     pub fn intern(&mut self, bytes: &[u8]) -> Arc<[u8]> {
-        if self.entries.len() >= self.sweep_at.max(SWEEP_MIN) {
+        if self.entries.len() >= self.next_sweep_len.max(SWEEP_ENTRIES_MIN) {
             self.entries.retain(|bytes| Arc::strong_count(bytes) > 1);
-            self.sweep_at = self.entries.len() * 2;
+            self.next_sweep_len = self.entries.len() * 2;
         }
         self.entries.get_or_insert_with(Hash::of(bytes), || bytes.into()).clone()
     }

@@ -8,22 +8,22 @@ use orbweave_trust::{Domain, SignatureCheck, Strict};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Minimum cache size at which records without other references are evicted.
-const SWEEP_MIN: usize = 4_096;
+const SWEEP_RECORDS_MIN: usize = 4_096;
 
-/// A caching version of [`Strict`]. It verifies each signature once, and shares one copy of each record among
-/// all callers.
+/// A signature verifier that caches the results of [`Strict`]. It verifies each signature once, and shares
+/// one copy of each decoded record among all callers.
 #[derive(Debug, Default)]
 pub struct Memo {
-    checked: Mutex<Lookup<Hash, bool>>,
-    opened: Mutex<OpenedRecords>,
+    signature_results: Mutex<Lookup<Hash, bool>>,
+    decoded_records: Mutex<DecodedRecords>,
 }
 
 /// Decoded records by digest, kept while they are referenced elsewhere.
 #[derive(Debug, Default)]
-struct OpenedRecords {
+struct DecodedRecords {
     mesh: Option<MeshId>,
     records: Lookup<Hash, Record>,
-    sweep_at: usize,
+    next_sweep_len: usize,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -35,25 +35,26 @@ impl SignatureCheck for Memo {
         let mut cache_key = blake3::Hasher::new();
         cache_key.update(key.as_bytes()).update(signature.as_bytes()).update(&domain.signed_bytes(message));
         let cache_key = Hash(*cache_key.finalize().as_bytes());
-        *lock(&self.checked).get_or_insert_with(cache_key, || Strict.check(key, domain, message, signature))
+        *lock(&self.signature_results)
+            .get_or_insert_with(cache_key, || Strict.check(key, domain, message, signature))
     }
 }
 
 impl Opener for Memo {
     fn opened(&self, mesh: MeshId, digest: &Hash) -> Option<Record> {
-        let opened = lock(&self.opened);
+        let opened = lock(&self.decoded_records);
         // A run has one mesh. Records of any other mesh are not cached.
         if opened.mesh == Some(mesh) { opened.records.get(digest).cloned() } else { None }
     }
 
     fn remember(&self, mesh: MeshId, record: &Record) {
-        let mut opened = lock(&self.opened);
+        let mut opened = lock(&self.decoded_records);
         if *opened.mesh.get_or_insert(mesh) != mesh {
             return;
         }
-        if opened.records.len() >= opened.sweep_at.max(SWEEP_MIN) {
+        if opened.records.len() >= opened.next_sweep_len.max(SWEEP_RECORDS_MIN) {
             opened.records.retain(Record::is_shared);
-            opened.sweep_at = opened.records.len() * 2;
+            opened.next_sweep_len = opened.records.len() * 2;
         }
         opened.records.get_or_insert_with(record.digest(), || record.clone());
     }

@@ -15,15 +15,16 @@ use orbweave_core::messages::MessageOutput;
 use orbweave_model::plant::{self, HandoverDefect, Plant};
 use serde::Serialize;
 
-/// Number of searches per defect.
+/// Number of independent searches for each injected defect, each of which starts at a different seed.
 pub const STARTS: u32 = 10;
-/// Maximum number of seeds per search, which is also the distance between the first seeds of two searches.
+/// Maximum number of seeds that one search for an injected defect runs. It is also the distance between the
+/// first seeds of two searches.
 pub const SEEDS_MAX: u32 = 1_000;
 /// Name of the check that compares two runs of the same seed.
-const TRACE_CHECKER: &str = "trace";
+const TRACE_CHECKER_NAME: &str = "trace";
 
 /// Name of the checker that reports unmet expectations of a scenario.
-const EXPECTATION_CHECKER: &str = "expectation";
+const EXPECTATION_CHECKER_NAME: &str = "expectation";
 
 /// Returns the scenario that exposes a defect, if randomly generated runs do not exercise it.
 const fn scenario_for_defect(defect: Plant) -> Option<&'static str> {
@@ -42,7 +43,8 @@ const fn scenario_for_defect(defect: Plant) -> Option<&'static str> {
     }
 }
 
-/// The violation by which a defect is detected.
+/// The violation that an injected defect is expected to cause: the reporting checker and a part of its
+/// message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sign {
     /// Name of the checker that detects the defect.
@@ -68,7 +70,7 @@ pub const fn sign_of(defect: Plant) -> Sign {
         Plant::LastRangeDropped => ("reconciled", "lacks"),
         Plant::HoldBackOff => ("records", "too early"),
         Plant::SignatureUnchecked => ("records", "without a valid signature"),
-        Plant::HashOrder => (TRACE_CHECKER, ""),
+        Plant::HashOrder => (TRACE_CHECKER_NAME, ""),
         Plant::GateIgnored => ("rollouts", "before its turn"),
         Plant::RollbackUndone => ("rollouts", "was rolled back"),
         Plant::SplitZoneCountedOnce => ("allotments", "holds for another"),
@@ -79,21 +81,21 @@ pub const fn sign_of(defect: Plant) -> Sign {
         }
         Plant::TakeoverReadsOne | Plant::ReceiptFromOne => ("jobs", "and now"),
         Plant::FenceUnchecked => ("keepers", "which is older than"),
-        Plant::StopAfterIgnored => (EXPECTATION_CHECKER, "instances of"),
-        Plant::SurrogateStays => (EXPECTATION_CHECKER, "covered"),
+        Plant::StopAfterIgnored => (EXPECTATION_CHECKER_NAME, "instances of"),
+        Plant::SurrogateStays => (EXPECTATION_CHECKER_NAME, "covered"),
         Plant::CustodyEndsEarly => ("messages", "never received"),
         Plant::ReadFromOne | Plant::PromiseBroken => ("stores", "not linearizable"),
     };
     Sign { checker, words }
 }
 
-/// Any defect that can be injected.
+/// A known defect that can be injected into the nodes to test the simulator's checkers.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Defect {
-    /// A defect that the general swarm or a scenario exposes.
+    /// A defect that ordinary random runs or a dedicated scenario expose.
     General(Plant),
-    /// A defect that the stored-data swarm exposes.
+    /// A defect in the handover of stored data to new voters. Random runs with a `[data]` table expose it.
     Handover(HandoverDefect),
 }
 
@@ -124,13 +126,13 @@ impl Defect {
         }
     }
 
-    /// Injects this defect and searches for it, like [`search`].
+    /// Injects this defect and runs seeds until a checker detects it, like [`search`].
     pub fn search(self, start: u32, seeds_max: u32, options: &RunOptions) -> Option<(u32, String)> {
         let defect = match self {
             Self::General(plant) => return search(plant, start, seeds_max, options),
             Self::Handover(defect) => defect,
         };
-        let run = |seed| Run::of_scenario(Scenario::draw_data(seed, &options.faults), seed);
+        let run = |seed| Run::of_scenario(Scenario::generate_with_data(seed, &options.faults), seed);
         HandoverDefect::inject(Some(defect));
         let found = first_detecting_seed(start, seeds_max, |seed| {
             find_violation(run(seed), self.expected_violation())
@@ -140,7 +142,7 @@ impl Defect {
     }
 
     /// Summarizes the searches for this defect, like [`PlantReport::of`].
-    pub fn report(self, mut searches: Vec<Option<u32>>) -> PlantReport {
+    pub fn summarize_searches(self, mut searches: Vec<Option<u32>>) -> PlantReport {
         // Unsuccessful searches sort last.
         searches.sort_by_key(|seeds| seeds.unwrap_or(u32::MAX));
         PlantReport {
@@ -169,7 +171,7 @@ impl PlantReport {
     /// Summarizes the searches for a defect. Each entry is the number of seeds that a search needed, or
     /// `None` if it failed.
     pub fn of(defect: Plant, searches: Vec<Option<u32>>) -> Self {
-        Defect::General(defect).report(searches)
+        Defect::General(defect).summarize_searches(searches)
     }
 }
 
@@ -189,8 +191,8 @@ pub fn search(defect: Plant, start: u32, seeds_max: u32, options: &RunOptions) -
     found
 }
 
-/// Returns the one-based position of the first seed in search `start` for which `detect` returns a message,
-/// and that message.
+/// Runs the seeds of search number `start` until `detect` returns a message. Returns the number of seeds run,
+/// and the message.
 fn first_detecting_seed(
     start: u32,
     seeds_max: u32,
@@ -200,7 +202,8 @@ fn first_detecting_seed(
     (0..seeds_max).find_map(|k| Some((k + 1, detect(from + u64::from(k))?)))
 }
 
-/// Runs one seed and returns the defect's expected violation, if it occurs.
+/// Runs one seed and returns the message of the violation that the injected defect should cause, if that
+/// violation occurs.
 fn detect_with_seed(defect: Plant, seed: u64, options: &RunOptions) -> Option<String> {
     let run = match scenario_for_defect(defect) {
         Some(text) => Run::of(Schedule::parse(text).ok()?, seed),
@@ -215,7 +218,7 @@ fn find_violation(run: Run, sign: Sign) -> Option<String> {
     let watch = |checker| Box::new(FilteredChecker { checker, substring: sign.words }) as Box<dyn Checker>;
     let run = run.watched_by(checker.into_iter().map(watch).collect());
     // Another expectation of the scenario may fail first, so do not stop at the first violation.
-    let report = if sign.checker == EXPECTATION_CHECKER { run } else { run.until_broken() }.execute();
+    let report = if sign.checker == EXPECTATION_CHECKER_NAME { run } else { run.until_broken() }.execute();
     let is_match =
         |violation: &&Violation| violation.checker == sign.checker && violation.words.contains(sign.words);
     report.violations.iter().find(is_match).map(ToString::to_string)
@@ -294,7 +297,7 @@ mod tests {
         for defect in Defect::all() {
             let Sign { checker, .. } = defect.expected_violation();
             let is_known =
-                [TRACE_CHECKER, EXPECTATION_CHECKER].contains(&checker) || known.contains(&checker);
+                [TRACE_CHECKER_NAME, EXPECTATION_CHECKER_NAME].contains(&checker) || known.contains(&checker);
             assert!(is_known, "{}: {checker}", defect.name());
         }
     }

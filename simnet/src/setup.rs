@@ -7,7 +7,7 @@ use crate::host::HostOptions;
 use crate::link::{Topology, Uniform};
 
 impl Cluster {
-    /// Creates and starts `count` nodes, each of which is given the address of the first.
+    /// Creates a cluster of `count` nodes and starts them. Each node is given the address of the first node.
     pub fn of(count: usize, seed: u64, faults: Faults) -> Self {
         Self::with(vec![HostOptions::default(); count], seed, faults)
     }
@@ -22,13 +22,14 @@ impl Cluster {
         cluster
     }
 
-    /// Creates stopped hosts that have no peer addresses.
+    /// Creates a cluster whose hosts are all stopped and have no peer addresses.
     pub fn strangers(hosts: Vec<HostOptions>, seed: u64, faults: Faults) -> Self {
         let topology = Uniform::new(faults.link.clone());
         Self::across(topology, hosts, seed, faults)
     }
 
-    /// Creates stopped hosts that have no peer addresses, with links defined by `topology`.
+    /// Creates a cluster whose hosts are all stopped and have no peer addresses, with links defined by
+    /// `topology`.
     pub fn across(
         topology: impl Topology + 'static,
         hosts: Vec<HostOptions>,

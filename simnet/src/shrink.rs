@@ -9,19 +9,20 @@ use crate::schedule::{Action, Hosts, Schedule};
 pub fn shrink(schedule: Schedule, mut fails: impl FnMut(&Schedule) -> bool) -> Schedule {
     let mut best = schedule;
     loop {
-        let before = size(&best);
+        let before = schedule_size(&best);
         shrink_events(&mut best, &mut fails);
-        simplify(&mut best, &mut fails);
+        simplify_events_and_settings(&mut best, &mut fails);
         shrink_hosts(&mut best, &mut fails);
         shrink_duration(&mut best, &mut fails);
-        if size(&best) >= before {
+        if schedule_size(&best) >= before {
             return best;
         }
     }
 }
 
-/// Returns the size to minimise: events, host names in events, hosts and their settings, and milliseconds.
-fn size(schedule: &Schedule) -> (usize, usize, usize, u64) {
+/// Returns the size of a schedule, which shrinking minimises. It consists of the number of events, the number
+/// of host names in events, the number of hosts plus their settings, and the duration in milliseconds.
+fn schedule_size(schedule: &Schedule) -> (usize, usize, usize, u64) {
     let named = schedule.events.iter().map(|event| event.action.hosts().len()).sum();
     let features =
         schedule.hosts.iter().map(|host| usize::from(host.drift_ppm != 0) + host.labels.len()).sum::<usize>();
@@ -40,7 +41,8 @@ fn try_candidate(
     better
 }
 
-/// Removes events with the paper's ddmin algorithm, testing the complements of ever smaller chunks.
+/// Removes events with the ddmin algorithm of delta debugging: it tests the schedule without each chunk of
+/// events, using ever smaller chunks.
 fn shrink_events(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
     let mut parts = 2;
     while !best.events.is_empty() {
@@ -66,12 +68,12 @@ fn shrink_events(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool)
 }
 
 /// Removes hosts from events that name several, and resets non-default settings of the mesh.
-fn simplify(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
+fn simplify_events_and_settings(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
     for k in 0..best.events.len() {
         let mut n = 0;
         loop {
             let mut candidate = best.clone();
-            if !drop_name(&mut candidate.events[k].action, n) {
+            if !remove_host_from_action(&mut candidate.events[k].action, n) {
                 break;
             }
             if !try_candidate(best, candidate, fails) {
@@ -97,7 +99,7 @@ fn simplify(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
 
 /// Removes the `n`-th host from an action's list, unless it is the only one. Returns whether a host was
 /// removed.
-fn drop_name(action: &mut Action, n: usize) -> bool {
+fn remove_host_from_action(action: &mut Action, n: usize) -> bool {
     let drop = |list: &mut Vec<String>| {
         let can_remove = list.len() > 1 && n < list.len();
         if can_remove {

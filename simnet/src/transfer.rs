@@ -11,8 +11,8 @@ use std::time::Duration;
 /// A host's maximum send and receive rates, in bits per second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct HostBandwidth {
-    pub uplink: u64,
-    pub downlink: u64,
+    pub uplink_bits_per_s: u64,
+    pub downlink_bits_per_s: u64,
 }
 
 /// A timer for the expected completion of a transfer. It becomes stale if the transfer is rescheduled to
@@ -32,27 +32,27 @@ pub(crate) struct Transfer {
     pub to: u32,
     pub hash: Hash,
     bandwidth: HostBandwidth,
-    /// Remaining data as of `updated_at`, in bits times 10⁹.
-    remaining: u128,
+    /// Amount of data left to send as of `updated_at`, in units of 10⁻⁹ bits.
+    remaining_nanobits: u128,
     updated_at: Mono,
-    rate: u64,
-    end: Mono,
-    /// Time of the pending completion timer, which is never later than `end`.
+    rate_bits_per_s: u64,
+    expected_end: Mono,
+    /// Time of the pending completion timer, which is never later than `expected_end`.
     timer_at: Mono,
     timer_generation: u64,
 }
 
-/// All transfers of a run.
+/// The blob transfers in progress in a run.
 #[derive(Debug, Default)]
 pub(crate) struct Transfers {
     active: BTreeMap<u64, Transfer>,
-    sent_by: BTreeMap<u32, BTreeSet<u64>>,
-    received_by: BTreeMap<u32, BTreeSet<u64>>,
+    ids_by_sender: BTreeMap<u32, BTreeSet<u64>>,
+    ids_by_receiver: BTreeMap<u32, BTreeSet<u64>>,
     last_id: u64,
-    last_generation: u64,
+    last_timer_generation: u64,
 }
 
-const NANOS: u128 = 1_000_000_000;
+const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
 impl Transfers {
     /// Starts a transfer. Returns the completion timers to schedule for the affected transfers.
@@ -66,28 +66,28 @@ impl Transfers {
         hash: Hash,
     ) -> Vec<(Mono, CompletionTimer)> {
         self.last_id += 1;
-        let remaining = u128::from(bytes) * 8 * NANOS;
+        let remaining = u128::from(bytes) * 8 * NANOS_PER_SECOND;
         let transfer = Transfer {
             from,
             to,
             hash,
             bandwidth,
-            remaining,
+            remaining_nanobits: remaining,
             updated_at: now,
-            rate: 0,
-            end: now,
+            rate_bits_per_s: 0,
+            expected_end: now,
             timer_at: Mono(u64::MAX),
             timer_generation: 0,
         };
         self.active.insert(self.last_id, transfer);
-        self.sent_by.entry(from).or_default().insert(self.last_id);
-        self.received_by.entry(to).or_default().insert(self.last_id);
+        self.ids_by_sender.entry(from).or_default().insert(self.last_id);
+        self.ids_by_receiver.entry(to).or_default().insert(self.last_id);
         self.recompute_rates(now, from, to)
     }
 
-    /// Handles a completion timer. Returns the finished transfer, unless the timer is stale or the transfer
-    /// has slowed down, and the timers to schedule next.
-    pub fn finish(
+    /// Handles a transfer's completion timer. Returns the finished transfer and the timers to schedule next.
+    /// No transfer is returned if the timer is stale or the transfer has slowed down.
+    pub fn handle_completion_timer(
         &mut self,
         now: Mono,
         timer: CompletionTimer,
@@ -95,9 +95,9 @@ impl Transfers {
         let current =
             self.active.get_mut(&timer.id).filter(|transfer| transfer.timer_generation == timer.generation);
         let Some(transfer) = current else { return (None, Vec::new()) };
-        if transfer.end > now {
-            transfer.timer_at = transfer.end;
-            return (None, vec![(transfer.end, timer)]);
+        if transfer.expected_end > now {
+            transfer.timer_at = transfer.expected_end;
+            return (None, vec![(transfer.expected_end, timer)]);
         }
         let Some(done) = self.remove(timer.id) else { return (None, Vec::new()) };
         let due = self.recompute_rates(now, done.from, done.to);
@@ -105,9 +105,14 @@ impl Transfers {
     }
 
     /// Aborts all transfers of a host. Returns them, and the timers to schedule for the remaining transfers.
-    pub fn abort_host(&mut self, now: Mono, host: u32) -> (Vec<Transfer>, Vec<(Mono, CompletionTimer)>) {
+    pub fn abort_host_transfers(
+        &mut self,
+        now: Mono,
+        host: u32,
+    ) -> (Vec<Transfer>, Vec<(Mono, CompletionTimer)>) {
         let ids_of = |index: &BTreeMap<u32, BTreeSet<u64>>| index.get(&host).cloned().unwrap_or_default();
-        let ids: Vec<u64> = ids_of(&self.sent_by).into_iter().chain(ids_of(&self.received_by)).collect();
+        let ids: Vec<u64> =
+            ids_of(&self.ids_by_sender).into_iter().chain(ids_of(&self.ids_by_receiver)).collect();
         let lost: Vec<Transfer> = ids.into_iter().filter_map(|id| self.remove(id)).collect();
         let due = lost.iter().flat_map(|t| self.recompute_rates(now, t.from, t.to)).collect();
         (lost, due)
@@ -115,7 +120,9 @@ impl Transfers {
 
     fn remove(&mut self, id: u64) -> Option<Transfer> {
         let transfer = self.active.remove(&id)?;
-        for (index, host) in [(&mut self.sent_by, transfer.from), (&mut self.received_by, transfer.to)] {
+        for (index, host) in
+            [(&mut self.ids_by_sender, transfer.from), (&mut self.ids_by_receiver, transfer.to)]
+        {
             if let Some(ids) = index.get_mut(&host) {
                 ids.remove(&id);
                 if ids.is_empty() {
@@ -130,27 +137,30 @@ impl Transfers {
     fn recompute_rates(&mut self, now: Mono, from: u32, to: u32) -> Vec<(Mono, CompletionTimer)> {
         let ids_of =
             |index: &BTreeMap<u32, BTreeSet<u64>>, host| index.get(&host).cloned().unwrap_or_default();
-        let mut touched = ids_of(&self.sent_by, from);
-        touched.extend(ids_of(&self.received_by, to));
+        let mut touched = ids_of(&self.ids_by_sender, from);
+        touched.extend(ids_of(&self.ids_by_receiver, to));
         let mut due = Vec::new();
         for id in touched {
             let Some(transfer) = self.active.get_mut(&id) else { continue };
             let count =
                 |index: &BTreeMap<u32, BTreeSet<u64>>, host| index.get(&host).map_or(1, BTreeSet::len) as u64;
-            let up = transfer.bandwidth.uplink / count(&self.sent_by, transfer.from).max(1);
-            let down = transfer.bandwidth.downlink / count(&self.received_by, transfer.to).max(1);
+            let up = transfer.bandwidth.uplink_bits_per_s / count(&self.ids_by_sender, transfer.from).max(1);
+            let down =
+                transfer.bandwidth.downlink_bits_per_s / count(&self.ids_by_receiver, transfer.to).max(1);
             let elapsed_ns = now.since(transfer.updated_at).as_nanos();
-            transfer.remaining = transfer.remaining.saturating_sub(elapsed_ns * u128::from(transfer.rate));
-            (transfer.updated_at, transfer.rate) = (now, up.min(down).max(1));
-            let nanos = transfer.remaining.div_ceil(u128::from(transfer.rate));
+            transfer.remaining_nanobits =
+                transfer.remaining_nanobits.saturating_sub(elapsed_ns * u128::from(transfer.rate_bits_per_s));
+            (transfer.updated_at, transfer.rate_bits_per_s) = (now, up.min(down).max(1));
+            let nanos = transfer.remaining_nanobits.div_ceil(u128::from(transfer.rate_bits_per_s));
             let after = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
-            transfer.end = now + after;
+            transfer.expected_end = now + after;
             // A transfer that slowed down keeps its timer, and is rescheduled when that fires.
-            if transfer.end < transfer.timer_at {
-                self.last_generation += 1;
-                (transfer.timer_at, transfer.timer_generation) = (transfer.end, self.last_generation);
+            if transfer.expected_end < transfer.timer_at {
+                self.last_timer_generation += 1;
+                (transfer.timer_at, transfer.timer_generation) =
+                    (transfer.expected_end, self.last_timer_generation);
                 due.push((
-                    transfer.end,
+                    transfer.expected_end,
                     CompletionTimer { to: transfer.to, id, generation: transfer.timer_generation },
                 ));
             }
@@ -163,7 +173,8 @@ impl Transfers {
 mod tests {
     use super::*;
 
-    const BANDWIDTH: HostBandwidth = HostBandwidth { uplink: 8_000_000, downlink: 8_000_000 };
+    const BANDWIDTH: HostBandwidth =
+        HostBandwidth { uplink_bits_per_s: 8_000_000, downlink_bits_per_s: 8_000_000 };
 
     fn at(ms: u64) -> Mono {
         Mono(ms * 1_000_000)
@@ -178,15 +189,15 @@ mod tests {
         // The first transfer is half done when the second starts.
         let both = transfers.start(at(500), BANDWIDTH, 0, 2, 250_000, hash);
         assert_eq!(both.iter().map(|(t, _)| *t).collect::<Vec<_>>(), [at(1_000)]);
-        let (done, later) = transfers.finish(at(1_000), alone[0].1);
+        let (done, later) = transfers.handle_completion_timer(at(1_000), alone[0].1);
         assert_eq!((done.is_none(), later[0].0), (true, at(1_500)), "the first transfer slowed down");
-        let (done, rest) = transfers.finish(at(1_000), both[0].1);
+        let (done, rest) = transfers.handle_completion_timer(at(1_000), both[0].1);
         assert_eq!((done.map(|t| t.to), rest[0].0), (Some(2), at(1_250)));
         assert!(
-            transfers.finish(at(1_500), later[0].1).0.is_none(),
+            transfers.handle_completion_timer(at(1_500), later[0].1).0.is_none(),
             "the timer is stale, since the transfer sped up again"
         );
-        let (done, rest) = transfers.finish(at(1_250), rest[0].1);
+        let (done, rest) = transfers.handle_completion_timer(at(1_250), rest[0].1);
         assert_eq!((done.map(|t| t.to), rest.len()), (Some(1), 0));
     }
 
@@ -196,8 +207,8 @@ mod tests {
         let hash = Hash::of(b"blob");
         let first = transfers.start(at(0), BANDWIDTH, 0, 1, 1_000_000, hash);
         transfers.start(at(0), BANDWIDTH, 2, 1, 1_000_000, hash);
-        assert_eq!(transfers.abort_host(at(1_000), 2).0.len(), 1);
-        let (done, later) = transfers.finish(at(1_000), first[0].1);
+        assert_eq!(transfers.abort_host_transfers(at(1_000), 2).0.len(), 1);
+        let (done, later) = transfers.handle_completion_timer(at(1_000), first[0].1);
         assert_eq!((done.is_none(), later[0].0), (true, at(1_500)));
     }
 }

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-/// One mesh's keys and documents.
+/// The keys and signed documents of one simulated mesh.
 #[derive(Debug)]
 pub struct World {
     /// The genesis document.
@@ -28,10 +28,10 @@ pub struct World {
     pub mesh: MeshId,
     /// The operator key, which may deploy workloads.
     pub operator: SecretKey,
-    root: SecretKey,
-    admission: SecretKey,
-    publisher: SecretKey,
-    second_publisher: SecretKey,
+    root_key: SecretKey,
+    admission_key: SecretKey,
+    publisher_key: SecretKey,
+    second_publisher_key: SecretKey,
 }
 
 impl World {
@@ -60,7 +60,15 @@ impl World {
         let genesis = genesis.sign(&[&root]);
         let mesh =
             Genesis::verify(&genesis, None, &Strict).expect("a freshly signed genesis document is valid").0;
-        Self { genesis, mesh, operator, root, admission, publisher, second_publisher }
+        Self {
+            genesis,
+            mesh,
+            operator,
+            root_key: root,
+            admission_key: admission,
+            publisher_key: publisher,
+            second_publisher_key: second_publisher,
+        }
     }
 
     /// Returns the key of the node with this name.
@@ -74,35 +82,43 @@ impl World {
             .expect("a freshly signed genesis document is valid");
         let authority = Authority::new(mesh, genesis);
         let node = self.node_key(name).node_id();
-        Certificate::draft(&authority, node, name, self.admission.public(), BEGIN - ago, Some(DAY * 90), 1)
-            .expect("the certificate is within the limits")
-            .issue(&self.admission)
+        Certificate::draft(
+            &authority,
+            node,
+            name,
+            self.admission_key.public(),
+            BEGIN - ago,
+            Some(DAY * 90),
+            1,
+        )
+        .expect("the certificate is within the limits")
+        .issue(&self.admission_key)
     }
 
     /// Returns the admission key, which signs certificates.
     pub fn admission_key(&self) -> SecretKey {
-        self.admission.clone()
+        self.admission_key.clone()
     }
 
     /// Returns the public key of the publisher that signs releases.
     pub fn publisher_key(&self) -> PublicKey {
-        self.publisher.public()
+        self.publisher_key.public()
     }
 
     /// Returns the public key of a second publisher, which can be revoked without affecting other releases.
     pub fn second_publisher_key(&self) -> PublicKey {
-        self.second_publisher.public()
+        self.second_publisher_key.public()
     }
 
     /// Returns a release signed by the first publisher.
     pub fn release(&self, name: &str, sequence: u64, not_before: Wall, expires: Wall) -> Vec<u8> {
-        self.release_statement(name, sequence, not_before, expires).sign(&self.publisher)
+        self.release_statement(name, sequence, not_before, expires).sign(&self.publisher_key)
     }
 
     /// Returns a release of a component of `size` bytes that is valid for the whole run. It is signed by the
     /// second publisher if `second` is set, and otherwise by the first.
     pub fn release_of(&self, name: &str, sequence: u64, size: u64, second: bool) -> Vec<u8> {
-        let signer = if second { &self.second_publisher } else { &self.publisher };
+        let signer = if second { &self.second_publisher_key } else { &self.publisher_key };
         let statement = self.release_statement(name, sequence, BEGIN - DAY, BEGIN + DAY * 30);
         ReleaseStatement { size, publisher: signer.public(), ..statement }.sign(signer)
     }
@@ -122,7 +138,7 @@ impl World {
             size: 1_000,
             imports: Vec::new(),
             exports: vec!["wasi:http/incoming-handler@0.2.3".into()],
-            publisher: self.publisher.public(),
+            publisher: self.publisher_key.public(),
             not_before,
             expires,
             sequence,
@@ -187,13 +203,14 @@ impl World {
         }
     }
 
-    /// Returns the reference by which another job's ticket names this job as its input.
+    /// Returns a reference to the job `name`, which another job's specification uses to read this job's
+    /// output.
     pub fn source(&self, name: &str, spec: &JobSpec) -> Option<Source> {
         let identity = spec.identity(&self.operator.public());
         Some(Source { job: name.parse().ok()?, identity, stewards: spec.stewards.clone() })
     }
 
-    /// Returns a job ticket signed by the operator.
+    /// Returns a job ticket (the job's specification as a record), signed by the operator.
     pub fn job_ticket(&self, name: &str, spec: &JobSpec, at: Wall) -> Vec<u8> {
         let hlc = Hlc { wall: at, count: 0 };
         Record::sign(&self.operator, self.mesh, RecordKind::JOB, name, hlc, spec.encode())
@@ -203,7 +220,7 @@ impl World {
     pub fn quota(&self, namespace: &Namespace, quota: &Quota, at: Wall) -> Vec<u8> {
         let hlc = Hlc { wall: at, count: 0 };
         let body = quota.encode();
-        Record::sign(&self.admission, self.mesh, RecordKind::QUOTA, namespace.as_str(), hlc, body)
+        Record::sign(&self.admission_key, self.mesh, RecordKind::QUOTA, namespace.as_str(), hlc, body)
     }
 
     /// Returns a node's cordon record, signed by the operator.
@@ -213,12 +230,12 @@ impl World {
     }
 
     /// Returns a record, signed by the operator, that requests specific voters for a workload.
-    pub(crate) fn voter_order(&self, workload: &WorkloadName, order: &VoterOrder, at: Wall) -> Vec<u8> {
+    pub(crate) fn sign_voter_order(&self, workload: &WorkloadName, order: &VoterOrder, at: Wall) -> Vec<u8> {
         let hlc = Hlc { wall: at, count: 0 };
         Record::sign(
             &self.operator,
             self.mesh,
-            RecordKind::VOTER_ORDER,
+            RecordKind::VOTER_CHANGE_REQUEST,
             workload.as_str(),
             hlc,
             order.encode(),
@@ -227,9 +244,9 @@ impl World {
 
     /// Returns a trust record that revokes `key`, signed by the root key.
     pub fn revocation(&self, key: PublicKey, at: Wall) -> Vec<u8> {
-        let document = TrustStatement::Revoke { key }.sign(self.mesh, &[&self.root]);
+        let document = TrustStatement::Revoke { key }.sign(self.mesh, &[&self.root_key]);
         let hlc = Hlc { wall: at, count: 0 };
         let name = Hash::of(&document).to_string();
-        Record::sign(&self.root, self.mesh, RecordKind::TRUST, &name, hlc, document)
+        Record::sign(&self.root_key, self.mesh, RecordKind::TRUST, &name, hlc, document)
     }
 }

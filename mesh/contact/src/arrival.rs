@@ -19,7 +19,7 @@ pub struct Shipment<I> {
     pub from: I,
     /// Destination node.
     pub to: I,
-    /// Size in bytes.
+    /// Size of the data to be routed, in bytes.
     pub bytes: u64,
     /// Earliest departure time.
     pub ready: Wall,
@@ -34,7 +34,8 @@ pub struct Hop<I> {
     pub from: I,
     /// Receiving node.
     pub to: I,
-    /// Start time of the contact, which identifies it among those between the two nodes.
+    /// Start time of the contact that this hop uses. The start time distinguishes the contact from others
+    /// between the same two nodes.
     pub contact_begins: Wall,
     /// Time at which the first byte is sent.
     pub starts: Micros,
@@ -47,7 +48,7 @@ pub struct Hop<I> {
 /// The route of a shipment through a contact plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route<I> {
-    /// Hops in order. Empty if the source is the destination.
+    /// The route's hops, from source to destination. Empty if the source is the destination.
     pub hops: Vec<Hop<I>>,
     /// Time at which the whole shipment has reached the destination.
     pub arrives: Micros,
@@ -55,7 +56,8 @@ pub struct Route<I> {
     pub bottleneck: Option<Bottleneck>,
 }
 
-/// The hop of a route whose contact has the least capacity left when the shipment starts on it.
+/// The bottleneck of a route: the hop whose contact has the least remaining capacity when the shipment's
+/// transmission starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bottleneck {
     /// Index of the hop in [`Route::hops`].
@@ -95,10 +97,10 @@ impl<I: Ord + Clone> ContactPlan<I> {
                         break;
                     }
                     let Some(transmission) = planned.plan_transmission(at, shipment.bytes) else { continue };
-                    if (transmission.arrives, hops + 1) < known {
-                        best.insert(next, (transmission.arrives, hops + 1));
+                    if (transmission.arrival_time, hops + 1) < known {
+                        best.insert(next, (transmission.arrival_time, hops + 1));
                         last_hops.insert(next, transmission.to_hop(node, next, planned));
-                        queue.push(Reverse((transmission.arrives, hops + 1, next)));
+                        queue.push(Reverse((transmission.arrival_time, hops + 1, next)));
                     }
                 }
             }
@@ -111,7 +113,7 @@ impl<I: Ord + Clone> ContactPlan<I> {
         for (hop, route_hop) in route.hops.iter().enumerate() {
             let planned = self.contact_for_hop(route_hop).ok_or(ReserveError::Gone { hop })?;
             let transmission = planned.plan_transmission(route_hop.starts, shipment.bytes);
-            if transmission.is_none_or(|s| s.starts != route_hop.starts || s.sent > route_hop.sent) {
+            if transmission.is_none_or(|s| s.send_start != route_hop.starts || s.send_end > route_hop.sent) {
                 return Err(ReserveError::Taken { hop });
             }
         }
@@ -153,21 +155,21 @@ impl<I: Ord + Clone> ContactPlan<I> {
     }
 }
 
-struct Transmission {
-    starts: Micros,
-    sent: Micros,
-    arrives: Micros,
+struct TransmissionTimes {
+    send_start: Micros,
+    send_end: Micros,
+    arrival_time: Micros,
 }
 
-impl Transmission {
+impl TransmissionTimes {
     fn to_hop<I: Clone>(&self, from: &I, to: &I, planned: &PlannedContact) -> Hop<I> {
         Hop {
             from: from.clone(),
             to: to.clone(),
             contact_begins: planned.window.begins,
-            starts: self.starts,
-            sent: self.sent,
-            arrives: self.arrives,
+            starts: self.send_start,
+            sent: self.send_end,
+            arrives: self.arrival_time,
         }
     }
 }
@@ -175,7 +177,7 @@ impl Transmission {
 impl PlannedContact {
     /// Computes when `bytes` bytes that are available at `ready` would be sent and would arrive. Returns
     /// `None` if the contact ends too early.
-    fn plan_transmission(&self, ready: Micros, bytes: u64) -> Option<Transmission> {
+    fn plan_transmission(&self, ready: Micros, bytes: u64) -> Option<TransmissionTimes> {
         let starts = ready.max(self.busy_until);
         let us = (u128::from(bytes) * 1_000_000).div_ceil(u128::from(self.bytes_per_s));
         let sent = starts.saturating_add_us(u64::try_from(us).unwrap_or(u64::MAX));
@@ -183,7 +185,11 @@ impl PlannedContact {
         // The end of a contact is exclusive, even for an empty shipment. A saturated time means "never", even
         // on a permanent link.
         let fits = starts < ends && sent <= ends && sent.0 < u64::MAX;
-        fits.then(|| Transmission { starts, sent, arrives: sent.saturating_add_us(self.window.delay.max_us) })
+        fits.then(|| TransmissionTimes {
+            send_start: starts,
+            send_end: sent,
+            arrival_time: sent.saturating_add_us(self.window.delay.max_us),
+        })
     }
 
     /// Returns the number of bytes that the contact can carry between `from` and its end.
@@ -193,7 +199,8 @@ impl PlannedContact {
     }
 }
 
-/// An error for a route that is no longer available. Nothing was reserved; compute a new route.
+/// An error from reserving a route that is no longer available. Nothing was reserved, so the caller should
+/// compute a new route.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ReserveError {
     /// A hop's contact is not in the plan.

@@ -5,14 +5,14 @@ use crate::{OrbitError, Satellite, Vec3, Walker, WalkerError, WalkerKind};
 use orbweave_model::Wall;
 use std::collections::BTreeSet;
 
-const MICRODEGREES: f64 = 1e6;
+const MICRODEGREES_PER_DEGREE: f64 = 1e6;
 const FULL_CIRCLE_MICRODEG: i64 = 360_000_000;
 
 impl Walker {
     /// Returns the +Grid links as pairs of satellite indices, with the smaller index first. Each satellite
     /// links to the one nearest in phase in the next plane. A Walker star has no links across its seam.
     pub fn grid(&self) -> Result<Vec<(usize, usize)>, WalkerError> {
-        self.check()?;
+        self.validate()?;
         let (planes, slots) = (self.planes as usize, self.satellites_per_plane as usize);
         let phasing = self.phasing as usize;
         let number = |plane: usize, slot: usize| plane * slots + slot % slots;
@@ -41,7 +41,8 @@ impl Walker {
 pub struct Plane {
     /// Right ascension of the ascending node of the plane's first satellite, in microdegrees.
     pub node_microdeg: i64,
-    /// Index and angle from the ascending node (in microdegrees) of each satellite, sorted by angle.
+    /// The satellites in this plane, as pairs of satellite index and angle from the ascending node (in
+    /// microdegrees), sorted by angle.
     pub members: Vec<(usize, i64)>,
 }
 
@@ -56,7 +57,7 @@ pub fn planes(satellites: &[Satellite], at: Wall, gap_deg: f64) -> Result<Vec<Pl
         sorted.push((node, latitude, i));
     }
     sorted.sort_unstable();
-    let gap = (gap_deg * MICRODEGREES) as i64;
+    let gap = (gap_deg * MICRODEGREES_PER_DEGREE) as i64;
     let starts_plane = |k: usize| {
         let before = (k + sorted.len() - 1) % sorted.len().max(1);
         match (sorted.get(k), sorted.get(before)) {
@@ -94,16 +95,16 @@ pub fn planes_grid(planes: &[Plane], kind: WalkerKind) -> Vec<(usize, usize)> {
     }
     for pair in planes.windows(2) {
         if let [a, b] = pair {
-            link_nearest(&mut links, a, b);
+            link_nearest_satellites(&mut links, a, b);
         }
     }
     if let ([first, _, .., last], WalkerKind::Delta) = (planes, kind) {
-        link_nearest(&mut links, last, first);
+        link_nearest_satellites(&mut links, last, first);
     }
     links.into_iter().collect()
 }
 
-fn link_nearest(links: &mut BTreeSet<(usize, usize)>, a: &Plane, b: &Plane) {
+fn link_nearest_satellites(links: &mut BTreeSet<(usize, usize)>, a: &Plane, b: &Plane) {
     let mut pairs: Vec<_> = a
         .members
         .iter()
@@ -140,7 +141,8 @@ fn orbit_angles(satellite: &Satellite, at: Wall) -> Result<(i64, i64), OrbitErro
     let node = Vec3 { x: -normal.y, y: normal.x, z: 0.0 };
     let ahead = normal.cross(node);
     let latitude = libm::atan2(here.dot(ahead) / ahead.norm(), here.dot(node) / node.norm());
-    let microdeg =
-        |radians: f64| ((radians.to_degrees() * MICRODEGREES) as i64).rem_euclid(FULL_CIRCLE_MICRODEG);
+    let microdeg = |radians: f64| {
+        ((radians.to_degrees() * MICRODEGREES_PER_DEGREE) as i64).rem_euclid(FULL_CIRCLE_MICRODEG)
+    };
     Ok((microdeg(libm::atan2(node.y, node.x)), microdeg(latitude)))
 }

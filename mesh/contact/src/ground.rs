@@ -8,7 +8,7 @@ use thiserror::Error;
 pub struct GroundStation {
     name: String,
     position: Vec3,
-    up: Vec3,
+    local_vertical: Vec3,
     min_elevation_sine: f64,
 }
 
@@ -36,7 +36,7 @@ impl GroundStation {
             if value >= from && value <= to {
                 Ok(())
             } else {
-                Err(StationError { station: name.clone(), parameter, value, min: from, max: to })
+                Err(StationError { station_name: name.clone(), parameter, value, min: from, max: to })
             }
         };
         check_range("latitude in degrees", latitude_deg, -90.0, 90.0)?;
@@ -46,7 +46,7 @@ impl GroundStation {
         let place = Geodetic { latitude_deg, longitude_deg, altitude_m };
         Ok(Self {
             position: place.position(),
-            up: place.up(),
+            local_vertical: place.up(),
             min_elevation_sine: libm::sin(min_elevation_deg.to_radians()),
             name,
         })
@@ -74,7 +74,7 @@ impl GroundStation {
     pub fn range_if_seen(&self, satellite: Vec3) -> Option<f64> {
         // Most satellites are below the horizon. Rule them out with three multiplications, before taking a
         // square root.
-        let height = (satellite - self.position).dot(self.up);
+        let height = (satellite - self.position).dot(self.local_vertical);
         if height < 0.0 {
             return None;
         }
@@ -82,7 +82,8 @@ impl GroundStation {
         (height >= self.min_elevation_sine * range).then_some(range)
     }
 
-    /// Returns the sine of a visible satellite's elevation in billionths, as an integer key for ranking.
+    /// Returns an integer key for ranking satellites by elevation: the sine of the elevation, in billionths.
+    /// Returns `None` if the satellite is not visible.
     pub(crate) fn elevation_rank(&self, satellite: Vec3) -> Option<i64> {
         let range = self.range_if_seen(satellite)?;
         let (height, _) = self.height_and_range(satellite);
@@ -92,15 +93,15 @@ impl GroundStation {
     /// Returns a satellite's height above the horizon plane and its range, in kilometres.
     fn height_and_range(&self, satellite: Vec3) -> (f64, f64) {
         let line = satellite - self.position;
-        (line.dot(self.up), line.norm())
+        (line.dot(self.local_vertical), line.norm())
     }
 }
 
 /// An error for a ground station parameter that is out of range.
 #[derive(Debug, Clone, PartialEq, Error)]
-#[error("ground station {station:?}: {parameter} is {value}; give a number from {min} to {max}")]
+#[error("ground station {station_name:?}: {parameter} is {value}; give a number from {min} to {max}")]
 pub struct StationError {
-    station: String,
+    station_name: String,
     parameter: &'static str,
     value: f64,
     min: f64,

@@ -1,11 +1,11 @@
 //! Signal propagation: light-time delay, and blocking of the line of sight by the Earth.
 
 use crate::Vec3;
-use crate::earth::RADIUS_KM;
+use crate::earth::EARTH_RADIUS_KM;
 
 /// Speed of light in vacuum, in km/s.
 pub const LIGHT_KM_S: f64 = 299_792.458;
-/// Minimum altitude at which a laser link between satellites may pass over the Earth.
+/// Minimum altitude, in kilometres, at which a laser link between satellites may pass over the Earth.
 pub const ATMOSPHERE_KM: f64 = 80.0;
 
 /// Returns the one-way light time for a range, rounded to the nearest microsecond.
@@ -17,9 +17,9 @@ pub fn delay_us(range_km: f64) -> u64 {
 /// The shortest and the longest one-way light time within a window, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DelayRange {
-    /// Minimum delay.
+    /// Minimum one-way signal delay, in microseconds.
     pub min_us: u64,
-    /// Maximum delay.
+    /// Maximum one-way signal delay, in microseconds.
     pub max_us: u64,
 }
 
@@ -41,6 +41,6 @@ pub fn line_of_sight(a: Vec3, b: Vec3) -> bool {
     // Position on the segment (from 0 to 1) that is closest to the Earth's centre.
     let along = (-a.dot(line) / length2).clamp(0.0, 1.0);
     let closest = Vec3 { x: a.x + along * line.x, y: a.y + along * line.y, z: a.z + along * line.z };
-    let clearance = RADIUS_KM + ATMOSPHERE_KM;
+    let clearance = EARTH_RADIUS_KM + ATMOSPHERE_KM;
     closest.dot(closest) >= clearance * clearance
 }

@@ -9,7 +9,8 @@ use thiserror::Error;
 
 /// Maximum number of contacts in a plan.
 pub const CONTACTS_MAX: usize = 1_000_000;
-/// Maximum one-way light time of a contact: 90 minutes, about the distance to Saturn.
+/// Maximum one-way signal delay of a contact, in microseconds: 90 minutes, roughly the light travel time to
+/// Saturn.
 pub const DELAY_US_MAX: u64 = 5_400_000_000;
 
 /// Wall time in microseconds since the Unix epoch. Milliseconds are too coarse for light-time delays.
@@ -92,8 +93,8 @@ pub struct ContactPlan<I> {
     /// Contacts by sender, receiver and start time.
     pub(crate) contacts: BTreeMap<I, BTreeMap<I, ContactsByStart>>,
     senders_by_receiver: BTreeMap<I, BTreeSet<I>>,
-    len: usize,
-    max: usize,
+    contact_count: usize,
+    contacts_max: usize,
 }
 
 impl<I: Ord + Clone> Default for ContactPlan<I> {
@@ -108,19 +109,19 @@ impl<I: Ord + Clone> ContactPlan<I> {
         Self {
             contacts: BTreeMap::new(),
             senders_by_receiver: BTreeMap::new(),
-            len: 0,
-            max: max.min(CONTACTS_MAX),
+            contact_count: 0,
+            contacts_max: max.min(CONTACTS_MAX),
         }
     }
 
     /// Returns the number of contacts.
     pub fn len(&self) -> usize {
-        self.len
+        self.contact_count
     }
 
     /// Returns whether the plan has no contacts.
     pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.contact_count == 0
     }
 
     /// Iterates over the contacts, ordered by sender, receiver and start time.
@@ -148,28 +149,28 @@ impl<I: Ord + Clone> ContactPlan<I> {
         if min_us > max_us || max_us > DELAY_US_MAX {
             return Err(PlanError::Delay { min_us, max_us });
         }
-        if let Some(other) = self.overlapping(&contact) {
+        if let Some(other) = self.find_overlapping_window(&contact) {
             return Err(PlanError::Overlaps { begins: other.begins, ends: other.ends });
         }
-        if self.len >= self.max {
-            return Err(PlanError::Full { max: self.max });
+        if self.contact_count >= self.contacts_max {
+            return Err(PlanError::Full { max: self.contacts_max });
         }
         let planned = PlannedContact { window, bytes_per_s, busy_until: window.begins.into() };
         self.senders_by_receiver.entry(contact.to.clone()).or_default().insert(contact.from.clone());
         let by_start = self.contacts.entry(contact.from).or_default().entry(contact.to).or_default();
         by_start.insert(window.begins, planned);
-        self.len += 1;
+        self.contact_count += 1;
         Ok(())
     }
 
     /// Adds a contact in both directions. On error, neither is added.
     pub fn add_both(&mut self, contact: Contact<I>, bytes_per_s: u64) -> Result<(), PlanError> {
         let back = contact.clone().reversed();
-        if let Some(other) = self.overlapping(&back) {
+        if let Some(other) = self.find_overlapping_window(&back) {
             return Err(PlanError::Overlaps { begins: other.begins, ends: other.ends });
         }
-        if self.len + 2 > self.max {
-            return Err(PlanError::Full { max: self.max });
+        if self.contact_count + 2 > self.contacts_max {
+            return Err(PlanError::Full { max: self.contacts_max });
         }
         self.add(contact, bytes_per_s)?;
         self.add(back, bytes_per_s)
@@ -192,7 +193,7 @@ impl<I: Ord + Clone> ContactPlan<I> {
             !by_to.is_empty()
         });
         self.senders_by_receiver.retain(|_, sources| !sources.is_empty());
-        self.len = len;
+        self.contact_count = len;
     }
 
     /// Returns the contact from `from` to `to` that is open at time `at`, or else the next one.
@@ -206,8 +207,9 @@ impl<I: Ord + Clone> ContactPlan<I> {
         self.next_contact(from, to, at).map_or(Reach::Never, |contact| reach_at(contact.window, at))
     }
 
-    /// Returns whether any node can send to `peer` at time `at`, and when that changes. This provides the
-    /// `Dark{until}` state of membership.
+    /// Returns whether any node can send to `peer` at time `at`, and when that changes. The membership
+    /// protocol uses the result for its `Dark{until}` state, which marks a node that is between scheduled
+    /// contacts.
     pub fn dark_until(&self, peer: &I, at: Wall) -> Reach {
         let reaches =
             self.senders_by_receiver.get(peer).into_iter().flatten().map(|from| self.reach(from, peer, at));
@@ -220,15 +222,15 @@ impl<I: Ord + Clone> ContactPlan<I> {
         })
     }
 
-    fn overlapping(&self, contact: &Contact<I>) -> Option<Window> {
+    fn find_overlapping_window(&self, contact: &Contact<I>) -> Option<Window> {
         let by_start = self.contacts.get(&contact.from)?.get(&contact.to)?;
         let (_, before) = by_start.range(..contact.window.ends).next_back()?;
         (before.window.ends > contact.window.begins).then_some(before.window)
     }
 }
 
-/// Iterates in order over a pair's contacts that end after `at`. Contacts do not overlap, so at most one of
-/// them has already started.
+/// Iterates in time order over the contacts between two nodes that end after `at`. Contacts do not overlap,
+/// so at most one of them has already started.
 pub(crate) fn contacts_ending_after(
     by_start: &ContactsByStart,
     at: Wall,
@@ -271,7 +273,10 @@ pub enum PlanError {
     #[error("the contact's data rate is zero; specify its bytes per second")]
     NoRate,
     /// The delay range is inverted or exceeds [`DELAY_US_MAX`].
-    #[error("the contact's delay is from {min_us} to {max_us} µs; give a range up to 5,400,000,000")]
+    #[error(
+        "the contact's delay range of {min_us} to {max_us} µs is invalid; give an ascending range up to \
+         5,400,000,000 µs"
+    )]
     Delay {
         /// Minimum delay of the rejected contact.
         min_us: u64,

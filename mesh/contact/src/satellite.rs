@@ -15,7 +15,7 @@ pub struct Satellite {
 
 #[derive(Debug, Clone, PartialEq)]
 enum Orbit {
-    Elements(Box<Propagator>),
+    Sgp4(Box<Propagator>),
     Circular(CircularOrbit),
 }
 
@@ -24,13 +24,13 @@ impl Satellite {
     pub fn from_elements(elements: &Elements) -> Result<Self, OrbitError> {
         let name = elements.name.clone();
         match Propagator::new(elements) {
-            Ok(propagator) => Ok(Self { name, orbit: Orbit::Elements(Box::new(propagator)) }),
+            Ok(propagator) => Ok(Self { name, orbit: Orbit::Sgp4(Box::new(propagator)) }),
             Err(why) => Err(OrbitError { satellite: name, why }),
         }
     }
 
     /// Creates a satellite on a circular orbit.
-    pub(crate) fn circular(name: impl Into<String>, orbit: CircularOrbit) -> Self {
+    pub(crate) fn from_circular_orbit(name: impl Into<String>, orbit: CircularOrbit) -> Self {
         Self { name: name.into(), orbit: Orbit::Circular(orbit) }
     }
 
@@ -43,7 +43,7 @@ impl Satellite {
     /// this time.
     pub fn epoch(&self) -> Wall {
         match &self.orbit {
-            Orbit::Elements(propagator) => propagator.epoch(),
+            Orbit::Sgp4(propagator) => propagator.epoch(),
             Orbit::Circular(orbit) => orbit.epoch(),
         }
     }
@@ -51,7 +51,7 @@ impl Satellite {
     /// Returns the orbital period at the epoch.
     pub fn period(&self) -> Duration {
         match &self.orbit {
-            Orbit::Elements(propagator) => propagator.period(),
+            Orbit::Sgp4(propagator) => propagator.period(),
             Orbit::Circular(orbit) => orbit.period(),
         }
     }
@@ -66,7 +66,7 @@ impl Satellite {
     pub fn inertial(&self, wall: Wall) -> Result<Vec3, OrbitError> {
         match &self.orbit {
             Orbit::Circular(orbit) => Ok(orbit.inertial_position(wall)),
-            Orbit::Elements(propagator) => {
+            Orbit::Sgp4(propagator) => {
                 propagator.inertial(wall).map_err(|why| OrbitError { satellite: self.name.clone(), why })
             }
         }
@@ -77,7 +77,7 @@ impl Satellite {
     pub fn whereabouts(&self, moment: &Moment) -> Option<Vec3> {
         let inertial = match &self.orbit {
             Orbit::Circular(orbit) => orbit.inertial_position(moment.wall()),
-            Orbit::Elements(propagator) => propagator.inertial(moment.wall()).ok()?,
+            Orbit::Sgp4(propagator) => propagator.inertial(moment.wall()).ok()?,
         };
         Some(moment.to_earth_fixed(inertial))
     }

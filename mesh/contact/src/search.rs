@@ -11,9 +11,10 @@ use orbweave_model::Wall;
 use std::time::Duration;
 use thiserror::Error;
 
-/// Maximum sampling step. A longer step would make delay ranges less precise.
+/// Maximum interval between the visibility samples of a search. A longer interval would make delay ranges
+/// less precise.
 pub const STEP_MAX: Duration = Duration::from_secs(60);
-/// Maximum number of steps in a search.
+/// Maximum number of sampling steps in a contact window search.
 pub const STEPS_MAX: usize = 1_000_000;
 /// Maximum number of windows that a search returns.
 pub const WINDOWS_MAX: usize = 4_000_000;
@@ -21,15 +22,15 @@ pub const WINDOWS_MAX: usize = 4_000_000;
 /// A search for contact windows over a time span that is sampled at regular steps.
 #[derive(Debug, Clone)]
 pub struct Search {
-    moments: Vec<Moment>,
+    sample_moments: Vec<Moment>,
 }
 
 /// A period in which a satellite is visible from a ground station.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Pass {
-    /// Index of the satellite.
+    /// Index of the satellite in the slice given to [`Search::passes`].
     pub satellite: usize,
-    /// Index of the station.
+    /// Index of the ground station in the slice given to [`Search::passes`].
     pub station: usize,
     /// Time span and delay range of the pass.
     pub window: Window,
@@ -38,9 +39,9 @@ pub struct Pass {
 /// A period in which two satellites have line of sight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Crosslink {
-    /// Index of the first satellite.
+    /// Index of the first satellite in the slice given to [`Search::crosslinks`].
     pub first: usize,
-    /// Index of the second satellite.
+    /// Index of the second satellite in the slice given to [`Search::crosslinks`].
     pub second: usize,
     /// Time span and delay range of the crosslink.
     pub window: Window,
@@ -60,7 +61,7 @@ impl Search {
             return Err(SearchError::Length { length, shortest_pass });
         }
         let walls = (begins.0..ends.0).step_by(step).chain([ends.0]);
-        Ok(Self { moments: walls.map(|wall| Moment::at(Wall(wall))).collect() })
+        Ok(Self { sample_moments: walls.map(|wall| Moment::at(Wall(wall))).collect() })
     }
 
     /// Returns all passes of the satellites over the stations, sorted by satellite, station and time. A
@@ -78,7 +79,7 @@ impl Search {
                 found.extend(window.map(|window| Pass { satellite: i, station, window }));
             };
             let mut previous = None;
-            for moment in &self.moments {
+            for moment in &self.sample_moments {
                 let at = moment.wall().0;
                 let position = satellite.whereabouts(moment);
                 for (j, (station, tracker)) in stations.iter().zip(&mut trackers).enumerate() {
@@ -87,7 +88,7 @@ impl Search {
                         continue;
                     }
                     let range_at = |wall| station.range_if_seen(satellite.whereabouts(&Moment::at(wall))?);
-                    record_pass(j, tracker.sample(previous, at, range, range_at));
+                    record_pass(j, tracker.process_sample(previous, at, range, range_at));
                 }
                 previous = Some(at);
             }
@@ -119,18 +120,18 @@ impl Search {
         let mut trackers = vec![WindowTracker::default(); pairs.len()];
         let mut positions: Vec<Option<Vec3>> = Vec::with_capacity(satellites.len());
         let mut previous = None;
-        for moment in &self.moments {
+        for moment in &self.sample_moments {
             let at = moment.wall().0;
             positions.clear();
             positions.extend(satellites.iter().map(|s| s.whereabouts(moment)));
             let position = |index: usize| positions.get(index).copied().flatten();
             for ((&(first, second), (a, b)), tracker) in pairs.iter().zip(&endpoints).zip(&mut trackers) {
-                let range = range_if_clear(position(first), position(second));
+                let range = range_if_line_of_sight(position(first), position(second));
                 let range_at = |wall| {
                     let moment = Moment::at(wall);
-                    range_if_clear(a.whereabouts(&moment), b.whereabouts(&moment))
+                    range_if_line_of_sight(a.whereabouts(&moment), b.whereabouts(&moment))
                 };
-                let closed = tracker.sample(previous, at, range, range_at);
+                let closed = tracker.process_sample(previous, at, range, range_at);
                 found.extend(closed.map(|window| Crosslink { first, second, window }));
             }
             if found.len() > WINDOWS_MAX {
@@ -147,7 +148,7 @@ impl Search {
     }
 }
 
-fn range_if_clear(a: Option<Vec3>, b: Option<Vec3>) -> Option<f64> {
+fn range_if_line_of_sight(a: Option<Vec3>, b: Option<Vec3>) -> Option<f64> {
     let (a, b) = (a?, b?);
     line_of_sight(a, b).then(|| (b - a).norm())
 }
@@ -156,7 +157,7 @@ fn range_if_clear(a: Option<Vec3>, b: Option<Vec3>) -> Option<f64> {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum SearchError {
     /// `shortest_pass` is less than one second.
-    #[error("the shortest pass to search for is {shortest_pass:?}; give at least one second")]
+    #[error("the minimum pass length of {shortest_pass:?} is too short; give at least one second")]
     Step {
         /// The requested minimum pass length.
         shortest_pass: Duration,
@@ -173,9 +174,9 @@ pub enum SearchError {
         shortest_pass: Duration,
     },
     /// A pair contains a satellite index that is out of range.
-    #[error("a pair refers to satellite {index}, which is not in the list")]
+    #[error("a satellite pair refers to index {index}, which is not in the list of satellites")]
     NoSuchSatellite {
-        /// The invalid index.
+        /// The satellite index that is out of range.
         index: usize,
     },
     /// The search found more than [`WINDOWS_MAX`] windows.

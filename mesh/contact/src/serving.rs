@@ -11,9 +11,10 @@ use std::time::Duration;
 
 /// Interval at which satellites are reassigned to stations.
 pub const REALLOCATION: Duration = Duration::from_secs(15);
-const PERIOD_MS: u64 = 15_000;
-/// Time by which a reallocation precedes a multiple of the period. For example, 12 s is 3 s before 15 s.
-const LEAD_MS: u64 = 3_000;
+const REALLOCATION_PERIOD_MS: u64 = 15_000;
+/// Offset of the satellite reallocation schedule, in milliseconds: each reallocation occurs this long before
+/// a multiple of the 15 s period, for example at 12 s past the minute.
+const REALLOCATION_LEAD_MS: u64 = 3_000;
 
 /// The interval between two satellite reallocations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,9 +27,9 @@ pub struct Allocation {
 
 /// Returns the allocation interval that contains `at`.
 pub fn allocation(at: Wall) -> Allocation {
-    let offset_ms = at.0.saturating_add(LEAD_MS) % PERIOD_MS;
+    let offset_ms = at.0.saturating_add(REALLOCATION_LEAD_MS) % REALLOCATION_PERIOD_MS;
     let begins = Wall(at.0.saturating_sub(offset_ms));
-    Allocation { begins, ends: Wall(at.0.saturating_add(PERIOD_MS - offset_ms)) }
+    Allocation { begins, ends: Wall(at.0.saturating_add(REALLOCATION_PERIOD_MS - offset_ms)) }
 }
 
 /// Returns the index of the satellite that serves `station` during the allocation interval that contains
@@ -49,9 +50,9 @@ pub fn serving(station: &GroundStation, satellites: &[Satellite], at: Wall) -> O
 /// choice. Integer arithmetic keeps the result identical on every machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Spike {
-    /// Extra delay at the moment of reallocation.
+    /// Extra delay at the moment of a satellite reallocation, in microseconds.
     pub peak_us: u32,
-    /// Time after which the extra delay has decayed to zero.
+    /// Time after which the extra delay has decayed to zero, in microseconds.
     pub settles_us: u32,
 }
 

@@ -10,12 +10,12 @@ use thiserror::Error;
 
 /// Maximum number of element sets in one input.
 pub const TLE_SETS_MAX: usize = 100_000;
-const LINE_CHARS: usize = 69;
-const NAME_CHARS_MAX: usize = 64;
+const TLE_LINE_CHARS: usize = 69;
+const SATELLITE_NAME_CHARS_MAX: usize = 64;
 /// Minimum number of numeric fields after the catalogue number for a line to be recognized as part of an
 /// element set.
-const FIELDS_MIN: usize = 5;
-pub(crate) const DAY_NS: i128 = 86_400_000_000_000;
+const NUMERIC_FIELDS_MIN: usize = 5;
+pub(crate) const NANOS_PER_DAY: i128 = 86_400_000_000_000;
 
 /// Mean orbital elements of a satellite, in the units of the TLE format.
 #[derive(Debug, Clone, PartialEq)]
@@ -50,22 +50,23 @@ impl Elements {
         let mut lines = text
             .lines()
             .enumerate()
-            .map(|(i, line)| Line { number: i + 1, text: line.trim_end() })
+            .map(|(i, line)| InputLine { line_number: i + 1, text: line.trim_end() })
             .filter(|line| !line.text.is_empty());
         let mut sets = Vec::new();
         while let Some(line) = lines.next() {
             if sets.len() == TLE_SETS_MAX {
-                return Err(line.error(TleFault::TooMany));
+                return Err(line.to_error(TleFault::TooMany));
             }
-            let (name, first) = match line.guess_line_number() {
+            let (name, first) = match line.guess_element_line_number() {
                 Some('1') => (None, line),
-                Some(_) => return Err(line.error(TleFault::Swapped)),
-                None => {
-                    (Some(line.parse_name()?), lines.next().ok_or(line.error(TleFault::Missing { line: 1 }))?)
-                }
+                Some(_) => return Err(line.to_error(TleFault::Swapped)),
+                None => (
+                    Some(line.parse_satellite_name()?),
+                    lines.next().ok_or(line.to_error(TleFault::Missing { line: 1 }))?,
+                ),
             };
-            let second = lines.next().ok_or(first.error(TleFault::Missing { line: 2 }))?;
-            sets.push(parse_set(name, first, second)?);
+            let second = lines.next().ok_or(first.to_error(TleFault::Missing { line: 2 }))?;
+            sets.push(parse_element_set(name, first, second)?);
         }
         Ok(sets)
     }
@@ -101,10 +102,10 @@ pub enum TleFault {
     /// The input ends in the middle of an element set.
     #[error("is the last line of the input; line {line} of its element set is missing")]
     Missing {
-        /// Number of the missing line: 1 or 2.
+        /// Number of the missing line within the element set: 1 or 2.
         line: u8,
     },
-    /// Line 2 comes before line 1.
+    /// Line 2 of an element set comes before its line 1.
     #[error("is line 2 of an element set, but line 1 must come first: swap the two")]
     Swapped,
     /// Runs of spaces were collapsed, so the columns cannot be identified. Contains the line's length.
@@ -114,7 +115,10 @@ pub enum TleFault {
     )]
     BlanksLost(usize),
     /// The checksum does not match the line.
-    #[error("ends with checksum {found:?}, but its digits give {expected}: it was damaged or changed")]
+    #[error(
+        "ends with checksum {found:?}, but the checksum computed from its digits is {expected}: the line \
+         was damaged or changed"
+    )]
     Checksum {
         /// Checksum character at the end of the line.
         found: char,
@@ -133,7 +137,7 @@ pub enum TleFault {
         /// The invalid contents of the field.
         text: String,
     },
-    /// The two lines have different catalogue numbers.
+    /// The two lines of an element set have different catalogue numbers.
     #[error("belongs to satellite {second}, but the previous line belongs to satellite {first}")]
     OtherSatellite {
         /// Catalogue number in line 1.
@@ -146,18 +150,22 @@ pub enum TleFault {
     TooMany,
 }
 
-fn parse_set(name: Option<String>, first: Line, second: Line) -> Result<Elements, TleError> {
-    first.check('1')?;
-    second.check('2')?;
-    let number = first.catalog_number()?;
-    let other = second.catalog_number()?;
+fn parse_element_set(
+    name: Option<String>,
+    first: InputLine,
+    second: InputLine,
+) -> Result<Elements, TleError> {
+    first.validate_element_line('1')?;
+    second.validate_element_line('2')?;
+    let number = first.parse_catalog_number()?;
+    let other = second.parse_catalog_number()?;
     if number != other {
-        return Err(second.error(TleFault::OtherSatellite { first: number, second: other }));
+        return Err(second.to_error(TleFault::OtherSatellite { first: number, second: other }));
     }
     Ok(Elements {
         name: name.unwrap_or_else(|| number.to_string()),
         catalog_number: number,
-        epoch_ns: first.epoch_ns()?,
+        epoch_ns: first.parse_epoch_ns()?,
         bstar: first.parse_implied_decimal_with_exponent("drag term", 53..61)?,
         inclination_deg: second.parse_decimal("inclination", 8..16, 0.0..180.000_1)?,
         node_deg: second.parse_decimal("right ascension of the node", 17..25, 0.0..360.000_1)?,
@@ -178,63 +186,64 @@ pub(crate) fn checksum(line: &str) -> u8 {
 }
 
 #[derive(Clone, Copy)]
-struct Line<'a> {
-    number: usize,
+struct InputLine<'a> {
+    line_number: usize,
     text: &'a str,
 }
 
-impl Line<'_> {
-    fn error(self, fault: TleFault) -> TleError {
-        TleError { line: self.number, fault }
+impl InputLine<'_> {
+    fn to_error(self, fault: TleFault) -> TleError {
+        TleError { line: self.line_number, fault }
     }
 
     fn is_element_line(self, digit: char) -> bool {
         self.text.strip_prefix(digit).is_some_and(|rest| rest.starts_with(' '))
-            && self.text.chars().count() == LINE_CHARS
+            && self.text.chars().count() == TLE_LINE_CHARS
     }
 
     /// Guesses whether this is line 1 or 2 of an element set, even if its spacing was damaged. Returns `None`
     /// if it may be a name.
-    fn guess_line_number(self) -> Option<char> {
+    fn guess_element_line_number(self) -> Option<char> {
         let mut words = self.text.split_whitespace();
         let digit = words.next().filter(|word| matches!(*word, "1" | "2"))?.chars().next();
         let is_number = words.next()?.bytes().next()?.is_ascii_alphanumeric();
         let numbers = words.filter(|word| word.bytes().any(|b| b.is_ascii_digit())).count();
-        digit.filter(|digit| self.is_element_line(*digit) || is_number && numbers >= FIELDS_MIN)
+        digit.filter(|digit| self.is_element_line(*digit) || is_number && numbers >= NUMERIC_FIELDS_MIN)
     }
 
-    fn parse_name(self) -> Result<String, TleError> {
+    fn parse_satellite_name(self) -> Result<String, TleError> {
         // Some catalogues prefix the name line with the line number 0.
         let name = self.text.strip_prefix("0 ").unwrap_or(self.text).trim();
         match name.chars().count() {
-            1..=NAME_CHARS_MAX => Ok(name.to_owned()),
-            chars => Err(self.error(TleFault::Length(chars))),
+            1..=SATELLITE_NAME_CHARS_MAX => Ok(name.to_owned()),
+            chars => Err(self.to_error(TleFault::Length(chars))),
         }
     }
 
     /// Validates the line's encoding, length, line number and checksum. On success, every column range is in
     /// bounds and on character boundaries.
-    fn check(self, digit: char) -> Result<(), TleError> {
+    fn validate_element_line(self, digit: char) -> Result<(), TleError> {
         if !self.text.is_ascii() {
-            return Err(self.error(TleFault::NotAscii));
+            return Err(self.to_error(TleFault::NotAscii));
         }
-        let guessed_number = self.guess_line_number();
+        let guessed_number = self.guess_element_line_number();
         if digit == '1' && guessed_number == Some('2') {
-            return Err(self.error(TleFault::Swapped));
+            return Err(self.to_error(TleFault::Swapped));
         }
-        if self.text.len() != LINE_CHARS {
-            let spaces_collapsed =
-                guessed_number == Some(digit) && self.text.len() < LINE_CHARS && !self.text.contains("  ");
+        if self.text.len() != TLE_LINE_CHARS {
+            let spaces_collapsed = guessed_number == Some(digit)
+                && self.text.len() < TLE_LINE_CHARS
+                && !self.text.contains("  ");
             let fault = if spaces_collapsed { TleFault::BlanksLost } else { TleFault::Length };
-            return Err(self.error(fault(self.text.len())));
+            return Err(self.to_error(fault(self.text.len())));
         }
         if !self.is_element_line(digit) {
-            return Err(self.error(TleFault::NotLine(if digit == '1' { 1 } else { 2 })));
+            return Err(self.to_error(TleFault::NotLine(if digit == '1' { 1 } else { 2 })));
         }
-        let expected = checksum(&self.text[..LINE_CHARS - 1]);
+        let expected = checksum(&self.text[..TLE_LINE_CHARS - 1]);
         let found = self.text.chars().next_back().unwrap_or(' ');
         if found.to_digit(10) != Some(expected.into()) {
-            return Err(self.error(TleFault::Checksum { found, expected }));
+            return Err(self.to_error(TleFault::Checksum { found, expected }));
         }
         Ok(())
     }
@@ -245,7 +254,7 @@ impl Line<'_> {
 
     fn field_error(self, field: &'static str, columns: Range<usize>) -> TleError {
         let (from, to) = (columns.start + 1, columns.end);
-        self.error(TleFault::Field { field, from, to, text: self.column_text(columns) })
+        self.to_error(TleFault::Field { field, from, to, text: self.column_text(columns) })
     }
 
     fn parse_integer<T: FromStr>(self, field: &'static str, columns: Range<usize>) -> Result<T, TleError> {
@@ -302,7 +311,7 @@ impl Line<'_> {
 
     /// Parses the catalogue number: five digits, or an Alpha-5 letter (10 to 33, skipping I and O) and four
     /// digits.
-    fn catalog_number(self) -> Result<u32, TleError> {
+    fn parse_catalog_number(self) -> Result<u32, TleError> {
         let text = self.column_text(2..7);
         let alpha5 = || {
             let letter = text.chars().next()?;
@@ -318,7 +327,7 @@ impl Line<'_> {
 
     /// Parses the epoch: a two-digit year (57 and above mean 19xx), the day of the year, and an eight-digit
     /// fraction of the day.
-    fn epoch_ns(self) -> Result<i128, TleError> {
+    fn parse_epoch_ns(self) -> Result<i128, TleError> {
         let columns = 18..32;
         let fault = || self.field_error("epoch", columns.clone());
         let year: i128 = self.parse_integer("epoch year", 18..20)?;
@@ -334,6 +343,6 @@ impl Line<'_> {
         // year.
         let leaps = (year - 1_969) / 4;
         let days = (year - 1_970) * 365 + leaps + day - 1;
-        Ok(days * DAY_NS + fraction * (DAY_NS / 100_000_000))
+        Ok(days * NANOS_PER_DAY + fraction * (NANOS_PER_DAY / 100_000_000))
     }
 }

@@ -1,13 +1,13 @@
-//! Formats orbital elements as two TLE lines. Records store elements in this form, even if they were given in
-//! another.
+//! Formats orbital elements as a two-line element set (TLE). Records always store elements as a TLE, even if
+//! they were supplied in another format.
 
 use crate::Elements;
-use crate::tle::{DAY_NS, checksum};
+use crate::tle::{NANOS_PER_DAY, checksum};
 
-/// Resolution of the epoch field: 10⁻⁸ days.
-const EPOCH_UNIT_NS: i128 = DAY_NS / 100_000_000;
+/// Resolution of a TLE's epoch field (10⁻⁸ days), in nanoseconds.
+const EPOCH_UNIT_NS: i128 = NANOS_PER_DAY / 100_000_000;
 /// Years that the two-digit year field can represent.
-const YEARS: std::ops::Range<i128> = 1_970..2_057;
+const REPRESENTABLE_YEARS: std::ops::Range<i128> = 1_970..2_057;
 /// Alpha-5 letters, which replace the first two digits of catalogue numbers from 100,000 upwards.
 const ALPHA5_LETTERS: &[u8] = b"ABCDEFGHJKLMNPQRSTUVWXYZ";
 
@@ -16,11 +16,11 @@ impl Elements {
     /// position by metres. A catalogue number above 339,999 is written as 0, which does not affect
     /// propagation. Returns `None` if a value cannot be represented.
     pub fn lines(&self) -> Option<[String; 2]> {
-        let number = self.catalog_number_field();
+        let number = self.format_catalog_number();
         let line1 = format!(
             "1 {number}U          {}  .00000000  00000-0 {} 0    0",
-            self.epoch_field()?,
-            self.drag_field()?
+            self.format_epoch()?,
+            self.format_drag_term()?
         );
         let eccentricity = format!("{:.7}", self.eccentricity);
         let line2 = format!(
@@ -37,7 +37,7 @@ impl Elements {
         Elements::parse_all(&lines.join("\n")).is_ok().then_some(lines)
     }
 
-    fn catalog_number_field(&self) -> String {
+    fn format_catalog_number(&self) -> String {
         let (tens, rest) = (self.catalog_number / 10_000, self.catalog_number % 10_000);
         let letter = (tens as usize).checked_sub(10).and_then(|at| ALPHA5_LETTERS.get(at));
         match letter {
@@ -48,10 +48,10 @@ impl Elements {
     }
 
     /// Formats the epoch as a two-digit year, the day of the year, and a fraction of the day.
-    fn epoch_field(&self) -> Option<String> {
+    fn format_epoch(&self) -> Option<String> {
         let units = (self.epoch_ns + EPOCH_UNIT_NS / 2).div_euclid(EPOCH_UNIT_NS);
         let (mut day, fraction) = (units.div_euclid(100_000_000), units.rem_euclid(100_000_000));
-        for year in YEARS {
+        for year in REPRESENTABLE_YEARS {
             // Every fourth year in this range is a leap year.
             let days = if year % 4 == 0 { 366 } else { 365 };
             if (0..days).contains(&day) {
@@ -63,7 +63,7 @@ impl Elements {
     }
 
     /// Formats the drag term as five digits with an implied leading decimal point, and a base-10 exponent.
-    fn drag_field(&self) -> Option<String> {
+    fn format_drag_term(&self) -> Option<String> {
         let scientific = format!("{:.4e}", self.bstar.abs());
         let (digits, exponent) = scientific.split_once('e')?;
         let exponent = exponent.parse::<i32>().ok()? + 1;

@@ -3,7 +3,8 @@
 use crate::light::{DelayRange, LIGHT_KM_S};
 use orbweave_model::Wall;
 
-/// Maximum distance by which each edge of a computed window lies inside the true window.
+/// Precision of a computed contact window, in milliseconds: each edge lies at most this far inside the true
+/// window.
 pub const EDGE_MS: u64 = 500;
 /// Margin added to a delay range to cover the interpolation error between samples.
 const DELAY_MARGIN_US: f64 = 1.0;
@@ -11,38 +12,41 @@ const DELAY_MARGIN_US: f64 = 1.0;
 /// A time span in which two nodes have line of sight, with the range of signal delays during it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Window {
-    /// Start time.
+    /// Time at which the window opens.
     pub begins: Wall,
-    /// End time.
+    /// Time at which the window closes.
     pub ends: Wall,
     /// Bounds on the one-way delay of any signal sent during the window.
     pub delay: DelayRange,
 }
 
-/// Tracks the visibility of one pair over samples in time order, and emits each window when it closes.
+/// Builds the contact windows of one pair of endpoints from visibility samples in time order, and returns
+/// each window when it closes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WindowTracker(Option<OpenWindow>);
 
 #[derive(Debug, Clone)]
 struct OpenWindow {
     start_ms: u64,
-    /// The sample before `last`. Each sample is a time and a squared range.
-    previous: Option<(u64, f64)>,
-    last: (u64, f64),
+    /// The second most recent visibility sample, as a time in milliseconds and a squared range.
+    previous_sample: Option<(u64, f64)>,
+    last_sample: (u64, f64),
     min_range_squared: f64,
     max_range_squared: f64,
 }
 
 impl WindowTracker {
-    /// Returns whether the pair was visible at the last sample.
+    /// Returns whether a contact window is open, meaning that the two endpoints could see each other at the
+    /// last sample.
     pub(crate) fn is_open(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Processes the sample at time `at`, and returns the window if it has just closed. `range` is `Some` if
-    /// the pair is visible. `previous` is the time of the preceding sample, and `range_at` computes the range
-    /// at any time between the two.
-    pub(crate) fn sample(
+    /// Processes the visibility sample at time `at`, and returns the contact window if it has just closed.
+    /// `range` is the distance between the two endpoints, or `None` if they cannot see each other. `previous`
+    /// is the time of the preceding sample, and `range_at` computes the range at any time between the two
+    /// samples.
+    pub(crate) fn process_sample(
         &mut self,
         previous: Option<u64>,
         at: u64,
@@ -53,21 +57,21 @@ impl WindowTracker {
             (None, None) => None,
             (None, Some(range)) => {
                 let edge = match previous {
-                    Some(hidden_at) => bisect_edge(hidden_at, (at, range), &mut range_at),
+                    Some(hidden_at) => bisect_window_edge(hidden_at, (at, range), &mut range_at),
                     None => (at, range),
                 };
                 let mut open = OpenWindow::new(edge);
-                open.push((at, range));
+                open.add_sample((at, range));
                 self.0 = Some(open);
                 None
             }
             (Some(open), Some(range)) => {
-                open.push((at, range));
+                open.add_sample((at, range));
                 None
             }
             (Some(open), None) => {
-                let visible = (open.last.0, open.last.1.sqrt());
-                open.push(bisect_edge(at, visible, &mut range_at));
+                let visible = (open.last_sample.0, open.last_sample.1.sqrt());
+                open.add_sample(bisect_window_edge(at, visible, &mut range_at));
                 self.close()
             }
         }
@@ -81,9 +85,9 @@ impl WindowTracker {
             min_us: (us(open.min_range_squared) - DELAY_MARGIN_US).floor() as u64,
             max_us: (us(open.max_range_squared) + DELAY_MARGIN_US).ceil() as u64,
         };
-        (open.start_ms < open.last.0).then_some(Window {
+        (open.start_ms < open.last_sample.0).then_some(Window {
             begins: Wall(open.start_ms),
-            ends: Wall(open.last.0),
+            ends: Wall(open.last_sample.0),
             delay,
         })
     }
@@ -94,27 +98,29 @@ impl OpenWindow {
         let range2 = range * range;
         Self {
             start_ms: at,
-            previous: None,
-            last: (at, range2),
+            previous_sample: None,
+            last_sample: (at, range2),
             min_range_squared: range2,
             max_range_squared: range2,
         }
     }
 
-    fn push(&mut self, (at, range): (u64, f64)) {
-        if at <= self.last.0 {
+    fn add_sample(&mut self, (at, range): (u64, f64)) {
+        if at <= self.last_sample.0 {
             return;
         }
         let next = (at, range * range);
-        self.include(next.1);
-        if let Some(extremum) = self.previous.and_then(|before| parabola_extremum(before, self.last, next)) {
-            self.include(extremum);
+        self.extend_range_bounds(next.1);
+        if let Some(extremum) =
+            self.previous_sample.and_then(|before| parabola_extremum(before, self.last_sample, next))
+        {
+            self.extend_range_bounds(extremum);
         }
-        self.previous = Some(self.last);
-        self.last = next;
+        self.previous_sample = Some(self.last_sample);
+        self.last_sample = next;
     }
 
-    fn include(&mut self, range2: f64) {
+    fn extend_range_bounds(&mut self, range2: f64) {
         self.min_range_squared = self.min_range_squared.min(range2);
         self.max_range_squared = self.max_range_squared.max(range2);
     }
@@ -134,7 +140,7 @@ fn parabola_extremum(a: (u64, f64), b: (u64, f64), c: (u64, f64)) -> Option<f64>
 
 /// Bisects between a hidden and a visible time to find the edge of a window, to within `EDGE_MS`. Returns the
 /// visible sample nearest to the edge.
-fn bisect_edge(
+fn bisect_window_edge(
     mut hidden_at: u64,
     mut visible: (u64, f64),
     range_at: &mut impl FnMut(Wall) -> Option<f64>,

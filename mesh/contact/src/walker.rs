@@ -49,7 +49,7 @@ impl Walker {
     /// Returns all satellites, plane by plane. Each has the index `plane * satellites_per_plane + slot` and
     /// the name `name-plane-slot`.
     pub fn satellites(&self) -> Result<Vec<Satellite>, WalkerError> {
-        self.check()?;
+        self.validate()?;
         let (planes, slots) = (self.planes, self.satellites_per_plane);
         Ok((0..planes)
             .flat_map(|plane| (0..slots).map(move |slot| (plane, slot)))
@@ -59,9 +59,14 @@ impl Walker {
 
     /// Returns the satellite at a zero-based plane and slot.
     pub fn satellite(&self, plane: u32, slot: u32) -> Result<Satellite, WalkerError> {
-        self.check()?;
+        self.validate()?;
         let invalid = |parameter, value: u32, expected| {
-            Err(WalkerError { shell: self.name.clone(), parameter, value: value.to_string(), expected })
+            Err(WalkerError {
+                shell_name: self.name.clone(),
+                parameter,
+                value: value.to_string(),
+                expected_range: expected,
+            })
         };
         if plane >= self.planes {
             return invalid("plane of a satellite", plane, "less than the number of planes");
@@ -82,12 +87,12 @@ impl Walker {
         let latitude = TAU * f64::from(slot) / slots
             + TAU * f64::from(self.phasing) * f64::from(plane) / (planes * slots);
         let orbit = CircularOrbit::new(self.epoch, self.altitude_km, self.inclination_deg, node, latitude);
-        Satellite::circular(format!("{}-{plane:02}-{slot:02}", self.name), orbit)
+        Satellite::from_circular_orbit(format!("{}-{plane:02}-{slot:02}", self.name), orbit)
     }
 
-    pub(crate) fn check(&self) -> Result<(), WalkerError> {
+    pub(crate) fn validate(&self) -> Result<(), WalkerError> {
         let invalid = |parameter, value: String, expected| {
-            Err(WalkerError { shell: self.name.clone(), parameter, value, expected })
+            Err(WalkerError { shell_name: self.name.clone(), parameter, value, expected_range: expected })
         };
         let total = u64::from(self.planes) * u64::from(self.satellites_per_plane);
         if total == 0 || total > SHELL_MAX as u64 {
@@ -108,10 +113,10 @@ impl Walker {
 
 /// An error for an invalid shell parameter or satellite index.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("shell {shell:?}: {parameter} is {value}; give a number {expected}")]
+#[error("shell {shell_name:?}: {parameter} is {value}; give a number {expected_range}")]
 pub struct WalkerError {
-    shell: String,
+    shell_name: String,
     parameter: &'static str,
     value: String,
-    expected: &'static str,
+    expected_range: &'static str,
 }

@@ -1,51 +1,55 @@
-//! Converts between link time and the wall time used for orbit calculations.
+//! Converts between link time (the emulator's monotonic clock) and the wall time used for orbit calculations.
 
 use orbweave_model::{Mono, Wall};
 use std::time::Duration;
 
-/// Default wall time at link time zero.
+/// Default wall-clock time at which a link emulation starts, that is, at which the emulator's monotonic clock
+/// reads zero.
 pub const BEGIN: Wall = Wall(1_800_000_000_000);
 
-/// Maps link time to the wall time used for orbit calculations. Orbit time can be accelerated, so that a
-/// 90-minute orbit takes 90 seconds, for example, while packet delays stay the same.
+/// A clock that maps link time (the emulator's monotonic clock) to the wall time used for orbit calculations.
+/// Orbit time can be accelerated, so that a 90-minute orbit takes 90 seconds, for example, while packet
+/// delays stay the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SkyClock {
-    start: Mono,
-    start_wall: Wall,
-    speed: u32,
+    start_link_time: Mono,
+    start_orbit_time: Wall,
+    speed_factor: u32,
 }
 
 impl SkyClock {
-    /// Creates a clock that reads the given wall time at link time zero, and runs at normal speed.
+    /// Creates a clock that starts at `start_orbit_time` when the emulator's monotonic clock reads zero, and runs
+    /// at normal speed.
     pub const fn beginning(start_wall: Wall) -> Self {
-        Self { start: Mono(0), start_wall, speed: 1 }
+        Self { start_link_time: Mono(0), start_orbit_time: start_wall, speed_factor: 1 }
     }
 
-    /// Creates a clock for links whose time is wall time since 1970. Orbit time equals wall time at `start`,
-    /// and then runs `speed` times as fast.
+    /// Creates an accelerated clock for an emulator that measures time from the Unix epoch. The time used for
+    /// orbit calculations equals real time at `start`, and then runs `speed` times as fast.
     pub fn scaled(start: Wall, speed: u32) -> Self {
-        Self { start: mono_of(start), start_wall: start, speed: speed.max(1) }
+        Self { start_link_time: mono_of(start), start_orbit_time: start, speed_factor: speed.max(1) }
     }
 
-    /// Returns the orbit time at link time `at`.
+    /// Converts `at`, a time on the emulator's monotonic clock, to the wall time used for orbit calculations.
     pub fn wall(&self, at: Mono) -> Wall {
-        self.start_wall + at.since(self.start).saturating_mul(self.speed)
+        self.start_orbit_time + at.since(self.start_link_time).saturating_mul(self.speed_factor)
     }
 
-    /// Returns the link time at which the orbit time is `wall`. Times before the clock's start are clamped to
-    /// the start.
+    /// Converts `wall`, a time used for orbit calculations, to a time on the emulator's monotonic clock.
+    /// Times before this clock's start are clamped to the start.
     pub fn mono(&self, wall: Wall) -> Mono {
-        let ms = wall.0.saturating_sub(self.start_wall.0);
-        self.start + Duration::from_millis(ms) / self.speed
+        let ms = wall.0.saturating_sub(self.start_orbit_time.0);
+        self.start_link_time + Duration::from_millis(ms) / self.speed_factor
     }
 
-    /// Returns the orbit time that passes during `real` link time.
+    /// Multiplies `real` by this clock's speed factor, which gives the simulated orbit time that passes
+    /// during that real duration.
     pub fn stretched(&self, real: Duration) -> Duration {
-        real.saturating_mul(self.speed)
+        real.saturating_mul(self.speed_factor)
     }
 }
 
-/// Converts wall time to link time, for links that count time from 1970.
+/// Converts wall time to the emulator's monotonic time, for emulators that measure time from the Unix epoch.
 pub fn mono_of(wall: Wall) -> Mono {
     Mono(wall.0.saturating_mul(1_000_000))
 }

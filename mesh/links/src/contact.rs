@@ -9,7 +9,7 @@ use std::time::Duration;
 pub struct Contacts {
     windows: Vec<(Mono, Mono)>,
     /// Period in nanoseconds after which the windows repeat, or `None` if they do not repeat.
-    period: Option<u64>,
+    period_ns: Option<u64>,
 }
 
 impl Contacts {
@@ -24,7 +24,7 @@ impl Contacts {
                 _ => merged.push((start, end)),
             }
         }
-        Self { windows: merged, period: None }
+        Self { windows: merged, period_ns: None }
     }
 
     /// Repeats the schedule with the given period, both forwards and backwards in time.
@@ -37,7 +37,7 @@ impl Contacts {
             [(Mono(start), Mono(start + length - rest)), (Mono(0), Mono(rest))]
         };
         let windows = self.windows.into_iter().flat_map(within).collect();
-        Self { period: Some(period), ..Self::new(windows) }
+        Self { period_ns: Some(period), ..Self::new(windows) }
     }
 
     /// Returns whether the link is open at time `at`.
@@ -50,7 +50,7 @@ impl Contacts {
     pub fn opens(&self, at: Mono) -> Mono {
         let (period_start, offset) = self.split_at_period(at);
         let next = self.windows.partition_point(|(_, end)| *end <= offset);
-        let first = self.windows.first().zip(self.period);
+        let first = self.windows.first().zip(self.period_ns);
         match (self.windows.get(next), first) {
             (Some((start, _)), _) => Mono(period_start.saturating_add(offset.max(*start).0)),
             (None, Some(((start, _), period))) => {
@@ -66,7 +66,7 @@ impl Contacts {
         let next = self.windows.partition_point(|(_, end)| *end <= offset);
         let (_, end) = self.windows.get(next).filter(|(start, _)| *start <= offset)?;
         // A contact that reaches the end of a period continues into the next one.
-        let carry_over = match (self.period, self.windows.first()) {
+        let carry_over = match (self.period_ns, self.windows.first()) {
             (Some(period), Some((Mono(0), rest))) if end.0 == period => {
                 if rest.0 == period {
                     return None;
@@ -80,7 +80,7 @@ impl Contacts {
 
     /// Returns the start of the period that contains `at`, and the offset of `at` within it.
     fn split_at_period(&self, at: Mono) -> (u64, Mono) {
-        let offset = self.period.map_or(at.0, |period| at.0 % period);
+        let offset = self.period_ns.map_or(at.0, |period| at.0 % period);
         (at.0 - offset, Mono(offset))
     }
 
@@ -100,23 +100,23 @@ pub trait DelayAt: Debug + Send + Sync {
 /// its last entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DelayTable {
-    step: Duration,
-    micros: Vec<u32>,
+    sample_interval: Duration,
+    delays_us: Vec<u32>,
 }
 
 impl DelayTable {
     /// Creates a table from one delay per `step`, in microseconds.
     pub fn new(step: Duration, micros: Vec<u32>) -> Self {
-        Self { step: step.max(Duration::from_nanos(1)), micros }
+        Self { sample_interval: step.max(Duration::from_nanos(1)), delays_us: micros }
     }
 }
 
 impl DelayAt for DelayTable {
     fn delay_at(&self, at: Mono) -> Duration {
-        let step = self.step.as_nanos() as u64;
-        let count = self.micros.len() as u64;
+        let step = self.sample_interval.as_nanos() as u64;
+        let count = self.delays_us.len() as u64;
         let Some(cell) = (at.0 / step).checked_rem(count) else { return Duration::ZERO };
-        let (a, b) = (self.micros[cell as usize], self.micros[((cell + 1) % count) as usize]);
+        let (a, b) = (self.delays_us[cell as usize], self.delays_us[((cell + 1) % count) as usize]);
         let (a, b) = (i128::from(a) * 1_000, i128::from(b) * 1_000);
         let nanos = a + (b - a) * i128::from(at.0 % step) / i128::from(step);
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))

@@ -30,13 +30,13 @@ impl Dice {
 
     /// Derives an independent generator for `label`, without advancing this one.
     pub const fn child(self, label: u64) -> Self {
-        Self(mix(self.0 ^ mix(label.wrapping_add(0x6a09_e667_f3bc_c909))))
+        Self(splitmix64_mix(self.0 ^ splitmix64_mix(label.wrapping_add(0x6a09_e667_f3bc_c909))))
     }
 
     /// Returns 64 random bits.
     pub fn roll(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mix(self.0)
+        splitmix64_mix(self.0)
     }
 
     /// Returns a random number below `n`, or 0 if `n` is 0.
@@ -94,7 +94,7 @@ impl Dice {
     }
 }
 
-const fn mix(x: u64) -> u64 {
+const fn splitmix64_mix(x: u64) -> u64 {
     let x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     x ^ (x >> 31)

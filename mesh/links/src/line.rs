@@ -6,9 +6,9 @@ use orbweave_model::Mono;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Maximum configurable delay.
+/// Maximum configurable delay, jitter or reordering delay of a link, in milliseconds.
 const DELAY_MAX_MS: u64 = 3_600_000;
-const MILLION: u32 = 1_000_000;
+const PPM_MAX: u32 = 1_000_000;
 
 /// The result of a validation. An error contains the name of the invalid field and the reason.
 pub type Checked = Result<(), (&'static str, String)>;
@@ -18,14 +18,16 @@ pub type Checked = Result<(), (&'static str, String)>;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct LinkLine {
-    /// Selects the links between every pair of these nodes, in both directions. A single node selects all of
-    /// its links.
+    /// Node names that select the links to configure: the links between every pair of these nodes, in both
+    /// directions. A single name selects all links of that node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub between: Vec<String>,
-    /// Selects one direction: the links from these nodes, or from all nodes if empty.
+    /// Names of the sending nodes whose outgoing links are configured, in that direction only. Empty means
+    /// any sender.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub from: Vec<String>,
-    /// Selects one direction: the links to these nodes, or to all nodes if empty.
+    /// Names of the receiving nodes whose incoming links are configured, in that direction only. Empty means
+    /// any receiver.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub to: Vec<String>,
     /// Preset that provides the defaults for the other fields.
@@ -88,8 +90,8 @@ impl LinkLine {
         ];
         let ms =
             [("delay-ms", self.delay_ms), ("jitter-ms", self.jitter_ms), ("reorder-ms", self.reorder_ms)];
-        if let Some((field, Some(ppm))) = ppm.into_iter().find(|(_, ppm)| *ppm > Some(MILLION)) {
-            return Err((field, format!("{ppm} is more than one million")));
+        if let Some((field, Some(ppm))) = ppm.into_iter().find(|(_, ppm)| *ppm > Some(PPM_MAX)) {
+            return Err((field, format!("{ppm} ppm exceeds the maximum of one million")));
         }
         if let Some((field, Some(ms))) = ms.into_iter().find(|(_, ms)| *ms > Some(DELAY_MAX_MS)) {
             return Err((field, format!("{ms} ms exceeds the maximum of {DELAY_MAX_MS}")));
@@ -198,8 +200,8 @@ impl WeatherLine {
             ("duplicate-ppm", self.duplicate_ppm),
             ("reorder-ppm", self.reorder_ppm),
         ];
-        match parts.into_iter().find(|(_, ppm)| *ppm > MILLION) {
-            Some((field, ppm)) => Err((field, format!("{ppm} is more than one million"))),
+        match parts.into_iter().find(|(_, ppm)| *ppm > PPM_MAX) {
+            Some((field, ppm)) => Err((field, format!("{ppm} ppm exceeds the maximum of one million"))),
             None if self.reorder_ms > DELAY_MAX_MS => {
                 Err(("reorder-ms", format!("{} ms exceeds the maximum of {DELAY_MAX_MS}", self.reorder_ms)))
             }

@@ -2,21 +2,21 @@
 
 use crate::dice::Dice;
 use crate::lookup::Lookup;
-use crate::meter::PACKET_BYTES;
+use crate::meter::QUIC_PACKET_BYTES;
 use crate::{Care, Loss, Meter, Parcel, Route, Topology, Weather};
 use orbweave_model::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Maximum number of retransmission rounds, after which a message counts as delivered. A link with 100 % loss
-/// therefore delays a stream, but does not block it forever.
+/// Maximum number of simulated retransmission rounds for a stream message, after which the message counts as
+/// delivered. A link with 100 % loss therefore delays a stream, but does not block it forever.
 const RETRANSMISSION_ROUNDS_MAX: u32 = 12;
 /// Maximum time before a receiver sends an acknowledgement (the default in RFC 9000).
-const ACK_DELAY: Duration = Duration::from_millis(25);
+const ACK_DELAY_MAX: Duration = Duration::from_millis(25);
 
 /// The state of one direction of a link, created on first use.
 #[derive(Debug)]
-struct Direction {
+struct LinkDirection {
     route: Route,
     rng: Dice,
     /// Time at which the sender finishes transmitting all queued bytes.
@@ -25,15 +25,16 @@ struct Direction {
     last_datagram_arrival: Mono,
     /// Arrival time of the latest ordered message.
     last_ordered_arrival: Mono,
-    epoch: u32,
-    /// Sequence number of the next ordered message. `in_flight` counts the ordered messages still in transit.
+    connection_epoch: u32,
+    /// Sequence number of the next ordered message.
     next_sequence: u32,
-    in_flight: u32,
+    ordered_in_flight_count: u32,
     /// Whether the link is in a loss burst.
-    in_burst: bool,
-    /// Number of active cuts of this direction.
-    cuts: u32,
-    /// Whether any ordered message is stalled, in which case later ones must wait behind it.
+    is_in_loss_burst: bool,
+    /// Number of cuts (injected link failures) that currently block this direction.
+    cut_count: u32,
+    /// Whether a link cut has held back an ordered message, in which case later ordered messages must wait
+    /// behind it.
     is_stalled: bool,
 }
 
@@ -42,9 +43,10 @@ struct Direction {
 pub struct Links<P> {
     rng: Dice,
     topology: Box<dyn Topology>,
-    directions: Lookup<(u32, u32), Direction>,
-    /// Ordered messages that are blocked by a cut, and are resent when it is removed.
-    stalled: BTreeMap<(u32, u32), Vec<Parcel<P>>>,
+    directions: Lookup<(u32, u32), LinkDirection>,
+    /// Ordered messages that are held back by a link cut, by sender and receiver. They are resent when the
+    /// cut is removed.
+    stalled_messages: BTreeMap<(u32, u32), Vec<Parcel<P>>>,
     cut_directions: BTreeSet<(u32, u32)>,
     /// Impairments applied to every link, in addition to those of its model.
     pub weather: Weather,
@@ -59,7 +61,7 @@ impl<P: Clone> Links<P> {
             rng: Dice::new(seed),
             topology: Box::new(topology),
             directions: Lookup::default(),
-            stalled: BTreeMap::new(),
+            stalled_messages: BTreeMap::new(),
             cut_directions: BTreeSet::new(),
             weather: Weather::default(),
             meter: Meter::default(),
@@ -82,13 +84,13 @@ impl<P: Clone> Links<P> {
         let (from, to) = (parcel.from, parcel.to);
         let direction =
             Self::get_or_insert_direction(&mut self.directions, &*self.topology, self.rng, from, to);
-        parcel.epoch = direction.epoch;
+        parcel.connection_epoch = direction.connection_epoch;
         if parcel.care == Care::Ordered {
-            parcel.sequence = direction.next_sequence;
+            parcel.sequence_number = direction.next_sequence;
             direction.next_sequence += 1;
-            if direction.cuts > 0 || direction.is_stalled {
+            if direction.cut_count > 0 || direction.is_stalled {
                 direction.is_stalled = true;
-                self.stalled.entry((from, to)).or_default().push(parcel);
+                self.stalled_messages.entry((from, to)).or_default().push(parcel);
                 return;
             }
         }
@@ -120,7 +122,7 @@ impl<P: Clone> Links<P> {
             }
             Care::Ordered => {
                 let (retransmission_delay, packets) =
-                    direction.retransmissions(&weather, sent_at, parcel.bytes);
+                    direction.simulate_retransmissions(&weather, sent_at, parcel.bytes);
                 if packets > 0 {
                     self.meter.count_retransmissions(direction.route.model.class, from, packets);
                 }
@@ -128,7 +130,7 @@ impl<P: Clone> Links<P> {
                 let at = (direction.sample_arrival(departure) + retransmission_delay)
                     .max(direction.last_ordered_arrival);
                 direction.last_ordered_arrival = at;
-                direction.in_flight += 1;
+                direction.ordered_in_flight_count += 1;
                 on_arrival(at, parcel);
             }
         }
@@ -148,56 +150,61 @@ impl<P: Clone> Links<P> {
         let key = (parcel.from, parcel.to);
         let direction = self.directions.get_mut(&key)?;
         if parcel.care == Care::Lossy {
-            return (direction.cuts == 0).then_some(parcel);
+            return (direction.cut_count == 0).then_some(parcel);
         }
-        if direction.epoch != parcel.epoch {
+        if direction.connection_epoch != parcel.connection_epoch {
             return None;
         }
-        direction.in_flight -= 1;
-        if direction.cuts == 0 && !direction.is_stalled {
+        direction.ordered_in_flight_count -= 1;
+        if direction.cut_count == 0 && !direction.is_stalled {
             return Some(parcel);
         }
         direction.is_stalled = true;
-        self.stalled.entry(key).or_default().push(parcel);
-        self.release_stalled(now, key, on_arrival);
+        self.stalled_messages.entry(key).or_default().push(parcel);
+        self.resend_stalled_messages(now, key, on_arrival);
         None
     }
 
     /// Blocks all traffic from `from` to `to`, without affecting the reverse direction. Cuts are counted, and
     /// each needs its own [`Links::mend`].
     pub fn cut(&mut self, from: u32, to: u32) {
-        self.direction_mut(from, to).cuts += 1;
+        self.direction_mut(from, to).cut_count += 1;
         self.cut_directions.insert((from, to));
     }
 
-    /// Removes one cut. After the last cut is removed, traffic flows again and stalled stream messages are
-    /// resent.
+    /// Undoes one [`Links::cut`] of the direction from `from` to `to`. After the last cut is removed, traffic
+    /// flows again and stalled stream messages are resent.
     pub fn mend(&mut self, now: Mono, from: u32, to: u32, on_arrival: impl FnMut(Mono, Parcel<P>)) {
         let direction = self.direction_mut(from, to);
-        direction.cuts = direction.cuts.saturating_sub(1);
-        if direction.cuts == 0 {
+        direction.cut_count = direction.cut_count.saturating_sub(1);
+        if direction.cut_count == 0 {
             self.cut_directions.remove(&(from, to));
-            self.release_stalled(now, (from, to), on_arrival);
+            self.resend_stalled_messages(now, (from, to), on_arrival);
         }
     }
 
     /// Removes all cuts from all links.
     pub fn mend_all(&mut self, now: Mono, mut on_arrival: impl FnMut(Mono, Parcel<P>)) {
         for (from, to) in std::mem::take(&mut self.cut_directions) {
-            self.direction_mut(from, to).cuts = 0;
-            self.release_stalled(now, (from, to), &mut on_arrival);
+            self.direction_mut(from, to).cut_count = 0;
+            self.resend_stalled_messages(now, (from, to), &mut on_arrival);
         }
     }
 
     /// Resends stalled messages in order, once the direction has no cuts and no earlier message is in flight.
-    fn release_stalled(&mut self, now: Mono, key: (u32, u32), mut on_arrival: impl FnMut(Mono, Parcel<P>)) {
+    fn resend_stalled_messages(
+        &mut self,
+        now: Mono,
+        key: (u32, u32),
+        mut on_arrival: impl FnMut(Mono, Parcel<P>),
+    ) {
         let Some(direction) = self.directions.get_mut(&key) else { return };
-        if direction.cuts > 0 || direction.in_flight > 0 {
+        if direction.cut_count > 0 || direction.ordered_in_flight_count > 0 {
             return;
         }
         direction.is_stalled = false;
-        let mut stalled = self.stalled.remove(&key).unwrap_or_default();
-        stalled.sort_by_key(|parcel| parcel.sequence);
+        let mut stalled = self.stalled_messages.remove(&key).unwrap_or_default();
+        stalled.sort_by_key(|parcel| parcel.sequence_number);
         for parcel in stalled {
             self.send(now, parcel, &mut on_arrival);
         }
@@ -206,7 +213,7 @@ impl<P: Clone> Links<P> {
     /// Returns whether messages can pass in both directions at time `now`.
     pub fn passes(&self, now: Mono, a: u32, b: u32) -> bool {
         [(a, b), (b, a)].iter().all(|key| match self.directions.get(key) {
-            Some(direction) => direction.cuts == 0 && direction.route.model.is_open(now),
+            Some(direction) => direction.cut_count == 0 && direction.route.model.is_open(now),
             None => self.topology.route(key.0, key.1).model.is_open(now),
         })
     }
@@ -231,11 +238,11 @@ impl<P: Clone> Links<P> {
     pub fn reset(&mut self, a: u32, b: u32) {
         for (from, to) in [(a, b), (b, a)] {
             if let Some(direction) = self.directions.get_mut(&(from, to)) {
-                direction.epoch = direction.epoch.wrapping_add(1);
+                direction.connection_epoch = direction.connection_epoch.wrapping_add(1);
                 direction.last_ordered_arrival = Mono(0);
-                (direction.in_flight, direction.is_stalled) = (0, false);
+                (direction.ordered_in_flight_count, direction.is_stalled) = (0, false);
             }
-            self.stalled.remove(&(from, to));
+            self.stalled_messages.remove(&(from, to));
         }
     }
 
@@ -249,34 +256,34 @@ impl<P: Clone> Links<P> {
         self.topology.route(from, to)
     }
 
-    fn direction_mut(&mut self, from: u32, to: u32) -> &mut Direction {
+    fn direction_mut(&mut self, from: u32, to: u32) -> &mut LinkDirection {
         Self::get_or_insert_direction(&mut self.directions, &*self.topology, self.rng, from, to)
     }
 
     fn get_or_insert_direction<'a>(
-        directions: &'a mut Lookup<(u32, u32), Direction>,
+        directions: &'a mut Lookup<(u32, u32), LinkDirection>,
         topology: &dyn Topology,
         rng: Dice,
         from: u32,
         to: u32,
-    ) -> &'a mut Direction {
-        directions.get_or_insert_with((from, to), || Direction {
+    ) -> &'a mut LinkDirection {
+        directions.get_or_insert_with((from, to), || LinkDirection {
             route: topology.route(from, to),
             rng: rng.child((u64::from(from) << 32) | u64::from(to)),
             busy_until: Mono(0),
             last_datagram_arrival: Mono(0),
             last_ordered_arrival: Mono(0),
-            epoch: 0,
+            connection_epoch: 0,
             next_sequence: 0,
-            in_flight: 0,
-            in_burst: false,
-            cuts: 0,
+            ordered_in_flight_count: 0,
+            is_in_loss_burst: false,
+            cut_count: 0,
             is_stalled: false,
         })
     }
 }
 
-impl Direction {
+impl LinkDirection {
     /// Queues a message for transmission and returns the time at which it is fully sent. Returns `None` for a
     /// datagram if the queue is full.
     fn enqueue(&mut self, now: Mono, care: Care, bytes: u64) -> Option<Mono> {
@@ -306,9 +313,9 @@ impl Direction {
         let Loss { independent_ppm, burst } = self.route.model.loss;
         let mut ppm = independent_ppm.saturating_add(weather.loss_ppm);
         if let Some(burst) = burst {
-            let transition_ppm = if self.in_burst { burst.leave_ppm } else { burst.enter_ppm };
-            self.in_burst ^= self.rng.chance(transition_ppm);
-            if self.in_burst {
+            let transition_ppm = if self.is_in_loss_burst { burst.leave_ppm } else { burst.enter_ppm };
+            self.is_in_loss_burst ^= self.rng.chance(transition_ppm);
+            if self.is_in_loss_burst {
                 ppm = ppm.saturating_add(burst.loss_ppm);
             }
         }
@@ -317,12 +324,12 @@ impl Direction {
 
     /// Simulates packet loss for a stream message, and returns the added delay and the number of
     /// retransmitted packets. Each round of losses costs one round trip plus the acknowledgement delay.
-    fn retransmissions(&mut self, weather: &Weather, now: Mono, bytes: u32) -> (Duration, u64) {
+    fn simulate_retransmissions(&mut self, weather: &Weather, now: Mono, bytes: u32) -> (Duration, u64) {
         let is_lossless = self.route.model.loss == Loss::NONE && weather.loss_ppm == 0;
         if is_lossless {
             return (Duration::ZERO, 0);
         }
-        let mut missing = u64::from(bytes).div_ceil(PACKET_BYTES).max(1);
+        let mut missing = u64::from(bytes).div_ceil(QUIC_PACKET_BYTES).max(1);
         let (mut rounds, mut retransmitted) = (0, 0);
         while rounds < RETRANSMISSION_ROUNDS_MAX {
             missing = (0..missing).filter(|_| self.sample_loss(weather)).count() as u64;
@@ -332,6 +339,6 @@ impl Direction {
             rounds += 1;
             retransmitted += missing;
         }
-        ((self.mean_delay(now) * 2 + ACK_DELAY) * rounds, retransmitted)
+        ((self.mean_delay(now) * 2 + ACK_DELAY_MAX) * rounds, retransmitted)
     }
 }

@@ -3,11 +3,12 @@
 use orbweave_model::{Hash, NodeId};
 
 /// Marker for an empty bucket.
-const EMPTY: u32 = u32::MAX;
+const EMPTY_BUCKET: u32 = u32::MAX;
 /// Odd multiplier with well-mixed bits, used to hash keys.
 const HASH_MULTIPLIER: u64 = 0xf135_7aea_2e62_a9c5;
 
-/// A key of a [`Lookup`]. Keys are hashes or small numbers, and must not be chosen by an attacker.
+/// A type that can be the key of a [`Lookup`] map. Keys are hashes or small numbers, and must not be chosen
+/// by an attacker.
 pub trait Key: Copy + Eq {
     /// Returns a hash whose high bits differ between keys.
     fn spread(&self) -> u64;
@@ -65,7 +66,7 @@ impl<K: Key, V> Lookup<K, V> {
             self.rehash();
         }
         let bucket = self.find_bucket(&key).unwrap_or_default();
-        if self.buckets[bucket] == EMPTY {
+        if self.buckets[bucket] == EMPTY_BUCKET {
             self.buckets[bucket] =
                 u32::try_from(self.entries.len()).expect("the map has fewer than 2^32 entries");
             self.entries.push((key, make()));
@@ -83,13 +84,15 @@ impl<K: Key, V> Lookup<K, V> {
         self.len() == 0
     }
 
-    /// Keeps only the entries for which `keep` returns `true`. `keep` must depend only on the entry.
+    /// Keeps only the entries for which `keep` returns `true`. `keep` must depend only on the entry, so that
+    /// the order of entries cannot affect a simulation.
     pub fn retain(&mut self, keep: impl Fn(&V) -> bool) {
         self.entries.retain(|(_, value)| keep(value));
         self.rehash();
     }
 
-    /// Applies `change` to every entry. `change` must depend only on that entry.
+    /// Applies `change` to every entry. `change` must depend only on that entry, so that the order of entries
+    /// cannot affect a simulation.
     pub fn change_each(&mut self, mut change: impl FnMut(&K, &mut V)) {
         self.entries.iter_mut().for_each(|(key, value)| change(key, value));
     }
@@ -100,7 +103,7 @@ impl<K: Key, V> Lookup<K, V> {
         let mut bucket = (key.spread() >> 32) as usize & mask;
         loop {
             match self.buckets[bucket] {
-                EMPTY => return Some(bucket),
+                EMPTY_BUCKET => return Some(bucket),
                 entry if self.entries[entry as usize].0 == *key => return Some(bucket),
                 _ => bucket = (bucket + 1) & mask,
             }
@@ -110,7 +113,7 @@ impl<K: Key, V> Lookup<K, V> {
     /// Rebuilds the index with at least four buckets per entry.
     fn rehash(&mut self) {
         let size = ((self.entries.len() + 4) * 4).next_power_of_two();
-        self.buckets = vec![EMPTY; size];
+        self.buckets = vec![EMPTY_BUCKET; size];
         for k in 0..self.entries.len() {
             let bucket = self.find_bucket(&self.entries[k].0).unwrap_or_default();
             self.buckets[bucket] = k as u32;

@@ -15,7 +15,7 @@
 use crate::{Care, Class, Parcel};
 
 /// Size of the QUIC packets into which a long message is split.
-pub(crate) const PACKET_BYTES: u64 = 1_200;
+pub(crate) const QUIC_PACKET_BYTES: u64 = 1_200;
 /// Number of link [`Class`]es.
 pub const CLASSES: usize = 3;
 
@@ -33,7 +33,7 @@ impl Overhead {
     /// Size of a packet that carries only an acknowledgement.
     pub const ACK: u64 = Self::PACKET + 5;
     /// Size of a padded Initial packet (RFC 9000 §14.1), including IP and UDP headers.
-    pub const INITIAL: u64 = PACKET_BYTES + 28;
+    pub const INITIAL: u64 = QUIC_PACKET_BYTES + 28;
     /// Number of Initial packets sent to an unresponsive peer: one immediately, and two at the probe timeout
     /// after 1 s (RFC 9002 §6.2.4). The dial times out before the next probe.
     pub const INITIALS: u64 = 3;
@@ -41,7 +41,7 @@ impl Overhead {
     /// and the certificate exchange. This is an estimate from RFC 9000 and the size of our certificates.
     pub const HANDSHAKE: u64 = Self::INITIAL + 700 + 500;
     /// Bytes of stream data that fit in a 1,200-byte packet.
-    pub const STREAM_PAYLOAD: u64 = PACKET_BYTES - (Self::STREAM - 28);
+    pub const STREAM_PAYLOAD: u64 = QUIC_PACKET_BYTES - (Self::STREAM - 28);
 }
 
 /// The traffic that one endpoint has sent over links of one class.
@@ -56,12 +56,13 @@ pub struct Sent {
 /// Traffic counters by endpoint and link class.
 #[derive(Debug, Clone, Default)]
 pub struct Meter {
-    endpoints: Vec<[Sent; CLASSES]>,
+    sent_by_endpoint: Vec<[Sent; CLASSES]>,
 }
 
 impl Meter {
-    /// Counts a message for its sender, and half an acknowledgement per packet for its receiver. Returns the
-    /// message's size on the wire.
+    /// Adds a message to its sender's traffic counters, and adds half an acknowledgement per packet to its
+    /// receiver's, because every second packet is acknowledged. Returns the message's size on the wire, in
+    /// bytes.
     pub(crate) fn count_message<P>(&mut self, class: Class, parcel: &Parcel<P>) -> u64 {
         let bytes = u64::from(parcel.bytes);
         let (packets, on_wire) = match parcel.care {
@@ -97,25 +98,27 @@ impl Meter {
     /// Counts retransmitted stream packets.
     pub(crate) fn count_retransmissions(&mut self, class: Class, endpoint: u32, packets: u64) {
         let sent = self.counters_mut(endpoint, class);
-        sent.bytes += packets * (PACKET_BYTES + 28);
+        sent.bytes += packets * (QUIC_PACKET_BYTES + 28);
         sent.packets += packets;
     }
 
     /// Returns the total traffic that an endpoint has sent over links of one class.
     pub fn of(&self, endpoint: u32, class: Class) -> Sent {
-        self.endpoints.get(endpoint as usize).map_or(Sent::default(), |sent| sent[class as usize])
+        self.sent_by_endpoint.get(endpoint as usize).map_or(Sent::default(), |sent| sent[class as usize])
     }
 
     /// Returns the total bytes that an endpoint has sent over links of all classes.
     pub fn total(&self, endpoint: u32) -> u64 {
-        self.endpoints.get(endpoint as usize).map_or(0, |sent| sent.iter().map(|sent| sent.bytes).sum())
+        self.sent_by_endpoint
+            .get(endpoint as usize)
+            .map_or(0, |sent| sent.iter().map(|sent| sent.bytes).sum())
     }
 
     fn counters_mut(&mut self, endpoint: u32, class: Class) -> &mut Sent {
         let endpoint = endpoint as usize;
-        if self.endpoints.len() <= endpoint {
-            self.endpoints.resize(endpoint + 1, Default::default());
+        if self.sent_by_endpoint.len() <= endpoint {
+            self.sent_by_endpoint.resize(endpoint + 1, Default::default());
         }
-        &mut self.endpoints[endpoint][class as usize]
+        &mut self.sent_by_endpoint[endpoint][class as usize]
     }
 }

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A class of link. Each class has its own traffic budget.
+/// The class of a network link: LAN, WAN or satellite. Traffic is counted separately for each class, and each
+/// class has its own budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Class {
@@ -18,7 +19,8 @@ pub enum Class {
     Orbit,
 }
 
-/// The behaviour of one direction of a link. Most links in a run share a model.
+/// A model of the delay, bandwidth, loss and availability of one direction of a link. Most links in a
+/// simulation share a model.
 #[derive(Debug, Clone)]
 pub struct LinkModel {
     /// Link class, which determines the traffic budget that its bytes count against.
@@ -31,7 +33,8 @@ pub struct LinkModel {
     pub jitter: Duration,
     /// Bandwidth in bits per second, or `None` for no limit.
     pub bits_per_s: Option<u64>,
-    /// Capacity of the send queue. When it is full, new datagrams are dropped and stream messages wait.
+    /// Capacity of the send queue, in bytes. When the queue is full, new datagrams are dropped and stream
+    /// messages wait.
     pub queue_bytes: u64,
     /// Packet loss model.
     pub loss: Loss,

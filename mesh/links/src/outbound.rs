@@ -10,12 +10,13 @@ use std::net::SocketAddr;
 /// on a device whose buffers are full.
 pub const BYTES_ON_THE_WAY_MAX: u64 = 64 * 1024 * 1024;
 /// Maximum number of peer addresses to track. Further addresses are treated as unknown.
-const ADDRESSES_MAX: usize = limit::ADDRESSES_MAX * MEMBERS_MAX;
-/// QUIC overhead that the meter adds to a datagram, but that a real packet already includes. It excludes the
-/// IP and UDP headers.
+const PEER_ADDRESSES_MAX: usize = limit::ADDRESSES_MAX * MEMBERS_MAX;
+/// Bytes of QUIC overhead per datagram, excluding the IP and UDP headers. This is subtracted from the size of
+/// a real packet, which already includes it, because the traffic meter adds it again.
 const QUIC_OVERHEAD_BYTES: u32 = (Overhead::DATAGRAM - 28) as u32;
 
-/// Endpoint indices: this node, then one shared by all unknown peers, then one for each known member.
+/// The emulator's endpoint index for this node. The next index is shared by all unknown peers, and each known
+/// member has its own index after that.
 const LOCAL_ENDPOINT: u32 = 0;
 const UNKNOWN_ENDPOINT: u32 = 1;
 const FIRST_MEMBER_ENDPOINT: u32 = 2;
@@ -28,8 +29,8 @@ const FIRST_MEMBER_ENDPOINT: u32 = 2;
 #[derive(Debug)]
 pub struct Outbound<P> {
     plan: Plan,
-    me: Member,
-    members: Vec<Member>,
+    local_member: Member,
+    known_peers: Vec<Member>,
     endpoint_by_address: BTreeMap<SocketAddr, u32>,
     emulator: Emulator<P>,
     routes_valid_until: Option<Mono>,
@@ -47,7 +48,14 @@ impl<P: Clone> Outbound<P> {
             (RouteTable::from_plan(&plan, &me, &members, now), plan.holds_until(now));
         let mut emulator = Emulator::new(seed, table);
         emulator.links().weather = plan.weather.into();
-        Self { plan, me, members, endpoint_by_address: BTreeMap::new(), emulator, routes_valid_until }
+        Self {
+            plan,
+            local_member: me,
+            known_peers: members,
+            endpoint_by_address: BTreeMap::new(),
+            emulator,
+            routes_valid_until,
+        }
     }
 
     /// Switches to another plan. Packets in flight keep their arrival times.
@@ -56,25 +64,26 @@ impl<P: Clone> Outbound<P> {
         self.refresh_routes(now);
     }
 
-    /// Registers a peer, with its name if known, and adds to its addresses.
+    /// Registers a peer, with its name if known, and associates `addresses` with it in addition to those
+    /// already registered.
     pub fn know(&mut self, node: NodeId, name: Option<&str>, addresses: &[SocketAddr], now: Mono) {
-        let known = self.members.iter().position(|known| known.id == node);
-        if known.is_none() && self.members.len() >= MEMBERS_MAX {
+        let known = self.known_peers.iter().position(|known| known.id == node);
+        if known.is_none() && self.known_peers.len() >= MEMBERS_MAX {
             return;
         }
         let index = known.unwrap_or_else(|| {
-            self.members.push(Member { id: node, name: String::new() });
-            self.members.len() - 1
+            self.known_peers.push(Member { id: node, name: String::new() });
+            self.known_peers.len() - 1
         });
-        let new_name = name.filter(|name| *name != self.members[index].name);
+        let new_name = name.filter(|name| *name != self.known_peers[index].name);
         if let Some(name) = new_name {
-            self.members[index].name = name.to_owned();
+            self.known_peers[index].name = name.to_owned();
         }
         if known.is_none() || new_name.is_some() {
             self.refresh_routes(now);
         }
         for address in addresses {
-            if self.endpoint_by_address.len() < ADDRESSES_MAX
+            if self.endpoint_by_address.len() < PEER_ADDRESSES_MAX
                 || self.endpoint_by_address.contains_key(address)
             {
                 self.endpoint_by_address.insert(*address, FIRST_MEMBER_ENDPOINT + index as u32);
@@ -84,8 +93,9 @@ impl<P: Clone> Outbound<P> {
 
     /// Returns the names in the plan that match no known node, which may be typos.
     pub fn unmet(&self) -> Vec<String> {
-        let is_known =
-            |name: &str| self.members.iter().chain([&self.me]).any(|member| member.is_called(name));
+        let is_known = |name: &str| {
+            self.known_peers.iter().chain([&self.local_member]).any(|member| member.is_called(name))
+        };
         let unknown: BTreeSet<&str> = self.plan.names().filter(|name| !is_known(name)).collect();
         unknown.into_iter().map(str::to_owned).collect()
     }
@@ -103,8 +113,8 @@ impl<P: Clone> Outbound<P> {
         self.emulator.send(now, Parcel::new(LOCAL_ENDPOINT, endpoint, Care::Lossy, bytes, packet));
     }
 
-    /// Returns the peers whose satellite link is closed at time `now`. Unlike other links, a radio reports a
-    /// loss of contact immediately.
+    /// Returns the peers whose satellite link is closed at time `now`. This emulates a radio, which, unlike
+    /// other links, reports a loss of contact immediately.
     pub fn out_of_contact(&mut self, now: Mono) -> Vec<NodeId> {
         if self.routes_valid_until.is_some_and(|until| until <= now) {
             self.refresh_routes(now);
@@ -114,7 +124,7 @@ impl<P: Clone> Outbound<P> {
             let model = links.route(LOCAL_ENDPOINT, endpoint).model;
             model.class == Class::Orbit && !model.is_open(now)
         };
-        let members = (FIRST_MEMBER_ENDPOINT..).zip(&self.members);
+        let members = (FIRST_MEMBER_ENDPOINT..).zip(&self.known_peers);
         members.filter(|(endpoint, _)| is_out(*endpoint)).map(|(_, member)| member.id).collect()
     }
 
@@ -130,7 +140,7 @@ impl<P: Clone> Outbound<P> {
 
     /// Recomputes the route to every peer from the plan.
     fn refresh_routes(&mut self, now: Mono) {
-        let table = RouteTable::from_plan(&self.plan, &self.me, &self.members, now);
+        let table = RouteTable::from_plan(&self.plan, &self.local_member, &self.known_peers, now);
         self.routes_valid_until = self.plan.holds_until(now);
         let links = self.emulator.links();
         links.weather = self.plan.weather.into();

@@ -23,15 +23,16 @@ pub struct Parcel<P> {
     pub bytes: u32,
     /// The message's contents.
     pub payload: P,
-    /// Which connection it belongs to; see [`Links::reset`](crate::Links::reset).
-    pub(crate) epoch: u32,
+    /// Epoch of the connection on which this message was sent. [`Links::reset`](crate::Links::reset) starts a
+    /// new epoch, which discards the ordered messages of the previous epoch.
+    pub(crate) connection_epoch: u32,
     /// Sequence number among the ordered messages in this direction.
-    pub(crate) sequence: u32,
+    pub(crate) sequence_number: u32,
 }
 
 impl<P> Parcel<P> {
-    /// A message that is about to be sent.
+    /// Creates a message to be sent from endpoint `from` to endpoint `to`.
     pub fn new(from: u32, to: u32, care: Care, bytes: u32, payload: P) -> Self {
-        Self { from, to, care, bytes, payload, epoch: 0, sequence: 0 }
+        Self { from, to, care, bytes, payload, connection_epoch: 0, sequence_number: 0 }
     }
 }

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Length of the shortest pass that the search is guaranteed to find.
-const SHORTEST_PASS: Duration = Duration::from_secs(15);
+const PASS_LENGTH_MIN: Duration = Duration::from_secs(15);
 /// Delay of light in fibre per 10 km of straight-line distance, in microseconds, allowing for a longer cable
 /// route.
-const FIBRE_US_10_KM: f64 = 50.0 * 1.4;
+const FIBRE_DELAY_US_PER_10_KM: f64 = 50.0 * 1.4;
 
 /// The role of a host in a satellite network.
 #[derive(Debug, Clone)]
@@ -32,13 +32,13 @@ pub enum Body {
 /// and links between ground stations get an extra delay for their distance.
 #[derive(Debug)]
 pub struct SkyLinks {
-    bodies: Vec<Body>,
-    windows: BTreeMap<(u32, u32), Arc<Contacts>>,
-    closed_model: Arc<LinkModel>,
-    radio_model: LinkModel,
-    spike: Option<Spike>,
-    land: Box<dyn Topology>,
-    clock: SkyClock,
+    host_roles: Vec<Body>,
+    contacts_by_host_pair: BTreeMap<(u32, u32), Arc<Contacts>>,
+    closed_link_model: Arc<LinkModel>,
+    radio_link_model: LinkModel,
+    latency_spike: Option<Spike>,
+    terrestrial_topology: Box<dyn Topology>,
+    orbit_clock: SkyClock,
 }
 
 impl SkyLinks {
@@ -54,8 +54,8 @@ impl SkyLinks {
         Self::within(SkyClock::beginning(BEGIN), (BEGIN, length), bodies, grid, spike, land)
     }
 
-    /// Like [`SkyLinks::new`], but with a custom clock and span of orbit time. Satellites are unreachable
-    /// outside that span.
+    /// Computes all ground passes and crosslinks like [`SkyLinks::new`], but with a custom clock and for the
+    /// given time span. Satellites are unreachable outside that span.
     pub fn within(
         clock: SkyClock,
         (begins, length): (Wall, Duration),
@@ -79,7 +79,7 @@ impl SkyLinks {
                 }
             }
         }
-        let search = Search::new(begins, length, SHORTEST_PASS)?;
+        let search = Search::new(begins, length, PASS_LENGTH_MIN)?;
         let times = |window: Window| (clock.mono(window.begins), clock.mono(window.ends));
         let mut open: BTreeMap<(u32, u32), Vec<(Mono, Mono)>> = BTreeMap::new();
         for pass in search.passes(&satellites, &stations)? {
@@ -98,53 +98,53 @@ impl SkyLinks {
         let closed = Arc::new(LinkModel::orbit().contacts(Contacts::default()));
         let spike = spike.then(Spike::default);
         Ok(Self {
-            bodies,
-            windows,
-            closed_model: closed,
-            radio_model: LinkModel::orbit(),
-            spike,
-            land,
-            clock,
+            host_roles: bodies,
+            contacts_by_host_pair: windows,
+            closed_link_model: closed,
+            radio_link_model: LinkModel::orbit(),
+            latency_spike: spike,
+            terrestrial_topology: land,
+            orbit_clock: clock,
         })
     }
 
     /// Returns the contact windows between two hosts, if they have any.
     pub fn contacts(&self, a: u32, b: u32) -> Option<&Contacts> {
-        self.shared_contacts(a, b).map(|contacts| &**contacts)
+        self.find_contacts(a, b).map(|contacts| &**contacts)
     }
 
-    fn shared_contacts(&self, a: u32, b: u32) -> Option<&Arc<Contacts>> {
-        self.windows.get(&(a, b)).or_else(|| self.windows.get(&(b, a)))
+    fn find_contacts(&self, a: u32, b: u32) -> Option<&Arc<Contacts>> {
+        self.contacts_by_host_pair.get(&(a, b)).or_else(|| self.contacts_by_host_pair.get(&(b, a)))
     }
 
-    fn body(&self, end: u32) -> &Body {
-        self.bodies.get(end as usize).unwrap_or(&Body::Land)
+    fn host_role(&self, end: u32) -> &Body {
+        self.host_roles.get(end as usize).unwrap_or(&Body::Land)
     }
 }
 
 impl Topology for SkyLinks {
     fn route(&self, from: u32, to: u32) -> Route {
-        let (a, b) = (self.body(from), self.body(to));
+        let (a, b) = (self.host_role(from), self.host_role(to));
         if let (Body::Land | Body::Station(_), Body::Land | Body::Station(_)) = (a, b) {
-            let mut route = self.land.route(from, to);
+            let mut route = self.terrestrial_topology.route(from, to);
             if let (Body::Station(a), Body::Station(b)) = (a, b) {
-                let us = (b.position() - a.position()).norm() / 10.0 * FIBRE_US_10_KM;
+                let us = (b.position() - a.position()).norm() / 10.0 * FIBRE_DELAY_US_PER_10_KM;
                 route.extra += Duration::from_micros(us as u64);
             }
             return route;
         }
         let pair = (from.min(to), from.max(to));
-        let Some(contacts) = self.shared_contacts(from, to) else {
-            return Route { model: self.closed_model.clone(), extra: Duration::ZERO };
+        let Some(contacts) = self.find_contacts(from, to) else {
+            return Route { model: self.closed_link_model.clone(), extra: Duration::ZERO };
         };
         let has_station = matches!(a, Body::Station(_)) || matches!(b, Body::Station(_));
         let geometry = OrbitDelay {
-            ends: [a.clone(), b.clone()],
-            spike: self.spike.filter(|_| has_station),
+            endpoints: [a.clone(), b.clone()],
+            latency_spike: self.latency_spike.filter(|_| has_station),
             rng: Dice::new(u64::from(pair.0) << 32 | u64::from(pair.1)),
-            clock: self.clock,
+            orbit_clock: self.orbit_clock,
         };
-        let mut model = self.radio_model.clone().delay_at(geometry);
+        let mut model = self.radio_link_model.clone().delay_at(geometry);
         model.contacts = Some(contacts.clone());
         Route { model: Arc::new(model), extra: Duration::ZERO }
     }
@@ -153,15 +153,15 @@ impl Topology for SkyLinks {
 /// The time-varying delay between two satellites, or a satellite and a ground station.
 #[derive(Debug)]
 struct OrbitDelay {
-    ends: [Body; 2],
-    spike: Option<Spike>,
+    endpoints: [Body; 2],
+    latency_spike: Option<Spike>,
     rng: Dice,
-    clock: SkyClock,
+    orbit_clock: SkyClock,
 }
 
 impl DelayAt for OrbitDelay {
     fn delay_at(&self, at: Mono) -> Duration {
-        let wall = self.clock.wall(at);
+        let wall = self.orbit_clock.wall(at);
         let moment = Moment::at(wall);
         let position = |body: &Body| -> Option<Vec3> {
             match body {
@@ -170,9 +170,9 @@ impl DelayAt for OrbitDelay {
                 Body::Station(station) => Some(station.position()),
             }
         };
-        let [a, b] = &self.ends;
+        let [a, b] = &self.endpoints;
         let (Some(a), Some(b)) = (position(a), position(b)) else { return Duration::ZERO };
-        let spike = self.spike.map_or(0, |spike| {
+        let spike = self.latency_spike.map_or(0, |spike| {
             let begins = allocation(wall).begins;
             // Each reallocation has a random spike strength, up to the full peak.
             let strength = (self.rng.child(begins.0).roll() % 1_001) as u16;

@@ -15,7 +15,8 @@ pub struct Route {
     pub extra: Duration,
 }
 
-/// Assigns a [`Route`] to each direction of each link. It is queried once for each direction that is used.
+/// A network topology, which assigns a [`Route`] to each direction of each link. The emulator queries it once
+/// for each direction that is used.
 pub trait Topology: Debug + Send {
     /// Returns the route from endpoint `from` to endpoint `to`.
     fn route(&self, from: u32, to: u32) -> Route;

@@ -15,13 +15,14 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// The initial delay, doubled once for each of `failures`.
-    pub fn delay(&self, failures: u32) -> Duration {
+    /// Returns the delay after `failures` failures: the initial delay, doubled once per failure and capped at
+    /// the maximum.
+    pub fn delay_after_failures(&self, failures: u32) -> Duration {
         self.initial.saturating_mul(2_u32.saturating_pow(failures)).min(self.max)
     }
 
-    /// The delay that follows `previous`.
-    pub fn next(&self, previous: Duration) -> Duration {
+    /// Returns the delay that follows `previous`: twice as long, capped at the maximum.
+    pub fn next_delay(&self, previous: Duration) -> Duration {
         previous.saturating_mul(2).min(self.max)
     }
 }
@@ -34,22 +35,25 @@ mod tests {
 
     #[test]
     fn delays_double_up_to_the_limit() {
-        assert_eq!([0, 1, 3, 4, 32, u32::MAX].map(|n| BACKOFF.delay(n).as_secs()), [1, 2, 8, 10, 10, 10]);
+        assert_eq!(
+            [0, 1, 3, 4, 32, u32::MAX].map(|n| BACKOFF.delay_after_failures(n).as_secs()),
+            [1, 2, 8, 10, 10, 10]
+        );
     }
 
     #[test]
     fn doubling_the_previous_delay_equals_counting_failures() {
         let mut delay = BACKOFF.initial;
         for failures in 0..40 {
-            assert_eq!(delay, BACKOFF.delay(failures));
-            delay = BACKOFF.next(delay);
+            assert_eq!(delay, BACKOFF.delay_after_failures(failures));
+            delay = BACKOFF.next_delay(delay);
         }
     }
 
     #[test]
     fn huge_delays_saturate() {
         let unlimited = Backoff { initial: Duration::MAX / 3, max: Duration::MAX };
-        assert_eq!(unlimited.delay(u32::MAX), Duration::MAX);
-        assert_eq!(unlimited.next(Duration::MAX), Duration::MAX);
+        assert_eq!(unlimited.delay_after_failures(u32::MAX), Duration::MAX);
+        assert_eq!(unlimited.next_delay(Duration::MAX), Duration::MAX);
     }
 }

@@ -13,7 +13,7 @@ pub struct BucketUrl {
 }
 
 impl BucketUrl {
-    /// Returns the server's URL in the form that clients sign, which omits a default port.
+    /// Returns the server's URL in the form used for signing S3 requests, which omits a default port.
     pub fn endpoint(&self) -> String {
         let Server { scheme, port, .. } = self.server;
         let (name, default_port) = if scheme.is_tls() { ("https", 443) } else { ("http", 80) };
@@ -39,9 +39,9 @@ impl FromStr for BucketUrl {
 
     /// Parses a bucket URL. Errors do not include the input, which may contain a password.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const INVALID_URL: &str = "not a valid bucket address: write https://s3.example.com/BUCKET";
+        const INVALID_URL_MESSAGE: &str = "not a valid bucket address: write https://s3.example.com/BUCKET";
         let (server, path) = Server::of_url(text).map_err(|error| match error {
-            ServerError::Shape => INVALID_URL,
+            ServerError::Shape => INVALID_URL_MESSAGE,
             ServerError::Login => {
                 "an address with a login or options, which all members could read: write the address alone, and put \
                  the login into the secret that `secret` names"
@@ -53,7 +53,11 @@ impl FromStr for BucketUrl {
         // Accept the names that S3 allows, including Amazon's legacy names.
         let is_name =
             (1..=255).contains(&bucket.len()) && bucket.bytes().all(is_allowed) && !bucket.starts_with('.');
-        if is_http && is_name { Ok(Self { server, bucket: bucket.to_owned() }) } else { Err(INVALID_URL) }
+        if is_http && is_name {
+            Ok(Self { server, bucket: bucket.to_owned() })
+        } else {
+            Err(INVALID_URL_MESSAGE)
+        }
     }
 }
 

@@ -15,7 +15,7 @@ pub enum IdError {
     /// The input is not hexadecimal, or has the wrong length.
     #[error("{what} must be {expected} hexadecimal digits, but {given:?} is not")]
     Hex {
-        /// The kind of identifier.
+        /// The kind of identifier that was expected, such as "a node id".
         what: &'static str,
         /// Required number of hexadecimal digits.
         expected: usize,
@@ -38,7 +38,7 @@ fn truncate_input(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
-macro_rules! bytes_id {
+macro_rules! define_bytes_id {
     ($(#[$doc:meta])* $name:ident, $len:literal, $what:literal) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Encode, Decode, JsonSchema)]
@@ -112,28 +112,28 @@ macro_rules! bytes_id {
     };
 }
 
-bytes_id!(
+define_bytes_id!(
     /// The ID of a node: its Ed25519 public key, which is also its libp2p and quinn identity.
     NodeId, 32, "a node id"
 );
-bytes_id!(
+define_bytes_id!(
     /// The ID of a mesh: the BLAKE3 hash of its genesis document.
     MeshId, 32, "a mesh id"
 );
-bytes_id!(
+define_bytes_id!(
     /// The BLAKE3 hash of a content-addressed blob.
     Hash, 32, "a hash"
 );
-bytes_id!(
+define_bytes_id!(
     /// The Ed25519 public key of a principal (root, admission, publisher, operator) or of a node.
     PublicKey, 32, "a public key"
 );
-bytes_id!(
+define_bytes_id!(
     /// An Ed25519 signature.
     Signature, 64, "a signature"
 );
 
-bytes_id!(
+define_bytes_id!(
     /// A random ID for one attempt to write an object.
     UploadId, 16, "an upload id"
 );
@@ -158,7 +158,7 @@ impl From<PublicKey> for NodeId {
 }
 
 /// Defines a type for a user-chosen name that must be an RFC 1123 label.
-macro_rules! label_name {
+macro_rules! define_name_type {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Serialize, JsonSchema)]
@@ -177,7 +177,7 @@ macro_rules! label_name {
             type Err = IdError;
 
             fn from_str(text: &str) -> Result<Self, IdError> {
-                if is_label(text) {
+                if is_rfc1123_label(text) {
                     Ok(Self(text.to_owned()))
                 } else {
                     Err(IdError::Name { given: truncate_input(text) })
@@ -212,7 +212,7 @@ macro_rules! label_name {
     };
 }
 
-fn is_label(text: &str) -> bool {
+fn is_rfc1123_label(text: &str) -> bool {
     let alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = text.as_bytes();
     !bytes.is_empty()
@@ -222,12 +222,12 @@ fn is_label(text: &str) -> bool {
         && alphanumeric(bytes[bytes.len() - 1])
 }
 
-label_name! {
+define_name_type! {
     /// The name of a workload: an RFC 1123 label.
     WorkloadName
 }
 
-label_name! {
+define_name_type! {
     /// The name of a group of workloads: an RFC 1123 label. Workloads that specify none are in
     /// [`Namespace::default`].
     Namespace

@@ -32,7 +32,7 @@ pub enum LabelError {
     TooMany(usize, &'static str),
 }
 
-fn validate_word(text: &str) -> Result<&str, LabelError> {
+fn validate_label_text(text: &str) -> Result<&str, LabelError> {
     let is_valid = !text.is_empty()
         && text.len() <= limit::LABEL_BYTES_MAX
         && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_./".contains(&b));
@@ -42,9 +42,9 @@ fn validate_word(text: &str) -> Result<&str, LabelError> {
 /// A `key=value` label.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Label {
-    /// The key.
+    /// The label's key: the part before the `=`.
     pub key: String,
-    /// The value.
+    /// The label's value: the part after the `=`.
     pub value: String,
 }
 
@@ -54,12 +54,13 @@ impl FromStr for Label {
     fn from_str(text: &str) -> Result<Self, LabelError> {
         let (key, value) =
             text.split_once('=').ok_or_else(|| LabelError::Shape(text.chars().take(80).collect()))?;
-        Ok(Self { key: validate_word(key)?.to_owned(), value: validate_word(value)?.to_owned() })
+        Ok(Self { key: validate_label_text(key)?.to_owned(), value: validate_label_text(value)?.to_owned() })
     }
 }
 
 /// The labels of a node, sorted by key. They are stored in a list, which is faster to search than a tree for
-/// so few entries. Placers look up a label for every node and condition.
+/// so few entries. Speed matters because scheduling looks up a label for every candidate node and selector
+/// condition.
 #[derive(Debug, Clone, PartialEq, Eq, Default, JsonSchema)]
 #[schemars(with = "BTreeMap<String, String>")]
 pub struct Labels(Box<[(Word, Word)]>);
@@ -70,7 +71,8 @@ impl Labels {
         self.value(Word::new(key)).map(Word::as_str)
     }
 
-    /// Like [`Labels::get`], but takes a prepared [`Word`], which is faster for repeated lookups.
+    /// Returns the value for `key`, like [`Labels::get`], but takes a prepared [`Word`], which is faster for
+    /// repeated lookups.
     #[inline]
     pub fn value(&self, key: Word<&str>) -> Option<&Word> {
         self.0.iter().find(|(other, _)| *other == key).map(|(_, value)| value)
@@ -147,8 +149,8 @@ impl<'b, C> Decode<'b, C> for Labels {
             if map.len() == limit::LABELS_MAX {
                 return Err(minicbor::decode::Error::message("too many labels"));
             }
-            let key = validate_word(key).map_err(minicbor::decode::Error::message)?;
-            let value = validate_word(value).map_err(minicbor::decode::Error::message)?;
+            let key = validate_label_text(key).map_err(minicbor::decode::Error::message)?;
+            let value = validate_label_text(value).map_err(minicbor::decode::Error::message)?;
             map.insert(key.to_owned(), value.to_owned());
         }
         Ok(map.into())
@@ -160,40 +162,40 @@ impl<'b, C> Decode<'b, C> for Labels {
 #[derive(Debug, Clone, PartialEq, Eq, Default, JsonSchema)]
 #[schemars(with = "String")]
 pub struct Selector {
-    terms: Vec<Term>,
+    terms: Vec<SelectorTerm>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Term {
+enum SelectorTerm {
     Exists(Word),
-    Absent(Word),
+    DoesNotExist(Word),
     In(Word, Vec<Word>),
     NotIn(Word, Vec<Word>),
 }
 
-impl Term {
+impl SelectorTerm {
     #[inline]
     fn matches(&self, labels: &Labels) -> bool {
         let value = |key: &Word| labels.value(key.borrow());
         match self {
-            Term::Exists(key) => value(key).is_some(),
-            Term::Absent(key) => value(key).is_none(),
-            Term::In(key, values) => value(key).is_some_and(|value| values.contains(value)),
-            Term::NotIn(key, values) => !value(key).is_some_and(|value| values.contains(value)),
+            SelectorTerm::Exists(key) => value(key).is_some(),
+            SelectorTerm::DoesNotExist(key) => value(key).is_none(),
+            SelectorTerm::In(key, values) => value(key).is_some_and(|value| values.contains(value)),
+            SelectorTerm::NotIn(key, values) => !value(key).is_some_and(|value| values.contains(value)),
         }
     }
 }
 
-impl Term {
+impl SelectorTerm {
     /// Returns whether this term rules out `other`, so that no node can satisfy both. Callers must check both
     /// orders.
-    fn excludes(&self, other: &Term) -> bool {
+    fn excludes(&self, other: &SelectorTerm) -> bool {
         match (self, other) {
-            (Term::Absent(a), Term::Exists(b) | Term::In(b, _)) => a == b,
-            (Term::In(a, values), Term::In(b, others)) => {
+            (SelectorTerm::DoesNotExist(a), SelectorTerm::Exists(b) | SelectorTerm::In(b, _)) => a == b,
+            (SelectorTerm::In(a, values), SelectorTerm::In(b, others)) => {
                 a == b && !values.iter().any(|v| others.contains(v))
             }
-            (Term::In(a, values), Term::NotIn(b, others)) => {
+            (SelectorTerm::In(a, values), SelectorTerm::NotIn(b, others)) => {
                 a == b && values.iter().all(|v| others.contains(v))
             }
             _ => false,
@@ -265,15 +267,15 @@ fn split_outside_parentheses(text: &str) -> impl Iterator<Item = &str> {
     .filter(|part| !part.is_empty())
 }
 
-impl FromStr for Term {
+impl FromStr for SelectorTerm {
     type Err = LabelError;
 
     fn from_str(text: &str) -> Result<Self, LabelError> {
         let bad = || LabelError::Condition(text.chars().take(80).collect());
-        let word = |text: &str| validate_word(text.trim()).map(Word::from);
+        let word = |text: &str| validate_label_text(text.trim()).map(Word::from);
         let text = text.trim();
         if let Some(key) = text.strip_prefix('!') {
-            return Ok(Term::Absent(word(key)?));
+            return Ok(SelectorTerm::DoesNotExist(word(key)?));
         }
         if let Some((head, list)) = text.split_once('(') {
             let list = list.strip_suffix(')').ok_or_else(bad)?;
@@ -282,32 +284,32 @@ impl FromStr for Term {
                 return Err(LabelError::TooMany(limit::SELECTOR_VALUES_MAX, "values"));
             }
             return match head.split_whitespace().collect::<Vec<_>>()[..] {
-                [key, "in"] => Ok(Term::In(word(key)?, values)),
-                [key, "notin"] => Ok(Term::NotIn(word(key)?, values)),
+                [key, "in"] => Ok(SelectorTerm::In(word(key)?, values)),
+                [key, "notin"] => Ok(SelectorTerm::NotIn(word(key)?, values)),
                 _ => Err(bad()),
             };
         }
         if let Some((key, value)) = text.split_once("!=") {
-            return Ok(Term::NotIn(word(key)?, vec![word(value)?]));
+            return Ok(SelectorTerm::NotIn(word(key)?, vec![word(value)?]));
         }
         if let Some((key, value)) = text.split_once('=') {
             let value = value.strip_prefix('=').unwrap_or(value);
-            return Ok(Term::In(word(key)?, vec![word(value)?]));
+            return Ok(SelectorTerm::In(word(key)?, vec![word(value)?]));
         }
-        Ok(Term::Exists(word(text).map_err(|_| bad())?))
+        Ok(SelectorTerm::Exists(word(text).map_err(|_| bad())?))
     }
 }
 
-impl fmt::Display for Term {
+impl fmt::Display for SelectorTerm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |values: &[Word]| values.iter().map(Word::as_str).collect::<Vec<_>>().join(", ");
         match self {
-            Term::Exists(key) => write!(f, "{key}"),
-            Term::Absent(key) => write!(f, "!{key}"),
-            Term::In(key, values) if values.len() == 1 => write!(f, "{key}={}", values[0]),
-            Term::NotIn(key, values) if values.len() == 1 => write!(f, "{key}!={}", values[0]),
-            Term::In(key, values) => write!(f, "{key} in ({})", list(values)),
-            Term::NotIn(key, values) => write!(f, "{key} notin ({})", list(values)),
+            SelectorTerm::Exists(key) => write!(f, "{key}"),
+            SelectorTerm::DoesNotExist(key) => write!(f, "!{key}"),
+            SelectorTerm::In(key, values) if values.len() == 1 => write!(f, "{key}={}", values[0]),
+            SelectorTerm::NotIn(key, values) if values.len() == 1 => write!(f, "{key}!={}", values[0]),
+            SelectorTerm::In(key, values) => write!(f, "{key} in ({})", list(values)),
+            SelectorTerm::NotIn(key, values) => write!(f, "{key} notin ({})", list(values)),
         }
     }
 }

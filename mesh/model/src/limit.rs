@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Maximum length of the name of a workload, node or mesh.
+/// Maximum length in bytes of the name of a workload, node or mesh.
 pub const NAME_BYTES_MAX: usize = 63;
 /// Maximum number of labels on a node.
 pub const LABELS_MAX: usize = 64;
@@ -10,7 +10,7 @@ pub const LABELS_MAX: usize = 64;
 pub const LABEL_BYTES_MAX: usize = 63;
 /// Maximum number of conditions in a selector.
 pub const SELECTOR_TERMS_MAX: usize = 32;
-/// Maximum number of values in an `in (…)` condition.
+/// Maximum number of values in a label selector's `in (…)` condition.
 pub const SELECTOR_VALUES_MAX: usize = 32;
 /// Maximum number of replicas of a workload.
 pub const REPLICAS_MAX: u32 = 131_072;
@@ -33,16 +33,16 @@ pub const DATAGRAM_BYTES_MAX: usize = 1_100;
 /// Maximum size of a message between nodes. Such a message may be longer than a datagram, and is delivered
 /// whole or not at all.
 pub const LETTER_BYTES_MAX: usize = 1024 * 1024;
-/// Maximum size of a sync frame.
+/// Maximum size in bytes of one frame of the record reconciliation protocol.
 pub const SYNC_FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Maximum size of a component.
+/// Maximum size in bytes of a WebAssembly component.
 pub const COMPONENT_BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// Maximum size of a release statement, including its envelope.
+/// Maximum size in bytes of a publisher's signed release statement for a component, including its envelope.
 pub const RELEASE_BYTES_MAX: usize = 16 * 1024;
 /// Maximum size of a request body that the ingress accepts, and that is buffered for a retry.
 pub const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Maximum time by which a record's timestamp may be ahead of the local clock. Records further ahead are held
-/// back.
+/// Maximum time by which a record's timestamp may be ahead of the local clock. A record that is further ahead
+/// is not applied until the local clock catches up.
 pub const CLOCK_AHEAD_MAX: Duration = Duration::from_secs(30);
 /// Longest partition that a mesh is designed to tolerate, unless its genesis document specifies another
 /// duration.

@@ -12,18 +12,18 @@ pub struct NatsUrl {
     pub bucket: String,
 }
 
-/// Maximum length of a bucket name, which becomes part of a stream name.
-const BUCKET_BYTES_MAX: usize = 128;
+/// Maximum length of a NATS bucket name, which becomes part of a JetStream stream name.
+const BUCKET_NAME_BYTES_MAX: usize = 128;
 
 impl FromStr for NatsUrl {
     type Err = &'static str;
 
     /// Parses a NATS URL. Errors do not include the input, which may contain a password.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const INVALID_URL: &str =
+        const INVALID_URL_MESSAGE: &str =
             "not a valid bucket address: write nats://nats.example.com:4222/BUCKET, or tls:// for TLS";
         let (server, bucket) = Server::of_url(text).map_err(|error| match error {
-            ServerError::Shape => INVALID_URL,
+            ServerError::Shape => INVALID_URL_MESSAGE,
             ServerError::Login => {
                 "an address with a login or options, which all members could read: write the address alone, and put \
                  the login into the secret that `secret` names"
@@ -31,8 +31,12 @@ impl FromStr for NatsUrl {
         })?;
         let is_nats = matches!(server.scheme, Scheme::Nats | Scheme::NatsTls);
         let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-_".contains(&b);
-        let is_name = (1..=BUCKET_BYTES_MAX).contains(&bucket.len()) && bucket.bytes().all(is_allowed);
-        if is_nats && is_name { Ok(Self { bucket: bucket.to_owned(), server }) } else { Err(INVALID_URL) }
+        let is_name = (1..=BUCKET_NAME_BYTES_MAX).contains(&bucket.len()) && bucket.bytes().all(is_allowed);
+        if is_nats && is_name {
+            Ok(Self { bucket: bucket.to_owned(), server })
+        } else {
+            Err(INVALID_URL_MESSAGE)
+        }
     }
 }
 

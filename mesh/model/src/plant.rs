@@ -9,78 +9,96 @@
 //! assert!(!plant::on(Plant::AdmissionSkipped));
 //! ```
 
-/// Whether this build supports defect injection. Shipped binaries refuse to compile if it does.
+/// Whether this build supports defect injection. Binaries meant for release fail to compile if this is
+/// `true`.
 pub const SOWABLE: bool = cfg!(feature = "plants");
 
 /// A defect that the simulator can inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Plant {
-    /// A merge prefers the record with the older timestamp.
+    /// Injected defect: merging two versions of a record prefers the one with the older timestamp.
     SmallerReadingWins,
-    /// A merge lets a newer record from another author supersede the existing one.
+    /// Injected defect: a merge lets a newer record from another author supersede the existing record.
     AnotherAuthorSupersedes,
-    /// A node forgets deletions when it restarts.
+    /// Injected defect: a node loses its records of deletions when it restarts.
     DeletionForgotten,
-    /// A vacant slot's timer takes effect even though the slot has a holder again.
+    /// Injected defect: the timer that refills a vacant slot takes effect even though the slot has a holder
+    /// again.
     TimerUnguarded,
-    /// A node makes a promise before persisting it.
+    /// Injected defect: a node acts on a new record, for example by making a promise to a peer, before the
+    /// record is persisted.
     PromiseBeforePersistence,
-    /// A node that has lost contact with most other members does not enter self-doubt.
+    /// Injected defect: a node that has lost contact with most other members does not suspect that it is
+    /// itself isolated, and so does not delay declaring them down.
     SelfDoubtOff,
-    /// A candidate accepts every offer, without checking that it meets the requirements.
+    /// Injected defect: a candidate node accepts every offered slot, without checking that it meets the
+    /// workload's requirements.
     AdmissionSkipped,
-    /// The replica that loses a slot drains before the winning replica is running.
+    /// Injected defect: the replica that loses a conflict over a slot drains before the winning replica is
+    /// running.
     LoserDrainsFirst,
-    /// Both replicas with conflicting claims on a slot drain.
+    /// Injected defect: when two replicas have conflicting claims on a slot, both drain.
     BothRivalsDrain,
-    /// A single watcher's verdict is enough to declare a node down.
+    /// Injected defect: a report from a single heartbeat watcher is enough to declare a node down.
     OneVerdictSuffices,
-    /// Reconciliation skips the last range.
+    /// Injected defect: reconciliation skips the last range of records.
     LastRangeDropped,
-    /// Records with future timestamps are not held back.
+    /// Injected defect: records with timestamps in the future are applied immediately instead of being
+    /// deferred.
     HoldBackOff,
-    /// Signatures of records received through reconciliation are not verified.
+    /// Injected defect: signatures of records received through reconciliation are not verified.
     SignatureUnchecked,
-    /// A fan-out uses the nondeterministic iteration order of a hash map.
+    /// Injected defect: a node sends messages to its peers in the nondeterministic iteration order of a hash
+    /// map.
     HashOrder,
-    /// A drained node stops its replicas before another node runs them.
+    /// Injected defect: a drained node stops its replicas before another node runs them.
     DrainDropsTheLast,
-    /// A rollout does not wait for previously updated replicas to settle.
+    /// Injected defect: a rollout continues without waiting for the already updated replicas to run stably
+    /// for the `settle` time.
     GateIgnored,
-    /// A rollout restarts after it was rolled back.
+    /// Injected defect: a rollout restarts after it was rolled back.
     RollbackUndone,
-    /// Only one part of a partitioned zone is counted.
+    /// Injected defect: when a partition splits a zone, other zones count only one of its parts.
     SplitZoneCountedOnce,
-    /// The previous leader's zone assignment is counted in addition to its successor's.
+    /// Injected defect: the slots that a zone's previous leader declared for the zone are counted in addition
+    /// to those that the new leader declared.
     AllotmentsAddedTwice,
-    /// A quota is enforced only by the placer that offers a slot, not by the node that accepts it.
+    /// Injected defect: a quota is enforced only by the node that offers a slot, not by the node that accepts
+    /// it.
     QuotaAtPlacerOnly,
-    /// A job coordinator that takes over a job reads only its own state, instead of a quorum's.
+    /// Injected defect: a job coordinator that takes over a job reads only its own state, instead of a
+    /// quorum's.
     TakeoverReadsOne,
-    /// A voter that stores exclusive data accepts writes from a previous lease holder.
+    /// Injected defect: a voter that stores the data of exclusive work accepts writes from a previous lease
+    /// holder.
     FenceUnchecked,
-    /// A result that only one job coordinator has recorded is reported as a batch's final result.
+    /// Injected defect: a result that only one job coordinator has recorded is reported as a batch's final
+    /// result.
     ReceiptFromOne,
-    /// A holder of exclusive work measures its lease from the time of the response instead of the request.
+    /// Injected defect: a holder of exclusive work measures its lease from the time of the response instead
+    /// of the request.
     LeaseFromTheAnswer,
-    /// A voter forgets the leases that it granted when it restarts.
+    /// Injected defect: a voter loses its record of the leases that it granted when it restarts.
     VoterForgets,
-    /// New voters grant leases before the previous voters have sealed their grants.
+    /// Injected defect: after a change of voters, the new voters grant leases before the previous voters have
+    /// committed to granting no more.
     FollowsUnsealed,
-    /// A partitioned node keeps running workloads that should stop during a partition.
+    /// Injected defect: a partitioned node keeps running workloads that should stop during a partition.
     StopAfterIgnored,
-    /// A surrogate never returns the slot to its original holder.
+    /// Injected defect: a temporary replica that stands in for an unreachable holder never returns the slot
+    /// to that holder.
     SurrogateStays,
-    /// A custodian deletes a message as soon as it is sent, before the next node has persisted it.
+    /// Injected defect: a node that has custody of a message deletes it as soon as it is sent, before the
+    /// next node has persisted it.
     CustodyEndsEarly,
-    /// A read of a shared store trusts the first voter that responds, instead of a quorum.
+    /// Injected defect: a read of a shared store trusts the first voter that responds, instead of a quorum.
     ReadFromOne,
-    /// A voter accepts a proposal that it promised another node to reject.
+    /// Injected defect: a voter accepts a Paxos proposal that it promised another node to reject.
     PromiseBroken,
 }
 
 impl Plant {
-    /// All defects.
+    /// All defects that the simulator can inject, except for handover defects.
     pub const ALL: [Self; 31] = [
         Self::SmallerReadingWins,
         Self::AnotherAuthorSupersedes,
@@ -153,14 +171,16 @@ impl Plant {
     }
 }
 
-/// A defect in the handover of stored data to new voters. [`Plant`] is released and cannot gain variants.
+/// A defect that the simulator can inject into the handover of stored data to new voters. It is a separate
+/// type because [`Plant`] is part of the released API and cannot gain variants.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum HandoverDefect {
-    /// A new voter does not wait for the writes made since its initial copy.
+    /// Injected defect: a new voter does not wait for the writes made since its initial copy of the store.
     SkipsDelta,
-    /// A new voter does not wait for the contents of objects.
+    /// Injected defect: a new voter does not wait until the contents of stored objects have been copied to
+    /// it.
     SkipsObjects,
 }
 

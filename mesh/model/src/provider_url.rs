@@ -7,25 +7,26 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 /// Maximum number of servers in an address.
-const SERVERS_MAX: usize = 16;
-const SENTINEL_SUFFIX: &str = "+sentinel";
-const SENTINEL_PORT: u16 = 26_379;
+const SERVERS_PER_ADDRESS_MAX: usize = 16;
+const SENTINEL_SCHEME_SUFFIX: &str = "+sentinel";
+const SENTINEL_DEFAULT_PORT: u16 = 26_379;
 /// Maximum length of a key prefix within a bucket. S3 allows 1,024 bytes for a whole key.
-const PREFIX_BYTES_MAX: usize = 512;
+const KEY_PREFIX_BYTES_MAX: usize = 512;
 
 /// The parts of an address of the form `SCHEME://HOST,HOST/PATH`.
-struct HostList<'a> {
-    /// `SCHEME://HOST` for each host, without `+sentinel`.
+struct MultiHostAddress<'a> {
+    /// The origin (`SCHEME://HOST`) of each host in the address, with any `+sentinel` suffix removed from the
+    /// scheme.
     origins: Vec<String>,
     is_sentinel: bool,
     path: &'a str,
 }
 
-impl<'a> HostList<'a> {
+impl<'a> MultiHostAddress<'a> {
     fn parse(text: &'a str) -> Result<Self, &'static str> {
         let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
         let (scheme, is_sentinel) =
-            scheme.strip_suffix(SENTINEL_SUFFIX).map_or((scheme, false), |bare| (bare, true));
+            scheme.strip_suffix(SENTINEL_SCHEME_SUFFIX).map_or((scheme, false), |bare| (bare, true));
         // A login may contain commas and slashes. Do not split it, so that the error reports the login.
         if rest.contains(['@', '?', '#']) {
             return Ok(Self { origins: vec![format!("{scheme}://@")], is_sentinel: false, path: "" });
@@ -35,11 +36,11 @@ impl<'a> HostList<'a> {
             let host = host.trim();
             let has_port = host.rsplit(']').next().is_some_and(|end| end.contains(':'));
             match is_sentinel && !has_port {
-                true => format!("{scheme}://{host}:{SENTINEL_PORT}"),
+                true => format!("{scheme}://{host}:{SENTINEL_DEFAULT_PORT}"),
                 false => format!("{scheme}://{host}"),
             }
         };
-        if hosts.split(',').count() > SERVERS_MAX {
+        if hosts.split(',').count() > SERVERS_PER_ADDRESS_MAX {
             return Err("an address with more than 16 servers: list only some of the cluster's servers");
         }
         if path.starts_with('/') {
@@ -49,18 +50,19 @@ impl<'a> HostList<'a> {
     }
 }
 
-/// Returns the servers in an address of any provider, ignoring its path.
+/// Parses the address of a Redis, NATS or S3 provider and returns its servers, ignoring the path. Returns
+/// `None` if the address is invalid.
 pub fn parse_servers(text: &str) -> Option<Vec<Server>> {
-    HostList::parse(text).ok()?.origins.iter().map(|origin| origin.parse().ok()).collect()
+    MultiHostAddress::parse(text).ok()?.origins.iter().map(|origin| origin.parse().ok()).collect()
 }
 
 /// A Redis address: `redis://HOST,HOST/DATABASE`, or `redis+sentinel://HOST,HOST/PRIMARY/DATABASE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RedisAddress {
-    /// The servers or sentinels. Never empty.
+    /// The Redis servers, or the sentinels if `primary` is set. Never empty.
     pub servers: Vec<Server>,
     /// Name under which the sentinels monitor the primary, or `None` if the servers are not sentinels.
-    pub primary: Option<String>,
+    pub primary_name: Option<String>,
     /// Database number.
     pub database: u32,
 }
@@ -69,7 +71,7 @@ impl FromStr for RedisAddress {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let HostList { origins, is_sentinel, path } = HostList::parse(text)?;
+        let MultiHostAddress { origins, is_sentinel, path } = MultiHostAddress::parse(text)?;
         let (primary, database) = match path.split_once('/').unwrap_or((path, "")) {
             _ if !is_sentinel => (None, path),
             ("", _) => {
@@ -80,14 +82,18 @@ impl FromStr for RedisAddress {
         let urls = origins.iter().map(|origin| format!("{origin}/{database}").parse());
         let urls: Vec<StoreUrl> = urls.collect::<Result<_, _>>()?;
         let database = urls.first().map_or(0, |url| url.database);
-        Ok(Self { servers: urls.into_iter().map(|url| url.server).collect(), primary, database })
+        Ok(Self {
+            servers: urls.into_iter().map(|url| url.server).collect(),
+            primary_name: primary,
+            database,
+        })
     }
 }
 
 /// A NATS address: `nats://HOST,HOST/BUCKET`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NatsAddress {
-    /// The servers. Never empty.
+    /// The NATS servers. Never empty.
     pub servers: Vec<Server>,
     /// The key-value bucket.
     pub bucket: String,
@@ -97,7 +103,7 @@ impl FromStr for NatsAddress {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let HostList { origins, is_sentinel, path } = HostList::parse(text)?;
+        let MultiHostAddress { origins, is_sentinel, path } = MultiHostAddress::parse(text)?;
         if is_sentinel {
             return Err("not a valid NATS address: only Redis has sentinels");
         }
@@ -125,10 +131,10 @@ impl FromStr for S3Address {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const INVALID_URL: &str = "not a valid bucket address: write https://s3.example.com/BUCKET, or \
+        const INVALID_URL_MESSAGE: &str = "not a valid bucket address: write https://s3.example.com/BUCKET, or \
              https://BUCKET.s3.example.com";
         let Ok((server, path)) = Server::of_url(text) else {
-            return Err(text.parse::<BucketUrl>().err().unwrap_or(INVALID_URL));
+            return Err(text.parse::<BucketUrl>().err().unwrap_or(INVALID_URL_MESSAGE));
         };
         let origin = text.strip_suffix(path).unwrap_or(text).trim_end_matches('/');
         let amazon = parse_amazon_host(&server.host);
@@ -140,7 +146,7 @@ impl FromStr for S3Address {
             && server.host.split('.').count() > 2
             && !server.host.starts_with("s3.");
         if bucket.is_empty() && !may_name_bucket {
-            return Err(INVALID_URL);
+            return Err(INVALID_URL_MESSAGE);
         }
         // Parsing also validates the scheme, so use a placeholder bucket for a virtual-hosted address.
         let url: BucketUrl = format!("{origin}/{}", if bucket.is_empty() { "-" } else { bucket }).parse()?;
@@ -148,7 +154,7 @@ impl FromStr for S3Address {
         let is_segment = |segment: &str| {
             !["", ".", ".."].contains(&segment) && !segment.contains(|c: char| c.is_control() || c == '%')
         };
-        if !prefix.is_empty() && (prefix.len() > PREFIX_BYTES_MAX || !prefix.split('/').all(is_segment)) {
+        if !prefix.is_empty() && (prefix.len() > KEY_PREFIX_BYTES_MAX || !prefix.split('/').all(is_segment)) {
             return Err(
                 "not a valid prefix: it must have at most 512 bytes, no `%`, and no part that is empty, `.` \
                  or `..`",
@@ -193,14 +199,14 @@ mod tests {
         ] {
             let address: RedisAddress = text.parse().unwrap();
             assert_eq!(authorities(&address.servers), servers);
-            assert_eq!((address.primary.as_deref(), address.database), (primary, database));
+            assert_eq!((address.primary_name.as_deref(), address.database), (primary, database));
         }
         for (text, expected) in [
             ("redis+sentinel://a,b", "primary's name"),
             ("redis://a,/0", "not a valid store address"),
             ("redis://me:bat,te/ry@a,b", "`secret`"),
             ("redis+sentinel://:battery@a/main", "`secret`"),
-            (&format!("redis://{}a", "a,".repeat(SERVERS_MAX)), "more than 16"),
+            (&format!("redis://{}a", "a,".repeat(SERVERS_PER_ADDRESS_MAX)), "more than 16"),
         ] {
             let error = text.parse::<RedisAddress>().unwrap_err();
             assert!(error.contains(expected), "{text}: {error}");

@@ -4,7 +4,8 @@ use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An amount of each resource.
+/// Amounts of CPU, memory, instances, accelerators and power: a node's capacity, or a workload's requirement
+/// or usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
 #[cbor(map)]
 #[serde(rename_all = "camelCase")]
@@ -33,8 +34,8 @@ fn is_zero(n: &u32) -> bool {
     *n == 0
 }
 
-/// CBOR codec for a number that the first protocol version lacks. Zero is omitted, and a missing field
-/// decodes as zero.
+/// CBOR codec for a numeric field that does not exist in the first protocol version. Zero is omitted, and a
+/// missing field decodes as zero.
 mod absent_if_zero {
     use minicbor::encode::Write;
     use minicbor::{Decoder, Encoder};
@@ -82,7 +83,7 @@ impl Resources {
         }
     }
 
-    /// Returns the free resources after `used` is released. Unlimited power stays unlimited.
+    /// Adds `used` back to these free resources, and returns the result. Unlimited power stays unlimited.
     pub fn regained(&self, used: &Resources) -> Resources {
         let drawn = used.power_milliwatt.unwrap_or(0);
         let power_milliwatt = self.power_milliwatt.map(|free| free.saturating_add(drawn));

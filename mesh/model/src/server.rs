@@ -36,7 +36,8 @@ pub struct Server {
 pub enum ServerError {
     /// The address does not consist of a known scheme, a host and an optional port.
     Shape,
-    /// The address contains a login or options, which all members could read.
+    /// The address contains a login or options, which are rejected because all members of the mesh can read
+    /// the address.
     Login,
 }
 

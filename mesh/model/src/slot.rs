@@ -34,7 +34,8 @@ impl SlotRange {
         (self.start..self.end).contains(&slot)
     }
 
-    /// Splits the range at every multiple of `size`, yielding its overlap with each batch of `size` slots.
+    /// Splits the range at every multiple of `size`, and yields the resulting batches of at most `size`
+    /// slots.
     pub fn lots(self, size: u32) -> impl Iterator<Item = SlotRange> {
         let mut start = self.start;
         std::iter::from_fn(move || {

@@ -17,17 +17,17 @@ impl FromStr for StoreUrl {
 
     /// Parses a store URL. Errors do not include the input, which may contain a password.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const INVALID_URL: &str =
+        const INVALID_URL_MESSAGE: &str =
             "not a valid store address: write redis://cache.example.com:6379, or rediss:// for TLS";
         let (server, database) = Server::of_url(text).map_err(|error| match error {
-            ServerError::Shape => INVALID_URL,
+            ServerError::Shape => INVALID_URL_MESSAGE,
             ServerError::Login => {
                 "an address with a login or options, which all members could read: write the address alone, and \
                  put the password into the secret that `secret` names"
             }
         })?;
         if !matches!(server.scheme, Scheme::Redis | Scheme::Rediss) {
-            return Err(INVALID_URL);
+            return Err(INVALID_URL_MESSAGE);
         }
         let database = if database.is_empty() { Ok(0) } else { database.parse() };
         let database = database.map_err(|_| "an address whose path is not a database number: write /0")?;

@@ -99,35 +99,35 @@ pub struct Hlc {
 /// A hybrid logical clock. Its timestamps strictly increase, even if the wall clock goes backwards.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HlcClock {
-    last: Hlc,
+    last_timestamp: Hlc,
 }
 
 impl HlcClock {
     /// Creates a clock whose timestamps are all later than `last`.
     pub fn after(last: Hlc) -> Self {
-        Self { last }
+        Self { last_timestamp: last }
     }
 
     /// Returns a new timestamp that is later than every timestamp issued or observed so far.
     pub fn tick(&mut self, wall: Wall) -> Hlc {
-        self.last = if wall > self.last.wall {
+        self.last_timestamp = if wall > self.last_timestamp.wall {
             Hlc { wall, count: 0 }
-        } else if let Some(count) = self.last.count.checked_add(1) {
-            Hlc { wall: self.last.wall, count }
+        } else if let Some(count) = self.last_timestamp.count.checked_add(1) {
+            Hlc { wall: self.last_timestamp.wall, count }
         } else {
-            Hlc { wall: self.last.wall + Duration::from_millis(1), count: 0 }
+            Hlc { wall: self.last_timestamp.wall + Duration::from_millis(1), count: 0 }
         };
-        self.last
+        self.last_timestamp
     }
 
     /// Advances the clock to a timestamp received from another node. The caller must limit how far ahead that
     /// timestamp may be.
     pub fn observe(&mut self, seen: Hlc) {
-        self.last = self.last.max(seen);
+        self.last_timestamp = self.last_timestamp.max(seen);
     }
 
     /// Returns the latest timestamp issued or observed so far.
     pub fn last(&self) -> Hlc {
-        self.last
+        self.last_timestamp
     }
 }

@@ -12,7 +12,7 @@ pub use container::ProviderTrial;
 pub use files::{FileUse, is_guest_path, lies_in};
 pub use secret::SecretUse;
 #[doc(hidden)]
-pub use shared::{HAS_SHARED_STORES, SHARED_STORE, SharedName, SharedNameError};
+pub use shared::{SHARED_STORE_ENTRY_NAME, SHARED_STORES_LABEL, SharedStoreName, SharedStoreNameError};
 pub use swap::{Migration, MigrationStage, Replaced};
 
 use crate::limit;
@@ -36,11 +36,11 @@ pub const FILES_MAX: usize = 16;
 /// Maximum number of secrets per workload, not counting the credentials of its stores.
 pub const SECRETS_MAX: usize = 64;
 /// Maximum length of a host name (RFC 1123).
-const HOST_BYTES_MAX: usize = 253;
+const HOST_NAME_BYTES_MAX: usize = 253;
 /// Maximum length of one label of a host name.
-const LABEL_BYTES_MAX: usize = 63;
+const DNS_LABEL_BYTES_MAX: usize = 63;
 
-/// The external resources that a workload may use. Start from the default, which grants nothing.
+/// The external resources that a workload may use. The default value grants access to nothing.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(map)]
 #[non_exhaustive]
@@ -83,7 +83,7 @@ pub struct Uses {
     /// An S3 bucket that the nodes test before it replaces a container's provider.
     #[doc(hidden)]
     #[n(10)]
-    pub trial: Option<ProviderTrial>,
+    pub provider_trial: Option<ProviderTrial>,
 }
 
 /// The configuration of a workload's key-value store.
@@ -106,8 +106,9 @@ pub struct StoreUse {
     pub lifetime_ms: Option<u64>,
 }
 
-/// The node label that indicates support for the resources in a workload's `uses`. On nodes of the first
-/// release, such a workload would fail to start or be denied all access.
+/// The node label that marks a node as able to provide the external resources in a workload's `uses` section.
+/// Nodes that run the first Orbweave release lack this ability, so such a workload would fail to start on
+/// them or be denied all access.
 pub const PROVIDES: &str = "orbweave.dev/provides";
 /// The prefix of the node labels that advertise a directory available to workloads. The directory's name
 /// follows the prefix.
@@ -145,15 +146,15 @@ impl Uses {
             .keys()
             .chain(stores)
             .chain(self.containers.values().flat_map(|container| &container.secret))
-            .chain(self.trial.iter().flat_map(|trial| &trial.container.secret))
+            .chain(self.provider_trial.iter().flat_map(|trial| &trial.container.secret))
     }
 
     fn all_stores(&self) -> impl Iterator<Item = &StoreUse> {
         self.stores.values().chain(self.migration.iter().map(|migration| &migration.to))
     }
 
-    /// Returns the first exceeded limit, if any, as a description of the limited items and their maximum
-    /// number.
+    /// Checks the number of stores, secrets and other resources against their limits. Returns the first
+    /// exceeded limit, if any, as the name of the limited items and their maximum number.
     pub fn beyond(&self) -> Option<(&'static str, u64)> {
         let limits = [
             (self.config.len(), "configuration values", CONFIG_MAX),
@@ -172,12 +173,12 @@ impl Uses {
 /// an IP address. Without an explicit port, the protocol's default port applies.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Destination {
-    host: Host,
+    host: HostPattern,
     port: Option<u16>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Host {
+enum HostPattern {
     Name(String),
     /// All subdomains of a name. Holds their common suffix, including the leading dot.
     Subdomains(String),
@@ -209,9 +210,11 @@ impl Destination {
         let host = normalize_host(host);
         self.port.unwrap_or(default_port) == port
             && match &self.host {
-                Host::Name(name) => *name == host,
-                Host::Subdomains(suffix) => host.len() > suffix.len() && host.ends_with(suffix.as_str()),
-                Host::Address(address) => parse_ip_literal(&host) == Some(address.to_canonical()),
+                HostPattern::Name(name) => *name == host,
+                HostPattern::Subdomains(suffix) => {
+                    host.len() > suffix.len() && host.ends_with(suffix.as_str())
+                }
+                HostPattern::Address(address) => parse_ip_literal(&host) == Some(address.to_canonical()),
             }
     }
 
@@ -219,7 +222,7 @@ impl Destination {
     /// destination specifies no port.
     pub fn is_address(&self, address: IpAddr, port: u16, default_port: u16) -> bool {
         self.port.unwrap_or(default_port) == port
-            && matches!(self.host, Host::Address(own) if own.to_canonical() == address.to_canonical())
+            && matches!(self.host, HostPattern::Address(own) if own.to_canonical() == address.to_canonical())
     }
 
     /// Returns whether this destination matches `host`, ignoring the port.
@@ -247,10 +250,10 @@ fn parse_ip_literal(host: &str) -> Option<IpAddr> {
 
 fn is_valid_host_name(name: &str) -> bool {
     let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'_';
-    (1..=HOST_BYTES_MAX).contains(&name.len())
+    (1..=HOST_NAME_BYTES_MAX).contains(&name.len())
         && name
             .split('.')
-            .all(|label| (1..=LABEL_BYTES_MAX).contains(&label.len()) && label.bytes().all(is_allowed))
+            .all(|label| (1..=DNS_LABEL_BYTES_MAX).contains(&label.len()) && label.bytes().all(is_allowed))
         // Resolvers treat `127.1` and `2130706433` as IP addresses, so such a name could disguise an address.
         && name.rsplit('.').next().is_some_and(|last| !last.bytes().all(|b| b.is_ascii_digit()))
 }
@@ -270,7 +273,7 @@ impl FromStr for Destination {
         }
         // The colons in an IPv6 address are not port separators.
         if let Ok(address) = text.parse::<IpAddr>() {
-            return Ok(Self { host: Host::Address(address), port: None });
+            return Ok(Self { host: HostPattern::Address(address), port: None });
         }
         let after_address = text.rfind(']').map_or(0, |suffix| suffix + 1);
         let (host, port) = match text[after_address..].find(':') {
@@ -282,15 +285,15 @@ impl FromStr for Destination {
             }
         };
         if let Some(address) = parse_ip_literal(host) {
-            return Ok(Self { host: Host::Address(address), port });
+            return Ok(Self { host: HostPattern::Address(address), port });
         }
         let name = normalize_host(host);
         let host = match name.strip_prefix('*') {
             Some(suffix) if suffix.strip_prefix('.').is_some_and(is_valid_host_name) => {
-                Host::Subdomains(suffix.to_owned())
+                HostPattern::Subdomains(suffix.to_owned())
             }
             _ if name.contains('*') => return Err(DestinationError::Wildcard(excerpt())),
-            _ if is_valid_host_name(&name) => Host::Name(name),
+            _ if is_valid_host_name(&name) => HostPattern::Name(name),
             _ => return Err(DestinationError::Name(excerpt())),
         };
         Ok(Self { host, port })
@@ -300,10 +303,10 @@ impl FromStr for Destination {
 impl fmt::Display for Destination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.host, self.port) {
-            (Host::Name(name), _) => write!(f, "{name}")?,
-            (Host::Subdomains(suffix), _) => write!(f, "*{suffix}")?,
-            (Host::Address(IpAddr::V6(address)), Some(_)) => write!(f, "[{address}]")?,
-            (Host::Address(address), _) => write!(f, "{address}")?,
+            (HostPattern::Name(name), _) => write!(f, "{name}")?,
+            (HostPattern::Subdomains(suffix), _) => write!(f, "*{suffix}")?,
+            (HostPattern::Address(IpAddr::V6(address)), Some(_)) => write!(f, "[{address}]")?,
+            (HostPattern::Address(address), _) => write!(f, "{address}")?,
         }
         self.port.map_or(Ok(()), |port| write!(f, ":{port}"))
     }

@@ -3,18 +3,18 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-/// Number of trailing bytes of the text that a tag holds.
+/// Number of trailing bytes of a [`Word`]'s text that are stored in its integer comparison tag.
 const TAG_TEXT_BYTES: usize = 7;
 
 /// A label key or value, owned or borrowed, optimized for comparison.
 ///
-/// Placement makes one comparison per node and condition. An integer tag that holds the last bytes of the
-/// text nearly always decides it, because labels tend to differ at the end: `site-12` and `site-14`,
-/// `example.org/arch` and `example.org/tier`.
+/// Scheduling compares labels once per candidate node and selector condition. Each word therefore has an
+/// integer tag that holds the last bytes of its text. Comparing the tags is nearly always enough, because
+/// labels tend to differ at the end: `site-12` and `site-14`, `example.org/arch` and `example.org/tier`.
 #[derive(Clone, Copy)]
 pub struct Word<T = Box<str>> {
     /// The last bytes of the text, with its length in the most significant byte.
-    tag: u64,
+    comparison_tag: u64,
     text: T,
 }
 
@@ -26,7 +26,7 @@ impl<T: AsRef<str>> Word<T> {
         let mut tag = [0; 8];
         tag[..last.len()].copy_from_slice(last);
         tag[TAG_TEXT_BYTES] = u8::try_from(bytes.len()).unwrap_or(u8::MAX);
-        Self { tag: u64::from_le_bytes(tag), text }
+        Self { comparison_tag: u64::from_le_bytes(tag), text }
     }
 
     /// Returns the text.
@@ -36,12 +36,12 @@ impl<T: AsRef<str>> Word<T> {
 
     /// Returns a word that borrows this word's text.
     pub fn borrow(&self) -> Word<&str> {
-        Word { tag: self.tag, text: self.text.as_ref() }
+        Word { comparison_tag: self.comparison_tag, text: self.text.as_ref() }
     }
 
     /// Returns whether the tag holds the entire text.
     fn fits_in_tag(&self) -> bool {
-        self.tag >> (8 * TAG_TEXT_BYTES) <= TAG_TEXT_BYTES as u64
+        self.comparison_tag >> (8 * TAG_TEXT_BYTES) <= TAG_TEXT_BYTES as u64
     }
 }
 
@@ -53,7 +53,7 @@ impl From<&str> for Word {
 
 impl<T: AsRef<str>, U: AsRef<str>> PartialEq<Word<U>> for Word<T> {
     fn eq(&self, other: &Word<U>) -> bool {
-        self.tag == other.tag && (self.fits_in_tag() || self.as_str() == other.as_str())
+        self.comparison_tag == other.comparison_tag && (self.fits_in_tag() || self.as_str() == other.as_str())
     }
 }
 
@@ -63,7 +63,7 @@ impl<T: AsRef<str>> Eq for Word<T> {}
 impl<T: AsRef<str>> Ord for Word<T> {
     fn cmp(&self, other: &Self) -> Ordering {
         let by_text = || if self.fits_in_tag() { Ordering::Equal } else { self.as_str().cmp(other.as_str()) };
-        self.tag.cmp(&other.tag).then_with(by_text)
+        self.comparison_tag.cmp(&other.comparison_tag).then_with(by_text)
     }
 }
 

@@ -145,7 +145,10 @@ async fn compare_direct_and_relayed() {
         let hash = c.net.add_blob(random_blob()).await.expect("a stored blob");
         direct.push(b.fetch(hash, c).await);
         relayed.push(a.fetch(hash, c).await);
-        assert!(b.net.paths().relayed_bytes >= BLOB_BYTES as u64, "the blob did not go through the relay");
+        assert!(
+            b.net.path_report().relayed_bytes >= BLOB_BYTES as u64,
+            "the blob did not go through the relay"
+        );
         for node in nodes {
             node.net.shutdown().await;
         }
@@ -182,8 +185,8 @@ impl Node {
         };
         let mut options = Options::default();
         options.relay_bytes_per_s = Some(u64::MAX);
-        options.emulated = Some(links.clone());
-        let (net, mut events) = Net::start_with(config, options).await.expect("a network");
+        options.emulated_links = Some(links.clone());
+        let (net, mut events) = Net::start_with_options(config, options).await.expect("a network");
         let heartbeats = Arc::<Mutex<Vec<Instant>>>::default();
         let arrivals = Arc::clone(&heartbeats);
         tokio::spawn(async move {

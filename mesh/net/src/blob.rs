@@ -17,7 +17,7 @@ use crate::limit::{BLOB_FETCHES_MAX, BLOB_SERVE_DEADLINE, BLOB_SERVES_MAX, BLOB_
 use crate::link::{Link, open_stream};
 use crate::{FetchError, Gate, NetError, RecvStream, SendStream, StreamKind};
 use bytes::{Bytes, BytesMut};
-use error::{ServeError, StoreError};
+use error::{BlobServeError, BlobStoreError};
 use futures::StreamExt;
 use iroh::endpoint::VarInt;
 use iroh_blobs::api::blobs::BlobStatus;
@@ -31,7 +31,7 @@ use iroh_blobs::store::fs::FsStore;
 use iroh_blobs::store::fs::options::Options;
 use iroh_blobs::{HashAndFormat, get, provider};
 use orbweave_model::{Hash, NodeId};
-use reclaim::{Integrity, LastUses};
+use reclaim::{BlobLastUseTimes, IntegrityTracker};
 use reopening::ReopeningStore;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -42,18 +42,19 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::debug;
 
-/// Stream priority of blob transfers, which yield to calls and reconciliation on the same link.
-const BLOB_PRIORITY: i32 = -1;
+/// QUIC stream priority of blob transfers. It is lower than that of calls and record reconciliation on the
+/// same link.
+const BLOB_STREAM_PRIORITY: i32 = -1;
 /// Maximum buffer size that one read allocates before the data arrives.
-const READ_BYTES_MAX: usize = 64 * 1024;
+const READ_PREALLOCATION_BYTES_MAX: usize = 64 * 1024;
 
 /// The node's blob store, which also serves blobs to peers and fetches them.
 pub(crate) struct BlobStore {
     store: ReopeningStore,
-    options: Options,
-    last_uses: LastUses,
-    integrity: Arc<Integrity>,
-    counts: Arc<AtomicCounters>,
+    store_options: Options,
+    last_use_times: BlobLastUseTimes,
+    integrity: Arc<IntegrityTracker>,
+    counters: Arc<AtomicCounters>,
     serve_permits: Semaphore,
     fetch_permits: Semaphore,
     /// Per-blob locks that allow one fetch of a blob at a time. A second caller waits, and then finds the
@@ -70,10 +71,10 @@ impl BlobStore {
         }
         Ok(Self {
             store,
-            options,
-            last_uses: LastUses::default(),
+            store_options: options,
+            last_use_times: BlobLastUseTimes::default(),
             integrity: Arc::default(),
-            counts,
+            counters: counts,
             serve_permits: Semaphore::new(BLOB_SERVES_MAX),
             fetch_permits: Semaphore::new(BLOB_FETCHES_MAX),
             blob_locks: Mutex::default(),
@@ -82,7 +83,7 @@ impl BlobStore {
 
     pub(crate) async fn add(&self, bytes: Bytes) -> Result<Hash, NetError> {
         // This reopens a failed store and deletes a damaged copy.
-        self.has(Hash::of(&bytes)).await?;
+        self.has_intact_blob(Hash::of(&bytes)).await?;
         let store = self.store.current();
         let added = store.blobs().add_bytes(bytes).temp_tag().await;
         let tag = added.map_err(|e| NetError::Blobs(e.to_string()))?;
@@ -93,10 +94,10 @@ impl BlobStore {
 
     /// Syncs a complete blob to disk, so that it survives a power failure. The store itself syncs only its
     /// index, which holds small blobs; larger blobs are separate files.
-    async fn make_durable(&self, store: &FsStore, hash: Hash) -> Result<(), StoreError> {
-        self.touch(hash).await;
+    async fn make_durable(&self, store: &FsStore, hash: Hash) -> Result<(), BlobStoreError> {
+        self.record_use(hash).await;
         self.integrity.mark_verified(hash);
-        let paths = &self.options.path;
+        let paths = &self.store_options.path;
         let (data, proof) = (paths.data_path(&to_iroh_hash(hash)), paths.outboard_path(&to_iroh_hash(hash)));
         let dir = paths.data_path.clone();
         let sync = move || {
@@ -109,13 +110,13 @@ impl BlobStore {
             }
             Ok(())
         };
-        let synced = tokio::task::spawn_blocking(sync).await.map_err(StoreError::other)?;
-        synced.map_err(|error| StoreError::NotDurable { hash, error })?;
-        store.sync_db().await.map_err(StoreError::other)
+        let synced = tokio::task::spawn_blocking(sync).await.map_err(BlobStoreError::other)?;
+        synced.map_err(|error| BlobStoreError::SyncFailed { hash, error })?;
+        store.sync_db().await.map_err(BlobStoreError::other)
     }
 
     pub(crate) async fn get(&self, hash: Hash) -> Result<Option<Bytes>, NetError> {
-        self.touch(hash).await;
+        self.record_use(hash).await;
         if !self.is_complete(hash).await? {
             return Ok(None);
         }
@@ -124,13 +125,13 @@ impl BlobStore {
             Err(error) => NetError::Blobs(error.to_string()),
         };
         self.integrity.mark_suspect(hash);
-        if self.has(hash).await? { Err(error) } else { Ok(None) }
+        if self.has_intact_blob(hash).await? { Err(error) } else { Ok(None) }
     }
 
     /// Returns whether a blob is complete and intact. A blob is verified once after startup, and again after
     /// a failed read.
-    pub(crate) async fn has(&self, hash: Hash) -> Result<bool, StoreError> {
-        self.touch(hash).await;
+    pub(crate) async fn has_intact_blob(&self, hash: Hash) -> Result<bool, BlobStoreError> {
+        self.record_use(hash).await;
         let is_complete = self.is_complete(hash).await?;
         if !is_complete || self.integrity.is_verified(hash) {
             return Ok(is_complete);
@@ -140,7 +141,7 @@ impl BlobStore {
         self.verify(hash).await
     }
 
-    async fn is_complete(&self, hash: Hash) -> Result<bool, StoreError> {
+    async fn is_complete(&self, hash: Hash) -> Result<bool, BlobStoreError> {
         Ok(matches!(self.store.status(to_iroh_hash(hash)).await?, BlobStatus::Complete { .. }))
     }
 
@@ -153,12 +154,12 @@ impl BlobStore {
     /// Serves one blob request from a peer.
     pub(crate) async fn serve(&self, link: &Link, gate: &dyn Gate, mut send: SendStream, recv: RecvStream) {
         let (Ok(_global_permit), Ok(_peer_permit)) =
-            (self.serve_permits.try_acquire(), link.blob_serves.try_acquire())
+            (self.serve_permits.try_acquire(), link.blob_serve_permits.try_acquire())
         else {
             send.reset(to_stream_code(ERR_LIMIT));
             return;
         };
-        send.set_priority(BLOB_PRIORITY);
+        send.set_priority(BLOB_STREAM_PRIORITY);
         let peer = link.peer;
         match timeout(BLOB_SERVE_DEADLINE, self.serve_request(link, gate, send, recv)).await {
             Ok(Ok(())) => {}
@@ -175,10 +176,11 @@ impl BlobStore {
         gate: &dyn Gate,
         mut send: SendStream,
         mut recv: RecvStream,
-    ) -> Result<(), ServeError> {
+    ) -> Result<(), BlobServeError> {
         let read = timeout(BLOB_STALL_MAX, Request::read_async(&mut RecvAdapter(&mut recv))).await;
-        let (request, _) =
-            read.map_err(|_| ServeError::NoRequest)?.map_err(|e| ServeError::Transfer(e.to_string()))?;
+        let (request, _) = read
+            .map_err(|_| BlobServeError::RequestTimeout)?
+            .map_err(|e| BlobServeError::Transfer(e.to_string()))?;
         let (hash, request) = match request {
             Request::Get(request)
                 if request.ranges.is_blob() && gate.may_get(link.peer, Hash(*request.hash.as_bytes())) =>
@@ -186,9 +188,9 @@ impl BlobStore {
                 (Hash(*request.hash.as_bytes()), request)
             }
             _ => {
-                increment(&self.counts.blobs_denied);
+                increment(&self.counters.blobs_denied);
                 send.reset(to_stream_code(ERR_PERMISSION));
-                return Err(ServeError::Denied);
+                return Err(BlobServeError::Denied);
             }
         };
         let is_complete = self.is_complete(hash).await?;
@@ -198,7 +200,7 @@ impl BlobStore {
         if served.is_err() && is_complete {
             self.integrity.mark_suspect(hash);
         }
-        served.map_err(|e| ServeError::Transfer(format!("{e:#}")))
+        served.map_err(|e| BlobServeError::Transfer(format!("{e:#}")))
     }
 
     /// Fetches a blob, trying the providers in order until it is complete.
@@ -210,7 +212,7 @@ impl BlobStore {
     ) -> Result<(), FetchError> {
         let lock = self.blob_lock(hash);
         let _guard = lock.lock().await;
-        self.touch(hash).await;
+        self.record_use(hash).await;
         if self.verify(hash).await? {
             return Ok(());
         }
@@ -222,7 +224,7 @@ impl BlobStore {
             };
             // Acquire the per-peer permit first, so that waiting for a slow peer does not hold a global
             // permit.
-            let (_peer_permit, _global_permit) = match link.blob_fetches.acquire().await {
+            let (_peer_permit, _global_permit) = match link.blob_fetch_permits.acquire().await {
                 Ok(peer_permit) => (peer_permit, self.fetch_permits.acquire().await),
                 Err(e) => return Err(FetchError::Store(e.to_string())),
             };
@@ -245,7 +247,8 @@ impl BlobStore {
         hash: Hash,
         size_max: u64,
     ) -> Result<(), ProviderError> {
-        let size = timeout(BLOB_STALL_MAX, verified_size(link, hash)).await.map_err(|_| stall_error())??;
+        let size =
+            timeout(BLOB_STALL_MAX, fetch_verified_size(link, hash)).await.map_err(|_| stall_error())??;
         if size > size_max {
             return Err(ProviderError::TooLarge(size));
         }
@@ -304,7 +307,7 @@ fn stall_error() -> ProviderError {
 }
 
 /// Returns the blob's verified size by requesting its last chunk, whose proof also proves the size.
-async fn verified_size(link: &Link, hash: Hash) -> Result<u64, ProviderError> {
+async fn fetch_verified_size(link: &Link, hash: Hash) -> Result<u64, ProviderError> {
     let (send, recv) = open_stream(link, StreamKind::Blob).await.map_err(provider_error)?;
     let request =
         GetRequest::new(to_iroh_hash(hash), ChunkRangesSeq::from_ranges([ChunkRanges::last_chunk()]));
@@ -378,7 +381,7 @@ struct RecvAdapter<R>(R);
 impl<R: std::borrow::BorrowMut<RecvStream> + Send> iroh_blobs::util::RecvStream for RecvAdapter<R> {
     async fn recv_bytes(&mut self, len: usize) -> io::Result<Bytes> {
         // The length may come from the peer, so the buffer grows only with the data actually received.
-        let mut buffer = BytesMut::with_capacity(len.min(READ_BYTES_MAX));
+        let mut buffer = BytesMut::with_capacity(len.min(READ_PREALLOCATION_BYTES_MAX));
         while buffer.len() < len {
             match self.0.borrow_mut().read_chunk(len - buffer.len()).await? {
                 Some(chunk) => buffer.extend_from_slice(&chunk),

@@ -5,21 +5,21 @@ mod rate;
 mod samples;
 
 use crate::limit::{SEND_WINDOW_BYTES, STREAM_WINDOW_BYTES};
-use controller::{BdpController, DRAIN_PERIOD};
+use controller::{BdpController, QUEUE_DRAIN_PERIOD};
 use quinn::congestion::{Controller, ControllerFactory};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 /// Sets the congestion controller, the receive window of a stream and the send window.
-pub(crate) fn configure(transport: &mut quinn::TransportConfig) {
+pub(crate) fn configure_transport(transport: &mut quinn::TransportConfig) {
     let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    let into_period = Duration::from_millis((wall.as_millis() % DRAIN_PERIOD.as_millis()) as u64);
-    configure_with(transport, Instant::now() + (DRAIN_PERIOD - into_period));
+    let into_period = Duration::from_millis((wall.as_millis() % QUEUE_DRAIN_PERIOD.as_millis()) as u64);
+    configure_transport_with_first_drain(transport, Instant::now() + (QUEUE_DRAIN_PERIOD - into_period));
 }
 
-fn configure_with(transport: &mut quinn::TransportConfig, first_drain: Instant) {
+fn configure_transport_with_first_drain(transport: &mut quinn::TransportConfig, first_drain: Instant) {
     transport
-        .congestion_controller_factory(Arc::new(BdpControllerFactory { first_drain }))
+        .congestion_controller_factory(Arc::new(BdpControllerFactory { first_drain_at: first_drain }))
         .stream_receive_window(STREAM_WINDOW_BYTES.into())
         .send_window(SEND_WINDOW_BYTES);
 }
@@ -29,25 +29,26 @@ fn configure_with(transport: &mut quinn::TransportConfig, first_drain: Instant) 
 /// New packets may be sent immediately, regardless of the bytes still in flight on the old path. This does
 /// not wake the connection, so send something afterwards.
 pub(crate) fn on_path_change(connection: &quinn::Connection) {
-    restart(connection.congestion_state());
+    restart_controller(connection.congestion_state());
 }
 
-/// Restarts the live controller through a clone of it.
-fn restart(clone: Box<dyn Controller>) {
+/// Restarts a connection's congestion controller, given a clone of it. This works because clones share the
+/// restart flag.
+fn restart_controller(clone: Box<dyn Controller>) {
     if let Ok(controller) = clone.into_any().downcast::<BdpController>() {
         controller.request_restart();
     }
 }
 
 struct BdpControllerFactory {
-    /// The time of the first periodic drain. It is aligned with the wall clock, so that flows which share a
-    /// bottleneck drain it together.
-    first_drain: Instant,
+    /// The time at which the flow first slows down to drain the bottleneck's queue. It is aligned with the
+    /// wall clock, so that flows which share a bottleneck drain it together.
+    first_drain_at: Instant,
 }
 
 impl ControllerFactory for BdpControllerFactory {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
-        Box::new(BdpController::new(now, mtu.into(), self.first_drain))
+        Box::new(BdpController::new(now, mtu.into(), self.first_drain_at))
     }
 }
 

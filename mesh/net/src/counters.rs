@@ -33,8 +33,8 @@ pub struct Counters {
 /// The atomic counters behind [`Counters`].
 #[derive(Debug, Default)]
 pub(crate) struct AtomicCounters {
-    pub(crate) libp2p_sent: AtomicU64,
-    pub(crate) libp2p_received: AtomicU64,
+    pub(crate) libp2p_sent_bytes: AtomicU64,
+    pub(crate) libp2p_received_bytes: AtomicU64,
     pub(crate) datagrams_dropped: AtomicU64,
     pub(crate) gossip_dropped: AtomicU64,
     pub(crate) handshakes_refused: AtomicU64,
@@ -53,8 +53,8 @@ impl AtomicCounters {
         Counters {
             quinn_sent_bytes: sent,
             quinn_received_bytes: received,
-            libp2p_sent_bytes: get(&self.libp2p_sent),
-            libp2p_received_bytes: get(&self.libp2p_received),
+            libp2p_sent_bytes: get(&self.libp2p_sent_bytes),
+            libp2p_received_bytes: get(&self.libp2p_received_bytes),
             datagrams_dropped: get(&self.datagrams_dropped),
             gossip_dropped: get(&self.gossip_dropped),
             handshakes_refused: get(&self.handshakes_refused),
@@ -68,15 +68,15 @@ impl AtomicCounters {
 /// A libp2p transport stream whose bytes are counted.
 pub(crate) struct CountedStream<S> {
     inner: S,
-    counts: Arc<AtomicCounters>,
+    counters: Arc<AtomicCounters>,
 }
 
 impl<S> CountedStream<S> {
     pub(crate) fn new(inner: S, counts: Arc<AtomicCounters>) -> Self {
-        Self { inner, counts }
+        Self { inner, counters: counts }
     }
 
-    fn add(counter: &AtomicU64, bytes: usize) {
+    fn add_bytes(counter: &AtomicU64, bytes: usize) {
         counter.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }
@@ -88,7 +88,7 @@ impl<S: futures::AsyncRead + Unpin> futures::AsyncRead for CountedStream<S> {
         buffer: &mut [u8],
     ) -> Poll<std::io::Result<usize>> {
         let read = ready!(Pin::new(&mut self.inner).poll_read(cx, buffer))?;
-        Self::add(&self.counts.libp2p_received, read);
+        Self::add_bytes(&self.counters.libp2p_received_bytes, read);
         Poll::Ready(Ok(read))
     }
 }
@@ -100,7 +100,7 @@ impl<S: futures::AsyncWrite + Unpin> futures::AsyncWrite for CountedStream<S> {
         bytes: &[u8],
     ) -> Poll<std::io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.inner).poll_write(cx, bytes))?;
-        Self::add(&self.counts.libp2p_sent, written);
+        Self::add_bytes(&self.counters.libp2p_sent_bytes, written);
         Poll::Ready(Ok(written))
     }
 
@@ -110,7 +110,7 @@ impl<S: futures::AsyncWrite + Unpin> futures::AsyncWrite for CountedStream<S> {
         slices: &[std::io::IoSlice<'_>],
     ) -> Poll<std::io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.inner).poll_write_vectored(cx, slices))?;
-        Self::add(&self.counts.libp2p_sent, written);
+        Self::add_bytes(&self.counters.libp2p_sent_bytes, written);
         Poll::Ready(Ok(written))
     }
 

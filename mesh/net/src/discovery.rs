@@ -1,20 +1,20 @@
-//! Runs libp2p in its own task, for peer discovery and gossip. It carries no bulk data.
+//! Runs libp2p in its own task, for peer discovery and gossip. libp2p carries no bulk data.
 //!
-//! The allow-list contains exactly the peers that have a QUIC link, so no peer can use libp2p before
+//! libp2p's allow-list contains exactly the peers that have a QUIC link, so no peer can use libp2p before
 //! admission. The side that dialled the link also dials libp2p, on the same port. A peer that libp2p cannot
-//! reach receives this node's gossip over its link.
+//! reach receives this node's gossip over its QUIC link.
 
 mod behaviour;
 mod routing;
 
 use crate::counters::{AtomicCounters, increment};
 use crate::limit::{
-    DISCOVERY_COMMANDS_MAX, FOUND_AGAIN, FOUND_MAX, GOSSIP_BYTES_MAX, PUBLISH_QUEUE_MAX, PUSH_DEADLINE,
+    DISCOVERY_COMMANDS_MAX, FOUND_AGAIN, FOUND_MAX, GOSSIP_BYTES_MAX, GOSSIP_PUSH_TIMEOUT, PUBLISH_QUEUE_MAX,
     SHUTDOWN_GRACE,
 };
 use crate::link::Link;
-use crate::peer_id::{keypair, to_multiaddr, to_node_id, to_peer_id, to_socket_addr};
-use crate::stream::PUSH_KIND;
+use crate::peer_id::{to_libp2p_keypair, to_multiaddr, to_node_id, to_peer_id, to_socket_addr};
+use crate::stream::GOSSIP_PUSH_STREAM_KIND;
 use crate::{NetConfig, NetError, NetEvent, PeerAddress};
 use behaviour::{Behaviour, BehaviourEvent, ProtocolNames};
 use bytes::Bytes;
@@ -41,51 +41,53 @@ use tracing::debug;
 
 /// Interval at which the task checks whether a dial or a Kademlia query is due.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
-/// Delay before the side that accepted the link dials libp2p. It leaves the first attempt to the dialler.
+/// Delay before the node that accepted a QUIC link dials the same peer over libp2p. The delay lets the node
+/// that dialled the link try first.
 const ACCEPTOR_DIAL_DELAY: Duration = Duration::from_secs(10);
-/// Initial delay between two dials of one peer. It doubles after each dial.
-const REDIAL: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(300) };
-/// Initial interval between two Kademlia queries for peers. It doubles after each query.
-const WALK: Backoff = Backoff { initial: Duration::from_secs(5), max: Duration::from_secs(300) };
+/// Back-off between libp2p dials of the same peer.
+const REDIAL_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(300) };
+/// Back-off between Kademlia queries that search for peers.
+const PEER_QUERY_BACKOFF: Backoff =
+    Backoff { initial: Duration::from_secs(5), max: Duration::from_secs(300) };
 
-enum Command {
-    Admit { link: Arc<Link>, accepts_pushes: bool },
+enum DiscoveryCommand {
+    AdmitPeer { link: Arc<Link>, accepts_pushes: bool },
     Reconnect { node: NodeId, address: Option<SocketAddr> },
-    Withdraw { node: NodeId },
+    RemovePeer { node: NodeId },
 }
 
 /// A handle to the discovery task.
-pub(crate) struct Handle {
-    commands: mpsc::Sender<Command>,
-    publish: mpsc::Sender<Bytes>,
-    counts: Arc<AtomicCounters>,
+pub(crate) struct DiscoveryHandle {
+    commands: mpsc::Sender<DiscoveryCommand>,
+    gossip_sender: mpsc::Sender<Bytes>,
+    counters: Arc<AtomicCounters>,
     task: Mutex<Option<JoinHandle<()>>>,
 }
 
-impl Handle {
+impl DiscoveryHandle {
     /// Adds a peer that was admitted on its link to libp2p's allow-list.
-    pub(crate) async fn admit(&self, link: Arc<Link>, accepts_pushes: bool) {
-        let _ = self.commands.send(Command::Admit { link, accepts_pushes }).await;
+    pub(crate) async fn admit_peer(&self, link: Arc<Link>, accepts_pushes: bool) {
+        let _ = self.commands.send(DiscoveryCommand::AdmitPeer { link, accepts_pushes }).await;
     }
 
     /// Reconnects libp2p after the link to a peer changed its path, because the TCP connection may have
     /// failed silently.
     pub(crate) fn reconnect(&self, node: NodeId, address: Option<SocketAddr>) {
-        let _ = self.commands.try_send(Command::Reconnect { node, address });
+        let _ = self.commands.try_send(DiscoveryCommand::Reconnect { node, address });
     }
 
     /// Removes a peer whose link is down from the allow-list and the routing table.
-    pub(crate) async fn withdraw(&self, node: NodeId) {
-        let _ = self.commands.send(Command::Withdraw { node }).await;
+    pub(crate) async fn remove_peer(&self, node: NodeId) {
+        let _ = self.commands.send(DiscoveryCommand::RemovePeer { node }).await;
     }
 
-    pub(crate) fn publish(&self, bytes: Bytes) {
-        if bytes.len() > GOSSIP_BYTES_MAX || self.publish.try_send(bytes).is_err() {
-            increment(&self.counts.gossip_dropped);
+    pub(crate) fn publish_gossip(&self, bytes: Bytes) {
+        if bytes.len() > GOSSIP_BYTES_MAX || self.gossip_sender.try_send(bytes).is_err() {
+            increment(&self.counters.gossip_dropped);
         }
     }
 
-    /// Waits for the task to exit after its token has been cancelled.
+    /// Waits for the discovery task to exit. Call this after cancelling the task's cancellation token.
     pub(crate) async fn wait_stopped(&self) {
         if let Some(task) = self.task.lock().await.take() {
             let _ = tokio::time::timeout(SHUTDOWN_GRACE, task).await;
@@ -95,27 +97,28 @@ impl Handle {
 
 /// An admitted peer, with the time of the next dial if libp2p is not connected to it.
 struct AdmittedPeer {
-    peer: PeerId,
+    peer_id: PeerId,
     /// The peer's listen address. `None` while the link is relayed or tunnelled.
     address: Option<SocketAddr>,
     /// The link to the peer, if the peer accepts gossip pushed over it.
-    push_link: Option<Arc<Link>>,
+    gossip_push_link: Option<Arc<Link>>,
     redial_delay: Duration,
     next_dial: Instant,
 }
 
-/// The state of the discovery task. It listens once created, and runs once spawned.
+/// The state of the libp2p discovery task. Creating it opens the listening socket, and [`Discovery::spawn`]
+/// starts the task.
 pub(crate) struct Discovery {
     swarm: Swarm<Behaviour>,
-    topic: IdentTopic,
+    gossip_topic: IdentTopic,
     identify_protocol: String,
     events: mpsc::Sender<NetEvent>,
-    counts: Arc<AtomicCounters>,
-    stop: CancellationToken,
-    admitted: BTreeMap<NodeId, AdmittedPeer>,
+    counters: Arc<AtomicCounters>,
+    stop_token: CancellationToken,
+    admitted_peers: BTreeMap<NodeId, AdmittedPeer>,
     reported_addresses: BTreeMap<NodeId, (Vec<SocketAddr>, Instant)>,
-    next_query: Instant,
-    query_interval: Duration,
+    next_peer_query: Instant,
+    peer_query_interval: Duration,
 }
 
 impl Discovery {
@@ -129,39 +132,44 @@ impl Discovery {
         stop: CancellationToken,
     ) -> Result<Self, NetError> {
         let names = ProtocolNames::new(&config.mesh, &config.zone);
-        let key = keypair(&config.secret).map_err(behaviour::setup_error)?;
+        let key = to_libp2p_keypair(&config.secret).map_err(behaviour::setup_error)?;
         let mut swarm =
             behaviour::build_swarm(&key, &names, Arc::clone(&counts), tunnels, config.mdns, config.gossip)?;
         // libp2p's IPv6 sockets do not accept IPv4.
         let ipv4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()));
         for address in [address].into_iter().chain((address.ip() == Ipv6Addr::UNSPECIFIED).then_some(ipv4)) {
-            let failed = |error| NetError::Listen { address, transport: "tcp", source: listen_error(&error) };
+            let failed =
+                |error| NetError::Listen { address, transport: "tcp", source: to_listen_io_error(&error) };
             swarm.listen_on(to_multiaddr(address)).map_err(failed)?;
         }
         Ok(Self {
             swarm,
-            topic: names.topic,
-            identify_protocol: names.identify,
+            gossip_topic: names.gossip_topic,
+            identify_protocol: names.identify_protocol,
             events,
-            counts,
-            stop,
-            admitted: BTreeMap::new(),
+            counters: counts,
+            stop_token: stop,
+            admitted_peers: BTreeMap::new(),
             reported_addresses: BTreeMap::new(),
-            next_query: Instant::now() + WALK.initial,
-            query_interval: WALK.initial,
+            next_peer_query: Instant::now() + PEER_QUERY_BACKOFF.initial,
+            peer_query_interval: PEER_QUERY_BACKOFF.initial,
         })
     }
 
-    pub(crate) fn spawn(self) -> Handle {
+    pub(crate) fn spawn(self) -> DiscoveryHandle {
         let (commands, command_receiver) = mpsc::channel(DISCOVERY_COMMANDS_MAX);
         let (publish, publish_receiver) = mpsc::channel(PUBLISH_QUEUE_MAX);
-        let counts = Arc::clone(&self.counts);
+        let counts = Arc::clone(&self.counters);
         let task = tokio::spawn(self.run(command_receiver, publish_receiver));
-        Handle { commands, publish, counts, task: Mutex::new(Some(task)) }
+        DiscoveryHandle { commands, gossip_sender: publish, counters: counts, task: Mutex::new(Some(task)) }
     }
 
-    async fn run(mut self, mut commands: mpsc::Receiver<Command>, mut publish: mpsc::Receiver<Bytes>) {
-        let stop = self.stop.clone();
+    async fn run(
+        mut self,
+        mut commands: mpsc::Receiver<DiscoveryCommand>,
+        mut publish: mpsc::Receiver<Bytes>,
+    ) {
+        let stop = self.stop_token.clone();
         let mut tick = interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -175,10 +183,10 @@ impl Discovery {
         }
     }
 
-    fn handle_command(&mut self, command: Command) {
+    fn handle_command(&mut self, command: DiscoveryCommand) {
         match command {
-            Command::Admit { link, accepts_pushes } => {
-                let (node, address, dial) = (link.peer, link.address, link.dialled_here());
+            DiscoveryCommand::AdmitPeer { link, accepts_pushes } => {
+                let (node, address, dial) = (link.peer, link.listen_address, link.is_dialled_locally());
                 let Some(peer) = to_peer_id(&node) else { return };
                 let behaviour = self.swarm.behaviour_mut();
                 behaviour.allowed.allow_peer(peer);
@@ -188,40 +196,46 @@ impl Discovery {
                 let wait = if dial { Duration::ZERO } else { ACCEPTOR_DIAL_DELAY };
                 let next = Instant::now() + wait;
                 let push_link = accepts_pushes.then_some(link);
-                self.admitted.insert(
+                self.admitted_peers.insert(
                     node,
-                    AdmittedPeer { peer, address, push_link, redial_delay: REDIAL.initial, next_dial: next },
+                    AdmittedPeer {
+                        peer_id: peer,
+                        address,
+                        gossip_push_link: push_link,
+                        redial_delay: REDIAL_BACKOFF.initial,
+                        next_dial: next,
+                    },
                 );
                 // A new neighbour may lead to more peers, so query soon and restart the backoff.
-                self.query_interval = WALK.initial;
-                self.next_query = self.next_query.min(Instant::now() + WALK.initial);
+                self.peer_query_interval = PEER_QUERY_BACKOFF.initial;
+                self.next_peer_query = self.next_peer_query.min(Instant::now() + PEER_QUERY_BACKOFF.initial);
                 self.dial_disconnected_peers();
             }
-            Command::Reconnect { node, address } => {
-                if let Some(admitted) = self.admitted.get_mut(&node) {
-                    (admitted.address, admitted.redial_delay) = (address, REDIAL.initial);
-                    admitted.next_dial = Instant::now() + REDIAL.initial;
+            DiscoveryCommand::Reconnect { node, address } => {
+                if let Some(admitted) = self.admitted_peers.get_mut(&node) {
+                    (admitted.address, admitted.redial_delay) = (address, REDIAL_BACKOFF.initial);
+                    admitted.next_dial = Instant::now() + REDIAL_BACKOFF.initial;
                     // An error means that the peer was not connected.
-                    let _ = self.swarm.disconnect_peer_id(admitted.peer);
+                    let _ = self.swarm.disconnect_peer_id(admitted.peer_id);
                 }
             }
-            Command::Withdraw { node } => {
-                if let Some(admitted) = self.admitted.remove(&node) {
+            DiscoveryCommand::RemovePeer { node } => {
+                if let Some(admitted) = self.admitted_peers.remove(&node) {
                     let behaviour = self.swarm.behaviour_mut();
-                    behaviour.allowed.disallow_peer(admitted.peer);
-                    behaviour.routing.kad.remove_peer(&admitted.peer);
+                    behaviour.allowed.disallow_peer(admitted.peer_id);
+                    behaviour.routing.kad.remove_peer(&admitted.peer_id);
                 }
             }
         }
     }
 
     fn handle_publish(&mut self, bytes: Bytes) {
-        let topic = self.topic.hash();
+        let topic = self.gossip_topic.hash();
         if self.swarm.behaviour().gossip.is_enabled() {
             let unconnected =
-                self.admitted.values().filter(|admitted| !self.swarm.is_connected(&admitted.peer));
+                self.admitted_peers.values().filter(|admitted| !self.swarm.is_connected(&admitted.peer_id));
             unconnected
-                .filter_map(|admitted| admitted.push_link.as_ref())
+                .filter_map(|admitted| admitted.gossip_push_link.as_ref())
                 .for_each(|link| self.push_gossip(link, &bytes));
         }
         if let Some(gossip) = self.swarm.behaviour_mut().gossip.as_mut()
@@ -232,12 +246,12 @@ impl Discovery {
     }
 
     fn push_gossip(&self, link: &Link, bytes: &Bytes) {
-        let Ok(permit) = Arc::clone(&link.pushes).try_acquire_owned() else {
-            return increment(&self.counts.gossip_dropped);
+        let Ok(permit) = Arc::clone(&link.gossip_push_permits).try_acquire_owned() else {
+            return increment(&self.counters.gossip_dropped);
         };
         let (connection, mut chunks) =
-            (link.connection.clone(), [Bytes::from_static(&[PUSH_KIND]), bytes.clone()]);
-        tokio::spawn(tokio::time::timeout(PUSH_DEADLINE, async move {
+            (link.connection.clone(), [Bytes::from_static(&[GOSSIP_PUSH_STREAM_KIND]), bytes.clone()]);
+        tokio::spawn(tokio::time::timeout(GOSSIP_PUSH_TIMEOUT, async move {
             let _permit = permit;
             let (mut send, _) = connection.open_bi().await.ok()?;
             send.write_all_chunks(&mut chunks).await.ok()?;
@@ -249,33 +263,33 @@ impl Discovery {
     fn handle_tick(&mut self) {
         self.dial_disconnected_peers();
         let now = Instant::now();
-        if now >= self.next_query && !self.admitted.is_empty() {
+        if now >= self.next_peer_query && !self.admitted_peers.is_empty() {
             // If the zone fits in one bucket, a query for our own id finds every peer. Otherwise, query a
             // random id.
             let own = *self.swarm.local_peer_id();
             let target =
-                if self.admitted.len() < libp2p::kad::K_VALUE.get() { own } else { PeerId::random() };
+                if self.admitted_peers.len() < libp2p::kad::K_VALUE.get() { own } else { PeerId::random() };
             self.swarm.behaviour_mut().routing.kad.get_closest_peers(target);
-            self.next_query = now + self.query_interval;
-            self.query_interval = WALK.next(self.query_interval);
+            self.next_peer_query = now + self.peer_query_interval;
+            self.peer_query_interval = PEER_QUERY_BACKOFF.next_delay(self.peer_query_interval);
         }
     }
 
     fn dial_disconnected_peers(&mut self) {
         let now = Instant::now();
-        for admitted in self.admitted.values_mut() {
+        for admitted in self.admitted_peers.values_mut() {
             let Some(address) = admitted.address else { continue };
-            if now < admitted.next_dial || self.swarm.is_connected(&admitted.peer) {
+            if now < admitted.next_dial || self.swarm.is_connected(&admitted.peer_id) {
                 continue;
             }
             admitted.next_dial = now + admitted.redial_delay;
-            admitted.redial_delay = REDIAL.next(admitted.redial_delay);
-            let options = DialOpts::peer_id(admitted.peer)
+            admitted.redial_delay = REDIAL_BACKOFF.next_delay(admitted.redial_delay);
+            let options = DialOpts::peer_id(admitted.peer_id)
                 .addresses(vec![to_multiaddr(address)])
                 .allocate_new_port()
                 .build();
             if let Err(error) = self.swarm.dial(options) {
-                debug!(peer = %admitted.peer, %error, "libp2p could not start a dial");
+                debug!(peer = %admitted.peer_id, %error, "libp2p could not start a dial");
             }
         }
     }
@@ -288,7 +302,7 @@ impl Discovery {
                 info,
                 ..
             })) => {
-                self.handle_identity(peer_id, &info);
+                self.handle_identify_info(peer_id, &info);
             }
             SwarmEvent::Behaviour(BehaviourEvent::Mdns(mdns::Event::Discovered(found))) => {
                 let mut peers: BTreeMap<PeerId, Vec<Multiaddr>> = BTreeMap::new();
@@ -299,8 +313,8 @@ impl Discovery {
                     self.report_addresses(&peer, &addresses);
                 }
             }
-            SwarmEvent::Behaviour(BehaviourEvent::Routing(RoutingEvent::Found(peer, addresses))) => {
-                let is_linked = to_node_id(&peer).is_some_and(|node| self.admitted.contains_key(&node));
+            SwarmEvent::Behaviour(BehaviourEvent::Routing(RoutingEvent::AddressesFound(peer, addresses))) => {
+                let is_linked = to_node_id(&peer).is_some_and(|node| self.admitted_peers.contains_key(&node));
                 if !is_linked {
                     self.report_addresses(&peer, &addresses);
                 }
@@ -312,14 +326,14 @@ impl Discovery {
         }
     }
 
-    fn handle_identity(&mut self, peer: PeerId, info: &identify::Info) {
+    fn handle_identify_info(&mut self, peer: PeerId, info: &identify::Info) {
         if info.protocol_version != self.identify_protocol {
             debug!(%peer, theirs = info.protocol_version, "disconnecting a peer with a different protocol version");
             // An error means that the peer is already disconnected.
             let _ = self.swarm.disconnect_peer_id(peer);
             return;
         }
-        let Some(linked) = to_node_id(&peer).and_then(|node| self.admitted.get(&node)) else { return };
+        let Some(linked) = to_node_id(&peer).and_then(|node| self.admitted_peers.get(&node)) else { return };
         let is_loopback = linked.address.is_some_and(|address| address.ip().is_loopback());
         let usable: Vec<Multiaddr> = info
             .listen_addrs
@@ -341,7 +355,7 @@ impl Discovery {
         let allowed = self.swarm.behaviour().allowed.allowed_peers().contains(&propagation_source);
         let acceptance = if !allowed {
             MessageAcceptance::Ignore
-        } else if message.data.len() > GOSSIP_BYTES_MAX || message.topic != self.topic.hash() {
+        } else if message.data.len() > GOSSIP_BYTES_MAX || message.topic != self.gossip_topic.hash() {
             MessageAcceptance::Reject
         } else {
             MessageAcceptance::Accept
@@ -352,7 +366,7 @@ impl Discovery {
         }
         let event = NetEvent::Gossip { bytes: message.data.into() };
         if !accepted || self.events.try_send(event).is_err() {
-            increment(&self.counts.gossip_dropped);
+            increment(&self.counters.gossip_dropped);
         }
     }
 
@@ -384,7 +398,7 @@ impl Discovery {
 }
 
 /// Extracts the operating system's error message, because libp2p's own error displays as an empty string.
-fn listen_error(error: &(dyn std::error::Error + 'static)) -> io::Error {
+fn to_listen_io_error(error: &(dyn std::error::Error + 'static)) -> io::Error {
     let errors = std::iter::successors(Some(error), |error| error.source());
     let message = errors.map(ToString::to_string).filter(|text| !text.is_empty()).last();
     message.map_or(io::ErrorKind::AddrInUse.into(), |text| io::Error::new(io::ErrorKind::AddrInUse, text))

@@ -4,7 +4,7 @@
 //! Each node emulates only its outgoing packets, so two nodes together emulate both directions of a link.
 //! [`Outbound`] decides what happens to each packet; this module provides its clock, socket and timer.
 
-use crate::ip::canonical;
+use crate::ip::canonical_address;
 use bytes::Bytes;
 use orbweave_links::{Member, Outbound, Plan, mono_of};
 use orbweave_model::{Mono, NodeId, Wall};
@@ -23,7 +23,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
 
 /// Sleep duration of the sending task when no packet is queued. A new packet wakes it earlier.
-const IDLE_SLEEP: Duration = Duration::from_secs(3_600);
+const SEND_LOOP_IDLE_SLEEP: Duration = Duration::from_secs(3_600);
 
 /// The emulated links of one node. Clones share the same state.
 #[derive(Debug, Clone)]
@@ -33,7 +33,7 @@ pub struct EmulatedLinks {
 
 #[derive(Debug)]
 struct EmulationState {
-    outbound: Mutex<Outbound<Packet>>,
+    outbound: Mutex<Outbound<QueuedPacket>>,
     /// Notified when a packet is queued, because it may be due before all others.
     packet_queued: Notify,
     /// The start time on the real and the emulated clock. The wall clock is read only once, so that adjusting
@@ -42,9 +42,9 @@ struct EmulationState {
 }
 
 #[derive(Debug, Clone)]
-struct Packet {
-    to: SocketAddr,
-    from: Option<IpAddr>,
+struct QueuedPacket {
+    destination: SocketAddr,
+    source_ip: Option<IpAddr>,
     ecn: Option<EcnCodepoint>,
     bytes: Bytes,
 }
@@ -64,25 +64,25 @@ impl EmulatedLinks {
         }
     }
 
-    /// Switches to another plan.
+    /// Replaces the link plan that determines the emulated delay and loss.
     pub fn follow(&self, plan: Plan) {
-        self.outbound().follow(plan, self.now());
+        self.lock_outbound().follow(plan, self.now());
     }
 
     /// Registers a node's name, if known, and additional addresses. Until a node is registered, its link is
     /// emulated as one to an unknown node.
     pub fn know(&self, node: NodeId, name: Option<&str>, addresses: &[SocketAddr]) {
-        self.outbound().know(node, name, addresses, self.now());
+        self.lock_outbound().know(node, name, addresses, self.now());
     }
 
     /// Returns the names in the plan that match no known node.
     pub fn unmet(&self) -> Vec<String> {
-        self.outbound().unmet()
+        self.lock_outbound().unmet()
     }
 
     /// Returns the nodes with which there is currently no radio contact.
     pub fn out_of_contact(&self) -> Vec<NodeId> {
-        self.outbound().out_of_contact(self.now())
+        self.lock_outbound().out_of_contact(self.now())
     }
 
     fn now(&self) -> Mono {
@@ -90,32 +90,37 @@ impl EmulatedLinks {
         mono + instant.elapsed()
     }
 
-    fn outbound(&self) -> MutexGuard<'_, Outbound<Packet>> {
+    fn lock_outbound(&self) -> MutexGuard<'_, Outbound<QueuedPacket>> {
         self.shared.outbound.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn send(&self, transmit: &Transmit<'_>) {
-        let mut outbound = self.outbound();
+    fn enqueue_transmit(&self, transmit: &Transmit<'_>) {
+        let mut outbound = self.lock_outbound();
         let now = self.now();
         for bytes in transmit.contents.chunks(transmit.segment_size.unwrap_or(usize::MAX)) {
-            let packet = Packet {
-                to: transmit.destination,
-                from: transmit.src_ip,
+            let packet = QueuedPacket {
+                destination: transmit.destination,
+                source_ip: transmit.src_ip,
                 ecn: transmit.ecn,
                 bytes: Bytes::copy_from_slice(bytes),
             };
-            outbound.send(now, canonical(packet.to), u32::try_from(bytes.len()).unwrap_or(u32::MAX), packet);
+            outbound.send(
+                now,
+                canonical_address(packet.destination),
+                u32::try_from(bytes.len()).unwrap_or(u32::MAX),
+                packet,
+            );
         }
         self.shared.packet_queued.notify_one();
     }
 
     /// Returns the next packet that is due, or else the time to wait for one.
-    fn next_due_packet(&self) -> Result<Packet, Duration> {
-        let mut outbound = self.outbound();
+    fn next_due_packet(&self) -> Result<QueuedPacket, Duration> {
+        let mut outbound = self.lock_outbound();
         let now = self.now();
         match outbound.poll(now) {
             Some(packet) => Ok(packet),
-            None => Err(outbound.next_due().map_or(IDLE_SLEEP, |due| due.since(now))),
+            None => Err(outbound.next_due().map_or(SEND_LOOP_IDLE_SLEEP, |due| due.since(now))),
         }
     }
 
@@ -135,26 +140,30 @@ impl EmulatedLinks {
     }
 }
 
-async fn send_packet(socket: &dyn AsyncUdpSocket, poller: &mut Pin<Box<dyn UdpPoller>>, packet: &Packet) {
+async fn send_packet(
+    socket: &dyn AsyncUdpSocket,
+    poller: &mut Pin<Box<dyn UdpPoller>>,
+    packet: &QueuedPacket,
+) {
     let transmit = Transmit {
-        destination: packet.to,
+        destination: packet.destination,
         ecn: packet.ecn,
         contents: &packet.bytes,
         segment_size: None,
-        src_ip: packet.from,
+        src_ip: packet.source_ip,
     };
     while let Err(error) = socket.try_send(&transmit) {
         let is_full = error.kind() == io::ErrorKind::WouldBlock;
         if !is_full || poll_fn(|cx| poller.as_mut().poll_writable(cx)).await.is_err() {
             // As on a real network, a packet that cannot be sent is lost.
-            return debug!(to = %packet.to, %error, "failed to send a packet");
+            return debug!(to = %packet.destination, %error, "failed to send a packet");
         }
     }
 }
 
 impl EmulatedLinks {
     /// Wraps a socket so that its outgoing packets pass through the emulated links.
-    pub(crate) fn wrap(&self, inner: Arc<dyn AsyncUdpSocket>) -> Arc<dyn AsyncUdpSocket> {
+    pub(crate) fn wrap_socket(&self, inner: Arc<dyn AsyncUdpSocket>) -> Arc<dyn AsyncUdpSocket> {
         let closed = CancellationToken::new();
         tokio::spawn(self.clone().send_loop(Arc::clone(&inner), closed.clone()));
         Arc::new(EmulatedSocket { inner, links: self.clone(), _close_guard: closed.drop_guard() })
@@ -177,7 +186,7 @@ impl AsyncUdpSocket for EmulatedSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        self.links.send(transmit);
+        self.links.enqueue_transmit(transmit);
         Ok(())
     }
 

@@ -4,10 +4,10 @@
 use crate::error::Failure;
 use crate::limit::{
     DATAGRAM_BUFFER_BYTES, DIAL_DEADLINE, DIAL_STAGGER, HANDSHAKES_MAX, KEEP_ALIVE, LINK_IDLE_TIMEOUT,
-    PACKET_BYTES_MAX, STRANGER_WINDOW_BYTES,
+    QUIC_PACKET_BYTES_MAX, STRANGER_WINDOW_BYTES,
 };
-use crate::socket::{Socket, bind_udp};
-use crate::tls::{Tls, server_name};
+use crate::socket::{MultipathSocket, bind_udp};
+use crate::tls::{TlsConfigs, server_name};
 use crate::{EmulatedLinks, NetError, PeerAddress, congestion};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryFutureExt};
@@ -41,53 +41,62 @@ pub(crate) fn random_seed() -> [u8; 32] {
 }
 
 /// Wraps a UDP socket with path selection, and with link emulation if `emulated` is set.
-pub(crate) fn socket(
+pub(crate) fn wrap_udp_socket(
     udp: UdpSocket,
     config: orbweave_paths::Config,
     emulated: Option<&EmulatedLinks>,
-) -> io::Result<Arc<Socket>> {
+) -> io::Result<Arc<MultipathSocket>> {
     let udp = TokioRuntime.wrap_udp_socket(udp)?;
-    let udp = emulated.map_or(Arc::clone(&udp), |links| links.wrap(udp));
-    Socket::new(udp, Paths::new(config))
+    let udp = emulated.map_or(Arc::clone(&udp), |links| links.wrap_socket(udp));
+    MultipathSocket::new(udp, Paths::new(config))
 }
 
 /// Creates an endpoint that both accepts and dials connections.
-pub(crate) fn server(
+pub(crate) fn create_server_endpoint(
     secret: &SecretKey,
-    tls: &Tls,
-    socket: &Arc<Socket>,
+    tls: &TlsConfigs,
+    socket: &Arc<MultipathSocket>,
 ) -> Result<quinn::Endpoint, NetError> {
-    let mut server = quinn::ServerConfig::with_crypto(tls.server.clone());
+    let mut server = quinn::ServerConfig::with_crypto(tls.quic_server_config.clone());
     // An unadmitted peer may not open streams. The acceptor opens the first stream, for the hello exchange.
     server.transport_config(Arc::new(transport_config(0)));
     server.max_incoming(2 * HANDSHAKES_MAX);
     server.incoming_buffer_size(64 * 1024);
     server.incoming_buffer_size_total(4 * 1024 * 1024);
-    endpoint(secret, tls, Some(server), socket)
+    create_endpoint(secret, tls, Some(server), socket)
 }
 
 /// Creates a dial-only endpoint for IPv4 and IPv6, for a node that is not a member yet.
-pub(crate) fn client(secret: &SecretKey, tls: &Tls) -> Result<(quinn::Endpoint, Arc<Socket>), NetError> {
+pub(crate) fn create_client_endpoint(
+    secret: &SecretKey,
+    tls: &TlsConfigs,
+) -> Result<(quinn::Endpoint, Arc<MultipathSocket>), NetError> {
     let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-    let config =
-        orbweave_paths::Config { key: secret.clone(), boot: 0, seed: random_seed(), relay_bytes_per_s: None };
+    let config = orbweave_paths::Config {
+        key: secret.clone(),
+        boot_id: 0,
+        seed: random_seed(),
+        relay_bytes_per_s: None,
+    };
     let socket = bind_udp((Ipv6Addr::UNSPECIFIED, 0).into())
         .or_else(|_| bind_udp(address))
-        .and_then(|udp| socket(udp, config, None))
+        .and_then(|udp| wrap_udp_socket(udp, config, None))
         .map_err(|source| NetError::Listen { address, transport: "udp", source })?;
-    Ok((endpoint(secret, tls, None, &socket)?, socket))
+    Ok((create_endpoint(secret, tls, None, &socket)?, socket))
 }
 
-fn endpoint(
+fn create_endpoint(
     secret: &SecretKey,
-    tls: &Tls,
+    tls: &TlsConfigs,
     server: Option<quinn::ServerConfig>,
-    socket: &Arc<Socket>,
+    socket: &Arc<MultipathSocket>,
 ) -> Result<quinn::Endpoint, NetError> {
     let (config, runtime) = (endpoint_config(secret), Arc::new(TokioRuntime));
-    let mut endpoint = quinn::Endpoint::new_with_abstract_socket(config, server, socket.clone(), runtime)
-        .map_err(|source| NetError::Listen { address: socket.local(), transport: "udp", source })?;
-    endpoint.set_default_client_config(client_config(Arc::clone(&tls.client)));
+    let mut endpoint =
+        quinn::Endpoint::new_with_abstract_socket(config, server, socket.clone(), runtime).map_err(
+            |source| NetError::Listen { address: socket.udp_local_address(), transport: "udp", source },
+        )?;
+    endpoint.set_default_client_config(client_config(Arc::clone(&tls.quic_client_config)));
     Ok(endpoint)
 }
 
@@ -100,9 +109,9 @@ fn client_config(tls: Arc<quinn::crypto::rustls::QuicClientConfig>) -> quinn::Cl
 
 fn transport_config(initial_streams: u32) -> TransportConfig {
     let mut transport = TransportConfig::default();
-    congestion::configure(&mut transport);
+    congestion::configure_transport(&mut transport);
     let mut mtu_discovery = MtuDiscoveryConfig::default();
-    mtu_discovery.upper_bound(PACKET_BYTES_MAX);
+    mtu_discovery.upper_bound(QUIC_PACKET_BYTES_MAX);
     transport
         .mtu_discovery_config(Some(mtu_discovery))
         .max_concurrent_bidi_streams(initial_streams.into())
@@ -120,10 +129,11 @@ fn idle_timeout() -> IdleTimeout {
     IdleTimeout::from(VarInt::from_u32(millis))
 }
 
-/// Returns an endpoint configuration whose keys are derived from the node's key. A node restarted on the same
-/// port therefore recognises its earlier connection ids, and immediately resets the old connections.
+/// Returns an endpoint configuration whose stateless reset key and connection id key are derived from the
+/// node's key. A node restarted on the same port therefore recognises its earlier connection ids, and
+/// immediately resets the old connections.
 fn endpoint_config(secret: &SecretKey) -> EndpointConfig {
-    let reset = ResetKey(secret.derive("orbweave quic stateless reset v1"));
+    let reset = StatelessResetKey(secret.derive("orbweave quic stateless reset v1"));
     let mut config = EndpointConfig::new(Arc::new(reset));
     let seed = secret.derive("orbweave quic connection ids v1");
     let mut key = [0; 8];
@@ -135,10 +145,10 @@ fn endpoint_config(secret: &SecretKey) -> EndpointConfig {
     config
 }
 
-/// Keyed BLAKE3 as the MAC of reset tokens.
-struct ResetKey([u8; 32]);
+/// The key with which QUIC stateless reset tokens are authenticated, using keyed BLAKE3 as the MAC.
+struct StatelessResetKey([u8; 32]);
 
-impl HmacKey for ResetKey {
+impl HmacKey for StatelessResetKey {
     fn sign(&self, data: &[u8], signature_out: &mut [u8]) {
         blake3::Hasher::new_keyed(&self.0).update(data).finalize_xof().fill(signature_out);
     }
@@ -161,13 +171,13 @@ pub(crate) async fn connect(endpoint: &quinn::Endpoint, to: &PeerAddress) -> Res
         to.addresses.iter().copied().filter(|address| !is_placeholder(*address)).take(2 * ADDRESSES_MAX);
     let mut attempts = FuturesUnordered::new();
     let mut tried = 0;
-    let mut last_error = "no address is known".to_owned();
+    let mut last_error = "no address of the node is known".to_owned();
     let mut next = waiting.next();
     loop {
         if let Some(address) = next.take() {
             tried += 1;
             attempts.push(
-                connect_one(endpoint, address, &name)
+                connect_to_address(endpoint, address, &name)
                     .map_err(move |last_error| format!("{address}: {last_error}")),
             );
         }
@@ -184,7 +194,7 @@ pub(crate) async fn connect(endpoint: &quinn::Endpoint, to: &PeerAddress) -> Res
 }
 
 /// Performs one handshake at `address` with the node that the server name `name` identifies.
-pub(crate) async fn connect_one(
+pub(crate) async fn connect_to_address(
     endpoint: &quinn::Endpoint,
     address: SocketAddr,
     name: &str,

@@ -29,13 +29,13 @@ pub enum NetError {
     /// The blob store could not be opened, read or written.
     #[error("the blob store failed: {0}")]
     Blobs(String),
-    /// No link to this peer is up: dial it, or wait for it.
+    /// There is no link to this peer. Dial the peer, or wait for a link to be established.
     #[error("there is no link to node {}", .0.short())]
     NoLink(NodeId),
     /// The link went down during the operation.
     #[error("the link to node {} failed: {why}", .peer.short())]
     LinkBroken {
-        /// The peer.
+        /// The peer whose link went down.
         peer: NodeId,
         /// The error message from quinn.
         why: String,
@@ -47,10 +47,10 @@ pub enum NetError {
         peer: NodeId,
         /// The number of addresses tried.
         tried: usize,
-        /// The last failure.
+        /// The error message of the last failed connection attempt.
         why: String,
     },
-    /// The peer or this node refused the link. Retrying alone does not help.
+    /// The peer or this node refused the link. Retrying does not help until the cause is fixed.
     #[error("refused: {0}")]
     Refused(String),
     /// The hello exchange failed, because the peer violated the protocol or timed out.
@@ -72,7 +72,7 @@ pub enum FetchError {
         /// The requested size limit in bytes.
         max: u64,
     },
-    /// No provider delivered the blob.
+    /// None of the nodes from which the blob was requested delivered it.
     #[error("cannot fetch blob {} from any provider: {}", .hash.short(), .tried.iter().map(|(node, why)| format!("{}: {why}", node.short())).collect::<Vec<_>>().join("; "))]
     NoProvider {
         /// The blob's hash.
@@ -93,7 +93,7 @@ pub enum Failure {
     Timeout,
     /// Nothing listens on the TCP port.
     #[error("connection refused")]
-    Refused,
+    ConnectionRefused,
     /// This host has no route to the address.
     #[error("no route")]
     NoRoute,
@@ -102,10 +102,11 @@ pub enum Failure {
     Proxy {
         /// The proxy's URL, without credentials.
         proxy: String,
-        /// Why it did not connect.
+        /// The reason why the proxy did not open the connection.
         cause: ProxyError,
     },
-    /// A node other than the issuer responded, and could not relay the request.
+    /// A node other than the issuer of the join ticket responded, and could not relay the join request to the
+    /// issuer.
     #[error("another node responded: {0}")]
     OtherNode(String),
     /// Any other failure.
@@ -113,7 +114,7 @@ pub enum Failure {
     Other(String),
 }
 
-/// Why an HTTP proxy did not open a connection. The text follows the proxy's URL.
+/// The reason why an HTTP proxy did not open a connection. Each message is worded to follow the proxy's URL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProxyError {
     /// The proxy's URL does not start with `http://`.
@@ -125,7 +126,7 @@ pub enum ProxyError {
     /// The proxy responded with status 407.
     #[error("requires credentials")]
     CredentialsRequired,
-    /// The proxy responded with another error.
+    /// The proxy responded with an error status other than 407.
     #[error("rejected the credentials or the destination")]
     Rejected,
     /// The proxy did not respond before the deadline.

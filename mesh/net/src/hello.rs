@@ -3,9 +3,10 @@
 //! The acceptor sends first, because a dialler's handshake completes before its own key is validated, and
 //! because a joining node must verify the mesh before it reveals its token. The exchange is three frames on
 //! one stream, each a length (u32, big endian) followed by CBOR with integer keys: greeting (acceptor) →
-//! response (dialler) → verdict (acceptor). A side that refuses closes the connection with the reason.
+//! response (dialler) → admission verdict (acceptor). A side that refuses closes the connection with the
+//! reason.
 
-use crate::ip::canonical;
+use crate::ip::canonical_address;
 use crate::limit::{HELLO_BYTES_MAX, HELLO_DEADLINE, JOIN_DEADLINE, JOIN_REPLY_BYTES_MAX, REASON_BYTES_MAX};
 use crate::{Gate, NetError, REFUSED_BY_PEER};
 use minicbor::{Decode, Encode};
@@ -17,28 +18,28 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-/// The version of the hello exchange itself. The protocol between nodes has its own version, which the hello
-/// carries.
-const EXCHANGE_VERSION: u32 = 1;
-/// Bytes allowed in a frame in addition to the hello.
+/// The version of the hello exchange's frame format. The protocol between nodes is versioned separately,
+/// inside the hello payload.
+const HELLO_EXCHANGE_VERSION: u32 = 1;
+/// Number of bytes by which a frame of the hello exchange may exceed the size limit of its payload.
 const FRAME_OVERHEAD_BYTES: usize = 128;
 
 /// QUIC application error codes, which give the peer the reason for closing a connection.
 pub(crate) mod close {
     /// This node is shutting down.
-    pub const SHUTDOWN: u32 = 0;
+    pub const SHUTTING_DOWN: u32 = 0;
     /// The peer was not admitted. The close frame carries the reason.
-    pub const REFUSED: u32 = 1;
+    pub const ADMISSION_REFUSED: u32 = 1;
     /// Another connection between the same nodes replaced this one.
     pub const SUPERSEDED: u32 = 2;
     /// The peer violated the protocol.
-    pub const PROTOCOL: u32 = 3;
+    pub const PROTOCOL_VIOLATION: u32 = 3;
     /// This node has reached its limit of links.
-    pub const BUSY: u32 = 4;
+    pub const LINK_LIMIT_REACHED: u32 = 4;
     /// The peer's admission was withdrawn.
-    pub const EVICTED: u32 = 5;
+    pub const PEER_EVICTED: u32 = 5;
     /// The joining node has finished its join exchange.
-    pub const JOINED: u32 = 6;
+    pub const JOIN_FINISHED: u32 = 6;
     /// The radio contact has ended.
     pub const OUT_OF_CONTACT: u32 = 7;
 }
@@ -47,27 +48,27 @@ pub(crate) mod close {
 #[cbor(map)]
 struct Greeting {
     #[n(0)]
-    version: u32,
+    exchange_version: u32,
     #[n(1)]
-    boot: u64,
+    boot_id: u64,
     #[n(2)]
-    port: u16,
+    listen_port: u16,
     #[n(3)]
     #[cbor(with = "minicbor::bytes")]
-    hello: Vec<u8>,
+    hello_payload: Vec<u8>,
     #[n(4)]
-    features: Option<Features>,
+    features: Option<PeerFeatures>,
 }
 
 #[derive(Encode, Decode)]
 #[cbor(map)]
 struct GreetingResponse {
     #[n(0)]
-    version: u32,
+    exchange_version: u32,
     #[n(1)]
-    boot: u64,
+    boot_id: u64,
     #[n(2)]
-    port: u16,
+    listen_port: u16,
     /// Whether `body` is a join request instead of a hello.
     #[n(3)]
     is_join: bool,
@@ -75,86 +76,88 @@ struct GreetingResponse {
     #[cbor(with = "minicbor::bytes")]
     body: Vec<u8>,
     #[n(5)]
-    features: Option<Features>,
-    /// Set by a joining node to request a connection to the issuer of its ticket.
+    features: Option<PeerFeatures>,
+    /// A joining node's request to be connected to the issuer of its ticket. `None` in all other responses.
     #[n(6)]
-    introduction: Option<Introduction>,
+    introduction: Option<IntroductionRequest>,
 }
 
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct Verdict {
+struct AdmissionVerdict {
     /// The response to a join request. Empty when a link is admitted.
     #[n(0)]
     #[cbor(with = "minicbor::bytes")]
-    body: Vec<u8>,
-    /// The issuer's reason for refusing a relayed join, where it has no connection of its own to close.
+    join_response: Vec<u8>,
+    /// The ticket issuer's reason for refusing a join request that a member relayed. The reason is sent here
+    /// because the issuer has no connection to the joining node that it could close with a reason.
     #[n(1)]
-    refusal: Option<String>,
+    refusal_reason: Option<String>,
 }
 
-/// The capabilities of a node that supports path frames. Nodes of older releases and nodes on scheduled links
-/// send none.
+/// The capabilities that a node announces in the hello exchange if it supports path frames (the packets used
+/// for path probing and relaying). Nodes of older releases and nodes on scheduled links announce none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(crate) struct Features {
+pub(crate) struct PeerFeatures {
     /// Whether the sender relays traffic for other members.
     #[n(0)]
-    pub(crate) relays: bool,
+    pub(crate) is_relay: bool,
     /// A hash of the name of the sender's zone.
     #[n(1)]
-    pub(crate) zone: u64,
+    pub(crate) zone_hash: u64,
     /// Whether the sender accepts gossip.
     #[n(2)]
-    pub(crate) gossips: bool,
+    pub(crate) accepts_gossip: bool,
     /// The receiver's UDP address as observed by the sender.
     #[n(3)]
-    pub(crate) observed: Option<SocketAddr>,
+    pub(crate) observed_address: Option<SocketAddr>,
 }
 
 /// A joining node's request that a member connect it to the issuer of its ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(crate) struct Introduction {
+pub(crate) struct IntroductionRequest {
     #[n(0)]
-    pub(crate) issuer: NodeId,
+    pub(crate) ticket_issuer: NodeId,
     #[n(1)]
     pub(crate) token_hash: Hash,
 }
 
 /// The information about this node that it sends in every hello exchange.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LocalInfo {
+pub(crate) struct LocalHelloInfo {
     /// A random id of this run of the process. Two connections with the same id come from a peer that has not
     /// restarted in between.
-    pub(crate) boot: u64,
+    pub(crate) boot_id: u64,
     /// This node's listen port, which may differ from the port that peers observe through a NAT.
-    pub(crate) port: u16,
-    pub(crate) features: Option<Features>,
+    pub(crate) listen_port: u16,
+    pub(crate) features: Option<PeerFeatures>,
 }
 
-impl LocalInfo {
-    fn features_for(&self, connection: &Connection) -> Option<Features> {
-        self.features.map(|features| Features { observed: udp_address(connection), ..features })
+impl LocalHelloInfo {
+    fn features_for(&self, connection: &Connection) -> Option<PeerFeatures> {
+        self.features
+            .map(|features| PeerFeatures { observed_address: peer_udp_address(connection), ..features })
     }
 
-    fn greeting(&self, features: Option<Features>, gate: &dyn Gate) -> Greeting {
+    fn build_greeting(&self, features: Option<PeerFeatures>, gate: &dyn Gate) -> Greeting {
         Greeting {
-            version: EXCHANGE_VERSION,
-            boot: self.boot,
-            port: self.port,
-            hello: gate.hello(),
+            exchange_version: HELLO_EXCHANGE_VERSION,
+            boot_id: self.boot_id,
+            listen_port: self.listen_port,
+            hello_payload: gate.hello(),
             features,
         }
     }
 }
 
 impl GreetingResponse {
-    fn for_join(body: Vec<u8>, introduction: Option<Introduction>) -> Self {
+    fn for_join(body: Vec<u8>, introduction: Option<IntroductionRequest>) -> Self {
         Self {
-            version: EXCHANGE_VERSION,
-            boot: 0,
-            port: 0,
+            exchange_version: HELLO_EXCHANGE_VERSION,
+            boot_id: 0,
+            listen_port: 0,
             is_join: true,
             body,
             features: None,
@@ -164,30 +167,30 @@ impl GreetingResponse {
 }
 
 /// Returns the peer's UDP address, unless the handshake was relayed or tunnelled.
-pub(crate) fn udp_address(connection: &Connection) -> Option<SocketAddr> {
-    Some(canonical(connection.remote_address())).filter(|address| !is_placeholder(*address))
+pub(crate) fn peer_udp_address(connection: &Connection) -> Option<SocketAddr> {
+    Some(canonical_address(connection.remote_address())).filter(|address| !is_placeholder(*address))
 }
 
 /// The peer of a connection on which both sides admitted each other.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Admitted {
+pub(crate) struct AdmittedPeerInfo {
     pub(crate) peer: NodeId,
-    pub(crate) boot: u64,
+    pub(crate) boot_id: u64,
     /// The peer's listen address: the address dialled, or its observed IP address with the port that it
     /// reported.
-    pub(crate) address: Option<SocketAddr>,
-    /// The peer's features, if both sides sent theirs.
-    pub(crate) features: Option<Features>,
+    pub(crate) listen_address: Option<SocketAddr>,
+    /// The capabilities that the peer announced, or `None` unless both sides announced theirs.
+    pub(crate) features: Option<PeerFeatures>,
 }
 
 /// The outcome of the hello exchange on an incoming connection.
 pub(crate) enum AcceptOutcome {
     /// The peer was admitted, and is waiting for [`PendingVerdict::send`].
-    Link(Admitted, PendingVerdict),
+    PeerAdmitted(AdmittedPeerInfo, PendingVerdict),
     /// The peer was a joining node, and has received its response.
-    Joined,
+    JoinHandled,
     /// The peer is a joining node that requests a connection to the issuer of its ticket.
-    Introduction(Introduction, PendingVerdict, quinn::RecvStream),
+    IntroductionRequested(IntroductionRequest, PendingVerdict, quinn::RecvStream),
 }
 
 /// The acceptor's final frame of the hello exchange, to be sent once the link is installed.
@@ -195,26 +198,27 @@ pub(crate) struct PendingVerdict(quinn::SendStream);
 
 impl PendingVerdict {
     pub(crate) async fn send(self) -> Result<(), NetError> {
-        let _ = self.send_and_continue().await?.finish();
+        let _ = self.send_and_keep_stream().await?.finish();
         Ok(())
     }
 
-    pub(crate) async fn send_and_continue(mut self) -> Result<quinn::SendStream, NetError> {
-        write_frame(&mut self.0, &Verdict { body: Vec::new(), refusal: None }).await?;
+    pub(crate) async fn send_and_keep_stream(mut self) -> Result<quinn::SendStream, NetError> {
+        write_frame(&mut self.0, &AdmissionVerdict { join_response: Vec::new(), refusal_reason: None })
+            .await?;
         Ok(self.0)
     }
 }
 
 /// Runs the acceptor's side of the hello exchange.
-pub(crate) async fn accept(
+pub(crate) async fn run_as_acceptor(
     connection: &Connection,
     peer: NodeId,
-    me: LocalInfo,
+    me: LocalHelloInfo,
     gate: &dyn Gate,
 ) -> Result<AcceptOutcome, NetError> {
     let exchange = async {
-        let (mut send, mut recv) = connection.open_bi().await.map_err(close_error)?;
-        write_frame(&mut send, &me.greeting(me.features_for(connection), gate)).await?;
+        let (mut send, mut recv) = connection.open_bi().await.map_err(to_net_error)?;
+        write_frame(&mut send, &me.build_greeting(me.features_for(connection), gate)).await?;
         let response: GreetingResponse = read_frame(&mut recv, "the response to the hello", HELLO_BYTES_MAX)
             .await
             .map_err(|e| prefer_close_reason(connection, e))?;
@@ -222,39 +226,45 @@ pub(crate) async fn accept(
     };
     let (mut send, recv, response) = with_timeout(connection, HELLO_DEADLINE, exchange).await?;
     if let Some(introduction) = response.introduction {
-        return Ok(AcceptOutcome::Introduction(introduction, PendingVerdict(send), recv));
+        return Ok(AcceptOutcome::IntroductionRequested(introduction, PendingVerdict(send), recv));
     }
     if response.is_join {
-        let reply =
-            decide_join(gate, peer, &response.body).await.map_err(|reason| refuse(connection, &reason))?;
+        let reply = decide_join(gate, peer, &response.body)
+            .await
+            .map_err(|reason| refuse_connection(connection, &reason))?;
         let send_reply = async {
-            write_frame(&mut send, &Verdict { body: reply, refusal: None }).await?;
+            write_frame(&mut send, &AdmissionVerdict { join_response: reply, refusal_reason: None }).await?;
             let _ = send.finish();
             // The joining node closes the connection once it has the response.
             connection.closed().await;
             Ok(())
         };
         with_timeout(connection, HELLO_DEADLINE, send_reply).await?;
-        return Ok(AcceptOutcome::Joined);
+        return Ok(AcceptOutcome::JoinHandled);
     }
-    gate.admit(peer, &response.body).map_err(|reason| refuse(connection, &reason))?;
-    let address = udp_address(connection).map(|address| SocketAddr::new(address.ip(), response.port));
+    gate.admit(peer, &response.body).map_err(|reason| refuse_connection(connection, &reason))?;
+    let address =
+        peer_udp_address(connection).map(|address| SocketAddr::new(address.ip(), response.listen_port));
     let features = me.features.and(response.features);
-    Ok(AcceptOutcome::Link(Admitted { peer, boot: response.boot, address, features }, PendingVerdict(send)))
+    Ok(AcceptOutcome::PeerAdmitted(
+        AdmittedPeerInfo { peer, boot_id: response.boot_id, listen_address: address, features },
+        PendingVerdict(send),
+    ))
 }
 
-/// Runs the issuer's side of the exchange with a joining node that a member introduced.
-pub(crate) async fn serve_introduced(
+/// Runs the ticket issuer's side of the hello exchange with a joining node whose connection is relayed by a
+/// member.
+pub(crate) async fn serve_relayed_join(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     joiner: NodeId,
-    me: LocalInfo,
+    me: LocalHelloInfo,
     gate: &dyn Gate,
 ) -> Result<(), NetError> {
-    write_frame(stream, &me.greeting(None, gate)).await?;
+    write_frame(stream, &me.build_greeting(None, gate)).await?;
     let response: GreetingResponse = read_frame(stream, "the join request", HELLO_BYTES_MAX).await?;
     let verdict = match decide_join(gate, joiner, &response.body).await {
-        Ok(body) => Verdict { body, refusal: None },
-        Err(reason) => Verdict { body: Vec::new(), refusal: Some(reason) },
+        Ok(body) => AdmissionVerdict { join_response: body, refusal_reason: None },
+        Err(reason) => AdmissionVerdict { join_response: Vec::new(), refusal_reason: Some(reason) },
     };
     write_frame(stream, &verdict).await
 }
@@ -265,22 +275,22 @@ async fn decide_join(gate: &dyn Gate, joiner: NodeId, request: &[u8]) -> Result<
 }
 
 /// Runs the dialler's side of the hello exchange.
-pub(crate) async fn dial(
+pub(crate) async fn run_as_dialler(
     connection: &Connection,
     peer: NodeId,
-    me: LocalInfo,
+    me: LocalHelloInfo,
     gate: &dyn Gate,
-) -> Result<Admitted, NetError> {
+) -> Result<AdmittedPeerInfo, NetError> {
     let exchange = async {
-        let (mut send, mut recv) = connection.accept_bi().await.map_err(close_error)?;
+        let (mut send, mut recv) = connection.accept_bi().await.map_err(to_net_error)?;
         let greeting: Greeting = read_frame(&mut recv, "the hello", HELLO_BYTES_MAX)
             .await
             .map_err(|e| prefer_close_reason(connection, e))?;
-        gate.admit(peer, &greeting.hello).map_err(|reason| refuse(connection, &reason))?;
+        gate.admit(peer, &greeting.hello_payload).map_err(|reason| refuse_connection(connection, &reason))?;
         let response = GreetingResponse {
-            version: EXCHANGE_VERSION,
-            boot: me.boot,
-            port: me.port,
+            exchange_version: HELLO_EXCHANGE_VERSION,
+            boot_id: me.boot_id,
+            listen_port: me.listen_port,
             is_join: false,
             body: gate.hello(),
             features: me.features_for(connection),
@@ -288,12 +298,12 @@ pub(crate) async fn dial(
         };
         write_frame(&mut send, &response).await?;
         let _ = send.finish();
-        let _: Verdict = read_frame(&mut recv, "the admission verdict", HELLO_BYTES_MAX)
+        let _: AdmissionVerdict = read_frame(&mut recv, "the admission verdict", HELLO_BYTES_MAX)
             .await
             .map_err(|e| prefer_close_reason(connection, e))?;
         // Use the dialled address, regardless of the port that the peer reports.
-        let (address, features) = (udp_address(connection), me.features.and(greeting.features));
-        Ok(Admitted { peer, boot: greeting.boot, address, features })
+        let (address, features) = (peer_udp_address(connection), me.features.and(greeting.features));
+        Ok(AdmittedPeerInfo { peer, boot_id: greeting.boot_id, listen_address: address, features })
     };
     with_timeout(connection, HELLO_DEADLINE, exchange).await
 }
@@ -302,32 +312,33 @@ pub(crate) async fn dial(
 pub(crate) type JoinStream = tokio::io::Join<quinn::RecvStream, quinn::SendStream>;
 
 /// Waits for the acceptor's greeting, as the first step of a join. Returns the stream, the acceptor's hello,
-/// and whether the acceptor supports introductions.
+/// and whether the acceptor can relay a join request to the ticket's issuer.
 pub(crate) async fn await_greeting(connection: &Connection) -> Result<(JoinStream, Vec<u8>, bool), NetError> {
     let exchange = async {
-        let (send, mut recv) = connection.accept_bi().await.map_err(close_error)?;
+        let (send, mut recv) = connection.accept_bi().await.map_err(to_net_error)?;
         let greeting: Greeting = read_frame(&mut recv, "the hello", HELLO_BYTES_MAX)
             .await
             .map_err(|e| prefer_close_reason(connection, e))?;
-        Ok((tokio::io::join(recv, send), greeting.hello, greeting.features.is_some()))
+        Ok((tokio::io::join(recv, send), greeting.hello_payload, greeting.features.is_some()))
     };
     with_timeout(connection, HELLO_DEADLINE, exchange).await
 }
 
-/// Requests an introduction from a member. On success, the stream is connected to the issuer.
+/// Requests that a member connect this joining node to the issuer of its ticket. On success, the member
+/// relays the stream to the issuer.
 pub(crate) async fn request_introduction(
     connection: &Connection,
     stream: &mut JoinStream,
-    introduction: Introduction,
+    introduction: IntroductionRequest,
 ) -> Result<(), NetError> {
     write_frame(stream, &GreetingResponse::for_join(Vec::new(), Some(introduction))).await?;
-    let verdict = read_frame::<Verdict>(stream, "the admission verdict", HELLO_BYTES_MAX).await;
+    let verdict = read_frame::<AdmissionVerdict>(stream, "the admission verdict", HELLO_BYTES_MAX).await;
     verdict.map(drop).map_err(|e| prefer_close_reason(connection, e))
 }
 
-/// Reads the hello of an issuer that was reached through a member.
+/// Reads the hello payload of a ticket issuer that was reached through a relaying member.
 pub(crate) async fn read_greeting(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, NetError> {
-    Ok(read_frame::<Greeting>(stream, "the hello", HELLO_BYTES_MAX).await?.hello)
+    Ok(read_frame::<Greeting>(stream, "the hello_payload", HELLO_BYTES_MAX).await?.hello_payload)
 }
 
 /// Sends a join request to the issuer, and returns its response.
@@ -339,12 +350,13 @@ pub(crate) async fn request_join(
     let exchange = async {
         write_frame(stream, &GreetingResponse::for_join(request, None)).await?;
         let verdict =
-            read_frame::<Verdict>(stream, "the response to the join request", JOIN_REPLY_BYTES_MAX).await;
+            read_frame::<AdmissionVerdict>(stream, "the response to the join request", JOIN_REPLY_BYTES_MAX)
+                .await;
         verdict.map_err(|e| prefer_close_reason(connection, e))
     };
     match with_timeout(connection, JOIN_DEADLINE + HELLO_DEADLINE, exchange).await? {
-        Verdict { refusal: Some(reason), .. } => Err(refused_by_peer(reason.as_bytes())),
-        Verdict { body, .. } => Ok(body),
+        AdmissionVerdict { refusal_reason: Some(reason), .. } => Err(peer_refusal_error(reason.as_bytes())),
+        AdmissionVerdict { join_response: body, .. } => Ok(body),
     }
 }
 
@@ -357,19 +369,19 @@ async fn with_timeout<T>(
         Err(NetError::Hello(format!("timed out after {} s waiting for the peer", deadline.as_secs())))
     });
     if let Err(NetError::Hello(reason)) = &result {
-        connection.close(close::PROTOCOL.into(), reason_bytes(reason));
+        connection.close(close::PROTOCOL_VIOLATION.into(), truncate_close_reason(reason));
     }
     result
 }
 
 /// Closes the connection with `reason`, and returns the same reason as an error.
-pub(crate) fn refuse(connection: &Connection, reason: &str) -> NetError {
-    connection.close(close::REFUSED.into(), reason_bytes(reason));
+pub(crate) fn refuse_connection(connection: &Connection, reason: &str) -> NetError {
+    connection.close(close::ADMISSION_REFUSED.into(), truncate_close_reason(reason));
     NetError::Refused(reason.to_owned())
 }
 
 /// Truncates a reason at a character boundary to fit a close frame.
-fn reason_bytes(reason: &str) -> &[u8] {
+fn truncate_close_reason(reason: &str) -> &[u8] {
     let mut end = reason.len().min(REASON_BYTES_MAX);
     while !reason.is_char_boundary(end) {
         end -= 1;
@@ -378,16 +390,18 @@ fn reason_bytes(reason: &str) -> &[u8] {
 }
 
 /// Converts the error that closed a connection into a [`NetError`].
-pub(crate) fn close_error(error: ConnectionError) -> NetError {
+pub(crate) fn to_net_error(error: ConnectionError) -> NetError {
     match error {
-        ConnectionError::ApplicationClosed(close) if close.error_code == VarInt::from_u32(close::REFUSED) => {
-            refused_by_peer(&close.reason)
+        ConnectionError::ApplicationClosed(close)
+            if close.error_code == VarInt::from_u32(close::ADMISSION_REFUSED) =>
+        {
+            peer_refusal_error(&close.reason)
         }
         other => NetError::Hello(other.to_string()),
     }
 }
 
-fn refused_by_peer(reason: &[u8]) -> NetError {
+fn peer_refusal_error(reason: &[u8]) -> NetError {
     let reason: String = String::from_utf8_lossy(reason).chars().take(REASON_BYTES_MAX).collect();
     NetError::Refused(format!("{REFUSED_BY_PEER}{reason}"))
 }
@@ -396,7 +410,7 @@ fn refused_by_peer(reason: &[u8]) -> NetError {
 /// stream failure better than the stream's error does.
 fn prefer_close_reason(connection: &Connection, error: NetError) -> NetError {
     match connection.close_reason() {
-        Some(reason) => close_error(reason),
+        Some(reason) => to_net_error(reason),
         None => error,
     }
 }

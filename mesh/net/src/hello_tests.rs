@@ -1,5 +1,5 @@
 use super::*;
-use crate::tls::Tls;
+use crate::tls::TlsConfigs;
 use crate::{BoxFuture, PeerAddress, endpoint};
 use futures::FutureExt;
 use orbweave_golden::pinned;
@@ -35,18 +35,25 @@ async fn connect_unadmitted() -> (Connection, tokio::task::JoinHandle<Result<(),
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
     let address = socket.local_addr().expect("an address");
     let paths =
-        orbweave_paths::Config { key: secret.clone(), boot: 1, seed: [0; 32], relay_bytes_per_s: None };
-    let socket = endpoint::socket(socket, paths, None).expect("a socket");
-    let server = endpoint::server(&secret, &Tls::new(&secret).expect("TLS"), &socket).expect("an endpoint");
+        orbweave_paths::Config { key: secret.clone(), boot_id: 1, seed: [0; 32], relay_bytes_per_s: None };
+    let socket = endpoint::wrap_udp_socket(socket, paths, None).expect("a socket");
+    let server = endpoint::create_server_endpoint(&secret, &TlsConfigs::new(&secret).expect("TLS"), &socket)
+        .expect("an endpoint");
     let accepting = tokio::spawn(async move {
         let connection = server.accept().await.expect("a dial").await.expect("a handshake");
-        let peer = crate::tls::connection_peer(&connection).expect("a key");
-        accept(&connection, peer, LocalInfo { boot: 1, port: 1, features: None }, &AllowAllGate)
-            .await
-            .map(|_| ())
+        let peer = crate::tls::connection_peer_id(&connection).expect("a key");
+        run_as_acceptor(
+            &connection,
+            peer,
+            LocalHelloInfo { boot_id: 1, listen_port: 1, features: None },
+            &AllowAllGate,
+        )
+        .await
+        .map(|_| ())
     });
     let key = SecretKey::from_bytes([2; 32]);
-    let (client, _) = endpoint::client(&key, &Tls::new(&key).expect("TLS")).expect("an endpoint");
+    let (client, _) =
+        endpoint::create_client_endpoint(&key, &TlsConfigs::new(&key).expect("TLS")).expect("an endpoint");
     let to = PeerAddress { node: secret.node_id(), addresses: vec![address] };
     let connection = endpoint::connect(&client, &to).await.expect("connected");
     (connection, accepting, client)
@@ -98,24 +105,42 @@ async fn an_unadmitted_peer_cannot_open_streams() {
     assert!(connection.open_uni().now_or_never().is_none());
 }
 
-fn features() -> Option<Features> {
-    Some(Features { relays: true, zone: 7, gossips: false, observed: "192.0.2.1:8081".parse().ok() })
+fn features() -> Option<PeerFeatures> {
+    Some(PeerFeatures {
+        is_relay: true,
+        zone_hash: 7,
+        accepts_gossip: false,
+        observed_address: "192.0.2.1:8081".parse().ok(),
+    })
 }
 
 fn sample_response() -> GreetingResponse {
-    let introduction = Some(Introduction { issuer: NodeId([4; 32]), token_hash: Hash([5; 32]) });
+    let introduction =
+        Some(IntroductionRequest { ticket_issuer: NodeId([4; 32]), token_hash: Hash([5; 32]) });
     GreetingResponse { features: features(), ..GreetingResponse::for_join(b"hello".to_vec(), introduction) }
 }
 
 #[test]
 fn the_encoding_of_hello_frames_is_stable() {
-    let me = LocalInfo { boot: 2, port: 3, features: None };
-    pinned!("greeting", &wire::encode(&me.greeting(features(), &AllowAllGate)));
+    let me = LocalHelloInfo { boot_id: 2, listen_port: 3, features: None };
+    pinned!("greeting", &wire::encode(&me.build_greeting(features(), &AllowAllGate)));
     pinned!("answer", &wire::encode(&sample_response()));
-    pinned!("verdict-refusal", &wire::encode(&Verdict { body: Vec::new(), refusal: Some("used up".into()) }));
+    pinned!(
+        "verdict-refusal",
+        &wire::encode(&AdmissionVerdict {
+            join_response: Vec::new(),
+            refusal_reason: Some("used up".into())
+        })
+    );
     // Without the optional fields, the encoding matches that of older releases.
-    assert_eq!(wire::encode(&me.greeting(None, &AllowAllGate)), b"\xa4\x00\x01\x01\x02\x02\x03\x03\x45hello");
-    assert_eq!(wire::encode(&Verdict { body: Vec::new(), refusal: None }), b"\xa1\x00\x40");
+    assert_eq!(
+        wire::encode(&me.build_greeting(None, &AllowAllGate)),
+        b"\xa4\x00\x01\x01\x02\x02\x03\x03\x45hello"
+    );
+    assert_eq!(
+        wire::encode(&AdmissionVerdict { join_response: Vec::new(), refusal_reason: None }),
+        b"\xa1\x00\x40"
+    );
 }
 
 proptest! {

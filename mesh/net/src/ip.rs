@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 /// Converts an IPv4-mapped IPv6 address to plain IPv4. Other addresses are unchanged.
-pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
+pub(crate) fn canonical_address(address: SocketAddr) -> SocketAddr {
     match address.ip().to_canonical() {
         ip @ IpAddr::V4(_) => SocketAddr::new(ip, address.port()),
         IpAddr::V6(_) => address,

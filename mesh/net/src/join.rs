@@ -1,11 +1,11 @@
-//! A stranger asks the issuer of its ticket for a certificate: over UDP or a tunnel, directly or
-//! through a member (`net/introduction.rs`).
+//! Joins a mesh: a node that is not a member yet requests a certificate from the issuer of its ticket. It
+//! connects over UDP or a tunnel, either directly or through a member (`net/introduction.rs`).
 
 use crate::error::Failure;
-use crate::hello::{self, Introduction, close};
+use crate::hello::{self, IntroductionRequest, close};
 use crate::limit::{DIAL_STAGGER, HELLO_DEADLINE, SHUTDOWN_GRACE, TUNNEL_DIAL_DELAY};
-use crate::socket::Socket;
-use crate::tls::{self, Tls};
+use crate::socket::MultipathSocket;
+use crate::tls::{self, TlsConfigs};
 use crate::tunnel::{self, TunnelGuard};
 use crate::{NetError, PeerAddress, REFUSED_BY_PEER, endpoint};
 use futures::StreamExt;
@@ -19,12 +19,14 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
 
-/// Maximum number of addresses tried: those in a ticket, plus as many given manually.
-const ATTEMPTS_MAX: usize = 2 * ADDRESSES_MAX;
+/// Maximum number of addresses that a join tries: as many as a ticket can contain, plus the same number given
+/// manually.
+const JOIN_ADDRESSES_MAX: usize = 2 * ADDRESSES_MAX;
 
-/// The issuer's response to a join request.
+/// The result of a successful join: the response from the ticket's issuer, and the member that relayed it, if
+/// any.
 #[derive(Debug)]
-pub struct Joined {
+pub struct JoinOutcome {
     /// The bytes returned by the issuer's [`crate::Gate::join`].
     pub response: Vec<u8>,
     /// The member through which the issuer was reached, if any.
@@ -34,9 +36,9 @@ pub struct Joined {
 /// An error from joining a mesh.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The issuer was not reached. The request was not sent, so the ticket is unused.
-    #[error("the issuer was not reached at any of {} addresses", .0.len())]
-    Unreachable(Vec<Attempt>),
+    /// The ticket's issuer could not be reached. The join request was not sent, so the ticket is unused.
+    #[error("cannot reach the ticket's issuer at any of {} addresses", .0.len())]
+    Unreachable(Vec<FailedJoinAttempt>),
     /// The issuer refused, or the exchange with it failed.
     #[error(transparent)]
     Failed(#[from] NetError),
@@ -44,13 +46,13 @@ pub enum JoinError {
 
 /// A failed attempt to reach a ticket's issuer at one address.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Attempt {
+pub struct FailedJoinAttempt {
     /// The address that was tried.
     pub address: SocketAddr,
     /// The reason why QUIC over UDP failed.
-    pub udp: Failure,
+    pub udp_failure: Failure,
     /// The reason why the TCP fallback failed.
-    pub tcp: Failure,
+    pub tcp_failure: Failure,
 }
 
 /// Dials the issuer and sends it a join request. The request is sent only after `mesh_check` has confirmed
@@ -68,7 +70,9 @@ pub async fn join(
         Err(JoinError::Failed(error)) => Err(error),
         Err(JoinError::Unreachable(attempts)) => {
             let describe =
-                |Attempt { address, udp, tcp }: &Attempt| format!("{address}: UDP {udp}, TCP {tcp}");
+                |FailedJoinAttempt { address, udp_failure: udp, tcp_failure: tcp }: &FailedJoinAttempt| {
+                    format!("{address}: UDP {udp}, TCP {tcp}")
+                };
             let why = attempts.last().map_or_else(|| "the ticket contains no address".to_owned(), describe);
             Err(NetError::Unreachable { peer: issuer, tried: attempts.len(), why })
         }
@@ -83,7 +87,7 @@ pub async fn join_with_ticket(
     token_hash: Hash,
     mesh_check: impl Fn(&[u8]) -> Result<(), String> + Sync,
     request: Vec<u8>,
-) -> Result<Joined, JoinError> {
+) -> Result<JoinOutcome, JoinError> {
     Joiner::new(secret, issuer, Some((token_hash, &mesh_check)))?.run(addresses, &mesh_check, request).await
 }
 
@@ -91,10 +95,11 @@ type MeshCheck<'a> = &'a (dyn Fn(&[u8]) -> Result<(), String> + Sync);
 
 struct Joiner<'a> {
     issuer: NodeId,
-    /// The token's hash, and the check that a member's hello must pass before the hash is sent to it.
-    ticket: Option<(Hash, MeshCheck<'a>)>,
-    tls: Tls,
-    socket: Arc<Socket>,
+    /// The hash of the ticket's token, and the check that a member's hello must pass before the hash is sent
+    /// to that member. `None` if the join may not be relayed.
+    relay_ticket: Option<(Hash, MeshCheck<'a>)>,
+    tls: TlsConfigs,
+    socket: Arc<MultipathSocket>,
     endpoint: quinn::Endpoint,
 }
 
@@ -105,7 +110,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> DuplexStream for S {}
 struct IssuerChannel {
     connection: Connection,
     stream: Box<dyn DuplexStream>,
-    hello: Vec<u8>,
+    issuer_hello: Vec<u8>,
     relay: Option<PeerAddress>,
     _tunnel: Option<TunnelGuard>,
 }
@@ -117,9 +122,9 @@ impl<'a> Joiner<'a> {
         ticket: Option<(Hash, MeshCheck<'a>)>,
     ) -> Result<Self, NetError> {
         tls::install_crypto_provider();
-        let tls = Tls::new(secret)?;
-        let (endpoint, socket) = endpoint::client(secret, &tls)?;
-        Ok(Self { issuer, ticket, tls, socket, endpoint })
+        let tls = TlsConfigs::new(secret)?;
+        let (endpoint, socket) = endpoint::create_client_endpoint(secret, &tls)?;
+        Ok(Self { issuer, relay_ticket: ticket, tls, socket, endpoint })
     }
 
     async fn run(
@@ -127,24 +132,27 @@ impl<'a> Joiner<'a> {
         addresses: &[SocketAddr],
         mesh_check: impl FnOnce(&[u8]) -> Result<(), String>,
         request: Vec<u8>,
-    ) -> Result<Joined, JoinError> {
+    ) -> Result<JoinOutcome, JoinError> {
         let mut channel = self.open_first_channel(addresses).await.map_err(JoinError::Unreachable)?;
-        let response = match mesh_check(&channel.hello) {
+        let response = match mesh_check(&channel.issuer_hello) {
             Ok(()) => hello::request_join(&channel.connection, &mut channel.stream, request).await,
-            Err(reason) => Err(hello::refuse(&channel.connection, &reason)),
+            Err(reason) => Err(hello::refuse_connection(&channel.connection, &reason)),
         };
         // The close frame notifies the issuer that the response arrived.
-        self.endpoint.close(close::JOINED.into(), b"joined");
+        self.endpoint.close(close::JOIN_FINISHED.into(), b"joined");
         let _ = timeout(SHUTDOWN_GRACE, self.endpoint.wait_idle()).await;
-        Ok(Joined { response: response?, relay: channel.relay })
+        Ok(JoinOutcome { response: response?, relay: channel.relay })
     }
 
-    async fn open_first_channel(&self, addresses: &[SocketAddr]) -> Result<IssuerChannel, Vec<Attempt>> {
+    async fn open_first_channel(
+        &self,
+        addresses: &[SocketAddr],
+    ) -> Result<IssuerChannel, Vec<FailedJoinAttempt>> {
         let attempt = |(index, address): (u32, SocketAddr)| async move {
             sleep(DIAL_STAGGER * index).await;
             self.try_address(address).await.map_err(|attempt| (index, attempt))
         };
-        let addresses = (0..).zip(addresses.iter().copied()).take(ATTEMPTS_MAX);
+        let addresses = (0..).zip(addresses.iter().copied()).take(JOIN_ADDRESSES_MAX);
         let (mut attempts, mut failed): (FuturesUnordered<_>, _) =
             (addresses.map(attempt).collect(), Vec::new());
         while let Some(outcome) = attempts.next().await {
@@ -157,7 +165,7 @@ impl<'a> Joiner<'a> {
         Err(failed.into_iter().map(|(_, attempt)| attempt).collect())
     }
 
-    async fn try_address(&self, address: SocketAddr) -> Result<IssuerChannel, Attempt> {
+    async fn try_address(&self, address: SocketAddr) -> Result<IssuerChannel, FailedJoinAttempt> {
         let over_udp = async {
             if !has_route(address) {
                 return Err(Failure::NoRoute);
@@ -173,14 +181,14 @@ impl<'a> Joiner<'a> {
         tokio::select! {
             Ok(channel) = async { over_udp.await.map_err(|failure| udp = failure) } => Ok(channel),
             Ok(channel) = async { over_tcp.await.map_err(|failure| tcp = failure) } => Ok(channel),
-            else => Err(Attempt { address, udp, tcp }),
+            else => Err(FailedJoinAttempt { address, udp_failure: udp, tcp_failure: tcp }),
         }
     }
 
-    /// Returns the node that must respond. Without a ticket it must be the issuer; with one, any member can
-    /// relay.
+    /// Returns the node that must be at the other end of the connection: the ticket's issuer, or `None` if
+    /// any member is acceptable because it can relay the join request.
     fn expected_node(&self) -> Option<NodeId> {
-        self.ticket.is_none().then_some(self.issuer)
+        self.relay_ticket.is_none().then_some(self.issuer)
     }
 
     async fn open_channel(
@@ -189,19 +197,22 @@ impl<'a> Joiner<'a> {
         tunnel: Option<TunnelGuard>,
     ) -> Result<IssuerChannel, Failure> {
         let remote = tunnel.as_ref().map_or(address, |tunnel| tunnel.address);
-        let connection =
-            endpoint::connect_one(&self.endpoint, remote, &tls::server_name_or_any(self.expected_node()))
-                .await?;
-        let node = tls::connection_peer(&connection)
+        let connection = endpoint::connect_to_address(
+            &self.endpoint,
+            remote,
+            &tls::server_name_or_any(self.expected_node()),
+        )
+        .await?;
+        let node = tls::connection_peer_id(&connection)
             .ok_or_else(|| Failure::Other("the peer presented no key".to_owned()))?;
         let greeted = hello::await_greeting(&connection).await;
         let (mut stream, hello, can_introduce) =
             greeted.map_err(|error| Failure::Other(error.to_string()))?;
-        let Some((token_hash, mesh_check)) = self.ticket.filter(|_| node != self.issuer) else {
+        let Some((token_hash, mesh_check)) = self.relay_ticket.filter(|_| node != self.issuer) else {
             return Ok(IssuerChannel {
                 connection,
                 stream: Box::new(stream),
-                hello,
+                issuer_hello: hello,
                 relay: None,
                 _tunnel: tunnel,
             });
@@ -209,11 +220,12 @@ impl<'a> Joiner<'a> {
         mesh_check(&hello).map_err(Failure::OtherNode)?;
         if !can_introduce {
             return Err(Failure::OtherNode(
-                "it cannot relay: it runs an older version, or is a satellite".to_owned(),
+                "that node cannot relay the join request: it runs an older version, or is a satellite"
+                    .to_owned(),
             ));
         }
         let introduced = async {
-            let introduction = Introduction { issuer: self.issuer, token_hash };
+            let introduction = IntroductionRequest { ticket_issuer: self.issuer, token_hash };
             hello::request_introduction(&connection, &mut stream, introduction).await?;
             let secured = self.tls.connect(Some(self.issuer), stream).await;
             let mut stream = secured.map_err(|error| NetError::Hello(error.to_string()))?;
@@ -222,7 +234,13 @@ impl<'a> Joiner<'a> {
         match timeout(3 * HELLO_DEADLINE, introduced).await {
             Ok(Ok((hello, stream))) => {
                 let relay = Some(PeerAddress { node, addresses: vec![address] });
-                Ok(IssuerChannel { connection, stream: Box::new(stream), hello, relay, _tunnel: tunnel })
+                Ok(IssuerChannel {
+                    connection,
+                    stream: Box::new(stream),
+                    issuer_hello: hello,
+                    relay,
+                    _tunnel: tunnel,
+                })
             }
             Ok(Err(NetError::Refused(reason))) => {
                 Err(Failure::OtherNode(reason.trim_start_matches(REFUSED_BY_PEER).to_owned()))

@@ -84,7 +84,8 @@ pub use reach::{Reach, reach};
 pub use stream::{RecvStream, SendStream, StreamKind};
 pub use tls::install_crypto_provider;
 
-/// The prefix of a refusal reason that was sent by the peer.
+/// The prefix that marks the reason in [`NetEvent::Refused`] as coming from the peer, meaning that the peer
+/// refused the link.
 pub const REFUSED_BY_PEER: &str = "by the peer: ";
 
 use bytes::Bytes;
@@ -107,7 +108,8 @@ pub struct NetConfig {
     pub listen: SocketAddr,
     /// Whether to discover peers on the local network with mDNS.
     pub mdns: bool,
-    /// Whether to publish and receive gossip. Correctness never depends on it.
+    /// Whether to publish and receive gossip. Gossip only speeds up the spread of records, and is not needed
+    /// for correctness.
     pub gossip: bool,
     /// The directory in which blobs are stored.
     pub blob_dir: PathBuf,
@@ -118,12 +120,12 @@ pub struct NetConfig {
 /// Callbacks through which the node makes admission and access decisions. They may be called from any thread
 /// and should not block.
 pub trait Gate: Send + Sync + 'static {
-    /// Returns this node's hello: its certificate and protocol version, in at most [`limit::HELLO_BYTES_MAX`]
-    /// bytes.
+    /// Returns the hello message that this node sends to start a connection: its certificate and protocol
+    /// version, in at most [`limit::HELLO_BYTES_MAX`] bytes.
     fn hello(&self) -> Vec<u8>;
 
-    /// Checks that the peer with this key and hello is a member. An error is sent to the peer as the reason
-    /// for the refusal.
+    /// Checks that `peer` is a member of the mesh, given the hello message that it sent. An error is sent to
+    /// the peer as the reason for refusing the connection.
     fn admit(&self, peer: NodeId, hello: &[u8]) -> Result<(), String>;
 
     /// Handles a join request, in which a new node presents a ticket's token. Returns the node's certificate,
@@ -145,7 +147,7 @@ pub trait Gate: Send + Sync + 'static {
         Box::pin(async { false })
     }
 
-    /// Notifies the node that a peer to which no link is possible has proved that it is alive.
+    /// Notifies the node that `peer` has proved to be alive, although no link to it can be established.
     #[doc(hidden)]
     fn handle_alive_without_link(&self, _peer: NodeId) {}
 }
@@ -186,19 +188,19 @@ pub enum NetEvent {
     },
     /// A link was closed or reset, or it timed out.
     LinkDown {
-        /// The peer.
+        /// The peer whose link went down.
         peer: NodeId,
     },
     /// A link was not established because one side refused the other.
     Refused {
-        /// The peer, if its key is known.
+        /// The peer at the other end of the refused link, if its key is known.
         peer: Option<NodeId>,
         /// A human-readable reason. Starts with [`REFUSED_BY_PEER`] if the peer refused.
         reason: String,
     },
     /// A datagram arrived from an admitted peer.
     Datagram {
-        /// The peer.
+        /// The peer that sent the datagram.
         peer: NodeId,
         /// The payload, of at most [`orbweave_model::limit::DATAGRAM_BYTES_MAX`] bytes.
         bytes: Bytes,
@@ -215,7 +217,7 @@ pub enum NetEvent {
     },
     /// A peer opened a stream.
     Stream {
-        /// The peer.
+        /// The peer that opened the stream.
         peer: NodeId,
         /// The purpose of the stream.
         kind: StreamKind,

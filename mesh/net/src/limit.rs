@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Maximum size of a node's hello, or of a join request.
+/// Maximum size in bytes of the hello payload that a node sends to start a connection, or of a join request.
 pub const HELLO_BYTES_MAX: usize = 8 * 1024;
 /// Maximum size of the response to a join request, which holds the certificate and information about the
 /// mesh.
@@ -33,8 +33,9 @@ pub(crate) const TUNNEL_DIALS_MAX: usize = 16;
 pub(crate) const UNLINKED_TUNNELS_MAX: usize = 128;
 /// Maximum number of incoming tunnels from one IPv4 address or IPv6 /64 whose peer is not linked yet.
 pub(crate) const UNLINKED_TUNNELS_PER_SOURCE_MAX: usize = 24;
-/// Time for which the path of a closed link is kept, so that the close frame can still be sent on it.
-pub(crate) const CLOSE_GRACE: Duration = Duration::from_millis(20);
+/// Time for which a closed link's network path (direct, tunnelled or relayed) is kept, so that the close
+/// frame can still be sent on it.
+pub(crate) const CLOSED_LINK_PATH_GRACE: Duration = Duration::from_millis(20);
 /// Maximum number of tunnels to one peer. At the limit, a new tunnel closes the oldest.
 pub(crate) const TUNNELS_PER_PEER_MAX: usize = 4;
 /// Time without a datagram, or without a link to the peer, after which a tunnel closes.
@@ -44,17 +45,19 @@ pub(crate) const TUNNEL_QUEUE_PACKETS: usize = 512;
 /// Maximum size of one datagram in a tunnel.
 pub(crate) const TUNNEL_DATAGRAM_BYTES_MAX: usize = 2_048;
 /// Maximum number of packets from tunnels that are queued for quinn.
-pub(crate) const INBOX_PACKETS_MAX: usize = 2_048;
+pub(crate) const TUNNEL_INBOX_PACKETS_MAX: usize = 2_048;
 /// The receive buffer size requested for the UDP socket.
-pub(crate) const UDP_BUFFER_BYTES: usize = 4 * 1024 * 1024;
-/// Maximum size of a QUIC packet. Wrapped in a path frame, it still fits an MTU of 1,500 bytes over IPv6.
-pub(crate) const PACKET_BYTES_MAX: u16 = 1_420;
+pub(crate) const UDP_RECEIVE_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+/// Maximum size of a QUIC packet. It leaves room for the header that relaying adds, within an MTU of 1,500
+/// bytes over IPv6.
+pub(crate) const QUIC_PACKET_BYTES_MAX: u16 = 1_420;
 /// Maximum number of bytes relayed in each direction for a joining node.
-pub(crate) const INTRODUCTION_BYTES_MAX: u64 = 128 * 1024;
-/// Maximum number of gossip pushes and introductions in progress on one link, in each direction.
+pub(crate) const RELAYED_JOIN_BYTES_MAX: u64 = 128 * 1024;
+/// Maximum number of concurrent streams on one link, in each direction, that push gossip or relay a join
+/// request.
 pub(crate) const INTERNAL_STREAMS_MAX: usize = 64;
 /// Timeout for pushing one gossip message over a link.
-pub(crate) const PUSH_DEADLINE: Duration = Duration::from_secs(10);
+pub(crate) const GOSSIP_PUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum interval between TCP probes of a peer that QUIC did not reach. The probe distinguishes blocked UDP
 /// from a peer that is down.
 pub const REACH_AGAIN: Duration = Duration::from_secs(60);
@@ -82,14 +85,16 @@ pub const LINK_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 pub const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// Time that a node waits during shutdown for its peers to acknowledge the close.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
-/// Two connections between the same nodes that are made within this time count as simultaneous dials. If they
-/// are about this far apart, the two sides may decide differently, and the link is re-established.
+/// Maximum interval between two connections of the same pair of nodes for them to count as simultaneous
+/// dials. If the connections are about this far apart, the two sides may keep different connections, and the
+/// link is re-established.
 pub const SIMULTANEOUS_WINDOW: Duration = Duration::from_secs(5);
 /// Time that a link whose connection was superseded waits for the replacement connection.
 pub const SUPERSEDED_GRACE: Duration = Duration::from_secs(2);
-/// Time that a superseded connection stays open. It matches the usual time limit of a call.
+/// Time for which a connection stays open after another connection to the same peer has superseded it. It
+/// matches the usual timeout of a call, so that calls in progress can finish.
 pub const SUPERSEDED_LINGER: Duration = Duration::from_secs(30);
-/// Maximum number of events queued for the node.
+/// Maximum number of network events that are queued for the node to read.
 pub const EVENTS_MAX: usize = 4096;
 /// Maximum number of blobs served concurrently, across all peers.
 pub const BLOB_SERVES_MAX: usize = 64;
@@ -101,7 +106,7 @@ pub const BLOB_SERVE_DEADLINE: Duration = Duration::from_secs(900);
 pub const BLOB_FETCHES_MAX: usize = 16;
 /// Maximum number of concurrent blob fetches from one peer, which may send arbitrarily slowly.
 pub const BLOB_FETCHES_PER_PEER_MAX: usize = 4;
-/// Time without data from a provider after which a fetch moves on to the next provider.
+/// Time without data after which a blob fetch abandons its current source and tries the next peer.
 pub const BLOB_STALL_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of commands queued for the libp2p task.
 pub const DISCOVERY_COMMANDS_MAX: usize = 1024;

@@ -1,7 +1,7 @@
 //! The table of links, which holds one connection per peer regardless of which side dialled.
 
-use crate::hello::{Admitted, Features, close};
-use crate::ip::canonical;
+use crate::hello::{AdmittedPeerInfo, PeerFeatures, close};
+use crate::ip::canonical_address;
 use crate::limit::{
     BLOB_FETCHES_PER_PEER_MAX, BLOB_SERVES_PER_PEER_MAX, INTERNAL_STREAMS_MAX, LINK_WINDOW_BYTES, LINKS_MAX,
     SIMULTANEOUS_WINDOW, STREAMS_PER_LINK_MAX,
@@ -16,44 +16,49 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
-/// An admitted connection.
+/// A QUIC connection to a peer, on which both sides have admitted each other.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) peer: NodeId,
     pub(crate) connection: quinn::Connection,
     /// The connection's remote address at admission.
-    pub(crate) home: SocketAddr,
+    pub(crate) initial_remote_address: SocketAddr,
     /// The peer's listen address, unless the handshake was relayed or tunnelled.
-    pub(crate) address: Option<SocketAddr>,
-    /// The peer's features, if both sides support path frames.
-    pub(crate) features: Option<Features>,
+    pub(crate) listen_address: Option<SocketAddr>,
+    /// The capabilities that the peer announced in the hello exchange. `None` unless both sides support path
+    /// probing and relaying.
+    pub(crate) features: Option<PeerFeatures>,
     /// Permits for gossip messages being pushed to the peer.
-    pub(crate) pushes: Arc<Semaphore>,
-    /// Permits for gossip pushes and introductions being received from the peer.
-    pub(crate) internal_streams: Arc<Semaphore>,
+    pub(crate) gossip_push_permits: Arc<Semaphore>,
+    /// Permits for the peer's incoming streams that push gossip or relay a join request.
+    pub(crate) internal_stream_permits: Arc<Semaphore>,
     /// Permits for blobs being served to the peer.
-    pub(crate) blob_serves: Arc<Semaphore>,
+    pub(crate) blob_serve_permits: Arc<Semaphore>,
     /// Permits for blobs being fetched from the peer.
-    pub(crate) blob_fetches: Semaphore,
+    pub(crate) blob_fetch_permits: Semaphore,
     origin: ConnectionOrigin,
     /// The connection that this one superseded, until it is closed.
-    superseded: Mutex<Option<Arc<Link>>>,
+    superseded_link: Mutex<Option<Arc<Link>>>,
 }
 
 impl Link {
-    pub(crate) fn new(connection: quinn::Connection, admitted: Admitted, dialler: NodeId) -> Self {
+    pub(crate) fn new(connection: quinn::Connection, admitted: AdmittedPeerInfo, dialler: NodeId) -> Self {
         Self {
             peer: admitted.peer,
-            home: canonical(connection.remote_address()),
+            initial_remote_address: canonical_address(connection.remote_address()),
             connection,
-            address: admitted.address,
+            listen_address: admitted.listen_address,
             features: admitted.features,
-            pushes: Arc::new(Semaphore::new(INTERNAL_STREAMS_MAX)),
-            internal_streams: Arc::new(Semaphore::new(INTERNAL_STREAMS_MAX)),
-            blob_serves: Arc::new(Semaphore::new(BLOB_SERVES_PER_PEER_MAX)),
-            blob_fetches: Semaphore::new(BLOB_FETCHES_PER_PEER_MAX),
-            origin: ConnectionOrigin { boot: admitted.boot, dialler, established_at: Instant::now() },
-            superseded: Mutex::default(),
+            gossip_push_permits: Arc::new(Semaphore::new(INTERNAL_STREAMS_MAX)),
+            internal_stream_permits: Arc::new(Semaphore::new(INTERNAL_STREAMS_MAX)),
+            blob_serve_permits: Arc::new(Semaphore::new(BLOB_SERVES_PER_PEER_MAX)),
+            blob_fetch_permits: Semaphore::new(BLOB_FETCHES_PER_PEER_MAX),
+            origin: ConnectionOrigin {
+                peer_boot_id: admitted.boot_id,
+                dialler,
+                established_at: Instant::now(),
+            },
+            superseded_link: Mutex::default(),
         }
     }
 
@@ -67,12 +72,12 @@ impl Link {
         self.connection.set_max_concurrent_bi_streams(STREAMS_PER_LINK_MAX.into());
     }
 
-    pub(crate) fn dialled_here(&self) -> bool {
+    pub(crate) fn is_dialled_locally(&self) -> bool {
         self.origin.dialler != self.peer
     }
 
-    pub(crate) fn superseded(&self) -> MutexGuard<'_, Option<Arc<Link>>> {
-        self.superseded.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn lock_superseded_link(&self) -> MutexGuard<'_, Option<Arc<Link>>> {
+        self.superseded_link.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn is_same_connection(&self, other: &Link) -> bool {
@@ -83,33 +88,33 @@ impl Link {
 /// The attributes of a connection that decide the tie-break between two connections to one peer.
 #[derive(Debug, Clone, Copy)]
 struct ConnectionOrigin {
-    boot: u64,
+    peer_boot_id: u64,
     dialler: NodeId,
     established_at: Instant,
 }
 
 /// The outcome of the tie-break between a new connection and an existing one to the same peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum TieBreak {
+enum TieBreakOutcome {
     /// Both sides dialled simultaneously, and the existing connection wins.
     KeepOld,
     /// Both sides dialled simultaneously, and the new connection wins. No event is emitted.
-    Swap,
+    SwitchToNew,
     /// The peer restarted or abandoned the existing connection. The link is reported as down and then up.
-    Replace,
+    ReplaceLink,
 }
 
 /// Decides between two connections to one peer. Both sides reach the same result, whichever connection each
 /// saw first: of two simultaneous dials, the one by the lower node id wins.
-fn tie_break(old: &ConnectionOrigin, new: &ConnectionOrigin) -> TieBreak {
+fn break_connection_tie(old: &ConnectionOrigin, new: &ConnectionOrigin) -> TieBreakOutcome {
     let is_simultaneous =
         new.established_at.saturating_duration_since(old.established_at) < SIMULTANEOUS_WINDOW;
-    if old.boot != new.boot || old.dialler == new.dialler || !is_simultaneous {
-        TieBreak::Replace
+    if old.peer_boot_id != new.peer_boot_id || old.dialler == new.dialler || !is_simultaneous {
+        TieBreakOutcome::ReplaceLink
     } else if old.dialler < new.dialler {
-        TieBreak::KeepOld
+        TieBreakOutcome::KeepOld
     } else {
-        TieBreak::Swap
+        TieBreakOutcome::SwitchToNew
     }
 }
 
@@ -117,82 +122,83 @@ fn tie_break(old: &ConnectionOrigin, new: &ConnectionOrigin) -> TieBreak {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum InstallOutcome {
     /// The peer was not linked before.
-    Up,
+    NewLink,
     /// The peer stays linked, over the new connection. The old connection is closed later.
-    Swapped,
-    /// The peer stays linked over the existing connection. It may use the new one until it learns of the
-    /// existing one.
-    Spare,
+    ConnectionSwapped,
+    /// The peer stays linked over the existing connection. The new connection stays open for a while, because
+    /// the peer may use it until it learns of the existing connection.
+    KeptAsSpare,
     /// The old link was closed and replaced by a new link.
-    Replaced,
+    LinkReplaced,
     /// The new connection was closed, because the peer is linked over another one or the table is full.
     Refused,
 }
 
-/// The table of all links. Reads are cheap. A writer holds `changes` until it has sent its events, so that
-/// events are emitted in the order of the changes.
+/// The table of all links. Reads are cheap. A writer holds `change_lock` until it has sent its events, so
+/// that events are emitted in the order of the changes.
 #[derive(Debug, Default)]
-pub(crate) struct Links {
-    table: RwLock<BTreeMap<NodeId, Arc<Link>>>,
-    pub(crate) changes: tokio::sync::Mutex<()>,
-    sent_by_closed: AtomicU64,
-    received_by_closed: AtomicU64,
+pub(crate) struct LinkTable {
+    links_by_peer: RwLock<BTreeMap<NodeId, Arc<Link>>>,
+    pub(crate) change_lock: tokio::sync::Mutex<()>,
+    closed_links_sent_bytes: AtomicU64,
+    closed_links_received_bytes: AtomicU64,
 }
 
-impl Links {
+impl LinkTable {
     /// Returns the link to a peer, if it is up.
     pub(crate) fn get(&self, peer: &NodeId) -> Option<Arc<Link>> {
-        self.read().get(peer).filter(|link| link.is_alive()).cloned()
+        self.read_table().get(peer).filter(|link| link.is_alive()).cloned()
     }
 
-    pub(crate) fn peers(&self) -> Vec<NodeId> {
-        self.read().values().filter(|link| link.is_alive()).map(|link| link.peer).collect()
+    pub(crate) fn linked_peers(&self) -> Vec<NodeId> {
+        self.read_table().values().filter(|link| link.is_alive()).map(|link| link.peer).collect()
     }
 
-    pub(crate) fn all(&self) -> Vec<Arc<Link>> {
-        self.read().values().cloned().collect()
+    pub(crate) fn all_links(&self) -> Vec<Arc<Link>> {
+        self.read_table().values().cloned().collect()
     }
 
-    /// Adds a link to the table, resolving a conflict with an existing one. The caller must hold `changes`.
+    /// Adds a link to the table, resolving a conflict with an existing link to the same peer. The caller must
+    /// hold `change_lock`.
     pub(crate) fn install(&self, link: &Arc<Link>) -> InstallOutcome {
-        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.links_by_peer.write().unwrap_or_else(PoisonError::into_inner);
         let outcome = match table.get(&link.peer) {
             None if table.len() >= LINKS_MAX => {
-                link.connection.close(close::BUSY.into(), b"link limit reached");
+                link.connection.close(close::LINK_LIMIT_REACHED.into(), b"link limit reached");
                 return InstallOutcome::Refused;
             }
-            None => InstallOutcome::Up,
-            Some(old) => match tie_break(&old.origin, &link.origin) {
-                TieBreak::KeepOld if old.is_alive() && link.dialled_here() => {
-                    self.supersede(old, Arc::clone(link));
-                    return InstallOutcome::Spare;
+            None => InstallOutcome::NewLink,
+            Some(old) => match break_connection_tie(&old.origin, &link.origin) {
+                TieBreakOutcome::KeepOld if old.is_alive() && link.is_dialled_locally() => {
+                    self.record_superseded(old, Arc::clone(link));
+                    return InstallOutcome::KeptAsSpare;
                 }
-                TieBreak::KeepOld if old.is_alive() => {
+                TieBreakOutcome::KeepOld if old.is_alive() => {
                     // The peer is waiting for our verdict, so it has not used this connection.
                     link.connection.close(close::SUPERSEDED.into(), b"superseded");
                     return InstallOutcome::Refused;
                 }
-                TieBreak::KeepOld | TieBreak::Swap => InstallOutcome::Swapped,
-                TieBreak::Replace => InstallOutcome::Replaced,
+                TieBreakOutcome::KeepOld | TieBreakOutcome::SwitchToNew => InstallOutcome::ConnectionSwapped,
+                TieBreakOutcome::ReplaceLink => InstallOutcome::LinkReplaced,
             },
         };
         match table.insert(link.peer, Arc::clone(link)) {
-            Some(old) if outcome == InstallOutcome::Swapped => self.supersede(link, old),
+            Some(old) if outcome == InstallOutcome::ConnectionSwapped => self.record_superseded(link, old),
             Some(old) => self.close(&old),
             None => {}
         }
         outcome
     }
 
-    fn supersede(&self, link: &Link, old: Arc<Link>) {
-        if let Some(before) = link.superseded().replace(old) {
+    fn record_superseded(&self, link: &Link, old: Arc<Link>) {
+        if let Some(before) = link.lock_superseded_link().replace(old) {
             self.close(&before);
         }
     }
 
     /// Closes the connection that `link` superseded, if any.
     pub(crate) fn close_superseded(&self, link: &Link) {
-        let old = link.superseded().take();
+        let old = link.lock_superseded_link().take();
         if let Some(old) = old {
             self.close(&old);
         }
@@ -202,46 +208,47 @@ impl Links {
     fn close(&self, link: &Link) {
         self.close_superseded(link);
         link.connection.close(close::SUPERSEDED.into(), b"superseded");
-        self.add_to_totals(link);
+        self.add_to_traffic_totals(link);
     }
 
-    /// Removes a link if it is still the current one for its peer. The caller must hold `changes`.
+    /// Removes a link if it is still the current link to its peer, and returns whether it was removed. The
+    /// caller must hold `change_lock`.
     pub(crate) fn remove(&self, link: &Link) -> bool {
-        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.links_by_peer.write().unwrap_or_else(PoisonError::into_inner);
         if !table.get(&link.peer).is_some_and(|current| current.is_same_connection(link)) {
             return false;
         }
         if let Some(link) = table.remove(&link.peer) {
             self.close_superseded(&link);
-            self.add_to_totals(&link);
+            self.add_to_traffic_totals(&link);
         }
         true
     }
 
     /// Returns the total UDP bytes sent and received on all links, including closed ones.
     pub(crate) fn total_bytes(&self) -> (u64, u64) {
-        let mut sent = self.sent_by_closed.load(Ordering::Relaxed);
-        let mut received = self.received_by_closed.load(Ordering::Relaxed);
+        let mut sent = self.closed_links_sent_bytes.load(Ordering::Relaxed);
+        let mut received = self.closed_links_received_bytes.load(Ordering::Relaxed);
         let mut add = |link: &Link| {
             let stats = link.connection.stats();
             sent = sent.saturating_add(stats.udp_tx.bytes);
             received = received.saturating_add(stats.udp_rx.bytes);
         };
-        for link in self.read().values() {
+        for link in self.read_table().values() {
             add(link);
-            link.superseded().as_deref().into_iter().for_each(&mut add);
+            link.lock_superseded_link().as_deref().into_iter().for_each(&mut add);
         }
         (sent, received)
     }
 
-    fn add_to_totals(&self, link: &Link) {
+    fn add_to_traffic_totals(&self, link: &Link) {
         let stats = link.connection.stats();
-        self.sent_by_closed.fetch_add(stats.udp_tx.bytes, Ordering::Relaxed);
-        self.received_by_closed.fetch_add(stats.udp_rx.bytes, Ordering::Relaxed);
+        self.closed_links_sent_bytes.fetch_add(stats.udp_tx.bytes, Ordering::Relaxed);
+        self.closed_links_received_bytes.fetch_add(stats.udp_rx.bytes, Ordering::Relaxed);
     }
 
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<NodeId, Arc<Link>>> {
-        self.table.read().unwrap_or_else(PoisonError::into_inner)
+    fn read_table(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<NodeId, Arc<Link>>> {
+        self.links_by_peer.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -253,7 +260,7 @@ pub(crate) fn rtt(link: &Link) -> Duration {
 pub(crate) async fn open_stream(link: &Link, kind: StreamKind) -> Result<(SendStream, RecvStream), NetError> {
     let broken = |e: ConnectionError| NetError::LinkBroken { peer: link.peer, why: e.to_string() };
     let (send, recv) = link.connection.open_bi().await.map_err(broken)?;
-    Ok((SendStream::opened(send, kind), RecvStream::new(recv)))
+    Ok((SendStream::new_outgoing(send, kind), RecvStream::new(recv)))
 }
 
 #[cfg(test)]

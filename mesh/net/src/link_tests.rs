@@ -1,27 +1,27 @@
 use super::*;
 
 fn origin(boot: u64, dialler: u8, since: Instant) -> ConnectionOrigin {
-    ConnectionOrigin { boot, dialler: NodeId([dialler; 32]), established_at: since }
+    ConnectionOrigin { peer_boot_id: boot, dialler: NodeId([dialler; 32]), established_at: since }
 }
 
 #[test]
 fn the_lower_node_id_wins_simultaneous_dials_in_either_order() {
     let now = Instant::now();
     let (low, high) = (origin(7, 1, now), origin(7, 2, now));
-    assert_eq!(tie_break(&low, &high), TieBreak::KeepOld);
-    assert_eq!(tie_break(&high, &low), TieBreak::Swap);
+    assert_eq!(break_connection_tie(&low, &high), TieBreakOutcome::KeepOld);
+    assert_eq!(break_connection_tie(&high, &low), TieBreakOutcome::SwitchToNew);
 }
 
 #[test]
 fn a_restarted_peer_replaces_its_old_link_even_within_the_simultaneous_window() {
     let now = Instant::now();
-    assert_eq!(tie_break(&origin(7, 1, now), &origin(8, 2, now)), TieBreak::Replace);
+    assert_eq!(break_connection_tie(&origin(7, 1, now), &origin(8, 2, now)), TieBreakOutcome::ReplaceLink);
 }
 
 #[test]
 fn a_peer_that_dials_again_replaces_its_old_link() {
     let now = Instant::now();
-    assert_eq!(tie_break(&origin(7, 1, now), &origin(7, 1, now)), TieBreak::Replace);
+    assert_eq!(break_connection_tie(&origin(7, 1, now), &origin(7, 1, now)), TieBreakOutcome::ReplaceLink);
     let later = now + SIMULTANEOUS_WINDOW;
-    assert_eq!(tie_break(&origin(7, 1, now), &origin(7, 2, later)), TieBreak::Replace);
+    assert_eq!(break_connection_tie(&origin(7, 1, now), &origin(7, 2, later)), TieBreakOutcome::ReplaceLink);
 }

@@ -12,18 +12,18 @@ use crate::blob::{BlobPieces, BlobStore};
 use crate::counters::{AtomicCounters, increment};
 use crate::discovery::{self, Discovery};
 use crate::emulated::EmulatedLinks;
-use crate::hello::{Features, LocalInfo, close};
-use crate::limit::{CLOSE_GRACE, EVENTS_MAX, HANDSHAKES_MAX, LINKS_MAX, SHUTDOWN_GRACE};
-use crate::link::{self, Links, open_stream};
+use crate::hello::{LocalHelloInfo, PeerFeatures, close};
+use crate::limit::{CLOSED_LINK_PATH_GRACE, EVENTS_MAX, HANDSHAKES_MAX, LINKS_MAX, SHUTDOWN_GRACE};
+use crate::link::{self, LinkTable, open_stream};
 use crate::reach::TcpOnlyPeers;
-use crate::socket::{Socket, bind_udp};
-use crate::tls::{self, Tls};
+use crate::socket::{MultipathSocket, bind_udp};
+use crate::tls::{self, TlsConfigs};
 use crate::traversal::{Options, PathKind, Reason, Report};
 use crate::{
     Counters, FetchError, Gate, NetConfig, NetError, NetEvent, PeerAddress, RecvStream, SendStream,
     StreamKind, endpoint, tunnel,
 };
-use addresses::Addresses;
+use addresses::OwnAddresses;
 use bytes::Bytes;
 use dial::DialPaths;
 use futures::Stream;
@@ -41,42 +41,42 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// Maximum number of attempts to find a port that is free on both UDP and TCP, when listening on port 0.
-const FREE_PORT_TRIES: u32 = 32;
+const FREE_PORT_ATTEMPTS_MAX: u32 = 32;
 
 /// A handle to a node's network. Clones refer to the same network, which runs until [`Net::shutdown`].
 #[derive(Clone)]
 pub struct Net {
-    shared: Arc<Shared>,
+    shared: Arc<SharedNetState>,
 }
 
 /// State shared by the network's tasks.
-pub(crate) struct Shared {
-    pub(crate) id: NodeId,
-    pub(crate) local_info: LocalInfo,
+pub(crate) struct SharedNetState {
+    pub(crate) node_id: NodeId,
+    pub(crate) local_info: LocalHelloInfo,
     pub(crate) options: Options,
-    pub(crate) gate: Arc<dyn Gate>,
-    pub(crate) tls: Tls,
-    pub(crate) socket: Arc<Socket>,
+    pub(crate) authorizer: Arc<dyn Gate>,
+    pub(crate) tls: TlsConfigs,
+    pub(crate) socket: Arc<MultipathSocket>,
     pub(crate) endpoint: quinn::Endpoint,
-    pub(crate) addresses: Addresses,
+    pub(crate) own_addresses: OwnAddresses,
     /// The published addresses of members that are not on scheduled links.
     peer_addresses: Mutex<BTreeMap<NodeId, Vec<SocketAddr>>>,
-    /// Wakes the dials that wait for a relay.
-    pub(crate) route_found: Notify,
-    pub(crate) links: Links,
+    /// Notified when a relayed route to a peer may have been found, to wake the dials that wait for one.
+    pub(crate) relay_route_found: Notify,
+    pub(crate) links: LinkTable,
     pub(crate) events: mpsc::Sender<NetEvent>,
-    pub(crate) discovery: discovery::Handle,
+    pub(crate) discovery: discovery::DiscoveryHandle,
     pub(crate) blobs: BlobStore,
-    pub(crate) counts: Arc<AtomicCounters>,
-    pub(crate) dials: Mutex<BTreeSet<NodeId>>,
-    pub(crate) tcp_only: TcpOnlyPeers,
-    pub(crate) stop: CancellationToken,
+    pub(crate) counters: Arc<AtomicCounters>,
+    pub(crate) peers_being_dialled: Mutex<BTreeSet<NodeId>>,
+    pub(crate) tcp_only_peers: TcpOnlyPeers,
+    pub(crate) stop_token: CancellationToken,
 }
 
-impl Shared {
+impl SharedNetState {
     /// Runs a task until it ends or the network stops.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));
+        tokio::spawn(self.stop_token.clone().run_until_cancelled_owned(task));
     }
 
     pub(crate) fn peer_addresses(&self, peer: NodeId) -> Option<Vec<SocketAddr>> {
@@ -87,7 +87,7 @@ impl Shared {
 impl Net {
     /// Opens the blob store, binds the ports and starts the tasks.
     pub async fn start(config: NetConfig) -> Result<(Net, mpsc::Receiver<NetEvent>), NetError> {
-        Self::start_with(config, Options::default()).await
+        Self::start_with_options(config, Options::default()).await
     }
 
     /// Starts the network like [`Net::start`], but over emulated links. libp2p then carries no traffic,
@@ -96,93 +96,93 @@ impl Net {
         links: EmulatedLinks,
         config: NetConfig,
     ) -> Result<(Net, mpsc::Receiver<NetEvent>), NetError> {
-        Self::start_with(config, Options { emulated: Some(links), ..Options::default() }).await
+        Self::start_with_options(config, Options { emulated_links: Some(links), ..Options::default() }).await
     }
 
     /// Starts the network like [`Net::start`], with additional options.
     #[doc(hidden)]
-    pub async fn start_with(
+    pub async fn start_with_options(
         config: NetConfig,
         options: Options,
     ) -> Result<(Net, mpsc::Receiver<NetEvent>), NetError> {
         tls::install_crypto_provider();
-        let is_real = options.emulated.is_none();
+        let is_real = options.emulated_links.is_none();
         let config = NetConfig { mdns: config.mdns && is_real, gossip: config.gossip && is_real, ..config };
         let counts = Arc::new(AtomicCounters::default());
         let stop = CancellationToken::new();
         let (events, receiver) = mpsc::channel(EVENTS_MAX);
         let (tunnels, from_mesh_port) = mpsc::channel(HANDSHAKES_MAX);
         let blobs = BlobStore::open(&config.blob_dir, Arc::clone(&counts)).await?;
-        let (udp, address, discovery) = bind(&config, (&events, &tunnels), &counts, &stop)?;
+        let (udp, address, discovery) = bind_udp_and_tcp(&config, (&events, &tunnels), &counts, &stop)?;
         let fallback_port = options.fallback_port.filter(|port| *port != address.port());
         let fallback = fallback_port.map(|port| {
             let address = SocketAddr::new(address.ip(), port);
             tunnel::listen(address).map_err(|source| NetError::Listen { address, transport: "tcp", source })
         });
         let fallback = fallback.transpose()?;
-        let features = (!options.is_scheduled).then(|| local_features(&config, &options));
-        let me = LocalInfo { boot: endpoint::random_u64(), port: address.port(), features };
+        let features = (!options.is_on_scheduled_links).then(|| local_features(&config, &options));
+        let me = LocalHelloInfo { boot_id: endpoint::random_u64(), listen_port: address.port(), features };
         let paths = orbweave_paths::Config {
             key: config.secret.clone(),
-            boot: me.boot,
+            boot_id: me.boot_id,
             seed: endpoint::random_seed(),
             relay_bytes_per_s: options.relay_bytes_per_s,
         };
-        let socket = endpoint::socket(udp, paths, options.emulated.as_ref())
+        let socket = endpoint::wrap_udp_socket(udp, paths, options.emulated_links.as_ref())
             .map_err(|source| NetError::Listen { address, transport: "udp", source })?;
-        let tls = Tls::new(&config.secret)?;
-        let shared = Arc::new(Shared {
-            id: config.secret.node_id(),
+        let tls = TlsConfigs::new(&config.secret)?;
+        let shared = Arc::new(SharedNetState {
+            node_id: config.secret.node_id(),
             local_info: me,
             options,
-            gate: config.gate,
-            endpoint: endpoint::server(&config.secret, &tls, &socket)?,
+            authorizer: config.gate,
+            endpoint: endpoint::create_server_endpoint(&config.secret, &tls, &socket)?,
             tls,
             socket,
-            addresses: Addresses::new(address, fallback_port),
+            own_addresses: OwnAddresses::new(address, fallback_port),
             peer_addresses: Mutex::default(),
-            route_found: Notify::new(),
-            links: Links::default(),
+            relay_route_found: Notify::new(),
+            links: LinkTable::default(),
             events,
             discovery: discovery.spawn(),
             blobs,
-            counts,
-            dials: Mutex::default(),
-            tcp_only: TcpOnlyPeers::default(),
-            stop,
+            counters: counts,
+            peers_being_dialled: Mutex::default(),
+            tcp_only_peers: TcpOnlyPeers::default(),
+            stop_token: stop,
         });
-        addresses::refresh(&shared);
+        addresses::refresh_own_addresses(&shared);
         tokio::spawn(linking::accept_connections(Arc::clone(&shared)));
-        shared.spawn(path_task::run(Arc::clone(&shared)));
+        shared.spawn(path_task::run_path_task(Arc::clone(&shared)));
         shared.spawn(path_task::watch_migrations(Arc::clone(&shared)));
         if address.ip().is_unspecified() {
             shared.spawn(addresses::watch_interfaces(Arc::clone(&shared)));
         }
-        if is_real && !shared.options.is_scheduled {
-            shared.spawn(tunnel_listener::accept_all(Arc::clone(&shared), from_mesh_port, fallback));
+        if is_real && !shared.options.is_on_scheduled_links {
+            shared.spawn(tunnel_listener::accept_tunnels(Arc::clone(&shared), from_mesh_port, fallback));
         }
         Ok((Net { shared }, receiver))
     }
 
     /// Returns this node's id.
     pub fn id(&self) -> NodeId {
-        self.shared.id
+        self.shared.node_id
     }
 
     /// Returns the emulated links, if the network uses emulation.
     pub fn emulated(&self) -> Option<&EmulatedLinks> {
-        self.shared.options.emulated.as_ref()
+        self.shared.options.emulated_links.as_ref()
     }
 
     /// Returns the address on which quinn (UDP) and libp2p (TCP) listen.
     pub fn local_address(&self) -> Result<SocketAddr, NetError> {
-        Ok(self.shared.socket.local())
+        Ok(self.shared.socket.udp_local_address())
     }
 
     /// Sends an unreliable datagram. Returns `false` if there is no link or the datagram is too long.
     pub fn send_datagram(&self, peer: NodeId, bytes: Bytes) -> bool {
         if bytes.len() > DATAGRAM_BYTES_MAX {
-            increment(&self.shared.counts.datagrams_dropped);
+            increment(&self.shared.counters.datagrams_dropped);
             return false;
         }
         self.shared.links.get(&peer).is_some_and(|link| link.connection.send_datagram(bytes).is_ok())
@@ -191,7 +191,7 @@ impl Net {
     /// Publishes a gossip message on the zone's topic. Never blocks: a message that is too long or finds the
     /// queue full is dropped and counted.
     pub fn publish(&self, bytes: Bytes) {
-        self.shared.discovery.publish(bytes);
+        self.shared.discovery.publish_gossip(bytes);
     }
 
     /// Starts dialling a peer, unless it is already linked or being dialled. The result is
@@ -202,28 +202,29 @@ impl Net {
 
     /// Dials like [`Net::dial`], but without relays or tunnels, for a peer on scheduled links.
     #[doc(hidden)]
-    pub fn dial_scheduled(&self, to: PeerAddress) {
+    pub fn dial_scheduled_peer(&self, to: PeerAddress) {
         self.shared.peer_addresses.lock().unwrap_or_else(PoisonError::into_inner).remove(&to.node);
-        self.dial_via(to, DialPaths::Udp);
+        self.dial_via(to, DialPaths::UdpOnly);
     }
 
     fn dial_via(&self, to: PeerAddress, via: DialPaths) {
-        if to.node != self.shared.id && !self.is_up(to.node) {
-            dial::start(&self.shared, to, via);
+        if to.node != self.shared.node_id && !self.is_up(to.node) {
+            dial::start_dial(&self.shared, to, via);
         }
     }
 
-    /// Sets the addresses that this node publishes ahead of those that it detects itself.
+    /// Sets this node's advertised addresses, which it publishes ahead of the addresses that it detects
+    /// itself.
     #[doc(hidden)]
-    pub fn set_advertised(&self, addresses: Vec<SocketAddr>) {
-        self.shared.addresses.set_advertised(addresses);
-        addresses::refresh(&self.shared);
+    pub fn set_advertised_addresses(&self, addresses: Vec<SocketAddr>) {
+        self.shared.own_addresses.set_advertised(addresses);
+        addresses::refresh_own_addresses(&self.shared);
     }
 
     /// Subscribes to the addresses at which this node may be reachable, best first.
     #[doc(hidden)]
-    pub fn addresses(&self) -> watch::Receiver<Vec<SocketAddr>> {
-        self.shared.addresses.published.subscribe()
+    pub fn watch_addresses(&self) -> watch::Receiver<Vec<SocketAddr>> {
+        self.shared.own_addresses.published_addresses.subscribe()
     }
 
     /// Returns the addresses to put in a ticket: this node's own, then those of members that can relay a join
@@ -254,20 +255,24 @@ impl Net {
 
     /// Returns the path of each link, and this node's detected NAT type.
     #[doc(hidden)]
-    pub fn paths(&self) -> Report {
-        let local = self.shared.addresses.local();
+    pub fn path_report(&self) -> Report {
+        let local = self.shared.own_addresses.interface_socket_addresses();
         let mut report = self.shared.socket.with_paths(|paths, now| {
-            let totals = paths.totals();
+            let totals = paths.counters();
             Report {
-                peers: paths.report(now),
-                nat: paths.nat(&local),
-                observed: paths.observed_addresses(&local).into_iter().map(|(address, _)| address).collect(),
+                peer_paths: paths.peer_paths(now),
+                nat_type: paths.nat_type(&local),
+                observed_addresses: paths
+                    .observed_addresses(&local)
+                    .into_iter()
+                    .map(|(address, _)| address)
+                    .collect(),
                 relayed_bytes: totals.relayed_bytes,
                 relay_dropped_packets: totals.relay_dropped_packets,
-                path_changes: totals.path_changes,
+                path_change_count: totals.path_change_count,
             }
         });
-        for path in report.peers.iter_mut().filter(|path| path.rtt.is_some()) {
+        for path in report.peer_paths.iter_mut().filter(|path| path.rtt.is_some()) {
             path.rtt = self.rtt(path.peer);
         }
         report
@@ -295,26 +300,26 @@ impl Net {
         let link = self.shared.links.get(&peer)?;
         match self.shared.socket.with_paths(|paths, now| paths.path_of(now, peer)).map(|p| (p.path, p.reason))
         {
-            Some((PathKind::Direct(address), Reason::Upgraded)) => Some(address),
+            Some((PathKind::Direct(address), Reason::FoundByProbing)) => Some(address),
             Some((PathKind::Tcp | PathKind::Relayed { .. }, _)) => None,
-            _ => link.address,
+            _ => link.listen_address,
         }
     }
 
     /// Returns the unlinked peers that respond over TCP but not over UDP, with those addresses. UDP to them
     /// is blocked somewhere on the path.
     pub fn tcp_only(&self) -> Vec<PeerAddress> {
-        self.shared.tcp_only.peers()
+        self.shared.tcp_only_peers.peers()
     }
 
     /// Returns all linked peers, sorted by id.
     pub fn peers(&self) -> Vec<NodeId> {
-        self.shared.links.peers()
+        self.shared.links.linked_peers()
     }
 
     /// Returns the counters of sent, received and dropped traffic.
     pub fn counters(&self) -> Counters {
-        self.shared.counts.snapshot(self.shared.links.total_bytes())
+        self.shared.counters.snapshot(self.shared.links.total_bytes())
     }
 
     /// Stores a blob and returns its hash. The blob is durable when this returns.
@@ -327,10 +332,15 @@ impl Net {
         self.shared.blobs.get(hash).await
     }
 
-    /// Deletes the blobs that were neither in `live` nor used for `grace`, and returns their number. Call it
-    /// regularly: a blob's grace period starts at the last call that had it in `live`, or at the first call.
+    /// Deletes the blobs that are not in `live` and have not been used within the last `grace`, and returns
+    /// their number. Call this regularly, because a blob's grace period starts at the last call that had the
+    /// blob in `live`, or else at the first call.
     #[doc(hidden)]
-    pub async fn collect_blobs(&self, live: &BTreeSet<Hash>, grace: Duration) -> Result<usize, NetError> {
+    pub async fn collect_unused_blobs(
+        &self,
+        live: &BTreeSet<Hash>,
+        grace: Duration,
+    ) -> Result<usize, NetError> {
         Ok(self.shared.blobs.collect_garbage(live, grace).await?)
     }
 
@@ -343,7 +353,7 @@ impl Net {
     /// Returns whether a blob is stored locally, complete and intact. A damaged blob is deleted, so that it
     /// can be fetched again.
     pub async fn has_blob(&self, hash: Hash) -> Result<bool, NetError> {
-        Ok(self.shared.blobs.has(hash).await?)
+        Ok(self.shared.blobs.has_intact_blob(hash).await?)
     }
 
     /// Stores a blob from a stream of chunks, so that it need not fit in memory. The blob is durable when
@@ -361,9 +371,9 @@ impl Net {
         self.shared.blobs.read_chunks(hash, range)
     }
 
-    /// Fetches a blob from the first provider that delivers it, resuming any earlier partial fetch. The size
-    /// is verified before the content is downloaded, and every chunk is verified on arrival. The blob is
-    /// durable when this returns.
+    /// Fetches a blob from the first peer in `providers` that delivers it, resuming any earlier partial
+    /// fetch. The size is verified before the content is downloaded, and every chunk is verified on arrival.
+    /// The blob is durable when this returns.
     pub async fn fetch_blob(
         &self,
         hash: Hash,
@@ -380,7 +390,7 @@ impl Net {
         if let Some(link) = self.shared.links.get(&peer) {
             self.shared.links.close_superseded(&link);
             // The link's own task notifies libp2p and the node.
-            link.connection.close(close::EVICTED.into(), b"admission was withdrawn");
+            link.connection.close(close::PEER_EVICTED.into(), b"admission was withdrawn");
         } else {
             self.shared.socket.with_paths(|paths, now| paths.handle_link_down(now, peer));
         }
@@ -397,16 +407,18 @@ impl Net {
 
     /// Closes all links and stops the network. The blob store is closed when this returns.
     pub async fn shutdown(self) {
-        self.shared.stop.cancel();
+        self.shared.stop_token.cancel();
         // Close relayed links first, while their relays are still linked.
-        let paths = self.paths().peers.into_iter();
+        let paths = self.path_report().peer_paths.into_iter();
         let relayed = paths.filter(|path| matches!(path.path, PathKind::Relayed { .. }));
         let relayed: Vec<_> = relayed.filter_map(|path| self.shared.links.get(&path.peer)).collect();
         if !relayed.is_empty() {
-            relayed.iter().for_each(|link| link.connection.close(close::SHUTDOWN.into(), b"shutting down"));
-            tokio::time::sleep(2 * CLOSE_GRACE).await;
+            relayed
+                .iter()
+                .for_each(|link| link.connection.close(close::SHUTTING_DOWN.into(), b"shutting down"));
+            tokio::time::sleep(2 * CLOSED_LINK_PATH_GRACE).await;
         }
-        self.shared.endpoint.close(close::SHUTDOWN.into(), b"shutting down");
+        self.shared.endpoint.close(close::SHUTTING_DOWN.into(), b"shutting down");
         // If a peer does not acknowledge in time, only the close notification is lost.
         let _ = timeout(SHUTDOWN_GRACE, self.shared.endpoint.wait_idle()).await;
         self.shared.socket.tunnels.close_all();
@@ -415,21 +427,26 @@ impl Net {
     }
 }
 
-fn local_features(config: &NetConfig, options: &Options) -> Features {
+fn local_features(config: &NetConfig, options: &Options) -> PeerFeatures {
     let [a, b, c, d, e, f, g, h, ..] = Hash::of(config.zone.as_bytes()).0;
     let zone = u64::from_be_bytes([a, b, c, d, e, f, g, h]);
-    Features { relays: options.relay_bytes_per_s.is_some(), zone, gossips: config.gossip, observed: None }
+    PeerFeatures {
+        is_relay: options.relay_bytes_per_s.is_some(),
+        zone_hash: zone,
+        accepts_gossip: config.gossip,
+        observed_address: None,
+    }
 }
 
 /// Binds UDP, and then libp2p's TCP listener on the same port number. With port 0, retries with another port
 /// if the TCP port is in use.
-fn bind(
+fn bind_udp_and_tcp(
     config: &NetConfig,
     (events, tunnels): (&mpsc::Sender<NetEvent>, &mpsc::Sender<TcpStream>),
     counts: &Arc<AtomicCounters>,
     stop: &CancellationToken,
 ) -> Result<(UdpSocket, SocketAddr, Discovery), NetError> {
-    let mut tries = if config.listen.port() == 0 { FREE_PORT_TRIES } else { 1 };
+    let mut tries = if config.listen.port() == 0 { FREE_PORT_ATTEMPTS_MAX } else { 1 };
     loop {
         let failed = |source| NetError::Listen { address: config.listen, transport: "udp", source };
         let socket = bind_udp(config.listen).map_err(failed)?;

@@ -8,7 +8,7 @@ use orbweave_trust::SecretKey;
 use std::net::SocketAddr;
 
 /// The code of the identity multihash, whose digest is the encoded key itself.
-const IDENTITY_CODE: u64 = 0;
+const IDENTITY_MULTIHASH_CODE: u64 = 0;
 
 /// Converts a node id to a libp2p peer id. Returns `None` if the bytes are not a point on the curve.
 pub(crate) fn to_peer_id(node: &NodeId) -> Option<PeerId> {
@@ -19,7 +19,7 @@ pub(crate) fn to_peer_id(node: &NodeId) -> Option<PeerId> {
 /// Converts a libp2p peer id to a node id. Returns `None` unless the key is Ed25519, as every node's is.
 pub(crate) fn to_node_id(peer: &PeerId) -> Option<NodeId> {
     let multihash = peer.as_ref();
-    if multihash.code() != IDENTITY_CODE {
+    if multihash.code() != IDENTITY_MULTIHASH_CODE {
         return None;
     }
     let key = PublicKey::try_decode_protobuf(multihash.digest()).ok()?;
@@ -27,7 +27,7 @@ pub(crate) fn to_node_id(peer: &PeerId) -> Option<NodeId> {
 }
 
 /// Converts the node's key to a libp2p keypair.
-pub(crate) fn keypair(secret: &SecretKey) -> Result<Keypair, DecodingError> {
+pub(crate) fn to_libp2p_keypair(secret: &SecretKey) -> Result<Keypair, DecodingError> {
     let mut bytes = [0; 32];
     bytes.copy_from_slice(&secret.to_bytes()[..]);
     // libp2p zeroes the buffer after reading it.

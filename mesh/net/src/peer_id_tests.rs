@@ -3,7 +3,7 @@ use super::*;
 #[test]
 fn node_ids_and_peer_ids_convert_both_ways() {
     let secret = SecretKey::from_bytes([9; 32]);
-    let peer = keypair(&secret).expect("a keypair").public().to_peer_id();
+    let peer = to_libp2p_keypair(&secret).expect("a keypair").public().to_peer_id();
     assert_eq!(to_node_id(&peer), Some(secret.node_id()));
     assert_eq!(to_peer_id(&secret.node_id()), Some(peer));
 }

@@ -4,7 +4,7 @@
 //! Any response counts, and no admission takes place.
 
 use crate::limit::{DIAL_DEADLINE, REACH_AGAIN};
-use crate::tls::{self, Tls};
+use crate::tls::{self, TlsConfigs};
 use crate::{PeerAddress, endpoint};
 use futures::future::join_all;
 use orbweave_model::NodeId;
@@ -32,7 +32,8 @@ pub struct Reach {
     pub tcp: bool,
 }
 
-/// Probes UDP and TCP concurrently. Takes at most [`DIAL_DEADLINE`].
+/// Probes whether a node responds at `address` over UDP and over TCP. The two probes run concurrently and
+/// take at most [`DIAL_DEADLINE`].
 pub async fn reach(address: SocketAddr) -> Reach {
     tls::install_crypto_provider();
     let (udp, tcp) = tokio::join!(responds_on_udp(address), responds_on_tcp(address));
@@ -41,7 +42,8 @@ pub async fn reach(address: SocketAddr) -> Reach {
 
 async fn responds_on_udp(address: SocketAddr) -> bool {
     let throwaway_key = SecretKey::from_bytes(endpoint::random_seed());
-    let Ok((endpoint, _)) = Tls::new(&throwaway_key).and_then(|tls| endpoint::client(&throwaway_key, &tls))
+    let Ok((endpoint, _)) = TlsConfigs::new(&throwaway_key)
+        .and_then(|tls| endpoint::create_client_endpoint(&throwaway_key, &tls))
     else {
         return false;
     };
@@ -70,7 +72,7 @@ async fn responds_on_tcp(address: SocketAddr) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct TcpOnlyPeers {
     /// For each peer, the time of the last probe and the addresses that responded over TCP only.
-    results: Mutex<BTreeMap<NodeId, (Instant, Vec<SocketAddr>)>>,
+    probe_results: Mutex<BTreeMap<NodeId, (Instant, Vec<SocketAddr>)>>,
     probe_lock: tokio::sync::Mutex<()>,
 }
 
@@ -79,7 +81,7 @@ impl TcpOnlyPeers {
     /// recently.
     pub(crate) async fn probe(&self, to: &PeerAddress) {
         let Ok(_guard) = self.probe_lock.try_lock() else { return };
-        if self.table().get(&to.node).is_some_and(|(at, _)| at.elapsed() < REACH_AGAIN) {
+        if self.lock_probe_results().get(&to.node).is_some_and(|(at, _)| at.elapsed() < REACH_AGAIN) {
             return;
         }
         // Try TCP first: a peer that is down then costs only the first packet of a connection.
@@ -87,7 +89,7 @@ impl TcpOnlyPeers {
             (responds_on_tcp(address).await && !responds_on_udp(address).await).then_some(address)
         };
         let found = join_all(to.addresses.iter().copied().take(ADDRESSES_MAX).map(probe)).await;
-        let mut table = self.table();
+        let mut table = self.lock_probe_results();
         if table.len() >= MEMBERS_MAX {
             table.clear();
         }
@@ -95,19 +97,19 @@ impl TcpOnlyPeers {
     }
 
     /// Removes a peer's entry once a link to it is up.
-    pub(crate) fn forget(&self, peer: &NodeId) {
-        self.table().remove(peer);
+    pub(crate) fn remove_peer(&self, peer: &NodeId) {
+        self.lock_probe_results().remove(peer);
     }
 
     pub(crate) fn peers(&self) -> Vec<PeerAddress> {
-        let table = self.table();
+        let table = self.lock_probe_results();
         let found = table.iter().filter(|(_, (_, addresses))| !addresses.is_empty());
         found
             .map(|(node, (_, addresses))| PeerAddress { node: *node, addresses: addresses.clone() })
             .collect()
     }
 
-    fn table(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, Vec<SocketAddr>)>> {
-        self.results.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_probe_results(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, Vec<SocketAddr>)>> {
+        self.probe_results.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

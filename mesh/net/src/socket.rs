@@ -3,12 +3,12 @@
 
 mod tunnels;
 
-use crate::ip::canonical;
-use crate::limit::{INBOX_PACKETS_MAX, LINKS_MAX, UDP_BUFFER_BYTES};
+use crate::ip::canonical_address;
+use crate::limit::{LINKS_MAX, TUNNEL_INBOX_PACKETS_MAX, UDP_RECEIVE_BUFFER_BYTES};
 use bytes::Bytes;
 use orbweave_model::Mono;
 use orbweave_paths::frame::OVERHEAD_BYTES;
-use orbweave_paths::{Output, Paths, Received, Route, is_frame, is_placeholder, is_tunnel};
+use orbweave_paths::{FrameAction, Output, Paths, Route, is_frame, is_placeholder, is_tunnel};
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use socket2::{Domain, Protocol, Type};
@@ -20,39 +20,42 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
-use tunnels::Tunnels;
+use tunnels::TunnelTable;
 
-/// Maximum number of removed interface addresses that are remembered.
+/// Maximum number of IP addresses that are remembered as having been removed from the host's interfaces.
 const REMOVED_IPS_MAX: usize = 64;
 /// The bit in the first byte of a QUIC packet that marks a long header.
-const LONG_HEADER: u8 = 0x80;
+const QUIC_LONG_HEADER_BIT: u8 = 0x80;
 
 /// One UDP socket and any number of tunnels, presented to quinn as one IPv6 socket.
-pub(crate) struct Socket {
+pub(crate) struct MultipathSocket {
     udp: Arc<dyn AsyncUdpSocket>,
-    local: SocketAddr,
-    pub(crate) tunnels: Tunnels,
-    state: Mutex<State>,
-    /// Packets queued for quinn that did not arrive in its own receive buffers.
-    inbox: Mutex<Inbox>,
-    has_work: Notify,
-    started: Instant,
+    local_address: SocketAddr,
+    pub(crate) tunnels: TunnelTable,
+    state: Mutex<SocketState>,
+    /// Received packets that are waiting for quinn to read them, because they arrived through a tunnel or did
+    /// not fit into a batch in quinn's receive buffers.
+    inbox: Mutex<PacketInbox>,
+    path_task_wakeup: Notify,
+    started_at: Instant,
 }
 
-struct State {
+struct SocketState {
     paths: Paths,
-    /// The time at which [`Socket::next_outputs`] wakes without a notification.
+    /// The time at which [`MultipathSocket::next_outputs`] wakes to run the path timers, unless it is
+    /// notified earlier.
     wake_at: Option<Mono>,
-    /// The local address at which each neighbour reached this node. On a host with several addresses, frames
-    /// must be sent from that address to pass the neighbour's firewall.
-    local_ips: BTreeMap<SocketAddr, IpAddr>,
-    /// Addresses that the host has lost. quinn keeps sending from a connection's first local address even
-    /// after it is removed.
+    /// The local IP address at which each neighbour reached this node, keyed by the neighbour's address. On a
+    /// host with several addresses, frames must be sent from that local address to pass the neighbour's
+    /// firewall.
+    local_ip_by_remote: BTreeMap<SocketAddr, IpAddr>,
+    /// IP addresses that were removed from the host's interfaces. They are tracked because quinn keeps
+    /// sending from a connection's first local address even after that address is removed.
     removed_ips: VecDeque<IpAddr>,
 }
 
 #[derive(Default)]
-struct Inbox {
+struct PacketInbox {
     packets: VecDeque<(SocketAddr, Bytes)>,
     waker: Option<Waker>,
 }
@@ -64,7 +67,7 @@ pub(crate) fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
         socket.set_only_v6(false)?;
     }
     // The system may limit the buffer size.
-    let _ = socket.set_recv_buffer_size(UDP_BUFFER_BYTES);
+    let _ = socket.set_recv_buffer_size(UDP_RECEIVE_BUFFER_BYTES);
     socket.bind(&address.into())?;
     Ok(socket.into())
 }
@@ -76,47 +79,52 @@ fn to_ipv6_mapped(address: SocketAddr) -> SocketAddr {
     }
 }
 
-impl Socket {
+impl MultipathSocket {
     pub(crate) fn new(udp: Arc<dyn AsyncUdpSocket>, paths: Paths) -> io::Result<Arc<Self>> {
-        let state = State { paths, wake_at: None, local_ips: BTreeMap::new(), removed_ips: VecDeque::new() };
+        let state = SocketState {
+            paths,
+            wake_at: None,
+            local_ip_by_remote: BTreeMap::new(),
+            removed_ips: VecDeque::new(),
+        };
         Ok(Arc::new(Self {
-            local: udp.local_addr()?,
+            local_address: udp.local_addr()?,
             udp,
-            tunnels: Tunnels::default(),
+            tunnels: TunnelTable::default(),
             state: Mutex::new(state),
             inbox: Mutex::default(),
-            has_work: Notify::new(),
-            started: Instant::now(),
+            path_task_wakeup: Notify::new(),
+            started_at: Instant::now(),
         }))
     }
 
     /// Returns the local address of the UDP socket.
-    pub(crate) fn local(&self) -> SocketAddr {
-        self.local
+    pub(crate) fn udp_local_address(&self) -> SocketAddr {
+        self.local_address
     }
 
-    /// Calls `call` with the path state machine, and wakes the path task if that produced outputs or an
-    /// earlier timeout.
+    /// Runs the closure `call` on the path state machine, and wakes the path task if the closure produced
+    /// outputs or moved the next timeout earlier.
     pub(crate) fn with_paths<T>(&self, call: impl FnOnce(&mut Paths, Mono) -> T) -> T {
         self.with_state(|state, now| call(&mut state.paths, now))
     }
 
-    fn with_state<T>(&self, call: impl FnOnce(&mut State, Mono) -> T) -> T {
-        let mut state = self.state();
+    fn with_state<T>(&self, call: impl FnOnce(&mut SocketState, Mono) -> T) -> T {
+        let mut state = self.lock_state();
         let result = call(&mut state, self.now());
         let is_sooner = state.paths.next_timeout().is_some_and(|due| state.wake_at.is_none_or(|at| due < at));
         if is_sooner || state.paths.has_output() {
-            self.has_work.notify_one();
+            self.path_task_wakeup.notify_one();
         }
         result
     }
 
-    /// Runs the path state machine's timers and sends its frames, until it produces other outputs. Returns
-    /// those outputs.
+    /// Drives the path state machine by running its timers and sending its frames. Returns as soon as it
+    /// produces outputs other than frames to send.
     pub(crate) async fn next_outputs(&self) -> Vec<Output> {
         loop {
             let (mut outputs, wait) = {
-                let (mut state, now) = (self.state(), self.now());
+                let (mut state, now) = (self.lock_state(), self.now());
                 state.paths.handle_timeout(now);
                 state.wake_at = state.paths.next_timeout();
                 let outputs: Vec<_> = std::iter::from_fn(|| state.paths.poll_output()).collect();
@@ -124,7 +132,7 @@ impl Socket {
             };
             outputs.retain(|output| {
                 let Output::Send { to, frame } = output else { return true };
-                let local_ip = self.state().local_ips.get(to).copied();
+                let local_ip = self.lock_state().local_ip_by_remote.get(to).copied();
                 // If the socket buffer is full, the probe is lost, as on any network.
                 let _ = self.send(*to, frame, None, local_ip);
                 false
@@ -132,19 +140,19 @@ impl Socket {
             if !outputs.is_empty() {
                 return outputs;
             }
-            let _ = tokio::time::timeout(wait, self.has_work.notified()).await;
+            let _ = tokio::time::timeout(wait, self.path_task_wakeup.notified()).await;
         }
     }
 
     /// Sets the source address of the frames sent to `remote`.
     pub(crate) fn set_local_ip(&self, remote: SocketAddr, local_ip: Option<IpAddr>) {
-        self.state().set_local_ip(remote, local_ip);
+        self.lock_state().set_local_ip(remote, local_ip);
     }
 
     /// Handles a change of the host's interface addresses.
     pub(crate) fn handle_interface_change(&self, current: &[IpAddr], removed: &[IpAddr]) {
         self.with_state(|state, now| {
-            state.local_ips.retain(|_, local| !removed.contains(&local.to_canonical()));
+            state.local_ip_by_remote.retain(|_, local| !removed.contains(&local.to_canonical()));
             state.removed_ips.retain(|ip| !current.contains(ip));
             removed.iter().for_each(|ip| state.removed_ips.push_front(*ip));
             state.removed_ips.truncate(REMOVED_IPS_MAX);
@@ -155,7 +163,7 @@ impl Socket {
     /// Handles a datagram received through a tunnel.
     pub(crate) fn receive_tunnelled(&self, tunnel: SocketAddr, datagram: &Bytes) {
         if let Some((from, packet)) = self.unwrap_datagram(tunnel, None, datagram) {
-            self.enqueue(from, datagram.slice(packet));
+            self.enqueue_received_packet(from, datagram.slice(packet));
         }
     }
 
@@ -168,26 +176,26 @@ impl Socket {
         datagram: &[u8],
     ) -> Option<(SocketAddr, std::ops::Range<usize>)> {
         if !is_frame(datagram) {
-            self.with_paths(|paths, now| paths.handle_plain(now, from));
+            self.with_paths(|paths, now| paths.handle_unframed_packets(now, from));
             return Some((from, 0..datagram.len()));
         }
         let mut forwarded = None;
         let delivered = self.with_state(|state, now| {
             let received = state.paths.handle_frame(now, from, datagram);
-            if received != Received::Rejected {
+            if received != FrameAction::Rejected {
                 state.set_local_ip(from, local_ip);
             }
             match received {
-                Received::Deliver { from, packet } => {
+                FrameAction::Deliver { from, packet } => {
                     let start = packet.as_ptr().addr() - datagram.as_ptr().addr();
                     return Some((from, start..start + packet.len()));
                 }
-                Received::Forward { hop, packet } => {
+                FrameAction::Forward { hop, packet } => {
                     let mut frame = Vec::with_capacity(datagram.len());
-                    state.paths.seal(&hop, packet, &mut frame);
-                    forwarded = Some((hop.to, frame, state.local_ips.get(&hop.to).copied()));
+                    state.paths.seal_frame(&hop, packet, &mut frame);
+                    forwarded = Some((hop.to, frame, state.local_ip_by_remote.get(&hop.to).copied()));
                 }
-                Received::Rejected | Received::Consumed => {}
+                FrameAction::Rejected | FrameAction::Consumed => {}
             }
             None
         });
@@ -200,13 +208,13 @@ impl Socket {
 
     /// Replaces the datagrams in one of quinn's receive buffers with the QUIC packets that they contain.
     fn unwrap_batch(&self, buffer: &mut [u8], meta: &mut RecvMeta) {
-        let (from, length, stride) = (canonical(meta.addr), meta.len, meta.stride.max(1));
+        let (from, length, stride) = (canonical_address(meta.addr), meta.len, meta.stride.max(1));
         if is_placeholder(from) {
             meta.len = 0;
             return;
         }
         if !buffer[..length].chunks(stride).any(is_frame) {
-            self.with_paths(|paths, now| paths.handle_plain(now, from));
+            self.with_paths(|paths, now| paths.handle_unframed_packets(now, from));
             meta.addr = to_ipv6_mapped(from);
             return;
         }
@@ -227,14 +235,14 @@ impl Socket {
                 buffer.copy_within(packet.clone(), meta.len);
                 meta.len += packet.len();
             } else {
-                self.enqueue(source, Bytes::copy_from_slice(&buffer[packet]));
+                self.enqueue_received_packet(source, Bytes::copy_from_slice(&buffer[packet]));
             }
         }
     }
 
-    fn enqueue(&self, from: SocketAddr, packet: Bytes) {
+    fn enqueue_received_packet(&self, from: SocketAddr, packet: Bytes) {
         let mut inbox = self.inbox.lock().unwrap_or_else(PoisonError::into_inner);
-        if inbox.packets.len() < INBOX_PACKETS_MAX {
+        if inbox.packets.len() < TUNNEL_INBOX_PACKETS_MAX {
             inbox.packets.push_back((from, packet));
             inbox.waker.iter().for_each(Waker::wake_by_ref);
         }
@@ -273,41 +281,46 @@ impl Socket {
             self.tunnels.send(to, transmit.contents.chunks(transmit.segment_size.unwrap_or(usize::MAX)));
             return Ok(());
         }
-        if is_placeholder(to) || transmit.contents.is_empty() || (self.local.is_ipv4() && to.is_ipv6()) {
+        if is_placeholder(to)
+            || transmit.contents.is_empty()
+            || (self.local_address.is_ipv4() && to.is_ipv6())
+        {
             return Ok(());
         }
-        let destination = if self.local.is_ipv4() { to } else { to_ipv6_mapped(to) };
+        let destination = if self.local_address.is_ipv4() { to } else { to_ipv6_mapped(to) };
         self.udp.try_send(&Transmit { destination, ..*transmit })
     }
 
     fn now(&self) -> Mono {
-        Mono(0) + self.started.elapsed()
+        Mono(0) + self.started_at.elapsed()
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn lock_state(&self) -> MutexGuard<'_, SocketState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl SocketState {
     fn set_local_ip(&mut self, remote: SocketAddr, local_ip: Option<IpAddr>) {
         let Some(ip) = local_ip else { return };
-        if self.local_ips.insert(remote, ip).is_none() && self.local_ips.len() > 4 * LINKS_MAX {
+        if self.local_ip_by_remote.insert(remote, ip).is_none()
+            && self.local_ip_by_remote.len() > 4 * LINKS_MAX
+        {
             // Entries that are in use are restored by the next frame.
-            self.local_ips.clear();
+            self.local_ip_by_remote.clear();
         }
     }
 }
 
-impl AsyncUdpSocket for Socket {
+impl AsyncUdpSocket for MultipathSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         Arc::clone(&self.udp).create_io_poller()
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        let (to, contents) = (canonical(transmit.destination), transmit.contents);
+        let (to, contents) = (canonical_address(transmit.destination), transmit.contents);
         let packets = contents.chunks(transmit.segment_size.unwrap_or(usize::MAX));
-        let is_handshake = contents.first().is_some_and(|first| first & LONG_HEADER != 0);
+        let is_handshake = contents.first().is_some_and(|first| first & QUIC_LONG_HEADER_BIT != 0);
         let mut frames = Vec::new();
         let (route, src_ip) = self.with_state(|state, now| {
             let route = state.paths.route(now, to, packets.len(), is_handshake);
@@ -315,11 +328,11 @@ impl AsyncUdpSocket for Socket {
                 return (route, transmit.src_ip.filter(|ip| !state.removed_ips.contains(&ip.to_canonical())));
             };
             frames.reserve(contents.len() + packets.len() * OVERHEAD_BYTES);
-            packets.for_each(|packet| state.paths.seal(hop, packet, &mut frames));
-            (route, state.local_ips.get(&hop.to).copied())
+            packets.for_each(|packet| state.paths.seal_frame(hop, packet, &mut frames));
+            (route, state.local_ip_by_remote.get(&hop.to).copied())
         });
         match route {
-            Route::Plain => self.transmit(&Transmit { destination: to, src_ip, ..*transmit }),
+            Route::Unframed => self.transmit(&Transmit { destination: to, src_ip, ..*transmit }),
             Route::Framed(hop) => {
                 self.send(hop.to, &frames, transmit.segment_size.map(|size| size + OVERHEAD_BYTES), src_ip)
             }
@@ -353,7 +366,7 @@ impl AsyncUdpSocket for Socket {
     /// Returns the local address as IPv6. Otherwise quinn would refuse to dial the placeholder addresses of
     /// relayed peers and tunnels.
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(to_ipv6_mapped(self.local))
+        Ok(to_ipv6_mapped(self.local_address))
     }
 
     fn max_transmit_segments(&self) -> usize {
@@ -369,8 +382,8 @@ impl AsyncUdpSocket for Socket {
     }
 }
 
-impl std::fmt::Debug for Socket {
+impl std::fmt::Debug for MultipathSocket {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Socket").field("local", &self.local).finish_non_exhaustive()
+        f.debug_struct("MultipathSocket").field("local", &self.local_address).finish_non_exhaustive()
     }
 }

@@ -8,13 +8,15 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Maximum number of bytes of the first write that are copied into one buffer with the kind byte.
-const FIRST_WRITE_BYTES: usize = 4096;
+/// Maximum number of bytes of a stream's first write that are copied into one buffer together with the
+/// leading byte that identifies the stream's kind.
+const FIRST_WRITE_COPY_BYTES_MAX: usize = 4096;
 
-/// Stream kinds that this crate handles internally. Only peers that send [features](crate::hello::Features)
+/// The first byte of a stream that relays a join request to a ticket's issuer. Such streams, like gossip
+/// pushes, are handled inside this crate, and only peers that announce [features](crate::hello::PeerFeatures)
 /// support them.
-pub(crate) const INTRODUCTION_KIND: u8 = 9;
-pub(crate) const PUSH_KIND: u8 = 10;
+pub(crate) const RELAYED_JOIN_STREAM_KIND: u8 = 9;
+pub(crate) const GOSSIP_PUSH_STREAM_KIND: u8 = 10;
 
 /// The purpose of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -22,7 +24,7 @@ pub(crate) const PUSH_KIND: u8 = 10;
 pub enum StreamKind {
     /// Reconciliation of records.
     Sync = 1,
-    /// A call of an exported function.
+    /// A call to a function that a workload exports.
     Invoke = 2,
     /// A relayed HTTP request.
     Http = 3,
@@ -58,28 +60,29 @@ impl StreamKind {
 #[derive(Debug)]
 pub struct SendStream {
     inner: quinn::SendStream,
-    /// The kind byte, until it has been written.
-    kind: Option<u8>,
+    /// The leading byte that identifies the stream's kind, or `None` once it has been written or if the peer
+    /// opened the stream.
+    unsent_kind_byte: Option<u8>,
 }
 
 impl SendStream {
-    pub(crate) fn opened(inner: quinn::SendStream, kind: StreamKind) -> Self {
-        Self { inner, kind: Some(kind as u8) }
+    pub(crate) fn new_outgoing(inner: quinn::SendStream, kind: StreamKind) -> Self {
+        Self { inner, unsent_kind_byte: Some(kind as u8) }
     }
 
-    pub(crate) fn accepted(inner: quinn::SendStream) -> Self {
-        Self { inner, kind: None }
+    pub(crate) fn new_incoming(inner: quinn::SendStream) -> Self {
+        Self { inner, unsent_kind_byte: None }
     }
 
     /// Writes all of `bytes`, waiting while the peer's flow-control window is full.
     pub async fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        if let Some(kind) = self.kind {
-            let head = bytes.len().min(FIRST_WRITE_BYTES);
+        if let Some(kind) = self.unsent_kind_byte {
+            let head = bytes.len().min(FIRST_WRITE_COPY_BYTES_MAX);
             let mut first = Vec::with_capacity(head + 1);
             first.push(kind);
             first.extend_from_slice(&bytes[..head]);
             let written = self.inner.write(&first).await?;
-            self.kind = None;
+            self.unsent_kind_byte = None;
             bytes = &bytes[written.saturating_sub(1)..];
         }
         if !bytes.is_empty() {
@@ -90,7 +93,7 @@ impl SendStream {
 
     /// Writes all of `bytes` without copying them.
     pub async fn write_chunk(&mut self, bytes: Bytes) -> io::Result<()> {
-        if bytes.len() <= FIRST_WRITE_BYTES && self.kind.is_some() {
+        if bytes.len() <= FIRST_WRITE_COPY_BYTES_MAX && self.unsent_kind_byte.is_some() {
             return self.write_all(&bytes).await;
         }
         self.write_all(&[]).await?;
@@ -99,7 +102,7 @@ impl SendStream {
 
     /// Signals that no more data will be written. Data already written is still delivered.
     pub fn finish(&mut self) -> io::Result<()> {
-        if self.kind.is_some() {
+        if self.unsent_kind_byte.is_some() {
             // A stream on which nothing was written has capacity for the kind byte.
             self.write_all(&[]).now_or_never().ok_or(io::ErrorKind::WouldBlock)??;
         }
@@ -130,14 +133,14 @@ impl SendStream {
 
 impl AsyncWrite for SendStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        if let Some(kind) = self.kind {
-            let head = bytes.len().min(FIRST_WRITE_BYTES);
+        if let Some(kind) = self.unsent_kind_byte {
+            let head = bytes.len().min(FIRST_WRITE_COPY_BYTES_MAX);
             let mut first = Vec::with_capacity(head + 1);
             first.push(kind);
             first.extend_from_slice(&bytes[..head]);
             let written =
                 ready!(Pin::new(&mut self.inner).poll_write(cx, &first)).map_err(io::Error::from)?;
-            self.kind = None;
+            self.unsent_kind_byte = None;
             // Returning zero would mean "closed", so keep writing unless the caller's buffer is empty.
             if written > 1 || bytes.is_empty() {
                 return Poll::Ready(Ok(written.saturating_sub(1)));

@@ -21,20 +21,21 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 /// The ALPN protocol id of QUIC links.
-pub(crate) const ALPN: &[u8] = b"orbweave/1";
+pub(crate) const QUIC_ALPN: &[u8] = b"orbweave/1";
 /// The ALPN protocol id for TLS over streams, which makes tunnels look like any WebSocket over HTTPS.
 const STREAM_ALPN: &[u8] = b"http/1.1";
 /// The server name that a joining node dials to accept any member.
-const ANY_NODE: &str = "any.orbweave";
+const ANY_NODE_SERVER_NAME: &str = "any.orbweave";
 /// The suffix of a server name, after the label that encodes the node's key.
-const NAME_SUFFIX: &str = ".orbweave";
-/// The DER encoding of an Ed25519 SubjectPublicKeyInfo, up to the key.
+const SERVER_NAME_SUFFIX: &str = ".orbweave";
+/// The fixed bytes that precede the key in the DER encoding of an Ed25519 SubjectPublicKeyInfo.
 const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
-/// The DER encoding of an Ed25519 PKCS#8 private key, up to the seed.
+/// The fixed bytes that precede the seed in the DER encoding of an Ed25519 PKCS#8 private key.
 const PKCS8_PREFIX: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 
-/// Installs ring as the process's TLS provider. Idempotent; call it at the start of `main`.
+/// Installs the `ring` crate as the process's TLS crypto provider. Call this at the start of `main`. Further
+/// calls have no effect.
 pub fn install_crypto_provider() {
     // An error means that a provider is already installed, which is fine.
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -43,18 +44,18 @@ pub fn install_crypto_provider() {
 /// Returns the TLS server name used to dial a node.
 pub(crate) fn server_name(node: &NodeId) -> String {
     let mut name = BASE32_NOPAD.encode(node.as_bytes()).to_ascii_lowercase();
-    name.push_str(NAME_SUFFIX);
+    name.push_str(SERVER_NAME_SUFFIX);
     name
 }
 
 /// Returns the TLS server name used to dial `expected`, or any node if it is `None`.
 pub(crate) fn server_name_or_any(expected: Option<NodeId>) -> String {
-    expected.map_or_else(|| ANY_NODE.to_owned(), |node| server_name(&node))
+    expected.map_or_else(|| ANY_NODE_SERVER_NAME.to_owned(), |node| server_name(&node))
 }
 
 fn node_from_server_name(name: &ServerName<'_>) -> Option<NodeId> {
     let ServerName::DnsName(name) = name else { return None };
-    let label = name.as_ref().strip_suffix(NAME_SUFFIX)?;
+    let label = name.as_ref().strip_suffix(SERVER_NAME_SUFFIX)?;
     let bytes = BASE32_NOPAD.decode(label.to_ascii_uppercase().as_bytes()).ok()?;
     bytes.try_into().ok().map(NodeId)
 }
@@ -64,26 +65,26 @@ fn node_from_spki(spki: &[u8]) -> Option<NodeId> {
 }
 
 /// Returns the id of the remote node, from the key that TLS verified.
-pub(crate) fn connection_peer(connection: &quinn::Connection) -> Option<NodeId> {
+pub(crate) fn connection_peer_id(connection: &quinn::Connection) -> Option<NodeId> {
     let identity = connection.peer_identity()?;
     let keys = identity.downcast_ref::<Vec<CertificateDer<'static>>>()?;
     node_from_spki(keys.first()?.as_ref())
 }
 
 /// Returns the id of the remote node of a TLS stream, from the key that TLS verified.
-pub(crate) fn stream_peer(state: &rustls::CommonState) -> Option<NodeId> {
+pub(crate) fn stream_peer_id(state: &rustls::CommonState) -> Option<NodeId> {
     node_from_spki(state.peer_certificates()?.first()?.as_ref())
 }
 
 /// The TLS client and server configurations, for QUIC and for streams.
-pub(crate) struct Tls {
-    pub(crate) server: Arc<quinn::crypto::rustls::QuicServerConfig>,
-    pub(crate) client: Arc<quinn::crypto::rustls::QuicClientConfig>,
+pub(crate) struct TlsConfigs {
+    pub(crate) quic_server_config: Arc<quinn::crypto::rustls::QuicServerConfig>,
+    pub(crate) quic_client_config: Arc<quinn::crypto::rustls::QuicClientConfig>,
     acceptor: TlsAcceptor,
     connector: TlsConnector,
 }
 
-impl Tls {
+impl TlsConfigs {
     pub(crate) fn new(secret: &SecretKey) -> Result<Self, NetError> {
         Self::build(secret).map_err(|e| NetError::Tls(e.to_string()))
     }
@@ -117,7 +118,7 @@ impl Tls {
             .with_cert_resolver(Arc::new(rustls::server::AlwaysResolvesServerRawPublicKeys::new(
                 Arc::clone(&key),
             )));
-        server.alpn_protocols = vec![ALPN.to_vec()];
+        server.alpn_protocols = vec![QUIC_ALPN.to_vec()];
         // A resumed session would skip the verification of the client's key.
         server.send_tls13_tickets = 0;
 
@@ -126,15 +127,15 @@ impl Tls {
             .dangerous()
             .with_custom_certificate_verifier(verifier)
             .with_client_cert_resolver(Arc::new(rustls::client::AlwaysResolvesClientRawPublicKeys::new(key)));
-        client.alpn_protocols = vec![ALPN.to_vec()];
+        client.alpn_protocols = vec![QUIC_ALPN.to_vec()];
         client.resumption = rustls::client::Resumption::disabled();
 
         let (mut acceptor, mut connector) = (server.clone(), client.clone());
         acceptor.alpn_protocols = vec![STREAM_ALPN.to_vec()];
         connector.alpn_protocols = vec![STREAM_ALPN.to_vec()];
         Ok(Self {
-            server: Arc::new(server.try_into()?),
-            client: Arc::new(client.try_into()?),
+            quic_server_config: Arc::new(server.try_into()?),
+            quic_client_config: Arc::new(client.try_into()?),
             acceptor: Arc::new(acceptor).into(),
             connector: Arc::new(connector).into(),
         })
@@ -171,7 +172,7 @@ impl RawKeyVerifier {
     }
 }
 
-fn tls13_required() -> Error {
+fn tls13_required_error() -> Error {
     Error::PeerIncompatible(rustls::PeerIncompatible::Tls13RequiredForQuic)
 }
 
@@ -186,7 +187,9 @@ impl ServerCertVerifier for RawKeyVerifier {
     ) -> Result<ServerCertVerified, Error> {
         match (node_from_spki(end_entity.as_ref()), node_from_server_name(server_name)) {
             (Some(given), Some(expected)) if given == expected => Ok(ServerCertVerified::assertion()),
-            (Some(_), None) if server_name.to_str() == ANY_NODE => Ok(ServerCertVerified::assertion()),
+            (Some(_), None) if server_name.to_str() == ANY_NODE_SERVER_NAME => {
+                Ok(ServerCertVerified::assertion())
+            }
             (Some(_), _) => Err(CertificateError::NotValidForName.into()),
             (None, _) => Err(CertificateError::BadEncoding.into()),
         }
@@ -198,7 +201,7 @@ impl ServerCertVerifier for RawKeyVerifier {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(tls13_required())
+        Err(tls13_required_error())
     }
 
     fn verify_tls13_signature(
@@ -243,7 +246,7 @@ impl ClientCertVerifier for RawKeyVerifier {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(tls13_required())
+        Err(tls13_required_error())
     }
 
     fn verify_tls13_signature(

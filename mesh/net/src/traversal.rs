@@ -1,9 +1,9 @@
 //! NAT traversal API for Orbweave's own crates. It is not stable.
 
 pub use crate::error::{Failure, ProxyError};
-pub use crate::join::{Attempt, JoinError, Joined, join_with_ticket as join};
-pub use crate::tunnel::proxy;
-pub use orbweave_paths::{Nat, PathKind, PeerPath, Reason};
+pub use crate::join::{FailedJoinAttempt, JoinError, JoinOutcome, join_with_ticket as join};
+pub use crate::tunnel::configured_proxy_url;
+pub use orbweave_paths::{NatType, PathKind, PeerPath, Reason};
 
 use crate::EmulatedLinks;
 use std::net::SocketAddr;
@@ -20,32 +20,33 @@ pub struct Options {
     /// An additional TCP port for tunnels. The mesh port always accepts them too.
     pub fallback_port: Option<u16>,
     /// Whether this node is on scheduled links, in which case it uses no probes, relays or tunnels.
-    pub is_scheduled: bool,
-    /// Emulated links. They carry UDP only, so libp2p and the TCP fallback are off.
-    pub emulated: Option<EmulatedLinks>,
+    pub is_on_scheduled_links: bool,
+    /// The emulated links to send through, if any. They carry UDP only, so using them disables libp2p and the
+    /// TCP fallback.
+    pub emulated_links: Option<EmulatedLinks>,
 }
 
 impl Default for Options {
     fn default() -> Self {
         let relay_bytes_per_s = Some(RELAY_BYTES_PER_S_DEFAULT);
-        Self { relay_bytes_per_s, fallback_port: None, is_scheduled: false, emulated: None }
+        Self { relay_bytes_per_s, fallback_port: None, is_on_scheduled_links: false, emulated_links: None }
     }
 }
 
-/// The state of a node's paths.
+/// A report on a node's network paths: the path to each peer, the NAT type, and relay statistics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// The paths to peers that are linked, or that respond to probes through a member that does not relay
-    /// data.
-    pub peers: Vec<PeerPath>,
+    /// The path to each peer that is linked, or that responds to probes through a member that forwards probes
+    /// but not data.
+    pub peer_paths: Vec<PeerPath>,
     /// The type of NAT in front of this node.
-    pub nat: Nat,
+    pub nat_type: NatType,
     /// This node's NAT-translated addresses as observed by peers, most common first.
-    pub observed: Vec<SocketAddr>,
+    pub observed_addresses: Vec<SocketAddr>,
     /// Bytes forwarded for other members.
     pub relayed_bytes: u64,
     /// Packets dropped at the relay rate limit.
     pub relay_dropped_packets: u64,
     /// Number of times that a link switched to another path.
-    pub path_changes: u64,
+    pub path_change_count: u64,
 }

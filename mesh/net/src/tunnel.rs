@@ -6,13 +6,13 @@
 
 mod tcp;
 
+pub use tcp::configured_proxy_url;
 pub(crate) use tcp::listen;
-pub use tcp::proxy;
 
 use crate::error::Failure;
 use crate::limit::{HELLO_DEADLINE, TUNNEL_DATAGRAM_BYTES_MAX, TUNNEL_IDLE_TIMEOUT, TUNNEL_QUEUE_PACKETS};
-use crate::socket::Socket;
-use crate::tls::{self, Tls};
+use crate::socket::MultipathSocket;
+use crate::tls::{self, TlsConfigs};
 use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
 use orbweave_model::NodeId;
@@ -28,23 +28,23 @@ use tracing::debug;
 
 const WEBSOCKET_PATH: &str = "/orbweave/1";
 /// Interval at which a tunnel checks that it is still in use and that its peer is linked.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Maximum number of datagrams written before a flush.
-const WRITE_BATCH_MAX: usize = 32;
+const TUNNEL_IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum number of datagrams that are written to a tunnel before it is flushed.
+const WRITE_BATCH_DATAGRAMS_MAX: usize = 32;
 
 /// A permit for one tunnel from a peer that is not linked yet. Dropping it releases the permit.
-pub(crate) type Permit = Arc<IpAddr>;
+pub(crate) type UnlinkedTunnelPermit = Arc<IpAddr>;
 
-/// A guard for a tunnel that this node opened. Dropping it closes the tunnel, unless [`Self::keep`] was
+/// A guard for a tunnel that this node opened. Dropping it closes the tunnel, unless [`Self::keep_open`] was
 /// called.
 pub(crate) struct TunnelGuard {
     pub(crate) address: SocketAddr,
-    socket: Option<Arc<Socket>>,
+    socket: Option<Arc<MultipathSocket>>,
 }
 
 impl TunnelGuard {
     /// Leaves the tunnel open for as long as it is used, and returns its address.
-    pub(crate) fn keep(mut self) -> SocketAddr {
+    pub(crate) fn keep_open(mut self) -> SocketAddr {
         self.socket = None;
         self.address
     }
@@ -53,22 +53,22 @@ impl TunnelGuard {
 impl Drop for TunnelGuard {
     fn drop(&mut self) {
         if let Some(socket) = &self.socket {
-            socket.tunnels.lock_open().remove(&self.address);
+            socket.tunnels.lock_open_tunnels().remove(&self.address);
         }
     }
 }
 
 /// Opens a tunnel to `address`. If `expected` is set, fails when a different node responds.
 pub(crate) async fn open(
-    socket: &Arc<Socket>,
-    tls: &Tls,
+    socket: &Arc<MultipathSocket>,
+    tls: &TlsConfigs,
     expected: Option<NodeId>,
     address: SocketAddr,
 ) -> Result<TunnelGuard, Failure> {
     let stream = tcp::connect(address).await?;
     let handshake = async {
         let stream = tls.connect(expected, stream).await?;
-        let peer = tls::stream_peer(stream.get_ref().1).ok_or(std::io::ErrorKind::InvalidData)?;
+        let peer = tls::stream_peer_id(stream.get_ref().1).ok_or(std::io::ErrorKind::InvalidData)?;
         let uri = format!("wss://{}{WEBSOCKET_PATH}", tls::server_name(&peer));
         let client =
             ClientBuilder::new().uri(&uri).map_err(std::io::Error::other)?.limits(websocket_limits());
@@ -77,7 +77,9 @@ pub(crate) async fn open(
     };
     let done = timeout(HELLO_DEADLINE, handshake).await.map_err(|_| Failure::Timeout)?;
     let (peer, websocket) = done.map_err(|error| {
-        Failure::Other(format!("connected, but no Orbweave TCP fallback responds there ({error})"))
+        Failure::Other(format!(
+            "connected over TCP, but the server did not respond as an Orbweave tunnel endpoint ({error})"
+        ))
     })?;
     Ok(TunnelGuard { address: spawn_tunnel(socket, peer, websocket, None), socket: Some(Arc::clone(socket)) })
 }
@@ -87,34 +89,34 @@ pub(crate) fn websocket_limits() -> Limits {
 }
 
 pub(crate) fn spawn_tunnel<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
-    socket: &Arc<Socket>,
+    socket: &Arc<MultipathSocket>,
     peer: NodeId,
     websocket: WebSocketStream<S>,
-    permit: Option<Permit>,
+    permit: Option<UnlinkedTunnelPermit>,
 ) -> SocketAddr {
     let (queue, outgoing) = mpsc::channel(TUNNEL_QUEUE_PACKETS);
     let (address, socket) = (socket.tunnels.insert(peer, queue), Arc::clone(socket));
     tokio::spawn(async move {
         let ended = run_tunnel(&socket, (peer, address), websocket, outgoing, permit).await;
         debug!(peer = %peer.short(), ?ended, "a tunnel closed");
-        socket.tunnels.lock_open().remove(&address);
+        socket.tunnels.lock_open_tunnels().remove(&address);
         socket.with_paths(|paths, now| paths.handle_tunnel_closed(now, peer, address));
     });
     address
 }
 
 async fn run_tunnel<S: AsyncRead + AsyncWrite + Unpin>(
-    socket: &Socket,
+    socket: &MultipathSocket,
     (peer, address): (NodeId, SocketAddr),
     websocket: WebSocketStream<S>,
     mut outgoing: mpsc::Receiver<Bytes>,
-    mut permit: Option<Permit>,
+    mut permit: Option<UnlinkedTunnelPermit>,
 ) -> Result<(), tokio_websockets::Error> {
     let (mut sink, mut stream) = websocket.split();
     let is_used = AtomicBool::new(false);
     let write = async {
         let mut batch = Vec::new();
-        while outgoing.recv_many(&mut batch, WRITE_BATCH_MAX).await > 0 {
+        while outgoing.recv_many(&mut batch, WRITE_BATCH_DATAGRAMS_MAX).await > 0 {
             is_used.store(true, Ordering::Relaxed);
             for datagram in batch.drain(..) {
                 sink.feed(Message::binary(datagram)).await?;
@@ -135,9 +137,9 @@ async fn run_tunnel<S: AsyncRead + AsyncWrite + Unpin>(
     let expire = async {
         let (mut last_used, mut last_linked) = (Instant::now(), Instant::now());
         while last_used.min(last_linked).elapsed() < TUNNEL_IDLE_TIMEOUT
-            && socket.tunnels.lock_open().contains_key(&address)
+            && socket.tunnels.lock_open_tunnels().contains_key(&address)
         {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            tokio::time::sleep(TUNNEL_IDLE_CHECK_INTERVAL).await;
             if is_used.swap(false, Ordering::Relaxed) {
                 last_used = Instant::now();
             }

@@ -4,9 +4,9 @@ use orbweave_model::NodeId;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 /// The prefix of placeholder addresses: 100::/64, the discard prefix (RFC 6666), which no real peer uses.
-const PREFIX: u64 = 0x0100 << 48;
-const PEER_PORT: u16 = 1;
-const TUNNEL_PORT: u16 = 2;
+const PLACEHOLDER_PREFIX: u64 = 0x0100 << 48;
+const PEER_PLACEHOLDER_PORT: u16 = 1;
+const TUNNEL_PLACEHOLDER_PORT: u16 = 2;
 
 /// The first eight bytes of a node id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,28 +20,28 @@ impl From<NodeId> for ShortId {
 }
 
 impl ShortId {
-    pub(crate) fn address(self) -> SocketAddr {
-        placeholder_address(self.0, PEER_PORT)
+    pub(crate) fn to_placeholder_address(self) -> SocketAddr {
+        placeholder_address(self.0, PEER_PLACEHOLDER_PORT)
     }
 
-    pub(crate) fn from_address(address: SocketAddr) -> Option<Self> {
-        placeholder_number(address).filter(|_| address.port() == PEER_PORT).map(Self)
+    pub(crate) fn from_placeholder_address(address: SocketAddr) -> Option<Self> {
+        placeholder_number(address).filter(|_| address.port() == PEER_PLACEHOLDER_PORT).map(Self)
     }
 }
 
 /// Returns the placeholder address under which QUIC reaches a peer through relays.
 pub fn peer_address(peer: NodeId) -> SocketAddr {
-    ShortId::from(peer).address()
+    ShortId::from(peer).to_placeholder_address()
 }
 
 /// Returns the placeholder address of a TCP tunnel. The driver numbers tunnels and never reuses a number.
 pub fn tunnel_address(number: u64) -> SocketAddr {
-    placeholder_address(number, TUNNEL_PORT)
+    placeholder_address(number, TUNNEL_PLACEHOLDER_PORT)
 }
 
 /// Returns whether the address is the placeholder of a tunnel.
 pub fn is_tunnel(address: SocketAddr) -> bool {
-    is_placeholder(address) && address.port() == TUNNEL_PORT
+    is_placeholder(address) && address.port() == TUNNEL_PLACEHOLDER_PORT
 }
 
 /// Returns whether the address is a placeholder for a relayed peer or a tunnel. Such an address must never
@@ -59,11 +59,11 @@ pub(crate) fn is_unicast(address: SocketAddr) -> bool {
 }
 
 fn placeholder_address(number: u64, port: u16) -> SocketAddr {
-    SocketAddr::new(Ipv6Addr::from(u128::from(PREFIX) << 64 | u128::from(number)).into(), port)
+    SocketAddr::new(Ipv6Addr::from(u128::from(PLACEHOLDER_PREFIX) << 64 | u128::from(number)).into(), port)
 }
 
 fn placeholder_number(address: SocketAddr) -> Option<u64> {
     let IpAddr::V6(ip) = address.ip() else { return None };
     let bits = u128::from(ip);
-    ((bits >> 64) as u64 == PREFIX).then_some(bits as u64)
+    ((bits >> 64) as u64 == PLACEHOLDER_PREFIX).then_some(bits as u64)
 }

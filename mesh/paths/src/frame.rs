@@ -22,7 +22,8 @@ pub const OVERHEAD_BYTES: usize = HEADER_BYTES + MAC_BYTES;
 pub const HOPS_MAX: u8 = 15;
 const PROBE_ONLY_FLAG: u8 = 0x80;
 
-/// Returns whether a datagram is a frame rather than a QUIC packet.
+/// Returns whether a datagram is a path frame (which wraps a probe or a rerouted QUIC packet) rather than a
+/// plain QUIC packet.
 pub fn is_frame(datagram: &[u8]) -> bool {
     datagram.first().is_some_and(|first| first & 0xc0 == 0)
 }
@@ -30,11 +31,12 @@ pub fn is_frame(datagram: &[u8]) -> bool {
 /// The type of a frame's payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A QUIC packet of a connection whose handshake was relayed.
-    Virtual = 1,
+    /// A QUIC packet of a connection whose handshake was relayed, and which therefore has a placeholder as
+    /// its remote address.
+    RelayedQuic = 1,
     /// A QUIC packet of a connection that has moved off the path of its handshake.
-    Diverted = 2,
-    /// A [`Message`](crate::message::Message).
+    ReroutedQuic = 2,
+    /// A path probe or its response: an encoded [`Message`](crate::message::Message).
     Control = 3,
 }
 
@@ -44,7 +46,7 @@ pub struct Header {
     /// The type of the payload.
     pub kind: Kind,
     /// Number of relays traversed so far.
-    pub hops: u8,
+    pub relay_count: u8,
     /// Whether one of the relays traversed forwards only probes, not data.
     pub is_probe_only: bool,
     /// The node that created the frame.
@@ -61,10 +63,11 @@ impl Header {
         let (destination, rest) = rest.split_first_chunk()?;
         let (_counter, rest) = rest.split_first_chunk::<4>()?;
         let (payload, _mac) = rest.split_last_chunk::<MAC_BYTES>()?;
-        let kind = [Kind::Virtual, Kind::Diverted, Kind::Control].into_iter().find(|k| *k as u8 == kind)?;
+        let kind =
+            [Kind::RelayedQuic, Kind::ReroutedQuic, Kind::Control].into_iter().find(|k| *k as u8 == kind)?;
         let header = Self {
             kind,
-            hops: flags & HOPS_MAX,
+            relay_count: flags & HOPS_MAX,
             is_probe_only: flags & PROBE_ONLY_FLAG != 0,
             source: ShortId(u64::from_be_bytes(*source)),
             destination: ShortId(u64::from_be_bytes(*destination)),
@@ -76,7 +79,7 @@ impl Header {
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&[
             self.kind as u8,
-            self.hops | if self.is_probe_only { PROBE_ONLY_FLAG } else { 0 },
+            self.relay_count | if self.is_probe_only { PROBE_ONLY_FLAG } else { 0 },
         ]);
         out.extend_from_slice(&self.source.0.to_be_bytes());
         out.extend_from_slice(&self.destination.0.to_be_bytes());

@@ -11,9 +11,9 @@
 //!
 //! | When the driver | it calls |
 //! |---|---|
-//! | sends QUIC packets | [`Paths::route`], then [`Paths::seal`] for each packet if they need frames |
-//! | receives a datagram | [`Paths::handle_frame`] if [`is_frame`], otherwise [`Paths::handle_plain`] |
-//! | dials, and gets no quick response | [`Paths::find_relay`]; after [`Output::Dial`] it dials [`peer_address`] |
+//! | sends QUIC packets | [`Paths::route`], then [`Paths::seal_frame`] for each packet if they need frames |
+//! | receives a datagram | [`Paths::handle_frame`] if [`is_frame`], otherwise [`Paths::handle_unframed_packets`] |
+//! | dials, and gets no quick response | [`Paths::start_relay_search`]; after [`Output::Dial`] it dials [`peer_address`] |
 //! | completes a handshake | [`Paths::handle_handshake`] |
 //! | admits or loses a link | [`Paths::handle_link_up`], [`Paths::handle_link_lost`], or [`Paths::handle_link_down`] if the loss is final |
 //!
@@ -43,7 +43,7 @@ mod session;
 
 pub use address::{is_placeholder, is_tunnel, peer_address, tunnel_address};
 pub use frame::is_frame;
-pub use paths::observed::Nat;
-pub use paths::relay::Received;
-pub use paths::report::{PathKind, PeerPath, Reason, Totals};
+pub use paths::observed::NatType;
+pub use paths::relay::FrameAction;
+pub use paths::report::{PathCounters, PathKind, PeerPath, Reason};
 pub use paths::{Config, Hop, LinkInfo, Output, Paths, Route, SessionInfo};

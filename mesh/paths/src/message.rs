@@ -8,7 +8,7 @@ use orbweave_trust::{SecretKey, Strict};
 use std::net::SocketAddr;
 
 /// Maximum size of an encoded message.
-const BYTES_MAX: usize = 1_024;
+const MESSAGE_BYTES_MAX: usize = 1_024;
 
 /// The payload of a control frame. Exactly one field is set.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -37,7 +37,8 @@ pub struct Ping {
     pub wants_probes: bool,
 }
 
-/// The response to a direct probe. The frame authenticates it.
+/// The response to a direct path probe. It needs no signature, because the frame that carries it is
+/// authenticated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Pong {
@@ -46,13 +47,14 @@ pub struct Pong {
     pub nonce: u64,
     /// The probe's source address as the responder observed it, if the probe came over UDP.
     #[n(1)]
-    pub observed: Option<SocketAddr>,
+    pub observed_address: Option<SocketAddr>,
     /// Whether the responder's QUIC connection accepts unframed packets from the probe's source address.
     #[n(2)]
-    pub is_home: bool,
-    /// The number of peers that the responder is continually probing. The prober slows down accordingly.
+    pub accepts_unframed_packets: bool,
+    /// The number of peers that the responder is continually probing. The prober lengthens its pause between
+    /// probe rounds in proportion, to limit the responder's load.
     #[n(3)]
-    pub probed_peers: u16,
+    pub probed_peer_count: u16,
 }
 
 /// An encoded [`RelayedPong`], signed so that no relay can make a dead node look alive.
@@ -74,27 +76,28 @@ pub struct RelayedPong {
     /// The probe's nonce.
     #[n(0)]
     pub nonce: u64,
-    /// The id of the responder's process, if the responder has a link to the prober.
+    /// The random id of the current run of the responder's process. `None` unless the responder has a link to
+    /// the prober.
     #[n(1)]
-    pub boot: Option<u64>,
+    pub boot_id: Option<u64>,
     /// Number of relays that the probe traversed.
     #[n(2)]
-    pub hops: u8,
+    pub relay_count: u8,
     /// Whether one of the relays traversed forwards only probes, not data.
     #[n(3)]
     pub is_probe_only: bool,
     /// The short id of the last relay, which reaches the responder directly.
     #[n(4)]
-    pub last_relay: u64,
+    pub last_relay_short_id: u64,
     /// Addresses at which the responder may be reachable.
     #[n(5)]
     pub addresses: Vec<SocketAddr>,
     /// The short id of the prober. It is signed because a relay could otherwise change it.
     #[n(6)]
-    pub prober: u64,
-    /// See [`Pong::probed_peers`].
+    pub prober_short_id: u64,
+    /// The number of peers that the responder is continually probing. See [`Pong::probed_peer_count`].
     #[n(7)]
-    pub probed_peers: u16,
+    pub probed_peer_count: u16,
 }
 
 impl Message {
@@ -105,7 +108,7 @@ impl Message {
 
     /// Decodes a message. Returns `None` if the bytes are malformed or too long.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        wire::decode_open("a path probe", bytes, BYTES_MAX).ok()
+        wire::decode_open("a path probe", bytes, MESSAGE_BYTES_MAX).ok()
     }
 }
 
@@ -120,7 +123,7 @@ impl RelayedPong {
 impl SignedPong {
     /// Decodes the body without checking the signature.
     pub fn decode_unverified(&self) -> Option<RelayedPong> {
-        let pong: RelayedPong = wire::decode_open("a probe response", &self.body, BYTES_MAX).ok()?;
+        let pong: RelayedPong = wire::decode_open("a probe response", &self.body, MESSAGE_BYTES_MAX).ok()?;
         (pong.addresses.len() <= ADDRESSES_MAX).then_some(pong)
     }
 

@@ -10,33 +10,35 @@ mod responses;
 use crate::address::{ShortId, is_placeholder, is_tunnel, is_unicast};
 use crate::bucket::TokenBucket;
 use crate::frame::{Header, Kind};
-use crate::peer::{Health, Link, Path, Peer, RetryState};
-use crate::session::Session;
+use crate::peer::{Link, Path, PathHealth, Peer, RetryState};
+use crate::session::FrameSession;
 use orbweave_model::limit::{ADDRESSES_MAX, MEMBERS_MAX};
 use orbweave_model::{Mono, NodeId};
 use orbweave_trust::SecretKey;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
-use relay::Routes;
-use report::Totals;
+use relay::LearnedRoutes;
+use report::PathCounters;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum number of peers that are linked or being searched for. Half of the capacity is reserved for links.
-const PEERS_MAX: usize = 2 * MEMBERS_MAX;
-/// Duration for which an unlinked peer is probed after a dial. It exceeds the node's longest delay between
-/// dials.
-pub(crate) const SEARCH_DURATION: Duration = Duration::from_secs(75);
-/// Rate limit and burst size for probes through relays that are not in use.
-const SEARCH_PROBES_PER_S: u64 = 200;
+/// Maximum number of peers that path selection tracks, either because they are linked or because a relay to
+/// them is being searched for. Half of this capacity is reserved for linked peers.
+const TRACKED_PEERS_MAX: usize = 2 * MEMBERS_MAX;
+/// Time for which this node keeps probing for a relay to an unlinked peer after a dial. It exceeds the node's
+/// longest delay between dials.
+pub(crate) const RELAY_SEARCH_DURATION: Duration = Duration::from_secs(75);
+/// Maximum number of probes per second that are sent through candidate relays in search of a path. It is also
+/// the burst size.
+const RELAY_SEARCH_PROBES_PER_S: u64 = 200;
 
 /// The configuration of one node's path selection.
 pub struct Config {
     /// The node's key.
     pub key: SecretKey,
-    /// The id of this run of the process. Peers receive it as [`LinkInfo::boot`].
-    pub boot: u64,
+    /// A random id of this run of the process. Peers receive it as [`LinkInfo::boot_id`].
+    pub boot_id: u64,
     /// The random seed for nonces and the choice of relays. Must be unpredictable.
     pub seed: [u8; 32],
     /// The rate limit of the traffic relayed for each neighbour. With `None`, only probes are forwarded.
@@ -46,16 +48,17 @@ pub struct Config {
 /// A connection on which both sides admitted each other.
 #[derive(Debug, Clone)]
 pub struct LinkInfo {
-    /// The peer.
+    /// The peer at the other end of the connection.
     pub peer: NodeId,
     /// The id of this run of the peer's process.
-    pub boot: u64,
-    /// The connection's remote address.
-    pub home: SocketAddr,
+    pub boot_id: u64,
+    /// The connection's home address: the remote address of its handshake, by which QUIC identifies the
+    /// connection.
+    pub home_address: SocketAddr,
     /// The handshake's round-trip time.
     pub rtt: Duration,
     /// Whether this node accepted the connection, rather than dialled it.
-    pub accepted: bool,
+    pub is_incoming: bool,
     /// The parameters for exchanging frames. `None` if the peer does not support path selection, in which
     /// case the link is only monitored for unresponsiveness.
     pub session: Option<SessionInfo>,
@@ -67,11 +70,11 @@ pub struct SessionInfo {
     /// A secret shared only by the two ends of this connection.
     pub secret: [u8; 32],
     /// Whether the peer relays data.
-    pub relays: bool,
+    pub is_relay: bool,
     /// Whether the peer is in another zone.
-    pub is_remote: bool,
+    pub is_in_other_zone: bool,
     /// This node's UDP address as observed by the peer.
-    pub observed: Option<SocketAddr>,
+    pub observed_address: Option<SocketAddr>,
 }
 
 /// An action or notification for the driver.
@@ -79,22 +82,22 @@ pub struct SessionInfo {
 pub enum Output {
     /// Send this frame to a UDP address or a tunnel.
     Send {
-        /// The next hop.
+        /// The address of the next hop: a UDP address, or the placeholder address of a tunnel.
         to: SocketAddr,
-        /// The frame.
+        /// The encoded frame to send.
         frame: Vec<u8>,
     },
-    /// Dial the peer, because a relay reaches it or its link is unresponsive. See [`Paths::has_route`].
+    /// Dial the peer, because a relay reaches it or its link is unresponsive. See [`Paths::has_relay_route`].
     Dial(NodeId),
     /// Open a tunnel to one of the peer's [addresses](Paths::addresses_of), then call [`Paths::handle_tunnel_open`].
     OpenTunnel(NodeId),
-    /// The link switched paths or recovered, so its congestion state is stale.
+    /// The link to this peer switched paths or recovered, so its congestion state is stale.
     PathChanged(NodeId),
-    /// Close the link, because another node has taken over its remote address.
-    Close(NodeId),
+    /// Close the link to this peer, because another node has taken over the peer's address.
+    CloseLink(NodeId),
     /// The peer proved that it is alive, but no path to it carries data.
     AliveWithoutPath {
-        /// The peer.
+        /// The peer that responded to a probe.
         peer: NodeId,
     },
     /// The result of [`Paths::public_addresses`] may have changed.
@@ -105,8 +108,8 @@ pub enum Output {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Route {
     /// Send the packets unchanged, to the address that QUIC specified.
-    Plain,
-    /// Wrap each packet in a frame with [`Paths::seal`].
+    Unframed,
+    /// Wrap each packet in an authenticated frame with [`Paths::seal_frame`], and send it to the given hop.
     Framed(Hop),
     /// Drop the packets, because there is no path.
     Drop,
@@ -115,7 +118,7 @@ pub enum Route {
 /// The next hop of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hop {
-    /// A UDP address or a tunnel.
+    /// The address to which the frame is sent: a UDP address, or the placeholder address of a tunnel.
     pub to: SocketAddr,
     pub(crate) neighbour: ShortId,
     pub(crate) header: Header,
@@ -124,21 +127,21 @@ pub struct Hop {
 /// The sans-IO state machine that selects the path from one node to each of its peers.
 pub struct Paths {
     pub(crate) config: Config,
-    pub(crate) id: NodeId,
+    pub(crate) node_id: NodeId,
     pub(crate) short_id: ShortId,
     pub(crate) rng: ChaCha8Rng,
     pub(crate) peers: BTreeMap<ShortId, Peer>,
     /// Linked peers by home address (the remote address of the handshake), except those whose handshake was
     /// relayed.
-    homes: BTreeMap<SocketAddr, ShortId>,
-    /// Neighbours, keyed by the source addresses of their frames.
-    pub(crate) sources: BTreeMap<SocketAddr, ShortId>,
-    pub(crate) routes: Routes,
+    peer_by_home_address: BTreeMap<SocketAddr, ShortId>,
+    /// The directly linked peers, keyed by the source addresses of their frames.
+    pub(crate) neighbour_by_source_address: BTreeMap<SocketAddr, ShortId>,
+    pub(crate) relay_routes: LearnedRoutes,
     pub(crate) own_addresses: Vec<SocketAddr>,
-    pub(crate) search_budget: TokenBucket,
+    pub(crate) relay_search_budget: TokenBucket,
     /// The number of peers without a working UDP path at the end of the last probe round.
-    pub(crate) probed_peers: u16,
-    pub(crate) totals: Totals,
+    pub(crate) probed_peer_count: u16,
+    pub(crate) totals: PathCounters,
     pub(crate) timers: BTreeSet<(Mono, ShortId)>,
     pub(crate) outputs: VecDeque<Output>,
 }
@@ -148,83 +151,93 @@ impl Paths {
     pub fn new(config: Config) -> Self {
         let id = config.key.node_id();
         Self {
-            id,
+            node_id: id,
             short_id: id.into(),
             rng: ChaCha8Rng::from_seed(config.seed),
             config,
             peers: BTreeMap::new(),
-            homes: BTreeMap::new(),
-            sources: BTreeMap::new(),
-            routes: Routes::default(),
+            peer_by_home_address: BTreeMap::new(),
+            neighbour_by_source_address: BTreeMap::new(),
+            relay_routes: LearnedRoutes::default(),
             own_addresses: Vec::new(),
-            search_budget: TokenBucket::new(SEARCH_PROBES_PER_S, SEARCH_PROBES_PER_S),
-            probed_peers: 0,
-            totals: Totals::default(),
+            relay_search_budget: TokenBucket::new(RELAY_SEARCH_PROBES_PER_S, RELAY_SEARCH_PROBES_PER_S),
+            probed_peer_count: 0,
+            totals: PathCounters::default(),
             timers: BTreeSet::new(),
             outputs: VecDeque::new(),
         }
     }
 
-    /// Handles a completed handshake with `peer` at `home`. Resets the routing for that address, so that the
-    /// hello is not diverted along with the packets of an earlier connection.
+    /// Handles a completed handshake with `peer` at the remote address `home`. Resets the routing for that
+    /// address, so that the new connection's hello exchange is not rerouted along with the packets of an
+    /// earlier connection.
     pub fn handle_handshake(&mut self, now: Mono, peer: NodeId, home: SocketAddr) {
-        let Some(owner) = self.homes.get(&home).and_then(|id| self.peers.get_mut(id)) else { return };
+        let Some(owner) = self.peer_by_home_address.get(&home).and_then(|id| self.peers.get_mut(id)) else {
+            return;
+        };
         if owner.id != peer {
             let owner = owner.id;
-            self.outputs.push_back(Output::Close(owner));
+            self.outputs.push_back(Output::CloseLink(owner));
             self.handle_link_down(now, owner);
         } else if let Some(link) = &mut owner.link {
-            (link.path, link.hops, link.is_plain) = (Path::Direct(home), 0, true);
+            (link.path, link.relay_count, link.is_unframed) = (Path::Direct(home), 0, true);
         }
     }
 
     /// Registers a connection as the link to its peer, replacing any earlier one.
     pub fn handle_link_up(&mut self, now: Mono, info: LinkInfo) {
-        let LinkInfo { peer, boot, home, rtt, accepted, session } = info;
+        let LinkInfo { peer, boot_id: boot, home_address: home, rtt, is_incoming: accepted, session } = info;
         self.handle_handshake(now, peer, home);
-        let (id, me) = (ShortId::from(peer), self.id);
-        if self.entry(peer, PEERS_MAX).is_none() {
+        let (id, me) = (ShortId::from(peer), self.node_id);
+        if self.get_or_insert_peer(peer, TRACKED_PEERS_MAX).is_none() {
             return;
         }
-        let old = self.unlink(id).filter(|old| old.boot == boot);
-        let is_relayed = ShortId::from_address(home).is_some();
-        let path = match self.routes.get(now, id) {
+        let old = self.take_link(id).filter(|old| old.peer_boot_id == boot);
+        let is_relayed = ShortId::from_placeholder_address(home).is_some();
+        let path = match self.relay_routes.get(now, id) {
             Some(route) if is_relayed => Path::Relay(route.via),
             _ if is_relayed => Path::Relay(id),
             _ => Path::Direct(home),
         };
-        let current = session.as_ref().map(|session| Session::new(&session.secret, me, peer));
+        let current = session.as_ref().map(|session| FrameSession::new(&session.secret, me, peer));
         let previous = old.and_then(|old| old.sessions.into_iter().next()).filter(|_| current.is_some());
         let link = Link {
-            home,
-            boot,
+            home_address: home,
+            peer_boot_id: boot,
             established_at: now,
-            accepted,
+            is_incoming: accepted,
             sessions: current.into_iter().chain(previous).collect(),
-            relays: session.as_ref().is_some_and(|session| session.relays),
-            is_remote: session.as_ref().is_some_and(|session| session.is_remote),
-            observed: session.and_then(|session| session.observed).filter(|address| is_unicast(*address)),
+            is_relay: session.as_ref().is_some_and(|session| session.is_relay),
+            is_in_other_zone: session.as_ref().is_some_and(|session| session.is_in_other_zone),
+            observed_address: session
+                .and_then(|session| session.observed_address)
+                .filter(|address| is_unicast(*address)),
             path,
-            hops: u8::from(is_relayed),
-            is_plain: !is_relayed,
+            relay_count: u8::from(is_relayed),
+            is_unframed: !is_relayed,
             rtt,
-            health: Health::Working,
+            health: PathHealth::Working,
             unanswered_packets: 0,
             silence_deadline: None,
-            sources: Vec::new(),
-            data_budget: relay::data_budget(self.config.relay_bytes_per_s),
-            control_budget: relay::control_budget(),
+            source_addresses: Vec::new(),
+            relay_rate_limiter: relay::new_relay_rate_limiter(self.config.relay_bytes_per_s),
+            probe_rate_limiter: relay::new_probe_rate_limiter(),
         };
         let is_neighbour = link.neighbour_address().is_some();
         let Some(entry) = self.peers.get_mut(&id) else { return };
         // Delay the first probe round until the peer has registered the link too.
-        entry.next_round = (!path.is_udp()).then(|| now + rtt + Duration::from_millis(20));
-        (entry.round, entry.rounds, entry.probe_only_response, entry.search_until) = (None, 0, None, Mono(0));
-        entry.tunnel = Some(home).filter(|home| is_tunnel(*home)).or(entry.tunnel);
+        entry.next_round_at = (!path.is_udp()).then(|| now + rtt + Duration::from_millis(20));
+        (
+            entry.current_probe_round,
+            entry.probe_round_count,
+            entry.last_probe_only_response,
+            entry.relay_search_until,
+        ) = (None, 0, None, Mono(0));
+        entry.tunnel_address = Some(home).filter(|home| is_tunnel(*home)).or(entry.tunnel_address);
         entry.link = Some(link);
         if !is_relayed {
-            self.homes.insert(home, id);
-            self.add_source(id, home);
+            self.peer_by_home_address.insert(home, id);
+            self.add_source_address(id, home);
         }
         self.update_timer(id);
         self.outputs.push_back(Output::ObservedAddressesChanged);
@@ -233,10 +246,10 @@ impl Paths {
         }
     }
 
-    /// Adds the session keys of a second admitted connection that lost the tie-break. The peer may use those
-    /// keys until it has resolved the tie-break too.
-    pub fn handle_spare_session(&mut self, peer: NodeId, secret: &[u8; 32]) {
-        let session = Session::new(secret, self.id, peer);
+    /// Adds the session keys of a second connection to `peer`, which was admitted but lost the tie-break
+    /// between simultaneous dials. The peer may use those keys until it has resolved the tie-break too.
+    pub fn add_spare_session(&mut self, peer: NodeId, secret: &[u8; 32]) {
+        let session = FrameSession::new(secret, self.node_id, peer);
         if let Some(link) = self.link_mut(peer.into()).filter(|link| link.has_session()) {
             link.sessions.truncate(1);
             link.sessions.push(session);
@@ -249,25 +262,27 @@ impl Paths {
         if self.peer(peer).is_none() {
             return;
         }
-        if self.unlink(id).is_some() {
+        if self.take_link(id).is_some() {
             self.outputs.push_back(Output::ObservedAddressesChanged);
         }
-        self.remove(id);
+        self.remove_peer(id);
         self.reroute_peers_using(now, id);
     }
 
     /// Starts searching for a relay that reaches the peer. Call this when a dial gets no response.
-    pub fn find_relay(&mut self, now: Mono, peer: NodeId) {
-        let Some(entry) = self.entry(peer, PEERS_MAX / 2).filter(|entry| entry.link.is_none()) else {
+    pub fn start_relay_search(&mut self, now: Mono, peer: NodeId) {
+        let Some(entry) =
+            self.get_or_insert_peer(peer, TRACKED_PEERS_MAX / 2).filter(|entry| entry.link.is_none())
+        else {
             return;
         };
-        entry.search_until = now + SEARCH_DURATION;
-        self.start_round(now, peer.into(), false);
+        entry.relay_search_until = now + RELAY_SEARCH_DURATION;
+        self.start_probe_round(now, peer.into(), false);
     }
 
     /// Returns whether a dial of the peer's [placeholder address](crate::peer_address) would find a relay.
-    pub fn has_route(&self, now: Mono, peer: NodeId) -> bool {
-        let route = self.routes.get(now, peer.into());
+    pub fn has_relay_route(&self, now: Mono, peer: NodeId) -> bool {
+        let route = self.relay_routes.get(now, peer.into());
         route.is_some_and(|route| {
             route.is_recent(now) && !route.is_probe_only && self.neighbour_address(route.via).is_some()
         })
@@ -279,11 +294,11 @@ impl Paths {
         let Some(entry) = self.peers.get_mut(&peer.into()).filter(|entry| entry.id == peer) else { return };
         let usable = addresses.iter().copied().filter(|address| is_unicast(*address));
         let addresses: Vec<_> = usable.take(ADDRESSES_MAX).collect();
-        let has_new = addresses.iter().any(|address| !entry.published.contains(address));
-        entry.published = addresses;
-        let is_degraded = |link: &Link| link.health == Health::Lost || !link.path.is_udp();
+        let has_new = addresses.iter().any(|address| !entry.published_addresses.contains(address));
+        entry.published_addresses = addresses;
+        let is_degraded = |link: &Link| link.health == PathHealth::Lost || !link.path.is_udp();
         if has_new && entry.link.as_ref().is_some_and(is_degraded) {
-            (entry.redial, entry.tunnel_retry) = (RetryState::default(), RetryState::default());
+            (entry.redial_retry, entry.tunnel_retry) = (RetryState::default(), RetryState::default());
             self.probe_soon(now, peer.into());
         }
     }
@@ -302,26 +317,27 @@ impl Paths {
     pub fn handle_network_change(&mut self, now: Mono) {
         for id in self.peers.keys().copied().collect::<Vec<_>>() {
             if let Some(peer) = self.peers.get_mut(&id) {
-                (peer.rounds, peer.redial, peer.tunnel_retry) =
+                (peer.probe_round_count, peer.redial_retry, peer.tunnel_retry) =
                     (0, RetryState::default(), RetryState::default());
-                peer.round = None;
+                peer.current_probe_round = None;
             }
-            self.start_round(now, id, false);
+            self.start_probe_round(now, id, false);
         }
     }
 
-    /// Handles a QUIC migration of the peer to a new address, for example after a NAT rebinding. Probing that
-    /// address makes the peer use frames, which return the connection to its home address.
+    /// Handles a QUIC migration of the peer to a new address, for example after a NAT rebinding. Probes the
+    /// new address, which makes the peer wrap its packets in frames. QUIC then sees those packets as coming
+    /// from the connection's original address again.
     pub fn handle_migration(&mut self, now: Mono, peer: NodeId, address: SocketAddr) {
         let Some(entry) = self.peers.get_mut(&peer.into()).filter(|_| is_unicast(address)) else { return };
         entry.add_address(address);
-        self.start_round(now, peer.into(), false);
+        self.start_probe_round(now, peer.into(), false);
     }
 
     /// Registers and probes a newly opened tunnel to the peer.
     pub fn handle_tunnel_open(&mut self, now: Mono, peer: NodeId, tunnel: SocketAddr) {
         if let Some(entry) = self.peers.get_mut(&peer.into()) {
-            entry.tunnel = Some(tunnel);
+            entry.tunnel_address = Some(tunnel);
             self.send_ping(now, peer.into(), Path::Direct(tunnel), false);
         }
     }
@@ -329,54 +345,57 @@ impl Paths {
     /// Removes a closed tunnel, and searches for another path if the link was using it.
     pub fn handle_tunnel_closed(&mut self, now: Mono, peer: NodeId, tunnel: SocketAddr) {
         let Some(entry) = self.peers.get_mut(&peer.into()) else { return };
-        entry.tunnel.take_if(|open| *open == tunnel);
+        entry.tunnel_address.take_if(|open| *open == tunnel);
         if entry.link.as_ref().is_some_and(|link| link.path == Path::Direct(tunnel)) {
-            self.mark_suspect(now, peer.into());
+            self.mark_path_suspect(now, peer.into());
         }
     }
 
     /// Returns the route for `packets` QUIC packets addressed to `to`. `is_handshake` is true for packets
     /// with a long header.
     pub fn route(&mut self, now: Mono, to: SocketAddr, packets: usize, is_handshake: bool) -> Route {
-        if let Some(id) = ShortId::from_address(to) {
-            return self.route_virtual(now, id, packets, is_handshake);
+        if let Some(id) = ShortId::from_placeholder_address(to) {
+            return self.route_to_placeholder(now, id, packets, is_handshake);
         }
-        let Some(&id) = self.homes.get(&to).filter(|_| !is_handshake) else { return Route::Plain };
-        match self.count_sent(now, id, packets) {
-            Some(link) if !link.is_plain => {
+        let Some(&id) = self.peer_by_home_address.get(&to).filter(|_| !is_handshake) else {
+            return Route::Unframed;
+        };
+        match self.record_sent_packets(now, id, packets) {
+            Some(link) if !link.is_unframed => {
                 let path = link.path;
-                self.first_hop(Kind::Diverted, id, path).map_or(Route::Drop, Route::Framed)
+                self.first_hop(Kind::ReroutedQuic, id, path).map_or(Route::Drop, Route::Framed)
             }
-            _ => Route::Plain,
+            _ => Route::Unframed,
         }
     }
 
-    /// Routes packets addressed to a relayed peer's placeholder address. Handshakes prefer a learned route,
-    /// because a new connection must not depend on the path of the link that it replaces.
-    fn route_virtual(&mut self, now: Mono, id: ShortId, packets: usize, is_handshake: bool) -> Route {
-        let link = self.count_sent(now, id, if is_handshake { 0 } else { packets });
+    /// Routes packets addressed to a relayed peer's placeholder address. Handshake packets prefer a route
+    /// from the routing table over the existing link's path, because a new connection must not depend on the
+    /// link that it replaces.
+    fn route_to_placeholder(&mut self, now: Mono, id: ShortId, packets: usize, is_handshake: bool) -> Route {
+        let link = self.record_sent_packets(now, id, if is_handshake { 0 } else { packets });
         let link = link.filter(|link| link.has_session()).map(|link| (link.path, link.health));
-        let link_hop = link.and_then(|(path, _)| self.first_hop(Kind::Virtual, id, path));
-        let is_trusted = !is_handshake && link.is_some_and(|(_, health)| health == Health::Working);
+        let link_hop = link.and_then(|(path, _)| self.first_hop(Kind::RelayedQuic, id, path));
+        let is_trusted = !is_handshake && link.is_some_and(|(_, health)| health == PathHealth::Working);
         let learned = || {
-            let route = self.routes.get(now, id).filter(|route| !route.is_probe_only)?;
-            self.first_hop(Kind::Virtual, id, Path::Relay(route.via))
+            let route = self.relay_routes.get(now, id).filter(|route| !route.is_probe_only)?;
+            self.first_hop(Kind::RelayedQuic, id, Path::Relay(route.via))
         };
         let hop = if is_trusted { link_hop.or_else(learned) } else { learned().or(link_hop) };
         hop.map_or(Route::Drop, Route::Framed)
     }
 
-    /// Appends the frame for one packet to `out`.
-    pub fn seal(&mut self, hop: &Hop, payload: &[u8], out: &mut Vec<u8>) {
+    /// Wraps `payload` in a frame, authenticates it with the session key for `hop`, and appends it to `out`.
+    pub fn seal_frame(&mut self, hop: &Hop, payload: &[u8], out: &mut Vec<u8>) {
         if let Some(session) = self.link_mut(hop.neighbour).and_then(|link| link.sessions.first_mut()) {
-            session.seal(&hop.header, payload, out);
+            session.seal_frame(&hop.header, payload, out);
         }
     }
 
     /// Records that unframed QUIC packets arrived from `from`.
-    pub fn handle_plain(&mut self, now: Mono, from: SocketAddr) {
-        if let Some(&id) = self.homes.get(&from) {
-            self.count_received(now, id);
+    pub fn handle_unframed_packets(&mut self, now: Mono, from: SocketAddr) {
+        if let Some(&id) = self.peer_by_home_address.get(&from) {
+            self.record_received_traffic(now, id);
         }
     }
 
@@ -395,26 +414,30 @@ impl Paths {
         self.timers.first().map(|(at, _)| *at)
     }
 
-    pub(crate) fn count_sent(&mut self, now: Mono, id: ShortId, packets: usize) -> Option<&Link> {
-        if self.link_mut(id)?.count_sent(now, packets) {
+    pub(crate) fn record_sent_packets(&mut self, now: Mono, id: ShortId, packets: usize) -> Option<&Link> {
+        if self.link_mut(id)?.record_sent_packets(now, packets) {
             self.update_timer(id);
         }
         self.link(id)
     }
 
-    pub(crate) fn count_received(&mut self, now: Mono, id: ShortId) {
-        let Some(Peer { id: peer, link: Some(link), round, .. }) = self.peers.get_mut(&id) else { return };
+    pub(crate) fn record_received_traffic(&mut self, now: Mono, id: ShortId) {
+        let Some(Peer { id: peer, link: Some(link), current_probe_round: round, .. }) =
+            self.peers.get_mut(&id)
+        else {
+            return;
+        };
         link.reset_silence_timer();
         if let Some(round) = round {
             round.has_traffic = true;
         }
         // Incoming traffic proves only one direction, so a peer that supports probes must respond to one.
         match (link.health, link.has_session()) {
-            (Health::Working, _) | (Health::Suspect, true) => {}
-            (Health::Lost, true) => self.probe_soon(now, id),
-            (Health::Suspect, false) => link.health = Health::Working,
-            (Health::Lost, false) => {
-                link.health = Health::Working;
+            (PathHealth::Working, _) | (PathHealth::Suspect, true) => {}
+            (PathHealth::Lost, true) => self.probe_soon(now, id),
+            (PathHealth::Suspect, false) => link.health = PathHealth::Working,
+            (PathHealth::Lost, false) => {
+                link.health = PathHealth::Working;
                 self.outputs.push_back(Output::PathChanged(*peer));
             }
         }
@@ -426,7 +449,8 @@ impl Paths {
             Path::Direct(address) => (destination, address),
             Path::Relay(relay) => (relay, self.neighbour_address(relay)?),
         };
-        let header = Header { kind, hops: 0, is_probe_only: false, source: self.short_id, destination };
+        let header =
+            Header { kind, relay_count: 0, is_probe_only: false, source: self.short_id, destination };
         self.link(neighbour)?.has_session().then_some(Hop { to, neighbour, header })
     }
 
@@ -442,24 +466,24 @@ impl Paths {
         self.timers.insert((due, id));
     }
 
-    pub(crate) fn remove(&mut self, id: ShortId) {
+    pub(crate) fn remove_peer(&mut self, id: ShortId) {
         if let Some(wake) = self.peers.remove(&id).and_then(|peer| peer.wake_at) {
             self.timers.remove(&(wake, id));
         }
     }
 
-    fn unlink(&mut self, id: ShortId) -> Option<Link> {
+    fn take_link(&mut self, id: ShortId) -> Option<Link> {
         let link = self.peers.get_mut(&id)?.link.take()?;
-        if !is_placeholder(link.home) || is_tunnel(link.home) {
-            self.homes.remove(&link.home);
+        if !is_placeholder(link.home_address) || is_tunnel(link.home_address) {
+            self.peer_by_home_address.remove(&link.home_address);
         }
-        link.sources.iter().for_each(|address| self.remove_source(id, *address));
+        link.source_addresses.iter().for_each(|address| self.remove_source_address(id, *address));
         Some(link)
     }
 
     /// Returns the peer's entry, creating it if there are fewer than `limit` entries. Returns `None` if the
     /// table is full or the peer's short id is taken.
-    fn entry(&mut self, peer: NodeId, limit: usize) -> Option<&mut Peer> {
+    fn get_or_insert_peer(&mut self, peer: NodeId, limit: usize) -> Option<&mut Peer> {
         let id = ShortId::from(peer);
         if id == self.short_id || (self.peers.len() >= limit && !self.peers.contains_key(&id)) {
             return None;

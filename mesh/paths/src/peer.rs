@@ -2,15 +2,16 @@
 
 use crate::address::{ShortId, is_placeholder, is_tunnel};
 use crate::bucket::TokenBucket;
-use crate::session::Session;
+use crate::session::FrameSession;
 use orbweave_model::limit::ADDRESSES_MAX;
 use orbweave_model::{Backoff, Mono, NodeId};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Number of packets sent without a response before the silence timer starts. The first may be ACK-only;
-/// after a loss, QUIC sends two more within about one round trip.
-const UNANSWERED_PACKETS: usize = 3;
+/// Number of packets that may be sent on a path without any response before a timer starts that marks the
+/// path as suspect. It is three because the first packet may be ACK-only, and after a loss QUIC sends two
+/// more within about one round trip.
+const UNANSWERED_PACKETS_THRESHOLD: usize = 3;
 const SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(150);
 
 /// A path to a peer.
@@ -37,83 +38,86 @@ impl Path {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Health {
+pub(crate) enum PathHealth {
     Working,
     /// The path may have failed. The first path that responds to a probe replaces it.
     Suspect,
-    /// A whole probe round found no path. Packets are still sent on the last one.
+    /// A whole probe round found no working path. Packets are still sent on the most recently used path.
     Lost,
 }
 
-/// The state of a peer that is linked or being searched for.
+/// The path selection state of a peer that is linked, or for which a relay is being searched.
 pub(crate) struct Peer {
     pub id: NodeId,
     pub link: Option<Link>,
     /// Addresses from the peer's record or from a dial.
-    pub published: Vec<SocketAddr>,
+    pub published_addresses: Vec<SocketAddr>,
     /// Addresses learned from the peer's responses and frames, newest first.
-    pub learned: Vec<SocketAddr>,
-    pub tunnel: Option<SocketAddr>,
+    pub learned_addresses: Vec<SocketAddr>,
+    pub tunnel_address: Option<SocketAddr>,
     pub tunnel_retry: RetryState,
-    pub redial: RetryState,
+    pub redial_retry: RetryState,
     /// The time until which the peer is probed while it has no link.
-    pub search_until: Mono,
+    pub relay_search_until: Mono,
     /// The time until which the peer is redialled after its link was lost. See
     /// [`crate::Paths::handle_link_lost`].
-    pub rejoin_until: Mono,
-    /// The relay to try first.
+    pub redial_until: Mono,
+    /// The relay through which this peer is probed first, because it is the most likely to reach the peer.
     pub relay_hint: Option<ShortId>,
-    /// The first relay and the time of the peer's last response on a path that carries only probes.
-    pub probe_only_response: Option<(NodeId, Mono)>,
+    /// The peer's last response on a path that forwards probes but not data: the first relay of that path,
+    /// and the time of the response.
+    pub last_probe_only_response: Option<(NodeId, Mono)>,
     /// The number of peers that this peer is continually probing, according to its last response.
-    pub probed_peers: u16,
-    pub round: Option<ProbeRound>,
+    pub probed_peer_count: u16,
+    pub current_probe_round: Option<ProbeRound>,
     /// Number of probe rounds since the path last changed or failed.
-    pub rounds: u32,
-    pub last_round: Option<Mono>,
-    pub next_round: Option<Mono>,
-    pub probes: Vec<Probe>,
+    pub probe_round_count: u32,
+    pub last_round_started_at: Option<Mono>,
+    pub next_round_at: Option<Mono>,
+    pub pending_probes: Vec<Probe>,
     /// The time of the peer's entry in the timer queue.
     pub wake_at: Option<Mono>,
 }
 
 /// The path state of an admitted connection.
 pub(crate) struct Link {
-    pub home: SocketAddr,
-    pub boot: u64,
+    pub home_address: SocketAddr,
+    pub peer_boot_id: u64,
     pub established_at: Mono,
-    pub accepted: bool,
-    /// The frame sessions. The first is used for sending; a second may remain from a simultaneous dial. Empty
-    /// for peers of older releases.
-    pub sessions: Vec<Session>,
-    pub relays: bool,
-    pub is_remote: bool,
+    pub is_incoming: bool,
+    /// The keys and counters that authenticate frames on this link. The first session is used for sending; a
+    /// second may remain from a simultaneous dial. Empty for peers of older releases.
+    pub sessions: Vec<FrameSession>,
+    pub is_relay: bool,
+    pub is_in_other_zone: bool,
     /// This node's address as observed by the peer.
-    pub observed: Option<SocketAddr>,
+    pub observed_address: Option<SocketAddr>,
     pub path: Path,
-    pub hops: u8,
-    /// Whether packets are sent to `home` without a frame.
-    pub is_plain: bool,
+    pub relay_count: u8,
+    /// Whether QUIC packets are sent directly to `home_address`, without being wrapped in frames.
+    pub is_unframed: bool,
     pub rtt: Duration,
-    pub health: Health,
+    pub health: PathHealth,
     pub unanswered_packets: usize,
     /// The time at which the path becomes suspect unless a packet arrives.
     pub silence_deadline: Option<Mono>,
     /// The source addresses of the peer's frames, newest first.
-    pub sources: Vec<SocketAddr>,
-    pub data_budget: TokenBucket,
-    pub control_budget: TokenBucket,
+    pub source_addresses: Vec<SocketAddr>,
+    pub relay_rate_limiter: TokenBucket,
+    pub probe_rate_limiter: TokenBucket,
 }
 
 /// A probe round, which consists of a few bursts of probes.
 #[derive(Debug)]
 pub(crate) struct ProbeRound {
     pub bursts_sent: u8,
-    pub next_burst: Mono,
-    /// Whether the peer requested this round. If so, its probes do not request a round in return.
-    pub is_reactive: bool,
-    /// Whether the path in use responded or, for a peer without a link, whether any path did.
-    pub is_confirmed: bool,
+    pub next_burst_at: Mono,
+    /// Whether the peer triggered this probe round. If so, the round's probes do not request a round from the
+    /// peer in return.
+    pub is_peer_triggered: bool,
+    /// Whether a probe of this round got a response on the path in use or, for a peer without a link, on any
+    /// path.
+    pub is_path_confirmed: bool,
     /// Whether the peer responded on a path that carries only probes.
     pub has_probe_only_response: bool,
     /// Whether QUIC packets arrived during the round.
@@ -124,26 +128,26 @@ pub(crate) struct ProbeRound {
 pub(crate) struct Probe {
     pub nonce: u64,
     pub path: Path,
-    pub sent: Mono,
+    pub sent_at: Mono,
 }
 
-/// Exponential backoff.
+/// The state of a retry schedule with exponential back-off.
 #[derive(Debug, Default)]
 pub(crate) struct RetryState {
     attempts: u32,
-    next: Mono,
+    next_attempt_at: Mono,
 }
 
 impl RetryState {
     pub fn not_before(next: Mono) -> Self {
-        Self { attempts: 0, next }
+        Self { attempts: 0, next_attempt_at: next }
     }
 
     /// Returns whether an attempt is due. If so, records the attempt and schedules the next.
     pub fn try_attempt(&mut self, now: Mono, backoff: Backoff) -> bool {
-        let is_due = now >= self.next;
+        let is_due = now >= self.next_attempt_at;
         if is_due {
-            self.next = now + backoff.delay(self.attempts);
+            self.next_attempt_at = now + backoff.delay_after_failures(self.attempts);
             self.attempts = self.attempts.saturating_add(1);
         }
         is_due
@@ -155,21 +159,21 @@ impl Peer {
         Self {
             id,
             link: None,
-            published: Vec::new(),
-            learned: Vec::new(),
-            tunnel: None,
+            published_addresses: Vec::new(),
+            learned_addresses: Vec::new(),
+            tunnel_address: None,
             tunnel_retry: RetryState::default(),
-            redial: RetryState::default(),
-            search_until: Mono(0),
-            rejoin_until: Mono(0),
+            redial_retry: RetryState::default(),
+            relay_search_until: Mono(0),
+            redial_until: Mono(0),
             relay_hint: None,
-            probe_only_response: None,
-            probed_peers: 0,
-            round: None,
-            rounds: 0,
-            last_round: None,
-            next_round: None,
-            probes: Vec::new(),
+            last_probe_only_response: None,
+            probed_peer_count: 0,
+            current_probe_round: None,
+            probe_round_count: 0,
+            last_round_started_at: None,
+            next_round_at: None,
+            pending_probes: Vec::new(),
             wake_at: None,
         }
     }
@@ -177,20 +181,20 @@ impl Peer {
     /// Records an address of the peer. Returns whether it is new.
     pub fn add_address(&mut self, address: SocketAddr) -> bool {
         if is_tunnel(address) {
-            return self.tunnel.replace(address) != Some(address);
+            return self.tunnel_address.replace(address) != Some(address);
         }
-        let is_new = !self.learned.contains(&address);
-        self.learned.retain(|known| *known != address);
-        self.learned.insert(0, address);
-        self.learned.truncate(ADDRESSES_MAX);
+        let is_new = !self.learned_addresses.contains(&address);
+        self.learned_addresses.retain(|known| *known != address);
+        self.learned_addresses.insert(0, address);
+        self.learned_addresses.truncate(ADDRESSES_MAX);
         is_new
     }
 
     /// Returns all known UDP addresses of the peer.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        let home = self.link.as_ref().map(|link| link.home).filter(|home| !is_placeholder(*home));
+        let home = self.link.as_ref().map(|link| link.home_address).filter(|home| !is_placeholder(*home));
         let mut all = Vec::new();
-        for address in self.published.iter().chain(&home).chain(&self.learned) {
+        for address in self.published_addresses.iter().chain(&home).chain(&self.learned_addresses) {
             if !all.contains(address) {
                 all.push(*address);
             }
@@ -199,11 +203,13 @@ impl Peer {
     }
 
     pub fn next_timeout(&self) -> Option<Mono> {
-        match &self.round {
-            Some(round) => Some(round.next_burst),
-            None => {
-                self.next_round.into_iter().chain(self.link.as_ref().and_then(|l| l.silence_deadline)).min()
-            }
+        match &self.current_probe_round {
+            Some(round) => Some(round.next_burst_at),
+            None => self
+                .next_round_at
+                .into_iter()
+                .chain(self.link.as_ref().and_then(|l| l.silence_deadline))
+                .min(),
         }
     }
 }
@@ -217,17 +223,18 @@ impl Link {
     /// a relay).
     pub fn neighbour_address(&self) -> Option<SocketAddr> {
         match self.path {
-            Path::Direct(address) if self.has_session() && self.health != Health::Lost => Some(address),
+            Path::Direct(address) if self.has_session() && self.health != PathHealth::Lost => Some(address),
             _ => None,
         }
     }
 
-    /// Counts sent packets. Returns whether that started the silence timer.
-    pub fn count_sent(&mut self, now: Mono, packets: usize) -> bool {
+    /// Records packets sent to the peer. Returns whether they started the timer that marks the path as
+    /// suspect unless a response arrives.
+    pub fn record_sent_packets(&mut self, now: Mono, packets: usize) -> bool {
         self.unanswered_packets = self.unanswered_packets.saturating_add(packets);
-        let starts = self.unanswered_packets >= UNANSWERED_PACKETS
+        let starts = self.unanswered_packets >= UNANSWERED_PACKETS_THRESHOLD
             && self.silence_deadline.is_none()
-            && self.health == Health::Working;
+            && self.health == PathHealth::Working;
         if starts {
             self.silence_deadline = Some(now + SILENCE_TIMEOUT_MIN.max(self.rtt.saturating_mul(2)));
         }

@@ -22,47 +22,49 @@ pub const KEY_BYTES_MAX: usize = 128;
 pub struct RecordKind(#[n(0)] pub u8);
 
 impl RecordKind {
-    /// A node's addresses, labels, capacity and certificate. Signed by the node; expires.
+    /// The record kind for a node's addresses, labels, capacity and certificate. Signed by the node; expires.
     pub const NODE: Self = Self(1);
-    /// A zone's summary, as seen by one of its gateways. Signed by the gateway; expires.
+    /// The record kind for a zone's summary, as seen by one of its gateways. Signed by the gateway; expires.
     pub const SUMMARY: Self = Self(2);
-    /// The desired state of a workload. Signed by an operator key; never expires.
+    /// The record kind for the desired state of a workload. Signed by an operator key; never expires.
     pub const WORKLOAD: Self = Self(3);
-    /// A zone assignment: the slots of one workload that a zone holds. Signed by a gateway of the zone;
-    /// expires with that gateway's summary.
+    /// The record kind for a zone assignment: the replica slots of one workload that a zone holds. Signed by
+    /// a gateway of the zone; expires with that gateway's summary.
     pub const ALLOTMENT: Self = Self(4);
-    /// The slots of one workload that a node holds. Signed by the holder; expires with its node record.
+    /// The record kind for the replica slots of one workload that a node holds. Signed by that node; expires
+    /// with its node record.
     pub const CLAIM: Self = Self(5);
-    /// A delegation or revocation, signed by the root keys. Never expires.
+    /// The record kind for a delegation or revocation. Signed by the root keys; never expires.
     pub const TRUST: Self = Self(6);
-    /// A renewed certificate of the node named by the record's key. Signed by an admission key; never
-    /// expires.
+    /// The record kind for a renewed certificate of the node named by the record's key. Signed by an
+    /// admission key; never expires.
     pub const CERTIFICATE: Self = Self(7);
-    /// Whether the node named by the record's key accepts work. Signed by an operator key; never expires.
+    /// The record kind that states whether the node named by the record's key accepts work. Signed by an
+    /// operator key; never expires.
     pub const CORDON: Self = Self(8);
-    /// The total resource limits of the namespace named by the record's key. Signed by an admission key;
-    /// never expires.
+    /// The record kind for the total resource limits of the namespace named by the record's key. Signed by an
+    /// admission key; never expires.
     pub const QUOTA: Self = Self(9);
-    /// The leases that a voter has granted on the slots of an exclusive workload. Signed by the voter;
-    /// expires with its node record.
+    /// The record kind for the leases that a voter has granted on the slots of an exclusive workload. Signed
+    /// by the voter; expires with its node record.
     pub const VOTE: Self = Self(10);
-    /// A job ticket, signed by an operator key. It uses the record envelope but is not replicated as a
-    /// record: only the job's coordinators and workers have it.
+    /// The record kind for a job ticket, the specification of a job. Signed by an operator key. It uses the
+    /// record envelope but is not replicated as a record: only the job's coordinators and workers have it.
     pub const JOB: Self = Self(11);
-    /// A worker's receipt for a batch of the job named by the record's key. It uses the record envelope but
-    /// is not replicated as a record.
+    /// The record kind for a worker's signed result of one batch of the job named by the record's key. It
+    /// uses the record envelope but is not replicated as a record.
     pub const RECEIPT: Self = Self(12);
-    /// The hash of the current value of the secret named by the record's key. Signed by an operator key;
-    /// never expires.
+    /// The record kind for the hash of the current value of the secret named by the record's key. Signed by
+    /// an operator key; never expires.
     pub const SECRET: Self = Self(13);
-    /// A node's part in choosing the voters of the workload named by the record's key. Signed by the node;
-    /// never expires.
+    /// The record kind in which a node publishes its part in a change of the voters of the workload named by
+    /// the record's key. Signed by the node; never expires.
     #[doc(hidden)]
     pub const ROSTER: Self = Self(14);
-    /// A request for particular voters of the workload named by the record's key. Signed by an operator key;
-    /// never expires.
+    /// The record kind for an operator's request that particular nodes be the voters of the workload named by
+    /// the record's key. Signed by an operator key; never expires.
     #[doc(hidden)]
-    pub const VOTER_ORDER: Self = Self(15);
+    pub const VOTER_CHANGE_REQUEST: Self = Self(15);
 
     /// Returns how far records of this kind are replicated. Unknown kinds stay within the zone, where their
     /// author has a node record.
@@ -77,7 +79,7 @@ impl RecordKind {
             | Self::QUOTA
             | Self::SECRET
             | Self::ROSTER
-            | Self::VOTER_ORDER => Scope::Mesh,
+            | Self::VOTER_CHANGE_REQUEST => Scope::Mesh,
             _ => Scope::Zone,
         }
     }
@@ -114,7 +116,7 @@ pub struct RecordId {
 
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct Payload<'a> {
+struct RecordPayload<'a> {
     #[n(0)]
     kind: RecordKind,
     #[b(1)]
@@ -122,14 +124,14 @@ struct Payload<'a> {
     #[n(2)]
     author: PublicKey,
     #[n(3)]
-    hlc: Hlc,
+    timestamp: Hlc,
     #[cbor(b(4), with = "minicbor::bytes")]
     body: &'a [u8],
 }
 
 #[derive(Encode, Decode)]
 #[cbor(array)]
-struct Envelope<'a> {
+struct RecordEnvelope<'a> {
     #[cbor(b(0), with = "minicbor::bytes")]
     payload: &'a [u8],
     #[n(1)]
@@ -162,7 +164,7 @@ pub trait Opener: SignatureCheck {
     fn remember(&self, _mesh: MeshId, _record: &Record) {}
 }
 
-/// Caches nothing, since a node stores each record only once.
+/// Verifies every record without caching, because a real node stores each record only once.
 impl Opener for Strict {}
 
 /// A record whose signature has been verified. Clones share the bytes and the cached decoded body.
@@ -171,17 +173,17 @@ pub struct Record(Arc<VerifiedRecord>);
 
 struct VerifiedRecord {
     id: RecordId,
-    hlc: Hlc,
+    timestamp: Hlc,
     digest: Hash,
-    bytes: Arc<[u8]>,
-    body: std::ops::Range<usize>,
+    envelope_bytes: Arc<[u8]>,
+    body_range: std::ops::Range<usize>,
     identity_hash: OnceLock<u64>,
     /// The decoded body, cached by `Record::read`.
     decoded_body: OnceLock<Arc<dyn Any + Send + Sync>>,
 }
 
 impl Record {
-    /// Signs a statement and returns the envelope's bytes.
+    /// Creates a record signed by `author`, and returns its encoded envelope.
     pub fn sign(
         author: &SecretKey,
         mesh: MeshId,
@@ -190,9 +192,10 @@ impl Record {
         hlc: Hlc,
         body: Vec<u8>,
     ) -> Vec<u8> {
-        let payload = wire::encode(&Payload { kind, key, author: author.public(), hlc, body: &body });
+        let payload =
+            wire::encode(&RecordPayload { kind, key, author: author.public(), timestamp: hlc, body: &body });
         let signature = author.sign(Domain::Record, &signing_input(mesh, &payload));
-        wire::encode(&Envelope { payload: &payload, signature })
+        wire::encode(&RecordEnvelope { payload: &payload, signature })
     }
 
     /// Decodes an envelope and verifies its signature.
@@ -206,7 +209,7 @@ impl Record {
 
     /// Returns the body of a previously verified envelope, without verifying it again.
     pub fn peek(bytes: &[u8]) -> Result<&[u8], RecordError> {
-        Ok(&bytes[UnverifiedRecord::decode(bytes, Hash([0; 32]))?.body])
+        Ok(&bytes[UnverifiedRecord::decode(bytes, Hash([0; 32]))?.body_range])
     }
 
     /// Returns the record kind of an envelope, without verifying it.
@@ -214,8 +217,8 @@ impl Record {
         UnverifiedRecord::decode(bytes, Hash([0; 32])).ok().map(|sealed| sealed.id.kind)
     }
 
-    /// Like [`open`](Self::open), but returns `None` if `wanted` rejects the record. `wanted` receives the
-    /// identity and digest before the signature is verified.
+    /// Decodes and verifies an envelope like [`open`](Self::open), but returns `None` if `wanted` rejects the
+    /// record. `wanted` receives the record's identity and digest before the signature is verified.
     pub fn open_if(
         bytes: &[u8],
         mesh: MeshId,
@@ -237,7 +240,7 @@ impl Record {
 
     /// Returns the record's timestamp, from its author's clock.
     pub fn hlc(&self) -> Hlc {
-        self.0.hlc
+        self.0.timestamp
     }
 
     /// Returns the BLAKE3 hash of the envelope.
@@ -247,12 +250,12 @@ impl Record {
 
     /// Returns the envelope as received.
     pub fn bytes(&self) -> &Arc<[u8]> {
-        &self.0.bytes
+        &self.0.envelope_bytes
     }
 
     /// Returns the record's body.
     pub fn body(&self) -> &[u8] {
-        &self.0.bytes[self.0.body.clone()]
+        &self.0.envelope_bytes[self.0.body_range.clone()]
     }
 
     /// Decodes the body with `reader`, whose result must depend only on the body. The first result is cached
@@ -296,18 +299,18 @@ impl Record {
 
 /// A decoded envelope whose signature has not been verified yet.
 struct UnverifiedRecord<'a> {
-    bytes: &'a [u8],
-    envelope: Envelope<'a>,
+    envelope_bytes: &'a [u8],
+    envelope: RecordEnvelope<'a>,
     id: RecordId,
-    hlc: Hlc,
+    timestamp: Hlc,
     digest: Hash,
-    body: std::ops::Range<usize>,
+    body_range: std::ops::Range<usize>,
 }
 
 impl<'a> UnverifiedRecord<'a> {
     fn decode(bytes: &'a [u8], digest: Hash) -> Result<Self, RecordError> {
-        let envelope: Envelope = wire::decode_exact("a record", bytes, limit::RECORD_BYTES_MAX)?;
-        let payload: Payload =
+        let envelope: RecordEnvelope = wire::decode_exact("a record", bytes, limit::RECORD_BYTES_MAX)?;
+        let payload: RecordPayload =
             wire::decode_open("a record's payload", envelope.payload, limit::RECORD_BYTES_MAX)?;
         if payload.key.is_empty() || payload.key.len() > KEY_BYTES_MAX {
             return Err(RecordError::Key(payload.key.len()));
@@ -316,11 +319,18 @@ impl<'a> UnverifiedRecord<'a> {
         // The body is a slice of `bytes`, so store its range instead of a copy.
         let start = payload.body.as_ptr() as usize - bytes.as_ptr() as usize;
         let body = start..start + payload.body.len();
-        Ok(Self { bytes, id, hlc: payload.hlc, digest, body, envelope })
+        Ok(Self {
+            envelope_bytes: bytes,
+            id,
+            timestamp: payload.timestamp,
+            digest,
+            body_range: body,
+            envelope,
+        })
     }
 
     fn verify(self, mesh: MeshId, opener: &(impl Opener + ?Sized)) -> Result<Record, RecordError> {
-        let Self { bytes, envelope, id, hlc, digest, body } = self;
+        let Self { envelope_bytes: bytes, envelope, id, timestamp: hlc, digest, body_range: body } = self;
         let message = signing_input(mesh, envelope.payload);
         if !opener.check(&id.author, Domain::Record, &message, &envelope.signature) {
             return Err(RecordError::Signature(id.author));
@@ -328,10 +338,10 @@ impl<'a> UnverifiedRecord<'a> {
         let (identity, read) = (OnceLock::new(), OnceLock::new());
         let opened = VerifiedRecord {
             id,
-            hlc,
+            timestamp: hlc,
             digest,
-            bytes: Arc::from(bytes),
-            body,
+            envelope_bytes: Arc::from(bytes),
+            body_range: body,
             identity_hash: identity,
             decoded_body: read,
         };

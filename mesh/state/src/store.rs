@@ -26,21 +26,22 @@ pub const SUMMARY_LIFE: Duration = Duration::from_secs(45 * 60);
 /// Maximum TTL that a node record may specify. Nodes on scheduled links can be unreachable for a long time.
 pub const NODE_RECORD_LIFE_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
-/// The outcome of merging a record.
+/// The outcome of merging a record into a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Merge {
     /// The record was stored.
     Applied {
-        /// Whether it replaced an older record with the same identity.
+        /// Whether the merged record replaced an older record with the same identity.
         replaced: bool,
     },
-    /// An identical record was already stored.
+    /// The record was ignored, because an identical record is already stored.
     Known,
-    /// A newer record with the same identity is stored.
+    /// The record was ignored, because a newer record with the same identity is stored.
     Stale,
-    /// The record's author was evicted.
+    /// The record was rejected, because its author, or the key whose certificate it renews, is banned.
     Barred,
-    /// The store is full, or the author has reached its limit.
+    /// The record was rejected, because the store is full or the record's author has reached the per-author
+    /// limit.
     Full,
 }
 
@@ -65,14 +66,15 @@ impl Default for Bounds {
     }
 }
 
-/// A position in a store's arrival sequence, used as a reconciliation cursor.
+/// A position in the sequence in which records were added to a store (its arrival sequence). Used as a
+/// reconciliation cursor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(array)]
 pub struct Mark {
     /// The store's instance ID, which changes with each restart.
     #[n(0)]
     pub store: u64,
-    /// Sequence number of the latest arrival.
+    /// Sequence number of the last record that had been added to the store at this position.
     #[n(1)]
     pub upto: u64,
 }
@@ -80,47 +82,47 @@ pub struct Mark {
 /// A set of records, keyed by identity.
 #[derive(Debug, Default, Clone)]
 pub struct Store {
-    /// Random ID that changes with each restart, so that a peer's cursor from an earlier run is not applied
-    /// to this run's arrivals.
+    /// Random ID of this store, which changes with each restart. It lets the store recognise and ignore a
+    /// peer's cursor from before the restart.
     instance_id: u64,
-    bounds: Bounds,
-    records: BTreeMap<ById, u64>,
-    by_author: BTreeMap<PublicKey, AuthorState>,
-    barred: BTreeSet<PublicKey>,
+    capacity_limits: Bounds,
+    sequence_by_record: BTreeMap<RecordById, u64>,
+    state_by_author: BTreeMap<PublicKey, AuthorState>,
+    banned_keys: BTreeSet<PublicKey>,
     index: Index,
     /// Index of the records that are replicated beyond the zone.
     mesh_index: Index,
-    /// Expiry time and arrival number of each record that expires.
+    /// Expiry time and sequence number of each record that expires, earliest expiry first.
     expiry_queue: BTreeSet<(Wall, u64)>,
-    arrivals: BTreeMap<u64, Record>,
-    last_arrival: u64,
+    records_by_sequence: BTreeMap<u64, Record>,
+    last_sequence_number: u64,
 }
 
 /// A record that is ordered and looked up by its identity.
 #[derive(Debug, Clone)]
-struct ById(Record);
+struct RecordById(Record);
 
-impl Borrow<RecordId> for ById {
+impl Borrow<RecordId> for RecordById {
     fn borrow(&self) -> &RecordId {
         self.0.id()
     }
 }
 
-impl PartialEq for ById {
+impl PartialEq for RecordById {
     fn eq(&self, other: &Self) -> bool {
         self.0.id() == other.0.id()
     }
 }
 
-impl Eq for ById {}
+impl Eq for RecordById {}
 
-impl PartialOrd for ById {
+impl PartialOrd for RecordById {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for ById {
+impl Ord for RecordById {
     fn cmp(&self, other: &Self) -> Ordering {
         self.0.id().cmp(other.0.id())
     }
@@ -129,64 +131,65 @@ impl Ord for ById {
 /// One author's usage of the store, and the expiry state of its records.
 #[derive(Debug, Default, Clone)]
 struct AuthorState {
-    records: usize,
-    bytes: usize,
-    /// Claims and unknown kinds, which expire with the author's node record.
-    node_group: ExpiryGroup,
+    record_count: usize,
+    total_bytes: usize,
+    /// The author's claims and records of unknown kinds, which expire with the author's node record.
+    node_expiry_group: ExpiryGroup,
     /// Zone assignments, which expire with the author's zone summary.
-    gateway_group: ExpiryGroup,
+    summary_expiry_group: ExpiryGroup,
 }
 
-/// Records that expire together with an anchor record of the same author.
+/// A group of records that expire together with another record of the same author, called the anchor: a node
+/// record or a zone summary.
 #[derive(Debug, Default, Clone)]
 struct ExpiryGroup {
     /// Wall time and TTL of the anchor record.
-    anchor_refresh: Option<(Wall, Duration)>,
-    /// Arrival number and wall time of each dependent record. Every refresh visits all of them, so an author
-    /// can make its own node record expensive to merge.
-    dependents: Vec<(u64, Wall)>,
+    anchor_time_and_ttl: Option<(Wall, Duration)>,
+    /// Sequence number and wall time of each record that expires with the anchor. Every refresh of the anchor
+    /// visits all of them, so an author with many records makes its own node record expensive to merge.
+    dependent_records: Vec<(u64, Wall)>,
 }
 
 impl ExpiryGroup {
     fn expiry_of(&self, wall: Wall, default_ttl: Duration) -> Wall {
-        let (refreshed, ttl) = self.anchor_refresh.unwrap_or((wall, default_ttl));
+        let (refreshed, ttl) = self.anchor_time_and_ttl.unwrap_or((wall, default_ttl));
         refreshed.max(wall) + ttl
     }
 }
 
 impl AuthorState {
-    fn expiry_group(&mut self, anchor: Anchor) -> &mut ExpiryGroup {
+    fn expiry_group(&mut self, anchor: ExpiryAnchor) -> &mut ExpiryGroup {
         match anchor {
-            Anchor::Node => &mut self.node_group,
-            Anchor::Gateway => &mut self.gateway_group,
+            ExpiryAnchor::NodeRecord => &mut self.node_expiry_group,
+            ExpiryAnchor::ZoneSummary => &mut self.summary_expiry_group,
         }
     }
 
-    fn expiry_of(&self, wall: Wall, anchor: Anchor) -> Wall {
+    fn expiry_of(&self, wall: Wall, anchor: ExpiryAnchor) -> Wall {
         match anchor {
-            Anchor::Node => self.node_group.expiry_of(wall, NODE_RECORD_LIFE),
-            Anchor::Gateway => self.gateway_group.expiry_of(wall, SUMMARY_LIFE),
+            ExpiryAnchor::NodeRecord => self.node_expiry_group.expiry_of(wall, NODE_RECORD_LIFE),
+            ExpiryAnchor::ZoneSummary => self.summary_expiry_group.expiry_of(wall, SUMMARY_LIFE),
         }
     }
 }
 
-/// The record whose refreshes keep other records of the same author from expiring.
+/// The kind of record whose refreshes keep other records of the same author from expiring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Anchor {
-    Node,
-    Gateway,
+enum ExpiryAnchor {
+    NodeRecord,
+    ZoneSummary,
 }
 
 impl Store {
-    /// Creates an empty store. `instance_id` is a random number that distinguishes its arrival sequence from
-    /// those of other stores.
+    /// Creates an empty store. `instance_id` is a random number that distinguishes this store's
+    /// reconciliation cursors from those of other stores.
     pub fn new(instance_id: u64) -> Self {
         Self { instance_id, ..Self::default() }
     }
 
     /// Like [`new`](Self::new), but with custom capacity limits.
     pub fn with_bounds(instance_id: u64, bounds: Bounds) -> Self {
-        Self { instance_id, bounds, ..Self::default() }
+        Self { instance_id, capacity_limits: bounds, ..Self::default() }
     }
 
     /// Merges a verified and authorised record. Merging is commutative, associative and idempotent.
@@ -199,8 +202,8 @@ impl Store {
     pub fn merge_before(&mut self, horizon: Wall, record: Record) -> Merge {
         let author = record.id().author;
         // Trust documents are signed by the roots, so they are valid even if the record's author is revoked.
-        if self.barred.contains(&author) && record.id().kind != RecordKind::TRUST
-            || self.renews_barred_key(record.id())
+        if self.banned_keys.contains(&author) && record.id().kind != RecordKind::TRUST
+            || self.renews_banned_key(record.id())
         {
             return Merge::Barred;
         }
@@ -217,12 +220,13 @@ impl Store {
         let replaced = existing.is_some();
         let freed_bytes = existing.map_or(0, |existing| existing.bytes().len());
         let (records, bytes) = self
-            .by_author
+            .state_by_author
             .get(&author)
-            .map_or((0, 0), |author_state| (author_state.records, author_state.bytes));
-        let full = bytes - freed_bytes + record.bytes().len() > self.bounds.bytes_per_author
+            .map_or((0, 0), |author_state| (author_state.record_count, author_state.total_bytes));
+        let full = bytes - freed_bytes + record.bytes().len() > self.capacity_limits.bytes_per_author
             || (!replaced
-                && (records >= self.bounds.records_per_author || self.records.len() >= self.bounds.records));
+                && (records >= self.capacity_limits.records_per_author
+                    || self.sequence_by_record.len() >= self.capacity_limits.records));
         if full {
             return Merge::Full;
         }
@@ -241,11 +245,11 @@ impl Store {
     /// Bans a key: removes its records and the renewals of its certificate, and rejects any that arrive
     /// later. Returns the identities of the removed records.
     pub fn bar(&mut self, author: PublicKey) -> Vec<RecordId> {
-        self.barred.insert(author);
+        self.banned_keys.insert(author);
         let removed: Vec<RecordId> = self
             .iter()
             .map(Record::id)
-            .filter(|id| id.author == author && id.kind != RecordKind::TRUST || self.renews_barred_key(id))
+            .filter(|id| id.author == author && id.kind != RecordKind::TRUST || self.renews_banned_key(id))
             .cloned()
             .collect();
         for id in &removed {
@@ -254,51 +258,51 @@ impl Store {
         removed
     }
 
-    /// Returns whether a record renews the certificate of a banned key. Nodes that join later reject such a
-    /// record, so stores would never converge if others kept it.
-    fn renews_barred_key(&self, id: &RecordId) -> bool {
-        id.kind == RecordKind::CERTIFICATE && id.key.parse().is_ok_and(|key| self.barred.contains(&key))
+    /// Returns whether a record renews the certificate of a banned key. Such records must be dropped: nodes
+    /// that join later reject them, so stores would never converge if other nodes kept them.
+    fn renews_banned_key(&self, id: &RecordId) -> bool {
+        id.kind == RecordKind::CERTIFICATE && id.key.parse().is_ok_and(|key| self.banned_keys.contains(&key))
     }
 
     /// Returns whether records signed by this key are rejected.
     pub fn is_barred(&self, author: &PublicKey) -> bool {
-        self.barred.contains(author)
+        self.banned_keys.contains(author)
     }
 
     /// Returns the record with this identity.
     pub fn get(&self, id: &RecordId) -> Option<&Record> {
-        self.records.get_key_value(id).map(|(existing, _)| &existing.0)
+        self.sequence_by_record.get_key_value(id).map(|(existing, _)| &existing.0)
     }
 
     /// Returns all records of a kind, ordered by key and author.
     pub fn of_kind(&self, kind: RecordKind) -> impl Iterator<Item = &Record> {
-        self.records
-            .range::<RecordId, _>(lowest_id(kind, "")..)
+        self.sequence_by_record
+            .range::<RecordId, _>(lowest_record_id(kind, "")..)
             .map(|(existing, _)| &existing.0)
             .take_while(move |record| record.id().kind == kind)
     }
 
     /// Returns all records with this kind and key, at most one per author.
     pub fn rivals<'a>(&'a self, kind: RecordKind, key: &'a str) -> impl Iterator<Item = &'a Record> {
-        self.records
-            .range::<RecordId, _>(lowest_id(kind, key)..)
+        self.sequence_by_record
+            .range::<RecordId, _>(lowest_record_id(kind, key)..)
             .map(|(existing, _)| &existing.0)
             .take_while(move |record| record.id().kind == kind && record.id().key == key)
     }
 
     /// Returns an iterator over all records.
     pub fn iter(&self) -> impl Iterator<Item = &Record> {
-        self.records.keys().map(|existing| &existing.0)
+        self.sequence_by_record.keys().map(|existing| &existing.0)
     }
 
     /// Returns the number of records.
     pub fn len(&self) -> usize {
-        self.records.len()
+        self.sequence_by_record.len()
     }
 
     /// Returns whether the store has no records.
     pub fn is_empty(&self) -> bool {
-        self.records.is_empty()
+        self.sequence_by_record.is_empty()
     }
 
     /// Returns when a stored record expires, or `None` if it never does. A node record expires relative to
@@ -308,13 +312,14 @@ impl Store {
             ExpiryRule::Never => None,
             ExpiryRule::OwnTtl(_) => Some(record.hlc().wall + anchor_ttl(record)),
             ExpiryRule::WithAnchor(anchor) => {
-                let author_state = self.by_author.get(&record.id().author);
+                let author_state = self.state_by_author.get(&record.id().author);
                 Some(author_state.unwrap_or(&AuthorState::default()).expiry_of(record.hlc().wall, anchor))
             }
         }
     }
 
-    /// Returns the records that are unexpired at `cutoff`. Two nodes in the same zone compare this view.
+    /// Returns a view of the records that are unexpired at `cutoff`. Reconciliation between two nodes in the
+    /// same zone compares this view.
     pub fn live(&self, cutoff: Wall) -> View<'_> {
         self.live_in(Scope::Zone, cutoff)
     }
@@ -331,10 +336,10 @@ impl Store {
         }
     }
 
-    /// Returns the current position in the arrival sequence. A peer that has received all records stores it
-    /// as its cursor.
+    /// Returns the position of the most recently added record. A peer that has received all of this store's
+    /// records keeps the position as its reconciliation cursor.
     pub fn mark(&self) -> Mark {
-        Mark { store: self.instance_id, upto: self.last_arrival }
+        Mark { store: self.instance_id, upto: self.last_sequence_number }
     }
 
     /// Returns the index entry with this key.
@@ -375,22 +380,22 @@ impl Store {
     /// Returns the records that expired by `cutoff` but are still stored.
     fn expired_records(&self, cutoff: Wall) -> impl Iterator<Item = &Record> {
         let expired = self.expiry_queue.range(..=(cutoff, u64::MAX));
-        expired.filter_map(|(_, arrival)| self.arrivals.get(arrival))
+        expired.filter_map(|(_, arrival)| self.records_by_sequence.get(arrival))
     }
 
     fn insert(&mut self, record: Record) {
         let key = index_key(&record);
-        self.last_arrival += 1;
-        let arrival = self.last_arrival;
-        self.arrivals.insert(arrival, record.clone());
+        self.last_sequence_number += 1;
+        let arrival = self.last_sequence_number;
+        self.records_by_sequence.insert(arrival, record.clone());
         let entry = Entry::of(record.clone());
         if record.id().kind.scope() == Scope::Mesh {
             self.mesh_index.insert(entry.clone());
         }
         self.index.insert(entry);
-        let author_state = self.by_author.entry(record.id().author).or_default();
-        author_state.records += 1;
-        author_state.bytes += record.bytes().len();
+        let author_state = self.state_by_author.entry(record.id().author).or_default();
+        author_state.record_count += 1;
+        author_state.total_bytes += record.bytes().len();
         match expiry_rule(record.id().kind) {
             ExpiryRule::Never => {}
             ExpiryRule::OwnTtl(anchor) => {
@@ -399,24 +404,24 @@ impl Store {
                 self.update_dependent_expiry(record.id(), anchor, Some((key.wall, ttl)));
             }
             ExpiryRule::WithAnchor(anchor) => {
-                author_state.expiry_group(anchor).dependents.push((arrival, key.wall));
+                author_state.expiry_group(anchor).dependent_records.push((arrival, key.wall));
                 self.expiry_queue.insert((author_state.expiry_of(key.wall, anchor), arrival));
             }
         }
-        self.records.insert(ById(record), arrival);
+        self.sequence_by_record.insert(RecordById(record), arrival);
     }
 
     fn remove(&mut self, id: &RecordId) {
-        let Some((ById(record), arrival)) = self.records.remove_entry(id) else { return };
+        let Some((RecordById(record), arrival)) = self.sequence_by_record.remove_entry(id) else { return };
         let key = index_key(&record);
-        self.arrivals.remove(&arrival);
+        self.records_by_sequence.remove(&arrival);
         self.index.remove(&key);
         if id.kind.scope() == Scope::Mesh {
             self.mesh_index.remove(&key);
         }
-        let Some(author_state) = self.by_author.get_mut(&id.author) else { return };
-        author_state.records -= 1;
-        author_state.bytes -= record.bytes().len();
+        let Some(author_state) = self.state_by_author.get_mut(&id.author) else { return };
+        author_state.record_count -= 1;
+        author_state.total_bytes -= record.bytes().len();
         match expiry_rule(id.kind) {
             ExpiryRule::Never => {}
             ExpiryRule::OwnTtl(anchor) => {
@@ -424,15 +429,15 @@ impl Store {
                 self.update_dependent_expiry(id, anchor, None);
             }
             ExpiryRule::WithAnchor(anchor) => {
-                let dependents = &mut author_state.expiry_group(anchor).dependents;
+                let dependents = &mut author_state.expiry_group(anchor).dependent_records;
                 if let Ok(at) = dependents.binary_search(&(arrival, key.wall)) {
                     dependents.remove(at);
                 }
                 self.expiry_queue.remove(&(author_state.expiry_of(key.wall, anchor), arrival));
             }
         }
-        if self.by_author.get(&id.author).is_some_and(|author_state| author_state.records == 0) {
-            self.by_author.remove(&id.author);
+        if self.state_by_author.get(&id.author).is_some_and(|author_state| author_state.record_count == 0) {
+            self.state_by_author.remove(&id.author);
         }
     }
 
@@ -441,27 +446,28 @@ impl Store {
     fn update_dependent_expiry(
         &mut self,
         id: &RecordId,
-        anchor: Anchor,
+        anchor: ExpiryAnchor,
         refreshed: Option<(Wall, Duration)>,
     ) {
         // Only the record that describes its own author is an anchor.
         if id.key != id.author.to_string() {
             return;
         }
-        let Some(author_state) = self.by_author.get_mut(&id.author) else { return };
-        let dependents = std::mem::take(&mut author_state.expiry_group(anchor).dependents);
+        let Some(author_state) = self.state_by_author.get_mut(&id.author) else { return };
+        let dependents = std::mem::take(&mut author_state.expiry_group(anchor).dependent_records);
         for (arrival, wall) in &dependents {
             self.expiry_queue.remove(&(author_state.expiry_of(*wall, anchor), *arrival));
         }
-        author_state.expiry_group(anchor).anchor_refresh = refreshed;
+        author_state.expiry_group(anchor).anchor_time_and_ttl = refreshed;
         for (arrival, wall) in &dependents {
             self.expiry_queue.insert((author_state.expiry_of(*wall, anchor), *arrival));
         }
-        author_state.expiry_group(anchor).dependents = dependents;
+        author_state.expiry_group(anchor).dependent_records = dependents;
     }
 }
 
-/// Returns whether the timestamp `held` comes from a wrong clock (it is after `horizon`) while `by` does not.
+/// Returns whether the timestamp `by` corrects `existing`: `existing` is after `horizon`, so it comes from a
+/// wrong clock, and `by` is not.
 pub fn is_corrected(existing: Hlc, by: Hlc, horizon: Wall) -> bool {
     existing.wall > horizon && by.wall <= horizon
 }
@@ -469,16 +475,16 @@ pub fn is_corrected(existing: Hlc, by: Hlc, horizon: Wall) -> bool {
 /// The rule that determines when a record expires.
 enum ExpiryRule {
     Never,
-    /// The record has its own TTL, and is the anchor for dependent records.
-    OwnTtl(Anchor),
-    WithAnchor(Anchor),
+    /// The record has its own TTL, and its refreshes also keep the author's dependent records from expiring.
+    OwnTtl(ExpiryAnchor),
+    WithAnchor(ExpiryAnchor),
 }
 
 fn expiry_rule(kind: RecordKind) -> ExpiryRule {
     match kind {
-        RecordKind::NODE => ExpiryRule::OwnTtl(Anchor::Node),
-        RecordKind::SUMMARY => ExpiryRule::OwnTtl(Anchor::Gateway),
-        RecordKind::ALLOTMENT => ExpiryRule::WithAnchor(Anchor::Gateway),
+        RecordKind::NODE => ExpiryRule::OwnTtl(ExpiryAnchor::NodeRecord),
+        RecordKind::SUMMARY => ExpiryRule::OwnTtl(ExpiryAnchor::ZoneSummary),
+        RecordKind::ALLOTMENT => ExpiryRule::WithAnchor(ExpiryAnchor::ZoneSummary),
         RecordKind::WORKLOAD
         | RecordKind::TRUST
         | RecordKind::CERTIFICATE
@@ -486,14 +492,14 @@ fn expiry_rule(kind: RecordKind) -> ExpiryRule {
         | RecordKind::QUOTA
         | RecordKind::SECRET
         | RecordKind::ROSTER
-        | RecordKind::VOTER_ORDER => ExpiryRule::Never,
+        | RecordKind::VOTER_CHANGE_REQUEST => ExpiryRule::Never,
         // Claims, and kinds from a newer version.
-        _ => ExpiryRule::WithAnchor(Anchor::Node),
+        _ => ExpiryRule::WithAnchor(ExpiryAnchor::NodeRecord),
     }
 }
 
-/// Returns the TTL of an anchor record. A node record may specify its own TTL, within limits; this is the
-/// only body field that the store decodes. All summaries have the same TTL.
+/// Returns the TTL of a node record or zone summary. A node record may specify its own TTL, within limits;
+/// this is the only body field that the store decodes. All summaries have the same TTL.
 fn anchor_ttl(record: &Record) -> Duration {
     #[derive(Decode)]
     #[cbor(map)]
@@ -515,6 +521,6 @@ fn index_key(record: &Record) -> Key {
     Key { wall: record.hlc().wall, digest: record.digest() }
 }
 
-fn lowest_id(kind: RecordKind, key: &str) -> RecordId {
+fn lowest_record_id(kind: RecordKind, key: &str) -> RecordId {
     RecordId { kind, key: key.to_owned(), author: PublicKey([0; 32]) }
 }

@@ -67,21 +67,22 @@ use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Wall, limit};
 use outbox::Outbox;
 
-/// The current protocol version. Version 1 is also supported.
+/// The current version of the reconciliation protocol. Version 1 is also supported.
 pub const SYNC_VERSION: u16 = 2;
 
 /// The protocol version that a node uses. Every released node uses [`Self::Current`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum WireVersion {
-    /// Version 1 of reconciliation, which was replaced before the first release. A node in this mode also sends no
-    /// rumours and reports no incarnation.
+    /// Version 1 of reconciliation, which was replaced before the first release. A node in this mode also
+    /// sends no gossip and reports no incarnation.
     ///
-    /// No released binary selects it. It still works because it is part of the released API: this variant,
-    /// [`Opening::speaks`], the core's `NodeConfig::speaks`, and the simulator's `previous-version` option, which
-    /// random schedules and their committed traces include. Version 1 can be removed only together with these.
+    /// No released binary selects this version. It still works because it is part of the released API: this
+    /// variant, [`Opening::speaks`], the core's `NodeConfig::speaks`, and the simulator's `previous-version`
+    /// option, which random schedules and their committed traces include. Version 1 can be removed only
+    /// together with these.
     #[deprecated(note = "no released node uses version 1; use `WireVersion::Current`")]
     Previous,
-    /// Version [`SYNC_VERSION`].
+    /// The current version of the reconciliation protocol, [`SYNC_VERSION`].
     #[default]
     Current,
 }
@@ -89,16 +90,18 @@ pub enum WireVersion {
 /// The maximum number of round trips in a session of version 1. It remains because it is part of the released API.
 #[deprecated(note = "no released node uses version 1; the limit of version 2 is `TURNS_MAX`")]
 pub const ROUNDS_MAX: u32 = v1::ROUNDS_MAX;
-/// Maximum number of peer turns before a session is aborted: twice as many as a million records need.
+/// Maximum number of turns (round trips) that a peer may take before the session is aborted. The limit is
+/// twice the number needed to reconcile a million records.
 pub const TURNS_MAX: u32 = 16;
-/// Maximum number of updates offered since a cursor. Above this, comparing ranges is cheaper.
+/// Maximum number of new records that are offered to a peer based on its cursor. If more records were added
+/// since the cursor, comparing ranges is cheaper.
 pub const NEWS_MAX: usize = 4_096;
 /// Maximum number of digests that a peer may offer in one session.
-const OFFERS_MAX: usize = limit::RECORDS_MAX;
+const OFFERED_DIGESTS_MAX: usize = limit::RECORDS_MAX;
 /// Maximum bytes of range messages that a peer may send in one session.
-const RANGES_BYTES_MAX: usize = 8 * 1024 * 1024;
+const SESSION_RANGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Maximum record bytes in one frame, unless the frame holds a single record.
-const RECORDS_FRAME_BYTES: usize = 512 * 1024;
+const FRAME_RECORD_BYTES_MAX: usize = 512 * 1024;
 /// Maximum record bytes per session in each direction. The rest is left to the next session.
 pub const SESSION_BYTES_MAX: usize = 16 * 1024 * 1024;
 
@@ -134,23 +137,24 @@ pub struct Step {
     pub received: Vec<Vec<u8>>,
     /// Whether the peer is waiting for a response. If so, merge `received`, then call [`Session::answer`].
     pub answer_due: bool,
-    /// Whether a node on scheduled links has listed its records. If so, call [`Session::give`] with the
-    /// records that are relevant to it.
+    /// Whether a node on scheduled links has sent the list of its records and awaits a response. If so, call
+    /// [`Session::give`] with the records that are relevant to that node.
     pub scope_due: bool,
     /// The peer's wall clock, if the frame contained it.
     pub peer_now: Option<Wall>,
     /// Whether the session is complete, so that the stream can be closed.
     pub finished: bool,
-    /// The new cursor for the peer: all its arrivals up to this position have been received.
+    /// The new cursor for the peer: this node has received all records that the peer stored up to this
+    /// position.
     pub seen: Option<Mark>,
-    /// Whether ranges had to be compared. Used for metrics.
+    /// Whether the session had to compare key ranges to find the differing records. Used for metrics.
     pub ranges: bool,
 }
 
 /// The initial parameters of a session. The defaults assume no earlier session with the peer.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Opening {
-    /// This node's cursor into the peer's arrivals.
+    /// This node's cursor for the peer: the position up to which it has already merged the peer's records.
     pub seen: Option<Mark>,
     /// Random salt for short digests.
     pub salt: u64,
@@ -166,20 +170,21 @@ pub struct Opening {
 /// because other peers could use them to bypass the limits of a reconciliation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Begins {
-    /// Only a full reconciliation.
+    /// The peer may start only a full reconciliation.
     #[default]
     Whole,
-    /// A list of the peer's records, or a full reconciliation. Used if the peer is on scheduled links.
+    /// The peer may start a scoped session by listing its records, or a full reconciliation. Used if the peer
+    /// is on scheduled links.
     Listed,
-    /// Only a request for this node's list. Used if this node is on scheduled links.
+    /// The peer may only request the list of this node's records. Used if this node is on scheduled links.
     Called,
 }
 
-enum Phase {
+enum SessionPhase {
     AwaitHello,
-    /// The hello has been sent, and the response will show the peer's version.
+    /// The initiator has sent its hello and awaits the response, which reveals the peer's protocol version.
     AwaitVersion,
-    Turns,
+    ExchangingTurns,
     Version1(Box<v1::Session>),
     Scoped(scoped::Phase),
     Finished,
@@ -187,16 +192,16 @@ enum Phase {
 
 /// One side of a reconciliation session.
 pub struct Session {
-    phase: Phase,
-    cutoff: Wall,
+    phase: SessionPhase,
+    expiry_cutoff: Wall,
     salt: u64,
     wire_version: WireVersion,
-    allowed_start: Begins,
+    allowed_session_kinds: Begins,
     scope: Scope,
-    /// This node's cursor into the peer's arrivals.
+    /// This node's cursor for the peer: the position up to which it has already merged the peer's records.
     cursor: Option<Mark>,
-    /// The position of the peer's arrival sequence at the start of the session.
-    peer_mark: Option<Mark>,
+    /// The position of the newest record in the peer's store at the start of the session.
+    peer_start_position: Option<Mark>,
     /// A turn from the peer that awaits a response.
     pending_turn: Option<Turn>,
     /// Whether the session started with cursor-based updates, and the total fingerprints have yet to be
@@ -204,20 +209,23 @@ pub struct Session {
     needs_fingerprint_check: bool,
     /// Whether the session started with cursor-based updates, and all of them have been exchanged.
     updates_exchanged: bool,
-    /// Keys offered in this side's last turn. `listed` holds the keys listed in that turn's ranges.
-    offered: Vec<Key>,
-    listed: Vec<Key>,
-    /// Number of records requested in this side's last turn. `received_count` counts those received since.
-    requested_count: usize,
-    received_count: usize,
-    /// Whether no record has been left out so far.
-    is_complete: bool,
-    turns: u32,
-    offers_received: usize,
+    /// Keys of the records offered in this side's last turn. `listed_keys` holds the keys listed in that
+    /// turn's ranges.
+    offered_keys: Vec<Key>,
+    listed_keys: Vec<Key>,
+    /// Number of records requested in this side's last turn. `received_record_count` counts those received
+    /// since.
+    requested_record_count: usize,
+    received_record_count: usize,
+    /// Whether the session has so far transferred every record that it should have, with none left to a later
+    /// session.
+    is_transfer_complete: bool,
+    turn_count: u32,
+    offered_digest_count: usize,
     range_bytes_received: usize,
     record_bytes_received: usize,
     outbox: Outbox,
-    /// Offset of the clock reported to the peer from the clock that this side uses.
+    /// Milliseconds to add to this node's corrected clock to get the time that is reported to the peer.
     reported_clock_offset_ms: i64,
 }
 
@@ -247,45 +255,45 @@ impl Session {
                 return Err(SyncError::OutOfScope);
             }
             let (session, hello) = v1::Session::initiate(store, now)?;
-            let phase = Phase::Version1(Box::new(session));
-            return Ok((Self { phase, cutoff: now, ..self }, wire::encode(&hello)));
+            let phase = SessionPhase::Version1(Box::new(session));
+            return Ok((Self { phase, expiry_cutoff: now, ..self }, wire::encode(&hello)));
         }
         let fingerprint = digest::total_fingerprint(&store.live_in(self.scope, now).total())?;
         let hello = Frame::Hello {
             version: SYNC_VERSION,
             now: self.reported_time(now),
-            cutoff: now,
-            ranges: v1::one_range(fingerprint).into(),
-            mark: Some(store.mark()),
+            expiry_cutoff: now,
+            ranges: v1::encode_full_range(fingerprint).into(),
+            store_position: Some(store.mark()),
             cursor: self.cursor,
             salt: Some(self.salt),
             scope: (self.scope != Scope::Zone).then_some(self.scope),
         };
-        let session = Self { phase: Phase::AwaitVersion, cutoff: now, ..self };
+        let session = Self { phase: SessionPhase::AwaitVersion, expiry_cutoff: now, ..self };
         Ok((session, wire::encode(&hello)))
     }
 
     /// Creates the responder's side of a session that a peer starts.
     pub fn respond(opening: Opening) -> Self {
         Self {
-            phase: Phase::AwaitHello,
-            cutoff: Wall(0),
+            phase: SessionPhase::AwaitHello,
+            expiry_cutoff: Wall(0),
             salt: opening.salt,
             wire_version: opening.speaks,
-            allowed_start: opening.begins,
+            allowed_session_kinds: opening.begins,
             scope: opening.scope,
             cursor: opening.seen,
-            peer_mark: None,
+            peer_start_position: None,
             pending_turn: None,
             needs_fingerprint_check: false,
             updates_exchanged: false,
-            offered: Vec::new(),
-            listed: Vec::new(),
-            requested_count: 0,
-            received_count: 0,
-            is_complete: true,
-            turns: 0,
-            offers_received: 0,
+            offered_keys: Vec::new(),
+            listed_keys: Vec::new(),
+            requested_record_count: 0,
+            received_record_count: 0,
+            is_transfer_complete: true,
+            turn_count: 0,
+            offered_digest_count: 0,
             range_bytes_received: 0,
             record_bytes_received: 0,
             outbox: Outbox::default(),
@@ -308,7 +316,7 @@ impl Session {
 
     fn finish_if_done(&mut self, result: Result<Step, SyncError>) -> Result<Step, SyncError> {
         if !matches!(result, Ok(Step { finished: false, .. })) {
-            self.phase = Phase::Finished;
+            self.phase = SessionPhase::Finished;
         }
         result
     }
@@ -319,33 +327,46 @@ impl Session {
             return self.handle_scoped_frame(store, now, frame);
         }
         match (&mut self.phase, frame) {
-            (Phase::AwaitHello, hello @ Frame::Hello { .. }) if self.allowed_start != Begins::Called => {
+            (SessionPhase::AwaitHello, hello @ Frame::Hello { .. })
+                if self.allowed_session_kinds != Begins::Called =>
+            {
                 self.handle_hello(store, now, hello)
             }
-            (Phase::AwaitVersion, Frame::Ranges { .. }) if self.scope != Scope::Zone => {
+            (SessionPhase::AwaitVersion, Frame::Ranges { .. }) if self.scope != Scope::Zone => {
                 Err(SyncError::OutOfScope)
             }
-            (Phase::AwaitVersion, frame @ Frame::Ranges { .. }) => {
+            (SessionPhase::AwaitVersion, frame @ Frame::Ranges { .. }) => {
                 // A response with no open ranges means that the stores are equal, so skip the snapshot.
                 let equal =
-                    matches!(&frame, Frame::Ranges { ranges, .. } if ranges[..] == *v1::NO_OPEN_RANGES);
+                    matches!(&frame, Frame::Ranges { ranges, .. } if ranges[..] == *v1::EMPTY_RANGES_MESSAGE);
                 let empty_store = Store::default();
                 let compared = if equal { &empty_store } else { store };
-                let mut session = v1::Session::new(compared, self.cutoff, true)?;
+                let mut session = v1::Session::new(compared, self.expiry_cutoff, true)?;
                 let step = session.handle_frame(now, frame)?;
-                self.phase = Phase::Version1(Box::new(session));
+                self.phase = SessionPhase::Version1(Box::new(session));
                 Ok(Step { ranges: true, ..step })
             }
-            (Phase::AwaitVersion | Phase::Turns, Frame::Turn(turn)) if self.pending_turn.is_none() => {
+            (SessionPhase::AwaitVersion | SessionPhase::ExchangingTurns, Frame::Turn(turn))
+                if self.pending_turn.is_none() =>
+            {
                 self.handle_turn_frame(turn)
             }
-            (Phase::Version1(session), frame) => session.handle_frame(now, frame),
+            (SessionPhase::Version1(session), frame) => session.handle_frame(now, frame),
             _ => Err(SyncError::OutOfTurn),
         }
     }
 
     fn handle_hello(&mut self, store: &Store, now: Wall, hello: Frame) -> Result<Step, SyncError> {
-        let Frame::Hello { version, now: peer_now, cutoff, ranges, mark, cursor: seen, salt, scope } = hello
+        let Frame::Hello {
+            version,
+            now: peer_now,
+            expiry_cutoff: cutoff,
+            ranges,
+            store_position: mark,
+            cursor: seen,
+            salt,
+            scope,
+        } = hello
         else {
             return Err(SyncError::OutOfTurn);
         };
@@ -355,7 +376,7 @@ impl Session {
             return Err(SyncError::OutOfScope);
         }
         self.scope = peer_scope;
-        self.cutoff = cutoff;
+        self.expiry_cutoff = cutoff;
         let both_current = version > 1 && self.wire_version == WireVersion::Current;
         let (Some(mark), Some(salt), true) = (mark, salt, both_current) else {
             if self.scope != Scope::Zone {
@@ -363,11 +384,11 @@ impl Session {
             }
             let mut session = v1::Session::new(store, cutoff, false)?;
             let step = session.respond_to_ranges(now, &ranges, peer_now)?;
-            self.phase = Phase::Version1(Box::new(session));
+            self.phase = SessionPhase::Version1(Box::new(session));
             return Ok(Step { ranges: true, ..step });
         };
-        (self.phase, self.salt, self.peer_mark) = (Phase::Turns, salt, Some(mark));
-        let step = self.send_first_turn(store, now, v1::fingerprint_of(&ranges), seen)?;
+        (self.phase, self.salt, self.peer_start_position) = (SessionPhase::ExchangingTurns, salt, Some(mark));
+        let step = self.send_first_turn(store, now, v1::decode_full_range_fingerprint(&ranges), seen)?;
         Ok(Step { peer_now: Some(peer_now), ..step })
     }
 }
@@ -379,7 +400,7 @@ pub fn write_offer(entries: &[&Entry]) -> Vec<u8> {
 
 /// Encodes a request for offered records, in the same format as the offer.
 pub fn repeat_offer(offers: &[Offered]) -> Vec<u8> {
-    digest::repeat_offer(offers)
+    digest::reencode_offer(offers)
 }
 
 /// Decodes an offer of at most `max` digests.
@@ -387,10 +408,10 @@ pub fn read_offer(bytes: &[u8], max: usize) -> Result<Vec<Offered>, SyncError> {
     digest::read_offer(bytes, max)
 }
 
-fn ranges_error(error: negentropy::Error) -> SyncError {
+fn map_negentropy_error(error: negentropy::Error) -> SyncError {
     SyncError::Ranges(error.to_string())
 }
 
-fn into_bytes(records: Vec<ByteVec>) -> Vec<Vec<u8>> {
+fn into_byte_vecs(records: Vec<ByteVec>) -> Vec<Vec<u8>> {
     records.into_iter().map(Vec::from).collect()
 }

@@ -40,17 +40,17 @@ pub enum Applied {
 pub struct Authority {
     mesh: MeshId,
     genesis: Genesis,
-    documents: BTreeMap<Hash, Document>,
+    documents_by_hash: BTreeMap<Hash, StoredTrustDocument>,
     revocation_count: usize,
-    revoked: BTreeSet<PublicKey>,
-    delegated: BTreeMap<PublicKey, Vec<(Roles, Wall)>>,
+    revoked_keys: BTreeSet<PublicKey>,
+    delegations_by_key: BTreeMap<PublicKey, Vec<(Roles, Wall)>>,
 }
 
 #[derive(Debug, Clone)]
-struct Document {
+struct StoredTrustDocument {
     statement: Option<TrustStatement>,
-    signed: SignedEnvelope,
-    bytes: Vec<u8>,
+    envelope: SignedEnvelope,
+    encoded_envelope: Vec<u8>,
 }
 
 impl Authority {
@@ -59,10 +59,10 @@ impl Authority {
         Self {
             mesh,
             genesis,
-            documents: BTreeMap::new(),
+            documents_by_hash: BTreeMap::new(),
             revocation_count: 0,
-            revoked: BTreeSet::new(),
-            delegated: BTreeMap::new(),
+            revoked_keys: BTreeSet::new(),
+            delegations_by_key: BTreeMap::new(),
         }
     }
 
@@ -78,17 +78,17 @@ impl Authority {
 
     /// Returns all verified trust documents, which must be persisted and forwarded unchanged.
     pub fn documents(&self) -> impl Iterator<Item = &[u8]> {
-        self.documents.values().map(|document| document.bytes.as_slice())
+        self.documents_by_hash.values().map(|document| document.encoded_envelope.as_slice())
     }
 
     /// Returns all revoked keys.
     pub fn revoked(&self) -> impl Iterator<Item = &PublicKey> {
-        self.revoked.iter()
+        self.revoked_keys.iter()
     }
 
     /// Returns whether a key is revoked.
     pub fn is_revoked(&self, key: &PublicKey) -> bool {
-        self.revoked.contains(key)
+        self.revoked_keys.contains(key)
     }
 
     /// Returns whether a key has all of `roles` at the time `now`.
@@ -96,26 +96,31 @@ impl Authority {
         self.has_roles(key, roles, |not_after| now <= not_after)
     }
 
-    /// Returns whether an unrevoked key has all of `roles`, counting expired delegations too. Work that was
-    /// admitted under such a delegation may resume.
+    /// Returns whether an unrevoked key has all of `roles`, or had them under a delegation that has expired.
+    /// Work that was admitted under an expired delegation may still resume.
     pub fn was_entrusted(&self, key: &PublicKey, roles: Roles) -> bool {
         self.has_roles(key, roles, |_| true)
     }
 
     /// Returns every key that was granted or delegated a role, including revoked keys.
     #[doc(hidden)]
-    pub fn keys(&self) -> BTreeSet<PublicKey> {
-        self.genesis.grants.iter().map(|grant| grant.key).chain(self.delegated.keys().copied()).collect()
+    pub fn keys_with_roles(&self) -> BTreeSet<PublicKey> {
+        self.genesis
+            .grants
+            .iter()
+            .map(|grant| grant.key)
+            .chain(self.delegations_by_key.keys().copied())
+            .collect()
     }
 
-    /// Returns the state that would result from revoking a key. For previews only: no document backs the
-    /// revocation.
+    /// Returns a copy of this authority in which `key` is revoked. Use it only to preview the effect, because
+    /// no signed document backs the revocation.
     #[doc(hidden)]
     #[must_use]
-    pub fn assuming_revoked(&self, key: PublicKey) -> Self {
+    pub fn preview_revocation(&self, key: PublicKey) -> Self {
         let mut after = self.clone();
-        after.revoked.insert(key);
-        after.recompute();
+        after.revoked_keys.insert(key);
+        after.recompute_roles();
         after
     }
 
@@ -124,7 +129,7 @@ impl Authority {
             return false;
         }
         let granted = self.genesis.grants.iter().filter(|g| g.key == *key).map(|g| g.roles);
-        let delegated = self.delegated.get(key).into_iter().flatten();
+        let delegated = self.delegations_by_key.get(key).into_iter().flatten();
         let delegated =
             delegated.filter(|(_, not_after)| accepts_expiry(*not_after)).map(|(roles, _)| *roles);
         granted.chain(delegated).fold(Roles::NONE, |all, more| all | more).contains(roles)
@@ -139,43 +144,48 @@ impl Authority {
             Err(fault) => return Err(fault),
         };
         let id = Hash::of(&signed.payload);
-        if let Some(existing) = self.documents.get_mut(&id) {
+        if let Some(existing) = self.documents_by_hash.get_mut(&id) {
             let mut changed = false;
             for signature in signed.signatures {
-                changed |= existing.signed.add(signature);
+                changed |= existing.envelope.add_signature(signature);
             }
             if !changed {
                 return Ok(Applied::Known);
             }
-            existing.bytes = existing.signed.encode();
+            existing.encoded_envelope = existing.envelope.encode();
         } else {
             self.check_capacity(statement.as_ref())?;
             self.revocation_count += usize::from(matches!(statement, Some(TrustStatement::Revoke { .. })));
             let bytes = signed.encode();
-            self.documents.insert(id, Document { statement, signed, bytes });
+            self.documents_by_hash
+                .insert(id, StoredTrustDocument { statement, envelope: signed, encoded_envelope: bytes });
         }
-        self.recompute();
+        self.recompute_roles();
         Ok(statement.map_or(Applied::NotUnderstood, Applied::Changed))
     }
 
     fn check_capacity(&self, statement: Option<&TrustStatement>) -> Result<(), TrustError> {
         let (count, max, what) = match statement {
             Some(TrustStatement::Revoke { .. }) => (self.revocation_count, REVOCATIONS_MAX, "revocations"),
-            _ => (self.documents.len().saturating_sub(self.revocation_count), DELEGATIONS_MAX, "delegations"),
+            _ => (
+                self.documents_by_hash.len().saturating_sub(self.revocation_count),
+                DELEGATIONS_MAX,
+                "delegations",
+            ),
         };
         if count < max { Ok(()) } else { Err(TrustError::TooMany { what, max }) }
     }
 
     /// Recomputes the revoked keys and the delegations. Revocations come first, because they determine which
     /// signatures count on delegations.
-    fn recompute(&mut self) {
-        let statements = || self.documents.values().filter_map(|d| Some((d.statement?, &d.signed)));
+    fn recompute_roles(&mut self) {
+        let statements = || self.documents_by_hash.values().filter_map(|d| Some((d.statement?, &d.envelope)));
         let revoked: BTreeSet<PublicKey> = statements()
             .filter_map(|(statement, _)| match statement {
                 TrustStatement::Revoke { key } => Some(key),
                 TrustStatement::Delegate { .. } => None,
             })
-            .chain(self.revoked.iter().copied())
+            .chain(self.revoked_keys.iter().copied())
             .collect();
         let mut delegated: BTreeMap<PublicKey, Vec<(Roles, Wall)>> = BTreeMap::new();
         for (statement, signed) in statements() {
@@ -186,6 +196,6 @@ impl Authority {
                 }
             }
         }
-        (self.revoked, self.delegated) = (revoked, delegated);
+        (self.revoked_keys, self.delegations_by_key) = (revoked, delegated);
     }
 }

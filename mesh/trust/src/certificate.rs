@@ -1,7 +1,8 @@
-//! Node certificates, in which an admission key makes a node a member until a given time.
+//! Node certificates. A certificate is signed by an admission key, and makes a node a member of the mesh
+//! until a given time.
 
 use crate::authority::Authority;
-use crate::envelope::{EnvelopeError, SignedBy, SignedEnvelope};
+use crate::envelope::{EnvelopeError, KeyedSignature, SignedEnvelope};
 use crate::key::{Domain, SecretKey, SignatureCheck};
 use crate::role::Roles;
 use minicbor::{Decode, Encode};
@@ -12,15 +13,16 @@ use std::time::Duration;
 
 /// Maximum size of a certificate, including its envelope.
 pub const CERTIFICATE_BYTES_MAX: usize = 4 * 1024;
-/// Minimum lifetime of a certificate, as a multiple of the mesh's longest planned partition. A certificate
-/// that is due for renewal at half its lifetime then outlasts a partition that starts at that time.
+/// Minimum lifetime of a certificate, as a multiple of the mesh's longest planned partition. Renewal is due
+/// at half the lifetime, so with this minimum the certificate outlasts a partition that starts just when
+/// renewal is due.
 pub const CERTIFICATE_PARTITIONS_MIN: u32 = 2;
 /// Maximum lifetime of a certificate.
 pub const CERTIFICATE_LIFE_MAX: Duration = Duration::from_secs(5 * 366 * 24 * 3600);
 /// Time by which a certificate's validity is backdated, to allow for nodes whose clocks are behind.
 pub const CERTIFICATE_BACKDATE: Duration = Duration::from_secs(10 * 60);
 
-const ERROR_SUBJECT: &str = "the certificate";
+const DOCUMENT_NAME_IN_ERRORS: &str = "the certificate";
 
 /// A statement that a node is a member of a mesh.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize)]
@@ -45,7 +47,7 @@ pub struct Certificate {
     /// End of the validity period, exclusive.
     #[n(5)]
     pub expires: Wall,
-    /// Orders the certificates of one node. A higher serial is newer.
+    /// Serial number, which orders the certificates of one node. A higher serial is newer.
     #[n(6)]
     pub serial: u64,
 }
@@ -81,9 +83,10 @@ pub enum CertificateError {
         /// The key that signed the certificate.
         signer: PublicKey,
     },
-    /// The signature does not match.
+    /// The certificate's signature is invalid.
     #[error(
-        "the certificate's signature by {issuer} does not match: it was altered, or signed by another key"
+        "the certificate's signature by {issuer} does not match: the certificate was altered, or signed by \
+         another key"
     )]
     BadSignature {
         /// The issuer whose signature failed to verify.
@@ -114,7 +117,7 @@ pub enum CertificateError {
     /// The certificate's lifetime exceeds the maximum, or it does not expire after its start.
     #[error("a certificate must expire after its start, and within {} days of it", CERTIFICATE_LIFE_MAX.as_secs() / 86_400)]
     Life,
-    /// The certificate is not valid yet.
+    /// The certificate's validity period has not started yet.
     #[error(
         "the certificate of node {node} is not valid before {not_before}, and it is {now} UTC: check this \
          machine's clock"
@@ -188,13 +191,14 @@ impl Certificate {
         now: Wall,
         check: &dyn SignatureCheck,
     ) -> Result<Certificate, CertificateError> {
-        let signed = SignedEnvelope::read(ERROR_SUBJECT, bytes, CERTIFICATE_BYTES_MAX, 1)?;
-        let certificate: Self = wire::decode_open(ERROR_SUBJECT, &signed.payload, CERTIFICATE_BYTES_MAX)?;
+        let signed = SignedEnvelope::decode(DOCUMENT_NAME_IN_ERRORS, bytes, CERTIFICATE_BYTES_MAX, 1)?;
+        let certificate: Self =
+            wire::decode_open(DOCUMENT_NAME_IN_ERRORS, &signed.payload, CERTIFICATE_BYTES_MAX)?;
         let Self { mesh, node, issuer, not_before, expires, .. } = certificate;
         if mesh != authority.mesh() {
             return Err(CertificateError::OtherMesh { expected: authority.mesh(), found: mesh });
         }
-        for SignedBy { key, signature } in &signed.signatures {
+        for KeyedSignature { key, signature } in &signed.signatures {
             if *key != issuer {
                 return Err(CertificateError::WrongSigner { issuer, signer: *key });
             }

@@ -17,7 +17,7 @@ pub struct Component {
 /// The reason why bytes do not match a release. Such bytes must not be compiled or run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ComponentError {
-    /// The length differs.
+    /// The length of the bytes differs from the size in the release.
     #[error(
         "the component of {name} has {given} bytes, but its release specifies {expected}: it is truncated, \
          or is a different component"
@@ -30,7 +30,7 @@ pub enum ComponentError {
         /// The actual size, in bytes.
         given: u64,
     },
-    /// The BLAKE3 hash differs.
+    /// The BLAKE3 hash of the bytes differs from the hash in the release.
     #[error(
         "the component of {name} was tampered with: its BLAKE3 hash is {given}, but its release specifies \
          {expected}"

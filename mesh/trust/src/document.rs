@@ -1,6 +1,6 @@
-//! Trust documents, in which the root keys delegate roles or revoke keys after genesis.
+//! Trust documents, with which the root keys delegate roles or revoke keys after the mesh was created.
 
-use crate::envelope::{EndorsementError, EnvelopeError, SIGNATURES_MAX, SignedBy, SignedEnvelope};
+use crate::envelope::{EndorsementError, EnvelopeError, KeyedSignature, SIGNATURES_MAX, SignedEnvelope};
 use crate::genesis::Genesis;
 use crate::key::{Domain, SecretKey, SignatureCheck};
 use crate::role::Roles;
@@ -12,9 +12,9 @@ use serde::Serialize;
 /// Maximum size of a trust document, including its envelope.
 pub const DOCUMENT_BYTES_MAX: usize = 8 * 1024;
 
-const ERROR_SUBJECT: &str = "the trust document";
-const DELEGATE: u8 = 0;
-const REVOKE: u8 = 1;
+const DOCUMENT_NAME_IN_ERRORS: &str = "the trust document";
+const KIND_DELEGATE: u8 = 0;
+const KIND_REVOKE: u8 = 1;
 
 /// A statement by the root keys about another key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -31,7 +31,7 @@ pub enum TrustStatement {
     },
     /// Permanently removes a key's roles and membership, regardless of documents that arrive before or after.
     Revoke {
-        /// The revoked key: of a node, a delegate, a publisher, an operator or a root.
+        /// The revoked key, which may belong to a node, a delegate, a publisher, an operator or a root.
         key: PublicKey,
     },
 }
@@ -56,17 +56,17 @@ pub enum TrustError {
     /// The document is not validly signed by enough root keys.
     #[error("the trust document is refused: {0}")]
     Endorsement(#[from] EndorsementError),
-    /// The document's kind belongs to a newer version.
+    /// The document is of a kind that only a newer version of Orbweave supports.
     #[error(
         "the trust document is validly signed, but this version does not support its kind {kind}: update \
          this node"
     )]
     UnknownKind {
-        /// The kind in the document.
+        /// The unrecognised kind number in the document.
         kind: u8,
     },
     /// The document lacks a field that its kind requires.
-    #[error("the trust document lacks {field}")]
+    #[error("the trust document is missing {field}")]
     Incomplete {
         /// Description of the missing field.
         field: &'static str,
@@ -76,7 +76,7 @@ pub enum TrustError {
     TooMany {
         /// The type of document: "delegations" or "revocations".
         what: &'static str,
-        /// The limit for that type.
+        /// Maximum number of stored documents of this type.
         max: usize,
     },
 }
@@ -85,52 +85,64 @@ pub enum TrustError {
 /// fields.
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct Body {
+struct TrustDocumentPayload {
     #[n(0)]
     mesh: MeshId,
     #[n(1)]
     kind: u8,
     #[n(2)]
-    key: Option<PublicKey>,
+    subject_key: Option<PublicKey>,
     #[n(3)]
     roles: Option<Roles>,
     #[n(4)]
     not_after: Option<Wall>,
 }
 
-impl Body {
-    fn statement(&self) -> Result<TrustStatement, TrustError> {
-        let key = self.key.ok_or(TrustError::Incomplete { field: "a subject key" });
+impl TrustDocumentPayload {
+    fn to_statement(&self) -> Result<TrustStatement, TrustError> {
+        let key = self.subject_key.ok_or(TrustError::Incomplete { field: "a subject key" });
         match self.kind {
-            DELEGATE => Ok(TrustStatement::Delegate {
+            KIND_DELEGATE => Ok(TrustStatement::Delegate {
                 key: key?,
                 roles: self.roles.ok_or(TrustError::Incomplete { field: "roles" })?,
                 not_after: self.not_after.ok_or(TrustError::Incomplete { field: "an expiry time" })?,
             }),
-            REVOKE => Ok(TrustStatement::Revoke { key: key? }),
+            KIND_REVOKE => Ok(TrustStatement::Revoke { key: key? }),
             kind => Err(TrustError::UnknownKind { kind }),
         }
     }
 }
 
 impl TrustStatement {
-    /// Signs the statement for one mesh with each of the given root keys. [`TrustStatement::verify`] checks
-    /// whether they are sufficient.
+    /// Signs the statement for one mesh with each of the given root keys. Does not check that the keys meet
+    /// the mesh's signature threshold; [`TrustStatement::verify`] does.
     pub fn sign(&self, mesh: MeshId, roots: &[&SecretKey]) -> Vec<u8> {
         let body = match *self {
-            Self::Delegate { key, roles, not_after } => {
-                Body { mesh, kind: DELEGATE, key: Some(key), roles: Some(roles), not_after: Some(not_after) }
-            }
-            Self::Revoke { key } => Body { mesh, kind: REVOKE, key: Some(key), roles: None, not_after: None },
+            Self::Delegate { key, roles, not_after } => TrustDocumentPayload {
+                mesh,
+                kind: KIND_DELEGATE,
+                subject_key: Some(key),
+                roles: Some(roles),
+                not_after: Some(not_after),
+            },
+            Self::Revoke { key } => TrustDocumentPayload {
+                mesh,
+                kind: KIND_REVOKE,
+                subject_key: Some(key),
+                roles: None,
+                not_after: None,
+            },
         };
         SignedEnvelope::new(Domain::TrustDocument, wire::encode(&body), roots).encode()
     }
 
-    /// Adds another root key's signature to a document, which may still be below the threshold.
+    /// Adds another root key's signature to a document. The document does not need to have reached the
+    /// signature threshold.
     pub fn cosign(document: &[u8], root: &SecretKey) -> Result<Vec<u8>, EnvelopeError> {
-        let mut signed = SignedEnvelope::read(ERROR_SUBJECT, document, DOCUMENT_BYTES_MAX, SIGNATURES_MAX)?;
+        let mut signed =
+            SignedEnvelope::decode(DOCUMENT_NAME_IN_ERRORS, document, DOCUMENT_BYTES_MAX, SIGNATURES_MAX)?;
         let signature = root.sign(Domain::TrustDocument, &signed.payload);
-        signed.add(SignedBy { key: root.public(), signature });
+        signed.add_signature(KeyedSignature { key: root.public(), signature });
         Ok(signed.encode())
     }
 
@@ -147,10 +159,18 @@ impl TrustStatement {
 
     /// Decodes a previously verified document, without checking its signatures again.
     #[doc(hidden)]
-    pub fn read_verified(document: &[u8]) -> Option<TrustStatement> {
+    pub fn decode_unchecked(document: &[u8]) -> Option<TrustStatement> {
         let signed =
-            SignedEnvelope::read(ERROR_SUBJECT, document, DOCUMENT_BYTES_MAX, SIGNATURES_MAX).ok()?;
-        wire::decode_open::<Body>(ERROR_SUBJECT, &signed.payload, DOCUMENT_BYTES_MAX).ok()?.statement().ok()
+            SignedEnvelope::decode(DOCUMENT_NAME_IN_ERRORS, document, DOCUMENT_BYTES_MAX, SIGNATURES_MAX)
+                .ok()?;
+        wire::decode_open::<TrustDocumentPayload>(
+            DOCUMENT_NAME_IN_ERRORS,
+            &signed.payload,
+            DOCUMENT_BYTES_MAX,
+        )
+        .ok()?
+        .to_statement()
+        .ok()
     }
 
     /// Returns the key that the statement applies to.
@@ -169,11 +189,13 @@ pub(crate) fn verify_and_decode(
     genesis: &Genesis,
     check: &dyn SignatureCheck,
 ) -> Result<(SignedEnvelope, Result<TrustStatement, TrustError>), TrustError> {
-    let signed = SignedEnvelope::read(ERROR_SUBJECT, document, DOCUMENT_BYTES_MAX, SIGNATURES_MAX)?;
-    let body: Body = wire::decode_open(ERROR_SUBJECT, &signed.payload, DOCUMENT_BYTES_MAX)?;
+    let signed =
+        SignedEnvelope::decode(DOCUMENT_NAME_IN_ERRORS, document, DOCUMENT_BYTES_MAX, SIGNATURES_MAX)?;
+    let body: TrustDocumentPayload =
+        wire::decode_open(DOCUMENT_NAME_IN_ERRORS, &signed.payload, DOCUMENT_BYTES_MAX)?;
     if body.mesh != mesh {
         return Err(TrustError::OtherMesh { expected: mesh, found: body.mesh });
     }
     signed.verify_root_signatures(Domain::TrustDocument, &genesis.roots, genesis.threshold, check)?;
-    Ok((signed, body.statement()))
+    Ok((signed, body.to_statement()))
 }

@@ -15,7 +15,7 @@ pub enum EnvelopeError {
     /// The bytes are not the CBOR of an envelope, or were altered.
     #[error(transparent)]
     Wire(#[from] WireError),
-    /// There is no signature.
+    /// The envelope has no signature.
     #[error("{what} is unsigned: it has no signature")]
     Unsigned {
         /// Description of the document being decoded.
@@ -48,15 +48,17 @@ pub enum EndorsementError {
         /// The key that signed.
         key: PublicKey,
     },
-    /// A signature is invalid. One invalid signature rejects the document even if enough others are valid, so
-    /// that no part of an envelope can be altered.
+    /// A signature is invalid. One invalid signature causes the document to be rejected even if enough others
+    /// are valid, so that no part of an envelope can be altered.
     #[error("the signature of {key} does not match: the document was altered, or signed by another key")]
     BadSignature {
         /// The key whose signature is invalid.
         key: PublicKey,
     },
-    /// Not enough roots signed.
-    #[error("signed by {have} root keys, but this mesh requires {need}: have more root keys sign it")]
+    /// Fewer root keys signed the document than the mesh requires.
+    #[error(
+        "signed by {have} root keys, but this mesh requires {need}: have more root keys sign the document"
+    )]
     TooFew {
         /// Number of root keys that signed.
         have: usize,
@@ -68,7 +70,7 @@ pub enum EndorsementError {
 /// A signature and the key that made it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
-pub(crate) struct SignedBy {
+pub(crate) struct KeyedSignature {
     #[n(0)]
     pub key: PublicKey,
     #[n(1)]
@@ -83,7 +85,7 @@ pub(crate) struct SignedEnvelope {
     #[cbor(with = "minicbor::bytes")]
     pub payload: Vec<u8>,
     #[n(1)]
-    pub signatures: Vec<SignedBy>,
+    pub signatures: Vec<KeyedSignature>,
 }
 
 impl SignedEnvelope {
@@ -91,13 +93,16 @@ impl SignedEnvelope {
     pub fn new(domain: Domain, payload: Vec<u8>, keys: &[&SecretKey]) -> Self {
         let mut signed = Self { payload, signatures: Vec::new() };
         for key in keys {
-            signed.add(SignedBy { key: key.public(), signature: key.sign(domain, &signed.payload) });
+            signed.add_signature(KeyedSignature {
+                key: key.public(),
+                signature: key.sign(domain, &signed.payload),
+            });
         }
         signed
     }
 
     /// Decodes an envelope. The signatures are not verified.
-    pub fn read(
+    pub fn decode(
         what: &'static str,
         bytes: &[u8],
         bytes_max: usize,
@@ -119,7 +124,7 @@ impl SignedEnvelope {
 
     /// Inserts a signature in key order, and returns whether the envelope changed. Of two signatures by one
     /// key the smaller is kept, so that adding is idempotent and independent of order.
-    pub fn add(&mut self, signed_by: SignedBy) -> bool {
+    pub fn add_signature(&mut self, signed_by: KeyedSignature) -> bool {
         match self.signatures.binary_search_by(|existing| existing.key.cmp(&signed_by.key)) {
             Ok(at) => match self.signatures.get_mut(at) {
                 Some(existing) if signed_by.signature < existing.signature => {
@@ -148,7 +153,7 @@ impl SignedEnvelope {
         threshold: u8,
         check: &dyn SignatureCheck,
     ) -> Result<(), EndorsementError> {
-        for SignedBy { key, signature } in &self.signatures {
+        for KeyedSignature { key, signature } in &self.signatures {
             if !roots.contains(key) {
                 return Err(EndorsementError::NotARoot { key: *key });
             }

@@ -1,6 +1,6 @@
 //! The genesis document, which defines a mesh. The hash of its payload is the mesh ID.
 
-use crate::envelope::{EndorsementError, EnvelopeError, SIGNATURES_MAX, SignedBy, SignedEnvelope};
+use crate::envelope::{EndorsementError, EnvelopeError, KeyedSignature, SIGNATURES_MAX, SignedEnvelope};
 use crate::key::{Domain, SecretKey, SignatureCheck};
 use crate::role::Grant;
 use crate::text;
@@ -17,10 +17,11 @@ pub const GENESIS_BYTES_MAX: usize = 16 * 1024;
 pub const ROOTS_MAX: usize = SIGNATURES_MAX;
 /// Maximum number of keys to which a genesis document grants roles.
 pub const GRANTS_MAX: usize = 64;
-/// The longest partition that a mesh may plan for.
+/// Upper limit on the partition duration that a genesis document may declare as the longest that the mesh
+/// plans for.
 pub const PARTITION_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
-const ERROR_SUBJECT: &str = "the genesis document";
+const DOCUMENT_NAME_IN_ERRORS: &str = "the genesis document";
 
 /// The definition of a mesh: its root keys, its initial admission, publisher and operator keys, and the
 /// longest partition that it plans for. It is immutable; trust documents extend it.
@@ -31,7 +32,7 @@ pub struct Genesis {
     /// The mesh's human-readable name, an RFC 1123 label.
     #[n(0)]
     pub name: String,
-    /// The root keys.
+    /// The mesh's root keys, which sign the genesis document and all trust documents.
     #[n(1)]
     pub roots: Vec<PublicKey>,
     /// Number of root keys that must sign the genesis document and every trust document.
@@ -49,7 +50,7 @@ pub struct Genesis {
     /// Random bytes that give meshes with the same name different IDs.
     #[n(6)]
     #[cbor(with = "minicbor::bytes")]
-    #[serde(serialize_with = "text::hex")]
+    #[serde(serialize_with = "text::serialize_hex")]
     pub salt: [u8; 16],
 }
 
@@ -57,19 +58,19 @@ pub struct Genesis {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GenesisFault {
     /// The name is not an RFC 1123 label.
-    #[error("its name is invalid: use 1 to 63 lower-case letters, digits and '-'")]
+    #[error("the mesh name is invalid: use 1 to 63 lower-case letters, digits and '-'")]
     Name,
     /// There are no root keys, too many, or duplicates.
-    #[error("it must have 1 to {ROOTS_MAX} distinct root keys")]
+    #[error("a mesh must have 1 to {ROOTS_MAX} distinct root keys")]
     Roots,
     /// The threshold is zero or exceeds the number of root keys.
-    #[error("its threshold must be between 1 and the number of its root keys")]
+    #[error("the signature threshold must be between 1 and the number of root keys")]
     Threshold,
     /// There are too many grants, or two for the same key.
-    #[error("it may grant roles to at most {GRANTS_MAX} keys, each once")]
+    #[error("roles may be granted to at most {GRANTS_MAX} keys, and only once to each key")]
     Grants,
     /// The longest planned partition is zero or more than a year.
-    #[error("its longest partition must be between 1 ms and {} days", PARTITION_MAX.as_secs() / 86_400)]
+    #[error("the longest planned partition must be between 1 ms and {} days", PARTITION_MAX.as_secs() / 86_400)]
     Partition,
 }
 
@@ -101,17 +102,19 @@ pub enum GenesisError {
 }
 
 impl Genesis {
-    /// Signs the document with each of the given keys. [`Genesis::verify`] checks whether they are
-    /// sufficient.
+    /// Signs the document with each of the given root keys. Does not check that the keys meet the signature
+    /// threshold; [`Genesis::verify`] does.
     pub fn sign(&self, roots: &[&SecretKey]) -> Vec<u8> {
         SignedEnvelope::new(Domain::Genesis, wire::encode(self), roots).encode()
     }
 
-    /// Adds another root key's signature to a document, which may still be below the threshold.
+    /// Adds another root key's signature to a document. The document does not need to have reached the
+    /// signature threshold.
     pub fn cosign(document: &[u8], root: &SecretKey) -> Result<Vec<u8>, EnvelopeError> {
-        let mut signed = SignedEnvelope::read(ERROR_SUBJECT, document, GENESIS_BYTES_MAX, SIGNATURES_MAX)?;
+        let mut signed =
+            SignedEnvelope::decode(DOCUMENT_NAME_IN_ERRORS, document, GENESIS_BYTES_MAX, SIGNATURES_MAX)?;
         let signature = root.sign(Domain::Genesis, &signed.payload);
-        signed.add(SignedBy { key: root.public(), signature });
+        signed.add_signature(KeyedSignature { key: root.public(), signature });
         Ok(signed.encode())
     }
 
@@ -123,12 +126,14 @@ impl Genesis {
         expected: Option<MeshId>,
         check: &dyn SignatureCheck,
     ) -> Result<(MeshId, Genesis), GenesisError> {
-        let signed = SignedEnvelope::read(ERROR_SUBJECT, document, GENESIS_BYTES_MAX, SIGNATURES_MAX)?;
+        let signed =
+            SignedEnvelope::decode(DOCUMENT_NAME_IN_ERRORS, document, GENESIS_BYTES_MAX, SIGNATURES_MAX)?;
         let found = MeshId(Hash::of(&signed.payload).0);
         if let Some(expected) = expected.filter(|id| *id != found) {
             return Err(GenesisError::OtherMesh { expected, found });
         }
-        let genesis: Genesis = wire::decode_open(ERROR_SUBJECT, &signed.payload, GENESIS_BYTES_MAX)?;
+        let genesis: Genesis =
+            wire::decode_open(DOCUMENT_NAME_IN_ERRORS, &signed.payload, GENESIS_BYTES_MAX)?;
         genesis.check()?;
         signed.verify_root_signatures(Domain::Genesis, &genesis.roots, genesis.threshold, check)?;
         Ok((found, genesis))

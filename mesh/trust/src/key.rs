@@ -77,16 +77,18 @@ pub enum Domain {
 }
 
 impl Domain {
-    /// Returns the bytes to sign: the domain's prefix, followed by the message. No prefix starts with another
-    /// (each ends in its only zero byte, and DSSE's starts differently), so no message is valid in two
-    /// domains. The TLS and Noise messages that a node's key also signs start differently from all of them.
+    /// Returns the bytes to sign: the domain's prefix, followed by the message.
+    ///
+    /// A signature is never valid in two domains, because no prefix starts with another (each ends in its
+    /// only zero byte, and DSSE's starts differently). The TLS and Noise messages that a node's key also
+    /// signs start differently from all the prefixes.
     pub fn signed_bytes(self, message: &[u8]) -> Vec<u8> {
         let prefix: &[u8] = match self {
             Self::Genesis => b"orbweave/v1/genesis\0",
             Self::TrustDocument => b"orbweave/v1/trust-document\0",
             Self::Certificate => b"orbweave/v1/certificate\0",
             Self::Record => b"orbweave/v1/record\0",
-            Self::Release => return pre_authentication(RELEASE_PAYLOAD_TYPE, message),
+            Self::Release => return encode_dsse_pre_authentication(RELEASE_PAYLOAD_TYPE, message),
         };
         [prefix, message].concat()
     }
@@ -94,20 +96,21 @@ impl Domain {
 
 /// Returns DSSE's pre-authentication encoding, which is the input to the signature:
 /// `DSSEv1 SP len(type) SP type SP len(body) SP body`.
-fn pre_authentication(payload_type: &str, body: &[u8]) -> Vec<u8> {
+fn encode_dsse_pre_authentication(payload_type: &str, body: &[u8]) -> Vec<u8> {
     let mut bytes = format!("DSSEv1 {} {payload_type} {} ", payload_type.len(), body.len()).into_bytes();
     bytes.extend_from_slice(body);
     bytes
 }
 
-/// The signing domain of responses to path probes. [`Domain`] is released, so it cannot get a variant.
-const PATH_PROBE_PREFIX: &[u8] = b"orbweave/v1/path-probe\0";
+/// The domain-separation prefix for signed responses to path probes. It is not a variant of [`Domain`],
+/// because that enum is part of the released API and cannot be extended.
+const PATH_PROBE_SIGNING_PREFIX: &[u8] = b"orbweave/v1/path-probe\0";
 
 impl SecretKey {
     /// Signs the response to a path probe.
     #[doc(hidden)]
     pub fn sign_path_probe(&self, message: &[u8]) -> Signature {
-        Signature(self.0.sign(&[PATH_PROBE_PREFIX, message].concat()).to_bytes())
+        Signature(self.0.sign(&[PATH_PROBE_SIGNING_PREFIX, message].concat()).to_bytes())
     }
 }
 
@@ -116,7 +119,7 @@ impl Strict {
     #[doc(hidden)]
     pub fn check_path_probe(key: &PublicKey, message: &[u8], signature: &Signature) -> bool {
         let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
-        let message = [PATH_PROBE_PREFIX, message].concat();
+        let message = [PATH_PROBE_SIGNING_PREFIX, message].concat();
         VerifyingKey::from_bytes(&key.0).is_ok_and(|key| key.verify_strict(&message, &signature).is_ok())
     }
 }

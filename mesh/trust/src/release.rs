@@ -4,11 +4,11 @@ pub(crate) mod dsse;
 pub(crate) mod rollback;
 
 use crate::authority::Authority;
-use crate::envelope::{EnvelopeError, SignedBy};
+use crate::envelope::{EnvelopeError, KeyedSignature};
 use crate::key::{Domain, RELEASE_PAYLOAD_TYPE, SecretKey, SignatureCheck};
 use crate::role::Roles;
 use crate::text;
-use dsse::Envelope;
+use dsse::DsseEnvelope;
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Hash, MeshId, PublicKey, Wall, limit};
@@ -21,7 +21,7 @@ pub const RELEASE_TEXT_BYTES_MAX: usize = 128;
 /// Maximum number of imports, and of exports, in one release.
 pub const INTERFACES_MAX: usize = 128;
 
-const ERROR_SUBJECT: &str = "the release statement";
+const DOCUMENT_NAME_IN_ERRORS: &str = "the release statement";
 
 /// A publisher's statement about a component.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize)]
@@ -40,7 +40,7 @@ pub struct ReleaseStatement {
     /// The SHA-256 hash of the component, which other tools and registries use.
     #[n(3)]
     #[cbor(with = "minicbor::bytes")]
-    #[serde(serialize_with = "text::hex")]
+    #[serde(serialize_with = "text::serialize_hex")]
     pub sha256: [u8; 32],
     /// The component's length in bytes.
     #[n(4)]
@@ -72,16 +72,16 @@ pub struct ReleaseStatement {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum StatementFault {
     /// A name, version, import or export is empty, too long, or contains control characters.
-    #[error("its {0} must be 1 to {RELEASE_TEXT_BYTES_MAX} bytes of printable text")]
+    #[error("the release statement's {0} must be 1 to {RELEASE_TEXT_BYTES_MAX} bytes of printable text")]
     Text(&'static str),
-    /// Too many imports or exports.
-    #[error("it names more than {INTERFACES_MAX} {0}")]
+    /// The release lists too many imports or exports.
+    #[error("the release statement lists more than {INTERFACES_MAX} {0}")]
     TooMany(&'static str),
     /// The component is empty or exceeds the size limit.
-    #[error("its component must have 1 to {} bytes", limit::COMPONENT_BYTES_MAX)]
+    #[error("the component's size must be 1 to {} bytes", limit::COMPONENT_BYTES_MAX)]
     Size,
-    /// The release does not expire after the start of its validity.
-    #[error("it expires before it becomes valid")]
+    /// The release's expiry time is not later than the start of its validity period.
+    #[error("the expiry time is not later than the start of the validity period")]
     Times,
 }
 
@@ -121,7 +121,7 @@ pub enum ReleaseError {
         /// The key that signed the release.
         signer: PublicKey,
     },
-    /// The signature does not match.
+    /// The release's signature is invalid.
     #[error(
         "the release of {name} is wrongly signed: the signature of {publisher} does not match, so it was altered after signing or signed by another key"
     )]
@@ -146,7 +146,7 @@ pub enum ReleaseError {
     Revoked {
         /// The release's name.
         name: String,
-        /// The publisher.
+        /// The revoked publisher key.
         publisher: PublicKey,
     },
     /// The publisher never had the `publish` role in this mesh, or its delegation has expired.
@@ -157,7 +157,7 @@ pub enum ReleaseError {
     UntrustedPublisher {
         /// The release's name.
         name: String,
-        /// The publisher.
+        /// The publisher key that lacks the `publish` role.
         publisher: PublicKey,
     },
     /// The release is not valid yet.
@@ -174,8 +174,8 @@ pub enum ReleaseError {
     },
     /// The release has expired.
     #[error(
-        "the release of {name} has expired: its validity ended at {expires}, and it is {now} UTC; sign it \
-         again"
+        "the release of {name} has expired: its validity ended at {expires}, and it is {now} UTC; sign the \
+         release again"
     )]
     Expired {
         /// The release's name.
@@ -199,12 +199,12 @@ pub enum ReleaseError {
 /// A verified release. It can only be created by [`Release::verify`] and [`Release::verify_for_resume`].
 /// Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Release(Arc<Inner>);
+pub struct Release(Arc<ReleaseInner>);
 
 #[derive(Debug, PartialEq, Eq)]
-struct Inner {
+struct ReleaseInner {
     statement: ReleaseStatement,
-    bytes: Vec<u8>,
+    encoded_envelope: Vec<u8>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -219,14 +219,14 @@ impl ReleaseStatement {
     pub fn sign(&self, publisher: &SecretKey) -> Vec<u8> {
         let payload = wire::encode(self);
         let signature = publisher.sign(Domain::Release, &payload);
-        let signatures = vec![SignedBy { key: publisher.public(), signature }];
-        wire::encode(&Envelope { payload_type: RELEASE_PAYLOAD_TYPE.to_owned(), payload, signatures })
+        let signatures = vec![KeyedSignature { key: publisher.public(), signature }];
+        wire::encode(&DsseEnvelope { payload_type: RELEASE_PAYLOAD_TYPE.to_owned(), payload, signatures })
     }
 
     /// Returns an envelope without a signature, which every node rejects. For drills and tests.
     pub fn unsigned(&self) -> Vec<u8> {
         let payload = wire::encode(self);
-        wire::encode(&Envelope {
+        wire::encode(&DsseEnvelope {
             payload_type: RELEASE_PAYLOAD_TYPE.to_owned(),
             payload,
             signatures: Vec::new(),
@@ -265,7 +265,7 @@ impl Release {
         now: Wall,
         check: &dyn SignatureCheck,
     ) -> Result<Release, ReleaseError> {
-        Self::verify_with(bytes, authority, guard, now, check, ExpiryCheck::Enforced)
+        Self::verify_with_expiry_check(bytes, authority, guard, now, check, ExpiryCheck::Enforced)
     }
 
     /// Verifies a previously admitted release after a cold restart. Like [`Release::verify`], but ignores the
@@ -277,10 +277,10 @@ impl Release {
         now: Wall,
         check: &dyn SignatureCheck,
     ) -> Result<Release, ReleaseError> {
-        Self::verify_with(bytes, authority, guard, now, check, ExpiryCheck::Skipped)
+        Self::verify_with_expiry_check(bytes, authority, guard, now, check, ExpiryCheck::Skipped)
     }
 
-    fn verify_with(
+    fn verify_with_expiry_check(
         bytes: &[u8],
         authority: &Authority,
         guard: &RollbackGuard,
@@ -314,7 +314,7 @@ impl Release {
         guard
             .check(&publisher, &statement.name, statement.sequence)
             .map_err(|fault| ReleaseError::Rollback { name: name(), fault })?;
-        Ok(Self(Arc::new(Inner { statement, bytes: bytes.to_vec() })))
+        Ok(Self(Arc::new(ReleaseInner { statement, encoded_envelope: bytes.to_vec() })))
     }
 
     /// Returns a release's statement if its stated publisher signed it, whether or not that publisher is
@@ -331,14 +331,14 @@ impl Release {
 
     /// Returns the envelope as received, which is the form that is stored and forwarded.
     pub fn bytes(&self) -> &[u8] {
-        &self.0.bytes
+        &self.0.encoded_envelope
     }
 }
 
 /// Decodes and validates a statement, and checks that its stated publisher signed it. Does not check that the
 /// publisher is trusted.
 fn read_signed_statement(bytes: &[u8], check: &dyn SignatureCheck) -> Result<ReleaseStatement, ReleaseError> {
-    let (envelope, signed_by) = Envelope::read(bytes).map_err(|fault| match fault {
+    let (envelope, signed_by) = DsseEnvelope::decode(bytes).map_err(|fault| match fault {
         EnvelopeError::Wire(fault) => ReleaseError::Malformed(fault),
         EnvelopeError::Unsigned { .. } => ReleaseError::Unsigned,
         EnvelopeError::TooManySignatures { count, .. } => ReleaseError::TooManySignatures { count },
@@ -348,7 +348,7 @@ fn read_signed_statement(bytes: &[u8], check: &dyn SignatureCheck) -> Result<Rel
         return Err(ReleaseError::OtherType { found: envelope.payload_type.chars().take(80).collect() });
     }
     let statement: ReleaseStatement =
-        wire::decode_open(ERROR_SUBJECT, &envelope.payload, limit::RELEASE_BYTES_MAX)
+        wire::decode_open(DOCUMENT_NAME_IN_ERRORS, &envelope.payload, limit::RELEASE_BYTES_MAX)
             .map_err(ReleaseError::Malformed)?;
     statement.check()?;
     let publisher = statement.publisher;

@@ -1,4 +1,4 @@
-//! Roles: the permissions of a principal's key.
+//! Roles, which define what an admission, publisher or operator key is permitted to do.
 
 use minicbor::{Decode, Encode};
 use orbweave_model::PublicKey;
@@ -18,18 +18,18 @@ pub struct Roles(#[n(0)] u32);
 pub struct RoleError(String);
 
 impl Roles {
-    /// No role.
+    /// The empty set of roles.
     pub const NONE: Self = Self(0);
-    /// May issue node certificates and join tickets.
+    /// The role that permits issuing node certificates and join tickets.
     pub const ADMIT: Self = Self(1);
-    /// May sign releases.
+    /// The role that permits signing releases.
     pub const PUBLISH: Self = Self(1 << 1);
-    /// May write workloads.
+    /// The role that permits signing workload records.
     pub const OPERATE: Self = Self(1 << 2);
     /// All roles.
     pub const ALL: Self = Self(0b111);
 
-    const NAMES: [(Self, &'static str); 3] =
+    const ROLE_NAMES: [(Self, &'static str); 3] =
         [(Self::ADMIT, "admit"), (Self::PUBLISH, "publish"), (Self::OPERATE, "operate")];
 
     /// Returns whether this set contains all of `roles`.
@@ -59,7 +59,7 @@ impl BitOr for Roles {
 impl fmt::Display for Roles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut separator = "";
-        for (role, name) in Self::NAMES {
+        for (role, name) in Self::ROLE_NAMES {
             if self.contains(role) {
                 write!(f, "{separator}{name}")?;
                 separator = ",";
@@ -81,7 +81,7 @@ impl FromStr for Roles {
     fn from_str(text: &str) -> Result<Self, RoleError> {
         text.split(',').try_fold(Self::NONE, |roles, word| {
             let word = word.trim();
-            Self::NAMES
+            Self::ROLE_NAMES
                 .iter()
                 .find(|(_, name)| *name == word)
                 .map(|(role, _)| roles | *role)

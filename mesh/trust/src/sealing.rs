@@ -12,9 +12,9 @@ use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::SeedableRng;
 use zeroize::Zeroizing;
 
-const INFO: &[u8] = b"orbweave/v1/sealed";
+const HPKE_INFO: &[u8] = b"orbweave/v1/sealed";
 /// Length of the sender's ephemeral key, which precedes the ciphertext.
-const ENCAPSULATED_BYTES: usize = 32;
+const ENCAPSULATED_KEY_BYTES: usize = 32;
 
 /// Encrypts bytes to a node. `seed` must be freshly random for every call. Returns `None` if the node ID is
 /// not a usable key.
@@ -23,7 +23,7 @@ pub fn seal(to: NodeId, plain: &[u8], seed: [u8; 32]) -> Option<Vec<u8>> {
     let key = Deserializable::from_bytes(key.as_bytes()).ok()?;
     let rng = &mut ChaCha20Rng::from_seed(seed);
     let (encapsulated, sealed) =
-        hpke::single_shot_seal_with_rng::<Aead, Kdf, Kem>(&OpModeS::Base, &key, INFO, plain, &[], rng)
+        hpke::single_shot_seal_with_rng::<Aead, Kdf, Kem>(&OpModeS::Base, &key, HPKE_INFO, plain, &[], rng)
             .ok()?;
     Some([&encapsulated.to_bytes()[..], &sealed].concat())
 }
@@ -32,11 +32,17 @@ impl SecretKey {
     /// Decrypts bytes that were [sealed](seal) to this key, or returns `None` if decryption fails, as it does
     /// for altered bytes. The sender is not authenticated.
     pub fn unseal(&self, sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
-        let (encapsulated, sealed) = sealed.split_at_checked(ENCAPSULATED_BYTES)?;
+        let (encapsulated, sealed) = sealed.split_at_checked(ENCAPSULATED_KEY_BYTES)?;
         let encapsulated = Deserializable::from_bytes(encapsulated).ok()?;
         let key = Deserializable::from_bytes(self.x25519_scalar().as_slice()).ok()?;
-        let plain =
-            hpke::single_shot_open::<Aead, Kdf, Kem>(&OpModeR::Base, &key, &encapsulated, INFO, sealed, &[]);
+        let plain = hpke::single_shot_open::<Aead, Kdf, Kem>(
+            &OpModeR::Base,
+            &key,
+            &encapsulated,
+            HPKE_INFO,
+            sealed,
+            &[],
+        );
         plain.ok().map(Zeroizing::new)
     }
 }

@@ -7,6 +7,6 @@ pub(crate) fn is_printable(text: &str, bytes_max: usize) -> bool {
 }
 
 /// Serialises bytes as a hexadecimal string, for human-readable formats.
-pub(crate) fn hex<S: serde::Serializer>(bytes: &[u8], s: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn serialize_hex<S: serde::Serializer>(bytes: &[u8], s: S) -> Result<S::Ok, S::Error> {
     s.serialize_str(&data_encoding::HEXLOWER.encode(bytes))
 }

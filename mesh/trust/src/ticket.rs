@@ -11,9 +11,9 @@ use std::str::FromStr;
 /// Maximum length of a ticket's text form.
 pub const TICKET_TEXT_BYTES_MAX: usize = 2_048;
 
-const PREFIX: &str = "ow1";
+const TICKET_PREFIX: &str = "ow1";
 const CHECKSUM_BYTES: usize = 8;
-const ERROR_SUBJECT: &str = "the ticket";
+const DOCUMENT_NAME_IN_ERRORS: &str = "the ticket";
 
 /// The data needed to join a mesh: where to connect, the mesh ID, and a secret token.
 ///
@@ -49,7 +49,7 @@ pub struct Ticket {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TicketTextError {
     /// The string does not start with the ticket prefix.
-    #[error("this is not a ticket: a ticket starts with \"{PREFIX}\"")]
+    #[error("this is not a ticket: a ticket starts with \"{TICKET_PREFIX}\"")]
     Prefix,
     /// The string exceeds the maximum length.
     #[error("this is not a ticket: it is longer than {TICKET_TEXT_BYTES_MAX} characters")]
@@ -81,11 +81,11 @@ impl fmt::Display for Ticket {
         let mut bytes = wire::encode(self);
         let checksum = checksum(&bytes);
         bytes.extend_from_slice(&checksum);
-        write!(f, "{PREFIX}{}", BASE32_NOPAD.encode(&bytes).to_ascii_lowercase())
+        write!(f, "{TICKET_PREFIX}{}", BASE32_NOPAD.encode(&bytes).to_ascii_lowercase())
     }
 }
 
-/// Hides the token.
+/// Formats the ticket without its secret token.
 impl fmt::Debug for Ticket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Ticket")
@@ -106,7 +106,7 @@ impl FromStr for Ticket {
         if text.len() > TICKET_TEXT_BYTES_MAX {
             return Err(TicketTextError::TooLong);
         }
-        let encoded = text.strip_prefix(PREFIX).ok_or(TicketTextError::Prefix)?;
+        let encoded = text.strip_prefix(TICKET_PREFIX).ok_or(TicketTextError::Prefix)?;
         // Reject upper case, so that each ticket has exactly one text form.
         if encoded.bytes().any(|b| b.is_ascii_uppercase()) {
             return Err(TicketTextError::Alphabet);
@@ -118,7 +118,7 @@ impl FromStr for Ticket {
         if checksum(body) != *sum {
             return Err(TicketTextError::Checksum);
         }
-        let ticket: Self = wire::decode_exact(ERROR_SUBJECT, body, TICKET_TEXT_BYTES_MAX)?;
+        let ticket: Self = wire::decode_exact(DOCUMENT_NAME_IN_ERRORS, body, TICKET_TEXT_BYTES_MAX)?;
         if ticket.addresses.len() > limit::ADDRESSES_MAX {
             return Err(TicketTextError::TooManyAddresses);
         }

@@ -5,7 +5,8 @@ use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Hash, NodeId, Wall};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of unpruned tickets per issuer.
+/// Maximum number of join tickets that one issuer stores, including expired tickets that have not been pruned
+/// yet.
 pub const TICKETS_MAX: usize = 256;
 /// Maximum number of nodes that may join with one ticket.
 pub const TICKET_USES_MAX: u32 = 1_024;
@@ -16,7 +17,7 @@ pub const TICKET_BOOK_BYTES_MAX: usize = 16 * 1024 * 1024;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TicketError {
     /// The ticket was not issued by this node, or has expired and been pruned.
-    #[error("this node did not issue this ticket, or it expired long ago: ask for a new one")]
+    #[error("this node did not issue this ticket, or the ticket expired long ago: ask for a new ticket")]
     Unknown,
     /// The ticket has expired.
     #[error("the ticket has expired: ask for a new one")]
@@ -28,7 +29,7 @@ pub enum TicketError {
         uses: u32,
     },
     /// The requested number of uses is zero or too large.
-    #[error("a ticket is for 1 to {TICKET_USES_MAX} nodes, not for {uses}")]
+    #[error("a ticket must allow 1 to {TICKET_USES_MAX} nodes to join, not {uses}")]
     Uses {
         /// The requested number of uses.
         uses: u32,
@@ -44,31 +45,32 @@ pub enum TicketError {
 /// The persistent state of one issuer's tickets. It stores only the hash of each token, so reading it does
 /// not allow joining the mesh.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct TicketBook(BTreeMap<Hash, Entry>);
+pub struct TicketBook(BTreeMap<Hash, IssuedTicket>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Entry {
+struct IssuedTicket {
     expires: Wall,
-    uses: u32,
-    nodes: BTreeSet<NodeId>,
+    max_uses: u32,
+    joined_nodes: BTreeSet<NodeId>,
 }
 
-/// The stored form of an entry. A book is stored as a list of entries, ordered by token hash.
+/// The persisted form of one issued ticket. A [`TicketBook`] is stored as a list of these, ordered by token
+/// hash.
 #[derive(Encode, Decode)]
 #[cbor(array)]
-struct StoredEntry {
+struct StoredTicket {
     #[n(0)]
     token_hash: Hash,
     #[n(1)]
     expires: Wall,
     #[n(2)]
-    uses: u32,
+    max_uses: u32,
     #[n(3)]
-    nodes: Vec<NodeId>,
+    joined_nodes: Vec<NodeId>,
 }
 
 impl TicketBook {
-    /// Creates an empty book.
+    /// Creates an empty ticket book.
     pub fn new() -> Self {
         Self::default()
     }
@@ -96,7 +98,7 @@ impl TicketBook {
         if self.0.contains_key(&token) {
             return Err(TicketError::Repeated);
         }
-        self.0.insert(token, Entry { expires, uses, nodes: BTreeSet::new() });
+        self.0.insert(token, IssuedTicket { expires, max_uses: uses, joined_nodes: BTreeSet::new() });
         Ok(())
     }
 
@@ -107,13 +109,13 @@ impl TicketBook {
         if entry.expires <= now {
             return Err(TicketError::Expired);
         }
-        if entry.nodes.contains(&node) {
+        if entry.joined_nodes.contains(&node) {
             return Ok(());
         }
-        if entry.nodes.len() >= usize::try_from(entry.uses).unwrap_or(usize::MAX) {
-            return Err(TicketError::UsedUp { uses: entry.uses });
+        if entry.joined_nodes.len() >= usize::try_from(entry.max_uses).unwrap_or(usize::MAX) {
+            return Err(TicketError::UsedUp { uses: entry.max_uses });
         }
-        entry.nodes.insert(node);
+        entry.joined_nodes.insert(node);
         Ok(())
     }
 
@@ -130,16 +132,16 @@ impl TicketBook {
         self.0.len() != before
     }
 
-    /// Encodes the book.
+    /// Encodes all issued tickets for persistence.
     pub fn encode(&self) -> Vec<u8> {
-        let stored: Vec<StoredEntry> = self
+        let stored: Vec<StoredTicket> = self
             .0
             .iter()
-            .map(|(token, entry)| StoredEntry {
+            .map(|(token, entry)| StoredTicket {
                 token_hash: *token,
                 expires: entry.expires,
-                uses: entry.uses,
-                nodes: entry.nodes.iter().copied().collect(),
+                max_uses: entry.max_uses,
+                joined_nodes: entry.joined_nodes.iter().copied().collect(),
             })
             .collect();
         wire::encode(&stored)
@@ -148,19 +150,23 @@ impl TicketBook {
     /// Decodes the output of [`TicketBook::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let what = "the ticket book";
-        let stored: Vec<StoredEntry> = wire::decode_exact(what, bytes, TICKET_BOOK_BYTES_MAX)?;
+        let stored: Vec<StoredTicket> = wire::decode_exact(what, bytes, TICKET_BOOK_BYTES_MAX)?;
         let book = Self(
             stored
                 .into_iter()
                 .map(|s| {
                     (
                         s.token_hash,
-                        Entry { expires: s.expires, uses: s.uses, nodes: s.nodes.into_iter().collect() },
+                        IssuedTicket {
+                            expires: s.expires,
+                            max_uses: s.max_uses,
+                            joined_nodes: s.joined_nodes.into_iter().collect(),
+                        },
                     )
                 })
                 .collect(),
         );
-        let bounded = book.0.len() <= TICKETS_MAX && book.0.values().all(|e| e.uses <= TICKET_USES_MAX);
+        let bounded = book.0.len() <= TICKETS_MAX && book.0.values().all(|e| e.max_uses <= TICKET_USES_MAX);
         // Unordered or duplicate entries or nodes cannot have come from `encode`.
         if bounded && book.encode() == bytes { Ok(book) } else { Err(WireError::NotCanonical { what }) }
     }

@@ -39,7 +39,7 @@ pub enum Source {
     Events = 2,
 }
 
-/// Capacity of the channel that holds converted values for a subscriber.
+/// Capacity of the broadcast channel that `map_receiver` creates for the converted values.
 const MAPPED_CHANNEL_CAPACITY: usize = 4_096;
 
 /// A stream of byte chunks whose total size may exceed memory.
@@ -56,7 +56,7 @@ impl From<Bytes> for Pieces {
     }
 }
 
-/// The body of `GET /v1/stopped`.
+/// The reason why each workload was stopped by a revocation: the response of `GET /v1/stopped`.
 #[doc(hidden)]
 pub type StopReasons = BTreeMap<WorkloadName, String>;
 
@@ -74,8 +74,8 @@ pub struct Routes {
 pub trait Backend: Clone + Send + Sync + 'static {
     /// Returns the status of the node and its view of the mesh.
     fn status(&self) -> impl Future<Output = Status> + Send;
-    /// Returns the results of the node's health checks with their fixes, most severe first. Empty for a node
-    /// of an earlier version.
+    /// Returns the results of the node's health checks with their fixes, most severe first. The default
+    /// implementation, for nodes of an earlier version, returns an empty list.
     fn findings(&self) -> impl Future<Output = Vec<Finding>> + Send {
         async { Vec::new() }
     }
@@ -88,7 +88,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     }
     /// Returns additional routes that the backend serves itself.
     #[doc(hidden)]
-    fn routes(&self) -> Routes {
+    fn extra_routes(&self) -> Routes {
         Routes::default()
     }
     /// Returns all known zones, the node's own zone first.
@@ -99,11 +99,13 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn workloads(&self) -> impl Future<Output = Vec<WorkloadView>> + Send;
     /// Returns every slot of every workload.
     fn instances(&self) -> impl Future<Output = Vec<InstanceView>> + Send;
-    /// Returns node positions and the times at which satellites are reachable.
+    /// Returns the positions of ground stations and satellites, and the times at which the satellites are
+    /// reachable.
     fn sky(&self) -> impl Future<Output = Sky> + Send {
         async { Sky::default() }
     }
-    /// Returns the last reported contents of the other zones, and requests an update if they are outdated.
+    /// Returns the most recently reported nodes and replicas of the other zones, and requests an update if
+    /// the reports are outdated.
     fn beyond(&self) -> impl Future<Output = Vec<ZoneContent>> + Send {
         async { Vec::new() }
     }
@@ -120,7 +122,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn instances_everywhere(&self) -> impl Future<Output = Vec<InstanceView>> + Send {
         self.instances()
     }
-    /// Returns the message queues on this node. Empty for a node of an earlier version.
+    /// Returns the message queues on this node. The default implementation, for nodes of an earlier version,
+    /// returns an empty list.
     fn messages(&self) -> impl Future<Output = Vec<QueueView>> + Send {
         async { Vec::new() }
     }
@@ -137,14 +140,14 @@ pub trait Backend: Clone + Send + Sync + 'static {
     }
     /// Selects the initial voters for a workload's new stores, optionally in different zones.
     #[doc(hidden)]
-    fn first_voters(
+    fn select_initial_voters(
         &self,
         workload: &WorkloadName,
         _across_zones: bool,
     ) -> impl Future<Output = Vec<NodeId>> + Send {
         self.store_voters(workload)
     }
-    /// Returns the state of the stored data that this node monitors.
+    /// Returns the state of each group of voters whose stored data this node monitors.
     #[doc(hidden)]
     fn voter_groups(&self) -> impl Future<Output = Vec<GroupView>> + Send {
         async { Vec::new() }

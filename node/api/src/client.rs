@@ -58,26 +58,26 @@ impl ClientError {
 }
 
 #[derive(Debug, Clone)]
-enum Address {
-    Socket(StateDir),
+enum AdminEndpoint {
+    UnixSocket(StateDir),
     Tcp { address: SocketAddr, token: String },
 }
 
 /// A client of one node's admin API.
 #[derive(Debug, Clone)]
 pub struct Client {
-    address: Address,
+    endpoint: AdminEndpoint,
 }
 
 impl Client {
     /// Creates a client that connects to the Unix socket in a state directory.
     pub fn new(dir: &StateDir) -> Self {
-        Self { address: Address::Socket(dir.clone()) }
+        Self { endpoint: AdminEndpoint::UnixSocket(dir.clone()) }
     }
 
     /// Creates a client that connects over loopback TCP with a bearer token.
     pub fn over_tcp(address: SocketAddr, token: String) -> Self {
-        Self { address: Address::Tcp { address, token } }
+        Self { endpoint: AdminEndpoint::Tcp { address, token } }
     }
 
     /// Sends a GET request and parses the JSON response.
@@ -111,7 +111,8 @@ impl Client {
         read_body(self.send(Method::POST, path, Some("application/octet-stream"), bytes).await?).await
     }
 
-    /// Posts bytes that need not fit into memory. An error in the stream aborts the request.
+    /// Sends a POST request whose body is streamed from `chunks`, so that it need not fit in memory. An error
+    /// in the stream aborts the request.
     #[doc(hidden)]
     pub async fn post_stream(
         &self,
@@ -127,7 +128,12 @@ impl Client {
     /// Sends a GET request and streams the response as one JSON value per line.
     pub async fn lines(&self, path: &str) -> Result<Lines, ClientError> {
         let response = self.send(Method::GET, path, None, Bytes::new()).await?;
-        Ok(Lines { body: response.into_body(), buffer: BytesMut::new(), scanned_bytes: 0, ended: false })
+        Ok(Lines {
+            body: response.into_body(),
+            buffer: BytesMut::new(),
+            scanned_bytes: 0,
+            is_body_finished: false,
+        })
     }
 
     async fn send(
@@ -153,15 +159,15 @@ impl Client {
         if let Some(content_type) = content_type {
             request = request.header(CONTENT_TYPE, content_type);
         }
-        if let Address::Tcp { token, .. } = &self.address {
+        if let AdminEndpoint::Tcp { token, .. } = &self.endpoint {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         let request = request.body(body).map_err(|e| ClientError::Malformed(e.to_string()))?;
-        let response = match &self.address {
-            Address::Socket(dir) => exchange(connect_unix(dir).await?, request).await?,
-            Address::Tcp { address, .. } => {
+        let response = match &self.endpoint {
+            AdminEndpoint::UnixSocket(dir) => send_on_connection(connect_unix(dir).await?, request).await?,
+            AdminEndpoint::Tcp { address, .. } => {
                 let failed = |source| ClientError::Connect { at: address.to_string(), source };
-                exchange(TcpStream::connect(address).await.map_err(failed)?, request).await?
+                send_on_connection(TcpStream::connect(address).await.map_err(failed)?, request).await?
             }
         };
         if response.status().is_success() {
@@ -185,7 +191,7 @@ async fn connect_unix(dir: &StateDir) -> Result<UnixStream, ClientError> {
     })
 }
 
-async fn exchange<S>(
+async fn send_on_connection<S>(
     stream: S,
     request: Request<UnsyncBoxBody<Bytes, io::Error>>,
 ) -> Result<Response<Incoming>, ClientError>
@@ -245,7 +251,7 @@ impl Pieces {
 /// An item of a JSON line stream.
 #[derive(Debug)]
 pub enum Item<T> {
-    /// A value.
+    /// A value parsed from one line of the stream.
     Value(T),
     /// The number of values that were dropped because the reader was too slow.
     Skipped(u64),
@@ -259,7 +265,7 @@ pub struct Lines {
     body: Incoming,
     buffer: BytesMut,
     scanned_bytes: usize,
-    ended: bool,
+    is_body_finished: bool,
 }
 
 impl Lines {
@@ -279,7 +285,7 @@ impl Lines {
                 return parse_json(&line).map(|value| Some(Item::Value(value)));
             }
             self.scanned_bytes = self.buffer.len();
-            if self.ended {
+            if self.is_body_finished {
                 return Ok(None);
             }
             if self.scanned_bytes > LINE_BYTES_MAX {
@@ -288,7 +294,7 @@ impl Lines {
             match self.body.frame().await {
                 Some(Ok(frame)) => self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default()),
                 Some(Err(e)) => return Err(ClientError::Broken(e.to_string())),
-                None => self.ended = true,
+                None => self.is_body_finished = true,
             }
         }
     }

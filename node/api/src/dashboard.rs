@@ -23,7 +23,8 @@ pub struct DashboardResponse {
     pub address: SocketAddr,
     /// The bearer token for the dashboard.
     pub token: String,
-    /// A one-time code that is valid for a minute, for use where other users may see the URL.
+    /// A one-time login code, valid for one minute. Use it instead of the token where other users may see the
+    /// URL.
     pub code: String,
 }
 

@@ -11,8 +11,8 @@ pub struct DrainView {
     pub blockers: Vec<Blocker>,
     /// Consequences of stopping the node that lose neither data nor a quorum.
     pub notes: Vec<String>,
-    /// Whether a note may stop applying within seconds, because the voters may not have seen a new node yet,
-    /// or a component is being copied.
+    /// Whether some of the `notes` may no longer apply in a few seconds, because the voters may not have seen
+    /// a new node yet, or a component is still being copied.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_improve: bool,
 }
@@ -29,14 +29,17 @@ pub struct Blocker {
 }
 
 impl Blocker {
-    /// Creates a blocker that the mesh resolves by itself.
-    pub fn pending(text: String) -> Self {
+    /// Creates a blocker that needs no operator action, because the mesh resolves it by itself.
+    pub fn self_resolving(text: String) -> Self {
         Self { text, fix: None }
     }
 
     /// Creates a blocker for the replicas that a node still holds.
-    pub fn replicas(node: &str, count: usize) -> Self {
-        Self::pending(format!("{node} still holds {count} replica{}", if count == 1 { "" } else { "s" }))
+    pub fn for_held_replicas(node: &str, count: usize) -> Self {
+        Self::self_resolving(format!(
+            "{node} still holds {count} replica{}",
+            if count == 1 { "" } else { "s" }
+        ))
     }
 }
 
@@ -46,7 +49,7 @@ impl Blocker {
 pub struct CordonView {
     /// Whether the node is open, cordoned or drained.
     pub service: crate::types::Service,
-    /// The record's generation; 0 if there is none.
+    /// The generation of the cordon record, or 0 if the node has no such record.
     pub generation: u64,
     /// The time at which the record was written, in milliseconds since the Unix epoch.
     pub since_ms: u64,

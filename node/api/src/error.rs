@@ -73,10 +73,12 @@ impl ApiError {
             CallFailure::DeadlineExceeded(_) => {
                 error.fix("allow more time with --deadline, and with `limits.callTime` in the manifest")
             }
-            CallFailure::BadRequest(_) => error
-                .fix(format!("`orbweave describe {workload}` lists the functions; arguments are in WAVE")),
+            CallFailure::BadRequest(_) => error.fix(format!(
+                "`orbweave describe {workload}` lists the functions; write the arguments in WAVE \
+                     (WebAssembly Value Encoding)"
+            )),
             CallFailure::Trapped(_) => {
-                error.fix(format!("see `orbweave logs {workload}` on the node that ran it"))
+                error.fix(format!("see `orbweave logs {workload}` on the node that ran the call"))
             }
         }
     }

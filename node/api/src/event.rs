@@ -1,4 +1,4 @@
-//! Node events, one per line, for operators, `deploy --wait` and tests.
+//! Node events, which are streamed one per line to operators, `deploy --wait` and tests.
 
 use orbweave_model::{InstanceId, NodeId, WorkloadName};
 use schemars::JsonSchema;
@@ -21,7 +21,7 @@ pub struct Event {
     /// The slot that the event concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot: Option<u32>,
-    /// The epoch of the claim.
+    /// The epoch of the slot claim that the event concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
     /// The instance that the event concerns.
@@ -85,13 +85,13 @@ pub enum EventKind {
     WorkloadDeleted,
     /// A slot was offered to a node.
     OfferSent,
-    /// An offer was accepted.
+    /// A node accepted the offer of a slot.
     OfferAccepted,
-    /// An offer was rejected; `cause` gives the reason.
+    /// A node rejected the offer of a slot; `cause` gives the reason.
     OfferRefused,
     /// This node claimed a slot and persisted the claim.
     Claim,
-    /// This node released a claim.
+    /// This node released its claim on a slot.
     ClaimReleased,
     /// A component is being fetched.
     FetchStarted,
@@ -123,7 +123,7 @@ pub enum EventKind {
     SelfDoubtOver,
     /// An operator took a node out of service, or returned it to service.
     Cordon,
-    /// A namespace's quota changed, or covers a different number of a workload's replicas.
+    /// A namespace's quota changed, or the number of a workload's replicas that fit within the quota changed.
     Quota,
     /// A new revision failed to start, and replicas are returning to the previous revision.
     RolledBack,
@@ -133,7 +133,7 @@ pub enum EventKind {
     ZoneLost,
     /// Another zone is split: its gateways follow different leaders.
     ZoneSplit,
-    /// This zone took slots of a workload.
+    /// Slots of a workload were assigned to this zone.
     Allotted,
     /// A slot is moving to a new member.
     HandedOver,
@@ -141,7 +141,7 @@ pub enum EventKind {
     JobRefused,
     /// All batches of a job have finished.
     JobOver,
-    /// This machine's clock differs from its peers' clocks, or agrees with them again.
+    /// This machine's clock started to differ from its peers' clocks, or agrees with them again.
     Clock,
     /// Duplicate identity: another process is running with this node's key.
     Twin,

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Why {
-    /// The workload.
+    /// The workload that the slot belongs to.
     pub workload: WorkloadName,
     /// The workload's desired generation.
     pub generation: u64,
@@ -35,7 +35,8 @@ pub struct Why {
     pub acts_in_ms: Option<u64>,
     /// The reasons why nodes cannot take the slot, most frequent first.
     pub reasons: Vec<ReasonView>,
-    /// All known nodes as candidates for the slot: eligible nodes first, best score first.
+    /// The evaluation of every known node as a candidate for the slot. Eligible nodes come first, in order of
+    /// descending score.
     pub places: Vec<PlaceView>,
     /// A description of each scoring term, by name.
     pub terms: BTreeMap<String, String>,
@@ -89,7 +90,7 @@ pub struct PlaceView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Plan {
-    /// The workload.
+    /// The workload that the plan applies to.
     pub workload: WorkloadName,
     /// Whether anything would change.
     pub changes: bool,
@@ -100,7 +101,7 @@ pub struct Plan {
     pub refused: Option<String>,
     /// The planned outcome for each slot.
     pub slots: Vec<PlannedView>,
-    /// Number of additional slots for which no placement was computed.
+    /// Number of slots that are omitted from `slots` because no placement was computed for them.
     pub unsought: u32,
 }
 
@@ -149,7 +150,7 @@ pub enum RolloutState {
     Progressing,
     /// The rollout is paused: no further replicas are updated.
     Paused,
-    /// Every replica has settled on the new revision.
+    /// Every replica has run the new revision for at least the `settle` time.
     Complete,
     /// The new revision failed to start, and replicas run the previous revision.
     RolledBack,
@@ -169,7 +170,8 @@ pub struct RolloutView {
     pub updated: u32,
     /// Number of updated replicas that have run for at least `settle_ms`.
     pub settled: u32,
-    /// Maximum number of replicas that may lack a settled instance at the same time.
+    /// Maximum number of replicas that may be unavailable at the same time. A replica counts as unavailable
+    /// until it has run for `settle_ms`.
     pub max_unavailable: u32,
     /// Time in milliseconds that a replica must run to count as settled.
     pub settle_ms: u64,
@@ -180,7 +182,7 @@ pub struct RolloutView {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct WorkloadRollout {
-    /// The workload.
+    /// The workload that is being rolled out.
     pub workload: WorkloadName,
     /// The rollout's progress.
     #[serde(flatten)]

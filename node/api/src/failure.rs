@@ -13,12 +13,12 @@ impl From<ClientError> for Failure {
             ClientError::NotRunning(dir) => {
                 let dir = StateDir::locate(Some(dir)).ok();
                 if dir.as_ref().is_some_and(|dir| matches!(membership::lack(dir), Ok(Some(Lack::Mesh)))) {
-                    return Self::new(format!("{message}, and it belongs to no mesh")).fix(
-                        "create one with `orbweave init NAME`, join one with `orbweave join TICKET -d`, or \
-                         give the --dir of a running node",
+                    return Self::new(format!("{message}, and that state directory belongs to no mesh")).fix(
+                        "create a mesh with `orbweave init NAME`, join a mesh with `orbweave join TICKET \
+                         -d`, or give the --dir of a running node",
                     );
                 }
-                let start = "start it with `orbweave up -d`, or give the --dir of a running node";
+                let start = "start the node with `orbweave up -d`, or give the --dir of a running node";
                 let last_exit = dir.and_then(|dir| last_words::of(&dir));
                 let Some(last_exit) = last_exit else { return Self::new(message).fix(start) };
                 let starts_node = |fix: &str| fix.contains("orbweave up ") || fix.contains("orbweave join ");

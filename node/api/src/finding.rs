@@ -32,7 +32,7 @@ impl fmt::Display for Level {
 pub struct Finding {
     /// A machine-readable identifier of the check: `clock`, `udp-blocked`, `disk`, …
     pub code: String,
-    /// The severity.
+    /// The severity of the finding.
     pub level: Level,
     /// A human-readable description of the finding.
     pub what: String,

@@ -30,8 +30,8 @@ pub struct Hello {
     #[n(2)]
     #[cbor(with = "minicbor::bytes")]
     pub certificate: Vec<u8>,
-    /// The sender's wall-clock time. It is used even if the certificate appears expired, because the
-    /// receiver's clock may be wrong.
+    /// The sender's wall-clock time. The receiver uses this time even if the sender's certificate appears
+    /// expired, because the receiver's own clock may be wrong.
     #[n(3)]
     pub now: Option<Wall>,
 }
@@ -94,8 +94,8 @@ impl JoinRequest {
         Self { token, name: name.to_owned(), certificate: None }
     }
 
-    /// Creates a request to renew an expired certificate. A node of the first version treats it as a token
-    /// that it never issued.
+    /// Creates a request to renew an expired certificate. A node that runs the first version does not support
+    /// renewal, and treats the request as a join with an unknown token.
     pub fn renewal(certificate: Vec<u8>) -> Self {
         Self { token: [0; 32], name: String::new(), certificate: Some(certificate.into()) }
     }

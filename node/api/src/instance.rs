@@ -1,4 +1,4 @@
-//! A replica and its phase.
+//! Admin API types for a replica and its lifecycle phase.
 
 use orbweave_model::{InstanceId, NodeId, WorkloadName};
 use schemars::JsonSchema;
@@ -31,14 +31,14 @@ pub enum Phase {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct InstanceView {
-    /// The workload.
+    /// The workload that the slot belongs to.
     pub workload: WorkloadName,
     /// The slot number.
     pub slot: u32,
     /// The node that holds the slot; `None` while it is unplaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeId>,
-    /// The holder's name, or the zone to which the slot is assigned.
+    /// The name of the node that holds the slot, or the name of the zone to which the slot is assigned.
     #[serde(default)]
     pub node_name: String,
     /// The replica's phase.
@@ -46,10 +46,10 @@ pub struct InstanceView {
     /// Whether the slot is assigned to another zone that reports it as running.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub elsewhere_runs: bool,
-    /// The epoch of the claim.
+    /// The epoch of the holder's claim on the slot.
     pub epoch: u64,
-    /// Milliseconds spent in the current phase; 0 if unknown. For replicas on other nodes, it is known only
-    /// with `everywhere=true`.
+    /// Milliseconds that the replica has spent in its current phase, or 0 if unknown. For replicas on other
+    /// nodes, the value is known only if the request specified `everywhere=true`.
     pub since_ms: u64,
     /// The generation of the specification that the replica runs, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]

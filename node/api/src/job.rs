@@ -16,8 +16,8 @@ pub enum JobState {
     Failed,
     /// The job was cancelled before all tasks ran.
     Cancelled,
-    /// It is unknown whether some tasks ran: a majority of the coordinators is not responding, or no worker
-    /// returned a receipt in time.
+    /// The outcome of some tasks is unknown, because a majority of the job's coordinators is not responding,
+    /// or no worker returned a receipt in time.
     Indeterminate,
 }
 
@@ -31,7 +31,7 @@ pub struct JobView {
     pub state: JobState,
     /// Total number of tasks.
     pub tasks: u32,
-    /// Number of tasks that have an outcome.
+    /// Number of tasks that have finished, whatever their outcome.
     pub tasks_over: u32,
     /// Number of tasks that ran, according to their workers' receipts.
     pub tasks_ran: u32,
@@ -43,7 +43,7 @@ pub struct JobView {
     pub lots_running: u32,
     /// The job's coordinators.
     pub stewards: Vec<NodeId>,
-    /// Number of coordinators that responded.
+    /// Number of the job's coordinators that responded to this status query.
     pub answering: u32,
     /// The reason why the job is waiting, if a coordinator reported one.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,8 +1,8 @@
-//! The admin API: HTTP under `/v1` on a Unix socket that only the node's owner can
-//! open, and on loopback with a token where that was asked for.
+//! The admin API: HTTP under `/v1`, served on a Unix socket that only the node's owner can open, and
+//! optionally on a loopback address with a bearer token.
 //!
-//! This crate has the request and response types, the [`Client`], and the [`Backend`] trait that the server in
-//! `orbweave-host` calls. The section "The admin API" of `docs/CLI.md` lists the routes.
+//! This crate has the request and response types, the [`Client`], and the [`Backend`] trait that the server
+//! in `orbweave-host` calls. The section "The admin API" of `docs/CLI.md` lists the routes.
 //!
 //! An error is `{"error": …, "fix": …}` with a status of 400 or more.
 

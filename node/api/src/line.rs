@@ -27,16 +27,16 @@ pub struct Skipped {
 pub struct Missing {
     /// The node that could not be queried.
     pub missing: NodeId,
-    /// The reason for the failure.
+    /// The reason why the node could not be queried.
     pub why: String,
 }
 
 /// Logs or events from other nodes, as JSON lines.
 #[derive(Debug)]
 pub struct Elsewhere {
-    /// The lines that the nodes had buffered, each with its timestamp.
+    /// The lines that the other nodes had buffered, each with its timestamp.
     pub lines: Vec<(u64, Bytes)>,
-    /// Subsequent lines, if following was requested.
+    /// Receiver for the lines that the other nodes produce later, if the request asked to follow the stream.
     pub follows: mpsc::Receiver<Bytes>,
 }
 
@@ -46,8 +46,8 @@ fn encode_line<T: Serialize>(value: &T) -> Result<Bytes, Infallible> {
     Ok(bytes.into())
 }
 
-/// A subscription to new values. They are streamed after the recent ones until the reader disconnects or the
-/// node stops.
+/// A subscription to new log lines or events. They are streamed after the recent ones until the reader
+/// disconnects or the node stops.
 pub struct Following<T> {
     /// The source of new values.
     pub receiver: broadcast::Receiver<T>,
@@ -55,8 +55,8 @@ pub struct Following<T> {
     pub is_marked: bool,
 }
 
-/// Returns a response that streams `last` and then, if `follow` is set, the new values for which `keep`
-/// returns `true`.
+/// Returns a newline-delimited JSON response that streams the recent values in `last` and then, if `follow`
+/// is set, the new values for which `keep` returns `true`.
 pub fn stream<T>(
     last: Vec<T>,
     follow: Option<Following<T>>,
@@ -67,7 +67,9 @@ where
     T: Serialize + Clone + Send + 'static,
 {
     let last = stream::iter(last.into_iter().map(|value| encode_line(&value)).collect::<Vec<_>>());
-    ndjson_response(last.chain(follow_marker(follow.as_ref())).chain(follow_stream(follow, keep, stop)))
+    ndjson_response(
+        last.chain(stream_follow_start_marker(follow.as_ref())).chain(stream_new_values(follow, keep, stop)),
+    )
 }
 
 /// Like [`stream()`], but merges in the lines from other nodes by timestamp. Each node's lines keep their
@@ -94,12 +96,12 @@ where
     let remote = stream::poll_fn(move |cx| follows.poll_recv(cx).map(|line| line.map(Ok)));
     let remote = remote.take_until(stop.clone().cancelled_owned());
     ndjson_response(
-        last.chain(follow_marker(follow.as_ref()))
-            .chain(stream::select(follow_stream(follow, keep, stop), remote)),
+        last.chain(stream_follow_start_marker(follow.as_ref()))
+            .chain(stream::select(stream_new_values(follow, keep, stop), remote)),
     )
 }
 
-fn follow_marker<T>(
+fn stream_follow_start_marker<T>(
     follow: Option<&Following<T>>,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> + Send + use<T> {
     let is_marked = follow.is_some_and(|follow| follow.is_marked);
@@ -110,7 +112,7 @@ fn ndjson_response(lines: impl Stream<Item = Result<Bytes, Infallible>> + Send +
     ([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response()
 }
 
-fn follow_stream<T>(
+fn stream_new_values<T>(
     follow: Option<Following<T>>,
     keep: impl Fn(&T) -> bool + Send + 'static,
     stop: CancellationToken,

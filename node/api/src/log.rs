@@ -25,8 +25,8 @@ pub struct LogEntry {
     /// For a chunk of a long line: the id of that line, which is unique on the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub piece_of: Option<u64>,
-    /// Whether another chunk of the line follows. Dropped chunks do not arrive; the host logs a line about
-    /// them instead.
+    /// Whether another chunk of the same line follows. If chunks are dropped, the host logs a line that
+    /// reports the loss in their place.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continues: bool,
 }

@@ -33,12 +33,13 @@ pub struct QueueView {
     /// A sample of the messages' topics.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub topics: Vec<String>,
-    /// The kind of next hop.
+    /// The kind of next hop to which the queued messages will be sent.
     pub way: WayView,
     /// The next node on the messages' route, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<NodeRef>,
-    /// The start of the next node's next contact, on the responding node's clock.
+    /// The time at which the next contact with the node in `next` starts, in milliseconds on the responding
+    /// node's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contact_ms: Option<u64>,
 }
@@ -46,12 +47,12 @@ pub struct QueueView {
 /// The next hop of queued messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum WayView {
-    /// An instance on the responding node.
+    /// The messages go to a replica on the responding node.
     Here,
-    /// Another node, which is currently reachable.
+    /// The messages go to another node, which is currently reachable.
     Node,
-    /// Another node, during its next contact.
+    /// The messages go to a node on scheduled links, during its next contact.
     Contact,
-    /// None yet: no node that could accept the messages is reachable.
+    /// The messages have no next hop yet, because no node that could accept them is reachable.
     Nowhere,
 }

@@ -1,11 +1,11 @@
-//! A member of the mesh and its state.
+//! Admin API types for a member of the mesh and its state.
 
 use orbweave_model::{Labels, NodeId, Resources};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
-/// The zone of a node that has none configured.
+/// The name of the zone that a node belongs to if no zone is configured.
 pub const ZONE_DEFAULT: &str = "default";
 
 /// The state of a member.
@@ -35,8 +35,8 @@ pub struct NodeView {
     pub name: String,
     /// The node's membership state.
     pub state: NodeState,
-    /// For a dark node: the start of its next contact, in milliseconds since the Unix epoch, if one is coming
-    /// up.
+    /// The start of the node's next contact, in milliseconds since the Unix epoch. Present only if the node
+    /// is in the `Dark` state and a contact is planned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dark_until_ms: Option<u64>,
     /// Whether this is the responding node.
@@ -75,7 +75,7 @@ pub struct NodeView {
     pub last_heard_ms: Option<u64>,
 }
 
-/// Whether a node accepts work.
+/// A node's scheduling status: whether it is open for new work, cordoned or drained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Service {

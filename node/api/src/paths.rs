@@ -52,7 +52,8 @@ pub enum Nat {
     None,
     /// All peers see the same translated address.
     Consistent,
-    /// The only peer sees a translated port. A second peer is needed to determine the kind of NAT.
+    /// The node has only one peer, which sees a translated port. A second peer is needed to determine the
+    /// kind of NAT.
     Undetermined,
     /// Each peer sees a different port.
     Symmetric,
@@ -66,11 +67,11 @@ pub enum Nat {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PeerPathView {
-    /// The peer.
+    /// The peer's node id.
     pub peer: NodeId,
     /// The peer's name.
     pub name: String,
-    /// The path.
+    /// The network path that the link to the peer uses.
     #[serde(flatten)]
     pub path: PathView,
 }
@@ -93,7 +94,7 @@ pub struct PathView {
     /// The number of hops, for a relayed path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hops: Option<u8>,
-    /// If there is no path: the name of the intermediate member that does not relay.
+    /// The name of the intermediate member that refuses to relay, if that is why there is no path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused_by: Option<String>,
     /// The machine-readable reason for using this path.
@@ -106,13 +107,13 @@ pub struct PathView {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum PathKind {
-    /// Over UDP.
+    /// Packets go directly to the peer over UDP.
     Direct,
-    /// Over TLS and WebSocket.
+    /// Packets go through a WebSocket tunnel over TLS and TCP.
     Tcp,
-    /// Through another member.
+    /// Packets are relayed through another member.
     Relayed,
-    /// There is no path.
+    /// There is no path to the peer.
     None,
     /// A kind that a later version added.
     #[serde(other)]
@@ -133,13 +134,13 @@ pub enum PathReason {
     NoDirectPath,
     /// The peer is alive, but the intermediate member does not relay.
     RelayRefused,
-    /// No path of the link responds.
+    /// The peer does not respond on any path of the link.
     Silent,
-    /// There is no link.
+    /// There is no link to the peer.
     NoLink,
-    /// The link is scheduled, and there is no contact now.
+    /// The peer is on scheduled links, and is currently between contacts.
     OutOfContact,
-    /// The peer is in another zone, and only gateways link zones.
+    /// The peer is in another zone, and only gateways have links to other zones.
     OtherZone,
     /// A reason that a later version added.
     #[serde(other)]
@@ -155,7 +156,7 @@ impl Paths {
 
 impl NetworkView {
     /// Returns a short description of the NAT and the observed addresses.
-    pub fn nat_text(&self) -> String {
+    pub fn describe_nat(&self) -> String {
         let seen = self.observed.first();
         match (self.nat, seen) {
             (Nat::Unknown, _) => "unknown until a peer reports this node's address".to_owned(),
@@ -176,7 +177,7 @@ impl NetworkView {
 }
 
 impl PathView {
-    /// Creates a path without an address or a relay.
+    /// Creates a path description with no peer address and no relay.
     pub fn new(kind: PathKind, reason: PathReason, why: &str) -> Self {
         Self {
             kind,
@@ -190,15 +191,15 @@ impl PathView {
         }
     }
 
-    /// Returns `direct`, `tcp`, `via NAME` or `none`.
-    pub fn summary(&self) -> String {
+    /// Formats the kind of path as `direct`, `tcp`, `via NAME` or `none`.
+    pub fn format_summary(&self) -> String {
         self.via_name.as_ref().map_or_else(|| self.kind.to_string(), |relay| format!("via {relay}"))
     }
 
-    /// Returns the summary, followed by the address and the reason.
-    pub fn text(&self) -> String {
+    /// Formats the kind of path, followed by the peer's address and the reason why the path is used.
+    pub fn format_details(&self) -> String {
         let address = self.address.map(|address| format!(" to {address}")).unwrap_or_default();
-        format!("{}{address} ({})", self.summary(), self.why)
+        format!("{}{address} ({})", self.format_summary(), self.why)
     }
 }
 

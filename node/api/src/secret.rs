@@ -19,7 +19,7 @@ pub struct SecretView {
     pub changed_ms: u64,
     /// The node on which the secret was set.
     pub set_on: String,
-    /// Whether the responding node has this version.
+    /// Whether the responding node stores the value of this version of the secret.
     pub here: bool,
     /// The workloads that reference the secret.
     pub used_by: Vec<WorkloadName>,
@@ -38,7 +38,7 @@ pub struct SecretCopies {
     pub wanted: u32,
     /// The names of the nodes that have a copy.
     pub nodes: Vec<String>,
-    /// The revoked key that causes the value to be withheld from workloads.
+    /// The revoked key, if a revocation causes the secret's value to be withheld from workloads.
     pub revoked: Option<PublicKey>,
 }
 
@@ -49,9 +49,9 @@ pub struct SecretCopies {
 pub struct SecretRisk {
     /// The secret's name.
     pub name: String,
-    /// Number of copies that would remain.
+    /// Number of copies of the secret that would remain on other nodes.
     pub other_copies: u32,
-    /// Whether the mesh will make another copy.
+    /// Whether the mesh will make another copy of the secret by itself, so that waiting removes the risk.
     pub waiting_helps: bool,
 }
 
@@ -59,10 +59,10 @@ pub struct SecretRisk {
 #[derive(Encode, Decode)]
 #[cbor(map)]
 pub struct SetSecret {
-    /// The signed record.
+    /// The secret's signed record.
     #[cbor(n(0), with = "minicbor::bytes")]
     pub record: Vec<u8>,
-    /// The salt and the value, whose hash is in the record.
+    /// A salt together with the secret's value. The signed record contains the hash of these bytes.
     #[cbor(n(1), with = "minicbor::bytes")]
     pub salted: Vec<u8>,
 }

@@ -19,7 +19,7 @@ pub struct Sky {
     pub orbits: Vec<OrbitView>,
     /// The current passes and those of the next few hours, in chronological order.
     pub passes: Vec<PassView>,
-    /// Number of nodes omitted because of size limits.
+    /// Number of nodes that are omitted from `sites` and `orbits` because of size limits.
     #[serde(default)]
     pub left_out: usize,
 }
@@ -27,17 +27,17 @@ pub struct Sky {
 impl Sky {
     /// Converts the positions and passes that the core computed for `now`.
     #[doc(hidden)]
-    pub fn of(now: Wall, sky::Sky { sites, orbits, passes, left_out }: sky::Sky) -> Self {
+    pub fn from_core(now: Wall, sky::Sky { sites, orbits, passes, left_out }: sky::Sky) -> Self {
         Self {
             at_ms: now.0,
-            sites: sites.into_iter().map(site_view).collect(),
-            orbits: orbits.into_iter().map(orbit_view).collect(),
-            passes: passes.into_iter().map(pass_view).collect(),
+            sites: sites.into_iter().map(to_site_view).collect(),
+            orbits: orbits.into_iter().map(to_orbit_view).collect(),
+            passes: passes.into_iter().map(to_pass_view).collect(),
             left_out,
         }
     }
 
-    /// Merges in the data reported by another zone.
+    /// Adds the sites, orbits and passes that another zone reported.
     pub fn add(&mut self, other: Sky) {
         self.sites.extend(other.sites);
         self.orbits.extend(other.orbits);
@@ -52,7 +52,7 @@ impl Sky {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct SiteView {
-    /// The node.
+    /// The id of the node at this site.
     pub node: NodeId,
     /// Latitude in degrees north.
     pub latitude: f64,
@@ -67,11 +67,11 @@ pub struct SiteView {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct OrbitView {
-    /// The node.
+    /// The id of the satellite's node.
     pub node: NodeId,
     /// The orbital period in milliseconds.
     pub period_ms: u64,
-    /// The time of the first point, in milliseconds since the Unix epoch.
+    /// The time of the first position in `points`, in milliseconds since the Unix epoch.
     pub begins_ms: u64,
     /// The time between consecutive points, in milliseconds.
     pub step_ms: u64,
@@ -85,7 +85,7 @@ pub struct OrbitView {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct PassView {
-    /// The node.
+    /// The id of the node that is reachable during the pass.
     pub node: NodeId,
     /// The ground station that can reach the node. `None` if any node can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -104,19 +104,19 @@ pub struct PassView {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct LinkView {
-    /// The two nodes.
+    /// The two nodes between which the round-trip time applies.
     pub between: (NodeId, NodeId),
     /// The round-trip time in microseconds.
     pub rtt_us: u64,
-    /// Whether the responding node measured the time. Otherwise it is an estimate.
+    /// Whether the responding node measured the round-trip time. If false, the time is an estimate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub measured: bool,
 }
 
 impl LinkView {
-    /// Converts a round-trip time from the core.
+    /// Converts a round-trip time reported by the core into its admin API form.
     #[doc(hidden)]
-    pub fn of(trip: RoundTrip) -> Self {
+    pub fn from_round_trip(trip: RoundTrip) -> Self {
         Self {
             between: trip.between,
             rtt_us: u64::try_from(trip.takes.as_micros()).unwrap_or(u64::MAX),
@@ -125,7 +125,7 @@ impl LinkView {
     }
 }
 
-fn site_view(site: sky::Site) -> SiteView {
+fn to_site_view(site: sky::Site) -> SiteView {
     SiteView {
         node: site.node,
         latitude: site.latitude_deg,
@@ -134,17 +134,17 @@ fn site_view(site: sky::Site) -> SiteView {
     }
 }
 
-fn orbit_view(orbit: sky::Orbit) -> OrbitView {
+fn to_orbit_view(orbit: sky::Orbit) -> OrbitView {
     OrbitView {
         node: orbit.node,
-        period_ms: millis(orbit.period),
+        period_ms: duration_to_millis(orbit.period),
         begins_ms: orbit.begins.0,
-        step_ms: millis(orbit.step),
+        step_ms: duration_to_millis(orbit.step),
         points: orbit.points.iter().map(|p| [p.x, p.y, p.z].map(|km| km.round() as i32)).collect(),
     }
 }
 
-fn pass_view(pass: sky::Pass) -> PassView {
+fn to_pass_view(pass: sky::Pass) -> PassView {
     PassView {
         node: pass.node,
         station: pass.station,
@@ -155,6 +155,6 @@ fn pass_view(pass: sky::Pass) -> PassView {
     }
 }
 
-fn millis(span: Duration) -> u64 {
+fn duration_to_millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }

@@ -35,18 +35,18 @@ pub struct StoreInfo {
 /// A page of keys in ascending order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyPage {
-    /// The keys. A page before the last may be empty.
+    /// The keys on this page. The list may be empty even if more pages follow.
     pub keys: Vec<KeyInfo>,
-    /// The `after` of the next page, if there is one.
+    /// The value to pass as the `after` query parameter to get the next page. `None` on the last page.
     pub next: Option<String>,
 }
 
 /// A key, or the name of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyInfo {
-    /// The key.
+    /// The key, or the name of the object.
     pub key: String,
-    /// The size of an object.
+    /// The size of the object in bytes. Absent for the keys of a key-value store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }

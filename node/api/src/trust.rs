@@ -1,18 +1,18 @@
-//! The effects of revoking a key.
+//! Admin API types that describe the effects of revoking a key.
 
 use orbweave_model::PublicKey;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The response of `GET /v1/keys/{key}`.
+/// A report on the effects of revoking a key: the response of `GET /v1/keys/{key}`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyReport {
-    /// Whether the key has no role, member or record that this node knows of.
+    /// Whether this node knows of no role, member or record that is associated with the key.
     pub is_unknown: bool,
     /// Whether the key is already revoked.
     pub is_revoked: bool,
-    /// The records that depend on the key, or that its revocation has stopped.
+    /// The records that revoking the key would invalidate, or has already invalidated.
     pub dependents: Vec<Dependent>,
     /// The nodes of this zone whose certificates depend on the key.
     pub certified_nodes: Vec<String>,
@@ -38,13 +38,14 @@ pub enum DependentKind {
     Cordon,
     /// The quota of a namespace.
     Quota,
-    /// A deleted workload. Without its record an older generation would return.
+    /// A deleted workload. If its deletion record were dropped, an older generation of the workload would
+    /// take effect again.
     DeletedWorkload,
     /// A deleted secret.
     DeletedSecret,
 }
 
-/// A record that depends on a key.
+/// A record that would become invalid if a given signing key were revoked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Dependent {
@@ -52,15 +53,15 @@ pub struct Dependent {
     pub kind: DependentKind,
     /// The record's human-readable name.
     pub name: String,
-    /// The record's key.
+    /// The key under which the record is stored (not a signing key).
     pub record_key: String,
     /// The record's timestamp, in milliseconds since the Unix epoch.
     pub signed_ms: u64,
     /// The record's body. Empty for workloads, because reading a specification requires full access.
     pub body: Vec<u8>,
-    /// Whether the record's signature depends on the key.
+    /// Whether revoking the key invalidates the record's own signature.
     pub as_author: bool,
-    /// Whether the workload's release depends on the key.
+    /// Whether revoking the key invalidates the workload's release.
     pub as_publisher: bool,
     /// Whether the workload is already stopped, or the secret already withheld.
     pub is_stopped: bool,

@@ -36,7 +36,7 @@ pub struct Status {
     pub mesh: MeshId,
     /// The name given to the mesh when it was created.
     pub mesh_name: String,
-    /// The version of the program.
+    /// The version of Orbweave that the node runs.
     pub version: String,
     /// The process id.
     pub pid: u32,
@@ -48,7 +48,7 @@ pub struct Status {
     pub members: MemberCounts,
     /// The addresses that the node listens on.
     pub ports: Ports,
-    /// The node's other settings.
+    /// The node's settings, apart from the addresses that it listens on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<NodeSettings>,
     /// Resident memory of the process, in bytes.
@@ -68,7 +68,7 @@ pub struct Status {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RouteConflict {
-    /// The host and the path.
+    /// The host and path of the contested route.
     pub route: String,
     /// The workloads, sorted by name. The first one serves the route.
     pub workloads: Vec<WorkloadName>,
@@ -84,11 +84,12 @@ impl From<orbweave_ingress::Conflict> for RouteConflict {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberCounts {
-    /// Members that are alive, including those that are dark as scheduled.
+    /// Number of members that are alive, including those on scheduled links that are out of contact as
+    /// planned.
     pub alive: u32,
-    /// Members that are suspected or overdue.
+    /// Number of members that are suspected, or that missed a planned contact.
     pub suspect: u32,
-    /// Members that are down.
+    /// Number of members that were declared down.
     pub down: u32,
 }
 
@@ -96,19 +97,19 @@ pub struct MemberCounts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Ports {
-    /// HTTP ingress (TCP).
+    /// The TCP address of the HTTP ingress.
     pub http: SocketAddr,
-    /// HTTPS ingress, if a TLS certificate is configured.
+    /// The address of the HTTPS ingress, if a TLS certificate is configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub https: Option<SocketAddr>,
-    /// Node-to-node traffic: quinn on UDP, libp2p on TCP.
+    /// The address for node-to-node traffic, which quinn uses over UDP and libp2p over TCP.
     pub mesh: SocketAddr,
-    /// The admin API on loopback, if enabled.
+    /// The loopback address of the admin API, if it is enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin: Option<SocketAddr>,
 }
 
-/// A node's settings, as given at this start or at an earlier one.
+/// A node's current settings, whether specified at this start or saved from an earlier start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeSettings {
@@ -160,14 +161,15 @@ pub struct WorkloadView {
     pub on_each_node: bool,
     /// Number of running replicas, as seen by the responding node.
     pub running: u32,
-    /// Whether the workload is deleted. The deletion is stored as a generation.
+    /// Whether the workload is deleted. A deletion is stored as a new generation of the workload.
     pub deleted: bool,
     /// The hash of the workload's component.
     pub component: Hash,
     /// The workload's ingress route.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route: Option<RouteView>,
-    /// Other workloads with the same host and path. The first by name serves the route.
+    /// Other workloads whose route has the same host and path. Of the conflicting workloads, the one whose
+    /// name sorts first serves the route.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rivals: Vec<WorkloadName>,
     /// The time at which this generation was submitted, in milliseconds since the Unix epoch.
@@ -181,7 +183,7 @@ pub struct WorkloadView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct QuotaView {
-    /// The namespace.
+    /// The namespace that the quota applies to.
     pub namespace: Namespace,
     /// The generation of the quota; 0 if the namespace has never had one.
     pub generation: u64,
@@ -199,10 +201,10 @@ pub struct QuotaView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RouteView {
-    /// The host name.
+    /// The host name that the route matches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
-    /// The path prefix.
+    /// The path prefix that the route matches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
     /// Whether a request is retried if its replica fails.
@@ -215,9 +217,9 @@ pub struct RouteView {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Describe {
-    /// The summary that `get` shows.
+    /// The workload's summary, as shown by `orbweave get`.
     pub workload: WorkloadView,
-    /// The required node labels.
+    /// The labels that a node must have to run the workload.
     pub requires: Selector,
     /// The resources that each replica needs.
     pub need: Resources,
@@ -259,7 +261,7 @@ pub struct Describe {
     pub events: Vec<Event>,
 }
 
-/// The leases of exclusive work.
+/// The lease duration and voters of a workload that runs as exclusive work.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExclusiveView {
@@ -267,14 +269,15 @@ pub struct ExclusiveView {
     pub voters: Vec<NodeId>,
     /// The lease duration in milliseconds.
     pub lease_ms: u64,
-    /// The previous voters during a change of voters, until a majority of the new ones grants leases.
+    /// The previous voters, while the voters are being changed. Empty once a majority of the new voters
+    /// grants leases.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub before: Vec<NodeId>,
 }
 
 impl ExclusiveView {
-    /// Creates the view from a specification. `is_change_complete` is whether its latest voters are already
-    /// granting leases.
+    /// Creates the view from a workload's exclusive-work settings. `is_change_complete` must be true if the
+    /// most recently chosen voters are already granting leases.
     pub fn of(exclusive: &Exclusive, is_change_complete: bool) -> Self {
         let before = if is_change_complete { Vec::new() } else { exclusive.voters.clone() };
         Self { voters: exclusive.lenders().to_vec(), lease_ms: exclusive.lease_ms, before }
@@ -287,7 +290,8 @@ impl ExclusiveView {
 pub struct StoresView {
     /// The nodes that hold the stores. A majority of them must respond.
     pub voters: Vec<NodeId>,
-    /// The previous voters during a change of voters, until a majority of the new ones holds the stores.
+    /// The previous voters, while the voters are being changed. Empty once a majority of the new voters holds
+    /// the stores.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub before: Vec<NodeId>,
     /// The number of keys, if the responding node is a voter.
@@ -304,11 +308,12 @@ pub struct StoresView {
 pub struct ReleaseView {
     /// The name for which the release was signed.
     pub name: String,
-    /// The version.
+    /// The release's human-readable version.
     pub version: String,
     /// The publisher's key.
     pub publisher: PublicKey,
-    /// The publisher's sequence number. A release with an older number is rejected.
+    /// The release's sequence number, set by the publisher. Nodes reject a release whose number is lower than
+    /// one that they have already admitted.
     pub sequence: u64,
     /// The size of the component in bytes.
     pub size: u64,
@@ -329,14 +334,14 @@ pub struct Verdict {
     /// The slot, if the verdict concerns a specific one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot: Option<u32>,
-    /// The node.
+    /// The node that the verdict concerns.
     pub node: NodeId,
     /// The node's name.
     #[serde(default)]
     pub node_name: String,
     /// Whether the node is eligible to hold a replica.
     pub eligible: bool,
-    /// The reason as text.
+    /// A human-readable explanation of why the node does or does not hold a replica.
     pub text: String,
 }
 
@@ -384,7 +389,7 @@ pub struct TicketRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TicketResponse {
-    /// The ticket. Possession of it is sufficient to join the mesh.
+    /// The ticket's text. Anyone who has it can join the mesh.
     pub ticket: String,
 }
 
@@ -402,7 +407,7 @@ pub struct BlobResponse {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CallRequest {
-    /// The workload.
+    /// The workload that exports the function.
     pub workload: WorkloadName,
     /// The function: `name`, `interface.name` or `package:ns/interface.name`.
     pub function: String,

@@ -53,10 +53,10 @@ pub struct ContainerView {
     /// The size limit in bytes, if the container is stored in the mesh.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<u64>,
-    /// The name of the directory, if the container is stored on the node.
+    /// The name of the directory, if the container is stored in a directory on the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folder: Option<String>,
-    /// The address of the bucket.
+    /// The address of the S3 bucket, if the container is stored in S3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3: Option<String>,
     /// The region of the bucket.
@@ -100,12 +100,12 @@ pub struct MigrationView {
 pub enum MigrationState {
     /// The node is not alive.
     Down,
-    /// The node did not respond, or has not received the migration.
+    /// The node did not respond, or has not yet learned of the migration.
     #[default]
     Unknown,
-    /// The node is testing the providers.
+    /// The node is testing whether it can use the providers involved in the migration.
     Checking,
-    /// The node can use the providers.
+    /// The node has confirmed that it can use the providers involved in the migration.
     Checked,
     /// The node is waiting for the other nodes.
     Gathering,
@@ -126,19 +126,19 @@ pub struct OutageView {
     /// The workload that uses the provider.
     #[n(0)]
     pub workload: WorkloadName,
-    /// `keyvalue.NAME` or `blobstore.NAME`.
+    /// The affected store or container, written as `keyvalue.NAME` or `blobstore.NAME`.
     #[n(1)]
     pub name: String,
     /// The provider's address.
     #[n(2)]
     pub provider: String,
-    /// The name of the node.
+    /// The name of the node that cannot reach the provider.
     #[n(3)]
     pub node: String,
     /// The time of the first failure, in milliseconds since the Unix epoch.
     #[n(4)]
     pub since_ms: u64,
-    /// The last error.
+    /// The most recent error from accessing the provider.
     #[n(5)]
     pub reason: String,
 }

@@ -6,26 +6,27 @@ use crate::client::{Client, ClientError};
 use http::StatusCode;
 use orbweave_core::durability;
 use orbweave_core::exclusive::Change;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{Namespace, NodeId, WorkloadName, wire};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The percentage of its limit at which a store counts as nearly full.
+/// The usage, as a percentage of a store's size limit, at which the store counts as nearly full.
 pub const NEARLY_FULL_PERCENT: u64 = 90;
 
 /// The voters of one workload and their data, as the responding node sees them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupView {
-    /// The workload, or the owner record of a shared store.
+    /// The name of the workload or, for a shared store, of the workload record that represents the store.
     pub workload: WorkloadName,
-    /// The name on the command line: the workload's, or `shared:NAME`.
+    /// The name that identifies the group on the command line: the workload's name, or `shared:NAME` for a
+    /// shared store.
     pub name: String,
     /// The workload's namespace.
     pub namespace: Namespace,
-    /// The kind of data.
+    /// The kind of data that the voters hold.
     pub kind: GroupKind,
     /// Whether the workload is deleted and its data kept. Never set for a shared store.
     pub deleted: bool,
@@ -50,11 +51,13 @@ pub struct GroupView {
     pub obstacle: Option<Obstacle>,
     /// The size of each store and container.
     pub stores: Vec<UsageView>,
-    /// Objects that are listed, but whose bytes no voter had at the last change.
+    /// Number of objects that are listed in a container, but whose contents no voter had at the last change
+    /// of voters.
     pub lost_objects: u64,
 }
 
-/// The id of a voter set. It is a string in JSON, because it needs 64 bits.
+/// The id of a voter set. It is serialised as a hexadecimal string, because a JSON number cannot reliably
+/// hold 64 bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(into = "String", try_from = "String")]
 pub struct VoterSet(pub Change);
@@ -71,7 +74,7 @@ impl TryFrom<String> for VoterSet {
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let number = u64::from_str_radix(&text, 16).ok();
         let change = number.and_then(|number| minicbor::decode(&wire::encode(&number)).ok());
-        change.map(Self).ok_or("not the id of a voter set")
+        change.map(Self).ok_or("invalid voter set id: expected a 64-bit hexadecimal number")
     }
 }
 
@@ -87,15 +90,15 @@ pub enum GroupKind {
     Exclusive,
 }
 
-/// The health of a group, from best to worst.
+/// The health of a group of voters, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Health {
-    /// The group has all its copies.
+    /// The group has the target number of copies of its data.
     Healthy,
     /// All voters are ready, but there are fewer than three.
     Unreplicated,
-    /// A voter is missing, and a quorum is ready.
+    /// A voter is missing, but a quorum of voters is still ready.
     Degraded,
     /// No quorum is ready, so operations fail.
     Unavailable,
@@ -112,11 +115,12 @@ impl fmt::Display for Health {
     }
 }
 
-/// One voter.
+/// The identity and state of one voter: a node that holds a copy of a store, or grants leases for exclusive
+/// work.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VoterView {
-    /// The node.
+    /// The voter's node id.
     pub id: NodeId,
     /// The node's name, or a prefix of its id.
     pub name: String,
@@ -130,13 +134,13 @@ pub struct VoterView {
     pub percent: Option<u8>,
     /// Whether the node is drained.
     pub drained: bool,
-    /// Whether the node runs a release that does not support automatic replacement.
+    /// Whether the node runs a version of Orbweave that does not support the automatic replacement of voters.
     pub too_old: bool,
 }
 
 impl VoterView {
     /// Formats the voter's state, such as `ready`, `copying 40 %` or `unreachable, drained`.
-    pub fn state_text(&self) -> String {
+    pub fn format_state(&self) -> String {
         let state = match self.state {
             VoterState::Ready => "ready".to_owned(),
             VoterState::Copying => format!("copying {} %", self.percent.unwrap_or(0)),
@@ -170,13 +174,13 @@ pub struct ChangeView {
     pub from: Vec<NodeId>,
     /// The new voters.
     pub to: Vec<VoterView>,
-    /// Whether the switch is decided. Until then, the previous voters serve requests.
+    /// Whether the switch to the new voters has been decided. Until then, the previous voters serve requests.
     pub decided: bool,
 }
 
 impl ChangeView {
     /// Returns the progress of the slowest new voter, in percent.
-    pub fn percent(&self) -> u8 {
+    pub fn progress_percent(&self) -> u8 {
         self.to.iter().filter_map(|voter| voter.percent).min().unwrap_or(100)
     }
 }
@@ -185,17 +189,17 @@ impl ChangeView {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Obstacle {
-    /// No other node can become a voter. Growing from one copy requires two spare nodes.
+    /// No other node can become a voter. A group with only one copy needs two spare nodes to grow.
     NoSpareNode,
     /// A voter is unreachable, and the delay before its replacement has not passed.
     WaitingForVoter,
     /// A voter is drained with its data kept in place.
     Maintenance,
-    /// Too many voters run a release without automatic replacement.
+    /// Too many voters run a version of Orbweave that does not support the automatic replacement of voters.
     VotersTooOld,
-    /// A majority of the voters is needed to choose new ones.
+    /// Too few voters are available: choosing new voters needs a majority of the current voters.
     NoQuorum,
-    /// The history of changes is at its limit.
+    /// The group's history of voter changes has reached its maximum length.
     HistoryFull,
     /// A reason that this version does not know.
     #[serde(other)]
@@ -208,9 +212,9 @@ impl fmt::Display for Obstacle {
             Self::NoSpareNode => "there is no spare node",
             Self::WaitingForVoter => "the automatic replacement is not due yet",
             Self::Maintenance => "a voter is drained with its data kept in place",
-            Self::VotersTooOld => "its voters run a release without automatic replacement",
+            Self::VotersTooOld => "the voters run a release without automatic replacement",
             Self::NoQuorum => "choosing new voters needs a majority of the current ones",
-            Self::HistoryFull => "its history of voter changes is full",
+            Self::HistoryFull => "the history of voter changes is full",
             Self::Unknown => "the node reports a reason that this version does not know",
         })
     }
@@ -247,23 +251,26 @@ impl UsageView {
 
 impl GroupView {
     /// Summarizes health and progress, as in `degraded, 2 of 3 copies, changing voters (40 %)`.
-    pub fn summary(&self) -> String {
-        let change = self.change.as_ref().map(|change| format!(", changing voters ({} %)", change.percent()));
+    pub fn format_summary(&self) -> String {
+        let change =
+            self.change.as_ref().map(|change| format!(", changing voters ({} %)", change.progress_percent()));
         format!("{}, {} of {} copies{}", self.health, self.copies, self.wanted, change.unwrap_or_default())
     }
 
-    /// Returns advice on removing an obstacle. The obstacle's `Display` output gives the reason.
-    pub fn advice(&self, obstacle: Obstacle) -> String {
-        advice::advice(self, obstacle)
+    /// Returns instructions for removing an obstacle to a change of voters. The instructions omit the reason,
+    /// which the obstacle's `Display` output gives.
+    pub fn advice_for_obstacle(&self, obstacle: Obstacle) -> String {
+        advice::advice_for_obstacle(self, obstacle)
     }
 
-    /// Fetches all groups. Returns an empty list if the node's release lacks this route.
+    /// Fetches all voter groups from a node. Returns an empty list if the node runs a version without this
+    /// route.
     pub async fn fetch_all(client: &Client) -> Result<Vec<Self>, ClientError> {
         Ok(none_if_not_found(client.get("/v1/stores").await)?.unwrap_or_default())
     }
 
-    /// Fetches a workload's group. Returns `None` if the workload has no voters, or the node's release lacks
-    /// this route.
+    /// Fetches a workload's voter group from a node. Returns `None` if the workload has no voters, or the
+    /// node runs a version without this route.
     pub async fn fetch(client: &Client, workload: &WorkloadName) -> Result<Option<Self>, ClientError> {
         none_if_not_found(client.get(&format!("/v1/stores/{workload}")).await)
     }
@@ -278,7 +285,7 @@ fn none_if_not_found<T>(response: Result<T, ClientError>) -> Result<Option<T>, C
 
 impl From<durability::GroupReport> for GroupView {
     fn from(report: durability::GroupReport) -> Self {
-        let is_shared = SharedName::from_owner(&report.workload).is_some();
+        let is_shared = SharedStoreName::from_owner(&report.workload).is_some();
         let voters = |voters: Vec<durability::VoterReport>| {
             let mut voters: Vec<VoterView> = voters.into_iter().map(VoterView::from).collect();
             voters.sort_by(|a, b| a.name.cmp(&b.name));
@@ -287,12 +294,12 @@ impl From<durability::GroupReport> for GroupView {
         let stores = report.stores.into_iter().map(|store| UsageView {
             name: store.name,
             container: store.is_container,
-            keys: store.keys,
+            keys: store.key_count,
             bytes: store.bytes,
             bytes_max: store.bytes_max,
         });
         Self {
-            name: SharedName::display_owner(&report.workload),
+            name: SharedStoreName::display_owner(&report.workload),
             workload: report.workload,
             namespace: report.namespace,
             kind: match report.kind {
@@ -302,24 +309,24 @@ impl From<durability::GroupReport> for GroupView {
             },
             deleted: report.is_deleted && !is_shared,
             users: Vec::new(),
-            set: VoterSet(report.set),
+            set: VoterSet(report.voter_set_id),
             voters: voters(report.voters),
-            copies: report.copies,
-            wanted: report.wanted,
+            copies: report.available_copies,
+            wanted: report.target_copies,
             health: match report.health {
-                durability::Health::Healthy => Health::Healthy,
-                durability::Health::Unreplicated => Health::Unreplicated,
-                durability::Health::Degraded => Health::Degraded,
-                durability::Health::Unavailable => Health::Unavailable,
+                durability::GroupHealth::Healthy => Health::Healthy,
+                durability::GroupHealth::Unreplicated => Health::Unreplicated,
+                durability::GroupHealth::Degraded => Health::Degraded,
+                durability::GroupHealth::Unavailable => Health::Unavailable,
             },
-            change: report.change.map(|change| ChangeView {
-                from: change.from,
-                to: voters(change.to),
+            change: report.voter_change.map(|change| ChangeView {
+                from: change.previous_voters,
+                to: voters(change.new_voters),
                 decided: change.is_decided,
             }),
             obstacle: report.obstacle.map(Obstacle::from),
             stores: stores.collect(),
-            lost_objects: report.lost_objects,
+            lost_objects: report.lost_object_count,
         }
     }
 }
@@ -332,20 +339,20 @@ impl From<durability::VoterReport> for VoterView {
             durability::VoterState::Unreachable => (VoterState::Unreachable, None),
             durability::VoterState::Revoked => (VoterState::Revoked, None),
         };
-        let (drained, too_old) = (voter.is_drained, voter.is_too_old);
+        let (drained, too_old) = (voter.is_drained, voter.runs_outdated_release);
         Self { id: voter.node, name: voter.name, zone: voter.zone, state, percent, drained, too_old }
     }
 }
 
-impl From<durability::Obstacle> for Obstacle {
-    fn from(obstacle: durability::Obstacle) -> Self {
+impl From<durability::VoterChangeObstacle> for Obstacle {
+    fn from(obstacle: durability::VoterChangeObstacle) -> Self {
         match obstacle {
-            durability::Obstacle::NoSpareNode => Self::NoSpareNode,
-            durability::Obstacle::WaitingForVoter => Self::WaitingForVoter,
-            durability::Obstacle::Maintenance => Self::Maintenance,
-            durability::Obstacle::VotersTooOld => Self::VotersTooOld,
-            durability::Obstacle::NoQuorum => Self::NoQuorum,
-            durability::Obstacle::HistoryFull => Self::HistoryFull,
+            durability::VoterChangeObstacle::NoSpareNode => Self::NoSpareNode,
+            durability::VoterChangeObstacle::WaitingForVoter => Self::WaitingForVoter,
+            durability::VoterChangeObstacle::Maintenance => Self::Maintenance,
+            durability::VoterChangeObstacle::VotersTooOld => Self::VotersTooOld,
+            durability::VoterChangeObstacle::NoQuorum => Self::NoQuorum,
+            durability::VoterChangeObstacle::HistoryFull => Self::HistoryFull,
         }
     }
 }

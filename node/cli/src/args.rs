@@ -38,7 +38,7 @@ use orbweave_failure::Failure;
 use orbweave_input::component::registry::PlainHttp;
 use orbweave_input::manifest::SchemaOf;
 use orbweave_input::manifest::quantity::Span;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{MeshId, WorkloadName};
 use orbweave_trust::Ticket;
 use std::net::SocketAddr;
@@ -86,7 +86,7 @@ pub struct GlobalArgs {
 }
 
 impl GlobalArgs {
-    /// A client for the selected node.
+    /// Creates an admin API client for the node that `--dir` or `--admin` selects.
     pub fn client(&self, dir: &StateDir) -> Result<Client, Failure> {
         let Some(address) = self.admin else { return Ok(Client::new(dir)) };
         let token = match std::env::var("ORBWEAVE_TOKEN") {
@@ -107,7 +107,7 @@ impl GlobalArgs {
     }
 }
 
-/// The subcommands.
+/// The subcommands of `orbweave`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Create a mesh, with its keys and its first node
@@ -203,7 +203,7 @@ pub enum Command {
     },
 }
 
-/// `init`
+/// Arguments of `orbweave init`.
 #[derive(Debug, Args)]
 pub struct InitArgs {
     /// Name of the mesh
@@ -220,7 +220,7 @@ pub struct InitArgs {
     pub output: OutputArg,
 }
 
-/// `up`
+/// Arguments of `orbweave up`.
 #[derive(Debug, Args)]
 pub struct UpArgs {
     /// Run in the background, and log to node.log in the state directory
@@ -237,7 +237,7 @@ pub struct UpArgs {
     pub node: NodeArgs,
 }
 
-/// `join`
+/// Arguments of `orbweave join`.
 #[derive(Debug, Args)]
 pub struct JoinArgs {
     /// Ticket, from `orbweave ticket create` on a member
@@ -255,14 +255,14 @@ pub struct JoinArgs {
     pub up: UpArgs,
 }
 
-/// `ticket`
+/// Subcommands of `orbweave ticket`.
 #[derive(Debug, Subcommand)]
 pub enum TicketCommand {
     /// Create a ticket; anyone who has it can join until it is used up or expires
     Create(TicketCreateArgs),
 }
 
-/// `ticket create`
+/// Arguments of `orbweave ticket create`.
 #[derive(Debug, Args)]
 pub struct TicketCreateArgs {
     /// Number of nodes that may join with it
@@ -276,7 +276,7 @@ pub struct TicketCreateArgs {
     pub output: OutputArg,
 }
 
-/// `sign`
+/// Arguments of `orbweave sign`.
 #[derive(Debug, Args)]
 pub struct SignArgs {
     /// Component's `.wasm` file, or its image in a registry: registry.example/team/app:1.2
@@ -316,13 +316,13 @@ pub struct RegistryArgs {
 }
 
 impl RegistryArgs {
-    /// The registries that use plain HTTP.
+    /// Returns the registries that are accessed over plain HTTP instead of HTTPS.
     pub fn plain(&self) -> PlainHttp {
         PlainHttp(self.plain_http.iter().map(|registry| registry.to_lowercase()).collect())
     }
 }
 
-/// `push`
+/// Arguments of `orbweave push`.
 #[derive(Debug, Args)]
 pub struct PushArgs {
     /// Component's `.wasm` file
@@ -350,11 +350,11 @@ fn parse_key_value(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// `delete`
+/// Arguments of `orbweave delete`.
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
     /// Workloads, applications, or shared stores (shared:NAME[.NAMESPACE], with --data)
-    #[arg(required_unless_present = "file", value_name = "NAME", value_parser = SharedName::parse_owner)]
+    #[arg(required_unless_present = "file", value_name = "NAME", value_parser = SharedStoreName::parse_owner)]
     pub names: Vec<WorkloadName>,
     /// Delete the workloads of this manifest
     #[arg(short, long, value_name = "FILE", conflicts_with = "names")]
@@ -375,7 +375,7 @@ pub struct ListArgs {
     pub output: OutputArg,
 }
 
-/// `ui`
+/// Arguments of `orbweave ui`.
 #[derive(Debug, Args)]
 pub struct UiArgs {
     /// Allow the dashboard to create tickets and call functions; by default it is read-only
@@ -389,7 +389,7 @@ pub struct UiArgs {
     pub output: OutputArg,
 }
 
-/// `ps`
+/// Arguments of `orbweave ps`.
 #[derive(Debug, Args)]
 pub struct PsArgs {
     /// List only the replicas of this workload or application
@@ -399,7 +399,7 @@ pub struct PsArgs {
     pub output: OutputArg,
 }
 
-/// `support-bundle`
+/// Arguments of `orbweave support-bundle`.
 #[derive(Debug, Args)]
 pub struct SupportBundleArgs {
     /// File to create; it must not exist [default: orbweave-support-TIME.txt]
@@ -421,7 +421,7 @@ pub struct OutputArg {
     pub format: Format,
 }
 
-/// `get`
+/// Arguments of `orbweave get`.
 #[derive(Debug, Args)]
 pub struct GetArgs {
     /// Show only this workload
@@ -434,7 +434,7 @@ pub struct GetArgs {
     pub output: OutputArg,
 }
 
-/// `describe`
+/// Arguments of `orbweave describe`.
 #[derive(Debug, Args)]
 pub struct DescribeArgs {
     /// A workload, or a node by name or ID prefix
@@ -447,7 +447,7 @@ pub struct DescribeArgs {
     pub output: OutputArg,
 }
 
-/// `call`
+/// Arguments of `orbweave call`.
 #[derive(Debug, Args)]
 pub struct CallArgs {
     /// Workload
@@ -465,7 +465,7 @@ pub struct CallArgs {
     pub output: OutputArg,
 }
 
-/// `logs`
+/// Arguments of `orbweave logs`.
 #[derive(Debug, Args)]
 pub struct LogsArgs {
     /// Show only this workload
@@ -502,7 +502,7 @@ pub enum GuestStream {
     Stderr,
 }
 
-/// `events`
+/// Arguments of `orbweave events`.
 #[derive(Debug, Args)]
 pub struct EventsArgs {
     /// Show only this workload

@@ -24,7 +24,8 @@ pub async fn upload_blob(client: &Client, bytes: Bytes) -> Result<Hash, Failure>
     Ok(hash)
 }
 
-/// Fetches the response of a route. Returns `None` if the node is too old to have the route.
+/// Sends a GET request to `path` and parses the JSON response. Returns `None` if the node is too old to have
+/// the route.
 pub async fn get_optional<T: serde::de::DeserializeOwned>(
     client: &Client,
     path: &str,

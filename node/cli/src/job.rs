@@ -6,9 +6,9 @@ pub(crate) mod submit;
 pub(crate) mod task_output;
 
 use crate::args::{JobCancelArgs, JobCommand, JobGetArgs, JobLogsArgs, ListArgs};
-use crate::client::interrupt::unless_interrupted;
-use crate::client::naming::job_not_found;
-use crate::output::{self, Format, Paint, cell, table};
+use crate::client::interrupt::run_until_interrupted;
+use crate::client::naming::job_not_found_error;
+use crate::output::{self, Format, TextColour, cell, format_table};
 use crate::signing;
 use http::StatusCode;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -22,13 +22,13 @@ use orbweave_model::{Backoff, Hlc, NodeId, Wall, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordKind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use task_output::print_all;
+use task_output::print_task_outputs;
 
 /// Initial and maximum interval between polls of a job's coordinators.
-const POLL_INTERVAL_RANGE: Backoff =
-    Backoff { initial: Duration::from_millis(50), max: Duration::from_secs(1) };
-/// Maximum time to keep waiting while a majority of the coordinators is unreachable.
-const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(30);
+const JOB_POLL_BACKOFF: Backoff = Backoff { initial: Duration::from_millis(50), max: Duration::from_secs(1) };
+/// Maximum time that the command keeps waiting for a job while a majority of the job's coordinators is
+/// unreachable.
+const COORDINATORS_UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Exit code for a job that did not succeed.
 const EXIT_JOB_FAILED: u8 = 1;
 
@@ -36,10 +36,10 @@ const EXIT_JOB_FAILED: u8 = 1;
 pub async fn run(client: &Client, dir: &StateDir, command: JobCommand) -> Result<(), Failure> {
     match command {
         JobCommand::Run(args) => submit::run(client, dir, *args).await,
-        JobCommand::Ls(args) => list(client, args).await,
-        JobCommand::Get(args) => get(client, args).await,
-        JobCommand::Logs(args) => logs(client, args).await,
-        JobCommand::Cancel(args) => cancel(client, dir, args).await,
+        JobCommand::Ls(args) => list_jobs(client, args).await,
+        JobCommand::Get(args) => show_job(client, args).await,
+        JobCommand::Logs(args) => print_job_output(client, args).await,
+        JobCommand::Cancel(args) => cancel_job(client, dir, args).await,
     }
 }
 
@@ -51,8 +51,8 @@ pub(crate) async fn wait_and_print(
 ) -> Result<(), Failure> {
     let job = wait_until_finished(client, name).await?;
     match format {
-        Format::Json => json::print(client, &job).await?,
-        Format::Text => print_all(client, &job, None).await?,
+        Format::Json => json::print_job_json(client, &job).await?,
+        Format::Text => print_task_outputs(client, &job, None).await?,
     }
     check_outcome(&job)
 }
@@ -82,7 +82,7 @@ pub(crate) async fn submit_ticket(
         return Err(Failure::new(format!(
             "the job's specification is {size} bytes, which exceeds the limit of {max}"
         ))
-        .fix("shorten its arguments and environment variables, or pass them as input"));
+        .fix("shorten the job's arguments and environment variables, or pass them as input"));
     }
     client.post_bytes("/v1/records", ticket.into()).await?;
     Ok(())
@@ -96,10 +96,10 @@ pub(crate) async fn wait_until_finished(client: &Client, name: &WorkloadName) ->
              {name}`"
         )
     };
-    unless_interrupted(watch(client, name), hint).await
+    run_until_interrupted(poll_until_finished(client, name), hint).await
 }
 
-async fn watch(client: &Client, name: &WorkloadName) -> Result<JobView, Failure> {
+async fn poll_until_finished(client: &Client, name: &WorkloadName) -> Result<JobView, Failure> {
     // The bar is drawn on standard error, and only if that is a terminal.
     let bar = ProgressBar::new(1);
     if let Ok(style) =
@@ -107,12 +107,12 @@ async fn watch(client: &Client, name: &WorkloadName) -> Result<JobView, Failure>
     {
         bar.set_style(style);
     }
-    let (mut interval, mut last_known, mut note) = (POLL_INTERVAL_RANGE.initial, Instant::now(), None);
+    let (mut interval, mut last_known, mut note) = (JOB_POLL_BACKOFF.initial, Instant::now(), None);
     loop {
         let found = match query_job(client, name).await {
             Ok(found) => found,
             // The node may be restarting, and the job continues without it.
-            Err(e) if e.is_away() && last_known.elapsed() <= UNREACHABLE_TIMEOUT => None,
+            Err(e) if e.is_away() && last_known.elapsed() <= COORDINATORS_UNREACHABLE_TIMEOUT => None,
             Err(e) => {
                 bar.finish_and_clear();
                 let hint = format!(
@@ -124,11 +124,11 @@ async fn watch(client: &Client, name: &WorkloadName) -> Result<JobView, Failure>
         };
         // The job may be temporarily unknown to all reachable nodes.
         let Some(job) = found else {
-            if last_known.elapsed() > UNREACHABLE_TIMEOUT {
+            if last_known.elapsed() > COORDINATORS_UNREACHABLE_TIMEOUT {
                 bar.finish_and_clear();
-                return Err(job_not_found(client, name).await);
+                return Err(job_not_found_error(client, name).await);
             }
-            tokio::time::sleep(POLL_INTERVAL_RANGE.max).await;
+            tokio::time::sleep(JOB_POLL_BACKOFF.max).await;
             continue;
         };
         bar.set_length(job.tasks.into());
@@ -142,7 +142,7 @@ async fn watch(client: &Client, name: &WorkloadName) -> Result<JobView, Failure>
         }
         if job.state != JobState::Indeterminate {
             last_known = Instant::now();
-        } else if last_known.elapsed() > UNREACHABLE_TIMEOUT {
+        } else if last_known.elapsed() > COORDINATORS_UNREACHABLE_TIMEOUT {
             bar.finish_and_clear();
             return Ok(job);
         }
@@ -151,11 +151,11 @@ async fn watch(client: &Client, name: &WorkloadName) -> Result<JobView, Failure>
             bar.suspend(|| output::note(&format!("waiting: {}", note.as_deref().unwrap_or_default())));
         }
         tokio::time::sleep(interval).await;
-        interval = POLL_INTERVAL_RANGE.next(interval);
+        interval = JOB_POLL_BACKOFF.next_delay(interval);
     }
 }
 
-pub(crate) async fn find(client: &Client, name: &WorkloadName) -> Result<Option<JobView>, Failure> {
+pub(crate) async fn find_job(client: &Client, name: &WorkloadName) -> Result<Option<JobView>, Failure> {
     Ok(query_job(client, name).await?)
 }
 
@@ -167,9 +167,9 @@ async fn query_job(client: &Client, name: &WorkloadName) -> Result<Option<JobVie
 }
 
 pub(crate) async fn fetch_job(client: &Client, name: &WorkloadName) -> Result<JobView, Failure> {
-    match find(client, name).await? {
+    match find_job(client, name).await? {
         Some(job) => Ok(job),
-        None => Err(job_not_found(client, name).await),
+        None => Err(job_not_found_error(client, name).await),
     }
 }
 
@@ -188,7 +188,7 @@ pub(crate) fn check_outcome(job: &JobView) -> Result<(), Failure> {
     Err(failure.code(EXIT_JOB_FAILED))
 }
 
-async fn list(client: &Client, args: ListArgs) -> Result<(), Failure> {
+async fn list_jobs(client: &Client, args: ListArgs) -> Result<(), Failure> {
     let mut jobs: Vec<JobView> = client.get("/v1/jobs").await?;
     jobs.sort_by_key(|job| std::cmp::Reverse(job.created_ms));
     match args.output.format {
@@ -205,26 +205,26 @@ fn format_job_table(jobs: &[JobView], now: u64) -> String {
     let row = |job: &JobView| {
         vec![
             cell(job.name.as_str(), None),
-            cell(format!("{:?}", job.state), Some(state_paint(job.state))),
+            cell(format!("{:?}", job.state), Some(job_state_colour(job.state))),
             cell(format!("{}/{}", job.tasks_ran, job.tasks), None),
-            cell(job.tasks_failed.to_string(), (job.tasks_failed > 0).then_some(Paint::Red)),
+            cell(job.tasks_failed.to_string(), (job.tasks_failed > 0).then_some(TextColour::Red)),
             cell(format!("{}/{}", job.answering, job.stewards.len()), None),
             cell(output::age(now.saturating_sub(job.created_ms)), None),
         ]
     };
-    table(&["NAME", "STATE", "RAN", "FAILED", "STEWARDS", "AGE"], jobs.iter().map(row).collect())
+    format_table(&["NAME", "STATE", "RAN", "FAILED", "STEWARDS", "AGE"], jobs.iter().map(row).collect())
 }
 
-fn state_paint(state: JobState) -> Paint {
+fn job_state_colour(state: JobState) -> TextColour {
     match state {
-        JobState::Succeeded => Paint::Green,
-        JobState::Running | JobState::Indeterminate => Paint::Yellow,
-        JobState::Failed => Paint::Red,
-        JobState::Cancelled => Paint::Dim,
+        JobState::Succeeded => TextColour::Green,
+        JobState::Running | JobState::Indeterminate => TextColour::Yellow,
+        JobState::Failed => TextColour::Red,
+        JobState::Cancelled => TextColour::Dim,
     }
 }
 
-async fn get(client: &Client, args: JobGetArgs) -> Result<(), Failure> {
+async fn show_job(client: &Client, args: JobGetArgs) -> Result<(), Failure> {
     let job = fetch_job(client, &args.name).await?;
     if args.output.format == Format::Json {
         return output::print_json(&job);
@@ -254,17 +254,17 @@ async fn get(client: &Client, args: JobGetArgs) -> Result<(), Failure> {
             cell(receipt.map_or("-".to_owned(), |receipt| output::age(receipt.took_ms)), None),
             cell(receipt.map_or("-".to_owned(), |receipt| receipt.failed.to_string()), None),
             cell(receipt.map_or("-".to_owned(), |receipt| output::bytes(receipt.bytes)), None),
-            cell(batch.why.clone().unwrap_or_default(), Some(Paint::Dim)),
+            cell(batch.why.clone().unwrap_or_default(), Some(TextColour::Dim)),
         ]
     };
     if job.ends.is_empty() {
         return Ok(());
     }
     let header = ["TASKS", "RAN ON", "TOOK", "FAILED", "OUTPUT", "NOTE"];
-    output::print(&format!("\n{}", table(&header, job.ends.iter().map(row).collect())))
+    output::print(&format!("\n{}", format_table(&header, job.ends.iter().map(row).collect())))
 }
 
-async fn logs(client: &Client, args: JobLogsArgs) -> Result<(), Failure> {
+async fn print_job_output(client: &Client, args: JobLogsArgs) -> Result<(), Failure> {
     let job = fetch_job(client, &args.name).await?;
     if let Some(task) = args.task.filter(|task| *task >= job.tasks) {
         return Err(Failure::new(format!(
@@ -274,8 +274,8 @@ async fn logs(client: &Client, args: JobLogsArgs) -> Result<(), Failure> {
         )));
     }
     match args.output.format {
-        Format::Json => json::print_lines(client, &job, args.task).await?,
-        Format::Text => print_all(client, &job, args.task).await?,
+        Format::Json => json::print_task_json_lines(client, &job, args.task).await?,
+        Format::Text => print_task_outputs(client, &job, args.task).await?,
     }
     // Fail on incomplete output, so that a file it was redirected to can be trusted to be complete.
     let mut ran = job.ends.iter().filter(|batch| batch.receipt.is_some());
@@ -307,7 +307,9 @@ pub(crate) fn require_coordinator_quorum(job: &JobView, nodes: &[NodeView]) -> R
     Err(Failure::new(format!(
         "a majority of the coordinators of {name} is required, but {names} cannot be reached"
     ))
-    .fix(format!("wait until they are back: `orbweave job get {name}` shows how many respond")))
+    .fix(format!(
+        "wait until the coordinators are reachable again: `orbweave job get {name}` shows how many respond"
+    )))
 }
 
 /// Returns the names of the given coordinators that are down or have left.
@@ -318,8 +320,8 @@ pub(crate) fn unreachable_coordinators(coordinators: &[NodeId], nodes: &[NodeVie
     nodes.iter().filter(is_unreachable).map(|node| node.name.clone()).collect()
 }
 
-async fn cancel(client: &Client, dir: &StateDir, args: JobCancelArgs) -> Result<(), Failure> {
-    let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
+async fn cancel_job(client: &Client, dir: &StateDir, args: JobCancelArgs) -> Result<(), Failure> {
+    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let (name, status) = (&args.name, client.get::<Status>("/v1/status").await?);
     let job = fetch_job(client, name).await?;
     if job.tasks_over == job.tasks {
@@ -333,7 +335,7 @@ async fn cancel(client: &Client, dir: &StateDir, args: JobCancelArgs) -> Result<
             "{name} was signed by another operator, {}",
             ticket.id().author.short()
         ))
-        .fix("pass the key that signed it with --operator-key FILE"));
+        .fix("pass the key that signed the job with --operator-key FILE"));
     }
     let spec = JobSpec { cancelled: true, ..JobSpec::clone(&spec) };
     submit_ticket(client, &operator, &status, name, (&spec, &options)).await?;

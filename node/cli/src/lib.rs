@@ -28,7 +28,7 @@ pub use orbweave_input::component::interfaces;
 pub use workload::changes;
 
 use admin::{cordon, quota, ticket, trust};
-use args::line::{self, Action, AddedCommand, Line};
+use args::line::{self, AddedCommand, CommandLine, ParsedSubcommand};
 use args::parse;
 use inspect::{describe, doctor, list, messages, status, support, ui, why, zones};
 use logs::follow;
@@ -48,13 +48,13 @@ pub fn run() -> ExitCode {
     let line = parse::parse_args(&argv).unwrap_or_else(|error| error.exit());
     match execute(line) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure::report(&failure),
+        Err(failure) => failure::report_failure(&failure),
     }
 }
 
-fn execute(line: Line) -> Result<(), Failure> {
-    let runtime = match &line.action {
-        Action::Released(command, _)
+fn execute(line: CommandLine) -> Result<(), Failure> {
+    let runtime = match &line.subcommand {
+        ParsedSubcommand::Released(command, _)
             if matches!(**command, Command::Up(_) | Command::Join(_) | Command::Demo(_)) =>
         {
             tokio::runtime::Builder::new_multi_thread()
@@ -70,7 +70,7 @@ fn execute(line: Line) -> Result<(), Failure> {
     result
 }
 
-fn state_dir(global: &args::GlobalArgs) -> Result<StateDir, Failure> {
+fn resolve_state_dir(global: &args::GlobalArgs) -> Result<StateDir, Failure> {
     let dir = StateDir::locate(global.dir.clone())?;
     let default_dir = std::env::var_os("ORBWEAVE_DIR").map(PathBuf::from);
     if global.dir.is_some() && global.dir != default_dir {
@@ -79,11 +79,11 @@ fn state_dir(global: &args::GlobalArgs) -> Result<StateDir, Failure> {
     Ok(dir)
 }
 
-async fn dispatch(Line { global, action }: Line) -> Result<(), Failure> {
+async fn dispatch(CommandLine { global, subcommand: action }: CommandLine) -> Result<(), Failure> {
     let (command, flags) = match action {
-        Action::Released(command, flags) => (*command, flags),
-        Action::Added(AddedCommand::Store(command)) => {
-            let dir = state_dir(&global)?;
+        ParsedSubcommand::Released(command, flags) => (*command, flags),
+        ParsedSubcommand::Added(AddedCommand::Store(command)) => {
+            let dir = resolve_state_dir(&global)?;
             return store::run(&global.client(&dir)?, &dir, command).await;
         }
     };
@@ -91,47 +91,47 @@ async fn dispatch(Line { global, action }: Line) -> Result<(), Failure> {
         Command::Schema { kind } => return output::print(&orbweave_input::manifest::schema_text(kind)),
         Command::Completion { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut line::command(), "orbweave", &mut script);
+            clap_complete::generate(shell, &mut line::build_command(), "orbweave", &mut script);
             return output::print_bytes(&script);
         }
         Command::Demo(args) => return demo::run(args).await.map_err(Failure::new),
         _ => {}
     }
-    let dir = state_dir(&global)?;
+    let dir = resolve_state_dir(&global)?;
     let client = || -> Result<Client, Failure> { global.client(&dir) };
     match command {
         Command::Init(args) => init::run(&dir, args),
-        Command::Up(args) if args.detach => daemon::run(&dir, &args, &flags.node).await,
-        Command::Up(args) => up::foreground_with(dir, args, &flags.node).await,
-        Command::Join(args) => join::run(dir, args, &flags.node).await,
+        Command::Up(args) if args.detach => daemon::run(&dir, &args, &flags.node_flags).await,
+        Command::Up(args) => up::run_foreground_with_flags(dir, args, &flags.node_flags).await,
+        Command::Join(args) => join::run(dir, args, &flags.node_flags).await,
         Command::Ticket(args) => ticket::run(&client()?, args).await,
         Command::Deploy(args) => deploy::run(&client()?, &dir, args).await,
         Command::Sign(args) => signing::run(&dir, args).await,
         Command::Push(args) => push::run(args).await,
         Command::Delete(args) => deploy::delete(&client()?, &dir, args).await,
-        Command::Ps(args) => list::ps(&client()?, args).await,
-        Command::Get(args) => list::get(&client()?, args).await,
-        Command::Nodes(args) => list::nodes(&client()?, args).await,
+        Command::Ps(args) => list::list_replicas(&client()?, args).await,
+        Command::Get(args) => list::list_workloads(&client()?, args).await,
+        Command::Nodes(args) => list::list_nodes(&client()?, args).await,
         Command::Zones(args) => zones::run(&client()?, args).await,
         Command::Messages(args) => messages::run(&client()?, args).await,
         Command::Describe(args) => describe::run(&client()?, args).await,
         Command::Why(args) => why::run(&client()?, args).await,
         Command::Plan(args) => plan::run(&client()?, &dir, args).await,
         Command::Scale(args) => scale::run(&client()?, &dir, args).await,
-        Command::Voters(args) => voters::run(&client()?, &dir, args, flags.read()?).await,
+        Command::Voters(args) => voters::run(&client()?, &dir, args, flags.parse()?).await,
         Command::Rollout(command) => rollout::run(&client()?, &dir, command).await,
         Command::Quota(command) => quota::run(&client()?, &dir, command).await,
         Command::Secret(command) => secret::run(&client()?, &dir, command).await,
         Command::Provider(command) => provider::run(&client()?, &dir, command).await,
         Command::Job(command) => job::run(&client()?, &dir, command).await,
         Command::Cordon(args) => cordon::cordon(&client()?, &dir, args).await,
-        Command::Drain(args) => cordon::drain(&client()?, &dir, args, flags.read()?).await,
+        Command::Drain(args) => cordon::drain(&client()?, &dir, args, flags.parse()?).await,
         Command::Uncordon(args) => cordon::uncordon(&client()?, &dir, args).await,
-        Command::Revoke(args) => trust::revoke(&client()?, &dir, args, flags.read()?).await,
+        Command::Revoke(args) => trust::revoke(&client()?, &dir, args, flags.parse()?).await,
         Command::Grant(args) => trust::grant(&client()?, &dir, args).await,
         Command::Call(args) => call::run(&client()?, args).await,
-        Command::Logs(args) => follow::logs(&client()?, args).await,
-        Command::Events(args) => follow::events(&client()?, args).await,
+        Command::Logs(args) => follow::print_logs(&client()?, args).await,
+        Command::Events(args) => follow::run_events_command(&client()?, args).await,
         Command::Ui(args) => ui::run(&client()?, global.admin, args).await,
         Command::Status(args) => status::run(&client()?, args).await,
         Command::Doctor(args) => doctor::run(&client()?, &dir, global.admin.is_none(), args).await,

@@ -55,21 +55,21 @@ pub fn print_json_line(value: &impl Serialize) -> Result<(), Failure> {
 
 /// Prints a warning to standard error.
 pub fn warn(text: &str) {
-    note(&format!("{} {text}", paint(colour_on_stderr(), Paint::Yellow, "warning:")));
+    note(&format!("{} {text}", colourise(colour_on_stderr(), TextColour::Yellow, "warning:")));
 }
 
 /// The colours used in terminal output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Paint {
-    /// Succeeded, alive or running.
+pub enum TextColour {
+    /// The colour for a state that is good: succeeded, alive or running.
     Green,
-    /// In progress or uncertain.
+    /// The colour for a state that is in progress or uncertain.
     Yellow,
-    /// Failed or down.
+    /// The colour for a state that is bad: failed or down.
     Red,
-    /// A suggested action.
+    /// The colour for a suggested action.
     Cyan,
-    /// Secondary information.
+    /// Dimmed text, for secondary information.
     Dim,
 }
 
@@ -78,72 +78,72 @@ fn colours_enabled() -> bool {
     !refused && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
-/// Whether to use colour on standard output.
+/// Returns whether to use colour on standard output.
 pub fn colour_on_stdout() -> bool {
     io::stdout().is_terminal() && colours_enabled()
 }
 
-/// Whether to use colour on standard error.
+/// Returns whether to use colour on standard error.
 pub fn colour_on_stderr() -> bool {
     io::stderr().is_terminal() && colours_enabled()
 }
 
 /// Returns the text in the colour `paint`, or unchanged if `colour` is false.
-pub fn paint(colour: bool, paint: Paint, text: &str) -> String {
+pub fn colourise(colour: bool, paint: TextColour, text: &str) -> String {
     match paint {
         _ if !colour => text.to_owned(),
-        Paint::Green => text.green().to_string(),
-        Paint::Yellow => text.yellow().to_string(),
-        Paint::Red => text.red().to_string(),
-        Paint::Cyan => text.cyan().to_string(),
-        Paint::Dim => text.dimmed().to_string(),
+        TextColour::Green => text.green().to_string(),
+        TextColour::Yellow => text.yellow().to_string(),
+        TextColour::Red => text.red().to_string(),
+        TextColour::Cyan => text.cyan().to_string(),
+        TextColour::Dim => text.dimmed().to_string(),
     }
 }
 
-/// The colour of a replica's phase.
-pub fn phase_paint(phase: Phase) -> Paint {
+/// Returns the colour in which a replica's phase is displayed.
+pub fn phase_colour(phase: Phase) -> TextColour {
     match phase {
-        Phase::Running => Paint::Green,
-        Phase::Failed => Paint::Red,
-        Phase::Draining | Phase::Elsewhere => Paint::Dim,
-        _ => Paint::Yellow,
+        Phase::Running => TextColour::Green,
+        Phase::Failed => TextColour::Red,
+        Phase::Draining | Phase::Elsewhere => TextColour::Dim,
+        _ => TextColour::Yellow,
     }
 }
 
-/// The colour of a member's state.
-pub fn state_paint(state: NodeState) -> Paint {
+/// Returns the colour in which a member's state is displayed.
+pub fn node_state_colour(state: NodeState) -> TextColour {
     match state {
-        NodeState::Alive => Paint::Green,
-        NodeState::Suspect | NodeState::Overdue => Paint::Yellow,
-        NodeState::Down => Paint::Red,
-        NodeState::Dark | NodeState::Left => Paint::Dim,
+        NodeState::Alive => TextColour::Green,
+        NodeState::Suspect | NodeState::Overdue => TextColour::Yellow,
+        NodeState::Down => TextColour::Red,
+        NodeState::Dark | NodeState::Left => TextColour::Dim,
     }
 }
 
-/// The colour of a zone's state.
-pub fn zone_paint(state: ZoneState) -> Paint {
+/// Returns the colour in which a zone's state is displayed.
+pub fn zone_state_colour(state: ZoneState) -> TextColour {
     match state {
-        ZoneState::Alive => Paint::Green,
-        ZoneState::Split => Paint::Yellow,
-        ZoneState::Lost => Paint::Red,
+        ZoneState::Alive => TextColour::Green,
+        ZoneState::Split => TextColour::Yellow,
+        ZoneState::Lost => TextColour::Red,
     }
 }
 
 /// Creates a table cell. The colour applies only if standard output uses colour.
-pub fn cell(text: impl Into<String>, paint: Option<Paint>) -> Cell {
+pub fn cell(text: impl Into<String>, paint: Option<TextColour>) -> Cell {
     let cell = Cell::new(text.into());
     match paint.filter(|_| colour_on_stdout()) {
         None => cell,
-        Some(Paint::Green) => cell.fg(Color::Green),
-        Some(Paint::Yellow) => cell.fg(Color::Yellow),
-        Some(Paint::Red) => cell.fg(Color::Red),
-        Some(Paint::Cyan) => cell.fg(Color::Cyan),
-        Some(Paint::Dim) => cell.fg(Color::DarkGrey),
+        Some(TextColour::Green) => cell.fg(Color::Green),
+        Some(TextColour::Yellow) => cell.fg(Color::Yellow),
+        Some(TextColour::Red) => cell.fg(Color::Red),
+        Some(TextColour::Cyan) => cell.fg(Color::Cyan),
+        Some(TextColour::Dim) => cell.fg(Color::DarkGrey),
     }
 }
 
 /// Formats a borderless table whose columns fit their contents.
-pub fn table(header: &[&str], rows: Vec<Vec<Cell>>) -> String {
+pub fn format_table(header: &[&str], rows: Vec<Vec<Cell>>) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING).set_header(header.iter().copied().map(Cell::new).collect::<Vec<_>>());
     if colour_on_stdout() {
@@ -177,25 +177,26 @@ pub fn spinner() -> ProgressBar {
     bar
 }
 
-/// Returns whether a finding makes `doctor` exit with 1. A mesh too small for three copies is a valid setup.
-pub fn is_failure(finding: &Finding) -> bool {
-    finding.is_wrong() && finding.code != stores::SINGLE_COPY
+/// Returns whether a finding makes `doctor` exit with 1. All warnings and errors do, except the warning that
+/// data has a single copy, because a mesh that is too small for three copies is a valid setup.
+pub fn is_failing_finding(finding: &Finding) -> bool {
+    finding.is_wrong() && finding.code != stores::SINGLE_COPY_CODE
 }
 
 /// Formats a host message about a guest, which may have several lines, such as a backtrace. Continuation
 /// lines are indented so that they cannot be mistaken for separate entries.
 pub fn format_host_text(text: &str) -> String {
-    text.lines().map(printable).collect::<Vec<_>>().join("\n    ")
+    text.lines().map(sanitise_for_terminal).collect::<Vec<_>>().join("\n    ")
 }
 
 /// Replaces control characters other than tabs, so that text from guests and peers cannot control the
 /// terminal.
-pub fn printable(text: &str) -> String {
+pub fn sanitise_for_terminal(text: &str) -> String {
     text.chars().map(|c| if c.is_control() && c != '\t' { '\u{fffd}' } else { c }).collect()
 }
 
 /// Returns `name`, or `fallback` if it is empty.
-pub fn name_or(name: &str, fallback: &str) -> String {
+pub fn name_or_fallback(name: &str, fallback: &str) -> String {
     if name.is_empty() { fallback.to_owned() } else { name.to_owned() }
 }
 
@@ -205,7 +206,7 @@ mod tests {
 
     #[test]
     fn a_table_has_no_lines_and_no_space_at_the_ends() {
-        let rows = vec![vec![cell("hello", None), cell("1", Some(Paint::Green))]];
-        assert_eq!(table(&["NAME", "N"], rows), "NAME   N\nhello  1\n");
+        let rows = vec![vec![cell("hello", None), cell("1", Some(TextColour::Green))]];
+        assert_eq!(format_table(&["NAME", "N"], rows), "NAME   N\nhello  1\n");
     }
 }

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Amount by which a release is backdated, to tolerate nodes whose clocks are behind the publisher's.
-const BACKDATE: Duration = Duration::from_secs(10 * 60);
+const RELEASE_BACKDATE: Duration = Duration::from_secs(10 * 60);
 /// Validity period of a release that `deploy` signs.
-pub const DEPLOY_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
+pub const DEPLOY_RELEASE_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Signs a release and writes it to a file.
 pub async fn run(dir: &StateDir, args: SignArgs) -> Result<(), Failure> {
@@ -24,8 +24,8 @@ pub async fn run(dir: &StateDir, args: SignArgs) -> Result<(), Failure> {
     let read = Component::read(&component, &registries.plain()).await?.with_files(&files, Path::new(""))?;
     read.tell();
     let bytes = read.bytes;
-    let key = publisher_key(dir, key.as_deref())?;
-    let release = sign(&key, &bytes, name.as_str(), &version, expires.0, mesh, &component)?;
+    let key = load_publisher_key(dir, key.as_deref())?;
+    let release = sign_release(&key, &bytes, name.as_str(), &version, expires.0, mesh, &component)?;
     dir.write(&std::path::absolute(&out).map_err(Failure::new)?, &release)?;
     output::note(&format!(
         "Signed {name} {version} ({}) with the publisher key {}: {}",
@@ -37,26 +37,32 @@ pub async fn run(dir: &StateDir, args: SignArgs) -> Result<(), Failure> {
 }
 
 /// Loads the publisher key from the given file, or from the state directory.
-pub fn publisher_key(dir: &StateDir, given: Option<&Path>) -> Result<SecretKey, Failure> {
-    principal_key(dir, given, KeyFile::Publisher, "publisher key, which signs releases", "--key FILE")
+pub fn load_publisher_key(dir: &StateDir, given: Option<&Path>) -> Result<SecretKey, Failure> {
+    load_signing_key(dir, given, KeyFile::Publisher, "publisher key, which signs releases", "--key FILE")
 }
 
 /// Loads the operator key from the given file, or from the state directory.
-pub fn operator_key(dir: &StateDir, given: Option<&Path>) -> Result<SecretKey, Failure> {
-    principal_key(dir, given, KeyFile::Operator, "operator key, which signs workloads", "--operator-key FILE")
+pub fn load_operator_key(dir: &StateDir, given: Option<&Path>) -> Result<SecretKey, Failure> {
+    load_signing_key(
+        dir,
+        given,
+        KeyFile::Operator,
+        "operator key, which signs workloads",
+        "--operator-key FILE",
+    )
 }
 
 /// Loads the admission key from the given file, or from the state directory.
-pub fn admission_key(dir: &StateDir, given: Option<&Path>) -> Result<SecretKey, Failure> {
+pub fn load_admission_key(dir: &StateDir, given: Option<&Path>) -> Result<SecretKey, Failure> {
     let description = "admission key, which admits nodes and sets quotas";
-    principal_key(dir, given, KeyFile::Admission, description, "--admission-key FILE")
+    load_signing_key(dir, given, KeyFile::Admission, description, "--admission-key FILE")
 }
 
 /// Loads the root keys from the given files, or from the state directory.
-pub fn root_keys(dir: &StateDir, given: &[PathBuf]) -> Result<Vec<SecretKey>, Failure> {
+pub fn load_root_keys(dir: &StateDir, given: &[PathBuf]) -> Result<Vec<SecretKey>, Failure> {
     let read = |given| {
         let description = "root key, which signs delegations and revocations";
-        principal_key(dir, given, KeyFile::Root, description, "--root-key FILE")
+        load_signing_key(dir, given, KeyFile::Root, description, "--root-key FILE")
     };
     if given.is_empty() {
         return Ok(vec![read(None)?]);
@@ -64,7 +70,7 @@ pub fn root_keys(dir: &StateDir, given: &[PathBuf]) -> Result<Vec<SecretKey>, Fa
     given.iter().map(|file| read(Some(file))).collect()
 }
 
-fn principal_key(
+fn load_signing_key(
     dir: &StateDir,
     given: Option<&Path>,
     key: KeyFile,
@@ -83,7 +89,7 @@ fn principal_key(
 }
 
 /// Builds and signs the release of a component.
-pub fn sign(
+pub fn sign_release(
     key: &SecretKey,
     bytes: &[u8],
     name: &str,
@@ -103,7 +109,7 @@ pub fn sign(
         imports: interfaces.imports,
         exports: interfaces.exports,
         publisher: key.public(),
-        not_before: now - BACKDATE,
+        not_before: now - RELEASE_BACKDATE,
         expires: now + validity,
         // The timestamp increases from release to release without a stored counter.
         sequence: now.0,

@@ -1,4 +1,4 @@
-use crate::args::line::{self, Action, Flags, Line};
+use crate::args::line::{self, AddedFlags, CommandLine, ParsedSubcommand};
 use crate::args::{Cli, Command, JobCommand, NodeArgs, NodeFlags, TicketCommand, UpArgs, ZoneArg};
 use crate::node::settings::Settings;
 use clap::CommandFactory;
@@ -8,13 +8,13 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-fn try_parse(line: &str) -> Result<Line, clap::Error> {
-    Line::from_matches(&line::command().try_get_matches_from(line.split(' '))?)
+fn try_parse(line: &str) -> Result<CommandLine, clap::Error> {
+    CommandLine::from_matches(&line::build_command().try_get_matches_from(line.split(' '))?)
 }
 
-fn parse_released(line: &str) -> (Command, Flags) {
-    match try_parse(line).unwrap_or_else(|e| panic!("{line}: {e}")).action {
-        Action::Released(command, flags) => (*command, flags),
+fn parse_released(line: &str) -> (Command, AddedFlags) {
+    match try_parse(line).unwrap_or_else(|e| panic!("{line}: {e}")).subcommand {
+        ParsedSubcommand::Released(command, flags) => (*command, flags),
         other => panic!("{other:?}"),
     }
 }
@@ -29,7 +29,7 @@ fn parse_error(line: &str) -> String {
 
 fn up_with_flags(line: &str) -> (UpArgs, NodeFlags) {
     match parse_released(line) {
-        (Command::Up(args), flags) => (args, *flags.node),
+        (Command::Up(args), flags) => (args, *flags.node_flags),
         other => panic!("{other:?}"),
     }
 }
@@ -46,12 +46,12 @@ fn apply_flags(before: Settings, line: &str) -> Settings {
 #[test]
 fn the_clap_definition_is_consistent() {
     Cli::command().debug_assert();
-    line::command().debug_assert();
+    line::build_command().debug_assert();
 }
 
 #[test]
 fn added_subcommands_and_flags_have_help_and_suggestions() {
-    let (released, whole) = (Cli::command(), line::command());
+    let (released, whole) = (Cli::command(), line::build_command());
     assert_eq!(whole.get_about(), released.get_about());
     for command in released.get_subcommands() {
         assert_eq!(whole.find_subcommand(command.get_name()).unwrap().get_about(), command.get_about());

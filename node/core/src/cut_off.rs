@@ -12,18 +12,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Node {
-    /// Returns whether this node has been cut off for longer than the workload's `stopAfter`, and so must
-    /// neither place nor run it.
-    pub(crate) fn is_cut_off_from(&self, name: &WorkloadName) -> bool {
-        let after = self.catalogue.contracts().get(name).and_then(|contract| contract.stop_after());
-        let is_cut_off = |after| self.partition.is_cut_off(name, after, self.ctx.now.mono);
+    /// Returns whether this node has been cut off from the majority of its zone for longer than the
+    /// workload's `stopAfter`, and so must neither place nor run the workload.
+    pub(crate) fn is_cut_off_too_long_for(&self, name: &WorkloadName) -> bool {
+        let after = self.catalogue.partition_contracts().get(name).and_then(|contract| contract.stop_after());
+        let is_cut_off = |after| self.partition_detector.is_cut_off(name, after, self.ctx.now.mono);
         after.is_some_and(is_cut_off) && !plant::on(Plant::StopAfterIgnored)
     }
 
     /// Checks whether this node can reach a majority of its zone, and schedules the affected workloads for
     /// evaluation.
     pub(crate) fn check_zone_majority(&mut self) {
-        let contracts = self.catalogue.contracts().iter();
+        let contracts = self.catalogue.partition_contracts().iter();
         let stop_afters: Vec<(WorkloadName, Duration)> =
             contracts.filter_map(|(name, contract)| Some((name.clone(), contract.stop_after()?))).collect();
         let sees_majority = !stop_afters.is_empty()
@@ -32,8 +32,8 @@ impl Node {
             } else {
                 self.sees_zone_majority()
             };
-        let changed = self.partition.update_majority(self.ctx.now.mono, sees_majority, &stop_afters);
-        self.queue.enqueue_each(changed);
+        let changed = self.partition_detector.update_majority(self.ctx.now.mono, sees_majority, &stop_afters);
+        self.reconcile_queue.enqueue_each(changed);
     }
 
     /// Prevents the records of absent members from expiring while this node cannot reach a majority of its
@@ -42,9 +42,9 @@ impl Node {
         // Messages that arrived while this process was paused are older than they appear.
         let has_seen_peer_since =
             |from| self.membership.alive().any(|node| self.membership.heard_at(node) >= Some(from));
-        let is_back = self.partition.rejoin_threshold().is_some_and(has_seen_peer_since);
+        let is_back = self.partition_detector.earliest_rejoin_time().is_some_and(has_seen_peer_since);
         let is_scheduled = self.is_on_scheduled_links();
-        self.partition.update_record_retention(self.ctx.now.mono, is_back, is_scheduled);
+        self.partition_detector.update_record_retention(self.ctx.now.mono, is_back, is_scheduled);
     }
 
     /// Returns whether more than half of this zone's nodes are alive, ignoring nodes that are on scheduled

@@ -19,8 +19,8 @@ impl SignatureCheck for AcceptAllVerifier {
 
 impl Opener for AcceptAllVerifier {}
 
-/// Disables signature verification if that defect is injected. Returns the original verifier, for the caller
-/// to restore.
+/// Replaces `check` with a verifier that accepts every signature if the `SignatureUnchecked` defect is
+/// injected. Returns the original verifier, for the caller to restore.
 pub(crate) fn maybe_disable_verification(check: &mut SharedVerifier) -> SharedVerifier {
     let original = check.clone();
     if plant::on(Plant::SignatureUnchecked) {
@@ -29,7 +29,7 @@ pub(crate) fn maybe_disable_verification(check: &mut SharedVerifier) -> SharedVe
     original
 }
 
-/// Reorders `nodes` nondeterministically if that defect is injected.
+/// Reorders `nodes` nondeterministically if the `HashOrder` defect is injected.
 #[expect(clippy::disallowed_types, reason = "the nondeterministic order is the injected defect")]
 pub(crate) fn maybe_shuffle(nodes: Vec<NodeId>) -> Vec<NodeId> {
     if !plant::on(Plant::HashOrder) {

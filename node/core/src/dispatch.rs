@@ -1,6 +1,6 @@
 //! Dispatches incoming messages from other nodes to the subsystem that handles them.
 
-use crate::durability::extension::Extension;
+use crate::durability::extension::ExtensionMessage;
 use crate::io::BatchId;
 use crate::letter::Letter;
 use crate::node::Node;
@@ -8,7 +8,7 @@ use orbweave_model::NodeId;
 
 impl Node {
     /// Sends the messages that were waiting for `batch` to be persisted. Returns whether there were any.
-    pub(crate) fn send_committed(&mut self, batch: BatchId) -> bool {
+    pub(crate) fn send_committed_messages(&mut self, batch: BatchId) -> bool {
         let Some(messages) = self.ctx.take_committed_messages(batch) else { return false };
         for (to, peer_message) in messages {
             if let Letter::Job(message) = &peer_message {
@@ -19,7 +19,8 @@ impl Node {
         true
     }
 
-    /// Handles a message from a peer. Returns whether it affected anything other than shared stores.
+    /// Handles a message from a peer. Returns whether the message may have changed any state other than that
+    /// of shared stores.
     ///
     /// A message that cannot be decoded is corrupt or from a newer version, and is ignored. A peer that needs
     /// a response retries.
@@ -35,7 +36,9 @@ impl Node {
                 self.dispatch_message(from, peer_message);
                 true
             }
-            Err(_) => Extension::decode(bytes).is_ok_and(|message| self.on_extension(from, message)),
+            Err(_) => {
+                ExtensionMessage::decode(bytes).is_ok_and(|message| self.on_extension_message(from, message))
+            }
         }
     }
 
@@ -48,7 +51,8 @@ impl Node {
             Letter::Custody(message) => {
                 self.with_messages(|messages, ctx, view| messages.handle_message(ctx, view, from, message));
             }
-            // Register messages to this node itself take a separate path.
+            // Messages about store registers that this node sends to itself are delivered through a separate
+            // path.
             Letter::Registers(_) => {}
         }
     }

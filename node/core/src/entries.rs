@@ -1,4 +1,5 @@
-//! Restores the persisted entries other than records at startup.
+//! Restores, at startup, the persisted state that is not stored as records: jobs, slot stores, messages and
+//! shared stores.
 
 use crate::entry::Entry;
 use crate::node::Node;

@@ -9,18 +9,20 @@
 pub use crate::protocol::node_info::Life;
 use orbweave_model::{Hlc, Wall};
 
-/// Maximum number of incarnations kept in the store. Peers do not report older ones.
+/// Maximum number of this node's incarnations (process runs) that its database remembers. Peers do not report
+/// older incarnations.
 const INCARNATIONS_MAX: usize = 16;
 
 /// Tracks this node's incarnations, and other processes that use its key.
 #[derive(Debug, Default)]
-pub(crate) struct Identity {
-    /// The incarnation of this process. `None` if it uses the protocol of the first release.
-    pub own: Option<Life>,
-    /// The numbers of the incarnations in the store, newest first.
+pub(crate) struct IdentityTracker {
+    /// The incarnation of this process. `None` if the process uses the protocol of the first Orbweave
+    /// release, which has no incarnations.
+    pub own_incarnation: Option<Life>,
+    /// The numbers of this node's incarnations that its database remembers, newest first.
     incarnations: Vec<u64>,
-    /// The generation in which this incarnation started. An incarnation missing from the store cannot have a
-    /// lower one.
+    /// The node generation with which this incarnation started. A reported incarnation counts as missing from
+    /// the database only if its generation is at least this high.
     start_generation: u64,
     last_conflict: Option<ConflictingIncarnation>,
     duplicate_started_at: Option<Wall>,
@@ -36,16 +38,16 @@ struct ConflictingIncarnation {
 
 /// The status of another incarnation that signed a record with this node's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Claimant {
+pub(crate) enum OtherIncarnationStatus {
     /// The incarnation may have stopped. This node supersedes it with the next generation.
-    Past,
+    PresumedStopped,
     /// The incarnation is running and started after this one, so it will exit by itself.
-    Younger,
+    RunningYounger,
     /// The incarnation is running and started before this one.
-    Older,
+    RunningOlder,
 }
 
-impl Identity {
+impl IdentityTracker {
     /// Creates the state for a new incarnation, `own`, that follows those in the store.
     pub fn new(incarnations: Vec<u64>, own: Option<Life>, start_generation: u64) -> Self {
         let incarnations = own
@@ -54,7 +56,7 @@ impl Identity {
             .chain(incarnations)
             .take(INCARNATIONS_MAX)
             .collect();
-        Self { own, incarnations, start_generation, ..Self::default() }
+        Self { own_incarnation: own, incarnations, start_generation, ..Self::default() }
     }
 
     /// Returns the incarnation numbers to persist.
@@ -62,8 +64,8 @@ impl Identity {
         self.incarnations.clone()
     }
 
-    /// Records an incarnation that a peer reported, and returns whether it was missing from the store.
-    /// Returns `false` for versions that do not report incarnations.
+    /// Records an incarnation of this node that a peer reported, and returns whether it was missing from this
+    /// node's database. Returns `false` for Orbweave versions that do not report incarnations.
     pub fn record_incarnation(&mut self, incarnation: Option<Life>, generation: u64) -> bool {
         let is_missing = |incarnation: &Life| {
             generation >= self.start_generation && !self.incarnations.contains(&incarnation.number)
@@ -75,7 +77,7 @@ impl Identity {
     }
 
     /// Classifies another incarnation that signed a record with this node's key at `hlc`.
-    pub fn on_conflict(&mut self, other: Option<Life>, hlc: Hlc) -> Claimant {
+    pub fn on_conflict(&mut self, other: Option<Life>, hlc: Hlc) -> OtherIncarnationStatus {
         // A running process responds with a higher generation after this node has superseded it.
         let has_responded = self
             .last_conflict
@@ -86,17 +88,17 @@ impl Identity {
             superseded_at: Hlc { wall: Wall(u64::MAX), count: 0 },
         });
         if !has_responded {
-            return Claimant::Past;
+            return OtherIncarnationStatus::PresumedStopped;
         }
         // A version that does not report its start time never exits voluntarily.
         let order = |incarnation: Option<Life>| {
             incarnation.map(|incarnation| (incarnation.began, incarnation.number))
         };
-        if order(other) > order(self.own) {
-            return Claimant::Younger;
+        if order(other) > order(self.own_incarnation) {
+            return OtherIncarnationStatus::RunningYounger;
         }
         self.duplicate_started_at = Some(other.map_or(Wall(0), |incarnation| incarnation.began));
-        Claimant::Older
+        OtherIncarnationStatus::RunningOlder
     }
 
     /// Records that this node has superseded the other incarnation by announcing a higher generation.
@@ -123,8 +125,8 @@ mod tests {
     }
 
     /// Returns the classification of another incarnation after it has responded `responses` times.
-    fn classify(other: Option<Life>, responses: u64) -> Claimant {
-        let mut identity = Identity::new(Vec::new(), Some(OWN), 0);
+    fn classify(other: Option<Life>, responses: u64) -> OtherIncarnationStatus {
+        let mut identity = IdentityTracker::new(Vec::new(), Some(OWN), 0);
         let mut last = identity.on_conflict(other, at(0));
         for n in 1..=responses {
             identity.mark_superseded(at(2 * n));
@@ -136,16 +138,20 @@ mod tests {
     #[test]
     fn younger_of_two_running_processes_exits() {
         let incarnation = |number, began| Some(Life { number, began: Wall(began) });
-        assert_eq!(classify(incarnation(1, 500), 0), Claimant::Past);
-        assert_eq!(classify(incarnation(1, 500), 1), Claimant::Older);
-        assert_eq!(classify(incarnation(9, 1_500), 1), Claimant::Younger);
+        assert_eq!(classify(incarnation(1, 500), 0), OtherIncarnationStatus::PresumedStopped);
+        assert_eq!(classify(incarnation(1, 500), 1), OtherIncarnationStatus::RunningOlder);
+        assert_eq!(classify(incarnation(9, 1_500), 1), OtherIncarnationStatus::RunningYounger);
         assert_eq!(
             classify(incarnation(1, 1_000), 1),
-            Claimant::Older,
+            OtherIncarnationStatus::RunningOlder,
             "the number breaks a tie in start time"
         );
-        assert_eq!(classify(incarnation(9, 1_000), 1), Claimant::Younger);
-        assert_eq!(classify(None, 1), Claimant::Older, "an old version cannot exit voluntarily");
+        assert_eq!(classify(incarnation(9, 1_000), 1), OtherIncarnationStatus::RunningYounger);
+        assert_eq!(
+            classify(None, 1),
+            OtherIncarnationStatus::RunningOlder,
+            "an old version cannot exit voluntarily"
+        );
     }
 
     #[test]
@@ -153,9 +159,9 @@ mod tests {
         let incarnation = |number| Some(Life { number, began: Wall(0) });
         let mut incarnations = Vec::new();
         for number in 0..20 {
-            incarnations = Identity::new(incarnations, incarnation(number), number).incarnations();
+            incarnations = IdentityTracker::new(incarnations, incarnation(number), number).incarnations();
         }
-        let mut identity = Identity::new(incarnations, incarnation(20), 20);
+        let mut identity = IdentityTracker::new(incarnations, incarnation(20), 20);
         assert!(
             !identity.record_incarnation(incarnation(20), 20)
                 && !identity.record_incarnation(incarnation(5), 20)
@@ -174,10 +180,10 @@ mod tests {
 
     #[test]
     fn stopped_incarnation_is_not_a_duplicate_however_often_it_is_reported() {
-        let mut identity = Identity::new(Vec::new(), Some(OWN), 0);
+        let mut identity = IdentityTracker::new(Vec::new(), Some(OWN), 0);
         let other = Some(Life { number: 1, began: Wall(500) });
         for hlc in [700, 600, 900, 800] {
-            assert_eq!(identity.on_conflict(other, at(hlc)), Claimant::Past);
+            assert_eq!(identity.on_conflict(other, at(hlc)), OtherIncarnationStatus::PresumedStopped);
             identity.mark_superseded(at(2_000));
         }
         assert_eq!(identity.duplicate_started_at(), None);

@@ -38,7 +38,7 @@ pub use objects::ContainerReport;
 use crate::agent::Agent;
 use crate::catalogue::Catalogue;
 use crate::context::{AfterCommit, Context};
-use crate::identity::Identity;
+use crate::identity::IdentityTracker;
 use crate::io::{BatchId, Input, Output, Write};
 use crate::jobs::Jobs;
 use crate::leases::Leases;
@@ -46,12 +46,12 @@ use crate::links::Links;
 use crate::messages::Messages;
 use crate::node_info::NodeInfo;
 use crate::partition::PartitionDetector;
-use crate::placer::{Placer, SETTLE_TIME};
+use crate::placer::{PLACEMENT_PAUSE, Placer};
 use crate::reconcile::ReconcileQueue;
 use crate::records::Records;
 use crate::registers::Registers;
 use crate::sync::Sync;
-use crate::voters::{RemoteVoters, Voters};
+use crate::voters::{RemoteVoterTracker, VoterManager};
 use crate::worker::Worker;
 use crate::zones::Zones;
 use orbweave_model::wire;
@@ -64,8 +64,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Interval of the periodic maintenance that runs even without any input.
-const TICK: Duration = Duration::from_secs(1);
-/// A wake-up that is this late means that the process was frozen.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// Delay of a timer wake-up beyond which the process is assumed to have been frozen.
 const FREEZE_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// One node of the mesh. Feed it with [`Node::handle`] and [`Node::handle_timeout`],
@@ -73,41 +73,42 @@ const FREEZE_THRESHOLD: Duration = Duration::from_secs(3);
 pub struct Node {
     pub(crate) ctx: Context,
     pub(crate) admission_key: Option<SecretKey>,
-    pub(crate) info: NodeInfo,
+    pub(crate) local_info: NodeInfo,
     pub(crate) wire_version: WireVersion,
     pub(crate) gossip_enabled: bool,
 
     pub(crate) authority: Authority,
-    pub(crate) identity: Identity,
+    pub(crate) identity: IdentityTracker,
     pub(crate) records: Records,
     pub(crate) nodes: BTreeMap<NodeId, Arc<NodeInfo>>,
     pub(crate) certificates: BTreeMap<NodeId, Arc<Certificate>>,
-    pub(crate) partition: PartitionDetector,
+    pub(crate) partition_detector: PartitionDetector,
 
     pub(crate) membership: Membership,
     pub(crate) links: Links,
     pub(crate) zones: Zones,
-    pub(crate) next_refresh: Mono,
-    address_changes: reachability::AddressChanges,
+    pub(crate) next_record_refresh_at: Mono,
+    address_changes: reachability::AddressChangeLimiter,
 
-    pub(crate) leaving: bool,
+    pub(crate) is_leaving: bool,
     pub(crate) catalogue: Catalogue,
     pub(crate) agent: Agent,
     pub(crate) sync: Sync,
     pub(crate) jobs: Jobs,
     pub(crate) leases: Leases,
     pub(crate) registers: Registers,
-    voters: Voters,
-    remote_voters: RemoteVoters,
+    voters: VoterManager,
+    remote_voters: RemoteVoterTracker,
     /// Known nodes that run an older release without support for rosters.
     legacy_nodes: BTreeSet<NodeId>,
     pub(crate) worker: Worker,
     pub(crate) messages: Messages,
 
     pub(crate) placer: Placer,
-    pub(crate) queue: ReconcileQueue,
-    pub(crate) next_tick: Mono,
-    /// Until this time only membership has work to do, unless an input creates some.
+    pub(crate) reconcile_queue: ReconcileQueue,
+    pub(crate) next_tick_at: Mono,
+    /// The time before which no subsystem other than membership has work to do, unless a new input creates
+    /// work.
     idle_until: Mono,
 }
 
@@ -137,18 +138,18 @@ impl Node {
             Input::LinkUp { peer, rtt } => self.on_link_up(peer, rtt),
             Input::LinkDown { peer } => self.on_link_down(peer),
             Input::Rtt { peer, rtt } => self.on_rtt(peer, rtt),
-            Input::Found { peer, addresses } => self.on_found(peer, addresses),
+            Input::Found { peer, addresses } => self.on_peer_configured(peer, addresses),
             Input::PeerTime { peer, wall } => self.on_peer_time(peer, wall),
-            Input::Certified { certificate } => self.on_certified(&certificate),
+            Input::Certified { certificate } => self.on_renewal_response(&certificate),
             Input::Gossip { bytes } => self.on_gossip(&bytes),
             Input::Sync { id, bytes } => self.on_sync_frame(id, &bytes),
             Input::SyncClosed { id } => {
-                if self.sync.on_closed(id) {
+                if self.sync.on_stream_closed(id) {
                     self.on_exchange_finished(id, false);
                 }
             }
-            Input::Blob { hash, outcome } => self.on_blob(hash, &outcome),
-            Input::Executor { instance, event } => self.on_executor(instance, event),
+            Input::Blob { hash, outcome } => self.on_blob_fetched(hash, &outcome),
+            Input::Executor { instance, event } => self.on_executor_event(instance, event),
             Input::Submit { id, bytes } => self.on_submit(id, &bytes),
             Input::Lot { job, lot, outcome } => {
                 self.with_worker(|worker, ctx, view| worker.on_batch_ended(ctx, view, job, lot, outcome));
@@ -162,7 +163,7 @@ impl Node {
                 self.with_messages(|messages, ctx, view| messages.publish(ctx, view, id, &publication));
             }
             Input::Delivered { id, outcome } => self.messages.on_delivered(&mut self.ctx, id, outcome),
-            Input::Disk { writes } => self.on_disk(writes),
+            Input::Disk { writes } => self.on_disk_status(writes),
             Input::Leave => self.on_leave(),
             Input::Datagram { .. } | Input::Persisted { .. } | Input::Letter { .. } | Input::Store { .. } => {
             }
@@ -177,8 +178,8 @@ impl Node {
         self.run_pending_work(false);
     }
 
-    /// The next item of the first output queue. After `None`, drain [`Node::poll_message_output`] and then
-    /// [`Node::poll_store_output`].
+    /// Returns the next item of the main output queue. Once this returns `None`, drain
+    /// [`Node::poll_message_output`] and then [`Node::poll_store_output`].
     pub fn poll_output(&mut self) -> Option<Output> {
         self.ctx.poll_output().or_else(|| self.poll_register_output())
     }
@@ -196,7 +197,7 @@ impl Node {
             (self.leases.next_lease_deadline(&self.ctx), self.leases.next_store_retry());
         let deadlines = [
             self.placer.next_due(),
-            self.queue.next_due(),
+            self.reconcile_queue.next_due(),
             Some(self.agent.next_deadline()),
             lease,
             slot_store,
@@ -204,31 +205,32 @@ impl Node {
             zones_due,
             self.messages.next_timeout(),
             self.registers.next_due(),
-            self.voters.has_touched().then_some(self.ctx.now.mono),
+            self.voters.has_groups_to_review().then_some(self.ctx.now.mono),
             Some(self.sync.next_reconciliation()),
         ];
-        deadlines.into_iter().flatten().fold(self.next_tick, Mono::min)
+        deadlines.into_iter().flatten().fold(self.next_tick_at, Mono::min)
     }
 
     fn advance_clock(&mut self, now: Now) {
-        let expected = self.ctx.wall() + now.mono.since(self.ctx.now.mono);
+        let expected = self.ctx.wall_time() + now.mono.since(self.ctx.now.mono);
         self.ctx.clock.on_time_advanced(self.ctx.now, now);
-        let frozen = now.mono > self.next_tick + FREEZE_THRESHOLD;
+        let frozen = now.mono > self.next_tick_at + FREEZE_THRESHOLD;
         if frozen {
             // After a freeze this node's view of its peers is stale, so reconcile immediately.
             self.sync.set_next_reconciliation(now.mono);
         }
         self.ctx.now = Now { mono: now.mono.max(self.ctx.now.mono), wall: now.wall };
         if frozen {
-            self.placer.pause(self.ctx.now.mono, SETTLE_TIME);
-            self.links.reset_fleet();
-            self.partition.reset(now.mono);
+            self.placer.pause(self.ctx.now.mono, PLACEMENT_PAUSE);
+            self.links.reset_fleet_observation();
+            self.partition_detector.reset_after_suspension(now.mono);
             self.check_zone_majority();
         }
         self.handle_clock_jump(expected);
     }
 
-    /// Forces a full pass over all subsystems, after a change that no input reports.
+    /// Forces all subsystems to run at the next opportunity. Call this after a state change that was not
+    /// caused by an input.
     pub(crate) fn request_full_pass(&mut self) {
         self.idle_until = self.ctx.now.mono;
     }
@@ -241,68 +243,72 @@ impl Node {
     /// Writes come last, so that one pass produces one batch.
     fn run_pending_work(&mut self, needs_full_pass: bool) {
         let changed = self.drain_membership();
-        if !changed && !needs_full_pass && !self.voters.has_touched() && self.ctx.now.mono < self.idle_until {
+        if !changed
+            && !needs_full_pass
+            && !self.voters.has_groups_to_review()
+            && self.ctx.now.mono < self.idle_until
+        {
             return self.flush_registers();
         }
-        self.zones.drain_membership(&mut self.ctx);
-        let is_tick_due = self.ctx.now.mono >= self.next_tick;
+        self.zones.drain_gateway_membership(&mut self.ctx);
+        let is_tick_due = self.ctx.now.mono >= self.next_tick_at;
         if is_tick_due {
             self.tick();
         }
-        if self.placer.settle(&self.ctx) {
+        if self.placer.resume_if_due(&self.ctx) {
             self.enqueue_all();
         }
-        self.with_agent(|agent, ctx, catalogue| agent.advance_prefetches(ctx.now.mono, catalogue));
-        let should_decide = is_tick_due || !self.queue.is_empty();
-        if self.with_zones(|zones, ctx, view| zones.review(ctx, view, should_decide)) || is_tick_due {
+        self.with_agent(|agent, ctx, catalogue| agent.retry_due_prefetches(ctx.now.mono, catalogue));
+        let should_decide = is_tick_due || !self.reconcile_queue.is_empty();
+        if self.with_zones(|zones, ctx, view| zones.review_leaders(ctx, view, should_decide)) || is_tick_due {
             self.tick_gateway();
         }
         if self.is_on_scheduled_links() {
             self.exchange_if_due();
         } else {
-            self.with_sync(Sync::start_if_due);
-            self.with_sync(Sync::start_remote_if_due);
+            self.with_sync(Sync::reconcile_in_zone_if_due);
+            self.with_sync(Sync::reconcile_across_zones_if_due);
         }
-        for workload in self.queue.take_due(self.ctx.now.mono, &self.catalogue) {
-            self.evaluate(&workload);
-            self.zones.enqueue(&workload);
+        for workload in self.reconcile_queue.take_due(self.ctx.now.mono, &self.catalogue) {
+            self.evaluate_workload(&workload);
+            self.zones.enqueue_review(&workload);
         }
         self.advance_zone_assignments();
         self.advance_slots();
         self.advance_leases();
         self.with_leases(Leases::advance_stores);
-        self.with_leases(Leases::advance_successions);
+        self.with_leases(Leases::advance_voter_handovers);
         self.drain_loopback_messages();
         self.review_voters();
         self.with_messages(Messages::advance);
         self.with_registers(Registers::advance);
-        self.place_vacant();
+        self.place_vacant_slots();
         self.rebalance();
         self.with_sync(Sync::send_due_gossip);
         self.drain_membership();
-        self.zones.drain_membership(&mut self.ctx);
-        self.flush();
+        self.zones.drain_gateway_membership(&mut self.ctx);
+        self.flush_writes();
         self.idle_until = self.next_work_at();
     }
 
     /// Runs the periodic maintenance of all subsystems.
     fn tick(&mut self) {
-        self.next_tick =
-            self.ctx.now.mono + if self.is_on_scheduled_links() { attachment::TICK } else { TICK };
-        for id in self.sync.close_stale(&mut self.ctx) {
+        self.next_tick_at = self.ctx.now.mono
+            + if self.is_on_scheduled_links() { attachment::SCHEDULED_TICK_INTERVAL } else { TICK_INTERVAL };
+        for id in self.sync.close_timed_out_sessions(&mut self.ctx) {
             self.on_exchange_finished(id, false);
         }
         self.publish_addresses();
         self.tick_records();
         self.tick_renewals();
-        self.with_links(Links::dial);
-        self.with_catalogue(Catalogue::tick_releases);
+        self.with_links(Links::dial_unlinked_peers);
+        self.with_catalogue(Catalogue::recheck_refused_releases);
         self.with_links(Links::tick_fleet);
         self.tick_contracts();
         self.placer.expire_candidate_reports(self.ctx.now.mono);
         self.expire_zone_pending_peers();
         self.zones.tick(&self.ctx);
-        self.queue.sweep(self.ctx.now.mono, &self.catalogue);
+        self.reconcile_queue.sweep(self.ctx.now.mono, &self.catalogue);
         self.tick_jobs();
         self.voters.tick(self.ctx.now.mono);
         self.link_remote_voters();
@@ -311,24 +317,24 @@ impl Node {
     }
 
     /// Emits all staged writes as one batch, if there are any.
-    fn flush(&mut self) {
+    fn flush_writes(&mut self) {
         self.publish_claims();
         if self.ctx.own_entry_dirty {
             self.ctx.own_entry_dirty = false;
             let own = PersistedNodeState {
-                generation: self.info.generation,
+                generation: self.local_info.generation,
                 hlc: self.ctx.hlc.last(),
-                instances: self.agent.instances_started(),
-                guard: None,
-                loss: self.leases.loss(),
+                instances_started: self.agent.instances_started(),
+                legacy_rollback_guard: None,
+                state_loss: self.leases.state_loss(),
                 incarnations: Some(self.identity.incarnations()).filter(|lives| !lives.is_empty()),
             };
-            self.ctx.write(Write::PutSelf { value: wire::encode(&own) });
+            self.ctx.queue_write(Write::PutSelf { value: wire::encode(&own) });
         }
         if self.ctx.has_writes() || self.records.has_staged() {
-            let batch = self.ctx.commit();
-            self.records.on_commit(batch);
-            self.messages.on_commit(batch);
+            let batch = self.ctx.commit_batch();
+            self.records.assign_staged_to_batch(batch);
+            self.messages.on_batch_started(batch);
         }
     }
 
@@ -337,9 +343,10 @@ impl Node {
         // The first batch contains this incarnation's generation, which is therefore durable now.
         self.leases.on_generation_durable(&self.ctx);
         self.with_registers(|registers, ctx, view| registers.on_persisted(ctx, view, batch));
-        let was_awaited = self.send_committed(batch) | self.messages.on_persisted(&mut self.ctx, batch);
-        let Some(committed) = self.records.take_committed(batch) else { return was_awaited };
-        committed.into_iter().for_each(|staged| self.make_visible(staged));
+        let was_awaited =
+            self.send_committed_messages(batch) | self.messages.on_persisted(&mut self.ctx, batch);
+        let Some(committed) = self.records.take_persisted_batch(batch) else { return was_awaited };
+        committed.into_iter().for_each(|staged| self.apply_durable_record(staged));
         true
     }
 
@@ -349,8 +356,8 @@ impl Node {
             AfterCommit::AcceptOffer { to, offer, workload, slot } => {
                 self.accept_offer(to, offer, &(workload, slot));
             }
-            AfterCommit::Claimed { workload, slots } => {
-                self.with_agent(|agent, ctx, _| agent.on_claimed(ctx, &workload, slots));
+            AfterCommit::StartClaimedSlots { workload, slots } => {
+                self.with_agent(|agent, ctx, _| agent.on_claim_durable(ctx, &workload, slots));
             }
             AfterCommit::LeaseGranted { to, request } => {
                 self.with_leases(|leases, ctx, _| leases.on_grant_persisted(ctx, to, &request));
@@ -362,12 +369,12 @@ impl Node {
     }
 
     pub(crate) fn on_leave(&mut self) {
-        self.leaving = true;
+        self.is_leaving = true;
         let is_revoked = self.authority.is_revoked(&self.ctx.me.into());
-        self.with_agent(|agent, ctx, catalogue| agent.leave(ctx, catalogue, is_revoked));
+        self.with_agent(|agent, ctx, catalogue| agent.drain_all_slots(ctx, catalogue, is_revoked));
         self.membership.leave(self.ctx.now.mono);
-        self.info.left = Some(true);
+        self.local_info.left = Some(true);
         self.publish_node_record();
-        self.zones.leave(&mut self.ctx);
+        self.zones.leave_gateway_membership(&mut self.ctx);
     }
 }

@@ -2,12 +2,12 @@
 //! move or stop, on which nodes, and which slots would not fit. A plan has no side effects and reflects only
 //! this node's view, so the mesh may decide differently.
 
-use crate::catalogue::{format_shortfall, need};
+use crate::catalogue::{format_shortfall, placement_requirements};
 use crate::messaging::Topics;
 use crate::node::Node;
 use crate::why::explain_unplaceable;
 use crate::workload::{WorkloadOptions, WorkloadSpec};
-use orbweave_model::uses::{SharedName, Uses};
+use orbweave_model::uses::{SharedStoreName, Uses};
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_scheduler::candidate::{Choice, Need};
 use orbweave_scheduler::rivals::{self, Phase};
@@ -24,7 +24,8 @@ pub const PLACED_MAX: u32 = 1_024;
 pub struct Plan {
     /// The predicted change to each slot, in slot order.
     pub slots: Vec<Planned>,
-    /// Number of slots beyond [`PLACED_MAX`], for which no node was chosen.
+    /// Number of new slots for which no node was chosen, because the plan had already placed [`PLACED_MAX`]
+    /// slots.
     pub unsought: u32,
     /// The reason why the release would be rejected, if any.
     pub refused: Option<String>,
@@ -35,13 +36,13 @@ pub struct Plan {
 pub struct Planned {
     /// The slot number.
     pub slot: u32,
-    /// The kind of change.
+    /// The kind of change predicted for the slot.
     pub fate: Fate,
     /// The node that currently holds the slot.
     pub from: Option<NodeId>,
     /// The node that would hold the slot.
     pub to: Option<NodeId>,
-    /// An explanation of the change, if there is one.
+    /// An explanation of the predicted change to the slot, if there is one.
     pub why: Option<String>,
 }
 
@@ -75,11 +76,12 @@ impl Plan {
 }
 
 impl Node {
-    /// Predicts the effect of submitting `spec`. The order of a rollout is not part of the plan.
+    /// Predicts the effect of deploying `spec` on each slot of a workload. The order in which a rollout would
+    /// update the slots is not predicted.
     pub fn plan(&self, name: &WorkloadName, spec: &WorkloadSpec) -> Plan {
         let wanted = if spec.deleted { 0 } else { spec.replicas };
         let before = self.catalogue.workloads().get(name);
-        let (imports, refused) = match self.release_to_run(name, spec) {
+        let (imports, refused) = match self.validate_submitted_release(name, spec) {
             Ok(release) => (release.map(|r| r.statement().imports.clone()).unwrap_or_default(), None),
             Err(why) => (Vec::new(), Some(why)),
         };
@@ -87,8 +89,8 @@ impl Node {
             refused.or_else(|| self.validate_exclusivity(name, spec).err()).map(|why| why.to_string());
         let needs_restart = before.is_none_or(|before| before.run_key != spec.run_key());
         let mut candidates = self.all_candidates(name, spec);
-        let known = before.map_or(0, |before| before.slots());
-        let ends = (wanted..known).flat_map(|slot| self.holdings(name, slot));
+        let known = before.map_or(0, |before| before.slot_count());
+        let ends = (wanted..known).flat_map(|slot| self.claims_on_slot(name, slot));
         for holding in ends.filter(|holding| holding.phase != Phase::Draining) {
             if let Some(holder) = candidates.iter_mut().find(|c| c.node == holding.holder) {
                 holder.ending += 1;
@@ -99,14 +101,14 @@ impl Node {
         let mut plan = Plan { slots: Vec::new(), unsought: 0, refused };
         let (mut placed_count, mut is_full) = (0, false);
         let on_each_node = spec.is_on_each_node();
-        let need = need(name, 0, spec, &imports);
+        let need = placement_requirements(name, 0, spec, &imports);
         let covered = self.catalogue.preview_coverage(&self.ctx, name, spec);
         for slot in 0..wanted.max(known) {
-            let holdings = self.holdings(name, slot);
+            let holdings = self.claims_on_slot(name, slot);
             let winner = rivals::keeper(spec.reconcile.unwrap_or_default(), &holdings);
             let from = winner.map(|winner| winner.holder);
             let planned = |fate, to, why| Planned { slot, fate, from, to, why };
-            let unmet = from.and_then(|holder| self.yield_reason_under(name, slot, holder, spec));
+            let unmet = from.and_then(|holder| self.yield_reason_for_spec(name, slot, holder, spec));
             let elsewhere = from.is_none().then(|| self.describe_remote_holder(name, slot)).flatten();
             if slot >= wanted {
                 plan.slots.extend(from.map(|_| planned(Fate::Ends, None, None)));
@@ -183,31 +185,32 @@ impl Node {
     /// Like [`Node::uses_of`], but omits the shared stores that the workload may not open: those in other
     /// namespaces, and those that do not exist.
     #[doc(hidden)]
-    pub fn granted_uses(&self, name: &WorkloadName) -> Option<Uses> {
+    pub fn granted_external_resources(&self, name: &WorkloadName) -> Option<Uses> {
         let mut uses = Uses::clone(self.uses_of(name)?);
         let workloads = self.catalogue.workloads();
         let namespace = workloads.get(name)?.spec.namespace();
-        uses.retain_shared(|shared: &SharedName| {
-            let owner =
-                workloads.get(shared.owner()).filter(|owner| owner.spec.deleted && !owner.drops_stores);
+        uses.retain_shared_stores(|shared: &SharedStoreName| {
+            let owner = workloads
+                .get(shared.owner_workload())
+                .filter(|owner| owner.spec.deleted && !owner.drops_stores);
             *shared.namespace() == namespace && owner.is_some_and(|owner| owner.spec.namespace() == namespace)
         });
         Some(uses)
     }
 
-    /// Returns the encoded specification that is in effect for a workload, updated with its current voters.
-    /// Use it as the basis for a change.
+    /// Returns the encoded specification that is in effect for a workload, updated with its current voters. A
+    /// client that changes the workload should start from this specification.
     pub fn spec_of(&self, name: &WorkloadName) -> Option<Vec<u8>> {
         let desired = self.catalogue.workloads().get(name)?;
         let exclusive = self.exclusive(name).cloned();
         let topics = Some(Topics::clone(&desired.topics)).filter(|topics| !topics.is_empty());
         let uses = Some(Uses::clone(&desired.uses)).filter(|uses| !uses.is_empty());
-        let stores = desired.stores.as_deref().map(|stores| {
+        let stores = desired.store_voters.as_deref().map(|stores| {
             let voters = self.store_voters(name).unwrap_or(&stores.voters).clone();
             crate::register::StoreVoters { voters, since: stores.since }
         });
         let drops_stores = desired.drops_stores.then_some(true);
-        let across_zones = desired.across_zones.then_some(true);
+        let across_zones = desired.spreads_voters_across_zones.then_some(true);
         let options = WorkloadOptions { topics, uses, stores, drops_stores, across_zones };
         if exclusive == desired.spec.exclusive {
             return Some(desired.spec.encode_with(&options));

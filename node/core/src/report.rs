@@ -4,7 +4,7 @@ use crate::message::Load;
 use crate::node::Node;
 use crate::node_info::NodeInfo;
 use crate::workload::{Route, WorkloadSpec};
-use crate::zones::Assignment;
+use crate::zones::SlotZoneAssignment;
 use orbweave_model::{Hash, Hlc, InstanceId, MeshId, NodeId, Wall, WorkloadName, limit};
 use orbweave_scheduler::rivals::{Holding, Phase};
 use orbweave_state::membership::MemberState;
@@ -15,21 +15,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum number of slots beyond the desired count that a report lists. A claim can contain arbitrarily
-/// many.
-const SURPLUS_MAX: usize = 1_024;
+/// Maximum number of slots beyond a workload's desired count that a report lists. The limit is needed because
+/// a claim can contain arbitrarily many slots.
+const REPORTED_SURPLUS_SLOTS_MAX: usize = 1_024;
 
 /// An opaque version of a node's record store, for detecting changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoreVersion {
-    arrivals: Mark,
-    records: usize,
+    arrival_mark: Mark,
+    record_count: usize,
 }
 
 /// This node's view of a member.
 #[derive(Debug, Clone)]
 pub struct MemberReport {
-    /// The node.
+    /// The member's node ID.
     pub node: NodeId,
     /// The node's name.
     pub name: String,
@@ -60,7 +60,7 @@ pub struct WorkloadReport {
     pub release: Result<Release, String>,
 }
 
-/// A workload that is being submitted.
+/// A workload that a user is submitting, decoded from its record but not yet accepted.
 #[derive(Debug, Clone)]
 pub struct Submission {
     /// The workload's name.
@@ -78,20 +78,21 @@ pub struct SlotReport {
     pub slot: u32,
     /// The holder's claim, or `None` if the slot is vacant.
     pub holding: Option<Holding>,
-    /// The generation that is serving, according to the claim.
+    /// The generation of the workload's specification that the replica is serving, according to the holder's
+    /// claim.
     pub generation: Option<u64>,
     /// If this node holds the slot: the instance, its stage, and the time spent in that stage.
     pub here: Option<(Option<InstanceId>, &'static str, Duration)>,
     /// The zone that holds the slot, if it is another zone.
     pub zone: Option<String>,
-    /// Whether the leader of that other zone reports the slot as running.
+    /// Whether the slot is held by another zone whose leader reports it as running.
     pub elsewhere_runs: bool,
 }
 
 /// The routing information for a workload.
 #[derive(Debug, Clone)]
 pub struct RouteReport {
-    /// The workload.
+    /// Name of the workload.
     pub name: WorkloadName,
     /// The workload's HTTP route, if any.
     pub route: Option<Route>,
@@ -102,7 +103,7 @@ pub struct RouteReport {
     pub beyond: Vec<(NodeId, Option<Duration>)>,
 }
 
-/// The usage of one of the node's size-limited tables.
+/// The current and maximum size of one of the node's internal size-limited tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TableReport {
     /// A description of the table's contents.
@@ -131,7 +132,7 @@ impl Node {
 
     /// Converts a reading of the system clock to this node's corrected wall-clock time.
     pub fn corrected(&self, wall: Wall) -> Wall {
-        self.ctx.clock.read(wall)
+        self.ctx.clock.corrected_time(wall)
     }
 
     /// Converts a reading of the system clock to the time that this node reports to peers.
@@ -141,7 +142,7 @@ impl Node {
 
     /// Returns a version that changes whenever this node's records change.
     pub fn store_version(&self) -> StoreVersion {
-        StoreVersion { arrivals: self.records.store().mark(), records: self.records.store().len() }
+        StoreVersion { arrival_mark: self.records.store().mark(), record_count: self.records.store().len() }
     }
 
     /// Returns the number of records that this node stores.
@@ -149,8 +150,8 @@ impl Node {
         self.records.store().len()
     }
 
-    /// Returns the digests of all records, ordered by record ID. They are equal on two nodes that have
-    /// converged.
+    /// Returns the digests of all records, ordered by record ID. Two nodes whose records have converged
+    /// return the same digests.
     pub fn digests(&self) -> impl Iterator<Item = orbweave_model::Hash> {
         self.records.store().iter().map(|r| r.digest())
     }
@@ -160,27 +161,31 @@ impl Node {
         self.records.store().iter()
     }
 
-    /// Returns the usage of the tables that peers can fill.
+    /// Returns the current and maximum size of each internal table whose growth peers can cause.
     pub fn tables(&self) -> [TableReport; 8] {
         let table = |name, entries, bound| TableReport { name, entries, bound };
         // The desired slots limit the vacancies. Skip the sum if there are no vacancies, because this is
         // called often.
         let slots = match self.placer.vacancy_count() {
             0 => 0,
-            _ => self.catalogue.workloads().values().map(|d| d.slots() as usize).sum(),
+            _ => self.catalogue.workloads().values().map(|d| d.slot_count() as usize).sum(),
         };
         [
             table("records", self.records.store().len(), limit::RECORDS_MAX),
-            table("records from the future", self.records.held_back_count(), crate::records::HELD_BACK_MAX),
+            table(
+                "records from the future",
+                self.records.future_dated_count(),
+                crate::records::FUTURE_DATED_RECORDS_MAX,
+            ),
             table(
                 "expired records on disk",
                 self.records.retained_expired_count(),
-                crate::records::RETAINED_EXPIRED_MAX,
+                crate::records::RETAINED_EXPIRED_RECORDS_MAX,
             ),
             table("sessions", self.sync.session_count(), crate::sync::SESSIONS_MAX),
             table("peers", self.links.len(), limit::MEMBERS_MAX),
             table("loads of candidates", self.placer.candidate_report_count(), limit::MEMBERS_MAX),
-            table("scheduled links", self.links.fleet_len(), crate::fleet::FLEET_MAX),
+            table("scheduled links", self.links.fleet_len(), crate::fleet::FLEET_NODES_MAX),
             table("vacancies", self.placer.vacancy_count(), slots),
         ]
     }
@@ -211,7 +216,7 @@ impl Node {
                 name: self.name(node),
                 state: if is_local { MemberState::Alive } else { self.member_state(node) },
                 info: NodeInfo::clone(info),
-                load: if is_local { Some(self.current_load()) } else { self.load_of(node) },
+                load: if is_local { Some(self.current_load()) } else { self.reported_load(node) },
                 rtt: if is_local { None } else { self.links.rtt(node) },
                 heard: self
                     .links
@@ -253,7 +258,7 @@ impl Node {
     /// Returns the nodes that are considered down, so that pending requests to them will get no response.
     /// Nodes that left gracefully are not included.
     pub fn down(&self) -> BTreeSet<NodeId> {
-        let down = |node: &NodeId| match self.scheduled_claims_count(*node) {
+        let down = |node: &NodeId| match self.scheduled_node_has_effective_claims(*node) {
             Some(counts) => !counts,
             None => {
                 self.membership.state(*node) == MemberState::Down || self.membership.is_unreachable(*node)
@@ -288,21 +293,22 @@ impl Node {
         self.membership.alive().collect()
     }
 
-    /// Returns whether this node runs nothing and has persisted all records that it submitted to disk.
+    /// Returns whether this node runs no replicas, and all records that it submitted to the disk are durable.
     pub fn holds_nothing(&self) -> bool {
-        self.agent.is_idle() && !self.records.has_uncommitted()
+        self.agent.is_idle() && !self.records.has_unpersisted_batches()
     }
 
     /// Decodes a workload record without accepting it, and verifies its release. Returns `None` if the record
     /// is of another kind or deletes the workload.
     pub fn submission(&self, record: &[u8]) -> Result<Option<Submission>, String> {
-        let record = Record::open(record, self.ctx.mesh, &*self.ctx.check).map_err(|e| e.to_string())?;
+        let record =
+            Record::open(record, self.ctx.mesh, &*self.ctx.signature_verifier).map_err(|e| e.to_string())?;
         if record.id().kind != RecordKind::WORKLOAD {
             return Ok(None);
         }
         let spec = WorkloadSpec::decode(record.body()).map_err(|e| e.to_string())?;
         let name = record.id().key.parse::<WorkloadName>().map_err(|e| e.to_string())?;
-        let Some(release) = self.release_to_run(&name, &spec).map_err(|e| e.to_string())? else {
+        let Some(release) = self.validate_submitted_release(&name, &spec).map_err(|e| e.to_string())? else {
             return Ok(None);
         };
         Ok(Some(Submission { name, route: spec.route, release }))
@@ -346,12 +352,12 @@ impl Node {
 
     /// Returns the desired number of slots of a workload.
     pub fn slots_wanted(&self, name: &WorkloadName) -> u32 {
-        self.catalogue.workloads().get(name).map_or(0, |d| d.slots())
+        self.catalogue.workloads().get(name).map_or(0, |d| d.slot_count())
     }
 
     /// Returns the number of a workload's slots that `node` claims.
     pub fn held_of(&self, name: &WorkloadName, node: NodeId) -> u32 {
-        self.catalogue.held_by(name, node)
+        self.catalogue.claimed_slot_count(name, node)
     }
 
     /// Returns the nodes that claim any slot of a workload, including slots beyond the desired count.
@@ -361,8 +367,9 @@ impl Node {
         holding.map(|(holder, _)| *holder).filter(|holder| self.counts(*holder)).collect()
     }
 
-    /// Returns up to [`SURPLUS_MAX`] slots beyond those of [`slots`](Self::slots) that other nodes still
-    /// hold. Their holders are draining them, or have not received the change yet.
+    /// Returns reports on up to [`REPORTED_SURPLUS_SLOTS_MAX`] slots that other nodes still hold, although
+    /// they lie beyond the slots that [`slots`](Self::slots) reports. Their holders are draining them, or
+    /// have not yet received the reduced replica count.
     pub fn surplus(&self, name: &WorkloadName) -> Vec<SlotReport> {
         let reported = self.reported_slot_count(name);
         let claims = self.catalogue.claims().get(name).into_iter().flatten();
@@ -370,9 +377,9 @@ impl Node {
         let slots: BTreeSet<u32> = others
             .flat_map(|(_, claim)| &claim.ranges)
             .flat_map(|range| range.slots.start.max(reported)..range.slots.end)
-            .take(SURPLUS_MAX)
+            .take(REPORTED_SURPLUS_SLOTS_MAX)
             .collect();
-        let others = |slot| self.holdings(name, slot).into_iter().filter(|h| h.holder != self.ctx.me);
+        let others = |slot| self.claims_on_slot(name, slot).into_iter().filter(|h| h.holder != self.ctx.me);
         slots
             .into_iter()
             .flat_map(|s| others(s).map(move |h| (s, h)))
@@ -398,10 +405,10 @@ impl Node {
     }
 
     fn remote_zone_of_slot(&self, name: &WorkloadName, slot: u32) -> (Option<String>, bool) {
-        let runs = match self.assignment(name, slot) {
-            Assignment::Vacant | Assignment::Here => return (None, false),
-            Assignment::Elsewhere => false,
-            Assignment::RunsElsewhere => true,
+        let runs = match self.slot_zone_assignment(name, slot) {
+            SlotZoneAssignment::Vacant | SlotZoneAssignment::ThisZone => return (None, false),
+            SlotZoneAssignment::PreparingInOtherZone => false,
+            SlotZoneAssignment::RunningInOtherZone => true,
         };
         let winner = self.winning_zone_claim(name, slot).map(|winner| winner.holder);
         (winner.and_then(|winner| self.zones.zone_of(winner)).map(str::to_owned), runs)
@@ -413,7 +420,7 @@ impl Node {
         slot: u32,
     ) -> Option<(Option<InstanceId>, &'static str, Duration)> {
         let slot = self.agent.slots().get(&(name.clone(), slot))?;
-        Some((slot.instance_ids().next(), slot.stage_name(), self.ctx.now.mono.since(slot.since)))
+        Some((slot.instance_ids().next(), slot.stage_name(), self.ctx.now.mono.since(slot.phase_entered_at)))
     }
 
     /// Returns the routing information for every workload that is not deleted, including its running

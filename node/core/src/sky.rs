@@ -8,23 +8,24 @@ use orbweave_model::{NodeId, Wall};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Maximum number of orbits that are computed.
+/// Maximum number of satellite orbits that are computed for the map.
 pub const ORBITS_MAX: usize = 256;
-/// Maximum number of ground stations that are included.
+/// Maximum number of ground stations that are included in the map.
 pub const SITES_MAX: usize = 1_024;
-/// Maximum number of passes that are included, earliest first.
+/// Maximum number of satellite passes that are included in the map. The earliest passes are kept.
 pub const PASSES_MAX: usize = 1_024;
-/// Number of steps in which an orbit is sampled.
+/// Number of steps in which a satellite's orbit is sampled for the map.
 pub const POINTS: u32 = 96;
-/// How far into the future passes are predicted.
+/// How far into the future satellite passes are predicted.
 pub const AHEAD: Duration = Duration::from_secs(6 * 3_600);
 /// How far into the past the search for passes starts. A pass that started earlier is reported as starting at
 /// that time.
 const PASS_LOOKBACK: Duration = Duration::from_secs(20 * 60);
-/// How far an orbit's track extends beyond one period, so that a display can use it for a while.
-const ORBIT_OVERLAP: Duration = Duration::from_secs(15 * 60);
+/// Time by which a satellite's sampled track extends beyond one orbital period, so that a display can keep
+/// using the track for a while.
+const ORBIT_TRACK_EXTENSION: Duration = Duration::from_secs(15 * 60);
 /// Minimum duration of a pass that is guaranteed to be found.
-const SHORTEST_PASS: Duration = Duration::from_secs(60);
+const DETECTABLE_PASS_DURATION_MIN: Duration = Duration::from_secs(60);
 
 /// The ground stations, orbits and passes of a mesh at one point in time.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -36,14 +37,15 @@ pub struct Sky {
     /// The periods in which a satellite is reachable, sorted by start time, so that passes in progress come
     /// first.
     pub passes: Vec<Pass>,
-    /// Number of nodes that were omitted because a limit was reached.
+    /// Number of ground stations and satellites that were omitted because the limit on their number was
+    /// reached.
     pub left_out: usize,
 }
 
 /// The location of a ground station.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Site {
-    /// The node.
+    /// Node ID of the ground station.
     pub node: NodeId,
     /// Latitude in degrees; north is positive.
     pub latitude_deg: f64,
@@ -56,15 +58,15 @@ pub struct Site {
 /// A satellite's positions, sampled over slightly more than one orbital period.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Orbit {
-    /// The node.
+    /// Node ID of the satellite.
     pub node: NodeId,
     /// The orbital period.
     pub period: Duration,
-    /// Time of the first point.
+    /// Time of the first sampled position.
     pub begins: Wall,
-    /// Time between two consecutive points.
+    /// Time between two consecutive sampled positions.
     pub step: Duration,
-    /// The positions, in Earth-fixed coordinates.
+    /// The satellite's sampled positions, in Earth-fixed coordinates.
     pub points: Vec<Vec3>,
 }
 
@@ -75,7 +77,7 @@ pub struct Pass {
     pub begins: Wall,
     /// End of the pass.
     pub ends: Wall,
-    /// The node on scheduled links.
+    /// The node, such as a satellite, that is reachable during the pass.
     pub node: NodeId,
     /// The ground station that can reach the node, or `None` for any node.
     pub station: Option<NodeId>,
@@ -135,7 +137,7 @@ impl Orbit {
     /// propagated that far.
     fn sample(node: NodeId, satellite: &Satellite, begins: Wall) -> Option<Self> {
         let period = satellite.period();
-        let step = (period + ORBIT_OVERLAP) / POINTS;
+        let step = (period + ORBIT_TRACK_EXTENSION) / POINTS;
         let at = |i: u32| satellite.whereabouts(&Moment::at(begins + step * i));
         let points = (0..=POINTS).map(at).collect::<Option<Vec<Vec3>>>()?;
         Some(Self { node, period, begins, step, points })
@@ -153,7 +155,7 @@ fn predict_passes(
     }
     let (nodes, satellites): (Vec<NodeId>, Vec<Satellite>) = satellites.into_iter().unzip();
     let (hosts, stations): (Vec<NodeId>, Vec<GroundStation>) = stations.into_iter().unzip();
-    let search = Search::new(now - PASS_LOOKBACK, PASS_LOOKBACK + AHEAD, SHORTEST_PASS);
+    let search = Search::new(now - PASS_LOOKBACK, PASS_LOOKBACK + AHEAD, DETECTABLE_PASS_DURATION_MIN);
     let found = search.and_then(|search| search.passes(&satellites, &stations)).unwrap_or_default();
     let pass = |pass: orbweave_contact::Pass| {
         let Window { begins, ends, .. } = pass.window;
@@ -235,7 +237,7 @@ mod tests {
         let sky = Sky::at(NOW, &plans());
         let orbit = &sky.orbits[0];
         let reaches = orbit.begins + orbit.step * POINTS;
-        assert!(reaches > NOW + orbit.period + ORBIT_OVERLAP - Duration::from_secs(1));
+        assert!(reaches > NOW + orbit.period + ORBIT_TRACK_EXTENSION - Duration::from_secs(1));
         assert!(orbit.points.iter().all(|p| (p.norm() - 6_928.0).abs() < 1.0));
     }
 

@@ -154,14 +154,14 @@ impl TestMesh {
     ) {
         let bytes = self.sign_record(&self.operator, RecordKind::WORKLOAD, name.as_str(), spec.encode());
         let mut store = Store::new(1);
-        store.merge(Record::open(&bytes, self.mesh, &*ctx.check).unwrap());
-        let view = catalogue::view::View {
+        store.merge(Record::open(&bytes, self.mesh, &*ctx.signature_verifier).unwrap());
+        let view = catalogue::view::CatalogueView {
             store: &store,
             authority: &self.authority,
             is_multi_zone: is_many_zones,
             names: &ShortIdNames,
         };
-        catalogue.review_workload(ctx, &view, name);
+        catalogue.resolve_workload(ctx, &view, name);
     }
 
     /// Returns a record signed by `signer` and timestamped at the start of the test.

@@ -1,47 +1,48 @@
-//! Clock correction from peers, and its effects on the node's records.
+//! Corrects this node's clock using the times that peers report, and handles the effects of a correction on
+//! the node's records.
 
 use crate::context::clock::Verdict;
 use crate::event::{Event, EventKind};
 use crate::links::Links;
 use crate::node::Node;
-use crate::placer::SETTLE_TIME;
+use crate::placer::PLACEMENT_PAUSE;
 use crate::trouble::span_in_words;
 use orbweave_model::{HlcClock, NodeId, Wall, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordKind};
 use std::time::Duration;
 
-/// Time after a process pause during which peers' timestamps are ignored, because they may have been queued
-/// throughout the pause.
+/// Time after a process pause during which the times reported by peers are ignored, because those messages
+/// may have been queued throughout the pause.
 const STALE_TIMESTAMP_WINDOW: Duration = Duration::from_secs(2);
 
 impl Node {
     /// Handles a wall-clock time reported by an authenticated peer.
     pub(crate) fn on_peer_time(&mut self, peer: NodeId, peer_time: Wall) {
-        let resumed_at = self.partition.watched_since();
+        let resumed_at = self.partition_detector.observing_since();
         if resumed_at > self.ctx.started_at && self.ctx.now.mono < resumed_at + STALE_TIMESTAMP_WINDOW {
             return;
         }
-        let before = self.ctx.wall();
+        let before = self.ctx.wall_time();
         self.ctx.clock.on_peer_time(peer, self.ctx.now, peer_time);
         self.handle_clock_jump(before);
         self.report_clock_status();
     }
 
-    /// Handles a difference between the current time and `expected`, caused by a correction from peers or by
-    /// a change of this machine's clock.
+    /// Handles a jump of the wall clock away from `expected`, caused by a correction from peers or by a
+    /// change of this machine's clock.
     pub(crate) fn handle_clock_jump(&mut self, expected: Wall) {
-        let (before, wall) = (expected, self.ctx.wall());
+        let (before, wall) = (expected, self.ctx.wall_time());
         if before > wall + limit::CLOCK_AHEAD_MAX {
             self.recover_from_fast_clock();
         } else if wall > before + limit::CLOCK_AHEAD_MAX {
             // Records dated by the slow clock have already expired for peers, so republish them.
-            self.next_refresh = self.ctx.now.mono;
+            self.next_record_refresh_at = self.ctx.now.mono;
         }
         if before.0.abs_diff(wall.0) > limit::CLOCK_AHEAD_MAX.as_millis() as u64 {
             self.request_full_pass();
             // Expired items may be valid again, including this node's certificate.
             self.catalogue.workloads().keys().cloned().collect::<Vec<_>>().iter().for_each(|name| {
-                self.with_catalogue(|catalogue, ctx, view| catalogue.review_workload(ctx, view, name))
+                self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_workload(ctx, view, name))
             });
             self.with_links(Links::redial_all);
         }
@@ -62,7 +63,7 @@ impl Node {
                 )
             }
             Verdict::Disputed(peer, ahead_ms) => {
-                self.placer.pause(self.ctx.now.mono, SETTLE_TIME);
+                self.placer.pause(self.ctx.now.mono, PLACEMENT_PAUSE);
                 let (span, peer) = (span_in_words(ahead_ms), self.name(peer));
                 format!(
                     "this machine's clock is {span} that of {peer}, and no third node can confirm which is \
@@ -70,18 +71,18 @@ impl Node {
                 )
             }
         };
-        self.ctx.notify(Event::new(EventKind::Clock, text));
+        self.ctx.emit_event(Event::new(EventKind::Clock, text));
     }
 
-    pub(crate) fn drop_expired(&mut self) {
-        if !self.ctx.may_expire() {
+    pub(crate) fn drop_expired_records(&mut self) {
+        if !self.ctx.may_expire_records() {
             return;
         }
         let partition_max = self.authority.genesis().partition_max();
-        let spared = self.partition.expiry_exemption(self.ctx.wall(), partition_max);
+        let spared = self.partition_detector.expiry_exemption_predicate(self.ctx.wall_time(), partition_max);
         for record in self.records.take_expired(&self.ctx, spared) {
             self.records.drop_expired(&mut self.ctx, &record, partition_max);
-            self.unindex(record.id());
+            self.unindex_record(record.id());
         }
     }
 
@@ -91,15 +92,15 @@ impl Node {
         let horizon = self.ctx.max_plausible_time();
         self.ctx.hlc = HlcClock::after(self.records.latest_timestamp_before(horizon).unwrap_or_default());
         for record in self.records.restore_prematurely_expired(&self.ctx) {
-            self.index(&record);
+            self.index_record(&record);
         }
         let is_ahead =
             |record: &&Record| record.id().author == self.ctx.me.into() && record.hlc().wall > horizon;
         let ahead: Vec<Record> = self.records.store().iter().filter(is_ahead).cloned().collect();
         ahead.iter().for_each(|record| self.republish_with_current_time(record));
         self.publish_node_record();
-        self.placer.pause(self.ctx.now.mono, SETTLE_TIME);
-        self.links.linked().collect::<Vec<_>>().into_iter().for_each(|peer| self.sync_with(peer));
+        self.placer.pause(self.ctx.now.mono, PLACEMENT_PAUSE);
+        self.links.linked_local_peers().collect::<Vec<_>>().into_iter().for_each(|peer| self.sync_with(peer));
     }
 
     /// Republishes one of this node's future-dated records with the current time.

@@ -16,12 +16,14 @@ pub enum Trouble {
     },
     /// Writes to the node's database fail.
     Disk,
-    /// The system clock differs from that of a majority of peers. The node uses the peers' time.
+    /// The system clock differs from the clocks of a majority of peers. The node uses the peers' time
+    /// instead.
     Clock {
         /// Milliseconds by which this machine's clock is ahead; negative if it is behind.
         ahead_ms: i64,
     },
-    /// One peer's clock differs, and no third node is reachable to confirm which is correct.
+    /// This node's clock differs from one peer's clock, and no third node is reachable to confirm which is
+    /// correct.
     ClockDisputed {
         /// The peer whose clock differs.
         peer: NodeId,
@@ -45,18 +47,18 @@ pub fn span_in_words(ahead_ms: i64) -> String {
 
 /// Formats a duration in a single rounded unit, such as `18 months` or `an hour`.
 pub fn span(ms: u64) -> String {
-    const SECOND: u64 = 1_000;
-    const DAY: u64 = 86_400 * SECOND;
+    const SECOND_MS: u64 = 1_000;
+    const DAY_MS: u64 = 86_400 * SECOND_MS;
     // Each unit has a minimum count, so that 18 months is not rounded to years, nor 90 seconds to minutes.
     let units = [
-        (365 * DAY, 3, "year"),
-        (30 * DAY + DAY / 2, 2, "month"),
-        (DAY, 2, "day"),
-        (3_600 * SECOND, 1, "hour"),
-        (60 * SECOND, 2, "minute"),
+        (365 * DAY_MS, 3, "year"),
+        (30 * DAY_MS + DAY_MS / 2, 2, "month"),
+        (DAY_MS, 2, "day"),
+        (3_600 * SECOND_MS, 1, "hour"),
+        (60 * SECOND_MS, 2, "minute"),
     ];
     let fits = |(unit, min_count, _): &&(u64, u64, &str)| ms.saturating_add(unit / 20) / unit >= *min_count;
-    let (unit, _, name) = units.iter().find(fits).copied().unwrap_or((SECOND, 0, "second"));
+    let (unit, _, name) = units.iter().find(fits).copied().unwrap_or((SECOND_MS, 0, "second"));
     match ms.saturating_add(unit / 2) / unit {
         1 if name == "hour" => "an hour".to_owned(),
         1 => format!("a {name}"),
@@ -77,7 +79,7 @@ impl Node {
         troubles.extend((!self.ctx.disk.is_writable()).then_some(Trouble::Disk));
         let sought = self.unreachable_members();
         if !sought.is_empty() {
-            troubles.push(Trouble::Unreached { sought, linked: self.links.linked().count() });
+            troubles.push(Trouble::Unreached { sought, linked: self.links.linked_local_peers().count() });
         }
         troubles
     }

@@ -3,13 +3,13 @@
 //! The query is read-only. Any node can serve it, based on its own view of the mesh.
 
 use crate::agent::AssignedSlot;
-use crate::catalogue::Desired;
+use crate::catalogue::DesiredWorkload;
 use crate::context::clock::Verdict as ClockVerdict;
 use crate::node::Node;
 use crate::placer::Vacancy;
 use crate::trouble::span_in_words;
 use crate::workload::WorkloadSpec;
-use crate::zones::Assignment;
+use crate::zones::SlotZoneAssignment;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_scheduler::candidate::{Candidate, Choice};
 use orbweave_scheduler::rivals::{self, Holding, Phase};
@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// Maximum number of placers listed for a vacant slot.
 const PLACERS_LISTED_MAX: usize = 3;
-/// Maximum number of rejection reasons included in an explanation.
+/// Maximum number of reasons for rejecting candidate nodes that an explanation lists.
 const REASONS_LISTED_MAX: usize = 3;
 
 /// An explanation of why a slot is placed on its node, or is not placed.
@@ -69,7 +69,7 @@ impl Node {
     /// Explains the placement of a slot. Returns `None` if the workload is unknown to this node.
     pub fn why(&self, name: &WorkloadName, slot: u32) -> Option<Why> {
         let desired = self.catalogue.workloads().get(name)?;
-        let holdings = self.holdings(name, slot);
+        let holdings = self.claims_on_slot(name, slot);
         let keeper = rivals::keeper(desired.conflict_policy(), &holdings).copied();
         let vacancy = self.placer.vacancy(&self.catalogue, name, slot);
         let places = self.evaluate_candidates(name, slot, desired);
@@ -80,26 +80,26 @@ impl Node {
             answer,
             holdings,
             keeper: keeper.map(|keeper| keeper.holder),
-            placers: self.placer_view().first_placers(name, slot, PLACERS_LISTED_MAX),
+            placers: self.placer_view().top_ranked_placers(name, slot, PLACERS_LISTED_MAX),
             offered_to,
-            acts_in: vacancy.map(|v| v.next_at().since(self.ctx.now.mono)),
+            acts_in: vacancy.map(|v| v.next_attempt_at().since(self.ctx.now.mono)),
             places,
         })
     }
 
     /// Evaluates every known node as a candidate for a slot.
-    fn evaluate_candidates(&self, name: &WorkloadName, slot: u32, desired: &Desired) -> Vec<Place> {
+    fn evaluate_candidates(&self, name: &WorkloadName, slot: u32, desired: &DesiredWorkload) -> Vec<Place> {
         let mut candidates = self.all_candidates(name, &desired.spec);
-        self.placer_view().remove_slot(&mut candidates, name, slot, &desired.spec);
+        self.placer_view().treat_slot_as_vacant(&mut candidates, name, slot, &desired.spec);
         if let Some(vacancy) = self.placer.vacancy(&self.catalogue, name, slot) {
             vacancy.apply_refusals(&mut candidates);
         }
-        let choice = Choice::new(desired.need(name, slot), &candidates);
+        let choice = Choice::new(desired.placement_requirements(name, slot), &candidates);
         candidates.iter().map(|candidate| evaluate_candidate(&choice, candidate)).collect()
     }
 
-    /// Returns every known node as a candidate. Nodes that are currently unreachable are marked with the
-    /// reason.
+    /// Returns every known node as a placement candidate for a workload. Nodes that are currently unreachable
+    /// are marked with the reason.
     pub(crate) fn all_candidates(&self, name: &WorkloadName, spec: &WorkloadSpec) -> Vec<Candidate<'_>> {
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         let mut candidates = self.candidates(&nodes, name, spec);
@@ -127,7 +127,7 @@ impl Node {
         &self,
         name: &WorkloadName,
         slot: u32,
-        desired: &Desired,
+        desired: &DesiredWorkload,
         holdings: &[Holding],
         keeper: Option<Holding>,
         offered_to: Option<NodeId>,
@@ -165,9 +165,9 @@ impl Node {
         if let Some(why) = explain_unplaceable(spec, places.iter().map(|place| &place.verdict)) {
             return format!("{name}/{slot} is not running: {why}");
         }
-        if self.assignment(name, slot) == Assignment::Vacant {
+        if self.slot_zone_assignment(name, slot) == SlotZoneAssignment::Vacant {
             return format!(
-                "{name}/{slot} is not assigned to a zone yet: the leader of the next zone in line will \
+                "{name}/{slot} is not assigned to a zone yet: the leader of the highest-ranked zone will \
                  claim it"
             );
         }
@@ -177,7 +177,7 @@ impl Node {
                 "{name}/{slot} is waiting for clocks to agree: this node's clock is {span} that of {peer}"
             );
         }
-        if !self.placer.is_settled() {
+        if !self.placer.is_ready_to_place() {
             return format!(
                 "{name}/{slot} has no known holder: this node is still discovering the state of its zone"
             );
@@ -187,10 +187,10 @@ impl Node {
 
     /// Describes a slot that is assigned to another zone. Returns `None` for any other slot.
     fn explain_remote_slot(&self, name: &WorkloadName, slot: u32) -> Option<String> {
-        let status = match self.assignment(name, slot) {
-            Assignment::Vacant | Assignment::Here => return None,
-            Assignment::Elsewhere => "is being prepared in",
-            Assignment::RunsElsewhere => "runs in",
+        let status = match self.slot_zone_assignment(name, slot) {
+            SlotZoneAssignment::Vacant | SlotZoneAssignment::ThisZone => return None,
+            SlotZoneAssignment::PreparingInOtherZone => "is being prepared in",
+            SlotZoneAssignment::RunningInOtherZone => "runs in",
         };
         let keeper = self.winning_zone_claim(name, slot)?;
         let (leader, zone) = (self.name(keeper.holder), self.zones.zone_of(keeper.holder)?);
@@ -209,7 +209,8 @@ impl Node {
             let lost = exclusive.lenders().iter().filter(|voter| !is_reachable(**voter));
             let lost: Vec<String> = lost.map(|voter| self.name(*voter)).collect();
             return Some(format!(
-                "it needs a lease from a majority of its voters, and {} cannot be reached",
+                "the replica needs a lease from a majority of the workload's voters, and {} cannot be \
+                 reached",
                 lost.join(" and ")
             ));
         }
@@ -225,7 +226,7 @@ impl Node {
         &self,
         name: &WorkloadName,
         slot: u32,
-        desired: &Desired,
+        desired: &DesiredWorkload,
         holdings: &[Holding],
         keeper: Holding,
     ) -> String {
@@ -247,22 +248,26 @@ impl Node {
             let _ = write!(text, "; {why}");
         }
         if let Some(why) = self.yield_reason(name, slot, keeper.holder) {
-            let _ = write!(text, "; it will move once another node is running it: {why}");
+            let _ = write!(text, "; the replica will move once another node is running the slot: {why}");
         }
         if let Some(away) = self.surrogate_for(name, slot, keeper.epoch) {
-            let _ =
-                write!(text, "; it is a surrogate for {}, which will take the slot back", self.name(away));
+            let _ = write!(
+                text,
+                "; this replica is a temporary stand-in (surrogate) for {}, which will take the slot \
+                     back",
+                self.name(away)
+            );
         }
         if holdings.len() > 1 {
             let others = holdings.iter().filter(|h| h.holder != keeper.holder).map(|h| self.name(h.holder));
             let others = others.collect::<Vec<_>>().join(", ");
             let _ = write!(
                 text,
-                "; it is also held by {others}, which will release it once {holder} is running it"
+                "; the slot is also held by {others}, which will release it once {holder} is running it"
             );
         }
-        if let Some(why) = self.describe_remote_runner(name, slot) {
-            let _ = write!(text, "; it is draining here: {why}");
+        if let Some(why) = self.describe_zone_running_slot(name, slot) {
+            let _ = write!(text, "; the replica on this node is draining: {why}");
         }
         if desired.spec.deleted {
             text.push_str("; the workload is deleted, so the replica is finishing its pending requests");
@@ -291,7 +296,7 @@ pub(crate) fn explain_unplaceable<'a>(
     verdicts: impl Iterator<Item = &'a Verdict> + Clone,
 ) -> Option<String> {
     if let Some((one, other)) = spec.requires.contradiction() {
-        return Some(format!("its conditions `{one}` and `{other}` contradict each other"));
+        return Some(format!("the workload's node requirements `{one}` and `{other}` contradict each other"));
     }
     if verdicts.clone().any(|verdict| *verdict == Verdict::Fits) {
         return None;

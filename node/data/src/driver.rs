@@ -18,14 +18,15 @@ pub type Question = Box<dyn FnOnce(&Node) + Send>;
 pub struct Operation {
     /// The target store and the operation to perform.
     pub request: StoreRequest,
-    /// For [`Node::finish_upload`]: the nodes on which the upload is durable.
-    pub holders: Option<Vec<NodeId>>,
+    /// The nodes that have durably stored an object's upload. Set only for operations that are passed to
+    /// [`Node::finish_upload`].
+    pub upload_holders: Option<Vec<NodeId>>,
 }
 
 /// Access to the running node, as needed by the store drivers.
 pub trait Host: Send + Sync + 'static {
-    /// Queues a closure that reads the node's state between two inputs. The closure is dropped if the node is
-    /// stopping.
+    /// Queues a closure that reads the node's state while the node is not processing an input. The closure is
+    /// dropped if the node is stopping.
     fn inspect(&self, question: Question) -> BoxFuture<'_, ()>;
     /// Executes a store operation.
     fn execute(&self, operation: Operation) -> BoxFuture<'_, Result<StoreOutcome, StoreError>>;
@@ -33,26 +34,26 @@ pub trait Host: Send + Sync + 'static {
     fn wall_time(&self) -> Wall;
     /// Generates a random upload ID.
     fn new_upload_id(&self) -> std::io::Result<UploadId>;
-    /// A random number that identifies this process among the writers of a store.
+    /// Returns a random number that identifies this process among the writers of a store.
     fn incarnation(&self) -> std::io::Result<u64>;
 }
 
-/// One node's driver for the stores and containers of all workloads, acting as both client and replica.
-/// Clones share their state.
+/// One node's driver for the key-value stores and object containers of all workloads. The driver acts both as
+/// a client and as a replica of the data. Clones share their state.
 #[derive(Clone)]
-pub struct Driver(Arc<Inner>);
+pub struct StoreDriver(Arc<Inner>);
 
 struct Inner {
     host: Box<dyn Host>,
-    id: NodeId,
+    node_id: NodeId,
     net: Net,
     files: Arc<Files>,
 }
 
-impl Driver {
+impl StoreDriver {
     /// Creates the driver for node `id`.
     pub fn new(host: impl Host, id: NodeId, net: Net, files: Arc<Files>) -> Self {
-        Self(Arc::new(Inner { host: Box::new(host), id, net, files }))
+        Self(Arc::new(Inner { host: Box::new(host), node_id: id, net, files }))
     }
 
     /// Returns the object files on this node's disk.
@@ -64,8 +65,8 @@ impl Driver {
         &*self.0.host
     }
 
-    pub(crate) fn id(&self) -> NodeId {
-        self.0.id
+    pub(crate) fn node_id(&self) -> NodeId {
+        self.0.node_id
     }
 
     pub(crate) fn net(&self) -> &Net {

@@ -25,14 +25,14 @@ use tokio::task::spawn_blocking;
 
 /// Maximum size of the encoded trailer, which holds an object's name and size.
 const TRAILER_BYTES_MAX: usize = 2 * 1024;
-/// Disk space that a container may use, as a multiple of its size limit. Replaced objects are deleted only
-/// after a delay.
-const DISK_USAGE_FACTOR: u64 = 3;
+/// Maximum disk space that a container may use, as a multiple of its size limit. The factor exceeds 1 because
+/// replaced objects are deleted only after a delay.
+const CONTAINER_DISK_USAGE_FACTOR_MAX: u64 = 3;
 /// File name prefix of incomplete uploads. No upload ID starts with this prefix.
 const TEMP_FILE_PREFIX: &str = ".";
 
-/// Identifies a container. A container that is deleted with its data and then recreated has a different
-/// identity.
+/// The identity of an object container. A container that is deleted with its data and then recreated has a
+/// different identity.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(map)]
 pub struct Place {
@@ -49,7 +49,7 @@ pub struct Place {
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-struct Trailer {
+struct ObjectFileTrailer {
     #[n(0)]
     name: String,
     #[n(1)]
@@ -61,21 +61,21 @@ struct Trailer {
 struct ContainerFiles {
     uploads: BTreeMap<UploadId, UploadFile>,
     /// Disk space used by the uploads, including those still being written.
-    bytes: u64,
+    used_bytes: u64,
 }
 
 impl ContainerFiles {
     fn is_empty(&self) -> bool {
-        self.uploads.is_empty() && self.bytes == 0
+        self.uploads.is_empty() && self.used_bytes == 0
     }
 }
 
 struct UploadFile {
-    bytes: u64,
-    /// When this node first saw that the index does not reference the upload.
+    size_bytes: u64,
+    /// The time at which this node first saw that the container's index does not reference the upload.
     unreferenced_since: Option<Instant>,
-    /// When the upload was last written or reported to the core as present. `None` if neither has happened
-    /// since the node started.
+    /// The time at which the upload was last written, or reported to the core as present. A sweep that
+    /// started earlier does not remove the upload. `None` if neither has happened since the node started.
     claimed_at: Option<Instant>,
 }
 
@@ -87,14 +87,15 @@ pub struct Files {
     root: PathBuf,
     check_space: SpaceCheck,
     containers: Mutex<BTreeMap<Place, ContainerFiles>>,
-    /// Set when a container's disk usage exceeds its size limit. Cleared when the sweeper reads it.
+    /// Whether any container's disk usage has exceeded its size limit. The cleanup task clears the flag when
+    /// reading it.
     pub(crate) is_over_limit: AtomicBool,
 }
 
 impl Files {
     /// Scans `root` for stored objects, and removes incomplete uploads.
     pub fn open(root: PathBuf, check_space: SpaceCheck) -> Arc<Self> {
-        let held = Mutex::new(scan_root(&root).unwrap_or_else(|error| {
+        let held = Mutex::new(scan_container_files(&root).unwrap_or_else(|error| {
             // Missing objects are copied again from other nodes.
             tracing::warn!("the objects in {} cannot be read: {error}", root.display());
             BTreeMap::new()
@@ -124,15 +125,16 @@ impl Files {
         self.lock_containers().get(place).is_some_and(|held| held.uploads.contains_key(&upload))
     }
 
-    /// Returns whether this node has an upload. If so, protects it from removal by any sweep that has already
-    /// started.
-    pub(crate) fn claim(&self, place: &Place, upload: UploadId) -> bool {
+    /// Returns whether this node has an upload. If so, protects the upload from removal by any cleanup sweep
+    /// that has already started.
+    pub(crate) fn claim_upload(&self, place: &Place, upload: UploadId) -> bool {
         let mut held = self.lock_containers();
         let upload = held.get_mut(place).and_then(|held| held.uploads.get_mut(&upload));
         upload.map(|upload| upload.claimed_at = Some(Instant::now())).is_some()
     }
 
-    /// Marks an upload as unreferenced by the index, and returns the time since it was first marked.
+    /// Marks an upload as unreferenced by the container's index, and returns the time since the upload was
+    /// first marked.
     pub fn unnamed_for(&self, place: &Place, upload: UploadId) -> Duration {
         let mut held = self.lock_containers();
         let upload = held.get_mut(place).and_then(|held| held.uploads.get_mut(&upload));
@@ -146,7 +148,8 @@ impl Files {
         self.root.join(workload.as_str()).join(format!("{container}@{}", since.0))
     }
 
-    /// Stores an upload for the named object and returns its hash. `bytes_max` is the container's size limit.
+    /// Stores an upload for the named object and returns the upload's hash. `container_bytes_max` is the container's
+    /// size limit.
     ///
     /// On success the upload is durable on disk; on failure it is not stored at all.
     pub async fn keep(
@@ -186,7 +189,15 @@ impl Files {
             create_dir_durably(&files.root, &dir)?;
             let file = tempfile::Builder::new().prefix(TEMP_FILE_PREFIX).tempfile_in(&dir)?;
             let reservation = SpaceReservation { files, place, bytes: 0 };
-            Ok(UploadWriter { reservation, upload, name, file, size: 0, hashes: Vec::new(), bytes_max })
+            Ok(UploadWriter {
+                reservation,
+                upload_id: upload,
+                object_name: name,
+                file,
+                written_bytes: 0,
+                chunk_hashes: Vec::new(),
+                container_bytes_max: bytes_max,
+            })
         })
         .await
     }
@@ -204,7 +215,7 @@ impl Files {
         run_blocking(move || match Reading::open(&files, &place, upload) {
             Ok(reader) => Ok(Some(Arc::new(reader))),
             Err(error) if matches!(error.kind(), NotFound | InvalidData | UnexpectedEof) => {
-                files.remove_damaged(&place, upload, &error);
+                files.remove_damaged_upload(&place, upload, &error);
                 Ok(None)
             }
             Err(error) => Err(error),
@@ -212,13 +223,13 @@ impl Files {
         .await
     }
 
-    fn remove_damaged(&self, place: &Place, upload: UploadId, cause: &io::Error) {
+    fn remove_damaged_upload(&self, place: &Place, upload: UploadId, cause: &io::Error) {
         let Place { workload, container, .. } = place;
         tracing::warn!(
             "the local copy of an object of {workload} in {container} is damaged ({cause}) and will be copied \
              again"
         );
-        if let Err(error) = self.remove_blocking(place, upload, Instant::now()) {
+        if let Err(error) = self.remove_upload_blocking(place, upload, Instant::now()) {
             tracing::warn!("cannot remove the damaged object: {error}");
         }
     }
@@ -231,10 +242,10 @@ impl Files {
         since: Instant,
     ) -> Result<(), String> {
         let files = Arc::clone(self);
-        run_blocking(move || files.remove_blocking(&place, upload, since)).await
+        run_blocking(move || files.remove_upload_blocking(&place, upload, since)).await
     }
 
-    fn remove_blocking(&self, place: &Place, upload: UploadId, since: Instant) -> io::Result<()> {
+    fn remove_upload_blocking(&self, place: &Place, upload: UploadId, since: Instant) -> io::Result<()> {
         let path = self.container_dir(place).join(upload.to_string());
         // Unlink the file under the lock, so that a new copy cannot replace it first. Hold it open meanwhile,
         // so that its blocks are freed only after the lock is released.
@@ -244,7 +255,7 @@ impl Files {
             if held.uploads.get(&upload).is_some_and(|upload| upload.claimed_at > Some(since)) {
                 return Ok(());
             }
-            held.bytes -= held.uploads.remove(&upload).map_or(0, |upload| upload.bytes);
+            held.used_bytes -= held.uploads.remove(&upload).map_or(0, |upload| upload.size_bytes);
         }
         all.retain(|_, held| !held.is_empty());
         match fs::remove_file(&path) {
@@ -284,7 +295,7 @@ fn create_dir_durably(root: &Path, dir: &Path) -> io::Result<()> {
     ancestors.into_iter().try_for_each(|path| File::open(path)?.sync_all())
 }
 
-fn scan_root(root: &Path) -> io::Result<BTreeMap<Place, ContainerFiles>> {
+fn scan_container_files(root: &Path) -> io::Result<BTreeMap<Place, ContainerFiles>> {
     let mut all = BTreeMap::new();
     for workload in list_dir(root)? {
         let Ok(name) = file_name(&workload).parse::<WorkloadName>() else { continue };
@@ -300,9 +311,11 @@ fn scan_root(root: &Path) -> io::Result<BTreeMap<Place, ContainerFiles>> {
                     fs::remove_file(&file)?;
                 } else if let Ok(upload) = file_name.parse() {
                     let bytes = file.metadata()?.len();
-                    held.bytes += bytes;
-                    held.uploads
-                        .insert(upload, UploadFile { bytes, unreferenced_since: None, claimed_at: None });
+                    held.used_bytes += bytes;
+                    held.uploads.insert(
+                        upload,
+                        UploadFile { size_bytes: bytes, unreferenced_since: None, claimed_at: None },
+                    );
                 }
             }
         }
@@ -336,8 +349,8 @@ impl SpaceReservation {
         self.bytes += bytes;
         let mut all = self.files.lock_containers();
         let held = all.entry(self.place.clone()).or_default();
-        held.bytes += bytes;
-        held.bytes
+        held.used_bytes += bytes;
+        held.used_bytes
     }
 }
 
@@ -345,7 +358,7 @@ impl Drop for SpaceReservation {
     fn drop(&mut self) {
         let mut all = self.files.lock_containers();
         if let Some(held) = all.get_mut(&self.place) {
-            held.bytes = held.bytes.saturating_sub(self.bytes);
+            held.used_bytes = held.used_bytes.saturating_sub(self.bytes);
         }
         all.retain(|_, held| !held.is_empty());
     }
@@ -354,25 +367,25 @@ impl Drop for SpaceReservation {
 /// Writes an upload to disk. Leaves no file behind if dropped before it is finished.
 pub struct UploadWriter {
     reservation: SpaceReservation,
-    upload: UploadId,
-    name: String,
+    upload_id: UploadId,
+    object_name: String,
     file: NamedTempFile,
-    size: u64,
-    hashes: Vec<u8>,
+    written_bytes: u64,
+    chunk_hashes: Vec<u8>,
     /// The container's size limit.
-    bytes_max: u64,
+    container_bytes_max: u64,
 }
 
 impl UploadWriter {
     /// Appends a chunk. Every chunk but the last must have the full chunk size.
     pub async fn write(mut self, chunk: Bytes) -> Result<Self, String> {
         let length = chunk.len() as u64;
-        self.size += length;
+        self.written_bytes += length;
         let (used_bytes, files) = (self.reservation.reserve(length), &self.reservation.files);
-        if used_bytes > self.bytes_max {
+        if used_bytes > self.container_bytes_max {
             files.is_over_limit.store(true, Relaxed);
         }
-        if used_bytes > self.bytes_max.saturating_mul(DISK_USAGE_FACTOR) {
+        if used_bytes > self.container_bytes_max.saturating_mul(CONTAINER_DISK_USAGE_FACTOR_MAX) {
             return Err(
                 "the container's replaced or deleted objects have not been cleaned up yet: try again in a \
                  minute"
@@ -382,7 +395,7 @@ impl UploadWriter {
         (files.check_space)(&files.root, length)?;
         run_blocking(move || {
             self.file.write_all(&chunk)?;
-            self.hashes.extend(Hash::of(&chunk).0);
+            self.chunk_hashes.extend(Hash::of(&chunk).0);
             Ok(self)
         })
         .await
@@ -391,9 +404,17 @@ impl UploadWriter {
     /// Syncs the file, renames it to its final path, and returns the upload's hash.
     pub async fn finish(self) -> Result<Hash, String> {
         run_blocking(move || {
-            let Self { reservation, upload, name, mut file, size, hashes, .. } = self;
+            let Self {
+                reservation,
+                upload_id: upload,
+                object_name: name,
+                mut file,
+                written_bytes: size,
+                chunk_hashes: hashes,
+                ..
+            } = self;
             let (files, place) = (&reservation.files, &reservation.place);
-            let trailer = wire::encode(&Trailer { name, size });
+            let trailer = wire::encode(&ObjectFileTrailer { name, size });
             let length = u32::try_from(trailer.len()).map_err(io::Error::other)?;
             file.write_all(&[&hashes[..], &trailer, &length.to_be_bytes()].concat())?;
             file.as_file().sync_all()?;
@@ -405,9 +426,9 @@ impl UploadWriter {
             let held = all.entry(place.clone()).or_default();
             let before = held.uploads.insert(
                 upload,
-                UploadFile { bytes, unreferenced_since: None, claimed_at: Some(Instant::now()) },
+                UploadFile { size_bytes: bytes, unreferenced_since: None, claimed_at: Some(Instant::now()) },
             );
-            held.bytes = held.bytes + bytes - before.map_or(0, |upload| upload.bytes);
+            held.used_bytes = held.used_bytes + bytes - before.map_or(0, |upload| upload.size_bytes);
             drop(all);
             Ok(Hash::of(&hashes))
         })
@@ -419,9 +440,9 @@ impl UploadWriter {
 pub struct Reading {
     files: Arc<Files>,
     place: Place,
-    upload: UploadId,
+    upload_id: UploadId,
     file: File,
-    size: u64,
+    object_size_bytes: u64,
     /// The name of the object.
     pub name: String,
     /// The concatenated hashes of the object's chunks.
@@ -441,15 +462,24 @@ impl Reading {
             end.checked_sub(trailer_length as u64).filter(|_| trailer_length <= TRAILER_BYTES_MAX);
         let (trailer_start, mut trailer) = (trailer_start.ok_or_else(invalid)?, vec![0; trailer_length]);
         file.read_exact_at(&mut trailer, trailer_start)?;
-        let trailer: Trailer =
+        let trailer: ObjectFileTrailer =
             wire::decode_open("an object", &trailer, TRAILER_BYTES_MAX).map_err(|_| invalid())?;
-        let hashes_length =
-            trailer_start.checked_sub(trailer.size).filter(|length| *length == hashes_bytes(trailer.size));
+        let hashes_length = trailer_start
+            .checked_sub(trailer.size)
+            .filter(|length| *length == chunk_hashes_len(trailer.size));
         let hashes_length = hashes_length.and_then(|length| usize::try_from(length).ok());
         let mut hashes = vec![0; hashes_length.ok_or_else(invalid)?];
         file.read_exact_at(&mut hashes, trailer.size)?;
         let (files, place) = (Arc::clone(files), place.clone());
-        Ok(Self { files, place, upload, file, size: trailer.size, name: trailer.name, hashes: hashes.into() })
+        Ok(Self {
+            files,
+            place,
+            upload_id: upload,
+            file,
+            object_size_bytes: trailer.size,
+            name: trailer.name,
+            hashes: hashes.into(),
+        })
     }
 
     /// Returns the hash that identifies the upload's contents.
@@ -459,7 +489,7 @@ impl Reading {
 
     /// Returns the number of chunks.
     pub fn pieces(&self) -> u64 {
-        self.size.div_ceil(PIECE_BYTES as u64)
+        self.object_size_bytes.div_ceil(PIECE_BYTES as u64)
     }
 
     /// Reads and verifies one chunk. If the chunk is unreadable or corrupt, removes the upload from this node
@@ -467,13 +497,14 @@ impl Reading {
     pub async fn piece(self: &Arc<Self>, chunk_index: u64) -> Result<Bytes, String> {
         let reader = Arc::clone(self);
         run_blocking(move || {
-            let Self { files, place, upload, file, size, hashes, .. } = &*reader;
+            let Self { files, place, upload_id: upload, file, object_size_bytes: size, hashes, .. } =
+                &*reader;
             let mut chunk = vec![0; chunk_length(*size, chunk_index)];
             let read = file.read_exact_at(&mut chunk, chunk_index.saturating_mul(PIECE_BYTES as u64));
             let is_valid = || chunk_matches_hash(hashes, chunk_index, &chunk);
             let damage = || io::Error::new(InvalidData, "chunk hash mismatch");
             let read = read.and_then(|()| if is_valid() { Ok(()) } else { Err(damage()) });
-            read.inspect_err(|error| files.remove_damaged(place, *upload, error))?;
+            read.inspect_err(|error| files.remove_damaged_upload(place, *upload, error))?;
             Ok(chunk.into())
         })
         .await
@@ -481,7 +512,7 @@ impl Reading {
 }
 
 /// Returns the total length of the chunk hashes for an object of `size` bytes.
-pub const fn hashes_bytes(size: u64) -> u64 {
+pub const fn chunk_hashes_len(size: u64) -> u64 {
     size.div_ceil(PIECE_BYTES as u64) * size_of::<Hash>() as u64
 }
 

@@ -1,6 +1,6 @@
 //! Client for a key-value store that is replicated on voters in the mesh.
 
-use crate::driver::{Driver, Operation};
+use crate::driver::{Operation, StoreDriver};
 use futures::FutureExt;
 use orbweave_core::durability::StoreError;
 use orbweave_core::register::{StoreOperation, StoreOutcome, StoreRequest};
@@ -15,16 +15,21 @@ use std::time::Duration;
 pub struct SharedStore(Arc<Inner>);
 
 struct Inner {
-    driver: Driver,
+    driver: StoreDriver,
     workload: WorkloadName,
-    store: String,
-    cursors: Mutex<Cursors<String>>,
+    store_name: String,
+    page_cursors: Mutex<Cursors<String>>,
 }
 
 impl SharedStore {
     /// Creates a handle to the store named `store` of a workload.
-    pub fn new(driver: &Driver, workload: WorkloadName, store: String) -> Self {
-        Self(Arc::new(Inner { driver: driver.clone(), workload, store, cursors: Mutex::default() }))
+    pub fn new(driver: &StoreDriver, workload: WorkloadName, store: String) -> Self {
+        Self(Arc::new(Inner {
+            driver: driver.clone(),
+            workload,
+            store_name: store,
+            page_cursors: Mutex::default(),
+        }))
     }
 
     pub(crate) async fn execute(
@@ -33,10 +38,10 @@ impl SharedStore {
         holders: Option<Vec<NodeId>>,
         timeout: Duration,
     ) -> Result<StoreOutcome, StoreError> {
-        let Inner { driver, workload, store, .. } = &*self.0;
+        let Inner { driver, workload, store_name: store, .. } = &*self.0;
         let request =
             StoreRequest { workload: workload.clone(), store: store.clone(), operation, within: timeout };
-        driver.host().execute(Operation { request, holders }).await
+        driver.host().execute(Operation { request, upload_holders: holders }).await
     }
 
     /// Returns the values of `keys`, in the same order.
@@ -47,7 +52,7 @@ impl SharedStore {
     ) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
         match self.execute(StoreOperation::Get(keys), None, timeout).await? {
             StoreOutcome::Values(values) => Ok(values),
-            _ => Err(unexpected_outcome()),
+            _ => Err(unexpected_outcome_error()),
         }
     }
 
@@ -72,17 +77,17 @@ impl SharedStore {
                 keys.retain(|key| Some(key) != after.as_ref());
                 Ok((keys, next))
             }
-            _ => Err(unexpected_outcome()),
+            _ => Err(unexpected_outcome_error()),
         }
     }
 }
 
 pub(crate) fn expect_done(outcome: StoreOutcome) -> Result<(), StoreError> {
-    if outcome == StoreOutcome::Done { Ok(()) } else { Err(unexpected_outcome()) }
+    if outcome == StoreOutcome::Done { Ok(()) } else { Err(unexpected_outcome_error()) }
 }
 
-pub(crate) fn unexpected_outcome() -> StoreError {
-    StoreError::Indeterminate("the response does not match the operation".to_owned())
+pub(crate) fn unexpected_outcome_error() -> StoreError {
+    StoreError::Indeterminate("the store's response does not match the requested operation".to_owned())
 }
 
 /// Boxes a future and converts its error to the string that guests receive.
@@ -108,7 +113,7 @@ impl Store for SharedStore {
         into_guest_future(async move {
             match store.execute(StoreOperation::Add(key, delta), None, timeout).await? {
                 StoreOutcome::Number(number) => Ok(number),
-                _ => Err(unexpected_outcome()),
+                _ => Err(unexpected_outcome_error()),
             }
         })
     }
@@ -118,7 +123,7 @@ impl Store for SharedStore {
         into_guest_future(async move {
             match store.execute(StoreOperation::Swap(key, expected, value), None, timeout).await? {
                 StoreOutcome::Swapped(is_swapped) => Ok(is_swapped),
-                _ => Err(unexpected_outcome()),
+                _ => Err(unexpected_outcome_error()),
             }
         })
     }
@@ -126,7 +131,7 @@ impl Store for SharedStore {
     fn keys(&self, from: Option<u64>, timeout: Duration) -> Later<KeyPage> {
         let store = self.clone();
         into_guest_future(async move {
-            let cursors = || store.0.cursors.lock().unwrap_or_else(PoisonError::into_inner);
+            let cursors = || store.0.page_cursors.lock().unwrap_or_else(PoisonError::into_inner);
             let after = from.map(|page| cursors().get(page)).transpose().map_err(StoreError::Refused)?;
             let (keys, next) = store.list(after, timeout).await?;
             Ok((keys, next.map(|last| cursors().keep(last))))

@@ -10,7 +10,7 @@ mod objects;
 mod page;
 mod provider;
 
-pub use driver::{Driver, Host, Operation, Question};
+pub use driver::{Host, Operation, Question, StoreDriver};
 pub use files::{Files, Place};
 pub use keyvalue::SharedStore;
 pub use objects::MeshContainer;

@@ -8,16 +8,17 @@ use orbweave_core::durability::StoreError;
 use orbweave_core::register::{ANSWER_BYTES_MAX, VALUE_BYTES_MAX};
 use std::time::Duration;
 
-/// A page ends once its values total this many bytes.
-const PAGE_BYTES: usize = 4 << 20;
+/// Target size of a page of key-value entries. A page ends once its values total this many bytes.
+const PAGE_TARGET_BYTES: usize = 4 << 20;
 /// Maximum number of keys per read. Keeps a response below its size limit even with the largest values.
 const KEYS_PER_READ_MAX: usize = ANSWER_BYTES_MAX / VALUE_BYTES_MAX / 2;
-/// Target for the bytes in flight, from which the number of keys read concurrently is derived. The core
-/// retries requests that get no prompt response, so more data in flight would congest a slow link.
-const WINDOW_BYTES: usize = 1 << 20;
-const WINDOW_KEYS_MIN: usize = 2;
-const WINDOW_KEYS_MAX: usize = 128;
-const WINDOW_GROWTH_MAX: usize = 4;
+/// Target number of value bytes in flight while a page is read. It determines how many keys are read
+/// concurrently. The core retries requests that get no prompt response, so more data in flight would congest
+/// a slow link.
+const READ_WINDOW_BYTES: usize = 1 << 20;
+const READ_WINDOW_KEYS_MIN: usize = 2;
+const READ_WINDOW_KEYS_MAX: usize = 128;
+const READ_WINDOW_GROWTH_FACTOR_MAX: usize = 4;
 
 /// A page of keys and their values, encoded as CBOR.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -27,7 +28,7 @@ pub struct Page {
     entries: Vec<(String, ByteVec)>,
     /// The cursor of the next page, if there is one.
     #[n(1)]
-    pub next: Option<String>,
+    pub next_cursor: Option<String>,
 }
 
 impl Page {
@@ -56,8 +57,8 @@ impl SharedStore {
     /// Reads a page of the entries after `after`. `timeout` applies to each store operation.
     pub async fn read_page(&self, after: Option<String>, timeout: Duration) -> Result<Page, StoreError> {
         let (keys, next) = self.list(after, timeout).await?;
-        let mut page = Page { entries: Vec::new(), next };
-        let (mut rest, mut window, mut total) = (&keys[..], WINDOW_KEYS_MIN, 0);
+        let mut page = Page { entries: Vec::new(), next_cursor: next };
+        let (mut rest, mut window, mut total) = (&keys[..], READ_WINDOW_KEYS_MIN, 0);
         while !rest.is_empty() {
             let batch;
             (batch, rest) = rest.split_at(rest.len().min(window));
@@ -70,12 +71,14 @@ impl SharedStore {
                 page.push(key.clone(), value);
             }
             total += bytes;
-            if total >= PAGE_BYTES && !rest.is_empty() {
-                page.next = batch.last().cloned();
+            if total >= PAGE_TARGET_BYTES && !rest.is_empty() {
+                page.next_cursor = batch.last().cloned();
                 break;
             }
-            let fitting = batch.len() * WINDOW_BYTES / bytes.max(1);
-            window = fitting.min(window * WINDOW_GROWTH_MAX).clamp(WINDOW_KEYS_MIN, WINDOW_KEYS_MAX);
+            let fitting = batch.len() * READ_WINDOW_BYTES / bytes.max(1);
+            window = fitting
+                .min(window * READ_WINDOW_GROWTH_FACTOR_MAX)
+                .clamp(READ_WINDOW_KEYS_MIN, READ_WINDOW_KEYS_MAX);
         }
         Ok(page)
     }

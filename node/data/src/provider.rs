@@ -1,6 +1,6 @@
 //! Connects this crate to `orbweave-providers`: the `mesh` provider, and the membership that provider swaps need.
 
-use crate::driver::{Driver, Host};
+use crate::driver::{Host, StoreDriver};
 use crate::keyvalue::SharedStore;
 use crate::objects::MeshContainer;
 use futures::FutureExt;
@@ -11,7 +11,7 @@ use orbweave_wasm::{Container, Later, Store};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-impl MeshStores for Driver {
+impl MeshStores for StoreDriver {
     fn open(&self, workload: &str, store: &str) -> Option<Arc<dyn Store>> {
         Some(Arc::new(SharedStore::new(self, workload.parse().ok()?, store.to_owned())))
     }
@@ -25,7 +25,7 @@ impl MeshStores for Driver {
 pub struct SwapPeers(pub Arc<dyn Host>);
 
 impl SwapPeers {
-    fn query<T: Send + 'static>(
+    fn query_node<T: Send + 'static>(
         &self,
         question: impl FnOnce(&Node) -> Option<T> + Send + 'static,
     ) -> Later<T> {
@@ -42,7 +42,7 @@ impl SwapPeers {
 impl Peers for SwapPeers {
     fn me(&self) -> Later<Member> {
         let host = Arc::clone(&self.0);
-        self.query(move |node| {
+        self.query_node(move |node| {
             let (life, name) = (host.incarnation().ok()?, node.name(node.id()));
             Some(Member { node: node.id(), life, name, zone: node.zone().to_owned(), is_ready: false })
         })
@@ -50,6 +50,6 @@ impl Peers for SwapPeers {
 
     fn writers(&self, workload: &str) -> Later<Writers> {
         let workload = workload.parse().ok();
-        self.query(move |node| Some(node.writers(&workload?)))
+        self.query_node(move |node| Some(node.writers(&workload?)))
     }
 }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-/// `demo`
+/// The command-line flags of `orbweave demo`.
 #[derive(Debug, Clone, Args)]
 pub struct DemoArgs {
     /// Run the whole demo without a browser, and print the result as one line of JSON

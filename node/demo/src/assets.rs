@@ -1,10 +1,12 @@
 //! The embedded component and satellite image that both demos use.
 
-/// The service's component, which finds bright targets on open water.
-pub const COMPONENT: &[u8] =
+/// The WebAssembly component of the demo's service, which finds bright targets on open water in a satellite
+/// image.
+pub const SEA_WATCH_COMPONENT: &[u8] =
     include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../components/dist/sea-watch.wasm"));
-/// The version in the workload's release.
-pub const VERSION: &str = "0.1.0";
-/// The input image: Landsat 7 over the Bahamas, CC0. See the SOURCE.md next to it.
-pub const IMAGE: &[u8] =
+/// The version number under which the demo releases its component.
+pub const COMPONENT_VERSION: &str = "0.1.0";
+/// The satellite image that the demo's service processes: Landsat 7 over the Bahamas, CC0. See the SOURCE.md
+/// next to the image file.
+pub const SATELLITE_IMAGE: &[u8] =
     include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../components/sea-watch/scene/RGB.byte.tif"));

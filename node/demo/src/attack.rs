@@ -5,7 +5,7 @@
 //! permission to deploy. The forgeries bypass the command line and go directly to each node, as an attacker's
 //! would.
 
-use super::assets::{COMPONENT, VERSION};
+use super::assets::{COMPONENT_VERSION, SEA_WATCH_COMPONENT};
 use super::error::DemoError;
 use super::fleet::{Fleet, NodeProcess};
 use super::timeline::{Timeline, now_ms};
@@ -21,26 +21,26 @@ use sha2::{Digest, Sha256};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The results of submitting the forgeries to the nodes.
+/// The results of submitting the two forged releases (one tampered, one unsigned) to the nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ForgeryResults {
     /// Number of forgeries submitted, summed over all nodes.
-    pub offered: u64,
+    pub submitted_count: u64,
     /// Number of forgeries rejected for the expected reason.
-    pub refused: u64,
-    /// Number of times that a node listed a replica of a forgery anyway.
-    pub placed: u64,
+    pub rejected_count: u64,
+    /// Number of times that a node listed a replica of a forged component, which must never run.
+    pub placed_count: u64,
     /// Whether every node rejected the altered component.
     pub tampered_rejected: bool,
     /// Whether every node rejected the unsigned component.
     pub unsigned_rejected: bool,
 }
 
-/// Time to wait before checking that no forgery was placed.
+/// Time to wait after submitting the forged releases before checking that no node runs them.
 const PLACEMENT_CHECK_DELAY: Duration = Duration::from_secs(1);
 
-/// Submits both forgeries to every healthy node, then checks that no node lists a replica of either. Prints
-/// each node's response to `timeline`, if given.
+/// Submits a tampered and an unsigned release to every healthy node, then checks that no node lists a replica
+/// of either. Prints each node's response to `timeline`, if given.
 pub async fn submit_forgeries(
     fleet: &Fleet,
     timeline: Option<&Timeline>,
@@ -51,18 +51,18 @@ pub async fn submit_forgeries(
     let altered = altered_component();
     // One bit of the component is flipped, and the release is patched with the new hashes, but keeps its old
     // signature.
-    let genuine = release_statement(COMPONENT, "tampered", &publisher).sign(&publisher);
-    let forged = patch_hashes(&genuine, COMPONENT, &altered);
-    let unsigned = release_statement(COMPONENT, "unsigned", &publisher).unsigned();
+    let genuine = release_statement(SEA_WATCH_COMPONENT, "tampered", &publisher).sign(&publisher);
+    let forged = patch_hashes(&genuine, SEA_WATCH_COMPONENT, &altered);
+    let unsigned = release_statement(SEA_WATCH_COMPONENT, "unsigned", &publisher).unsigned();
     let report = |text: String| timeline.into_iter().for_each(|timeline| timeline.print_line(&text));
 
     let mut refusals =
         ForgeryResults { tampered_rejected: true, unsigned_rejected: true, ..ForgeryResults::default() };
     let forgeries = [("tampered", forged, "wrongly signed"), ("unsigned", unsigned, "unsigned")];
-    for (_, node) in fleet.healthy() {
-        upload(node, &altered).await?;
+    for (_, node) in fleet.healthy_nodes() {
+        upload_component(node, &altered).await?;
         for (name, release, reason) in &forgeries {
-            let rejection = submit(node, &operator, name, release.clone()).await?;
+            let rejection = submit_workload(node, &operator, name, release.clone()).await?;
             let is_refused = rejection.as_ref().is_some_and(|rejection| rejection.contains(reason));
             report(match rejection {
                 Some(rejection) => {
@@ -70,20 +70,20 @@ pub async fn submit_forgeries(
                 }
                 None => format!("{} ACCEPTED the {name} component", node.name),
             });
-            refusals.offered += 1;
-            refusals.record(name, is_refused);
+            refusals.submitted_count += 1;
+            refusals.record_outcome(name, is_refused);
         }
     }
 
     sleep(PLACEMENT_CHECK_DELAY).await;
-    for (_, node) in fleet.healthy() {
+    for (_, node) in fleet.healthy_nodes() {
         let instances: Vec<InstanceView> =
             node.client.get("/v1/instances").await.map_err(DemoError::api(node.name))?;
         for (name, ..) in &forgeries {
             if instances.iter().any(|i| i.workload.as_str() == *name) {
-                report(format!("{} lists a replica of the {name} component anyway", node.name));
-                refusals.placed += 1;
-                refusals.record(name, false);
+                report(format!("{} lists a replica of the {name} component, which must not run", node.name));
+                refusals.placed_count += 1;
+                refusals.record_outcome(name, false);
             }
         }
     }
@@ -91,8 +91,8 @@ pub async fn submit_forgeries(
 }
 
 impl ForgeryResults {
-    fn record(&mut self, name: &str, is_refused: bool) {
-        self.refused += u64::from(is_refused);
+    fn record_outcome(&mut self, name: &str, is_refused: bool) {
+        self.rejected_count += u64::from(is_refused);
         let all = if name == "tampered" { &mut self.tampered_rejected } else { &mut self.unsigned_rejected };
         *all &= is_refused;
     }
@@ -100,7 +100,7 @@ impl ForgeryResults {
 
 /// Returns the component with one bit of its middle byte flipped.
 fn altered_component() -> Vec<u8> {
-    let mut bytes = COMPONENT.to_vec();
+    let mut bytes = SEA_WATCH_COMPONENT.to_vec();
     let middle = bytes.len() / 2;
     if let Some(byte) = bytes.get_mut(middle) {
         *byte ^= 1;
@@ -116,7 +116,7 @@ fn release_statement(component: &[u8], name: &str, publisher: &SecretKey) -> Rel
     let now = Wall(now_ms());
     ReleaseStatement {
         name: name.to_owned(),
-        version: VERSION.to_owned(),
+        version: COMPONENT_VERSION.to_owned(),
         blake3: Hash::of(component),
         sha256: sha256(component),
         size: component.len() as u64,
@@ -146,7 +146,7 @@ fn replace_hash(bytes: &[u8], from: &[u8; 32], to: &[u8; 32]) -> Vec<u8> {
     bytes
 }
 
-async fn upload(node: &NodeProcess, component: &[u8]) -> Result<(), DemoError> {
+async fn upload_component(node: &NodeProcess, component: &[u8]) -> Result<(), DemoError> {
     let response = node.client.post_bytes("/v1/blobs", Bytes::copy_from_slice(component)).await;
     let response = response.map_err(DemoError::api(node.name))?;
     let _: BlobResponse = serde_json::from_slice(&response)
@@ -154,8 +154,9 @@ async fn upload(node: &NodeProcess, component: &[u8]) -> Result<(), DemoError> {
     Ok(())
 }
 
-/// Submits a workload with this release. Returns the node's error message, or `None` if the node accepts it.
-async fn submit(
+/// Submits a workload that uses `release` to a node. Returns the node's error message, or `None` if the node
+/// accepts the workload.
+async fn submit_workload(
     node: &NodeProcess,
     operator: &SecretKey,
     name: &str,
@@ -196,7 +197,7 @@ mod tests {
     #[test]
     fn the_altered_component_differs_in_one_bit() {
         let altered = altered_component();
-        let differ: u32 = altered.iter().zip(COMPONENT).map(|(a, b)| (a ^ b).count_ones()).sum();
-        assert_eq!((altered.len(), differ), (COMPONENT.len(), 1));
+        let differ: u32 = altered.iter().zip(SEA_WATCH_COMPONENT).map(|(a, b)| (a ^ b).count_ones()).sum();
+        assert_eq!((altered.len(), differ), (SEA_WATCH_COMPONENT.len(), 1));
     }
 }

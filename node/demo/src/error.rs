@@ -17,7 +17,7 @@ pub enum DemoError {
         /// The operating system's error.
         source: io::Error,
     },
-    /// No range of this many consecutive ports is free.
+    /// No range of consecutive ports of the given length is free on loopback.
     #[error("there is no free range of {0} ports on loopback for the demo")]
     Ports(u16),
     /// An `orbweave` command that the demo ran failed.
@@ -43,9 +43,9 @@ pub enum DemoError {
     /// Waiting for a condition timed out.
     #[error("timed out after {within:?} waiting for {what}")]
     TooLate {
-        /// The condition that was awaited.
+        /// The condition that the demo was waiting for.
         what: String,
-        /// The timeout.
+        /// The time for which the demo waited.
         within: Duration,
     },
     /// A request to a node's admin API failed.
@@ -53,7 +53,7 @@ pub enum DemoError {
     Api {
         /// The node's name.
         name: String,
-        /// The request's error.
+        /// The error with which the request failed.
         source: ClientError,
     },
     /// An operation on a node's state directory failed.
@@ -65,7 +65,7 @@ pub enum DemoError {
     /// Data built into the demo, such as an image or a location, is invalid.
     #[error("the demo's built-in data is invalid: {0}")]
     Built(String),
-    /// The demo ran to completion, but these checks failed.
+    /// The demo ran to completion, but the listed checks failed.
     #[error("the demo's checks failed: {}", .0.join("; "))]
     DidNotHold(Vec<String>),
 }

@@ -19,13 +19,13 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Number of consecutive ports that a node uses.
 const PORTS_PER_NODE: u16 = 4;
-/// Range searched for free ports. It lies below the system's ephemeral ports.
-const PORTS: std::ops::Range<u16> = 12_000..31_000;
-/// Timeout for starting a node or forming the mesh. Commands get twice this time.
+/// The range that is searched for free ports. It lies below the system's ephemeral ports.
+const PORT_SEARCH_RANGE: std::ops::Range<u16> = 12_000..31_000;
+/// Timeout for starting a node or forming the mesh. The timeout for an `orbweave` command is twice as long.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between polls while waiting for a condition.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Time that nodes get to stop before they are killed.
+/// Time that nodes have to exit after SIGTERM before they are killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A node process of the demo.
@@ -35,7 +35,7 @@ pub struct NodeProcess {
     /// The value of the node's `tier` label.
     pub tier: &'static str,
     /// The first of the node's four ports.
-    pub port: u16,
+    pub first_port: u16,
     /// The node's state directory.
     pub dir: StateDir,
     /// A client for the node's admin API.
@@ -43,10 +43,10 @@ pub struct NodeProcess {
     /// The node's ID. All zeros until the node has first responded.
     pub id: NodeId,
     /// Additional flags passed when the node starts.
-    pub flags: Vec<String>,
-    log: PathBuf,
+    pub extra_flags: Vec<String>,
+    log_path: PathBuf,
     child: Option<Child>,
-    frozen: bool,
+    is_frozen: bool,
 }
 
 /// All node processes of a demo.
@@ -55,7 +55,7 @@ pub struct Fleet {
     pub nodes: Vec<NodeProcess>,
     executable: PathBuf,
     // Dropped after the processes were killed.
-    root: Option<TempDir>,
+    root_dir: Option<TempDir>,
 }
 
 impl Fleet {
@@ -76,22 +76,22 @@ impl Fleet {
             nodes.push(NodeProcess {
                 name,
                 tier,
-                port: first + i * PORTS_PER_NODE,
+                first_port: first + i * PORTS_PER_NODE,
                 client: Client::new(&dir),
                 dir,
                 id: NodeId([0; 32]),
-                flags: Vec::new(),
-                log: root.path().join(format!("{name}.log")),
+                extra_flags: Vec::new(),
+                log_path: root.path().join(format!("{name}.log")),
                 child: None,
-                frozen: false,
+                is_frozen: false,
             });
         }
-        Ok(Self { nodes, executable, root: Some(root) })
+        Ok(Self { nodes, executable, root_dir: Some(root) })
     }
 
     /// Returns the temporary directory that contains all files of the demo.
-    pub fn root(&self) -> &Path {
-        self.root.as_ref().map_or(Path::new(""), |root| root.path())
+    pub fn root_dir(&self) -> &Path {
+        self.root_dir.as_ref().map_or(Path::new(""), |root| root.path())
     }
 
     /// Creates the mesh on the first node, starts that node, and joins the others with a ticket. Returns once
@@ -121,19 +121,19 @@ impl Fleet {
     pub async fn create_mesh(&mut self, timeline: &Timeline) -> Result<String, DemoError> {
         let founder = self.nodes.first().map(|n| n.name).unwrap_or_default();
         self.run_command(0, &["init", "demo", "--name", founder]).await?;
-        self.up(0)?;
+        self.start_member(0)?;
         self.wait_until_ready(0, timeline).await?;
         self.create_ticket().await
     }
 
-    /// Starts a node that joins with a ticket.
+    /// Starts the node with index `node`, which joins the mesh with `ticket`.
     pub fn join(&mut self, node: usize, ticket: &str) -> Result<(), DemoError> {
         let Some(name) = self.nodes.get(node).map(|n| n.name) else { return Ok(()) };
         self.spawn(node, &["join".into(), ticket.into(), "--name".into(), name.into()])
     }
 
-    /// Starts a node that is already a member.
-    pub fn up(&mut self, node: usize) -> Result<(), DemoError> {
+    /// Starts the node with index `node`, which must already be a member of the mesh.
+    pub fn start_member(&mut self, node: usize) -> Result<(), DemoError> {
         self.spawn(node, &["up".into()])
     }
 
@@ -177,17 +177,17 @@ impl Fleet {
 
     /// Suspends a node's process with SIGSTOP.
     pub fn freeze(&mut self, node: usize) -> Result<(), DemoError> {
-        self.signal(node, Signal::STOP, true)
+        self.send_signal(node, Signal::STOP, true)
     }
 
     /// Resumes a frozen node's process with SIGCONT.
     pub fn thaw(&mut self, node: usize) -> Result<(), DemoError> {
-        self.signal(node, Signal::CONT, false)
+        self.send_signal(node, Signal::CONT, false)
     }
 
-    fn signal(&mut self, node: usize, signal: Signal, frozen: bool) -> Result<(), DemoError> {
+    fn send_signal(&mut self, node: usize, signal: Signal, frozen: bool) -> Result<(), DemoError> {
         let Some(node) = self.nodes.get_mut(node) else { return Ok(()) };
-        node.frozen = frozen;
+        node.is_frozen = frozen;
         let failed = DemoError::io(format!("signal {}", node.name));
         match node.pid() {
             Some(pid) => kill_process(pid, signal).map_err(|e| failed(e.into())),
@@ -196,8 +196,8 @@ impl Fleet {
     }
 
     /// Returns the nodes that are neither killed nor frozen, with their indices.
-    pub fn healthy(&self) -> impl Iterator<Item = (usize, &NodeProcess)> {
-        self.nodes.iter().enumerate().filter(|(_, n)| n.child.is_some() && !n.frozen)
+    pub fn healthy_nodes(&self) -> impl Iterator<Item = (usize, &NodeProcess)> {
+        self.nodes.iter().enumerate().filter(|(_, n)| n.child.is_some() && !n.is_frozen)
     }
 
     /// Returns the index of the node with this ID.
@@ -205,7 +205,7 @@ impl Fleet {
         self.nodes.iter().position(|n| n.id == id)
     }
 
-    /// Stops every process and removes the directory.
+    /// Stops every node process and removes the demo's temporary directory.
     pub async fn stop(&mut self) {
         for node in &mut self.nodes {
             if let Some(pid) = node.pid() {
@@ -222,7 +222,7 @@ impl Fleet {
                 let _ = child.kill().await;
             }
         }
-        self.root = None;
+        self.root_dir = None;
     }
 
     /// Leaves the nodes running and their directory in place after the demo exits.
@@ -233,7 +233,7 @@ impl Fleet {
                 drop(child);
             }
         }
-        if let Some(root) = self.root.take() {
+        if let Some(root) = self.root_dir.take() {
             let _ = root.keep();
         }
     }
@@ -249,19 +249,22 @@ impl Fleet {
 
     fn spawn(&mut self, node: usize, args: &[String]) -> Result<(), DemoError> {
         let executable = self.executable.clone();
-        let cache = self.root().join("cache");
+        let cache = self.root_dir().join("cache");
         let Some(node) = self.nodes.get_mut(node) else { return Ok(()) };
         let what = format!("start {}", node.name);
-        let log =
-            File::options().create(true).append(true).open(&node.log).map_err(DemoError::io(what.clone()))?;
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(&node.log_path)
+            .map_err(DemoError::io(what.clone()))?;
         let stderr_log = log.try_clone().map_err(DemoError::io(what.clone()))?;
         let child = Command::new(executable)
             .arg("--dir")
             .arg(node.dir.path())
             .args(args)
             .args(["--listen", "127.0.0.1", "--no-mdns"])
-            .args(&node.flags)
-            .arg(format!("--port={}", node.port))
+            .args(&node.extra_flags)
+            .arg(format!("--port={}", node.first_port))
             .arg(format!("--label=tier={}", node.tier))
             .arg("--cache")
             .arg(cache)
@@ -279,7 +282,7 @@ impl Fleet {
     /// Waits until a node responds, registers its name with `timeline`, and returns its status.
     pub async fn wait_until_ready(&mut self, node: usize, timeline: &Timeline) -> Result<Status, DemoError> {
         let Some(node) = self.nodes.get_mut(node) else {
-            return Err(DemoError::Built("no node has this index".to_owned()));
+            return Err(DemoError::Built("the node index is out of range".to_owned()));
         };
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
@@ -337,14 +340,14 @@ impl NodeProcess {
     pub fn check_alive(&mut self) -> Result<(), DemoError> {
         let Some(child) = &mut self.child else { return Ok(()) };
         let Ok(Some(status)) = child.try_wait() else { return Ok(()) };
-        let text = std::fs::read(&self.log).unwrap_or_default();
+        let text = std::fs::read(&self.log_path).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         let lines: Vec<&str> = text.lines().collect();
         let tail = lines.iter().skip(lines.len().saturating_sub(15)).copied().collect::<Vec<_>>().join("\n");
         Err(DemoError::NodeEnded {
             name: self.name.to_owned(),
             status: status.to_string(),
-            log: self.log.clone(),
+            log: self.log_path.clone(),
             tail,
         })
     }
@@ -354,15 +357,15 @@ impl NodeProcess {
 /// derived from the process ID, so that concurrent demos try different ranges.
 fn find_free_ports(nodes: usize) -> Result<u16, DemoError> {
     let port_count = PORTS_PER_NODE * u16::try_from(nodes).unwrap_or(u16::MAX / PORTS_PER_NODE);
-    let range_count = (PORTS.end - PORTS.start) / port_count;
+    let range_count = (PORT_SEARCH_RANGE.end - PORT_SEARCH_RANGE.start) / port_count;
     let start = u16::try_from(std::process::id() % u32::from(range_count)).unwrap_or_default();
     (0..range_count)
-        .map(|i| PORTS.start + (start + i) % range_count * port_count)
-        .find(|&first| (first..first + port_count).all(is_free))
+        .map(|i| PORT_SEARCH_RANGE.start + (start + i) % range_count * port_count)
+        .find(|&first| (first..first + port_count).all(is_port_free))
         .ok_or(DemoError::Ports(port_count))
 }
 
-fn is_free(port: u16) -> bool {
+fn is_port_free(port: u16) -> bool {
     let at = (Ipv4Addr::LOCALHOST, port);
     TcpListener::bind(at).is_ok() && UdpSocket::bind(at).is_ok()
 }

@@ -10,22 +10,22 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Maximum number of stored events. The demo produces a few thousand.
+/// Maximum number of events that the journal stores. The demo produces a few thousand.
 const EVENTS_MAX: usize = 200_000;
-/// Delay before a broken event stream is reopened. A frozen node's stream does not break, and a killed node's
-/// stays broken.
+/// Delay before reopening a node's event stream after it has broken. A frozen node's stream does not break,
+/// and a killed node's stream stays broken.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// The events received from all nodes so far.
 #[derive(Default)]
-pub struct Journal {
+pub struct EventJournal {
     events: Mutex<Vec<Event>>,
 }
 
-impl Journal {
-    /// Collects a node's events, starting with its first, until the returned handle is dropped. Also prints
-    /// them to `timeline`, if given.
-    pub fn follow(
+impl EventJournal {
+    /// Collects all of a node's events, past and future, until the returned handle is dropped. Also prints
+    /// the events to `timeline`, if given.
+    pub fn follow_node_events(
         self: &Arc<Self>,
         client: Client,
         timeline: Option<Arc<Timeline>>,
@@ -36,8 +36,9 @@ impl Journal {
                 if let Ok(mut lines) = client.lines("/v1/events?follow=true").await {
                     while let Ok(Some(item)) = lines.next::<Event>().await {
                         match item {
-                            Item::Value(event) => journal.add(event, timeline.as_deref()),
-                            // This reports other nodes that did not respond, and no other node is queried.
+                            Item::Value(event) => journal.add_event(event, timeline.as_deref()),
+                            // `Missing` lists other nodes that did not respond, but this request queries no
+                            // other node.
                             Item::Missing(_) => {}
                             Item::Skipped(n) => {
                                 if let Some(timeline) = &timeline {
@@ -54,8 +55,8 @@ impl Journal {
         }))
     }
 
-    fn add(&self, event: Event, timeline: Option<&Timeline>) {
-        let mut events = self.events();
+    fn add_event(&self, event: Event, timeline: Option<&Timeline>) {
+        let mut events = self.lock_events();
         // A reopened stream repeats recent events.
         if events.len() < EVENTS_MAX && !events.contains(&event) {
             if let Some(timeline) = timeline {
@@ -67,16 +68,16 @@ impl Journal {
 
     /// Returns the earliest event, by timestamp, that matches `predicate`.
     pub fn find_earliest(&self, predicate: impl Fn(&Event) -> bool) -> Option<Event> {
-        self.events().iter().filter(|e| predicate(e)).min_by_key(|e| e.at_ms).cloned()
+        self.lock_events().iter().filter(|e| predicate(e)).min_by_key(|e| e.at_ms).cloned()
     }
 
-    /// Counts the restarts of a workload's replicas on nodes outside `faulted`. A start after the slot had
-    /// moved to another node is not a restart.
+    /// Counts the restarts of a workload's replicas on nodes that are not in `faulted`. A replica that starts
+    /// again after its slot had moved to another node does not count as a restart.
     pub fn count_restarts(&self, workload: &str, faulted: &BTreeSet<NodeId>) -> u64 {
-        count_restarts(&self.events(), workload, faulted)
+        count_restarts(&self.lock_events(), workload, faulted)
     }
 
-    fn events(&self) -> MutexGuard<'_, Vec<Event>> {
+    fn lock_events(&self) -> MutexGuard<'_, Vec<Event>> {
         self.events.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

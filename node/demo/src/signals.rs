@@ -3,7 +3,7 @@
 use crate::error::DemoError;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Resolves on SIGINT, SIGTERM or SIGHUP.
+/// Waits for SIGINT, SIGTERM or SIGHUP, and returns the error with which the demo then stops.
 pub(crate) async fn wait_for_interrupt() -> DemoError {
     let listen = |kind| signal(kind).map_err(DemoError::io("listen for signals"));
     let (mut terminate, mut hang_up) = match (listen(SignalKind::terminate()), listen(SignalKind::hangup())) {

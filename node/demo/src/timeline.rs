@@ -17,9 +17,9 @@ pub fn now_ms() -> u64 {
 
 /// Prints the demo's timeline to standard error.
 pub struct Timeline {
-    bar: Option<ProgressBar>,
-    started_ms: u64,
-    names: Mutex<BTreeMap<NodeId, String>>,
+    spinner: Option<ProgressBar>,
+    started_at_ms: u64,
+    node_names: Mutex<BTreeMap<NodeId, String>>,
 }
 
 impl Timeline {
@@ -33,23 +33,23 @@ impl Timeline {
             bar.enable_steady_tick(Duration::from_millis(120));
             bar
         });
-        Self { bar, started_ms: now_ms(), names: Mutex::default() }
+        Self { spinner: bar, started_at_ms: now_ms(), node_names: Mutex::default() }
     }
 
     /// Sets the display name of a node.
     pub fn set_name(&self, node: NodeId, name: &str) {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner).insert(node, name.to_owned());
+        self.node_names.lock().unwrap_or_else(PoisonError::into_inner).insert(node, name.to_owned());
     }
 
     /// Returns a node's display name, or its short ID if it has none.
-    pub fn name_of(&self, node: NodeId) -> String {
-        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn node_name(&self, node: NodeId) -> String {
+        let names = self.node_names.lock().unwrap_or_else(PoisonError::into_inner);
         names.get(&node).cloned().unwrap_or_else(|| node.short())
     }
 
     /// Prints a line without a timestamp.
     pub fn print_plain(&self, text: &str) {
-        match &self.bar {
+        match &self.spinner {
             Some(bar) => bar.suspend(|| eprintln!("{text}")),
             None => eprintln!("{text}"),
         }
@@ -62,27 +62,27 @@ impl Timeline {
 
     /// Prints a line with the given timestamp and source.
     pub fn print_at(&self, at_ms: u64, source: &str, text: &str) {
-        let since = Duration::from_millis(at_ms.saturating_sub(self.started_ms));
+        let since = Duration::from_millis(at_ms.saturating_sub(self.started_at_ms));
         self.print_plain(&format!("{:>9.3} s  {source:<4}  {text}", since.as_secs_f64()));
     }
 
     /// Prints a node's event if its kind is relevant to the demo.
     pub fn print_event(&self, event: &Event) {
-        if is_shown(event.kind) {
-            self.print_at(event.at_ms, &self.name_of(event.node), &self.format_event(event));
+        if is_event_shown(event.kind) {
+            self.print_at(event.at_ms, &self.node_name(event.node), &self.format_event(event));
         }
     }
 
     /// Sets the message next to the spinner.
     pub fn set_status(&self, text: String) {
-        if let Some(bar) = &self.bar {
+        if let Some(bar) = &self.spinner {
             bar.set_message(text);
         }
     }
 
     /// Removes the spinner.
     pub fn finish(&self) {
-        if let Some(bar) = &self.bar {
+        if let Some(bar) = &self.spinner {
             bar.finish_and_clear();
         }
     }
@@ -90,7 +90,7 @@ impl Timeline {
     fn format_event(&self, event: &Event) -> String {
         let mut text = format!("{:<15} {}", event.kind.to_string(), event.text);
         if let Some(about) = event.about {
-            text.push_str(&format!(" [{}]", self.name_of(about)));
+            text.push_str(&format!(" [{}]", self.node_name(about)));
         }
         if let Some(took_ms) = event.took_ms {
             text.push_str(&format!(" ({took_ms} ms)"));
@@ -104,7 +104,7 @@ impl Timeline {
 
 /// Returns whether the timeline shows events of this kind: those about slot ownership, failure detection,
 /// placement, fetching, compilation, starts, first responses, retries and rejections.
-fn is_shown(kind: EventKind) -> bool {
+fn is_event_shown(kind: EventKind) -> bool {
     use EventKind::*;
     matches!(
         kind,

@@ -10,7 +10,8 @@ use std::time::SystemTime;
 /// The reason why a node exited abnormally, with a suggested fix if one is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LastWords {
-    /// When and why the node exited, as a clause that completes a sentence about the node.
+    /// When and why the node exited, as a clause with the node as its subject, such as "it exited 5m ago: no
+    /// port is free".
     pub why: String,
     /// The suggested fix.
     pub fix: Option<String>,
@@ -18,12 +19,13 @@ pub struct LastWords {
 
 const FIX_PREFIX: &str = "fix: ";
 
-/// A guard held while the node runs. When dropped, it records a panic as the exit reason and removes the
-/// admin socket.
+/// A guard that records abnormal exits, and is held while the node runs. When dropped, it removes the admin
+/// socket and, if the thread is panicking, records the panic as the exit reason.
 pub struct Watch<'a>(&'a StateDir);
 
 impl<'a> Watch<'a> {
-    /// Creates the guard. The caller must hold the directory's lock until the guard is dropped.
+    /// Creates the exit guard for a state directory. The caller must hold the directory's lock until the
+    /// guard is dropped.
     pub fn over(dir: &'a StateDir) -> Self {
         Self(dir)
     }
@@ -49,7 +51,7 @@ pub fn keep(dir: &StateDir, failure: &Failure) {
     let _ = dir.write(&dir.ended(), text.as_bytes());
 }
 
-/// Removes the recorded exit reason once the node has started again.
+/// Removes the recorded exit reason. Called once the node has started again.
 pub fn forget(dir: &StateDir) {
     let _ = fs::remove_file(dir.ended());
 }

@@ -28,7 +28,7 @@ pub enum StateDirError {
     /// A file system operation failed.
     #[error("cannot {what} {}: {source}", path.display())]
     Io {
-        /// The operation that failed, as a verb.
+        /// The operation that failed, as a verb that follows "cannot" in the message, such as "read".
         what: &'static str,
         /// The path that was accessed.
         path: PathBuf,
@@ -38,18 +38,18 @@ pub enum StateDirError {
     /// Access was denied because another user owns the file, for example after the node was started with
     /// `sudo`.
     #[error(
-        "cannot {what} {}: {} belongs to user {owner}, but the current user is {me}; run this as its owner, \
-         or, if it should be yours, change its owner (chown)",
+        "cannot {what} {}: {} belongs to user {owner}, but the current user is {me}; run the command as \
+         that user, or, if the file should be yours, change its owner (chown)",
         path.display(), found.display()
     )]
     Owner {
-        /// The operation that failed, as a verb.
+        /// The operation that failed, as a verb that follows "cannot" in the message, such as "read".
         what: &'static str,
         /// The path that was accessed.
         path: PathBuf,
-        /// The file that the other user owns, or the inaccessible directory that contains it.
+        /// The file that another user owns, or the inaccessible directory that contains the accessed path.
         found: PathBuf,
-        /// The owner's user ID.
+        /// The user ID of the file's owner.
         owner: u32,
         /// The effective user ID of this process.
         me: u32,
@@ -74,12 +74,12 @@ pub enum StateDirError {
         mode: u32,
     },
     /// A key file does not contain a valid key.
-    #[error("{} does not contain a secret key (64 hexadecimal digits): restore it from a backup", .0.display())]
+    #[error("{} does not contain a secret key (64 hexadecimal digits): restore the file from a backup", .0.display())]
     NoKey(PathBuf),
     /// A file that must not be overwritten already exists.
     #[error("{} already exists and will not be overwritten", .0.display())]
     Exists(PathBuf),
-    /// A file is much larger than any valid content.
+    /// A file in the state directory exceeds the size limit for small files, so its contents cannot be valid.
     #[error("{} is invalid: it is larger than {SMALL_FILE_BYTES_MAX} bytes", .0.display())]
     TooLarge(PathBuf),
     /// The directory's path is too long for a Unix socket inside it.
@@ -119,7 +119,7 @@ pub fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> 
 pub enum KeyFile {
     /// The node's identity key.
     Node,
-    /// The node's new identity key, until the mesh has admitted it.
+    /// The node's new identity key, which is stored separately until the mesh has admitted it.
     NextNode,
     /// The key that signs the genesis document and trust documents.
     Root,
@@ -158,8 +158,8 @@ pub struct DirLock {
 }
 
 impl StateDir {
-    /// Returns the given directory, falling back to `$XDG_STATE_HOME/orbweave` and then
-    /// `~/.local/state/orbweave`. Does not create it.
+    /// Returns the state directory at the given path, falling back to `$XDG_STATE_HOME/orbweave` and then
+    /// `~/.local/state/orbweave`. Does not create the directory.
     pub fn locate(given: Option<PathBuf>) -> Result<Self, StateDirError> {
         let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|p| p.is_absolute());
         let root = given
@@ -201,12 +201,14 @@ impl StateDir {
         self.root.join("objects")
     }
 
-    /// Returns the directory of credentials for the external services that workloads use, one file each.
+    /// Returns the directory of credentials for the external services that workloads use. Each credential is
+    /// one file.
     pub fn secrets(&self) -> PathBuf {
         self.root.join("secrets")
     }
 
-    /// Returns the directory of this node's copies of the mesh's secrets, which are encrypted to its key.
+    /// Returns the directory of this node's copies of the mesh's secrets, which are encrypted to this node's
+    /// key.
     pub fn sealed(&self) -> PathBuf {
         self.root.join("sealed")
     }
@@ -216,7 +218,7 @@ impl StateDir {
         self.root.join("cache")
     }
 
-    /// Returns the directory of guest files, which last only while the node runs.
+    /// Returns the directory of the temporary files that guests write, which last only while the node runs.
     pub fn files(&self) -> PathBuf {
         self.root.join("files")
     }
@@ -241,7 +243,7 @@ impl StateDir {
         self.root.join("node.log")
     }
 
-    /// Returns the path of the file with the ID of the process that locked the directory.
+    /// Returns the path of the PID file, which holds the ID of the process that locked the state directory.
     pub fn pid(&self) -> PathBuf {
         self.root.join("pid")
     }
@@ -266,8 +268,8 @@ impl StateDir {
         self.root.join("node.yaml")
     }
 
-    /// Returns the path of the copy of the settings from the last start, which remains if a power cut empties
-    /// the settings file.
+    /// Returns the path of a backup of the settings that the node used at its last start. The backup survives
+    /// if a power cut empties the settings file.
     pub fn last_settings(&self) -> PathBuf {
         self.root.join("node.yaml.last")
     }
@@ -295,8 +297,8 @@ impl StateDir {
             .map_err(io_error("restrict access to", &self.root))
     }
 
-    /// Locks the directory for this process. If another process holds the lock, [`StateDirError::InUse`]
-    /// identifies it.
+    /// Locks the state directory for this process. If another process holds the lock, returns
+    /// [`StateDirError::InUse`], which identifies that process.
     pub fn lock(&self) -> Result<DirLock, StateDirError> {
         let path = self.root.join("lock");
         let file = OpenOptions::new()
@@ -335,10 +337,10 @@ impl StateDir {
         fs::read_to_string(self.pid()).ok()?.trim().parse().ok()
     }
 
-    /// Reads a small file.
+    /// Reads a small file, such as a key or a certificate. Fails if the file is larger than 64 KiB.
     pub fn read(&self, path: &Path) -> Result<Vec<u8>, StateDirError> {
         let file = File::open(path).map_err(io_error("read", path))?;
-        read_small(file, path)
+        read_small_file(file, path)
     }
 
     /// Returns whether the file exists. Fails if its directory is inaccessible to this user.
@@ -374,7 +376,7 @@ impl StateDir {
         read_key_file(&self.key(key))
     }
 
-    /// Generates and saves a new key. Never replaces an existing one.
+    /// Generates and saves a new key. Never replaces an existing key file.
     pub fn create_key(&self, key: KeyFile) -> Result<SecretKey, StateDirError> {
         self.create_key_at(&self.key(key))
     }
@@ -409,13 +411,13 @@ pub fn read_key_file(path: &Path) -> Result<SecretKey, StateDirError> {
     if mode & 0o077 != 0 {
         return Err(StateDirError::Exposed { path: path.to_owned(), mode });
     }
-    let text = Zeroizing::new(read_small(file, path)?);
+    let text = Zeroizing::new(read_small_file(file, path)?);
     let bytes = data_encoding::HEXLOWER_PERMISSIVE.decode(text.trim_ascii()).map(Zeroizing::new);
     let bytes: Option<[u8; 32]> = bytes.ok().and_then(|bytes| bytes.as_slice().try_into().ok());
     bytes.map(SecretKey::from_bytes).ok_or_else(|| StateDirError::NoKey(path.to_owned()))
 }
 
-fn read_small(file: File, path: &Path) -> Result<Vec<u8>, StateDirError> {
+fn read_small_file(file: File, path: &Path) -> Result<Vec<u8>, StateDirError> {
     let mut bytes = Vec::new();
     file.take(SMALL_FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(io_error("read", path))?;
     if bytes.len() as u64 > SMALL_FILE_BYTES_MAX {

@@ -10,8 +10,8 @@ use orbweave_trust::{Authority, Certificate, CertificateError, Genesis, Strict};
 use std::io;
 use std::path::Path;
 
-/// The first membership file that is missing or invalid in a state directory, with a description of the
-/// problem.
+/// A problem with the files that make a node a mesh member: the first such file that is missing or invalid in
+/// a state directory, with a description.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lack {
     /// The directory has never belonged to a mesh.
@@ -30,7 +30,7 @@ impl Lack {
         let file_failure = |path: &Path, why: &str| Failure::new(format!("{} {why}", path.display()));
         match self {
             Self::Mesh => Failure::new(format!("{} belongs to no mesh", dir.path().display()))
-                .fix("create one with `orbweave init NAME`, or join one with `orbweave join TICKET -d`"),
+                .fix("create a mesh with `orbweave init NAME`, or join one with `orbweave join TICKET -d`"),
             Self::Key(why) => {
                 let ticket_hint = if dir.key(KeyFile::Admission).exists() {
                     "; to create the ticket, another member needs a copy of admission.key from this \
@@ -39,16 +39,18 @@ impl Lack {
                     ""
                 };
                 file_failure(&dir.key(KeyFile::Node), why).fix(format!(
-                    "restore it from a backup, or join as a new node with the same settings: `orbweave join \
-                     TICKET --new-key --name NAME -d`{ticket_hint}"
+                    "restore the key file from a backup, or join as a new node with the same settings: \
+                     `orbweave join TICKET --new-key --name NAME -d`{ticket_hint}"
                 ))
             }
             Self::Genesis(why) => file_failure(&dir.genesis(), why).fix(
-                "copy it from the state directory of any other member, or fetch it with `orbweave join \
-                 TICKET --name NAME -d`",
+                "copy the genesis file from the state directory of any other member, or fetch it with \
+                 `orbweave join TICKET --name NAME -d`",
             ),
-            Self::Certificate(why) => file_failure(&dir.certificate(), why)
-                .fix("get a new one with `orbweave join TICKET --name NAME -d`; the node keeps its key"),
+            Self::Certificate(why) => file_failure(&dir.certificate(), why).fix(
+                "get a new certificate with `orbweave join TICKET --name NAME -d`; the node keeps its \
+                     key",
+            ),
         }
     }
 }
@@ -60,7 +62,8 @@ impl StateDir {
     }
 }
 
-/// Prints a note if the node's database is missing, because the node then starts with an empty one.
+/// Prints a note if the node has run before but its database is missing, because the node then starts with an
+/// empty database.
 pub fn note_lost_store(dir: &StateDir) {
     if !dir.database().exists() && dir.blobs().exists() {
         words::note(&format!(
@@ -123,8 +126,8 @@ pub fn read_intact_file(dir: &StateDir, path: &Path) -> Result<Result<Vec<u8>, S
     }
 }
 
-/// Describes an error that means that the file is missing or damaged. Other errors, such as wrong
-/// permissions, are returned unchanged.
+/// Returns a description of the error if it indicates a missing or damaged file. Other errors, such as wrong
+/// permissions, are returned unchanged as `Err`.
 fn describe_damage(error: StateDirError) -> Result<String, StateDirError> {
     match error {
         StateDirError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound => {

@@ -1,12 +1,12 @@
-//! The task that owns the node.
+//! The actor: the task that owns the sans-IO `Node`, feeds it inputs, and executes its outputs.
 
-use crate::clock::{Clock, MeshClock, wall_now};
+use crate::clock::{MeshClock, MonotonicClock, wall_now};
 use crate::executor::jobs::{BatchExecutor, JobContext};
-use crate::executor::leases::{ExclusiveInstances, Leases};
+use crate::executor::leases::{ExclusiveInstances, LeaseWatchdog};
 use crate::executor::messaging::Messages;
 use crate::executor::{Executor, ReplicaContext};
-use crate::inbox::{ActorHandle, Message, Publisher, Receivers, Report};
-use crate::ingress::{Routes, Services};
+use crate::inbox::{ActorHandle, ActorReceivers, Message, Publisher, Report};
+use crate::ingress::{LocalServices, SharedRouteTable};
 use crate::journal::{EventLog, Fault};
 use crate::peers;
 use crate::peers::emulation::register_emulated_members;
@@ -24,7 +24,7 @@ use orbweave_core::register::StoreOutcome;
 use orbweave_core::report::StoreVersion;
 use orbweave_core::vault::Outcome;
 use orbweave_core::{ExecutorEvent, Input, Node};
-use orbweave_data::Driver;
+use orbweave_data::StoreDriver;
 use orbweave_model::uses::Uses;
 use orbweave_model::{NodeId, Now, Wall};
 use orbweave_net::{Net, NetEvent, PeerAddress, StreamKind};
@@ -36,7 +36,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Maximum number of queued inputs that are handled before a pending timeout is checked.
+/// Maximum number of inputs that the actor takes from each queue before it checks whether the node's timer is
+/// due.
 const INPUT_BURST_MAX: usize = 64;
 /// Interval at which the round-trip times of links are sampled.
 const RTT_SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
@@ -46,54 +47,55 @@ const LEAVE_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Maximum time to wait for the final disk writes at shutdown.
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The parts to which the actor passes the outputs and the state of the core.
+/// Handles to the subsystems to which the actor passes the core's outputs and state.
 pub struct ActorContext {
     pub actor: ActorHandle,
     pub net: Net,
-    pub gate: Arc<NodeGate>,
+    pub authorizer: Arc<NodeGate>,
     pub network: Arc<Network>,
-    pub routes: Routes,
-    pub services: Services,
+    pub routes: SharedRouteTable,
+    pub services: LocalServices,
     pub providers: NodeProviders,
-    pub stores: Driver,
+    pub store_driver: StoreDriver,
     pub events: EventLog,
     pub clock: MeshClock,
-    /// Set while the database rejects writes.
+    /// The fault that is reported while the node's database rejects writes.
     pub disk_fault: Fault,
 }
 
-/// Why the actor stopped without being asked to.
+/// The reason why the node's actor task stopped without a stop request.
 #[derive(Debug)]
 pub enum ActorError {
     /// The database file was deleted or replaced.
-    Disk,
-    /// Another process has had this node's key since the given time.
-    Twin(Wall),
+    DatabaseFileLost,
+    /// Another process, which started at the given time, runs with this node's key.
+    DuplicateIdentity(Wall),
 }
 
-/// The node, together with the components that execute its outputs.
+/// The task that owns the sans-IO node, together with the subsystems that execute the node's outputs.
 pub struct Actor {
     node: Node,
-    parts: ActorContext,
-    writer: Writer,
-    disk: watch::Receiver<WriteProgress>,
-    last_reported_batch: u64,
+    context: ActorContext,
+    database_writer: Writer,
+    write_progress: watch::Receiver<WriteProgress>,
+    last_reported_write_batch: u64,
     /// The cause of the disk write failure that was last reported to the node, if any.
     disk_failure: Option<WriteRefusal>,
     executor: Executor,
-    batches: BatchExecutor,
-    leases: Leases,
-    streams: SyncStreams,
+    batch_executor: BatchExecutor,
+    leases: LeaseWatchdog,
+    sync_streams: SyncStreams,
     pending_commands: BTreeMap<CommandId, oneshot::Sender<Result<(), String>>>,
-    /// Operations on slot data that await a result.
+    /// The reply channels of pending operations on slot stores (the data of exclusive replicas), by command
+    /// ID.
     pending_slot_operations: BTreeMap<CommandId, oneshot::Sender<Result<Outcome, String>>>,
-    /// Operations on shared stores that await a result.
+    /// The reply channels of pending operations on shared stores, by command ID.
     pending_store_operations: BTreeMap<CommandId, oneshot::Sender<Result<StoreOutcome, StoreError>>>,
-    /// Publishers whose messages are not durable yet.
-    publishers: BTreeMap<CommandId, Publisher>,
+    /// The publishers that are waiting for their messages to become durable, by command ID.
+    pending_publishers: BTreeMap<CommandId, Publisher>,
     messages: Messages,
-    command_count: u64,
-    clock: Clock,
+    last_command_id: u64,
+    clock: MonotonicClock,
     routes_changed: bool,
     trust_document_count: usize,
     store_version: Option<StoreVersion>,
@@ -108,7 +110,7 @@ impl Actor {
         (writer, disk): (Writer, watch::Receiver<WriteProgress>),
         runtime: Arc<Runtime>,
         (replicas, jobs): (ReplicaContext, JobContext),
-        clock: Clock,
+        clock: MonotonicClock,
     ) -> std::io::Result<Self> {
         let inbox = parts.actor.inbox().clone();
         let (running, services) = (ExclusiveInstances::default(), parts.services.clone());
@@ -121,21 +123,21 @@ impl Actor {
         let shared = (running.clone(), messages.clone());
         Ok(Self {
             node,
-            writer,
-            leases: Leases::watch(clock, running.clone(), end)?,
-            disk,
-            last_reported_batch: 0,
+            database_writer: writer,
+            leases: LeaseWatchdog::spawn(clock, running.clone(), end)?,
+            write_progress: disk,
+            last_reported_write_batch: 0,
             disk_failure: None,
             executor: Executor::new(Arc::clone(&runtime), replicas, shared),
-            batches: BatchExecutor::new(runtime, jobs),
-            streams: SyncStreams::new(parts.net.clone(), inbox),
+            batch_executor: BatchExecutor::new(runtime, jobs),
+            sync_streams: SyncStreams::new(parts.net.clone(), inbox),
             pending_commands: BTreeMap::new(),
             pending_slot_operations: BTreeMap::new(),
             pending_store_operations: BTreeMap::new(),
-            publishers: BTreeMap::new(),
+            pending_publishers: BTreeMap::new(),
             messages,
-            command_count: 0,
-            parts,
+            last_command_id: 0,
+            context: parts,
             clock,
             routes_changed: true,
             trust_document_count: 0,
@@ -152,7 +154,7 @@ impl Actor {
     /// stopped on its own.
     pub async fn run(
         mut self,
-        Receivers { mut inbox, mut reports }: Receivers,
+        ActorReceivers { mut inbox, mut reports }: ActorReceivers,
         mut events: mpsc::Receiver<NetEvent>,
     ) -> Result<(), ActorError> {
         let mut result = Ok(());
@@ -160,7 +162,8 @@ impl Actor {
         let mut measure = tokio::time::interval(RTT_SAMPLE_INTERVAL);
         measure.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            let mut deadline = tokio::time::Instant::now() + self.clock.until(self.node.next_timeout());
+            let mut deadline =
+                tokio::time::Instant::now() + self.clock.duration_until(self.node.next_timeout());
             if let Some(end) = self.leave_deadline {
                 if Instant::now() >= end || self.node.holds_nothing() {
                     break;
@@ -177,9 +180,9 @@ impl Actor {
                     let Some(event) = event else { break };
                     self.on_net_event(event);
                 }
-                changed = self.disk.changed() => {
+                changed = self.write_progress.changed() => {
                     if changed.is_err() {
-                        result = Err(ActorError::Disk);
+                        result = Err(ActorError::DatabaseFileLost);
                         break;
                     }
                 }
@@ -207,17 +210,19 @@ impl Actor {
             }
             self.drain_outputs().await;
             if let Some(started_at) = self.node.twin() {
-                result = Err(ActorError::Twin(started_at));
+                result = Err(ActorError::DuplicateIdentity(started_at));
                 break;
             }
         }
-        self.batches.stop_all();
+        self.batch_executor.stop_all();
         self.executor.finish().await;
         // Writes that a hung disk has not completed by then were never acknowledged.
-        if tokio::time::timeout(FINAL_WRITE_TIMEOUT, self.writer.finish()).await.is_err() {
-            tracing::error!("the disk is not responding: unacknowledged writes are not persisted");
+        if tokio::time::timeout(FINAL_WRITE_TIMEOUT, self.database_writer.finish()).await.is_err() {
+            tracing::error!(
+                "the disk is not responding at shutdown: writes that were not yet acknowledged may be lost"
+            );
         }
-        self.parts.actor.mark_stopped();
+        self.context.actor.mark_stopped();
         result
     }
 
@@ -225,31 +230,31 @@ impl Actor {
         match message {
             Message::Input(input) => self.handle_input(input),
             Message::Submit(bytes, reply) => {
-                self.command_count += 1;
-                let id = CommandId(self.command_count);
+                self.last_command_id += 1;
+                let id = CommandId(self.last_command_id);
                 self.pending_commands.insert(id, reply);
                 self.handle_input(Input::Submit { id, bytes });
             }
-            Message::Data(workload, slot, operation, reply) => {
-                self.command_count += 1;
-                let id = CommandId(self.command_count);
+            Message::SlotData(workload, slot, operation, reply) => {
+                self.last_command_id += 1;
+                let id = CommandId(self.last_command_id);
                 self.pending_slot_operations.insert(id, reply);
                 self.handle_input(Input::Vault { id, workload, slot, operation });
             }
-            Message::Store(operation, reply) => {
-                self.command_count += 1;
-                let id = CommandId(self.command_count);
+            Message::StoreOperation(operation, reply) => {
+                self.last_command_id += 1;
+                let id = CommandId(self.last_command_id);
                 self.pending_store_operations.insert(id, reply);
-                let orbweave_data::Operation { request, holders } = *operation;
+                let orbweave_data::Operation { request, upload_holders: holders } = *operation;
                 match holders {
                     Some(holders) => self.node.finish_upload(self.now(), id, request, holders),
                     None => self.handle_input(Input::Store { id, request: Box::new(request) }),
                 }
             }
             Message::Publish(publication, publisher) => {
-                self.command_count += 1;
-                let id = CommandId(self.command_count);
-                self.publishers.insert(id, publisher);
+                self.last_command_id += 1;
+                let id = CommandId(self.last_command_id);
+                self.pending_publishers.insert(id, publisher);
                 self.handle_input(Input::Publish { id, publication });
             }
             Message::Query(query) => query(&self.node),
@@ -264,8 +269,8 @@ impl Actor {
 
     fn on_report(&mut self, report: Report) {
         match report {
-            Report::ObjectFetched(id, outcome) => self.node.object_fetched(self.now(), id, outcome),
-            Report::Addresses(addresses) => self.node.set_addresses(self.now(), addresses),
+            Report::ObjectFetched(id, outcome) => self.node.on_object_fetched(self.now(), id, outcome),
+            Report::AddressesChanged(addresses) => self.node.set_addresses(self.now(), addresses),
             Report::SeenIndirectly(peer) => self.node.heard_indirectly(self.now(), peer),
         }
     }
@@ -273,15 +278,16 @@ impl Actor {
     /// Reports disk failures and newly durable write batches to the node. Batches have consecutive numbers
     /// and are written in order.
     fn report_disk_progress(&mut self) {
-        let WriteProgress { durable: BatchId(durable), refusal } = self.disk.borrow_and_update().clone();
+        let WriteProgress { last_durable_batch: BatchId(durable), refusal } =
+            self.write_progress.borrow_and_update().clone();
         if refusal != self.disk_failure {
             self.disk_failure = refusal;
-            self.parts.disk_fault.set(self.disk_failure.as_ref().map(|refusal| refusal.reason.clone()));
+            self.context.disk_fault.set(self.disk_failure.as_ref().map(|refusal| refusal.reason.clone()));
             self.handle_input(Input::Disk { writes: self.disk_failure.is_none() });
         }
-        while self.last_reported_batch < durable {
-            self.last_reported_batch += 1;
-            self.handle_input(Input::Persisted { batch: BatchId(self.last_reported_batch) });
+        while self.last_reported_write_batch < durable {
+            self.last_reported_write_batch += 1;
+            self.handle_input(Input::Persisted { batch: BatchId(self.last_reported_write_batch) });
         }
     }
 
@@ -289,12 +295,13 @@ impl Actor {
         self.node.handle(self.now(), input);
     }
 
-    /// Records an event. Adds the cause to a `DiskFailed` event, because only the driver has it.
+    /// Records an event. Adds the cause to a `DiskFailed` event, because the core does not have the disk's
+    /// error message.
     fn record_event(&self, mut event: Event) {
         if let (EventKind::DiskFailed, Some(refusal)) = (event.kind, &self.disk_failure) {
             event = event.because(&*refusal.reason);
         }
-        self.parts.events.record(event);
+        self.context.events.record_core_event(event);
     }
 
     fn on_net_event(&mut self, event: NetEvent) {
@@ -303,32 +310,34 @@ impl Actor {
             NetEvent::LinkDown { peer } => Input::LinkDown { peer },
             NetEvent::Datagram { peer, bytes } => Input::Datagram { from: peer, bytes: bytes.to_vec() },
             NetEvent::Gossip { bytes } => Input::Gossip { bytes: bytes.to_vec() },
-            NetEvent::Found { peer } => return self.node.discovered(self.now(), peer.node, peer.addresses),
-            NetEvent::Refused { peer, reason } => return self.on_refused(peer, reason),
-            NetEvent::Stream { peer, kind: StreamKind::Sync, send, recv } => {
-                return self.streams.accept(peer, send, recv);
+            NetEvent::Found { peer } => {
+                return self.node.on_peer_discovered(self.now(), peer.node, peer.addresses);
             }
-            // The gate handles all other stream kinds as they arrive.
+            NetEvent::Refused { peer, reason } => return self.on_peer_refused(peer, reason),
+            NetEvent::Stream { peer, kind: StreamKind::Sync, send, recv } => {
+                return self.sync_streams.accept(peer, send, recv);
+            }
+            // The authorizer dispatches all other stream kinds as they arrive.
             NetEvent::Stream { mut send, .. } => return send.reset(0),
         };
         self.handle_input(input);
     }
 
-    fn on_refused(&self, peer: Option<NodeId>, reason: String) {
+    fn on_peer_refused(&self, peer: Option<NodeId>, reason: String) {
         let is_expected = peer.is_some_and(|peer| {
-            self.parts.network.is_configured(peer)
-                || self.parts.gate.was_admitted(peer)
+            self.context.network.is_configured(peer)
+                || self.context.authorizer.was_admitted(peer)
                 || self.node.known().any(|member| member == peer)
         });
         if is_reportable_refusal(&reason, is_expected) {
-            self.parts.events.peer_refused(peer, reason);
+            self.context.events.record_peer_refused(peer, reason);
         } else {
             tracing::debug!(%reason, "no link to a node that is not a member");
         }
     }
 
-    fn request_renewal(&self, peer: NodeId, addresses: Vec<SocketAddr>) {
-        let (gate, inbox) = (Arc::clone(&self.parts.gate), self.parts.actor.inbox().clone());
+    fn request_certificate_renewal(&self, peer: NodeId, addresses: Vec<SocketAddr>) {
+        let (gate, inbox) = (Arc::clone(&self.context.authorizer), self.context.actor.inbox().clone());
         tokio::spawn(async move {
             match gate.ask_renewal(peer, &addresses).await {
                 Ok(certificate) => {
@@ -342,33 +351,33 @@ impl Actor {
     }
 
     fn fetch_object(&self, fetch: ObjectFetch) {
-        let (actor, stores) = (self.parts.actor.clone(), self.parts.stores.clone());
+        let (actor, stores) = (self.context.actor.clone(), self.context.store_driver.clone());
         tokio::spawn(async move {
-            let (id, outcome) = (fetch.id, stores.fetch(fetch).await);
-            let _ = actor.reports().send(Report::ObjectFetched(id, outcome)).await;
+            let (id, outcome) = (fetch.id, stores.fetch_object(fetch).await);
+            let _ = actor.report_sender().send(Report::ObjectFetched(id, outcome)).await;
         });
     }
 
     fn sample_rtts(&mut self) {
-        register_emulated_members(&self.node, &self.parts.net);
-        for peer in self.parts.net.peers() {
-            if let Some(rtt) = self.parts.net.rtt(peer) {
+        register_emulated_members(&self.node, &self.context.net);
+        for peer in self.context.net.peers() {
+            if let Some(rtt) = self.context.net.rtt(peer) {
                 self.handle_input(Input::Rtt { peer, rtt });
             }
         }
         self.routes_changed = true;
     }
 
-    /// Returns the resources that a workload may use. A deleted workload keeps its grants until its last
-    /// local instance has stopped.
-    fn effective_uses(&self, name: &str) -> Option<Uses> {
+    /// Returns the resources that a workload is allowed to use. A deleted workload keeps its grants until its
+    /// last local instance has stopped.
+    fn granted_resources(&self, name: &str) -> Option<Uses> {
         let workload = name.parse().ok()?;
         let is_terminating = || {
             let is_deleted = self.node.workload(&workload).is_some_and(|report| report.spec.deleted);
-            is_deleted && self.parts.services.local_service(&workload).is_some()
+            is_deleted && self.context.services.local_service(&workload).is_some()
         };
-        match self.node.granted_uses(&workload) {
-            None if is_terminating() => self.parts.providers.uses(name),
+        match self.node.granted_external_resources(&workload) {
+            None if is_terminating() => self.context.providers.uses(name),
             uses => uses,
         }
     }
@@ -377,61 +386,63 @@ impl Actor {
     async fn drain_outputs(&mut self) {
         // Handle leases before any potentially slow work.
         for instance in self.leases.take_stopped() {
-            let event =
-                ExecutorEvent::Failed { reason: "its lease expired before the node could stop it".into() };
+            let event = ExecutorEvent::Failed {
+                reason: "the replica's lease expired before the node could stop the replica".into(),
+            };
             self.handle_input(Input::Executor { instance, event });
         }
         self.leases.set_deadlines(self.node.lent_until());
-        // Update the gate first, so that a revoked peer cannot reconnect while it is being evicted.
+        // Update the authorizer first, so that a revoked peer cannot reconnect while it is being evicted.
         let documents = self.node.authority().documents().count();
         if documents != self.trust_document_count {
             self.trust_document_count = documents;
-            self.parts.gate.set_authority(self.node.authority().clone());
+            self.context.authorizer.set_authority(self.node.authority().clone());
         }
         let store_version = Some(self.node.store_version());
         if std::mem::replace(&mut self.store_version, store_version) != store_version {
-            self.parts.network.on_records_changed();
+            self.context.network.on_records_changed();
         }
         let now = self.now();
-        self.parts.clock.set_corrected_wall(self.node.corrected(now.wall));
-        self.parts.clock.set_told_wall(self.node.told(now.wall));
+        self.context.clock.set_corrected_wall(self.node.corrected(now.wall));
+        self.context.clock.set_reported_wall(self.node.told(now.wall));
         while let Some(output) = self.node.poll_output() {
             match output {
                 Output::Datagram { to, bytes } => {
-                    self.parts.net.send_datagram(to, Bytes::from(bytes));
+                    self.context.net.send_datagram(to, Bytes::from(bytes));
                 }
-                Output::Letter { to, bytes } => peers::messages::send(&self.parts.net, to, bytes),
-                Output::RunLot(lot) => self.batches.run(*lot),
-                Output::StopLot { job, lot } => self.batches.stop(job, lot),
+                Output::Letter { to, bytes } => peers::messages::send(&self.context.net, to, bytes),
+                Output::RunLot(lot) => self.batch_executor.run(*lot),
+                Output::StopLot { job, lot } => self.batch_executor.stop(job, lot),
                 Output::Vault { id, result } => {
                     if let Some(reply) = self.pending_slot_operations.remove(&id) {
                         let _ = reply.send(result);
                     }
                 }
-                Output::Share { hash, with_members } => self.parts.gate.share(hash, with_members),
-                Output::Publish { bytes } => self.parts.net.publish(Bytes::from(bytes)),
-                Output::Sync { id, bytes } => self.streams.send(id, bytes),
-                Output::SyncClose { id } => self.streams.close(id),
-                Output::Renewed { certificate } => self.parts.gate.renew(certificate),
+                Output::Share { hash, with_members } => self.context.authorizer.share(hash, with_members),
+                Output::Publish { bytes } => self.context.net.publish(Bytes::from(bytes)),
+                Output::Sync { id, bytes } => self.sync_streams.send(id, bytes),
+                Output::SyncClose { id } => self.sync_streams.close(id),
+                Output::Renewed { certificate } => self.context.authorizer.renew(certificate),
                 Output::Dial { peer, addresses } if self.node.is_scheduled(peer) => {
-                    self.parts.net.dial_scheduled(PeerAddress { node: peer, addresses });
+                    self.context.net.dial_scheduled_peer(PeerAddress { node: peer, addresses });
                 }
                 Output::Dial { peer, addresses } => {
-                    self.parts.net.dial(PeerAddress { node: peer, addresses });
+                    self.context.net.dial(PeerAddress { node: peer, addresses });
                 }
-                Output::AskRenewal { peer, addresses } => self.request_renewal(peer, addresses),
-                Output::Evict { peer } => self.parts.net.evict(peer),
+                Output::AskRenewal { peer, addresses } => self.request_certificate_renewal(peer, addresses),
+                Output::Evict { peer } => self.context.net.evict(peer),
                 Output::Fetch { hash, size, providers } => self.executor.fetch(hash, size, providers),
                 Output::Prepare { release } => self.executor.prepare(release),
                 Output::Start(start) => {
-                    let uses = Arc::new(self.node.granted_uses(&start.workload).unwrap_or_default());
+                    let uses =
+                        Arc::new(self.node.granted_external_resources(&start.workload).unwrap_or_default());
                     self.executor.start(*start, uses);
                 }
                 Output::Stop { instance } => {
                     self.executor.stop(instance);
                     self.routes_changed = true;
                 }
-                Output::Persist { batch, writes } => self.writer.write(batch, writes),
+                Output::Persist { batch, writes } => self.database_writer.write(batch, writes),
                 Output::Reply { id, result } => {
                     if let Some(reply) = self.pending_commands.remove(&id) {
                         let _ = reply.send(result);
@@ -444,7 +455,7 @@ impl Actor {
         while let Some(output) = self.node.poll_message_output() {
             match output {
                 MessageOutput::Published { id, result } => {
-                    if let Some(publisher) = self.publishers.remove(&id) {
+                    if let Some(publisher) = self.pending_publishers.remove(&id) {
                         publisher.answer(result);
                     }
                 }
@@ -464,9 +475,9 @@ impl Actor {
             }
         }
         if std::mem::take(&mut self.routes_changed) {
-            self.parts.gate.set_components(self.node.components());
-            self.parts.routes.set(view::route_table(&self.node));
-            self.parts.providers.review(|name| self.effective_uses(name));
+            self.context.authorizer.set_components(self.node.components());
+            self.context.routes.set(view::route_table(&self.node));
+            self.context.providers.review(|name| self.granted_resources(name));
         }
     }
 }

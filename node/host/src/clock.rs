@@ -8,39 +8,39 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The platform's clock that keeps running while the machine is suspended.
 #[cfg(target_os = "linux")]
-const COUNTS_SUSPEND: ClockId = ClockId::Boottime;
+const SUSPEND_AWARE_CLOCK_ID: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]
-const COUNTS_SUSPEND: ClockId = ClockId::Monotonic;
+const SUSPEND_AWARE_CLOCK_ID: ClockId = ClockId::Monotonic;
 
 /// A monotonic clock that counts from the start of the process and, unlike `Instant`, keeps running while the
 /// machine is suspended. Otherwise a resumed node would assume that its wall clock had been changed and that
 /// its peers were still alive.
 #[derive(Debug, Clone, Copy)]
-pub struct Clock {
-    started: Duration,
+pub struct MonotonicClock {
+    started_after_boot: Duration,
 }
 
-impl Clock {
+impl MonotonicClock {
     /// Creates a clock that starts at zero.
     pub fn start() -> Self {
-        Self { started: since_boot() }
+        Self { started_after_boot: time_since_boot() }
     }
 
     /// Returns the current time.
     pub fn now(&self) -> Mono {
-        let elapsed = since_boot().saturating_sub(self.started);
+        let elapsed = time_since_boot().saturating_sub(self.started_after_boot);
         Mono(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX))
     }
 
     /// Returns the time remaining until `at`. A timer of that length pauses while the machine is suspended,
-    /// so it fires late; the node then receives the true time.
-    pub fn until(&self, at: Mono) -> Duration {
+    /// so it may fire late, but the node then receives the true time from this clock.
+    pub fn duration_until(&self, at: Mono) -> Duration {
         at.since(self.now())
     }
 }
 
-fn since_boot() -> Duration {
-    let now = clock_gettime(COUNTS_SUSPEND);
+fn time_since_boot() -> Duration {
+    let now = clock_gettime(SUSPEND_AWARE_CLOCK_ID);
     // Neither field is ever negative on this clock.
     Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).unwrap_or_default())
 }
@@ -53,33 +53,34 @@ pub fn wall_now() -> Wall {
 
 /// The wall clock with the offsets that the core computes from its peers' clocks. Clones share the offsets.
 #[derive(Clone, Default)]
-pub struct MeshClock(Arc<Offsets>);
+pub struct MeshClock(Arc<ClockOffsets>);
 
 #[derive(Default)]
-struct Offsets {
-    clock_offset_ms: AtomicI64,
-    told_offset_ms: AtomicI64,
+struct ClockOffsets {
+    corrected_offset_ms: AtomicI64,
+    reported_offset_ms: AtomicI64,
 }
 
 impl MeshClock {
-    /// The wall clock as the node corrected it.
+    /// Returns the wall-clock time, corrected by the offset that the core computed from its peers' clocks.
     pub fn corrected_wall(&self) -> Wall {
-        Wall(wall_now().0.saturating_add_signed(self.0.clock_offset_ms.load(Ordering::Relaxed)))
+        Wall(wall_now().0.saturating_add_signed(self.0.corrected_offset_ms.load(Ordering::Relaxed)))
     }
 
-    /// The node corrected it, a moment ago.
+    /// Updates the correction offset, given the corrected wall-clock time that the core has just computed.
     pub fn set_corrected_wall(&self, wall: Wall) {
-        self.0.clock_offset_ms.store(offset_from_now_ms(wall), Ordering::Relaxed);
+        self.0.corrected_offset_ms.store(offset_from_now_ms(wall), Ordering::Relaxed);
     }
 
-    /// The time that peers are told.
-    pub fn told_wall(&self) -> Wall {
-        Wall(wall_now().0.saturating_add_signed(self.0.told_offset_ms.load(Ordering::Relaxed)))
+    /// Returns the wall-clock time that this node reports to its peers.
+    pub fn reported_wall(&self) -> Wall {
+        Wall(wall_now().0.saturating_add_signed(self.0.reported_offset_ms.load(Ordering::Relaxed)))
     }
 
-    /// The node told it, a moment ago.
-    pub fn set_told_wall(&self, wall: Wall) {
-        self.0.told_offset_ms.store(offset_from_now_ms(wall), Ordering::Relaxed);
+    /// Updates the offset of the time reported to peers, given the value of that time that the core has just
+    /// computed.
+    pub fn set_reported_wall(&self, wall: Wall) {
+        self.0.reported_offset_ms.store(offset_from_now_ms(wall), Ordering::Relaxed);
     }
 }
 
@@ -95,13 +96,13 @@ mod tests {
 
     #[test]
     fn clock_starts_at_zero_and_follows_the_system_clock() {
-        let before = since_boot();
-        let clock = Clock::start();
+        let before = time_since_boot();
+        let clock = MonotonicClock::start();
         let (first, second) = (clock.now(), clock.now());
-        assert!(first <= second && Duration::from_nanos(second.0) <= since_boot() - before);
-        assert_eq!(clock.until(Mono(0)), Duration::ZERO);
+        assert!(first <= second && Duration::from_nanos(second.0) <= time_since_boot() - before);
+        assert_eq!(clock.duration_until(Mono(0)), Duration::ZERO);
         let hour = Duration::from_secs(3_600);
-        assert!(clock.until(Mono(0) + hour) <= hour);
-        assert!(clock.until(Mono(0) + hour) > hour / 2);
+        assert!(clock.duration_until(Mono(0) + hour) <= hour);
+        assert!(clock.duration_until(Mono(0) + hour) > hour / 2);
     }
 }

@@ -1,4 +1,5 @@
-//! Free disk space checks. A node whose disk is full cannot persist its promises.
+//! Free disk space checks. A node whose disk is full cannot persist the state that it has promised other
+//! nodes to keep.
 
 use orbweave_api::ApiError;
 use orbweave_input::words;
@@ -8,15 +9,17 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Size below which data is accepted as long as the disk can store anything.
-const SMALL_BYTES: u64 = 1 << 20;
-/// Space that is always reserved, because a store that cannot write its own metadata rejects all further
-/// writes.
-const RESERVED_BYTES: u64 = 1 << 20;
-/// Free space below which a node stops accepting new work. It resumes at twice this amount.
-const NEW_WORK_BYTES_MIN: u64 = 8 << 20;
+/// Size below which a write needs only the minimal reserve of free disk space, instead of the larger reserve
+/// that applies to big writes.
+const SMALL_WRITE_THRESHOLD_BYTES: u64 = 1 << 20;
+/// Disk space that is always kept free, because a database that cannot write its own metadata rejects all
+/// further writes.
+const RESERVED_FREE_BYTES: u64 = 1 << 20;
+/// Free disk space below which a node stops accepting new work. The node resumes once twice this amount is
+/// free.
+const FREE_BYTES_FOR_NEW_WORK_MIN: u64 = 8 << 20;
 /// Minimum free space that a node needs to start.
-const START_BYTES_MIN: u64 = 1 << 20;
+const FREE_BYTES_TO_START_MIN: u64 = 1 << 20;
 
 /// The free space and mount state of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,13 +44,13 @@ pub fn read(dir: &Path) -> io::Result<Disk> {
     })
 }
 
-/// Why data cannot be written to the node's disk.
+/// The reason why data cannot be written to the node's disk.
 #[derive(Debug, thiserror::Error)]
 pub enum SpaceError {
-    /// The free space is unknown.
-    #[error("the node's disk cannot be read: {0}")]
-    Unreadable(io::Error),
-    /// The data does not fit.
+    /// The disk's free space could not be determined.
+    #[error("cannot determine the free space on the node's disk: {0}")]
+    FreeSpaceUnknown(io::Error),
+    /// The data does not fit in the disk's free space.
     #[error("{} do not fit on the node's disk, which has {} left: make room there", words::bytes(*.bytes), words::bytes(*.free))]
     Full { bytes: u64, free: u64 },
 }
@@ -58,7 +61,7 @@ impl From<SpaceError> for ApiError {
     }
 }
 
-/// The core takes the reason for a failed fetch or job as text.
+/// Converts the error to text, because the core takes the reason for a failed fetch or job as a string.
 impl From<SpaceError> for String {
     fn from(error: SpaceError) -> Self {
         error.to_string()
@@ -67,13 +70,13 @@ impl From<SpaceError> for String {
 
 /// Checks that `bytes` fit on the directory's disk while leaving the free space that a node requires.
 pub fn check_free_space(dir: &Path, bytes: u64) -> Result<(), SpaceError> {
-    let reserve = if bytes < SMALL_BYTES { RESERVED_BYTES } else { DISK_LEFT_BYTES_MIN };
+    let reserve = if bytes < SMALL_WRITE_THRESHOLD_BYTES { RESERVED_FREE_BYTES } else { DISK_LEFT_BYTES_MIN };
     check_fits(dir, bytes, reserve)
 }
 
 /// Checks that a user's upload fits on the directory's disk, leaving only the minimal reserve.
 pub fn check_free_space_for_upload(dir: &Path, bytes: u64) -> Result<(), SpaceError> {
-    check_fits(dir, bytes, RESERVED_BYTES)
+    check_fits(dir, bytes, RESERVED_FREE_BYTES)
 }
 
 fn check_fits(dir: &Path, bytes: u64, reserve: u64) -> Result<(), SpaceError> {
@@ -84,29 +87,29 @@ fn check_fits(dir: &Path, bytes: u64, reserve: u64) -> Result<(), SpaceError> {
     Err(SpaceError::Full { bytes, free })
 }
 
-/// Returns the reason why a node on this disk should not accept new work, if any. The boolean argument
-/// specifies whether the previous call returned a reason.
+/// Returns the reason why a node on this disk should not accept new work, if any. `was_low` is whether the
+/// previous call returned a reason; if so, twice as much space must be free.
 pub fn low_space_reason(dir: &Path, was_low: bool) -> Option<String> {
     let Disk { free, read_only, .. } = read(dir).ok()?;
     if read_only {
         return Some(format!("{} is mounted read-only", describe_disk(dir)));
     }
-    let minimum = if was_low { NEW_WORK_BYTES_MIN * 2 } else { NEW_WORK_BYTES_MIN };
+    let minimum = if was_low { FREE_BYTES_FOR_NEW_WORK_MIN * 2 } else { FREE_BYTES_FOR_NEW_WORK_MIN };
     (free < minimum).then(|| format!("{} has {} left", describe_disk(dir), words::bytes(free)))
 }
 
 /// Checks that the directory's disk has enough free space for the writes that a node makes at startup.
 pub fn room_to_start(dir: &Path) -> Result<(), String> {
     let free = free_bytes(dir)?;
-    if free >= START_BYTES_MIN {
+    if free >= FREE_BYTES_TO_START_MIN {
         return Ok(());
     }
-    let (disk, missing) = (describe_disk(dir), words::bytes(START_BYTES_MIN - free));
-    Err(format!("{disk} is full: a node needs {missing} more there; free up space, and start it again"))
+    let (disk, missing) = (describe_disk(dir), words::bytes(FREE_BYTES_TO_START_MIN - free));
+    Err(format!("{disk} is full: a node needs {missing} more there; free up space, and start the node again"))
 }
 
 fn free_bytes(dir: &Path) -> Result<u64, SpaceError> {
-    let disk = read(dir).map_err(SpaceError::Unreadable)?;
+    let disk = read(dir).map_err(SpaceError::FreeSpaceUnknown)?;
     Ok(disk.free)
 }
 
@@ -125,7 +128,7 @@ mod tests {
     #[test]
     fn data_that_does_not_fit_is_refused_with_a_message() {
         let dir = tempfile::tempdir().unwrap();
-        check_free_space(dir.path(), SMALL_BYTES - 1).unwrap();
+        check_free_space(dir.path(), SMALL_WRITE_THRESHOLD_BYTES - 1).unwrap();
         for refused in
             [check_free_space(dir.path(), u64::MAX), check_free_space_for_upload(dir.path(), u64::MAX)]
         {

@@ -36,8 +36,8 @@ pub async fn serve_stream(
     serving::serve_stream(handle, peer, kind, send, recv).await;
 }
 
-/// Calls an exported function on the best live replica. The arguments and the result are in WAVE, the text
-/// format for component values.
+/// Calls an exported function of a workload on the live replica that the load balancer selects. The arguments
+/// and the result are in WAVE, the text format for component values.
 pub async fn call(
     handle: &NodeHandle,
     workload: &WorkloadName,

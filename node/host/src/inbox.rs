@@ -1,4 +1,4 @@
-//! The queues of the [actor](crate::actor), and the handle through which the other parts reach it.
+//! The input queues of the [actor](crate::actor), and the handle through which other subsystems send to them.
 
 use orbweave_api::ApiError;
 use orbweave_core::durability::{FetchOutcome, StoreError};
@@ -10,9 +10,9 @@ use orbweave_model::{MeshId, NodeId, WorkloadName};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 /// Capacity of the node's input queue. Senders wait while the queue is full.
-const INBOX: usize = 4_096;
+const INBOX_CAPACITY: usize = 4_096;
 
-/// A read-only query that runs on the node between two inputs.
+/// A closure that reads the node's state. The actor runs it while the node is not processing an input.
 pub type NodeQuery = Box<dyn FnOnce(&Node) + Send>;
 
 /// A message to the task that owns the node.
@@ -22,112 +22,120 @@ pub enum Message {
     /// A record submitted by a user, and the channel for the result.
     Submit(Vec<u8>, oneshot::Sender<Result<(), String>>),
     /// An instance's operation on the data of its slot, and the channel for the result.
-    Data(WorkloadName, u32, Operation, oneshot::Sender<Result<Outcome, String>>),
+    SlotData(WorkloadName, u32, Operation, oneshot::Sender<Result<Outcome, String>>),
     /// An instance's operation on a store that replicas share, and the channel for the result.
-    Store(Box<orbweave_data::Operation>, oneshot::Sender<Result<StoreOutcome, StoreError>>),
+    StoreOperation(Box<orbweave_data::Operation>, oneshot::Sender<Result<StoreOutcome, StoreError>>),
     /// A message published by an instance, and the publisher that waits for the result.
     Publish(Box<Publication>, Publisher),
     /// A read-only query of the node's state.
     Query(NodeQuery),
-    /// A request to leave the mesh and end the task.
+    /// A request that the node leave the mesh and that the actor task then end.
     Stop,
 }
 
-/// A fact that a background task observed. The actor passes it to a method of [`Node`], and nobody waits for a
-/// result. Reports have their own queue, so they are not ordered with [`Message`]s.
+/// An observation from a background task, which the actor passes to a method of [`Node`]. The sender does not
+/// wait for a result. Reports have their own queue, so they are not ordered with [`Message`]s.
 pub enum Report {
     /// The result of a [`StoreEvent::FetchObject`](orbweave_core::durability::StoreEvent::FetchObject).
     ObjectFetched(u64, FetchOutcome),
-    /// This node's addresses changed.
-    Addresses(Vec<String>),
-    /// Another member still receives traffic from this peer.
+    /// This node's addresses have changed to the given list.
+    AddressesChanged(Vec<String>),
+    /// Another member still receives traffic from the given peer, so that peer is alive.
     SeenIndirectly(NodeId),
 }
 
-/// The sender of the actor's messages.
+/// The sending end of the actor's message queue.
 pub type Inbox = mpsc::Sender<Message>;
 
-/// The actor's ends of its queues.
-pub struct Receivers {
+/// The receiving ends of the actor's queues.
+pub struct ActorReceivers {
     pub inbox: mpsc::Receiver<Message>,
     pub reports: mpsc::Receiver<Report>,
 }
 
-/// Sends inputs and queries to the actor.
+/// A handle for sending inputs and queries to the actor, the task that owns the node.
 #[derive(Clone)]
 pub struct ActorHandle {
-    id: NodeId,
-    mesh: MeshId,
+    node_id: NodeId,
+    mesh_id: MeshId,
     inbox: Inbox,
-    reports: mpsc::Sender<Report>,
-    stopped: watch::Sender<bool>,
+    report_sender: mpsc::Sender<Report>,
+    stopped_sender: watch::Sender<bool>,
 }
 
 impl ActorHandle {
-    /// Creates the queues for the actor of node `id`.
-    pub fn new(id: NodeId, mesh: MeshId) -> (Self, Receivers) {
-        let (inbox, messages) = mpsc::channel(INBOX);
-        let (reports, reported) = mpsc::channel(INBOX);
-        let handle = Self { id, mesh, inbox, reports, stopped: watch::Sender::new(false) };
-        (handle, Receivers { inbox: messages, reports: reported })
+    /// Creates the actor's queues for node `id`. Returns the handle and the queues' receiving ends.
+    pub fn new(id: NodeId, mesh: MeshId) -> (Self, ActorReceivers) {
+        let (inbox, messages) = mpsc::channel(INBOX_CAPACITY);
+        let (reports, reported) = mpsc::channel(INBOX_CAPACITY);
+        let handle = Self {
+            node_id: id,
+            mesh_id: mesh,
+            inbox,
+            report_sender: reports,
+            stopped_sender: watch::Sender::new(false),
+        };
+        (handle, ActorReceivers { inbox: messages, reports: reported })
     }
 
     pub fn id(&self) -> NodeId {
-        self.id
+        self.node_id
     }
 
     pub fn mesh(&self) -> MeshId {
-        self.mesh
+        self.mesh_id
     }
 
     pub fn inbox(&self) -> &Inbox {
         &self.inbox
     }
 
-    pub fn reports(&self) -> &mpsc::Sender<Report> {
-        &self.reports
+    pub fn report_sender(&self) -> &mpsc::Sender<Report> {
+        &self.report_sender
     }
 
-    /// Queues an input for the core. It is dropped if the actor has stopped.
-    pub async fn input(&self, input: Input) {
+    /// Queues an input for the core. The input is dropped if the actor has stopped.
+    pub async fn send_input(&self, input: Input) {
         let _ = self.inbox.send(Message::Input(input)).await;
     }
 
-    /// Asks the node between two of its inputs.
-    pub async fn ask<T: Send + 'static>(
+    /// Runs a read-only query on the node's state, and returns its result. Returns `None` if the actor has
+    /// stopped.
+    pub async fn query_node<T: Send + 'static>(
         &self,
-        question: impl FnOnce(&Node) -> T + Send + 'static,
+        query: impl FnOnce(&Node) -> T + Send + 'static,
     ) -> Option<T> {
         let (answer, answered) = oneshot::channel();
-        let question = Box::new(move |node: &Node| {
-            let _ = answer.send(question(node));
+        let query = Box::new(move |node: &Node| {
+            let _ = answer.send(query(node));
         });
-        self.inbox().send(Message::Query(question)).await.ok()?;
+        self.inbox().send(Message::Query(query)).await.ok()?;
         answered.await.ok()
     }
 
     /// Submits a signed record, and waits until it is durable.
-    pub async fn submit(&self, record: Vec<u8>) -> Result<(), SubmitError> {
+    pub async fn submit_record(&self, record: Vec<u8>) -> Result<(), SubmitError> {
         let (answer, answered) = oneshot::channel();
         self.inbox.send(Message::Submit(record, answer)).await.map_err(|_| SubmitError::Stopping)?;
         answered.await.map_err(|_| SubmitError::Stopping)?.map_err(SubmitError::Refused)
     }
 
-    /// Done when the node has stopped.
+    /// Returns a future that completes when the node has stopped.
     pub fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut stopped = self.stopped.subscribe();
+        let mut stopped = self.stopped_sender.subscribe();
         async move {
             let _ = stopped.wait_for(|stopped| *stopped).await;
         }
     }
 
-    /// The node's task has ended.
+    /// Signals that the actor task has ended, which completes the futures returned by
+    /// [`stopped`](Self::stopped).
     pub fn mark_stopped(&self) {
-        self.stopped.send_replace(true);
+        self.stopped_sender.send_replace(true);
     }
 }
 
-/// Why a submitted record was not acknowledged.
+/// The reason why a submitted record was not acknowledged.
 #[derive(Debug, thiserror::Error)]
 pub enum SubmitError {
     /// The actor stopped. The record may have been persisted.
@@ -147,17 +155,20 @@ impl From<SubmitError> for ApiError {
     }
 }
 
-/// A pending publish operation. Holds the message's share of the publishing capacity until the result is
-/// sent.
+/// A guest's pending request to publish a message. It holds the message's share of the node's publishing
+/// capacity until the result is sent.
 pub struct Publisher {
     reply: oneshot::Sender<Result<MessageId, PublishError>>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl Publisher {
-    /// Holds `room` until the result is sent to `answer`.
-    pub fn new(answer: oneshot::Sender<Result<MessageId, PublishError>>, room: OwnedSemaphorePermit) -> Self {
-        Self { reply: answer, _permit: room }
+    /// Creates a pending publish request, which holds `permit` until the result is sent to `reply`.
+    pub fn new(
+        reply: oneshot::Sender<Result<MessageId, PublishError>>,
+        permit: OwnedSemaphorePermit,
+    ) -> Self {
+        Self { reply, _permit: permit }
     }
 
     /// Sends the result to the guest that published the message.

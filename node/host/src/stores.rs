@@ -7,13 +7,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use orbweave_core::durability::StoreError;
 use orbweave_core::register::StoreOutcome;
-use orbweave_data::{Driver, Host, Operation, Question};
+use orbweave_data::{Host, Operation, Question, StoreDriver};
 use orbweave_dir::random_bytes;
 use orbweave_model::{NodeId, UploadId, Wall};
 use orbweave_net::{RecvStream, SendStream};
 use tokio::sync::oneshot;
 
-const STOPPING: &str = "the node is stopping";
+const NODE_STOPPING_MESSAGE: &str = "the node is stopping";
 
 /// Gives store drivers access to the node through its inbox.
 #[derive(Clone)]
@@ -27,9 +27,9 @@ impl Host for StoreHost {
     fn execute(&self, operation: Operation) -> BoxFuture<'_, Result<StoreOutcome, StoreError>> {
         async move {
             let (reply_tx, reply_rx) = oneshot::channel();
-            let sent = self.0.send(Message::Store(Box::new(operation), reply_tx)).await;
-            sent.map_err(|_| StoreError::NotApplied(STOPPING.to_owned()))?;
-            reply_rx.await.map_err(|_| StoreError::Indeterminate(STOPPING.to_owned()))?
+            let sent = self.0.send(Message::StoreOperation(Box::new(operation), reply_tx)).await;
+            sent.map_err(|_| StoreError::NotApplied(NODE_STOPPING_MESSAGE.to_owned()))?;
+            reply_rx.await.map_err(|_| StoreError::Indeterminate(NODE_STOPPING_MESSAGE.to_owned()))?
         }
         .boxed()
     }
@@ -52,7 +52,7 @@ const REQUESTS_PER_PEER_MAX: usize = 128;
 
 static PEER_PERMITS: PeerSemaphores = PeerSemaphores::new(REQUESTS_PER_PEER_MAX);
 
-/// Serves a member's request.
-pub async fn serve_objects(stores: Driver, peer: NodeId, send: SendStream, recv: RecvStream) {
-    stores.serve(peer, PEER_PERMITS.for_peer(peer), send, recv).await;
+/// Serves a member's request for the objects of a container.
+pub async fn serve_objects(stores: StoreDriver, peer: NodeId, send: SendStream, recv: RecvStream) {
+    stores.serve_object_request(peer, PEER_PERMITS.for_peer(peer), send, recv).await;
 }

@@ -2,7 +2,7 @@
 //! client information that a guest behind several nodes could not otherwise obtain.
 
 use super::attempt::strip_hop_headers;
-use super::forwarded::{self, Sender, header_items};
+use super::forwarded::{self, RemoteClient, header_items};
 use super::frame::HEADERS_MAX;
 use super::host;
 use super::proxies::TrustedProxies;
@@ -17,9 +17,9 @@ use hyper::ext::Protocol;
 ///
 /// On success, the `Host` header contains the effective host, and the extensions contain the [`Scheme`] that
 /// the client used.
-pub fn admit(
+pub fn admit_request(
     parts: &mut Parts,
-    sender: Sender,
+    sender: RemoteClient,
     proxies: &TrustedProxies,
 ) -> Result<(), (StatusCode, String)> {
     if parts.headers.len() > HEADERS_MAX {
@@ -34,8 +34,8 @@ pub fn admit(
     // This must come first: `Connection` can name any header, including those added below.
     strip_hop_headers(&mut parts.headers);
     join_cookies(&mut parts.headers);
-    let https = forwarded::write_headers(&mut parts.headers, sender, host.as_deref(), proxies);
-    parts.headers.append(VIA, via(parts.version));
+    let https = forwarded::write_forwarding_headers(&mut parts.headers, sender, host.as_deref(), proxies);
+    parts.headers.append(VIA, via_header_value(parts.version));
     parts.headers.remove(HOST);
     if let Some(Ok(host)) = host.map(|host| HeaderValue::from_str(&host)) {
         parts.headers.insert(HOST, host);
@@ -46,7 +46,7 @@ pub fn admit(
 
 /// Returns the `Via` entry for a message of this HTTP version (RFC 9110, section 7.6.3). All nodes use the
 /// same name, because together they act as one gateway.
-pub fn via(version: Version) -> HeaderValue {
+pub fn via_header_value(version: Version) -> HeaderValue {
     HeaderValue::from_static(match version {
         Version::HTTP_10 => "1.0 orbweave",
         Version::HTTP_2 => "2.0 orbweave",
@@ -78,8 +78,8 @@ fn unsupported_protocol_message(protocol: &str) -> String {
     let shown: String = protocol.chars().take(40).collect();
     format!(
         "{shown} is not served here: a component handles HTTP requests and cannot take over the \
-         connection.\nRetry without it; to receive updates from a service, use server-sent events or \
-         polling."
+         connection.\nRetry without a protocol upgrade; to receive updates from a service, use server-sent \
+         events or polling."
     )
 }
 
@@ -109,8 +109,8 @@ mod tests {
     }
 
     fn admitted(mut parts: Parts) -> Result<Parts, (StatusCode, String)> {
-        let sender = Sender { address: Ipv4Addr::LOCALHOST.into(), https: true };
-        admit(&mut parts, sender, &TrustedProxies::default()).map(|()| parts)
+        let sender = RemoteClient { address: Ipv4Addr::LOCALHOST.into(), is_https: true };
+        admit_request(&mut parts, sender, &TrustedProxies::default()).map(|()| parts)
     }
 
     fn header<'p>(parts: &'p Parts, name: &str) -> Vec<&'p str> {

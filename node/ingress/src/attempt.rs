@@ -25,11 +25,12 @@ use tokio_util::task::AbortOnDropHandle;
 /// Maximum size of a response that is buffered so that the request can be retried if the node fails midway.
 /// Larger responses are streamed.
 pub const RESPONSE_BUFFER_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Maximum time to buffer a response without `Content-Length` after its first chunk, since it may never end.
-/// Once streaming has started, the request cannot be retried.
+/// Maximum time to keep buffering a response that has no `Content-Length`, measured from its first chunk. The
+/// limit exists because such a response may never end. Once streaming has started, the request cannot be
+/// retried.
 const UNSIZED_RESPONSE_BUFFER_TIME_MAX: Duration = Duration::from_millis(250);
 
-/// A request without its body.
+/// An HTTP request to a workload, without its body.
 #[derive(Debug, Clone)]
 pub struct HttpCall {
     /// The target workload.
@@ -37,11 +38,11 @@ pub struct HttpCall {
     /// The HTTP method.
     pub method: http::Method,
     /// The request's path and query.
-    pub target: String,
+    pub path_and_query: String,
     /// The host and port as the client specified them.
     pub authority: String,
     /// Whether the client used https.
-    pub https: bool,
+    pub is_https: bool,
     /// The request headers, without hop-by-hop headers.
     pub headers: HeaderMap,
 }
@@ -55,7 +56,7 @@ pub enum Destination<M: Mesh> {
 }
 
 /// Looks up the local service, or opens a stream to the target node. Does not send the request.
-pub async fn prepare<M: Mesh>(
+pub async fn prepare_destination<M: Mesh>(
     mesh: &M,
     workload: &WorkloadName,
     target: Target,
@@ -138,7 +139,7 @@ async fn send_local<S: LocalService>(
     deadline: Instant,
 ) -> Result<Response<IngressBody>, CallFailure> {
     let time_left = deadline.saturating_duration_since(Instant::now());
-    let request = to_request(call, body)?;
+    let request = build_guest_request(call, body)?;
     match timeout_at(deadline, pin!(service.http(request, time_left))).await {
         Ok(response) => response.map(strip_response_hop_headers),
         Err(_) => Err(CallFailure::DeadlineExceeded(time_left)),
@@ -155,7 +156,7 @@ async fn send_remote<M: Mesh>(
 ) -> Result<Response<IngressBody>, CallFailure> {
     let node = target.node();
     let time_left = deadline.saturating_duration_since(Instant::now());
-    let head = encode_request_head(call, &body, time_left, target.relays())?;
+    let head = encode_request_head(call, &body, time_left, target.remaining_relay_hops())?;
     // Send from a separate task, because the replica may respond before it has read the whole body.
     let sending = AbortOnDropHandle::new(tokio::spawn(send_request(send, head, body)));
     let reading = frame::read_head::<ResponseHead, _>("a response", &mut recv, HEAD_BYTES_MAX);
@@ -232,7 +233,7 @@ async fn finish_response(
 }
 
 /// Hop-by-hop headers (RFC 9110, section 7.6.1).
-const HOP_BY_HOP: [&str; 8] = [
+const HOP_BY_HOP_HEADERS: [&str; 8] = [
     "connection",
     "keep-alive",
     "proxy-authenticate",
@@ -246,7 +247,7 @@ const HOP_BY_HOP: [&str; 8] = [
 /// Removes the hop-by-hop headers and any headers listed in `connection`.
 pub fn strip_hop_headers(headers: &mut HeaderMap) {
     // Most messages have no such headers, and one scan of the names is cheaper than a lookup for each.
-    if !headers.keys().any(|name| HOP_BY_HOP.contains(&name.as_str())) {
+    if !headers.keys().any(|name| HOP_BY_HOP_HEADERS.contains(&name.as_str())) {
         return;
     }
     let named: Vec<HeaderName> = headers
@@ -259,7 +260,7 @@ pub fn strip_hop_headers(headers: &mut HeaderMap) {
     for name in named {
         headers.remove(name);
     }
-    for name in HOP_BY_HOP {
+    for name in HOP_BY_HOP_HEADERS {
         headers.remove(name);
     }
 }
@@ -278,35 +279,35 @@ fn encode_request_head(
     let head = RequestHead {
         workload: call.workload.clone(),
         method: call.method.to_string(),
-        target: call.target.clone(),
+        target: call.path_and_query.clone(),
         authority: call.authority.clone(),
-        headers: wire_headers(&call.headers),
+        headers: to_wire_headers(&call.headers),
         deadline_ms: u64::try_from(time_left.as_millis()).unwrap_or(u64::MAX),
         body_bytes: hyper::body::Body::size_hint(body).exact(),
         relays,
-        https: call.https.then_some(true),
+        https: call.is_https.then_some(true),
     };
     frame::head_bytes(&head, HEAD_BYTES_MAX)
         .ok_or_else(|| CallFailure::BadRequest(format!("the headers are longer than {HEAD_BYTES_MAX} bytes")))
 }
 
 /// Converts headers to their wire format.
-pub fn wire_headers(headers: &HeaderMap) -> Vec<Header> {
+pub fn to_wire_headers(headers: &HeaderMap) -> Vec<Header> {
     headers
         .iter()
         .map(|(name, value)| Header { name: name.as_str().to_owned(), value: value.as_bytes().to_vec() })
         .collect()
 }
 
-/// Why the head of a request or response from a peer is invalid.
+/// An error in the head of an HTTP request or response that a peer sent.
 #[derive(Debug, thiserror::Error)]
 pub enum HeadError {
     #[error("more than {} headers", HEADERS_MAX + HEADERS_ADDED)]
     TooManyHeaders,
     #[error("invalid header name")]
-    HeaderName,
+    InvalidHeaderName,
     #[error("invalid value for the header {name}")]
-    HeaderValue { name: HeaderName },
+    InvalidHeaderValue { name: HeaderName },
     #[error("the response has neither a status nor a failure")]
     NoStatus,
     #[error("{status} is not a valid HTTP status")]
@@ -322,9 +323,9 @@ pub fn from_wire_headers(headers: Vec<Header>) -> Result<HeaderMap, HeadError> {
     }
     let mut map = HeaderMap::with_capacity(headers.len());
     for header in headers {
-        let name: HeaderName = header.name.parse().map_err(|_| HeadError::HeaderName)?;
+        let name: HeaderName = header.name.parse().map_err(|_| HeadError::InvalidHeaderName)?;
         let value = HeaderValue::from_bytes(&header.value)
-            .map_err(|_| HeadError::HeaderValue { name: name.clone() })?;
+            .map_err(|_| HeadError::InvalidHeaderValue { name: name.clone() })?;
         map.append(name, value);
     }
     strip_hop_headers(&mut map);
@@ -344,12 +345,12 @@ fn response_from_head(head: ResponseHead, body: IngressBody) -> Result<Response<
 }
 
 /// Builds the request for the guest, with an absolute URI and a `Host` header.
-pub fn to_request(call: &HttpCall, body: IngressBody) -> Result<Request<IngressBody>, CallFailure> {
+pub fn build_guest_request(call: &HttpCall, body: IngressBody) -> Result<Request<IngressBody>, CallFailure> {
     let bad = |e: &dyn std::fmt::Display| CallFailure::BadRequest(format!("malformed request: {e}"));
     let uri = http::Uri::builder()
-        .scheme(if call.https { "https" } else { "http" })
+        .scheme(if call.is_https { "https" } else { "http" })
         .authority(call.authority.as_str())
-        .path_and_query(call.target.as_str())
+        .path_and_query(call.path_and_query.as_str())
         .build()
         .map_err(|e| bad(&e))?;
     let host = HeaderValue::from_str(&call.authority).map_err(|e| bad(&e))?;

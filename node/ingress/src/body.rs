@@ -59,16 +59,16 @@ impl Body for InMemoryBody {
 /// An error is delayed by one poll. hyper closes the connection immediately on an error, and would otherwise
 /// discard the output that it has buffered, even the response head.
 pub fn guarded(body: IngressBody, guard: impl Send + Unpin + 'static) -> IngressBody {
-    Guarded { body, pending_error: None, _guard: guard }.boxed_unsync()
+    GuardedBody { body, pending_error: None, _guard: guard }.boxed_unsync()
 }
 
-struct Guarded<G> {
+struct GuardedBody<G> {
     body: IngressBody,
     pending_error: Option<BodyError>,
     _guard: G,
 }
 
-impl<G: Unpin> Body for Guarded<G> {
+impl<G: Unpin> Body for GuardedBody<G> {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -98,7 +98,7 @@ impl<G: Unpin> Body for Guarded<G> {
     }
 }
 
-/// Maximum time to receive a body from any sender. No call lasts longer.
+/// Maximum time to receive a body from any sender. This is also the upper limit on the duration of a call.
 pub const BODY_TIME_MAX: Duration = Duration::from_secs(3_600);
 
 /// Creates a body that reads chunks from a stream. The body fails if it is not complete by `deadline`.
@@ -140,8 +140,8 @@ pub(super) fn too_long_message() -> String {
     format!("the body exceeds the limit of {} bytes", orbweave_model::limit::BODY_BYTES_MAX)
 }
 
-/// Returns whether a response to this method with this status has no body (RFC 9110, section 6.4.1). Its
-/// `content-length` then gives the length that the body would have had.
+/// Returns whether a response with the given request method and status has no body (RFC 9110, section 6.4.1).
+/// The `content-length` of such a response is the length that the body would have had.
 pub fn ends_with_head(method: &Method, status: StatusCode) -> bool {
     *method == Method::HEAD || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED)
 }
@@ -159,7 +159,7 @@ pub fn with_its_length(response: Response<IngressBody>) -> Response<IngressBody>
 /// A body buffer that takes its memory from a shared budget.
 pub struct Held {
     bytes: BytesMut,
-    permit: Option<OwnedSemaphorePermit>,
+    budget_permit: Option<OwnedSemaphorePermit>,
     budget_kib: Arc<Semaphore>,
     reserved_bytes: usize,
     max_bytes: usize,
@@ -200,9 +200,9 @@ impl HeldBroken {
 }
 
 impl Held {
-    /// Creates an empty buffer for at most `max` bytes.
+    /// Creates an empty buffer that holds at most `max` bytes, and takes its memory from `budget_kib`.
     pub fn new(budget_kib: Arc<Semaphore>, max: usize) -> Self {
-        Self { bytes: BytesMut::new(), permit: None, budget_kib, reserved_bytes: 0, max_bytes: max }
+        Self { bytes: BytesMut::new(), budget_permit: None, budget_kib, reserved_bytes: 0, max_bytes: max }
     }
 
     /// Buffers a body until it ends, exceeds the size limit or exhausts the budget.
@@ -210,7 +210,8 @@ impl Held {
         self.collect_for(body, None).await.map_err(|broken| broken.error)
     }
 
-    /// Buffers a body until it ends, exceeds the size limit, or exhausts the budget or `time`.
+    /// Buffers a body until it ends, exceeds the size limit, exhausts the memory budget, or reaches the time
+    /// limits in `time`.
     pub async fn collect_for(
         mut self,
         mut body: IngressBody,
@@ -222,7 +223,7 @@ impl Held {
                 None => Ok(body.frame().await),
             };
             let data = match frame {
-                Ok(None) => return Ok(Holding::Whole(self.bytes.freeze(), self.permit)),
+                Ok(None) => return Ok(Holding::Whole(self.bytes.freeze(), self.budget_permit)),
                 Ok(Some(Err(error))) => return Err(HeldBroken { error, buffered: self.bytes.freeze() }),
                 // Discard trailers, which the mesh does not use.
                 Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
@@ -252,9 +253,9 @@ impl Held {
             else {
                 return false;
             };
-            match &mut self.permit {
+            match &mut self.budget_permit {
                 Some(permit) => permit.merge(more),
-                None => self.permit = Some(more),
+                None => self.budget_permit = Some(more),
             }
             self.reserved_bytes += kib * 1024;
         }
@@ -265,7 +266,7 @@ impl Held {
     /// Returns a body that yields the buffered data, `next` and then `rest`. The memory returns to the budget
     /// as soon as the buffered data is consumed, because the rest may take a long time.
     fn into_streaming_body(self, next: Bytes, rest: IngressBody) -> IngressBody {
-        let Self { bytes, permit, .. } = self;
+        let Self { bytes, budget_permit: permit, .. } = self;
         let chunks = futures::stream::try_unfold(
             ([bytes.freeze(), next], permit, rest),
             |(mut buffered, permit, mut rest)| async move {

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Maximum size of a certificate or key file.
-const FILE_BYTES_MAX: u64 = 1024 * 1024;
+const PEM_FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// The permission bits for users other than the file's owner and group.
 const OTHERS_MODE_MASK: u32 = 0o007;
 
@@ -137,9 +137,9 @@ fn read_pem_file(path: &Path, is_secret: bool) -> Result<Vec<u8>, CertificateErr
         return Err(CertificateError::Exposed { path: path.to_owned(), mode });
     }
     let mut bytes = Vec::new();
-    file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(content_error(path, format!("is invalid: it is larger than {FILE_BYTES_MAX} bytes")));
+    file.take(PEM_FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
+    if bytes.len() as u64 > PEM_FILE_BYTES_MAX {
+        return Err(content_error(path, format!("is too large: the limit is {PEM_FILE_BYTES_MAX} bytes")));
     }
     Ok(bytes)
 }
@@ -158,8 +158,8 @@ fn no_certificate_error(path: &Path, text: &[u8]) -> CertificateError {
                  certificate.pem"
             )
         }
-        FileFormat::Key | FileFormat::EncryptedKey => {
-            "contains a key but no certificate: pass it with --tls-key".to_owned()
+        FileFormat::PrivateKey | FileFormat::EncryptedPrivateKey => {
+            "contains a key but no certificate: pass this file with --tls-key".to_owned()
         }
         FileFormat::Other => "contains no PEM certificate: expected -----BEGIN CERTIFICATE-----".to_owned(),
     };
@@ -171,7 +171,7 @@ fn no_key_error(path: &Path, text: &[u8]) -> CertificateError {
     let file = path.display();
     let problem = match FileFormat::detect(text) {
         FileFormat::Pkcs12 => return no_certificate_error(path, text),
-        FileFormat::EncryptedKey => format!(
+        FileFormat::EncryptedPrivateKey => format!(
             "contains a key protected by a passphrase, which cannot be entered when the node starts; remove \
              the passphrase with: openssl pkey -in {file} -out plain.key"
         ),
@@ -181,7 +181,7 @@ fn no_key_error(path: &Path, text: &[u8]) -> CertificateError {
                  plain.key"
             )
         }
-        FileFormat::Key => "contains a malformed private key".to_owned(),
+        FileFormat::PrivateKey => "contains a malformed private key".to_owned(),
         FileFormat::Other => "contains no PEM private key; specify the key file with --tls-key".to_owned(),
     };
     content_error(path, problem)
@@ -192,8 +192,8 @@ fn no_key_error(path: &Path, text: &[u8]) -> CertificateError {
 enum FileFormat {
     Pkcs12,
     Der,
-    Key,
-    EncryptedKey,
+    PrivateKey,
+    EncryptedPrivateKey,
     Other,
 }
 
@@ -206,23 +206,23 @@ impl FileFormat {
             // An ASN.1 SEQUENCE, recognized by a long-form length or a leading INTEGER. The tag 0x30 alone
             // could be text that starts with "0".
             [0x30, 0x80..=0x84, ..] | [0x30, _, 0x02, 0x01, ..] => Self::Der,
-            _ if has("ENCRYPTED") => Self::EncryptedKey,
-            _ if has("PRIVATE KEY-----") => Self::Key,
+            _ if has("ENCRYPTED") => Self::EncryptedPrivateKey,
+            _ if has("PRIVATE KEY-----") => Self::PrivateKey,
             _ => Self::Other,
         }
     }
 }
 
-/// Returns a hint for a key mismatch. If the key matches another certificate in the file, only the order is
-/// wrong.
+/// Returns the hint to append to a key mismatch error. If the key matches a later certificate in the file,
+/// the hint is to reorder the certificates.
 fn mismatch_hint(pair: &CertifiedKey) -> &'static str {
     let matches_key = |certificate: &CertificateDer<'static>| {
         CertifiedKey::new(vec![certificate.clone()], pair.key.clone()).keys_match().is_ok()
     };
     match pair.cert.iter().skip(1).any(matches_key) {
         true => {
-            ", but matches a later one in that file: put the service's certificate first, followed by its \
-             issuers"
+            ", but matches a later certificate in that file: put the service's certificate first, followed \
+             by its issuers"
         }
         false => ": use a certificate and key that were created together",
     }
@@ -309,7 +309,7 @@ mod tests {
         for (content, expected) in [
             (chain[0].to_vec(), "openssl x509 -inform der -in /"),
             (vec![0x30, 0x82, 9, 9, 2, 1, 3, 0x30], "openssl pkcs12 -in /"),
-            (vec![b'a'; FILE_BYTES_MAX as usize + 1], "is larger than"),
+            (vec![b'a'; PEM_FILE_BYTES_MAX as usize + 1], "is larger than"),
             (Vec::new(), "no PEM certificate"),
         ] {
             let file = dir.path().join("other");

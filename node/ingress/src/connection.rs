@@ -1,13 +1,13 @@
 //! Serves one client connection: detects its protocol and enforces timeouts and limits.
 
 use super::body::IngressBody;
-use super::forwarded::Sender;
+use super::forwarded::RemoteClient;
 use super::frame::{HEAD_BYTES_MAX, HEADERS_MAX};
 use super::http2::{self, StreamExecutor};
 use super::mesh::Mesh;
 use super::proxies::TrustedProxies;
 use super::server;
-use super::slow_client::{DISCARD_TIME_MAX, DISCARDED_BYTES_MAX, STALL_TIME_MAX, StallTimeout};
+use super::slow_client::{DISCARD_TIME_MAX, DISCARDED_BYTES_MAX, STALL_TIME_MAX, StallTimeoutStream};
 use super::tls::ALPN_HTTP_2;
 use futures::future::BoxFuture;
 use http::{Request, Response};
@@ -29,9 +29,9 @@ use tracing::debug;
 
 /// Timeout that applies separately to a client's first bytes, to its request line and headers, and to the gap
 /// between two requests. It stops a slow sender from holding a connection indefinitely.
-const HEADERS_TIME_MAX: Duration = Duration::from_secs(30);
+const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for the TLS handshake.
-const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
+const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time that an HTTP/2 client has to read its last responses once the connection is idle.
 const LINGER_TIME_MAX: Duration = Duration::from_secs(60);
 
@@ -52,13 +52,13 @@ impl Default for Door {
     }
 }
 
-/// A request handler. It erases the mesh type, so that hyper's server is compiled in this crate as one
-/// codegen unit instead of being spread over the caller's units.
-pub type Handler = Arc<dyn Fn(Sender, Request<Incoming>) -> ResponseFuture + Send + Sync>;
+/// A type-erased HTTP request handler. Erasing the mesh type lets hyper's server be compiled once, in this
+/// crate, instead of across the caller's codegen units.
+pub type Handler = Arc<dyn Fn(RemoteClient, Request<Incoming>) -> ResponseFuture + Send + Sync>;
 type ResponseFuture = BoxFuture<'static, Response<IngressBody>>;
 
 /// Creates the request handler for a mesh and a listener configuration.
-pub fn handler<M: Mesh>(mesh: M, config: Arc<Door>) -> Handler {
+pub fn create_handler<M: Mesh>(mesh: M, config: Arc<Door>) -> Handler {
     let shared = Arc::new((mesh, config));
     Arc::new(move |sender, request| {
         let shared = shared.clone();
@@ -87,17 +87,17 @@ async fn serve_connection(
 ) {
     let _ = socket.set_nodelay(true);
     let protocol = tokio::select! {
-        protocol = timeout(HEADERS_TIME_MAX, detect_protocol(&socket)) => protocol,
+        protocol = timeout(HEADER_READ_TIMEOUT, detect_protocol(&socket)) => protocol,
         () = closing.cancelled() => return,
     };
     let Ok(Ok(protocol)) = protocol else { return };
     let connection = Connection {
         handler,
-        sender: Sender { address: from.ip(), https: config.tls.is_some() },
-        door: config.clone(),
-        closing,
+        client: RemoteClient { address: from.ip(), is_https: config.tls.is_some() },
+        listener_config: config.clone(),
+        shutdown_token: closing,
     };
-    let socket = StallTimeout::new(socket, config.stall_time_max);
+    let socket = StallTimeoutStream::new(socket, config.stall_time_max);
     let result = match (&config.tls, protocol) {
         (None, DetectedProtocol::Http2) => connection.serve_http2(socket).await,
         (None, _) => connection.serve_http1(socket).await,
@@ -117,25 +117,25 @@ enum DetectedProtocol {
     Http2,
 }
 
-/// Start of the connection preface that an HTTP/2 client with prior knowledge sends (RFC 9113, section 3.4).
-/// No HTTP/1.1 method has this name.
-const PREFACE: &[u8] = b"PRI ";
+/// The first bytes of the connection preface that an HTTP/2 client with prior knowledge sends (RFC 9113,
+/// section 3.4). No HTTP/1.1 request starts with these bytes, because `PRI` is not an HTTP/1.1 method.
+const HTTP2_PREFACE_PREFIX: &[u8] = b"PRI ";
 /// The first byte of a TLS connection: the type of a handshake record.
-const HANDSHAKE_RECORD: u8 = 0x16;
+const TLS_HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 /// Delay before peeking again when too few bytes have arrived to detect the protocol.
 const PEEK_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// Detects the protocol from the first bytes, without consuming them.
 async fn detect_protocol(socket: &TcpStream) -> io::Result<DetectedProtocol> {
-    let mut first = [0; PREFACE.len()];
+    let mut first = [0; HTTP2_PREFACE_PREFIX.len()];
     loop {
         let length = socket.peek(&mut first).await?;
         match first.get(..length).unwrap_or_default() {
             [] => return Err(io::ErrorKind::UnexpectedEof.into()),
-            [HANDSHAKE_RECORD, ..] => return Ok(DetectedProtocol::Tls),
-            PREFACE => return Ok(DetectedProtocol::Http2),
+            [TLS_HANDSHAKE_RECORD_TYPE, ..] => return Ok(DetectedProtocol::Tls),
+            HTTP2_PREFACE_PREFIX => return Ok(DetectedProtocol::Http2),
             // `peek` returns the same bytes immediately and cannot wait for more, so poll.
-            part if PREFACE.starts_with(part) => sleep(PEEK_RETRY_DELAY).await,
+            part if HTTP2_PREFACE_PREFIX.starts_with(part) => sleep(PEEK_RETRY_DELAY).await,
             _ => return Ok(DetectedProtocol::Http1),
         }
     }
@@ -143,9 +143,9 @@ async fn detect_protocol(socket: &TcpStream) -> io::Result<DetectedProtocol> {
 
 struct Connection {
     handler: Handler,
-    sender: Sender,
-    door: Arc<Door>,
-    closing: CancellationToken,
+    client: RemoteClient,
+    listener_config: Arc<Door>,
+    shutdown_token: CancellationToken,
 }
 
 type ConnectionResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
@@ -155,7 +155,7 @@ impl Connection {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let socket = timeout(HANDSHAKE_TIME_MAX, tls.accept(socket)).await??;
+        let socket = timeout(TLS_HANDSHAKE_TIMEOUT, tls.accept(socket)).await??;
         match socket.get_ref().1.alpn_protocol() {
             Some(ALPN_HTTP_2) => self.serve_http2(socket).await,
             _ => self.serve_http1(socket).await,
@@ -166,14 +166,14 @@ impl Connection {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let Self { handler, sender, closing, .. } = self;
+        let Self { handler, client: sender, shutdown_token: closing, .. } = self;
         let service = service_fn(move |request| {
             let response = handler(sender, request);
             async move { Ok::<_, Infallible>(response.await) }
         });
         let serving = http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(HEADERS_TIME_MAX)
+            .header_read_timeout(HEADER_READ_TIMEOUT)
             .max_headers(HEADERS_MAX)
             .max_buf_size(2 * HEAD_BYTES_MAX)
             .serve_connection(TokioIo::new(socket), service);
@@ -189,36 +189,36 @@ impl Connection {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let Self { handler, sender, door: config, closing } = self;
+        let Self { handler, client: sender, listener_config: config, shutdown_token: closing } = self;
         let streams = StreamExecutor::new(config.stall_time_max);
         let service = service_fn(move |request| {
             let response = handler(sender, request);
             async move { Ok::<_, Infallible>(http2::monitor_response(response.await)) }
         });
-        let serving = http2::builder(streams.clone()).serve_connection(TokioIo::new(socket), service);
+        let serving = http2::server_builder(streams.clone()).serve_connection(TokioIo::new(socket), service);
         tokio::pin!(serving);
         tokio::select! {
             ended = serving.as_mut() => return Ok(ended?),
-            () = streams.too_many_cancelled() => return Err("the client cancelled too many requests".into()),
-            () = streams.idle(HEADERS_TIME_MAX) => serving.as_mut().graceful_shutdown(),
+            () = streams.wait_for_cancellation_limit() => return Err("the client cancelled too many requests".into()),
+            () = streams.wait_until_idle(HEADER_READ_TIMEOUT) => serving.as_mut().graceful_shutdown(),
             () = closing.cancelled() => serving.as_mut().graceful_shutdown(),
         }
         // Finish in-flight requests, but do not wait for an unresponsive client.
         tokio::select! {
             ended = serving => Ok(ended?),
-            () = streams.too_many_cancelled() => Err("the client cancelled too many requests".into()),
-            () = streams.idle(LINGER_TIME_MAX) => Err("the client did not close the connection".into()),
+            () = streams.wait_for_cancellation_limit() => Err("the client cancelled too many requests".into()),
+            () = streams.wait_until_idle(LINGER_TIME_MAX) => Err("the client did not close the connection".into()),
         }
     }
 }
 
 /// Responds to a plaintext client on a TLS port with an error that points to HTTPS.
 async fn reject_plaintext<S: AsyncRead + AsyncWrite + Unpin>(mut socket: S) -> io::Result<()> {
-    const TEXT: &str = "This port requires HTTPS: retry with https:// instead of http://\n";
+    const HTTPS_REQUIRED_MESSAGE: &str = "This port requires HTTPS: retry with https:// instead of http://\n";
     let response = format!(
         "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain; charset=utf-8\r\ncontent-length: {}\r\n\
-         connection: close\r\n\r\n{TEXT}",
-        TEXT.len()
+         connection: close\r\n\r\n{HTTPS_REQUIRED_MESSAGE}",
+        HTTPS_REQUIRED_MESSAGE.len()
     );
     socket.write_all(response.as_bytes()).await?;
     socket.shutdown().await?;

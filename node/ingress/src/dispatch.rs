@@ -1,17 +1,20 @@
 //! Dispatches a request to replicas, with retries, hedging and a deadline.
 //!
-//! `orbweave_scheduler::balance` chooses among replicas and sets the hedge delay, and [`Routing`] selects
+//! `orbweave_scheduler::balance` chooses among replicas and sets the hedge delay, and [`RoutingState`] selects
 //! fallback targets. This module drives the attempts.
 
-use super::attempt::{self, HttpCall, prepare};
+use super::attempt::{self, HttpCall, prepare_destination};
 use super::body::{self, IngressBody};
 use super::failure::CallFailure;
 use super::mesh::Mesh;
-use super::node_down::{DECLARED_DOWN, wait_until_down};
-use super::routing::{Routing, TriedTargets};
+use super::node_down::{NODE_DECLARED_DOWN_MESSAGE, wait_until_down};
+use super::routing::{RoutingState, TriedTargets};
 use super::table::RouteEntry;
 use super::target::Target;
-use super::traffic::{ABSENT_AVOID_TIME, BROKEN_AVOID_TIME, HUNG_AVOID_TIME, TrafficCounter, TrafficEvent};
+use super::traffic::{
+    FAILED_NODE_AVOID_DURATION, HUNG_NODE_AVOID_DURATION, MISSING_REPLICA_AVOID_DURATION, TrafficCounter,
+    TrafficEvent,
+};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -29,13 +32,13 @@ pub const ATTEMPTS_MAX: u32 = 8;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A response together with the target and attempt that produced it.
-pub struct Dispatched {
+pub struct DispatchedResponse {
     /// The guest's response.
     pub response: Response<IngressBody>,
     /// The target that the request was sent to.
     pub target: Target,
     /// The number of the successful attempt, starting at 1.
-    pub attempt: u32,
+    pub attempt_number: u32,
 }
 
 /// The error returned when no attempt produced a response.
@@ -52,7 +55,7 @@ impl DispatchError {
     #[must_use]
     pub fn note_not_retried(mut self) -> Self {
         if let CallFailure::Broken { why, .. } = &mut self.failure {
-            why.push_str("; whether the request was carried out is unknown, so it was not sent again");
+            why.push_str("; the request was not retried, because it may already have been executed");
         }
         self
     }
@@ -66,20 +69,20 @@ pub async fn send_at_most_once<M: Mesh>(
     entry: &RouteEntry,
     call: &HttpCall,
     body: IngressBody,
-    routing: Routing,
+    routing: RoutingState,
     deadline: Instant,
-) -> Result<Dispatched, DispatchError> {
+) -> Result<DispatchedResponse, DispatchError> {
     let bodiless = hyper::body::Body::is_end_stream(&body);
     let mut body = Some(body);
     let mut tried = TriedTargets::default();
     let mut last_failure = CallFailure::NoReplica(call.workload.clone());
     for attempt in 1..=ATTEMPTS_MAX {
-        let Some(target) = routing.choose(mesh, entry, &tried) else {
+        let Some(target) = routing.choose_target(mesh, entry, &tried) else {
             return Err(DispatchError { failure: last_failure, attempts: attempt - 1 });
         };
         tried.insert(target);
         let node = target.node();
-        let destination = prepare(mesh, &call.workload, target, StreamKind::Http, deadline).await;
+        let destination = prepare_destination(mesh, &call.workload, target, StreamKind::Http, deadline).await;
         let result = match destination {
             Err(failure) => Err(failure),
             Ok(destination) => {
@@ -89,13 +92,13 @@ pub async fn send_at_most_once<M: Mesh>(
                     biased;
                     result = request => result,
                     () = wait_until_down(mesh, node), if node != mesh.id() => {
-                        Err(CallFailure::Broken { node, why: DECLARED_DOWN.to_owned() })
+                        Err(CallFailure::Broken { node, why: NODE_DECLARED_DOWN_MESSAGE.to_owned() })
                     }
                 }
             }
         };
         let failure = match result {
-            Ok(response) => return Ok(Dispatched { response, target, attempt }),
+            Ok(response) => return Ok(DispatchedResponse { response, target, attempt_number: attempt }),
             Err(failure) => record_failure(mesh, target, failure),
         };
         if !(failure.untouched() && (bodiless || body.is_some())) {
@@ -115,19 +118,19 @@ pub async fn send_with_retries<M: Mesh>(
     body: Bytes,
     time_limit: Duration,
     deadline: Instant,
-) -> Result<Dispatched, DispatchError> {
+) -> Result<DispatchedResponse, DispatchError> {
     let mut state = RetryState::new(mesh, call, body, deadline);
     let mut changes = mesh.route_changes();
     changes.mark_unchanged();
     let mut watching = true;
-    let hedge_delay = mesh.traffic().hedge_after(&state.call.workload);
+    let hedge_delay = mesh.traffic().hedge_delay(&state.call.workload);
     let mut hedged = false;
     loop {
         let should_back_off = state.ensure_attempt()?;
-        let hedge_at = state.latest_start().unwrap_or_else(Instant::now) + hedge_delay;
+        let hedge_at = state.latest_attempt_start().unwrap_or_else(Instant::now) + hedge_delay;
         tokio::select! {
             biased;
-            Some(landed) = state.futures.next() => {
+            Some(landed) = state.attempt_futures.next() => {
                 if let Some(answer) = state.finish_attempt(landed)? {
                     return Ok(answer);
                 }
@@ -137,7 +140,7 @@ pub async fn send_with_retries<M: Mesh>(
             }
             () = sleep_until(hedge_at), if !hedged && state.has_healthy_attempt() => {
                 hedged = true;
-                state.hedge();
+                state.start_hedged_attempt();
             }
             changed = changes.changed(), if watching => {
                 watching = changed.is_ok();
@@ -152,16 +155,16 @@ pub async fn send_with_retries<M: Mesh>(
 struct ActiveAttempt {
     number: u32,
     target: Target,
-    started: Instant,
-    /// Whether the target was removed from the route table. A response is still accepted, but does not delay
-    /// the next attempt.
+    started_at: Instant,
+    /// Whether the target was removed from the route table. A response from the target is still accepted, but
+    /// the next attempt starts without waiting for it.
     is_route_lost: bool,
 }
 
 struct FinishedAttempt {
     number: u32,
     result: Result<Response<IngressBody>, CallFailure>,
-    _hedge: Option<OwnedSemaphorePermit>,
+    _hedge_permit: Option<OwnedSemaphorePermit>,
 }
 
 struct RetryState<'m, M: Mesh> {
@@ -169,10 +172,10 @@ struct RetryState<'m, M: Mesh> {
     call: Arc<HttpCall>,
     body: Bytes,
     deadline: Instant,
-    futures: FuturesUnordered<BoxFuture<'static, FinishedAttempt>>,
-    active: Vec<ActiveAttempt>,
-    tried: TriedTargets,
-    attempts: u32,
+    attempt_futures: FuturesUnordered<BoxFuture<'static, FinishedAttempt>>,
+    active_attempts: Vec<ActiveAttempt>,
+    tried_targets: TriedTargets,
+    attempt_count: u32,
     last_failure: CallFailure,
     /// A failure that another replica would not fix. Once it is set, no more attempts are started.
     fatal_failure: Option<CallFailure>,
@@ -187,10 +190,10 @@ impl<'m, M: Mesh> RetryState<'m, M> {
             call,
             body,
             deadline,
-            futures: FuturesUnordered::new(),
-            active: Vec::new(),
-            tried: TriedTargets::default(),
-            attempts: 0,
+            attempt_futures: FuturesUnordered::new(),
+            active_attempts: Vec::new(),
+            tried_targets: TriedTargets::default(),
+            attempt_count: 0,
             last_failure: last,
             fatal_failure: None,
             retry_cause: None,
@@ -198,11 +201,11 @@ impl<'m, M: Mesh> RetryState<'m, M> {
     }
 
     fn has_healthy_attempt(&self) -> bool {
-        self.active.iter().any(|f| !f.is_route_lost)
+        self.active_attempts.iter().any(|f| !f.is_route_lost)
     }
 
-    fn latest_start(&self) -> Option<Instant> {
-        self.active.iter().map(|f| f.started).max()
+    fn latest_attempt_start(&self) -> Option<Instant> {
+        self.active_attempts.iter().map(|f| f.started_at).max()
     }
 
     /// Starts an attempt unless a healthy one is in flight. Returns `true` if all targets have been tried and
@@ -211,9 +214,9 @@ impl<'m, M: Mesh> RetryState<'m, M> {
         if self.has_healthy_attempt() {
             return Ok(false);
         }
-        if self.fatal_failure.is_some() || self.attempts >= ATTEMPTS_MAX {
+        if self.fatal_failure.is_some() || self.attempt_count >= ATTEMPTS_MAX {
             let failure = self.fatal_failure.as_ref().unwrap_or(&self.last_failure);
-            return if self.active.is_empty() {
+            return if self.active_attempts.is_empty() {
                 Err(self.dispatch_error(failure.clone()))
             } else {
                 Ok(false)
@@ -223,62 +226,65 @@ impl<'m, M: Mesh> RetryState<'m, M> {
         let Some(entry) = routes.workload(&self.call.workload) else {
             return Err(self.dispatch_error(CallFailure::NoSuchWorkload(self.call.workload.clone())));
         };
-        if let Some(target) = Routing::LOCAL_ORIGIN.choose(self.mesh, entry, &self.tried) {
+        if let Some(target) = RoutingState::LOCAL_ORIGIN.choose_target(self.mesh, entry, &self.tried_targets)
+        {
             self.start_attempt(target, None);
             return Ok(false);
         }
-        if self.attempts == 0 {
+        if self.attempt_count == 0 {
             return Err(self.dispatch_error(self.last_failure.clone()));
         }
         // All targets have been tried. After the delay, each can be tried again, except those with an attempt
         // still in flight.
-        self.tried = self.active.iter().map(|f| f.target).collect();
+        self.tried_targets = self.active_attempts.iter().map(|f| f.target).collect();
         Ok(true)
     }
 
     fn start_attempt(&mut self, target: Target, hedge: Option<OwnedSemaphorePermit>) {
-        self.attempts += 1;
-        self.tried.insert(target);
+        self.attempt_count += 1;
+        self.tried_targets.insert(target);
         if let (Some((from, why)), None) = (self.retry_cause.take(), &hedge) {
-            self.mesh.traffic().observe(TrafficEvent::Retried {
+            self.mesh.traffic().emit_event(TrafficEvent::Retried {
                 workload: self.call.workload.clone(),
                 from,
                 to: target.node(),
                 why,
             });
         }
-        let attempt = self.attempts;
-        self.active.push(ActiveAttempt {
+        let attempt = self.attempt_count;
+        self.active_attempts.push(ActiveAttempt {
             number: attempt,
             target,
-            started: Instant::now(),
+            started_at: Instant::now(),
             is_route_lost: false,
         });
         let (mesh, call, body) = (self.mesh.clone(), self.call.clone(), self.body.clone());
         let deadline = self.deadline;
-        self.futures.push(Box::pin(async move {
-            let destination = prepare(&mesh, &call.workload, target, StreamKind::Http, deadline).await;
+        self.attempt_futures.push(Box::pin(async move {
+            let destination =
+                prepare_destination(&mesh, &call.workload, target, StreamKind::Http, deadline).await;
             let result = match destination {
                 Ok(destination) => {
                     attempt::run(&mesh, &call, destination, target, body::full(body), deadline, true).await
                 }
                 Err(failure) => Err(failure),
             };
-            FinishedAttempt { number: attempt, result, _hedge: hedge }
+            FinishedAttempt { number: attempt, result, _hedge_permit: hedge }
         }));
     }
 
-    /// Starts a second attempt because the first is slow, if this zone has another replica. Slowness alone
-    /// does not justify adding load to another zone.
-    fn hedge(&mut self) {
+    /// Starts a second, concurrent attempt because the first is slow, if this zone has another replica. Other
+    /// zones are not used, because slowness alone does not justify adding load to them.
+    fn start_hedged_attempt(&mut self) {
         let traffic = self.mesh.traffic();
         let Ok(permit) = traffic.hedge_permits.clone().try_acquire_owned() else { return };
         let routes = self.mesh.routes();
         let entry = routes.workload(&self.call.workload);
-        let another =
-            entry.and_then(|entry| Routing::LOCAL_ORIGIN.choose_replica(self.mesh, entry, &self.tried));
+        let another = entry.and_then(|entry| {
+            RoutingState::LOCAL_ORIGIN.choose_replica(self.mesh, entry, &self.tried_targets)
+        });
         if let Some(target) = another {
-            traffic.count(TrafficCounter::Hedge);
+            traffic.increment_counter(TrafficCounter::Hedge);
             self.start_attempt(target, Some(permit));
         }
     }
@@ -287,26 +293,35 @@ impl<'m, M: Mesh> RetryState<'m, M> {
     fn mark_lost_routes(&mut self) {
         let routes = self.mesh.routes();
         let entry = routes.workload(&self.call.workload);
-        for active in self.active.iter_mut().filter(|f| !f.is_route_lost) {
+        for active in self.active_attempts.iter_mut().filter(|f| !f.is_route_lost) {
             if !entry.is_some_and(|entry| active.target.is_listed_in(entry)) {
                 active.is_route_lost = true;
                 self.retry_cause =
-                    Some((active.target.node(), "it was removed from the route table".to_owned()));
+                    Some((active.target.node(), "the node was removed from the route table".to_owned()));
             }
         }
     }
 
     /// Handles a finished attempt. Returns its response, or records its failure.
-    fn finish_attempt(&mut self, finished: FinishedAttempt) -> Result<Option<Dispatched>, DispatchError> {
-        let Some(i) = self.active.iter().position(|f| f.number == finished.number) else { return Ok(None) };
-        let active = self.active.swap_remove(i);
+    fn finish_attempt(
+        &mut self,
+        finished: FinishedAttempt,
+    ) -> Result<Option<DispatchedResponse>, DispatchError> {
+        let Some(i) = self.active_attempts.iter().position(|f| f.number == finished.number) else {
+            return Ok(None);
+        };
+        let active = self.active_attempts.swap_remove(i);
         let failure = match finished.result {
             Ok(response) => {
                 self.avoid_hung_nodes();
                 if active.number > 1 {
-                    self.mesh.traffic().count(TrafficCounter::Retry);
+                    self.mesh.traffic().increment_counter(TrafficCounter::Retry);
                 }
-                return Ok(Some(Dispatched { response, target: active.target, attempt: active.number }));
+                return Ok(Some(DispatchedResponse {
+                    response,
+                    target: active.target,
+                    attempt_number: active.number,
+                }));
             }
             Err(failure) => record_failure(self.mesh, active.target, failure),
         };
@@ -321,16 +336,16 @@ impl<'m, M: Mesh> RetryState<'m, M> {
     /// Makes later requests avoid the nodes whose attempts have been pending for longer than the hedge delay.
     fn avoid_hung_nodes(&self) {
         let traffic = self.mesh.traffic();
-        let hedge_delay = traffic.hedge_after(&self.call.workload);
-        for active in self.active.iter().filter(|f| f.started.elapsed() >= hedge_delay) {
-            traffic.avoid(active.target.node(), HUNG_AVOID_TIME);
+        let hedge_delay = traffic.hedge_delay(&self.call.workload);
+        for active in self.active_attempts.iter().filter(|f| f.started_at.elapsed() >= hedge_delay) {
+            traffic.avoid_node(active.target.node(), HUNG_NODE_AVOID_DURATION);
         }
     }
 
     /// Returns the error for an expired deadline: a timeout if attempts are still in flight, and otherwise
     /// the last failure.
     fn deadline_error(&self, time_limit: Duration) -> DispatchError {
-        if self.active.is_empty() {
+        if self.active_attempts.is_empty() {
             return self.dispatch_error(self.last_failure.clone());
         }
         self.avoid_hung_nodes();
@@ -338,7 +353,7 @@ impl<'m, M: Mesh> RetryState<'m, M> {
     }
 
     fn dispatch_error(&self, failure: CallFailure) -> DispatchError {
-        DispatchError { failure, attempts: self.attempts }
+        DispatchError { failure, attempts: self.attempt_count }
     }
 }
 
@@ -347,14 +362,14 @@ impl<'m, M: Mesh> RetryState<'m, M> {
 pub fn record_failure<M: Mesh>(mesh: &M, target: Target, failure: CallFailure) -> CallFailure {
     let avoid_for = match (&failure, target) {
         // The failure may be in the relay itself or in a node after it.
-        (CallFailure::Broken { .. }, Target::Relay { .. }) => Some(ABSENT_AVOID_TIME),
-        (CallFailure::Unreachable { beyond: true, .. }, _) => Some(ABSENT_AVOID_TIME),
-        (CallFailure::Unreachable { .. } | CallFailure::Broken { .. }, _) => Some(BROKEN_AVOID_TIME),
-        (CallFailure::NotHere | CallFailure::NoCapacity(_), _) => Some(ABSENT_AVOID_TIME),
+        (CallFailure::Broken { .. }, Target::Relay { .. }) => Some(MISSING_REPLICA_AVOID_DURATION),
+        (CallFailure::Unreachable { beyond: true, .. }, _) => Some(MISSING_REPLICA_AVOID_DURATION),
+        (CallFailure::Unreachable { .. } | CallFailure::Broken { .. }, _) => Some(FAILED_NODE_AVOID_DURATION),
+        (CallFailure::NotHere | CallFailure::NoCapacity(_), _) => Some(MISSING_REPLICA_AVOID_DURATION),
         _ => None,
     };
     if let Some(duration) = avoid_for {
-        mesh.traffic().avoid(target.node(), duration);
+        mesh.traffic().avoid_node(target.node(), duration);
     }
     target.contextualize_failure(failure)
 }

@@ -24,8 +24,8 @@ pub enum CallFailure {
     Unreachable {
         /// The target node.
         node: NodeId,
-        /// Whether the node was a relay to another zone. If so, the relay or the nodes after it could not be
-        /// reached.
+        /// Whether the node was a relay to another zone. If so, either the relay or a node that it forwards
+        /// to could not be reached.
         beyond: bool,
         /// The underlying link error.
         why: String,
@@ -59,12 +59,12 @@ pub enum CallFailure {
 mod code {
     pub const NOT_HERE: u8 = 1;
     pub const NO_CAPACITY: u8 = 2;
-    pub const DEADLINE: u8 = 3;
+    pub const DEADLINE_EXCEEDED: u8 = 3;
     pub const TRAPPED: u8 = 4;
     pub const BAD_REQUEST: u8 = 5;
     // Codes that a relay node returns.
     pub const UNREACHABLE: u8 = 6;
-    pub const BROKEN: u8 = 7;
+    pub const INTERRUPTED: u8 = 7;
 }
 
 /// Strips the backtrace from a trap message. The backtrace belongs only in the guest's log.
@@ -90,11 +90,11 @@ impl CallFailure {
         let code = match self {
             Self::NotHere | Self::NoSuchWorkload(_) | Self::NoReplica(_) => code::NOT_HERE,
             Self::NoCapacity(_) => code::NO_CAPACITY,
-            Self::DeadlineExceeded(_) => code::DEADLINE,
+            Self::DeadlineExceeded(_) => code::DEADLINE_EXCEEDED,
             Self::BadRequest(_) => code::BAD_REQUEST,
             Self::Trapped(_) => code::TRAPPED,
             Self::Unreachable { .. } => code::UNREACHABLE,
-            Self::Broken { .. } | Self::Ended(_) => code::BROKEN,
+            Self::Broken { .. } | Self::Ended(_) => code::INTERRUPTED,
         };
         let text = match self {
             Self::NoCapacity(text) | Self::BadRequest(text) | Self::Trapped(text) | Self::Ended(text) => {
@@ -113,7 +113,7 @@ impl CallFailure {
         match code {
             code::NOT_HERE => Self::NotHere,
             code::NO_CAPACITY => Self::NoCapacity(text),
-            code::DEADLINE => Self::DeadlineExceeded(time_limit),
+            code::DEADLINE_EXCEEDED => Self::DeadlineExceeded(time_limit),
             code::TRAPPED => Self::Trapped(text),
             code::BAD_REQUEST => Self::BadRequest(text),
             code::UNREACHABLE => Self::Unreachable { node, beyond: true, why: text },
@@ -129,12 +129,12 @@ impl CallFailure {
         }
         let aborted = error.downcast_ref::<io::Error>().and_then(|e| e.get_ref()?.downcast_ref());
         match aborted {
-            Some(Aborted(Some(WireFailure { code: code::UNREACHABLE | code::BROKEN, text }))) => {
+            Some(Aborted(Some(WireFailure { code: code::UNREACHABLE | code::INTERRUPTED, text }))) => {
                 Self::Broken { node, why: truncate_message(text) }
             }
             Some(Aborted(Some(why))) => Self::Trapped(truncate_message(&why.text)),
             // A node on the first protocol version, which sends no reason when its guest fails.
-            Some(Aborted(None)) => Self::Trapped("it did not finish its response".to_owned()),
+            Some(Aborted(None)) => Self::Trapped("the response was not completed".to_owned()),
             None => Self::Broken { node, why: error.to_string() },
         }
     }
@@ -177,10 +177,10 @@ impl CallFailure {
 }
 
 /// Maximum length of an error message from a guest or peer, so that it fits in a response head.
-const TEXT_CHARS_MAX: usize = 2_000;
+const ERROR_MESSAGE_CHARS_MAX: usize = 2_000;
 
 fn truncate_message(text: &str) -> String {
-    text.chars().take(TEXT_CHARS_MAX).collect()
+    text.chars().take(ERROR_MESSAGE_CHARS_MAX).collect()
 }
 
 #[cfg(test)]
@@ -213,7 +213,7 @@ mod tests {
             assert!(!failure.worth_repeating());
         }
         assert!(!CallFailure::within_body(node, &aborted(None)).worth_repeating());
-        for error in [aborted(Some((code::BROKEN, "no link"))), io::Error::other("no link").into()] {
+        for error in [aborted(Some((code::INTERRUPTED, "no link"))), io::Error::other("no link").into()] {
             let failure = CallFailure::within_body(node, &error);
             assert_eq!(failure, CallFailure::Broken { node, why: "no link".to_owned() });
         }

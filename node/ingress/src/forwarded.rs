@@ -15,31 +15,31 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
-/// Maximum number of hops listed for a request. The most distant hops are dropped.
+/// Maximum number of hops listed in a request's forwarding headers. The most distant hops are dropped.
 const HOPS_MAX: usize = 32;
 
 /// The remote end of a client connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sender {
+pub struct RemoteClient {
     /// The remote IP address.
     pub address: IpAddr,
     /// Whether the connection uses TLS.
-    pub https: bool,
+    pub is_https: bool,
 }
 
 /// Writes the forwarding headers with the request's senders, host and protocol. Returns `true` if the client
 /// used HTTPS, either to this node or to a trusted proxy.
-pub fn write_headers(
+pub fn write_forwarding_headers(
     headers: &mut HeaderMap,
-    sender: Sender,
+    sender: RemoteClient,
     host: Option<&str>,
     proxies: &TrustedProxies,
 ) -> bool {
     if !proxies.contains(sender.address) {
         remove_untrusted_headers(headers);
         let hop = Hop::new(sender, host);
-        insert_headers(headers, hop.to_string(), hop.node.to_string(), sender.https, host);
-        return sender.https;
+        insert_forwarding_headers(headers, hop.to_string(), hop.node.to_string(), sender.is_https, host);
+        return sender.is_https;
     }
     let mut hops = previous_hops(headers);
     let header_values =
@@ -54,17 +54,17 @@ pub fn write_headers(
         true => values.get(client).or(values.last()).cloned(),
         false => values.first().cloned(),
     };
-    let protocol = client_value(protocols).or_else(|| hops[client].get("proto"));
-    let https = protocol.as_ref().map_or(sender.https, |protocol| protocol.eq_ignore_ascii_case("https"));
-    let requested_host = client_value(hosts).or_else(|| hops[client].get("host"));
+    let protocol = client_value(protocols).or_else(|| hops[client].parameter("proto"));
+    let https = protocol.as_ref().map_or(sender.is_https, |protocol| protocol.eq_ignore_ascii_case("https"));
+    let requested_host = client_value(hosts).or_else(|| hops[client].parameter("host"));
     if client + 1 < hops.len() {
-        hops[client].set("host", requested_host.as_deref());
-        hops[client].set("proto", protocol.map(|_| protocol_name(https)));
+        hops[client].set_parameter("host", requested_host.as_deref());
+        hops[client].set_parameter("proto", protocol.map(|_| protocol_name(https)));
     }
 
     let senders: Vec<String> = hops.iter().map(|hop| hop.node.to_string()).collect();
     let elements: Vec<String> = hops.iter().map(ToString::to_string).collect();
-    insert_headers(
+    insert_forwarding_headers(
         headers,
         elements.join(", "),
         senders.join(", "),
@@ -74,7 +74,7 @@ pub fn write_headers(
     https
 }
 
-fn insert_headers(
+fn insert_forwarding_headers(
     headers: &mut HeaderMap,
     elements: String,
     senders: String,
@@ -148,19 +148,19 @@ struct Hop {
 }
 
 impl Hop {
-    fn new(sender: Sender, host: Option<&str>) -> Self {
+    fn new(sender: RemoteClient, host: Option<&str>) -> Self {
         let mut hop =
             Self { node: ForwardedNode::Address(sender.address.to_canonical()), parameters: Vec::new() };
-        hop.set("host", host.filter(|host| !host.is_empty()));
-        hop.set("proto", Some(protocol_name(sender.https)));
+        hop.set_parameter("host", host.filter(|host| !host.is_empty()));
+        hop.set_parameter("proto", Some(protocol_name(sender.is_https)));
         hop
     }
 
-    fn get(&self, name: &str) -> Option<String> {
+    fn parameter(&self, name: &str) -> Option<String> {
         self.parameters.iter().find(|(n, _)| n == name).map(|(_, value)| value.clone())
     }
 
-    fn set(&mut self, name: &str, value: Option<&str>) {
+    fn set_parameter(&mut self, name: &str, value: Option<&str>) {
         let Some(value) = value else { return };
         self.parameters.retain(|(n, _)| n != name);
         self.parameters.push((name.to_owned(), value.to_owned()));
@@ -173,7 +173,7 @@ impl fmt::Display for Hop {
             ForwardedNode::Address(IpAddr::V6(v6)) => write!(f, "for=\"[{v6}]\"")?,
             node => write!(f, "for={node}")?,
         }
-        self.parameters.iter().try_for_each(|(name, value)| write!(f, ";{name}={}", Quoted(value)))
+        self.parameters.iter().try_for_each(|(name, value)| write!(f, ";{name}={}", QuotedValue(value)))
     }
 }
 
@@ -181,7 +181,7 @@ impl fmt::Display for Hop {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum ForwardedNode {
     Address(IpAddr),
-    Name(String),
+    ObfuscatedName(String),
 }
 
 impl ForwardedNode {
@@ -194,8 +194,10 @@ impl ForwardedNode {
         };
         match host.parse::<IpAddr>() {
             Ok(address) => Self::Address(address.to_canonical()),
-            Err(_) if host.starts_with('_') && host.bytes().all(is_token) => Self::Name(host.to_owned()),
-            Err(_) => Self::Name("unknown".to_owned()),
+            Err(_) if host.starts_with('_') && host.bytes().all(is_token_char) => {
+                Self::ObfuscatedName(host.to_owned())
+            }
+            Err(_) => Self::ObfuscatedName("unknown".to_owned()),
         }
     }
 
@@ -209,7 +211,7 @@ impl fmt::Display for ForwardedNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Address(address) => address.fmt(f),
-            Self::Name(name) => f.write_str(name),
+            Self::ObfuscatedName(name) => f.write_str(name),
         }
     }
 }
@@ -218,16 +220,17 @@ impl fmt::Display for ForwardedNode {
 fn parse_forwarded(text: &str) -> Option<Vec<Hop>> {
     let mut hops = Vec::new();
     for element in split_outside_quotes(text, ',')? {
-        let mut hop = Hop { node: ForwardedNode::Name("unknown".to_owned()), parameters: Vec::new() };
+        let mut hop =
+            Hop { node: ForwardedNode::ObfuscatedName("unknown".to_owned()), parameters: Vec::new() };
         for pair in split_outside_quotes(element, ';')?.into_iter().filter(|pair| !pair.trim().is_empty()) {
             let (name, value) = pair.trim().split_once('=')?;
             let (name, value) = (name.to_ascii_lowercase(), unquote(value)?);
-            if name.is_empty() || !name.bytes().all(is_token) {
+            if name.is_empty() || !name.bytes().all(is_token_char) {
                 return None;
             }
             match name.as_str() {
                 "for" => hop.node = ForwardedNode::parse(&value),
-                _ => hop.set(&name, Some(&value)),
+                _ => hop.set_parameter(&name, Some(&value)),
             }
         }
         hops.push(hop);
@@ -270,11 +273,11 @@ fn unquote(value: &str) -> Option<String> {
 }
 
 /// Formats a parameter value, quoting it if necessary.
-struct Quoted<'a>(&'a str);
+struct QuotedValue<'a>(&'a str);
 
-impl fmt::Display for Quoted<'_> {
+impl fmt::Display for QuotedValue<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if !self.0.is_empty() && self.0.bytes().all(is_token) {
+        if !self.0.is_empty() && self.0.bytes().all(is_token_char) {
             return f.write_str(self.0);
         }
         f.write_char('"')?;
@@ -289,7 +292,7 @@ impl fmt::Display for Quoted<'_> {
 }
 
 /// Returns whether `byte` is a token character (RFC 9110, section 5.6.2).
-fn is_token(byte: u8) -> bool {
+fn is_token_char(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)
 }
 
@@ -297,13 +300,13 @@ fn is_token(byte: u8) -> bool {
 mod tests {
     use super::*;
 
-    const CLIENT: Sender =
-        Sender { address: IpAddr::V4(std::net::Ipv4Addr::new(198, 51, 100, 7)), https: false };
+    const CLIENT: RemoteClient =
+        RemoteClient { address: IpAddr::V4(std::net::Ipv4Addr::new(198, 51, 100, 7)), is_https: false };
 
     /// Processes a request from `sender`. Returns the four forwarding headers and whether the client used
     /// HTTPS.
     fn forwarded_headers(
-        sender: Sender,
+        sender: RemoteClient,
         proxies: &str,
         incoming: &[(&str, &str)],
     ) -> (String, String, String, String, bool) {
@@ -313,7 +316,7 @@ mod tests {
         }
         let proxies =
             TrustedProxies(proxies.split_whitespace().map(|range| range.parse().unwrap()).collect());
-        let https = write_headers(&mut headers, sender, Some("hello.mesh:8080"), &proxies);
+        let https = write_forwarding_headers(&mut headers, sender, Some("hello.mesh:8080"), &proxies);
         let text = |name| {
             assert!(headers.get_all(&name).iter().count() <= 1, "{name} must appear at most once");
             headers.get(&name).map_or("", |value| value.to_str().unwrap()).to_owned()
@@ -373,7 +376,7 @@ mod tests {
 
     #[test]
     fn ipv6_addresses_use_the_format_of_each_header() {
-        let sender = |address: &str| Sender { address: address.parse().unwrap(), https: true };
+        let sender = |address: &str| RemoteClient { address: address.parse().unwrap(), is_https: true };
         let (forwarded, senders, ..) = forwarded_headers(sender("2001:db8::7"), "", &[]);
         assert_eq!(forwarded, "for=\"[2001:db8::7]\";host=\"hello.mesh:8080\";proto=https");
         assert_eq!(senders, "2001:db8::7");
@@ -464,7 +467,7 @@ mod tests {
     #[test]
     fn a_quoted_value_may_contain_separators() {
         let hops = parse_forwarded(r#"for=192.0.2.1;ext="a,b;c\"d" , for=unknown"#).unwrap();
-        assert_eq!((hops.len(), hops[0].get("ext").unwrap()), (2, "a,b;c\"d".to_owned()));
+        assert_eq!((hops.len(), hops[0].parameter("ext").unwrap()), (2, "a,b;c\"d".to_owned()));
         assert_eq!(hops[0].to_string(), r#"for=192.0.2.1;ext="a,b;c\"d""#);
     }
 }

@@ -1,9 +1,9 @@
 //! The wire format of requests, calls and their responses on a stream between two nodes.
 //!
 //! A head is a `u32` length followed by that many bytes of CBOR. An HTTP body follows as chunks, each a `u32`
-//! length and that many bytes. The body is terminated by [`END`], or by [`ABORTED`] and a reason if its
-//! source failed. A stream that ends without a terminator was truncated, so a dropped sender never looks like
-//! a complete body.
+//! length and that many bytes. The body is terminated by [`BODY_END_MARKER`], or by [`BODY_ABORTED_MARKER`]
+//! and a reason if its source failed. A stream that ends without a terminator was truncated, so a dropped
+//! sender never looks like a complete body.
 
 use minicbor::{Decode, Encode};
 use orbweave_model::{NodeId, WorkloadName, limit, wire};
@@ -15,30 +15,30 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 pub const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of headers that a client may send.
 pub const HEADERS_MAX: usize = 100;
-/// Maximum number of headers that the receiving node adds to the client's.
+/// Maximum number of headers that the receiving node adds to the headers that the client sent.
 pub const HEADERS_ADDED: usize = 8;
-/// Maximum size of a call or its response. The arguments are part of the frame.
+/// Maximum encoded size of a function call, including its arguments, or of the call's response.
 pub const INVOKE_BYTES_MAX: usize = limit::BODY_BYTES_MAX + HEAD_BYTES_MAX;
-/// Maximum buffer capacity reserved before a head arrives. Most heads are smaller and are read in one
-/// operation.
-const HEAD_RESERVED_BYTES: usize = 4 * 1024;
+/// Maximum buffer capacity that is reserved for a request or response head before its bytes arrive. Most
+/// heads are smaller, so they are read in one operation.
+const HEAD_BUFFER_RESERVE_BYTES_MAX: usize = 4 * 1024;
 /// Initial buffer capacity for a call or its response, most of which are small.
-const CALL_RESERVED_BYTES: usize = 256;
+const CALL_BUFFER_INITIAL_BYTES: usize = 256;
 /// Size of the length prefix of a head.
 const LENGTH_PREFIX_BYTES: usize = 4;
 /// Maximum size of one body chunk.
 pub const CHUNK_BYTES_MAX: usize = 256 * 1024;
 
 /// Marker that terminates a complete body.
-const END: u32 = 0;
+const BODY_END_MARKER: u32 = 0;
 /// Marker that terminates a body whose source failed.
-const ABORTED: u32 = u32::MAX;
+const BODY_ABORTED_MARKER: u32 = u32::MAX;
 
 /// An HTTP header on the wire.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct Header {
-    /// The name in lower case.
+    /// The header name in lower case.
     #[n(0)]
     pub name: String,
     /// The raw header value.
@@ -47,7 +47,7 @@ pub struct Header {
     pub value: Vec<u8>,
 }
 
-/// The head of a request.
+/// The head of an HTTP request that one node forwards to another.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct RequestHead {
@@ -108,8 +108,8 @@ pub struct WireFailure {
     pub text: String,
 }
 
-/// A call to an exported function. The arguments are in WAVE, or in the component model's value encoding if
-/// the caller has already resolved the function.
+/// A call to an exported function. The arguments are in WAVE (the WebAssembly value text format), or in the
+/// component model's binary value encoding if the caller has already resolved the function.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct InvokeHead {
@@ -122,7 +122,7 @@ pub struct InvokeHead {
     /// Time remaining until the deadline, in milliseconds.
     #[n(2)]
     pub deadline_ms: u64,
-    /// The arguments in WAVE.
+    /// The arguments in WAVE, the WebAssembly value text format.
     #[n(3)]
     pub wave: Option<String>,
     /// The arguments in the binary value encoding.
@@ -137,13 +137,13 @@ pub struct InvokeHead {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct InvokeAnswer {
-    /// The result in WAVE.
+    /// The result in WAVE, the WebAssembly value text format.
     #[n(0)]
     pub wave: Option<String>,
     /// The result in the binary value encoding.
     #[n(1)]
     pub encoded: Option<minicbor::bytes::ByteVec>,
-    /// The reason why there is no result.
+    /// The reason why the call failed, if it returned no result.
     #[n(2)]
     pub failure: Option<WireFailure>,
     /// The node that ran the function, if the call was relayed.
@@ -153,7 +153,7 @@ pub struct InvokeAnswer {
 
 /// Encodes a head with its length prefix. Returns `None` if the head exceeds `max` bytes.
 pub fn head_bytes<T: Encode<()>>(head: &T, max: usize) -> Option<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(CALL_RESERVED_BYTES);
+    let mut bytes = Vec::with_capacity(CALL_BUFFER_INITIAL_BYTES);
     bytes.extend_from_slice(&[0; LENGTH_PREFIX_BYTES]);
     // Writing to a Vec cannot fail, and our types have no failing encoders.
     let _ = minicbor::encode(head, &mut bytes);
@@ -171,47 +171,48 @@ where
 {
     let length = checked_length(what, recv.read_u32().await?, max)?;
     // The buffer grows as data arrives, so the declared length alone reserves at most one page.
-    let mut bytes = Vec::with_capacity(length.min(HEAD_RESERVED_BYTES));
+    let mut bytes = Vec::with_capacity(length.min(HEAD_BUFFER_RESERVE_BYTES_MAX));
     let bytes_read = recv.take(length as u64).read_to_end(&mut bytes).await?;
     if bytes_read < length {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    wire::decode_open(what, &bytes, max).map_err(|e| invalid_data(e.to_string()))
+    wire::decode_open(what, &bytes, max).map_err(|e| invalid_data_error(e.to_string()))
 }
 
-/// Reads a head from a stream that carries nothing else, then reads the end of the stream. A fully read
-/// stream closes without an extra packet that stops the sender.
+/// Reads a length-prefixed head from a stream that carries nothing else, then reads the end of the stream.
+/// Reading to the end lets the stream close without an extra packet to stop the sender.
 pub async fn read_sole_head<T, R>(what: &'static str, recv: &mut R, max: usize) -> io::Result<T>
 where
     T: for<'b> Decode<'b, ()>,
     R: AsyncRead + Unpin,
 {
     // Read everything in one call, because each read locks the connection.
-    let mut bytes = Vec::with_capacity(CALL_RESERVED_BYTES);
+    let mut bytes = Vec::with_capacity(CALL_BUFFER_INITIAL_BYTES);
     let read_limit = LENGTH_PREFIX_BYTES + max + 1;
     recv.take(read_limit as u64).read_to_end(&mut bytes).await?;
     let (length, head) = bytes.split_first_chunk().ok_or(io::ErrorKind::UnexpectedEof)?;
     let length = checked_length(what, u32::from_be_bytes(*length), max)?;
     match head.len().cmp(&length) {
         Ordering::Less => Err(io::ErrorKind::UnexpectedEof.into()),
-        Ordering::Equal => wire::decode_open(what, head, max).map_err(|e| invalid_data(e.to_string())),
+        Ordering::Equal => wire::decode_open(what, head, max).map_err(|e| invalid_data_error(e.to_string())),
         Ordering::Greater => Err(trailing_data_error(what)),
     }
 }
 
 fn checked_length(what: &str, length: u32, max: usize) -> io::Result<usize> {
     let length = usize::try_from(length).ok().filter(|&n| n <= max);
-    length.ok_or_else(|| invalid_data(format!("{what} is longer than {max} bytes")))
+    length.ok_or_else(|| invalid_data_error(format!("{what} is longer than {max} bytes")))
 }
 
 fn trailing_data_error(what: &str) -> io::Error {
-    invalid_data(format!("unexpected data on the stream after {what}"))
+    invalid_data_error(format!("unexpected data on the stream after {what}"))
 }
 
 /// Writes body data as one or more chunks.
 pub async fn write_chunk<W: AsyncWrite + Unpin>(send: &mut W, bytes: &[u8]) -> io::Result<()> {
     for part in bytes.chunks(CHUNK_BYTES_MAX) {
-        let length = u32::try_from(part.len()).map_err(|_| invalid_data("a chunk is too long".to_owned()))?;
+        let length =
+            u32::try_from(part.len()).map_err(|_| invalid_data_error("a chunk is too long".to_owned()))?;
         send.write_all(&length.to_be_bytes()).await?;
         send.write_all(part).await?;
     }
@@ -220,7 +221,7 @@ pub async fn write_chunk<W: AsyncWrite + Unpin>(send: &mut W, bytes: &[u8]) -> i
 
 /// Terminates a body as complete or aborted, and closes the stream.
 pub async fn close_body<W: AsyncWrite + Unpin>(send: &mut W, complete: bool) -> io::Result<()> {
-    let marker = if complete { END } else { ABORTED };
+    let marker = if complete { BODY_END_MARKER } else { BODY_ABORTED_MARKER };
     send.write_all(&marker.to_be_bytes()).await?;
     send.shutdown().await
 }
@@ -228,7 +229,7 @@ pub async fn close_body<W: AsyncWrite + Unpin>(send: &mut W, complete: bool) -> 
 /// Terminates a body whose source failed, and sends the reason. Nodes on the first protocol version stop
 /// reading at the marker, so the reason can safely follow it.
 pub async fn abort_body<W: AsyncWrite + Unpin>(send: &mut W, why: &WireFailure) -> io::Result<()> {
-    let mut bytes = ABORTED.to_be_bytes().to_vec();
+    let mut bytes = BODY_ABORTED_MARKER.to_be_bytes().to_vec();
     bytes.extend(head_bytes(why, HEAD_BYTES_MAX).unwrap_or_default());
     send.write_all(&bytes).await?;
     send.shutdown().await
@@ -247,23 +248,23 @@ fn abort_reason(why: Option<&WireFailure>) -> &str {
 /// stream. Fails if the body was truncated, or with [`Aborted`] if its source failed.
 pub async fn read_chunk<R: AsyncRead + Unpin>(recv: &mut R) -> io::Result<Option<Vec<u8>>> {
     let length = match recv.read_u32().await? {
-        END if recv.read(&mut [0]).await? == 0 => return Ok(None),
-        END => return Err(trailing_data_error("a body")),
-        ABORTED => {
+        BODY_END_MARKER if recv.read(&mut [0]).await? == 0 => return Ok(None),
+        BODY_END_MARKER => return Err(trailing_data_error("a body")),
+        BODY_ABORTED_MARKER => {
             let why = read_head("a failure", recv, HEAD_BYTES_MAX).await;
             return Err(io::Error::other(Aborted(why.ok())));
         }
         length => length,
     };
     let length = usize::try_from(length).ok().filter(|&n| n <= CHUNK_BYTES_MAX);
-    let length =
-        length.ok_or_else(|| invalid_data(format!("a chunk is longer than {CHUNK_BYTES_MAX} bytes")))?;
+    let length = length
+        .ok_or_else(|| invalid_data_error(format!("a chunk is longer than {CHUNK_BYTES_MAX} bytes")))?;
     let mut bytes = vec![0; length];
     recv.read_exact(&mut bytes).await?;
     Ok(Some(bytes))
 }
 
-fn invalid_data(why: String) -> io::Error {
+fn invalid_data_error(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
@@ -382,7 +383,7 @@ mod tests {
         let why = WireFailure { code: 4, text: "unreachable code".to_owned() };
         let mut bytes = Vec::new();
         abort_body(&mut bytes, &why).await.unwrap();
-        assert_eq!(bytes[..4], ABORTED.to_be_bytes());
+        assert_eq!(bytes[..4], BODY_ABORTED_MARKER.to_be_bytes());
         for (bytes, expected) in [(&bytes[..], Some(why)), (&bytes[..4], None), (&bytes[..9], None)] {
             let error = read_chunk(&mut &*bytes).await.unwrap_err();
             let aborted = error.get_ref().and_then(|e| e.downcast_ref::<Aborted>());

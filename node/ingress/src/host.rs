@@ -10,24 +10,26 @@ use http::{HeaderValue, Version};
 use std::net::Ipv6Addr;
 
 /// Maximum number of characters of an invalid host that an error response repeats.
-const SHOWN_CHARS_MAX: usize = 80;
+const ECHOED_HOST_CHARS_MAX: usize = 80;
 
-/// Why a request's host is invalid.
+/// An error in the host that a request specifies.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
-    #[error("the request has {} Host headers: send one", .count)]
-    Repeated { count: usize },
+    #[error("the request has {} Host headers: send only one", .count)]
+    MultipleHostHeaders { count: usize },
     #[error(
         "an HTTP/1.1 request must have a Host header: add the name of the service, such as `Host: \
          hello.mesh`"
     )]
-    Missing,
-    #[error("an HTTP/1.1 request must have a Host header, even if its target includes the host: add it")]
-    OnlyInTarget,
+    MissingHostHeader,
+    #[error(
+        "an HTTP/1.1 request must have a Host header, even if its target includes the host: add the header"
+    )]
+    HostOnlyInRequestTarget,
     #[error("the request has no host: set `:authority` in HTTP/2")]
     MissingAuthority,
     #[error("`:authority` is {target:?}, but the Host header is {header:?}: send only one of them")]
-    Mismatch { target: String, header: String },
+    AuthorityMismatch { target: String, header: String },
     #[error("{place} has the invalid host {shown:?}: use a name or an address, such as hello.mesh:8080")]
     Malformed { place: &'static str, shown: String },
 }
@@ -40,20 +42,20 @@ pub fn request_host(parts: &Parts) -> Result<Option<String>, HostError> {
     let header = match headers[..] {
         [] => None,
         [header] => Some(validate_host("the Host header", &String::from_utf8_lossy(header.as_bytes()))?),
-        _ => return Err(HostError::Repeated { count: headers.len() }),
+        _ => return Err(HostError::MultipleHostHeaders { count: headers.len() }),
     };
     let target =
         parts.uri.authority().map(|authority| validate_host("the request's target", authority.as_str()));
     let target = target.transpose()?;
     match (target, header) {
-        (None, None) if parts.version == Version::HTTP_11 => Err(HostError::Missing),
+        (None, None) if parts.version == Version::HTTP_11 => Err(HostError::MissingHostHeader),
         // HTTP/1.1 requires the header even with an absolute target, although the target takes precedence.
-        (Some(_), None) if parts.version == Version::HTTP_11 => Err(HostError::OnlyInTarget),
+        (Some(_), None) if parts.version == Version::HTTP_11 => Err(HostError::HostOnlyInRequestTarget),
         (None, None) if parts.version == Version::HTTP_2 => Err(HostError::MissingAuthority),
         (Some(target), Some(header))
             if parts.version == Version::HTTP_2 && !is_same_host(&target, &header) =>
         {
-            Err(HostError::Mismatch { target, header })
+            Err(HostError::AuthorityMismatch { target, header })
         }
         (target, header) => Ok(target.or(header)),
     }
@@ -61,14 +63,14 @@ pub fn request_host(parts: &Parts) -> Result<Option<String>, HostError> {
 
 /// Validates a host name or IP address with an optional port. An empty string is valid.
 fn validate_host(source: &'static str, text: &str) -> Result<String, HostError> {
-    if text.is_empty() || is_authority(text) {
+    if text.is_empty() || is_valid_authority(text) {
         return Ok(text.strip_suffix(':').unwrap_or(text).to_owned());
     }
-    let shown: String = text.chars().take(SHOWN_CHARS_MAX).collect();
+    let shown: String = text.chars().take(ECHOED_HOST_CHARS_MAX).collect();
     Err(HostError::Malformed { place: source, shown })
 }
 
-fn is_authority(text: &str) -> bool {
+fn is_valid_authority(text: &str) -> bool {
     let Ok(authority) = text.parse::<Authority>() else { return false };
     let host = authority.host();
     let Some(port) = text.strip_prefix(host) else { return false };

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 /// Maximum number of concurrent requests on one connection.
-pub const STREAMS_MAX: u32 = 100;
+pub const CONCURRENT_STREAMS_MAX: u32 = 100;
 /// Flow-control window of a stream: the maximum unread body data of one request.
 pub const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 /// Flow-control window of a connection: the maximum unread body data of all its requests.
@@ -36,23 +36,23 @@ const SEND_BUFFER_BYTES: usize = 32 * 1024;
 const CHUNK_BYTES_MAX: usize = 16 * 1024;
 /// Maximum number of streams that the client resets before they are accepted, or that the server resets
 /// because of an error. Exceeding it closes the connection.
-const RESETS_MAX: usize = 50;
-/// Maximum number by which a client's cancelled requests may exceed its completed ones. Exceeding it closes
-/// the connection.
-pub const CANCELLED_MAX: u32 = 100;
+const STREAM_RESETS_MAX: usize = 50;
+/// Limit on a client's cancelled requests minus its completed requests. A client that exceeds the limit is
+/// disconnected.
+pub const NET_CANCELLED_REQUESTS_MAX: u32 = 100;
 
 /// Returns an HTTP/2 server builder configured with this module's limits.
-pub fn builder(streams: StreamExecutor) -> http2::Builder<StreamExecutor> {
+pub fn server_builder(streams: StreamExecutor) -> http2::Builder<StreamExecutor> {
     let mut builder = http2::Builder::new(streams);
     builder
         .timer(TokioTimer::new())
-        .max_concurrent_streams(STREAMS_MAX)
+        .max_concurrent_streams(CONCURRENT_STREAMS_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_send_buf_size(SEND_BUFFER_BYTES)
         .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX))
-        .max_pending_accept_reset_streams(RESETS_MAX)
-        .max_local_error_reset_streams(RESETS_MAX)
+        .max_pending_accept_reset_streams(STREAM_RESETS_MAX)
+        .max_local_error_reset_streams(STREAM_RESETS_MAX)
         // Lets a WebSocket client receive an error response instead of a reset.
         .enable_connect_protocol();
     builder
@@ -61,26 +61,26 @@ pub fn builder(streams: StreamExecutor) -> http2::Builder<StreamExecutor> {
 /// The executor for one connection's requests. hyper passes each request to it as a future.
 #[derive(Clone)]
 pub struct StreamExecutor {
-    counts: Arc<watch::Sender<RequestCounts>>,
+    request_counts: Arc<watch::Sender<RequestCounts>>,
     stall_time_max: Duration,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 struct RequestCounts {
     in_flight: u32,
-    /// Number of cancelled requests minus the number that received a response.
-    cancelled: u32,
+    /// Number of cancelled requests minus the number of requests that received a response.
+    net_cancelled: u32,
 }
 
 impl StreamExecutor {
     /// Creates an executor that aborts a response when the client has stalled it for `stall_time_max`.
     pub fn new(stall_time_max: Duration) -> Self {
-        Self { counts: Arc::default(), stall_time_max }
+        Self { request_counts: Arc::default(), stall_time_max }
     }
 
     /// Completes when no request has been in flight for `time`.
-    pub async fn idle(&self, time: Duration) {
-        let mut counts = self.counts.subscribe();
+    pub async fn wait_until_idle(&self, time: Duration) {
+        let mut counts = self.request_counts.subscribe();
         loop {
             // `self` owns the sender, so neither wait can fail.
             let _ = counts.wait_for(|counts| counts.in_flight == 0).await;
@@ -92,9 +92,9 @@ impl StreamExecutor {
     }
 
     /// Completes when the client has cancelled too many requests.
-    pub async fn too_many_cancelled(&self) {
-        let mut counts = self.counts.subscribe();
-        let _ = counts.wait_for(|counts| counts.cancelled > CANCELLED_MAX).await;
+    pub async fn wait_for_cancellation_limit(&self) {
+        let mut counts = self.request_counts.subscribe();
+        let _ = counts.wait_for(|counts| counts.net_cancelled > NET_CANCELLED_REQUESTS_MAX).await;
     }
 }
 
@@ -103,14 +103,14 @@ where
     F: Future<Output: Send> + Send + 'static,
 {
     fn execute(&self, stream: F) {
-        self.counts.send_modify(|counts| counts.in_flight += 1);
+        self.request_counts.send_modify(|counts| counts.in_flight += 1);
         let progress = Arc::new(ReadProgress::new(self.stall_time_max));
-        let guard = RequestGuard { counts: self.counts.clone(), progress: progress.clone() };
-        tokio::spawn(PACE.scope(progress.clone(), async move {
+        let guard = RequestGuard { counts: self.request_counts.clone(), progress: progress.clone() };
+        tokio::spawn(READ_PROGRESS.scope(progress.clone(), async move {
             let _guard = guard;
             tokio::select! {
                 _ = stream => {}
-                () = progress.timed_out() => debug!("aborted an HTTP/2 response: the client is not reading it"),
+                () = progress.wait_for_stall_timeout() => debug!("aborted an HTTP/2 response: the client is not reading it"),
             }
         }));
     }
@@ -124,12 +124,12 @@ struct RequestGuard {
 
 impl Drop for RequestGuard {
     fn drop(&mut self) {
-        let responded = self.progress.responded.load(Relaxed);
+        let responded = self.progress.has_responded.load(Relaxed);
         self.counts.send_modify(|counts| {
             counts.in_flight = counts.in_flight.saturating_sub(1);
-            counts.cancelled = match responded {
-                true => counts.cancelled.saturating_sub(1),
-                false => counts.cancelled.saturating_add(1),
+            counts.net_cancelled = match responded {
+                true => counts.net_cancelled.saturating_sub(1),
+                false => counts.net_cancelled.saturating_add(1),
             };
         });
     }
@@ -137,12 +137,12 @@ impl Drop for RequestGuard {
 
 tokio::task_local! {
     /// The read progress of the request that the current task serves.
-    static PACE: Arc<ReadProgress>;
+    static READ_PROGRESS: Arc<ReadProgress>;
 }
 
 /// Tracks how quickly a client reads one response.
 struct ReadProgress {
-    responded: AtomicBool,
+    has_responded: AtomicBool,
     state: Mutex<ReadState>,
     check_interval: Duration,
 }
@@ -158,11 +158,11 @@ impl ReadProgress {
     fn new(stall_time_max: Duration) -> Self {
         let state =
             Mutex::new(ReadState { stall_budget: StallBudget::new(stall_time_max), unread_chunk: None });
-        Self { responded: AtomicBool::new(false), state, check_interval: stall_time_max / 8 }
+        Self { has_responded: AtomicBool::new(false), state, check_interval: stall_time_max / 8 }
     }
 
     /// Completes when the client has stalled the response for too long.
-    async fn timed_out(&self) {
+    async fn wait_for_stall_timeout(&self) {
         loop {
             sleep(self.check_interval).await;
             let state = self.lock_state();
@@ -189,8 +189,8 @@ impl ReadProgress {
 
 /// Wraps a response for an HTTP/2 client so that it is sent in small chunks and monitored for stalls.
 pub fn monitor_response(response: Response<IngressBody>) -> Response<IngressBody> {
-    let Ok(progress) = PACE.try_with(Arc::clone) else { return response };
-    progress.responded.store(true, Relaxed);
+    let Ok(progress) = READ_PROGRESS.try_with(Arc::clone) else { return response };
+    progress.has_responded.store(true, Relaxed);
     response.map(|body| MonitoredBody { body, remainder: Bytes::new(), progress }.boxed_unsync())
 }
 

@@ -1,12 +1,12 @@
 //! Calls an exported function on a local or remote replica.
 
-use super::attempt::{Destination, prepare};
+use super::attempt::{Destination, prepare_destination};
 use super::dispatch::{ATTEMPTS_MAX, record_failure};
 use super::failure::CallFailure;
 use super::frame::{self, INVOKE_BYTES_MAX, InvokeAnswer, InvokeHead};
 use super::mesh::{LocalService, Mesh};
-use super::node_down::{DECLARED_DOWN, wait_until_down};
-use super::routing::{Routing, TriedTargets};
+use super::node_down::{NODE_DECLARED_DOWN_MESSAGE, wait_until_down};
+use super::routing::{RoutingState, TriedTargets};
 use super::target::Target;
 use super::traffic::TrafficCounter;
 use orbweave_model::{NodeId, WorkloadName};
@@ -24,7 +24,7 @@ pub enum Values {
     Encoded(Vec<u8>),
 }
 
-/// The result of a call, and the node that produced it.
+/// The result of a successful function call, and the node that ran the function.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Called {
     /// The result, in the same encoding as the arguments.
@@ -42,36 +42,38 @@ pub async fn call<M: Mesh>(
     args: &Values,
     deadline: Duration,
 ) -> Result<Called, CallFailure> {
-    let called = call_with_failover(mesh, workload, function, args, Routing::LOCAL_ORIGIN, deadline).await;
+    let called =
+        call_with_failover(mesh, workload, function, args, RoutingState::LOCAL_ORIGIN, deadline).await;
     if called.is_err() {
-        mesh.traffic().count(TrafficCounter::Error);
+        mesh.traffic().increment_counter(TrafficCounter::Error);
     }
     called
 }
 
-/// Tries targets in turn for a call that originated on this node or that a peer is relaying.
+/// Calls a function on one target after another, moving on only if the guest certainly did not run. Handles
+/// both calls that originate on this node and calls that a peer relays.
 pub(super) async fn call_with_failover<M: Mesh>(
     mesh: &M,
     workload: &WorkloadName,
     function: &str,
     args: &Values,
-    routing: Routing,
+    routing: RoutingState,
     time_limit: Duration,
 ) -> Result<Called, CallFailure> {
     let routes = mesh.routes();
     let unknown =
-        || routes.incomplete_failure().unwrap_or_else(|| CallFailure::NoSuchWorkload(workload.clone()));
+        || routes.failure_if_incomplete().unwrap_or_else(|| CallFailure::NoSuchWorkload(workload.clone()));
     let entry = routes.workload(workload).ok_or_else(unknown)?;
     let deadline = Instant::now() + time_limit;
     let mut tried = TriedTargets::default();
     let mut last_failure = CallFailure::NoReplica(workload.clone());
     for attempt in 1..=ATTEMPTS_MAX {
-        let Some(target) = routing.choose(mesh, entry, &tried) else { break };
+        let Some(target) = routing.choose_target(mesh, entry, &tried) else { break };
         tried.insert(target);
         match call_target(mesh, workload, function, args, target, deadline).await {
             Ok(called) => {
                 if attempt > 1 {
-                    mesh.traffic().count(TrafficCounter::Retry);
+                    mesh.traffic().increment_counter(TrafficCounter::Retry);
                 }
                 mesh.traffic().mark_healthy(target.node());
                 return Ok(called);
@@ -98,7 +100,7 @@ async fn call_target<M: Mesh>(
 ) -> Result<Called, CallFailure> {
     let time_limit = deadline.saturating_duration_since(Instant::now());
     let node = target.node();
-    let destination = prepare(mesh, workload, target, StreamKind::Invoke, deadline).await?;
+    let destination = prepare_destination(mesh, workload, target, StreamKind::Invoke, deadline).await?;
     let _outstanding = mesh.traffic().track_request(workload, target);
     let pending_call = async {
         match destination {
@@ -120,7 +122,7 @@ async fn call_target<M: Mesh>(
                     result = call_remote::<M>(workload, function, args, target, send, recv, time_limit) => result,
                     // It is unknown whether the function ran.
                     () = wait_until_down(mesh, node) => {
-                        Err(CallFailure::Broken { node, why: DECLARED_DOWN.to_owned() })
+                        Err(CallFailure::Broken { node, why: NODE_DECLARED_DOWN_MESSAGE.to_owned() })
                     }
                 }
             }
@@ -152,7 +154,7 @@ async fn call_remote<M: Mesh>(
         deadline_ms: u64::try_from(time_limit.as_millis()).unwrap_or(u64::MAX),
         wave,
         encoded,
-        relays: target.relays(),
+        relays: target.remaining_relay_hops(),
     };
     let bytes = frame::head_bytes(&head, INVOKE_BYTES_MAX).ok_or_else(|| {
         CallFailure::BadRequest(format!("the arguments exceed the limit of {INVOKE_BYTES_MAX} bytes"))

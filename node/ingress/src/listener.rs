@@ -13,7 +13,7 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 
 /// Time that connections have to finish their requests when the node shuts down.
-const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
+const SHUTDOWN_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay after `accept` fails, for example because file descriptors ran out.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -25,7 +25,7 @@ pub async fn serve<M: Mesh>(
     shutdown: impl Future<Output = ()> + Send,
 ) {
     let (config, closing, tasks) = (Arc::new(config), CancellationToken::new(), TaskTracker::new());
-    let handler = connection::handler(mesh.clone(), config.clone());
+    let handler = connection::create_handler(mesh.clone(), config.clone());
     tokio::pin!(shutdown);
     loop {
         let accept = async {
@@ -56,5 +56,5 @@ pub async fn serve<M: Mesh>(
     }
     closing.cancel();
     tasks.close();
-    let _ = tokio::time::timeout(DRAIN_TIME_MAX, tasks.wait()).await;
+    let _ = tokio::time::timeout(SHUTDOWN_DRAIN_TIMEOUT, tasks.wait()).await;
 }

@@ -1,5 +1,5 @@
-//! The traits through which the ingress uses its node. They let tests connect many ingresses without a
-//! network.
+//! The traits through which the ingress accesses its node. Tests implement these traits to connect many
+//! ingresses without a network.
 
 use super::body::IngressBody;
 use super::failure::CallFailure;
@@ -19,7 +19,7 @@ pub trait Mesh: Clone + Send + Sync + 'static {
     type Send: AsyncWrite + Cancelled + Unpin + Send + 'static;
     /// The receiving half of a stream.
     type Recv: AsyncRead + Unpin + Send + 'static;
-    /// A service that runs on this node.
+    /// The type of a service that runs on this node.
     type Service: LocalService;
 
     /// Returns the ID of this node.
@@ -40,7 +40,7 @@ pub trait Mesh: Clone + Send + Sync + 'static {
     fn traffic(&self) -> &Arc<Traffic>;
 }
 
-/// The sending half of a stream whose receiver can cancel it.
+/// The sending half of a stream, which can detect that the receiver has cancelled the stream.
 pub trait Cancelled {
     /// Completes when the peer stops reading the stream.
     fn cancelled(&mut self) -> impl Future<Output = ()> + Send;
@@ -48,15 +48,16 @@ pub trait Cancelled {
 
 /// A service that runs on this node.
 pub trait LocalService: Send + Sync + 'static {
-    /// Handles a request in a new instance. The response must start within `deadline`, and may continue for
-    /// as long as the service allows.
+    /// Handles an HTTP request in a new instance of the component. The response must start within `deadline`,
+    /// and may continue for as long as the service allows.
     fn http(
         &self,
         request: Request<IngressBody>,
         deadline: Duration,
     ) -> impl Future<Output = Result<Response<IngressBody>, CallFailure>> + Send;
 
-    /// Calls an exported function with arguments and result in WAVE.
+    /// Calls an exported function. The arguments and the result are in WAVE, the WebAssembly value text
+    /// format.
     fn call(
         &self,
         function: &str,

@@ -12,7 +12,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 /// The error message for a node that was declared down.
-pub const DECLARED_DOWN: &str = "the node was declared down";
+pub const NODE_DECLARED_DOWN_MESSAGE: &str = "the node was declared down";
 
 /// Completes when `node` is declared down. A draining node still responds and does not count as down.
 pub async fn wait_until_down<M: Mesh>(mesh: &M, node: NodeId) {
@@ -47,7 +47,9 @@ impl Body for AbortOnNodeDown {
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         // Deliver data that has already arrived, even if its sender is down.
         match Pin::new(&mut self.body).poll_frame(cx) {
-            Poll::Pending => self.node_down.poll_unpin(cx).map(|()| Some(Err(DECLARED_DOWN.into()))),
+            Poll::Pending => {
+                self.node_down.poll_unpin(cx).map(|()| Some(Err(NODE_DECLARED_DOWN_MESSAGE.into())))
+            }
             ready => ready,
         }
     }

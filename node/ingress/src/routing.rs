@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 
 /// Maximum number of nodes that may relay one request: a gateway of the local zone and one of the remote
 /// zone.
-pub const RELAYS_MAX: u8 = 2;
+pub const RELAY_HOPS_MAX: u8 = 2;
 /// Maximum number of relays that one node tries in turn for a request. Each relay may do the same, so without
 /// a limit a request that cannot be served would multiply.
 pub const RELAY_ATTEMPTS_MAX: usize = 3;
 
-/// The targets that have been tried. Replicas and relays are tracked separately, because a node without a
-/// replica can still relay.
+/// The replicas and relay nodes that a request has already been sent to. The two are tracked separately,
+/// because a node without a replica can still relay.
 #[derive(Debug, Default)]
 pub struct TriedTargets {
     replicas: BTreeSet<NodeId>,
@@ -42,27 +42,32 @@ impl FromIterator<Target> for TriedTargets {
 
 /// The routing state of a request: its origin, and how many more times it may be relayed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Routing {
+pub struct RoutingState {
     /// The peer that is relaying the request, if any. The request is never sent back to it.
-    from: Option<NodeId>,
-    /// The relay count to send to a relay node. If it is zero, no relay is used.
-    relays: u8,
+    source_peer: Option<NodeId>,
+    /// Number of nodes that may still relay the request. If it is zero, only replicas in this zone are tried.
+    remaining_relay_hops: u8,
 }
 
-impl Routing {
+impl RoutingState {
     /// The routing state of a request that originated on this node.
-    pub const LOCAL_ORIGIN: Self = Self { from: None, relays: RELAYS_MAX };
+    pub const LOCAL_ORIGIN: Self = Self { source_peer: None, remaining_relay_hops: RELAY_HOPS_MAX };
 
     /// Returns the routing state of a request from `peer`, or `None` if it may not be relayed. Each hop
     /// decrements the relay count, so that requests cannot loop.
     pub fn from_peer(peer: NodeId, relays: Option<u8>) -> Option<Self> {
-        let remaining = relays?.min(RELAYS_MAX).checked_sub(1)?;
-        Some(Self { from: Some(peer), relays: remaining })
+        let remaining = relays?.min(RELAY_HOPS_MAX).checked_sub(1)?;
+        Some(Self { source_peer: Some(peer), remaining_relay_hops: remaining })
     }
 
     /// Returns the next target: a replica in this zone or, once all of those have been tried, a relay to
     /// another zone.
-    pub fn choose<M: Mesh>(self, mesh: &M, entry: &RouteEntry, tried: &TriedTargets) -> Option<Target> {
+    pub fn choose_target<M: Mesh>(
+        self,
+        mesh: &M,
+        entry: &RouteEntry,
+        tried: &TriedTargets,
+    ) -> Option<Target> {
         self.choose_replica(mesh, entry, tried).or_else(|| self.choose_relay(mesh, entry, tried))
     }
 
@@ -73,24 +78,24 @@ impl Routing {
         entry: &RouteEntry,
         tried: &TriedTargets,
     ) -> Option<Target> {
-        let is_eligible = |node: NodeId| Some(node) != self.from && !tried.replicas.contains(&node);
-        mesh.traffic().choose(entry, mesh.id(), is_eligible).map(Target::Replica)
+        let is_eligible = |node: NodeId| Some(node) != self.source_peer && !tried.replicas.contains(&node);
+        mesh.traffic().choose_replica(entry, mesh.id(), is_eligible).map(Target::Replica)
     }
 
     fn choose_relay<M: Mesh>(self, mesh: &M, entry: &RouteEntry, tried: &TriedTargets) -> Option<Target> {
-        if self.relays == 0 || tried.relays.len() >= RELAY_ATTEMPTS_MAX {
+        if self.remaining_relay_hops == 0 || tried.relays.len() >= RELAY_ATTEMPTS_MAX {
             return None;
         }
         let routes = mesh.routes();
         let is_eligible = |node: &NodeId| {
             *node != mesh.id()
-                && Some(*node) != self.from
+                && Some(*node) != self.source_peer
                 && !tried.relays.contains(node)
                 && !routes.is_down(*node)
         };
         let nodes: Vec<NodeId> = entry.beyond.iter().copied().filter(is_eligible).collect();
-        let node = mesh.traffic().first_healthy(&nodes)?;
-        Some(Target::Relay { node, relays: self.relays })
+        let node = mesh.traffic().first_healthy_node(&nodes)?;
+        Some(Target::Relay { node, remaining_relay_hops: self.remaining_relay_hops })
     }
 }
 
@@ -104,14 +109,15 @@ mod tests {
 
     #[test]
     fn each_hop_decrements_the_relay_count_and_a_peer_cannot_exceed_the_maximum() {
-        let remaining = |relays| Routing::from_peer(PEER, relays).map(|routing| routing.relays);
+        let remaining =
+            |relays| RoutingState::from_peer(PEER, relays).map(|routing| routing.remaining_relay_hops);
         assert_eq!([None, Some(0), Some(1), Some(2)].map(remaining), [None, None, Some(0), Some(1)]);
-        assert_eq!(remaining(Some(u8::MAX)), Some(RELAYS_MAX - 1));
+        assert_eq!(remaining(Some(u8::MAX)), Some(RELAY_HOPS_MAX - 1));
     }
 
     #[test]
     fn a_relay_failure_mentions_the_remote_zone() {
-        let relay = Target::Relay { node: PEER, relays: 1 };
+        let relay = Target::Relay { node: PEER, remaining_relay_hops: 1 };
         let message = |failure| relay.contextualize_failure(failure).to_string();
         let head =
             "no replica in this zone responded, and node 0101010101 could not reach one in another zone: ";

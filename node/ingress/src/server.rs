@@ -1,15 +1,15 @@
 //! Handles client requests, and converts failures into HTTP responses.
 
-use super::admission::{self, via};
+use super::admission::{self, via_header_value};
 use super::attempt::HttpCall;
 use super::body::{self, BodyError, Held, Holding, IngressBody};
-use super::dispatch::{self, DispatchError, Dispatched};
+use super::dispatch::{self, DispatchError, DispatchedResponse};
 use super::failure::{CallFailure, without_backtrace};
-use super::forwarded::Sender;
+use super::forwarded::RemoteClient;
 use super::mesh::Mesh;
 use super::node_down::abort_on_node_down;
 use super::proxies::TrustedProxies;
-use super::routing::Routing;
+use super::routing::RoutingState;
 use super::slow_client::discard_on_drop;
 use super::table::{MESH_SUFFIX, RouteEntry};
 use super::target::Target;
@@ -24,7 +24,8 @@ use orbweave_model::limit;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
-/// Response header that identifies the replica that responded: the prefix of its node's ID, and its slot.
+/// Name of the response header that identifies the responding replica, by the short ID of its node and its
+/// slot number.
 pub const REPLICA_HEADER: &str = "orbweave-replica";
 /// Response header with the number of the attempt that produced the response, starting at 1.
 pub const ATTEMPTS_HEADER: &str = "orbweave-attempts";
@@ -34,7 +35,7 @@ pub const ERROR_HEADER: &str = "orbweave-error";
 /// Validates and handles one request from a client.
 pub async fn handle_request<M: Mesh>(
     mesh: &M,
-    sender: Sender,
+    sender: RemoteClient,
     proxies: &TrustedProxies,
     request: Request<Incoming>,
 ) -> Response<IngressBody> {
@@ -44,10 +45,10 @@ pub async fn handle_request<M: Mesh>(
     let (body, upload_end) =
         if version == Version::HTTP_2 { upload::UploadTracker::track(body) } else { (body, None) };
     let body = discard_on_drop(body, expects_continue);
-    let response = match admission::admit(&mut parts, sender, proxies) {
-        Ok(()) => handle_admitted(mesh, Request::from_parts(parts, body)).await,
+    let response = match admission::admit_request(&mut parts, sender, proxies) {
+        Ok(()) => handle_validated_request(mesh, Request::from_parts(parts, body)).await,
         Err((status, text)) => {
-            mesh.traffic().count(TrafficCounter::Request);
+            mesh.traffic().increment_counter(TrafficCounter::Request);
             error_response(status, text)
         }
     };
@@ -58,22 +59,25 @@ pub async fn handle_request<M: Mesh>(
     }
 }
 
-/// Handles a request that has passed validation, independently of its transport.
-pub async fn handle_admitted<M: Mesh>(mesh: &M, request: Request<IngressBody>) -> Response<IngressBody> {
+/// Handles a client request that has passed validation, regardless of the HTTP version that it arrived with.
+pub async fn handle_validated_request<M: Mesh>(
+    mesh: &M,
+    request: Request<IngressBody>,
+) -> Response<IngressBody> {
     let traffic = mesh.traffic();
-    traffic.count(TrafficCounter::Request);
+    traffic.increment_counter(TrafficCounter::Request);
     let Ok(permit) = traffic.request_permits.clone().try_acquire_owned() else {
-        traffic.count(TrafficCounter::Error);
+        traffic.increment_counter(TrafficCounter::Error);
         let busy = CallFailure::NoCapacity("this node has too many concurrent requests".to_owned());
         return failure_response(&DispatchError { failure: busy, attempts: 0 });
     };
     let response = match route_request(mesh, request).await {
         Ok(dispatched) => client_response(mesh, dispatched),
-        Err(RequestError::Mesh(error)) => {
-            traffic.count(TrafficCounter::Error);
+        Err(RequestError::Dispatch(error)) => {
+            traffic.increment_counter(TrafficCounter::Error);
             failure_response(&error)
         }
-        Err(RequestError::Client(status, text)) => error_response(status, text),
+        Err(RequestError::InvalidRequest(status, text)) => error_response(status, text),
     };
     response.map(|body| body::guarded(body, permit))
 }
@@ -81,86 +85,97 @@ pub async fn handle_admitted<M: Mesh>(mesh: &M, request: Request<IngressBody>) -
 /// The reason why a request got no response from a guest.
 enum RequestError {
     /// The mesh could not obtain a response.
-    Mesh(DispatchError),
+    Dispatch(DispatchError),
     /// The client's request is invalid or matches no route.
-    Client(StatusCode, String),
+    InvalidRequest(StatusCode, String),
 }
 
 impl From<DispatchError> for RequestError {
     fn from(error: DispatchError) -> Self {
-        Self::Mesh(error)
+        Self::Dispatch(error)
     }
 }
 
-async fn route_request<M: Mesh>(mesh: &M, request: Request<IngressBody>) -> Result<Dispatched, RequestError> {
+async fn route_request<M: Mesh>(
+    mesh: &M,
+    request: Request<IngressBody>,
+) -> Result<DispatchedResponse, RequestError> {
     let arrived = Instant::now();
     let (parts, body) = request.into_parts();
     let host = parts.headers.get(HOST).and_then(|h| h.to_str().ok()).map(str::to_owned);
     let routes = mesh.routes();
     let Some(entry) = routes.find(host.as_deref(), parts.uri.path()) else {
-        if let Some(failure) = routes.incomplete_failure() {
+        if let Some(failure) = routes.failure_if_incomplete() {
             return Err(DispatchError { failure, attempts: 0 }.into());
         }
-        return Err(RequestError::Client(
+        return Err(RequestError::InvalidRequest(
             StatusCode::NOT_FOUND,
             no_route_message(host.as_deref(), parts.uri.path()),
         ));
     };
-    if declared_length(&parts.headers).is_some_and(|n| n > limit::BODY_BYTES_MAX as u64) {
-        return Err(too_large());
+    if declared_content_length(&parts.headers).is_some_and(|n| n > limit::BODY_BYTES_MAX as u64) {
+        return Err(body_too_large_error());
     }
     let mut headers = parts.headers;
     headers.remove(HOST);
     let call = HttpCall {
         workload: entry.name.clone(),
         method: parts.method,
-        target: parts.uri.path_and_query().map_or("/", |t| t.as_str()).to_owned(),
-        https: parts.extensions.get() == Some(&Scheme::HTTPS),
+        path_and_query: parts.uri.path_and_query().map_or("/", |t| t.as_str()).to_owned(),
+        is_https: parts.extensions.get() == Some(&Scheme::HTTPS),
         authority: host.filter(|h| !h.is_empty()).unwrap_or_else(|| format!("{}{MESH_SUFFIX}", entry.name)),
         headers,
     };
     let deadline = arrived + entry.deadline;
     if entry.idempotent() {
-        handle_idempotent(mesh, entry, call, body, deadline).await
+        handle_idempotent_request(mesh, entry, call, body, deadline).await
     } else {
         let body = if call.headers.contains_key(EXPECT) { upload::send_continue(body).await } else { body };
         let (body, too_long) = body::limited(body, limit::BODY_BYTES_MAX);
         // Boxed, because this future is large and would be copied with each enclosing future.
-        let sending =
-            Box::pin(dispatch::send_at_most_once(mesh, entry, &call, body, Routing::LOCAL_ORIGIN, deadline));
+        let sending = Box::pin(dispatch::send_at_most_once(
+            mesh,
+            entry,
+            &call,
+            body,
+            RoutingState::LOCAL_ORIGIN,
+            deadline,
+        ));
         tokio::select! {
             biased;
-            () = too_long => Err(too_large()),
+            () = too_long => Err(body_too_large_error()),
             answer = sending => Ok(answer.map_err(DispatchError::note_not_retried)?),
         }
     }
 }
 
 /// Buffers the body of an idempotent request and dispatches the request with retries.
-async fn handle_idempotent<M: Mesh>(
+async fn handle_idempotent_request<M: Mesh>(
     mesh: &M,
     entry: &RouteEntry,
     mut call: HttpCall,
     body: IngressBody,
     deadline: Instant,
-) -> Result<Dispatched, RequestError> {
+) -> Result<DispatchedResponse, RequestError> {
     let buffering = Held::new(mesh.traffic().buffer_budget_kib.clone(), limit::BODY_BYTES_MAX).collect(body);
     let (bytes, _permit) = match timeout_at(deadline, buffering).await {
         Ok(Ok(Holding::Whole(bytes, permit))) => (bytes, permit),
         Ok(Ok(Holding::NoRoom(_))) => {
-            let failure = CallFailure::NoCapacity("this node is buffering too many bodies".to_owned());
+            let failure = CallFailure::NoCapacity(
+                "this node has no memory left for buffering request bodies".to_owned(),
+            );
             return Err(DispatchError { failure, attempts: 0 }.into());
         }
-        Ok(Ok(Holding::TooLong(_))) => return Err(too_large()),
+        Ok(Ok(Holding::TooLong(_))) => return Err(body_too_large_error()),
         Ok(Err(e)) => {
-            return Err(RequestError::Client(
+            return Err(RequestError::InvalidRequest(
                 StatusCode::BAD_REQUEST,
                 format!("cannot read the request body: {e}"),
             ));
         }
         Err(_) => {
-            let text = "the body did not arrive in time".to_owned();
-            return Err(RequestError::Client(StatusCode::REQUEST_TIMEOUT, text));
+            let text = "timed out waiting for the request body".to_owned();
+            return Err(RequestError::InvalidRequest(StatusCode::REQUEST_TIMEOUT, text));
         }
     };
     // The body is fully buffered, so its length is known. A guest on another node gets the length only from
@@ -171,12 +186,12 @@ async fn handle_idempotent<M: Mesh>(
     Ok(dispatch::send_with_retries(mesh, Arc::new(call), bytes, entry.deadline, deadline).await?)
 }
 
-fn declared_length(headers: &http::HeaderMap) -> Option<u64> {
+fn declared_content_length(headers: &http::HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-fn too_large() -> RequestError {
-    RequestError::Client(StatusCode::PAYLOAD_TOO_LARGE, body::too_long_message())
+fn body_too_large_error() -> RequestError {
+    RequestError::InvalidRequest(StatusCode::PAYLOAD_TOO_LARGE, body::too_long_message())
 }
 
 fn no_route_message(host: Option<&str>, path: &str) -> String {
@@ -191,7 +206,7 @@ fn no_route_message(host: Option<&str>, path: &str) -> String {
 }
 
 /// Prepares the guest's response for the client, adding the headers that identify the replica and attempt.
-fn client_response<M: Mesh>(mesh: &M, dispatched: Dispatched) -> Response<IngressBody> {
+fn client_response<M: Mesh>(mesh: &M, dispatched: DispatchedResponse) -> Response<IngressBody> {
     let node = dispatched.target.node();
     let mut response = match node == mesh.id() {
         true => dispatched.response,
@@ -208,17 +223,18 @@ fn client_response<M: Mesh>(mesh: &M, dispatched: Dispatched) -> Response<Ingres
     if let Ok(value) = HeaderValue::try_from(replica) {
         response.headers_mut().insert(const { HeaderName::from_static(REPLICA_HEADER) }, value);
     }
-    response
-        .headers_mut()
-        .insert(const { HeaderName::from_static(ATTEMPTS_HEADER) }, HeaderValue::from(dispatched.attempt));
-    response.headers_mut().append(VIA, via(Version::HTTP_11));
+    response.headers_mut().insert(
+        const { HeaderName::from_static(ATTEMPTS_HEADER) },
+        HeaderValue::from(dispatched.attempt_number),
+    );
+    response.headers_mut().append(VIA, via_header_value(Version::HTTP_11));
     response
 }
 
 /// Converts a dispatch failure into an HTTP response.
 fn failure_response(error: &DispatchError) -> Response<IngressBody> {
     let status = error.failure.status();
-    let mut response = error_response(status, client_message(&error.failure));
+    let mut response = error_response(status, client_error_message(&error.failure));
     let headers = response.headers_mut();
     headers.insert(ERROR_HEADER, HeaderValue::from_static(error.failure.word()));
     headers.insert(ATTEMPTS_HEADER, HeaderValue::from(error.attempts));
@@ -228,7 +244,7 @@ fn failure_response(error: &DispatchError) -> Response<IngressBody> {
     response
 }
 
-fn client_message(failure: &CallFailure) -> String {
+fn client_error_message(failure: &CallFailure) -> String {
     without_backtrace(&failure.to_string()).to_owned()
 }
 
@@ -259,7 +275,7 @@ mod tests {
     #[test]
     fn clients_see_the_trap_reason_without_the_backtrace() {
         let trap = "wasm trap: unreachable; error while executing at wasm backtrace:\n    0: shop!pay";
-        let message = client_message(&CallFailure::Trapped(trap.to_owned()));
+        let message = client_error_message(&CallFailure::Trapped(trap.to_owned()));
         assert_eq!(message, "the guest stopped: wasm trap: unreachable");
     }
 }

@@ -1,8 +1,8 @@
 //! Serves requests and calls from peers, using a local replica or, if allowed, relaying them to another zone.
 
-use super::attempt::{HttpCall, from_wire_headers, strip_hop_headers, to_request, wire_headers};
+use super::attempt::{HttpCall, build_guest_request, from_wire_headers, strip_hop_headers, to_wire_headers};
 use super::body::{self, BODY_TIME_MAX, IngressBody};
-use super::dispatch::{self, Dispatched};
+use super::dispatch::{self, DispatchedResponse};
 use super::failure::CallFailure;
 use super::frame::{
     self, HEAD_BYTES_MAX, INVOKE_BYTES_MAX, InvokeAnswer, InvokeHead, RequestHead, ResponseHead, WireFailure,
@@ -10,7 +10,7 @@ use super::frame::{
 use super::invoke::{self, Called, Values};
 use super::mesh::{Cancelled, LocalService, Mesh};
 use super::node_down::abort_on_node_down;
-use super::routing::Routing;
+use super::routing::RoutingState;
 use super::traffic::TrafficCounter;
 use http::{Method, Response};
 use http_body_util::BodyExt;
@@ -23,9 +23,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::debug;
 
 /// Timeout for receiving the head of a peer's request or call.
-const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
-/// Maximum deadline that a peer can request.
-const DEADLINE_MAX: Duration = Duration::from_secs(3_600);
+const HEAD_READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time limit that a peer can set for a request or call. Longer limits are reduced to this value.
+const PEER_TIME_LIMIT_MAX: Duration = Duration::from_secs(3_600);
 
 /// Serves one stream that a peer opened. The guest is stopped if the peer cancels the request.
 pub async fn serve_stream<M: Mesh>(mesh: M, peer: NodeId, kind: StreamKind, send: M::Send, recv: M::Recv) {
@@ -43,13 +43,13 @@ pub async fn serve_stream<M: Mesh>(mesh: M, peer: NodeId, kind: StreamKind, send
 
 async fn serve_http<M: Mesh>(mesh: &M, peer: NodeId, mut send: M::Send, mut recv: M::Recv) -> io::Result<()> {
     let head: RequestHead =
-        timeout(HEAD_TIME_MAX, frame::read_head("a request", &mut recv, HEAD_BYTES_MAX)).await??;
+        timeout(HEAD_READ_TIMEOUT, frame::read_head("a request", &mut recv, HEAD_BYTES_MAX)).await??;
     let Ok(_permit) = mesh.traffic().peer_request_permits.clone().try_acquire_owned() else {
         return send_http_failure(&mut send, &busy_failure()).await;
     };
-    let time_limit = Duration::from_millis(head.deadline_ms).min(DEADLINE_MAX);
+    let time_limit = Duration::from_millis(head.deadline_ms).min(PEER_TIME_LIMIT_MAX);
     let deadline = Instant::now() + time_limit;
-    let routing = Routing::from_peer(peer, head.relays);
+    let routing = RoutingState::from_peer(peer, head.relays);
     let service = mesh.local(&head.workload);
     if service.is_none() && routing.is_none() {
         return send_http_failure(&mut send, &CallFailure::NotHere).await;
@@ -58,7 +58,7 @@ async fn serve_http<M: Mesh>(mesh: &M, peer: NodeId, mut send: M::Send, mut recv
     // A body of unknown length may still be empty. A length of zero means that there is no body.
     let body = match head.body_bytes {
         Some(0) => {
-            timeout(HEAD_TIME_MAX, frame::read_chunk(&mut recv)).await??;
+            timeout(HEAD_READ_TIMEOUT, frame::read_chunk(&mut recv)).await??;
             body::full(bytes::Bytes::new())
         }
         // The request body may still be arriving while the response is sent.
@@ -68,7 +68,7 @@ async fn serve_http<M: Mesh>(mesh: &M, peer: NodeId, mut send: M::Send, mut recv
     let responding = async {
         let call = http_call_from_head(head)?;
         match (service, routing) {
-            (Some(service), _) => service.http(to_request(&call, body)?, time_limit).await,
+            (Some(service), _) => service.http(build_guest_request(&call, body)?, time_limit).await,
             (None, Some(routing)) => Box::pin(relay_request(mesh, &call, body, routing, deadline)).await,
             (None, None) => Err(CallFailure::NotHere),
         }
@@ -81,7 +81,7 @@ async fn serve_http<M: Mesh>(mesh: &M, peer: NodeId, mut send: M::Send, mut recv
     };
     match response {
         Ok(response) => {
-            mesh.traffic().count(TrafficCounter::Served);
+            mesh.traffic().increment_counter(TrafficCounter::ServedForPeer);
             if is_local {
                 mesh.traffic().record_local_response(&workload);
             }
@@ -96,14 +96,14 @@ async fn relay_request<M: Mesh>(
     mesh: &M,
     call: &HttpCall,
     body: IngressBody,
-    routing: Routing,
+    routing: RoutingState,
     deadline: Instant,
 ) -> Result<Response<IngressBody>, CallFailure> {
     let routes = mesh.routes();
     let entry = routes.workload(&call.workload);
     let entry = entry.ok_or_else(|| CallFailure::NoSuchWorkload(call.workload.clone()))?;
     let result = dispatch::send_at_most_once(mesh, entry, call, body, routing, deadline).await;
-    let Dispatched { response, target, .. } = result.map_err(|error| error.failure)?;
+    let DispatchedResponse { response, target, .. } = result.map_err(|error| error.failure)?;
     let node = target.node();
     Ok(if node == mesh.id() { response } else { response.map(|body| abort_on_node_down(mesh, node, body)) })
 }
@@ -113,9 +113,9 @@ fn http_call_from_head(head: RequestHead) -> Result<HttpCall, CallFailure> {
         workload: head.workload,
         method: Method::from_bytes(head.method.as_bytes())
             .map_err(|_| CallFailure::BadRequest("invalid HTTP method".to_owned()))?,
-        target: head.target,
+        path_and_query: head.target,
         authority: head.authority,
-        https: head.https == Some(true),
+        is_https: head.https == Some(true),
         headers: from_wire_headers(head.headers)
             .map_err(|error| CallFailure::BadRequest(error.to_string()))?,
     })
@@ -130,11 +130,11 @@ async fn send_response<W: AsyncWrite + Cancelled + Unpin>(
     strip_hop_headers(&mut parts.headers);
     let head = ResponseHead {
         status: Some(parts.status.as_u16()),
-        headers: Some(wire_headers(&parts.headers)),
+        headers: Some(to_wire_headers(&parts.headers)),
         failure: None,
     };
     let Some(head) = frame::head_bytes(&head, HEAD_BYTES_MAX) else {
-        let why = format!("its response has more than {HEAD_BYTES_MAX} bytes of headers");
+        let why = format!("the response headers exceed the limit of {HEAD_BYTES_MAX} bytes");
         return send_http_failure(send, &CallFailure::Trapped(why)).await;
     };
     send.write_all(&head).await?;
@@ -153,7 +153,7 @@ async fn send_response<W: AsyncWrite + Cancelled + Unpin>(
             }
             // Send the cause: the caller may retry if a node was lost, but not if the guest failed.
             Some(Err(e)) => {
-                let why = wire_failure(&CallFailure::within_body(local_node, &e));
+                let why = to_wire_failure(&CallFailure::within_body(local_node, &e));
                 return frame::abort_body(send, &why).await;
             }
         }
@@ -161,7 +161,7 @@ async fn send_response<W: AsyncWrite + Cancelled + Unpin>(
 }
 
 async fn send_http_failure<W: AsyncWrite + Unpin>(send: &mut W, failure: &CallFailure) -> io::Result<()> {
-    let head = ResponseHead { failure: Some(wire_failure(failure)), ..ResponseHead::default() };
+    let head = ResponseHead { failure: Some(to_wire_failure(failure)), ..ResponseHead::default() };
     let head = frame::head_bytes(&head, HEAD_BYTES_MAX).unwrap_or_default();
     send.write_all(&head).await?;
     send.shutdown().await
@@ -178,7 +178,7 @@ async fn serve_invoke<M: Mesh>(
         Ok(_permit) => {
             // The call's own deadline is inside the frame, so use a fixed timeout to read it.
             let reading = frame::read_sole_head("a call", &mut recv, INVOKE_BYTES_MAX);
-            let head: InvokeHead = timeout(HEAD_TIME_MAX, reading).await??;
+            let head: InvokeHead = timeout(HEAD_READ_TIMEOUT, reading).await??;
             tokio::select! {
                 biased;
                 response = run_call(mesh, peer, head) => response,
@@ -188,11 +188,12 @@ async fn serve_invoke<M: Mesh>(
         Err(_) => Err(busy_failure()),
     };
     let response = response.unwrap_or_else(|failure| InvokeAnswer {
-        failure: Some(wire_failure(&failure)),
+        failure: Some(to_wire_failure(&failure)),
         ..InvokeAnswer::default()
     });
     let bytes = frame::head_bytes(&response, INVOKE_BYTES_MAX).or_else(|| {
-        let failure = wire_failure(&CallFailure::Trapped("its result is too large to send".to_owned()));
+        let failure =
+            to_wire_failure(&CallFailure::Trapped("the function's result is too large to send".to_owned()));
         frame::head_bytes(
             &InvokeAnswer { failure: Some(failure), ..InvokeAnswer::default() },
             INVOKE_BYTES_MAX,
@@ -203,9 +204,9 @@ async fn serve_invoke<M: Mesh>(
 }
 
 async fn run_call<M: Mesh>(mesh: &M, peer: NodeId, head: InvokeHead) -> Result<InvokeAnswer, CallFailure> {
-    let time_limit = Duration::from_millis(head.deadline_ms).min(DEADLINE_MAX);
+    let time_limit = Duration::from_millis(head.deadline_ms).min(PEER_TIME_LIMIT_MAX);
     let Some(service) = mesh.local(&head.workload) else {
-        let routing = Routing::from_peer(peer, head.relays).ok_or(CallFailure::NotHere)?;
+        let routing = RoutingState::from_peer(peer, head.relays).ok_or(CallFailure::NotHere)?;
         return Box::pin(relay_call(mesh, head, routing, time_limit)).await;
     };
     let call = async {
@@ -225,7 +226,7 @@ async fn run_call<M: Mesh>(mesh: &M, peer: NodeId, head: InvokeHead) -> Result<I
         Ok(response) => response?,
         Err(_) => return Err(CallFailure::DeadlineExceeded(time_limit)),
     };
-    mesh.traffic().count(TrafficCounter::Served);
+    mesh.traffic().increment_counter(TrafficCounter::ServedForPeer);
     mesh.traffic().record_local_response(&head.workload);
     Ok(response)
 }
@@ -234,7 +235,7 @@ async fn run_call<M: Mesh>(mesh: &M, peer: NodeId, head: InvokeHead) -> Result<I
 async fn relay_call<M: Mesh>(
     mesh: &M,
     head: InvokeHead,
-    routing: Routing,
+    routing: RoutingState,
     time_limit: Duration,
 ) -> Result<InvokeAnswer, CallFailure> {
     let args = match head.encoded {
@@ -243,7 +244,7 @@ async fn relay_call<M: Mesh>(
     };
     let Called { result, node } =
         invoke::call_with_failover(mesh, &head.workload, &head.function, &args, routing, time_limit).await?;
-    mesh.traffic().count(TrafficCounter::Served);
+    mesh.traffic().increment_counter(TrafficCounter::ServedForPeer);
     let response = InvokeAnswer { node: Some(node), ..InvokeAnswer::default() };
     Ok(match result {
         Values::Encoded(bytes) => InvokeAnswer { encoded: Some(bytes.into()), ..response },
@@ -259,7 +260,7 @@ fn busy_failure() -> CallFailure {
     CallFailure::NoCapacity("the node is serving too many concurrent requests".to_owned())
 }
 
-fn wire_failure(failure: &CallFailure) -> WireFailure {
+fn to_wire_failure(failure: &CallFailure) -> WireFailure {
     let (code, text) = failure.to_wire();
     WireFailure { code, text }
 }

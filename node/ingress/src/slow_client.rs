@@ -31,12 +31,12 @@ const CONTINUE_TIMEOUT: Duration = Duration::from_millis(900);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct StallBudget {
     remaining: Duration,
-    max: Duration,
+    capacity: Duration,
 }
 
 impl StallBudget {
     pub fn new(max: Duration) -> Self {
-        Self { remaining: max, max }
+        Self { remaining: max, capacity: max }
     }
 
     pub fn remaining(&self) -> Duration {
@@ -49,23 +49,23 @@ impl StallBudget {
 
     pub fn record_read(&mut self, bytes: usize) {
         let earned = (bytes as u64).saturating_mul(1_000) / READ_BYTES_PER_S_MIN;
-        self.remaining = self.remaining.saturating_add(Duration::from_millis(earned)).min(self.max);
+        self.remaining = self.remaining.saturating_add(Duration::from_millis(earned)).min(self.capacity);
     }
 }
 
 /// A connection whose writes fail if the peer reads too slowly for too long.
-pub struct StallTimeout<S> {
+pub struct StallTimeoutStream<S> {
     inner: S,
     budget: StallBudget,
     /// The start of the current stall, and the timer that fires when the budget runs out.
-    stalled: Option<(Instant, Pin<Box<Sleep>>)>,
+    current_stall: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
-impl<S> StallTimeout<S> {
-    /// Wraps a connection. `max` limits the time spent waiting for the peer, beyond the time that reading at
-    /// the minimum rate would take.
+impl<S> StallTimeoutStream<S> {
+    /// Wraps a connection. `max` is the total time that writes may wait for the peer, in addition to the time
+    /// that the peer would need at the minimum read rate.
     pub fn new(inner: S, max: Duration) -> Self {
-        Self { inner, budget: StallBudget::new(max), stalled: None }
+        Self { inner, budget: StallBudget::new(max), current_stall: None }
     }
 
     fn enforce_budget<T>(
@@ -75,20 +75,21 @@ impl<S> StallTimeout<S> {
         bytes_written: impl Fn(&T) -> usize,
     ) -> Poll<io::Result<T>> {
         if let Poll::Ready(result) = &written {
-            if let Some((since, _)) = self.stalled.take() {
+            if let Some((since, _)) = self.current_stall.take() {
                 self.budget.record_wait(since.elapsed());
             }
             self.budget.record_read(result.as_ref().map_or(0, bytes_written));
             return written;
         }
         let remaining = self.budget.remaining;
-        let (_, stalled) = self.stalled.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(remaining))));
+        let (_, stalled) =
+            self.current_stall.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(remaining))));
         ready!(stalled.as_mut().poll(cx));
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client is not reading the response")))
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for StallTimeout<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for StallTimeoutStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -98,7 +99,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for StallTimeout<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for StallTimeout<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for StallTimeoutStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.inner).poll_write(cx, bytes);
         self.enforce_budget(cx, written, |bytes| *bytes)
@@ -182,12 +183,12 @@ impl Drop for DiscardOnDrop {
         let rest = self.inner.take().filter(|rest| is_uploading && !rest.is_end_stream());
         // Without a runtime, the remainder cannot be read, and the connection may be reset.
         if let (Some(rest), Ok(runtime)) = (rest, tokio::runtime::Handle::try_current()) {
-            runtime.spawn(timeout(DISCARD_TIME_MAX, discard(rest)));
+            runtime.spawn(timeout(DISCARD_TIME_MAX, discard_body(rest)));
         }
     }
 }
 
-async fn discard(mut rest: IngressBody) {
+async fn discard_body(mut rest: IngressBody) {
     let mut allowance = DISCARDED_BYTES_MAX;
     while let Ok(Some(Ok(frame))) = timeout(DISCARD_IDLE_TIMEOUT, rest.frame()).await {
         let Some(remaining) = allowance.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { return };
@@ -202,7 +203,7 @@ mod tests {
 
     /// Returns how many reads of `bytes` bytes, one per second, a client can make before it is disconnected.
     fn reads_until_timeout(bytes: usize) -> usize {
-        let mut budget = StallBudget { remaining: STALL_TIME_MAX, max: STALL_TIME_MAX };
+        let mut budget = StallBudget { remaining: STALL_TIME_MAX, capacity: STALL_TIME_MAX };
         let second = Duration::from_secs(1);
         let is_connected = |_: &usize| {
             let in_time = budget.remaining > second;
@@ -222,7 +223,7 @@ mod tests {
 
     #[test]
     fn fast_reads_do_not_raise_the_budget_above_its_maximum() {
-        let mut budget = StallBudget { remaining: STALL_TIME_MAX, max: STALL_TIME_MAX };
+        let mut budget = StallBudget { remaining: STALL_TIME_MAX, capacity: STALL_TIME_MAX };
         budget.record_read(1 << 30);
         assert_eq!(budget.remaining, STALL_TIME_MAX);
     }

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Suffix of the mesh's own host names. A route with neither a host nor a path is reached as
-/// `<workload>.mesh`. Manifests cannot define such a route, but a specification created by other means can.
+/// Suffix of the host names that the mesh assigns to workloads. A workload whose route has neither a host nor
+/// a path is reached as `<workload>.mesh`. Manifests cannot define such a route, but a specification created
+/// by other means can.
 pub const MESH_SUFFIX: &str = ".mesh";
 
 /// A running replica.
@@ -71,7 +72,7 @@ impl RouteEntry {
 #[derive(Debug, Clone, Default)]
 pub struct RouteTable {
     entries: Vec<Arc<RouteEntry>>,
-    down: BTreeSet<NodeId>,
+    down_nodes: BTreeSet<NodeId>,
     is_incomplete: bool,
 }
 
@@ -95,7 +96,7 @@ impl RouteTable {
     /// Sets the nodes that are declared down.
     #[must_use]
     pub fn with_down(self, down: BTreeSet<NodeId>) -> Self {
-        Self { down, ..self }
+        Self { down_nodes: down, ..self }
     }
 
     /// Sets whether the node has received all of the mesh's workloads since it started.
@@ -105,8 +106,9 @@ impl RouteTable {
         Self { is_incomplete: !has_caught_up, ..self }
     }
 
-    /// Returns the failure for a missing workload or route if the table may still be incomplete.
-    pub(crate) fn incomplete_failure(&self) -> Option<CallFailure> {
+    /// Returns the failure to report for an unknown workload or route while the table may still be
+    /// incomplete, or `None` if the table is complete.
+    pub(crate) fn failure_if_incomplete(&self) -> Option<CallFailure> {
         let why = "this node has just started and has not received all workloads yet";
         self.is_incomplete.then(|| CallFailure::NoCapacity(why.to_owned()))
     }
@@ -114,7 +116,7 @@ impl RouteTable {
     /// Returns whether `node` is declared down. A draining node is not down, because it finishes its
     /// requests.
     pub fn is_down(&self, node: NodeId) -> bool {
-        self.down.contains(&node)
+        self.down_nodes.contains(&node)
     }
 
     /// Returns the entry of the named workload.
@@ -133,8 +135,8 @@ impl RouteTable {
         self.entries.iter().find(conflicts).map(|e| (&e.name, format_route(&wanted)))
     }
 
-    /// Returns the routes that more than one workload uses. Such workloads were submitted on different sides
-    /// of a partition.
+    /// Returns the routes that more than one workload uses. Such conflicts arise when the workloads are
+    /// deployed on different sides of a network partition.
     pub fn conflicts(&self) -> Vec<Conflict> {
         let mut by_key: BTreeMap<RouteKey, Vec<WorkloadName>> = BTreeMap::new();
         for entry in &self.entries {
@@ -152,7 +154,7 @@ impl RouteTable {
         let host = host.map(normalize_host);
         self.entries
             .iter()
-            .filter_map(|e| Some((rank(e, host.as_deref(), path)?, e)))
+            .filter_map(|e| Some((rank_route_match(e, host.as_deref(), path)?, e)))
             .min_by_key(|(rank, e)| (Reverse(*rank), &e.name))
             .map(|(_, e)| e)
     }
@@ -185,7 +187,7 @@ fn format_route((host, path): &RouteKey) -> String {
 
 /// Ranks how well a route matches a request, first by host and then by path length. Returns `None` if it does
 /// not match.
-fn rank(entry: &RouteEntry, host: Option<&str>, path: &str) -> Option<(bool, usize)> {
+fn rank_route_match(entry: &RouteEntry, host: Option<&str>, path: &str) -> Option<(bool, usize)> {
     let http = entry.http.as_ref()?;
     let host_matches = match &http.host {
         Some(wanted) => (host? == wanted).then_some(true)?,

@@ -4,7 +4,7 @@ use super::failure::CallFailure;
 use super::table::{Replica, RouteEntry};
 use orbweave_model::NodeId;
 
-/// The destination of one attempt.
+/// The destination of one attempt to send a request: a replica or a relay node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
     /// A replica in this zone.
@@ -13,8 +13,8 @@ pub enum Target {
     Relay {
         /// The relay node.
         node: NodeId,
-        /// Number of nodes that may relay the request, including this one.
-        relays: u8,
+        /// Number of nodes that may still relay the request, including the relay node itself.
+        remaining_relay_hops: u8,
     },
 }
 
@@ -27,11 +27,11 @@ impl Target {
         }
     }
 
-    /// Returns the value of the request head's `relays` field.
-    pub fn relays(self) -> Option<u8> {
+    /// Returns the number of relay hops to put in the request head, or `None` if the target is a replica.
+    pub fn remaining_relay_hops(self) -> Option<u8> {
         match self {
             Self::Replica(_) => None,
-            Self::Relay { relays, .. } => Some(relays),
+            Self::Relay { remaining_relay_hops: relays, .. } => Some(relays),
         }
     }
 
@@ -47,9 +47,9 @@ impl Target {
     /// states that the remote zone could not be reached.
     pub fn contextualize_failure(self, failure: CallFailure) -> CallFailure {
         let why = match (self, &failure) {
-            (Self::Relay { .. }, CallFailure::NotHere) => "it has no route to a replica".to_owned(),
+            (Self::Relay { .. }, CallFailure::NotHere) => "the relay has no route to a replica".to_owned(),
             (Self::Relay { .. }, CallFailure::Unreachable { beyond: false, why, .. }) => {
-                format!("it cannot be reached: {why}")
+                format!("the relay cannot be reached: {why}")
             }
             _ => return failure,
         };

@@ -9,7 +9,7 @@ use super::body::{self, IngressBody};
 use super::failure::CallFailure;
 use super::invoke::{self, Values};
 use super::listener::{self, Door};
-use super::server::{ATTEMPTS_HEADER, ERROR_HEADER, REPLICA_HEADER, handle_admitted};
+use super::server::{ATTEMPTS_HEADER, ERROR_HEADER, REPLICA_HEADER, handle_validated_request};
 use super::traffic::in_flight_key;
 use fake_mesh::{Behavior, DEADLINE, FakeNode, RESPONDS, new_mesh, node};
 use http::{Request, Response, StatusCode};
@@ -25,7 +25,7 @@ fn request(body: impl Into<bytes::Bytes>) -> Request<IngressBody> {
 }
 
 async fn send_request(ingress: &FakeNode) -> Response<String> {
-    collect_response(handle_admitted(ingress, request("image")).await).await
+    collect_response(handle_validated_request(ingress, request("image")).await).await
 }
 
 async fn collect_response(response: Response<IngressBody>) -> Response<String> {
@@ -178,7 +178,7 @@ async fn a_request_that_may_have_had_effects_is_not_retried() {
     assert_eq!(ingress.mesh.handled_by.lock().unwrap().len(), 1);
 
     let ingress = new_mesh(false, &[Behavior::Frozen, RESPONDS]);
-    ingress.traffic.avoid(node(2), DEADLINE);
+    ingress.traffic.avoid_node(node(2), DEADLINE);
     let response = send_request(&ingress).await;
     assert_eq!(response.status(), StatusCode::GATEWAY_TIMEOUT);
     assert_eq!(ingress.mesh.handled_by.lock().unwrap().len(), 0);
@@ -187,7 +187,7 @@ async fn a_request_that_may_have_had_effects_is_not_retried() {
 #[tokio::test]
 async fn a_non_idempotent_request_fails_as_indeterminate_when_its_node_is_declared_down() {
     let ingress = new_mesh(false, &[Behavior::Frozen, RESPONDS]);
-    ingress.traffic.avoid(node(2), DEADLINE);
+    ingress.traffic.avoid_node(node(2), DEADLINE);
     let request_task = tokio::spawn({
         let ingress = ingress.clone();
         async move { send_request(&ingress).await }
@@ -210,7 +210,7 @@ async fn a_non_idempotent_request_fails_as_indeterminate_when_its_node_is_declar
 #[tokio::test]
 async fn a_call_fails_without_a_retry_when_its_node_is_declared_down() {
     let ingress = new_mesh(false, &[Behavior::Frozen, RESPONDS]);
-    ingress.traffic.avoid(node(2), DEADLINE);
+    ingress.traffic.avoid_node(node(2), DEADLINE);
     let calling = tokio::spawn({
         let ingress = ingress.clone();
         let echo = Values::Wave("\"hi\"".to_owned());
@@ -238,7 +238,7 @@ async fn a_draining_node_completes_a_non_idempotent_request() {
 #[tokio::test]
 async fn a_response_body_fails_when_its_node_is_declared_down() {
     let ingress = new_mesh(false, &[Behavior::Stalls]);
-    let response = handle_admitted(&ingress, request("image")).await;
+    let response = handle_validated_request(&ingress, request("image")).await;
     assert_eq!(response.status(), StatusCode::OK);
     wait_until(|| ingress.mesh.hung_count() == 1).await;
     ingress.mesh.declare_down(&[1]);
@@ -283,7 +283,7 @@ async fn the_deadline_is_enforced_when_every_replica_hangs() {
 async fn an_unknown_host_gets_a_404_that_explains_routing() {
     let ingress = new_mesh(true, &[RESPONDS]);
     let request = Request::get("/").header("host", "other").body(body::full("")).unwrap();
-    let response = collect_response(handle_admitted(&ingress, request).await).await;
+    let response = collect_response(handle_validated_request(&ingress, request).await).await;
     assert_eq!(response.status(), StatusCode::NOT_FOUND);
     assert!(response.body().contains("Host header"), "{}", response.body());
 }
@@ -291,7 +291,7 @@ async fn an_unknown_host_gets_a_404_that_explains_routing() {
 #[tokio::test]
 async fn oversized_bodies_and_requests_over_capacity_are_rejected() {
     let ingress = new_mesh(true, &[RESPONDS]);
-    let response = handle_admitted(&ingress, request(vec![0; limit::BODY_BYTES_MAX + 1])).await;
+    let response = handle_validated_request(&ingress, request(vec![0; limit::BODY_BYTES_MAX + 1])).await;
     assert_eq!(response.status(), StatusCode::PAYLOAD_TOO_LARGE);
     drop(response);
     let all = u32::try_from(ingress.traffic.request_permits.available_permits()).unwrap();
@@ -304,7 +304,7 @@ async fn a_large_body_is_transferred_intact_in_both_directions() {
     for idempotent in [true, false] {
         let ingress = new_mesh(idempotent, &[RESPONDS]);
         let image = vec![b'x'; 6 * 1024 * 1024];
-        let response = collect_response(handle_admitted(&ingress, request(image)).await).await;
+        let response = collect_response(handle_validated_request(&ingress, request(image)).await).await;
         assert_eq!(response.status(), StatusCode::OK);
         assert!(response.body().len() > 6 * 1024 * 1024);
     }
@@ -393,7 +393,7 @@ async fn a_call_reaches_a_live_replica_and_is_not_retried_if_it_may_have_had_eff
     assert_eq!(failure, CallFailure::BadRequest("there is no function other".to_owned()));
 
     let ingress = new_mesh(true, &[Behavior::Traps, RESPONDS]);
-    ingress.traffic.avoid(node(2), DEADLINE);
+    ingress.traffic.avoid_node(node(2), DEADLINE);
     let failure = invoke::call(&ingress, &hello, "echo", &echo, DEADLINE).await.unwrap_err();
     assert_eq!(failure, CallFailure::Trapped("unreachable code".to_owned()));
     let other = "other".parse().unwrap();

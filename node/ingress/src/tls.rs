@@ -19,14 +19,14 @@ pub const ALPN_HTTP_2: &[u8] = b"h2";
 const ALPN_HTTP_1: &[u8] = b"http/1.1";
 /// Interval between checks of the certificate files. A change is applied only after a check finds no further
 /// change, because the two files are rarely written at the same time.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The TLS configuration of the ingress: the current certificate and the files that it was loaded from.
 pub struct Tls {
     files: CertificateFiles,
-    provider: Arc<CryptoProvider>,
-    current: Arc<CurrentCertificate>,
-    stamp: Stamp,
+    crypto_provider: Arc<CryptoProvider>,
+    current_certificate: Arc<CurrentCertificate>,
+    files_fingerprint: Stamp,
     acceptor: TlsAcceptor,
 }
 
@@ -58,7 +58,13 @@ impl Tls {
             .with_no_client_auth()
             .with_cert_resolver(current.clone());
         config.alpn_protocols = vec![ALPN_HTTP_2.to_vec(), ALPN_HTTP_1.to_vec()];
-        Ok(Self { files, provider, current, stamp, acceptor: TlsAcceptor::from(Arc::new(config)) })
+        Ok(Self {
+            files,
+            crypto_provider: provider,
+            current_certificate: current,
+            files_fingerprint: stamp,
+            acceptor: TlsAcceptor::from(Arc::new(config)),
+        })
     }
 
     /// Returns the acceptor, which performs the TLS handshake and negotiates HTTP/2 or HTTP/1.1.
@@ -66,14 +72,15 @@ impl Tls {
         self.acceptor.clone()
     }
 
-    /// Watches the files and reloads the certificate when they change. Runs until the future is dropped.
+    /// Watches the certificate and key files, and reloads the certificate when they change. Runs until the
+    /// future is dropped.
     pub async fn follow(self) {
-        let (mut loaded, mut previous) = (self.stamp, self.stamp);
+        let (mut loaded, mut previous) = (self.files_fingerprint, self.files_fingerprint);
         let mut warned = self.is_expired();
         loop {
-            sleep(POLL_INTERVAL).await;
+            sleep(CERTIFICATE_POLL_INTERVAL).await;
             if self.is_expired() && !warned {
-                warn_if_outside_validity(&self.files, &self.current.0.load());
+                warn_if_outside_validity(&self.files, &self.current_certificate.0.load());
             }
             warned = self.is_expired();
             let files = self.files.clone();
@@ -87,7 +94,7 @@ impl Tls {
     }
 
     async fn reload(&self) {
-        let (files, provider) = (self.files.clone(), self.provider.clone());
+        let (files, provider) = (self.files.clone(), self.crypto_provider.clone());
         let Ok(found) = spawn_blocking(move || files.read(&provider)).await else { return };
         let path = self.files.certificate.display();
         match found {
@@ -104,13 +111,13 @@ impl Tls {
                     new.validity.ends.date()
                 );
                 warn_if_outside_validity(&self.files, &new);
-                self.current.0.store(Arc::new(new));
+                self.current_certificate.0.store(Arc::new(new));
             }
         }
     }
 
     fn is_expired(&self) -> bool {
-        self.current.0.load().validity.is_over(SystemTime::now())
+        self.current_certificate.0.load().validity.is_over(SystemTime::now())
     }
 }
 

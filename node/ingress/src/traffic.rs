@@ -13,21 +13,22 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// Maximum number of concurrent HTTP requests from clients.
-pub const REQUESTS_MAX: usize = 1_024;
+pub const CLIENT_REQUESTS_MAX: usize = 1_024;
 /// Maximum number of concurrent requests and calls served for other nodes.
-pub const SERVED_MAX: usize = 2_048;
+pub const PEER_REQUESTS_MAX: usize = 2_048;
 /// Maximum number of concurrent HTTP connections.
 pub const CONNECTIONS_MAX: usize = 4_096;
 /// Maximum number of concurrent hedged attempts, which start only because the first attempt is slow.
-pub const HEDGES_MAX: usize = 64;
+pub const HEDGED_ATTEMPTS_MAX: usize = 64;
 /// Maximum total size of the bodies buffered for retries, in KiB.
 pub const BUFFERED_KIB_MAX: usize = 256 * 1024;
-/// Time for which a node is avoided after its link or response failed.
-pub const BROKEN_AVOID_TIME: Duration = Duration::from_secs(5);
+/// Time for which the load balancer avoids a node after the link to it failed or its response was
+/// interrupted.
+pub const FAILED_NODE_AVOID_DURATION: Duration = Duration::from_secs(5);
 /// Time for which a node is avoided after a request to it hung.
-pub const HUNG_AVOID_TIME: Duration = Duration::from_secs(2);
+pub const HUNG_NODE_AVOID_DURATION: Duration = Duration::from_secs(2);
 /// Time for which a node is avoided after it reported that it does not run the workload.
-pub const ABSENT_AVOID_TIME: Duration = Duration::from_millis(500);
+pub const MISSING_REPLICA_AVOID_DURATION: Duration = Duration::from_millis(500);
 
 /// An ingress event that is reported to the node's observer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,7 +76,7 @@ pub struct Traffic {
     pub(super) buffer_budget_kib: Arc<Semaphore>,
     stats: Mutex<RoutingStats>,
     rng_state: AtomicU64,
-    counts: [AtomicU64; 5],
+    counter_values: [AtomicU64; 5],
     observer: Box<dyn Fn(TrafficEvent) + Send + Sync>,
 }
 
@@ -83,11 +84,11 @@ pub struct Traffic {
 /// nodes.
 #[derive(Default)]
 struct RoutingStats {
-    outstanding: BTreeMap<WorkloadName, BTreeMap<NodeId, u32>>,
+    in_flight_by_workload: BTreeMap<WorkloadName, BTreeMap<NodeId, u32>>,
     avoided_until: BTreeMap<NodeId, Instant>,
     typical_latency: BTreeMap<WorkloadName, Typical>,
-    responded: BTreeSet<WorkloadName>,
-    tried: BTreeMap<WorkloadName, BTreeSet<(NodeId, u32)>>,
+    responded_workloads: BTreeSet<WorkloadName>,
+    tried_replicas_by_workload: BTreeMap<WorkloadName, BTreeSet<(NodeId, u32)>>,
 }
 
 /// Number of workloads in a statistics map at which old entries are evicted.
@@ -95,33 +96,36 @@ const TRACKED_WORKLOADS_MAX: usize = 4_096;
 
 impl RoutingStats {
     /// Counts one more in-flight request to `node`.
-    fn add_outstanding(&mut self, workload: &WorkloadName, node: NodeId) {
-        if let Some(by_node) = self.outstanding.get_mut(workload) {
+    fn increment_in_flight(&mut self, workload: &WorkloadName, node: NodeId) {
+        if let Some(by_node) = self.in_flight_by_workload.get_mut(workload) {
             *by_node.entry(node).or_default() += 1;
             return;
         }
-        if self.outstanding.len() >= TRACKED_WORKLOADS_MAX {
-            self.outstanding.retain(|_, by_node| !by_node.is_empty());
+        if self.in_flight_by_workload.len() >= TRACKED_WORKLOADS_MAX {
+            self.in_flight_by_workload.retain(|_, by_node| !by_node.is_empty());
         }
-        self.outstanding.insert(workload.clone(), BTreeMap::from([(node, 1)]));
+        self.in_flight_by_workload.insert(workload.clone(), BTreeMap::from([(node, 1)]));
     }
 
-    /// Records that a request was sent to `replica`, so that it stops being preferred as untried.
+    /// Records that a request was sent to `replica`. The load balancer prefers replicas that have not
+    /// received a request yet.
     fn mark_tried(&mut self, workload: &WorkloadName, replica: Replica) {
-        match self.tried.get_mut(workload) {
+        match self.tried_replicas_by_workload.get_mut(workload) {
             Some(tried) => drop(tried.insert((replica.node, replica.slot))),
             None => {
-                if self.tried.len() >= TRACKED_WORKLOADS_MAX {
-                    self.tried.clear();
+                if self.tried_replicas_by_workload.len() >= TRACKED_WORKLOADS_MAX {
+                    self.tried_replicas_by_workload.clear();
                 }
-                self.tried.insert(workload.clone(), BTreeSet::from([(replica.node, replica.slot)]));
+                self.tried_replicas_by_workload
+                    .insert(workload.clone(), BTreeSet::from([(replica.node, replica.slot)]));
             }
         }
     }
 
-    /// Forgets the replicas that are not in `entry`, so that they count as untried if they return.
-    fn prune_tried(&mut self, entry: &RouteEntry) {
-        if let Some(tried) = self.tried.get_mut(&entry.name)
+    /// Removes the replicas that `entry` does not list from the set of tried replicas, so that they count as
+    /// untried if they return.
+    fn prune_tried_replicas(&mut self, entry: &RouteEntry) {
+        if let Some(tried) = self.tried_replicas_by_workload.get_mut(&entry.name)
             && !tried.iter().all(|&(node, slot)| entry.has(node, slot))
         {
             tried.retain(|&(node, slot)| entry.has(node, slot));
@@ -134,14 +138,14 @@ impl Traffic {
     /// must not block.
     pub fn new(seed: u64, observer: impl Fn(TrafficEvent) + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self {
-            request_permits: Arc::new(Semaphore::new(REQUESTS_MAX)),
-            peer_request_permits: Arc::new(Semaphore::new(SERVED_MAX)),
+            request_permits: Arc::new(Semaphore::new(CLIENT_REQUESTS_MAX)),
+            peer_request_permits: Arc::new(Semaphore::new(PEER_REQUESTS_MAX)),
             connection_permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
-            hedge_permits: Arc::new(Semaphore::new(HEDGES_MAX)),
+            hedge_permits: Arc::new(Semaphore::new(HEDGED_ATTEMPTS_MAX)),
             buffer_budget_kib: Arc::new(Semaphore::new(BUFFERED_KIB_MAX)),
             stats: Mutex::default(),
             rng_state: AtomicU64::new(seed),
-            counts: Default::default(),
+            counter_values: Default::default(),
             observer: Box::new(observer),
         })
     }
@@ -149,14 +153,14 @@ impl Traffic {
     /// Returns the counters since the node started.
     pub fn counters(&self) -> Counters {
         let [requests, retries, hedges, errors, served] =
-            [0, 1, 2, 3, 4].map(|i| self.counts[i].load(Relaxed));
+            [0, 1, 2, 3, 4].map(|i| self.counter_values[i].load(Relaxed));
         Counters { requests, retries, hedges, errors, served }
     }
 
     /// Returns the number of this node's in-flight requests and calls, by target node.
     pub fn in_flight(&self) -> BTreeMap<NodeId, u32> {
         let mut by_node = BTreeMap::new();
-        for (node, count) in self.lock_stats().outstanding.values().flatten() {
+        for (node, count) in self.lock_stats().in_flight_by_workload.values().flatten() {
             *by_node.entry(*node).or_default() += count;
         }
         by_node
@@ -164,10 +168,11 @@ impl Traffic {
 
     /// Records that a local service started or restarted, so that its next response is reported as its first.
     pub fn service_started(&self, workload: &WorkloadName) {
-        self.lock_stats().responded.remove(workload);
+        self.lock_stats().responded_workloads.remove(workload);
     }
 
-    /// Returns the counters and in-flight counts under the names that `status` shows.
+    /// Returns the traffic counters and in-flight request counts, keyed by the names that `orbweave status`
+    /// shows.
     pub fn to_status(&self) -> BTreeMap<String, u64> {
         let c = self.counters();
         let mut named: BTreeMap<String, u64> = [
@@ -184,33 +189,33 @@ impl Traffic {
         named
     }
 
-    pub(super) fn count(&self, counter: TrafficCounter) {
-        self.counts[counter as usize].fetch_add(1, Relaxed);
+    pub(super) fn increment_counter(&self, counter: TrafficCounter) {
+        self.counter_values[counter as usize].fetch_add(1, Relaxed);
     }
 
-    pub(super) fn observe(&self, event: TrafficEvent) {
+    pub(super) fn emit_event(&self, event: TrafficEvent) {
         (self.observer)(event);
     }
 
     /// Picks the replica for the next attempt among those whose node satisfies `is_eligible`.
-    pub(super) fn choose(
+    pub(super) fn choose_replica(
         &self,
         entry: &RouteEntry,
         local_node: NodeId,
         is_eligible: impl Fn(NodeId) -> bool,
     ) -> Option<Replica> {
         if let [only] = entry.replicas[..] {
-            self.lock_stats().prune_tried(entry);
+            self.lock_stats().prune_tried_replicas(entry);
             return is_eligible(only.node).then_some(only);
         }
         let replicas: Vec<Replica> = entry.replicas.iter().copied().filter(|r| is_eligible(r.node)).collect();
         let now = Instant::now();
         let candidates: Vec<Candidate> = {
             let mut stats = self.lock_stats();
-            stats.prune_tried(entry);
+            stats.prune_tried_replicas(entry);
             let stats = &*stats;
-            let tried = stats.tried.get(&entry.name);
-            let by_node = stats.outstanding.get(&entry.name);
+            let tried = stats.tried_replicas_by_workload.get(&entry.name);
+            let by_node = stats.in_flight_by_workload.get(&entry.name);
             let outstanding = |node| by_node.and_then(|by_node| by_node.get(&node)).copied().unwrap_or(0);
             let avoided = |node| stats.avoided_until.get(&node).is_some_and(|&until| until > now);
             replicas
@@ -228,19 +233,19 @@ impl Traffic {
     }
 
     /// Returns the first of `nodes` that has not failed recently, or the first node if all have.
-    pub(super) fn first_healthy(&self, nodes: &[NodeId]) -> Option<NodeId> {
+    pub(super) fn first_healthy_node(&self, nodes: &[NodeId]) -> Option<NodeId> {
         let now = Instant::now();
         let stats = self.lock_stats();
         let avoided = |node: &NodeId| stats.avoided_until.get(node).is_some_and(|&until| until > now);
         nodes.iter().find(|&node| !avoided(node)).or_else(|| nodes.first()).copied()
     }
 
-    /// Counts a request as outstanding until the guard is dropped.
+    /// Counts a request as in flight until the returned guard is dropped.
     pub(super) fn track_request(self: &Arc<Self>, workload: &WorkloadName, target: Target) -> InFlightGuard {
         let outstanding =
             InFlightGuard { traffic: self.clone(), workload: workload.clone(), node: target.node() };
         let mut stats = self.lock_stats();
-        stats.add_outstanding(workload, outstanding.node);
+        stats.increment_in_flight(workload, outstanding.node);
         if let Target::Replica(replica) = target {
             stats.mark_tried(workload, replica);
         }
@@ -249,7 +254,7 @@ impl Traffic {
     }
 
     /// Makes later requests avoid `node` for `duration`.
-    pub(super) fn avoid(&self, node: NodeId, duration: Duration) {
+    pub(super) fn avoid_node(&self, node: NodeId, duration: Duration) {
         let now = Instant::now();
         let mut stats = self.lock_stats();
         stats.avoided_until.retain(|_, until| *until > now);
@@ -274,7 +279,7 @@ impl Traffic {
     }
 
     /// Returns the delay before a hedged request is sent to a second replica.
-    pub(super) fn hedge_after(&self, workload: &WorkloadName) -> Duration {
+    pub(super) fn hedge_delay(&self, workload: &WorkloadName) -> Duration {
         self.lock_stats().typical_latency.get(workload).copied().unwrap_or_default().hedge_after()
     }
 
@@ -282,13 +287,14 @@ impl Traffic {
     pub(super) fn record_local_response(&self, workload: &WorkloadName) {
         let first = {
             let mut stats = self.lock_stats();
-            if stats.responded.len() >= TRACKED_WORKLOADS_MAX {
-                stats.responded.clear();
+            if stats.responded_workloads.len() >= TRACKED_WORKLOADS_MAX {
+                stats.responded_workloads.clear();
             }
-            !stats.responded.contains(workload) && stats.responded.insert(workload.clone())
+            !stats.responded_workloads.contains(workload)
+                && stats.responded_workloads.insert(workload.clone())
         };
         if first {
-            self.observe(TrafficEvent::FirstAnswer { workload: workload.clone() });
+            self.emit_event(TrafficEvent::FirstAnswer { workload: workload.clone() });
         }
     }
 
@@ -319,7 +325,7 @@ pub(super) enum TrafficCounter {
     Retry = 1,
     Hedge = 2,
     Error = 3,
-    Served = 4,
+    ServedForPeer = 4,
 }
 
 /// A guard that counts a request as in flight until it is dropped.
@@ -332,7 +338,7 @@ pub(super) struct InFlightGuard {
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
         let mut stats = self.traffic.lock_stats();
-        let Some(by_node) = stats.outstanding.get_mut(&self.workload) else { return };
+        let Some(by_node) = stats.in_flight_by_workload.get_mut(&self.workload) else { return };
         if let Some(count) = by_node.get_mut(&self.node) {
             *count = count.saturating_sub(1);
             if *count == 0 {
@@ -358,18 +364,21 @@ mod tests {
             beyond: Vec::new(),
         };
         let chosen = |t: &Traffic| -> BTreeSet<NodeId> {
-            (0..100).filter_map(|_| t.choose(&entry, NodeId([9; 32]), |_| true)).map(|r| r.node).collect()
+            (0..100)
+                .filter_map(|_| t.choose_replica(&entry, NodeId([9; 32]), |_| true))
+                .map(|r| r.node)
+                .collect()
         };
         assert_eq!(chosen(&traffic).len(), 1, "an untried replica is preferred");
         entry.replicas.iter().for_each(|r| drop(traffic.track_request(&entry.name, Target::Replica(*r))));
         assert_eq!(chosen(&traffic).len(), 2);
-        traffic.avoid(nodes[0], HUNG_AVOID_TIME);
+        traffic.avoid_node(nodes[0], HUNG_NODE_AVOID_DURATION);
         assert_eq!(chosen(&traffic), BTreeSet::from([nodes[1]]));
-        assert_eq!(traffic.first_healthy(&nodes), Some(nodes[1]));
-        assert_eq!(traffic.first_healthy(&nodes[..1]), Some(nodes[0]), "there is no other node");
+        assert_eq!(traffic.first_healthy_node(&nodes), Some(nodes[1]));
+        assert_eq!(traffic.first_healthy_node(&nodes[..1]), Some(nodes[0]), "there is no other node");
         traffic.mark_healthy(nodes[0]);
         assert_eq!(chosen(&traffic).len(), 2);
-        traffic.avoid(nodes[0], Duration::ZERO);
+        traffic.avoid_node(nodes[0], Duration::ZERO);
         assert_eq!(chosen(&traffic).len(), 2);
     }
 
@@ -380,7 +389,7 @@ mod tests {
         let replica = Target::Replica(Replica { node, slot: 0, rtt_us: 0 });
         let (a, b) = (
             traffic.track_request(&name, replica),
-            traffic.track_request(&name, Target::Relay { node, relays: 1 }),
+            traffic.track_request(&name, Target::Relay { node, remaining_relay_hops: 1 }),
         );
         assert_eq!(traffic.in_flight(), BTreeMap::from([(node, 2)]));
         drop((a, b));

@@ -29,8 +29,9 @@ pub async fn send_continue(mut body: IngressBody) -> IngressBody {
 
 /// Tracks the completion of an HTTP/2 upload.
 ///
-/// Clients such as curl 7.88 read nothing after the last byte of a successful response, not even window
-/// updates, and then hang. That byte is therefore delayed until the upload has been read or discarded.
+/// Clients such as curl 7.88 stop reading after the last byte of a successful response. They then miss the
+/// window updates that their upload needs, and hang. The last byte is therefore delayed until the upload has
+/// been read or discarded.
 pub struct UploadTracker(watch::Receiver<()>);
 
 impl UploadTracker {
@@ -57,7 +58,7 @@ impl UploadTracker {
         let remaining =
             parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
         if body.is_end_stream() || remaining == Some(0) {
-            self.wait(body).await;
+            self.wait_for_upload(body).await;
             return Response::from_parts(parts, body::full(bytes::Bytes::new()));
         }
         let frames = stream::unfold(Some((self, body, remaining)), |state| async {
@@ -66,14 +67,14 @@ impl UploadTracker {
                 Some(Ok(frame)) => frame,
                 Some(Err(error)) => return Some((Err(error), None)),
                 None => {
-                    tracker.wait(body).await;
+                    tracker.wait_for_upload(body).await;
                     return None;
                 }
             };
             let bytes = frame.data_ref().map_or(0, |data| data.len() as u64);
             let remaining = remaining.map(|remaining| remaining.saturating_sub(bytes));
             if remaining == Some(0) || frame.is_trailers() {
-                tracker.wait(body).await;
+                tracker.wait_for_upload(body).await;
                 return Some((Ok(frame), None));
             }
             Some((Ok(frame), Some((tracker, body, remaining))))
@@ -83,7 +84,7 @@ impl UploadTracker {
 
     /// Waits for the upload to finish. Drops the fully read response body first, because an upload to another
     /// node stays open while that body exists.
-    async fn wait(mut self, response_body: IngressBody) {
+    async fn wait_for_upload(mut self, response_body: IngressBody) {
         drop(response_body);
         // A guest that keeps running may hold the upload without reading it.
         let until_idle =

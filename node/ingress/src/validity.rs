@@ -6,50 +6,50 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use time::{Date, Month, PrimitiveDateTime, Time};
 
-const SEQUENCE: u8 = 0x30;
-const VERSION: u8 = 0xa0;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
+const DER_SEQUENCE_TAG: u8 = 0x30;
+const X509_VERSION_TAG: u8 = 0xa0;
+const DER_UTC_TIME_TAG: u8 = 0x17;
+const DER_GENERALIZED_TIME_TAG: u8 = 0x18;
 
 /// The validity period of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Validity {
-    /// The first second of the period (`notBefore`).
+    /// The first second in which the certificate is valid (`notBefore`).
     pub begins: PrimitiveDateTime,
-    /// The last second of the period (`notAfter`).
+    /// The last second in which the certificate is valid (`notAfter`).
     pub ends: PrimitiveDateTime,
 }
 
 impl Validity {
     /// Reads the validity period from a DER certificate. Returns `None` if the certificate is malformed.
     pub fn of(certificate: &[u8]) -> Option<Self> {
-        let (certificate, _) = read_element(certificate, SEQUENCE)?;
-        let (mut rest, _) = read_element(certificate, SEQUENCE)?;
-        if rest.first() == Some(&VERSION) {
-            rest = read_element(rest, VERSION)?.1;
+        let (certificate, _) = read_der_element(certificate, DER_SEQUENCE_TAG)?;
+        let (mut rest, _) = read_der_element(certificate, DER_SEQUENCE_TAG)?;
+        if rest.first() == Some(&X509_VERSION_TAG) {
+            rest = read_der_element(rest, X509_VERSION_TAG)?.1;
         }
         // Skip the serial number, signature algorithm and issuer.
         for _ in 0..3 {
-            rest = read_element(rest, *rest.first()?)?.1;
+            rest = read_der_element(rest, *rest.first()?)?.1;
         }
-        let (validity, _) = read_element(rest, SEQUENCE)?;
-        let (begins, rest) = read_time(validity)?;
-        let (ends, _) = read_time(rest)?;
+        let (validity, _) = read_der_element(rest, DER_SEQUENCE_TAG)?;
+        let (begins, rest) = read_der_time(validity)?;
+        let (ends, _) = read_der_time(rest)?;
         Some(Self { begins, ends })
     }
 
     /// Returns whether the certificate is not yet valid at `now`.
     pub fn begins_after(&self, now: SystemTime) -> bool {
-        system_time(self.begins) > now
+        to_system_time(self.begins) > now
     }
 
     /// Returns whether the certificate has expired at `now`.
     pub fn is_over(&self, now: SystemTime) -> bool {
-        system_time(self.ends) < now
+        to_system_time(self.ends) < now
     }
 }
 
-fn system_time(datetime: PrimitiveDateTime) -> SystemTime {
+fn to_system_time(datetime: PrimitiveDateTime) -> SystemTime {
     // Clamp dates before 1970, which are in the past either way.
     let seconds = u64::try_from(datetime.assume_utc().unix_timestamp()).unwrap_or(0);
     UNIX_EPOCH + Duration::from_secs(seconds)
@@ -57,7 +57,7 @@ fn system_time(datetime: PrimitiveDateTime) -> SystemTime {
 
 /// Reads a DER element with the given tag from the start of `der`. Returns its content and the remaining
 /// bytes.
-fn read_element(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
+fn read_der_element(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     let (&found, rest) = der.split_first()?;
     let (&first, rest) = rest.split_first()?;
     let (length, rest) = match first {
@@ -73,20 +73,20 @@ fn read_element(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
 }
 
 /// Reads a time in the form `YYMMDDhhmmssZ`, or with a four-digit year from 2050 onwards.
-fn read_time(der: &[u8]) -> Option<(PrimitiveDateTime, &[u8])> {
+fn read_der_time(der: &[u8]) -> Option<(PrimitiveDateTime, &[u8])> {
     let tag = *der.first()?;
-    let (text, rest) = read_element(der, tag)?;
+    let (text, rest) = read_der_element(der, tag)?;
     let text = std::str::from_utf8(text)
         .ok()?
         .strip_suffix('Z')
         .filter(|t| t.bytes().all(|b| b.is_ascii_digit()))?;
     let (year, text) = match tag {
-        UTC_TIME => {
+        DER_UTC_TIME_TAG => {
             let (year, text) = text.split_at_checked(2)?;
             let year: i32 = year.parse().ok()?;
             (if year < 50 { 2_000 + year } else { 1_900 + year }, text)
         }
-        GENERALIZED_TIME => {
+        DER_GENERALIZED_TIME_TAG => {
             let (year, text) = text.split_at_checked(4)?;
             (year.parse().ok()?, text)
         }
@@ -109,15 +109,15 @@ mod tests {
 
     /// Builds a minimal certificate with only the fields that are parsed.
     fn certificate(begins: &[u8], ends: &[u8]) -> Vec<u8> {
-        let validity = tagged(SEQUENCE, &[begins, ends].concat());
+        let validity = tagged(DER_SEQUENCE_TAG, &[begins, ends].concat());
         let before = [
-            tagged(VERSION, &[2, 1, 2]),
+            tagged(X509_VERSION_TAG, &[2, 1, 2]),
             tagged(2, &[7]),
-            tagged(SEQUENCE, &[]),
-            tagged(SEQUENCE, &[0; 200]),
+            tagged(DER_SEQUENCE_TAG, &[]),
+            tagged(DER_SEQUENCE_TAG, &[0; 200]),
         ];
-        let body = tagged(SEQUENCE, &[before.concat(), validity, vec![5, 0]].concat());
-        tagged(SEQUENCE, &[body, vec![5, 0]].concat())
+        let body = tagged(DER_SEQUENCE_TAG, &[before.concat(), validity, vec![5, 0]].concat());
+        tagged(DER_SEQUENCE_TAG, &[body, vec![5, 0]].concat())
     }
 
     fn at(seconds: u64) -> SystemTime {
@@ -126,21 +126,29 @@ mod tests {
 
     #[test]
     fn the_dates_are_read_in_both_of_their_forms() {
-        let der =
-            certificate(&tagged(UTC_TIME, b"260102030405Z"), &tagged(GENERALIZED_TIME, b"21000101000000Z"));
+        let der = certificate(
+            &tagged(DER_UTC_TIME_TAG, b"260102030405Z"),
+            &tagged(DER_GENERALIZED_TIME_TAG, b"21000101000000Z"),
+        );
         let validity = Validity::of(&der).unwrap();
         assert_eq!(validity.begins.to_string(), "2026-01-02 3:04:05.0");
         assert_eq!(validity.ends.date().to_string(), "2100-01-01");
         // 2026-01-02T03:04:05Z
         assert!(validity.begins_after(at(1_767_323_044)) && !validity.begins_after(at(1_767_323_045)));
         assert!(!validity.is_over(at(4_102_444_800)) && validity.is_over(at(4_102_444_801)));
-        let old = certificate(&tagged(UTC_TIME, b"700101000000Z"), &tagged(UTC_TIME, b"991231235959Z"));
+        let old = certificate(
+            &tagged(DER_UTC_TIME_TAG, b"700101000000Z"),
+            &tagged(DER_UTC_TIME_TAG, b"991231235959Z"),
+        );
         assert_eq!(Validity::of(&old).unwrap().ends.year(), 1999);
     }
 
     #[test]
     fn truncated_or_corrupt_certificates_do_not_panic() {
-        let whole = certificate(&tagged(UTC_TIME, b"260102030405Z"), &tagged(UTC_TIME, b"270102030405Z"));
+        let whole = certificate(
+            &tagged(DER_UTC_TIME_TAG, b"260102030405Z"),
+            &tagged(DER_UTC_TIME_TAG, b"270102030405Z"),
+        );
         for end in 0..whole.len() {
             assert_eq!(Validity::of(&whole[..end]), None, "{end}");
         }
@@ -154,7 +162,13 @@ mod tests {
         for wrong in
             [&b"261302030405Z"[..], b"260102030405", b"2601020304Z", b"26010203040\xff", b"+1010203040Z"]
         {
-            assert_eq!(Validity::of(&certificate(&tagged(UTC_TIME, wrong), &tagged(UTC_TIME, wrong))), None);
+            assert_eq!(
+                Validity::of(&certificate(
+                    &tagged(DER_UTC_TIME_TAG, wrong),
+                    &tagged(DER_UTC_TIME_TAG, wrong)
+                )),
+                None
+            );
         }
     }
 }

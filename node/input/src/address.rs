@@ -4,23 +4,23 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
-const NAME_BYTES_MAX: usize = 253;
-const LABEL_BYTES_MAX: usize = 63;
+const DNS_NAME_BYTES_MAX: usize = 253;
+const DNS_LABEL_BYTES_MAX: usize = 63;
 /// Maximum number of characters of invalid input that an error repeats.
-const SHOWN_CHARS_MAX: usize = 80;
+const ECHOED_INPUT_CHARS_MAX: usize = 80;
 
-/// `IP:PORT`, `[IPv6]:PORT` or `NAME:PORT`.
+/// A host and a port, written as `IP:PORT`, `[IPv6]:PORT` or `NAME:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HostPort {
-    /// A literal address.
+    /// An IP address and a port.
     Socket(SocketAddr),
     /// A DNS name in lower-case ASCII, and a port.
-    Name(String, u16),
+    DnsName(String, u16),
 }
 
 /// An address of this node for other nodes to dial: `HOST[:PORT]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Advertised {
+pub struct AdvertisedAddress {
     host: Host,
     port: Option<u16>,
 }
@@ -28,35 +28,35 @@ pub struct Advertised {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Host {
     Ip(IpAddr),
-    Name(String),
+    DnsName(String),
 }
 
 /// An error parsing an address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// The input is a URL.
+    /// The input is a URL instead of a host and a port.
     #[error("{0:?} is a URL: write only the host and the port, such as node.example.org:8081")]
-    Url(String),
+    UnexpectedUrl(String),
     /// The host is invalid.
     #[error("{0:?} is not an IP address or a DNS name: write 192.0.2.1, [2001:db8::1] or node.example.org")]
-    Host(String),
+    InvalidHost(String),
     /// The port is invalid.
     #[error("{0:?} is not a port: write a number from 1 to 65535")]
-    Port(String),
+    InvalidPort(String),
     /// A required port is missing.
     #[error("{0} has no port: add the node's mesh port, as in {0}:8081")]
     NoPort(String),
-    /// A wildcard, multicast or broadcast address.
+    /// The address is a wildcard, multicast or broadcast address, which other nodes cannot dial.
     #[error("other nodes cannot dial {0}: write the address at which they reach this machine")]
     NotUnicast(IpAddr),
 }
 
 impl HostPort {
     /// Returns the socket address, or `None` for a DNS name.
-    pub fn socket(&self) -> Option<SocketAddr> {
+    pub fn socket_addr(&self) -> Option<SocketAddr> {
         match self {
             Self::Socket(address) => Some(*address),
-            Self::Name(..) => None,
+            Self::DnsName(..) => None,
         }
     }
 }
@@ -79,19 +79,19 @@ impl fmt::Display for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Socket(address) => address.fmt(f),
-            Self::Name(name, port) => write!(f, "{name}:{port}"),
+            Self::DnsName(name, port) => write!(f, "{name}:{port}"),
         }
     }
 }
 
-impl Advertised {
+impl AdvertisedAddress {
     /// Returns the address, using `default_port` if it has no port.
     pub fn with_default_port(&self, default_port: u16) -> HostPort {
         self.host.clone().with_port(self.port.unwrap_or(default_port))
     }
 }
 
-impl FromStr for Advertised {
+impl FromStr for AdvertisedAddress {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
@@ -102,7 +102,7 @@ impl FromStr for Advertised {
     }
 }
 
-impl fmt::Display for Advertised {
+impl fmt::Display for AdvertisedAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.host.fmt(f)?;
         self.port.map_or(Ok(()), |port| write!(f, ":{port}"))
@@ -113,7 +113,7 @@ impl Host {
     fn with_port(self, port: u16) -> HostPort {
         match self {
             Self::Ip(ip) => HostPort::Socket(SocketAddr::new(ip, port)),
-            Self::Name(name) => HostPort::Name(name, port),
+            Self::DnsName(name) => HostPort::DnsName(name, port),
         }
     }
 }
@@ -123,7 +123,7 @@ impl fmt::Display for Host {
         match self {
             Self::Ip(IpAddr::V6(ip)) => write!(f, "[{ip}]"),
             Self::Ip(ip) => ip.fmt(f),
-            Self::Name(name) => f.write_str(name),
+            Self::DnsName(name) => f.write_str(name),
         }
     }
 }
@@ -148,16 +148,19 @@ pub fn is_private(ip: IpAddr) -> bool {
 
 fn parse_host_port(text: &str) -> Result<(Host, Option<u16>), AddressError> {
     if text.contains("://") {
-        return Err(AddressError::Url(truncate_input(text)));
+        return Err(AddressError::UnexpectedUrl(truncate_input(text)));
     }
     // An IPv6 address without brackets has no port.
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, Some(port)),
         _ => (text, None),
     };
-    let host = parse_host(host).ok_or_else(|| AddressError::Host(truncate_input(host)))?;
+    let host = parse_host(host).ok_or_else(|| AddressError::InvalidHost(truncate_input(host)))?;
     let parse_port = |port: &str| {
-        port.parse().ok().filter(|port| *port != 0).ok_or_else(|| AddressError::Port(truncate_input(port)))
+        port.parse()
+            .ok()
+            .filter(|port| *port != 0)
+            .ok_or_else(|| AddressError::InvalidPort(truncate_input(port)))
     };
     Ok((host, port.map(parse_port).transpose()?))
 }
@@ -170,25 +173,25 @@ fn parse_host(text: &str) -> Option<Host> {
         return Some(Host::Ip(ip.to_canonical()));
     }
     // A UTF-8 character is at most four bytes long, so a longer input cannot be a valid name.
-    if text.len() > 4 * NAME_BYTES_MAX {
+    if text.len() > 4 * DNS_NAME_BYTES_MAX {
         return None;
     }
     let name = if text.is_ascii() { text.to_ascii_lowercase() } else { idna::domain_to_ascii(text).ok()? };
     // Allow underscores, which occur in container host names.
     let is_label = |label: &str| {
-        (1..=LABEL_BYTES_MAX).contains(&label.len())
+        (1..=DNS_LABEL_BYTES_MAX).contains(&label.len())
             && !label.starts_with('-')
             && label.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
     };
     let labels = || name.strip_suffix('.').unwrap_or(&name).split('.');
     // The system resolver would read a mistyped address such as 10.0.1 as 10.0.0.1.
     let is_numeric = labels().next_back().is_some_and(|last| last.bytes().all(|b| b.is_ascii_digit()));
-    let is_name = name.len() <= NAME_BYTES_MAX && labels().all(is_label) && !is_numeric;
-    is_name.then_some(Host::Name(name))
+    let is_name = name.len() <= DNS_NAME_BYTES_MAX && labels().all(is_label) && !is_numeric;
+    is_name.then_some(Host::DnsName(name))
 }
 
 fn truncate_input(text: &str) -> String {
-    text.chars().take(SHOWN_CHARS_MAX).collect()
+    text.chars().take(ECHOED_INPUT_CHARS_MAX).collect()
 }
 
 #[cfg(test)]
@@ -209,7 +212,7 @@ mod tests {
             ("seed.example.:9001", "seed.example.:9001"),
             ("bücher.example", "xn--bcher-kva.example:8081"),
         ] {
-            let advertised: Advertised = text.parse().unwrap();
+            let advertised: AdvertisedAddress = text.parse().unwrap();
             assert_eq!(advertised.with_default_port(8081).to_string(), address);
             assert_eq!(advertised.to_string().parse(), Ok(advertised.clone()), "{text}");
             assert_eq!(address.parse(), Ok(advertised.with_default_port(8081)), "{text}");
@@ -218,19 +221,19 @@ mod tests {
 
     #[test]
     fn invalid_addresses_are_rejected_with_the_part_that_is_wrong() {
-        let error = |text: &str| text.parse::<Advertised>().unwrap_err();
+        let error = |text: &str| text.parse::<AdvertisedAddress>().unwrap_err();
         let long = format!("{}a", "a.".repeat(127));
         for host in ["", "10.0.1", "10.0.0.256", "a b", "a..b", "-a", "[seed]", "[::1", "a\"b", "a/b", &long]
         {
-            assert!(matches!(error(host), AddressError::Host(_)), "{host}");
+            assert!(matches!(error(host), AddressError::InvalidHost(_)), "{host}");
         }
         for text in ["a:0", "a:65536", "a:", "a:https", "[::1]:x"] {
-            assert!(matches!(error(text), AddressError::Port(_)), "{text}");
+            assert!(matches!(error(text), AddressError::InvalidPort(_)), "{text}");
         }
         for text in ["0.0.0.0", "[::]:8081", "224.0.0.1", "255.255.255.255"] {
             assert!(matches!(error(text), AddressError::NotUnicast(_)), "{text}");
         }
-        assert!(matches!(error("https://seed.example"), AddressError::Url(_)));
+        assert!(matches!(error("https://seed.example"), AddressError::UnexpectedUrl(_)));
         let no_port = "2001:db8::1".parse::<HostPort>().unwrap_err().to_string();
         assert!(no_port.ends_with("as in [2001:db8::1]:8081"), "{no_port}");
     }

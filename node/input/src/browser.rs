@@ -4,11 +4,11 @@ use crate::words;
 use std::io::IsTerminal;
 use std::process::{Command, Stdio};
 
-/// Opens a URL in a browser if the user is at a desktop. The URL is visible in the process list, so it must
-/// work only once.
+/// Opens a URL in a browser if the user is at a desktop. The URL must be single-use, because other users can
+/// see it in the process list.
 pub fn open_on_desktop(url: &str) {
     if std::io::stdout().is_terminal() && has_desktop() {
-        open(url);
+        launch_browser(url);
     }
 }
 
@@ -17,7 +17,7 @@ fn has_desktop() -> bool {
     is_set("WAYLAND_DISPLAY") || is_set("DISPLAY")
 }
 
-fn open(url: &str) {
+fn launch_browser(url: &str) {
     let quiet = || Stdio::null();
     let opener = Command::new("xdg-open").arg(url).stdin(quiet()).stdout(quiet()).stderr(quiet()).spawn();
     if let Err(error) = opener {

@@ -1,17 +1,17 @@
 //! Patches the WASI preview 1 adapter to pass on a program's exit status.
 //!
 //! The original adapter reports only success or failure to the host. Since 0.2.12, WASI has a function that
-//! takes the status code, as `proc_exit` does. The patched adapter calls that function.
+//! takes the status code, as `proc_exit_index` does. The patched adapter calls that function.
 
 use wasm_encoder::reencode::{Error, Reencode, utils};
 use wasm_encoder::{CodeSection, Function, ImportSection};
 use wasmparser::{ExternalKind, Parser, Payload, TypeRef};
 
-/// The WASI exit interface. The adapter calls its function `WITHOUT_STATUS`, which is replaced by
-/// `WITH_STATUS`. In core WebAssembly both take one integer.
-const INTERFACE: &str = "wasi:cli/exit@0.2.";
-const WITHOUT_STATUS: &str = "exit";
-const WITH_STATUS: &str = "exit-with-code";
+/// Name prefix of the WASI exit interface. The adapter's import of `EXIT_FUNCTION` from this interface is
+/// replaced by `EXIT_WITH_CODE_FUNCTION`. In core WebAssembly both functions take one integer.
+const EXIT_INTERFACE_PREFIX: &str = "wasi:cli/exit@0.2.";
+const EXIT_FUNCTION: &str = "exit";
+const EXIT_WITH_CODE_FUNCTION: &str = "exit-with-code";
 /// The preview 1 function that programs call to exit.
 const PROC_EXIT: &str = "proc_exit";
 
@@ -27,9 +27,9 @@ pub fn adapter(original: &[u8]) -> Result<Vec<u8>, String> {
 /// The indices of the exit functions in the adapter module.
 #[derive(Default)]
 struct ExitFunctions {
-    imported_count: u32,
-    host_exit: Option<u32>,
-    proc_exit: Option<u32>,
+    imported_function_count: u32,
+    host_exit_index: Option<u32>,
+    proc_exit_index: Option<u32>,
 }
 
 impl ExitFunctions {
@@ -41,16 +41,16 @@ impl ExitFunctions {
                     for import in section.into_imports() {
                         let import = import?;
                         if is_exit_import(&import) {
-                            exit.host_exit = Some(exit.imported_count);
+                            exit.host_exit_index = Some(exit.imported_function_count);
                         }
-                        exit.imported_count += u32::from(matches!(import.ty, TypeRef::Func(_)));
+                        exit.imported_function_count += u32::from(matches!(import.ty, TypeRef::Func(_)));
                     }
                 }
                 Payload::ExportSection(section) => {
                     for export in section {
                         let export = export?;
                         if export.kind == ExternalKind::Func && export.name == PROC_EXIT {
-                            exit.proc_exit = Some(export.index);
+                            exit.proc_exit_index = Some(export.index);
                         }
                     }
                 }
@@ -62,7 +62,7 @@ impl ExitFunctions {
 }
 
 fn is_exit_import(import: &wasmparser::Import<'_>) -> bool {
-    import.module.starts_with(INTERFACE) && import.name == WITHOUT_STATUS
+    import.module.starts_with(EXIT_INTERFACE_PREFIX) && import.name == EXIT_FUNCTION
 }
 
 impl Reencode for ExitFunctions {
@@ -75,7 +75,7 @@ impl Reencode for ExitFunctions {
     ) -> Result<(), Error> {
         for import in section.into_imports() {
             let import = import?;
-            let name = if is_exit_import(&import) { WITH_STATUS } else { import.name };
+            let name = if is_exit_import(&import) { EXIT_WITH_CODE_FUNCTION } else { import.name };
             imports.import(import.module, name, self.entity_type(import.ty)?);
         }
         Ok(())
@@ -86,8 +86,8 @@ impl Reencode for ExitFunctions {
         code: &mut CodeSection,
         section: wasmparser::CodeSectionReader<'_>,
     ) -> Result<(), Error> {
-        for (index, body) in (self.imported_count..).zip(section) {
-            match self.host_exit.filter(|_| self.proc_exit == Some(index)) {
+        for (index, body) in (self.imported_function_count..).zip(section) {
+            match self.host_exit_index.filter(|_| self.proc_exit_index == Some(index)) {
                 Some(host) => {
                     let mut function = Function::new([]);
                     function.instructions().local_get(0).call(host).unreachable().end();
@@ -112,8 +112,11 @@ mod tests {
         for original in [COMMAND, REACTOR] {
             let changed = adapter(original).unwrap();
             let exit = ExitFunctions::read(&changed).unwrap();
-            assert!(ExitFunctions::read(original).unwrap().host_exit.is_some() && exit.host_exit.is_none());
-            assert!(exit.proc_exit.is_some());
+            assert!(
+                ExitFunctions::read(original).unwrap().host_exit_index.is_some()
+                    && exit.host_exit_index.is_none()
+            );
+            assert!(exit.proc_exit_index.is_some());
             wasmparser::validate(&changed).unwrap();
         }
     }

@@ -1,6 +1,6 @@
-//! What people hand to a mesh, read and checked before anything is signed or sent: [`manifest`]s, and
-//! the [`component`]s that they name, from files and registries. What is wrong with it is a
-//! [`Failure`](orbweave_failure::Failure) that says what to do, in the [`words`] in which all of the program speaks.
+//! Reads and validates user input before anything is signed or sent: [`manifest`]s, and the [`component`]s
+//! that they name, from files and registries. Invalid input produces a [`Failure`](orbweave_failure::Failure)
+//! with a suggested fix. [`words`] has the text formatting helpers that the whole program shares.
 
 #[doc(hidden)]
 pub mod address;

@@ -5,32 +5,32 @@ mod file_name;
 mod parts;
 mod s3;
 
-use crate::connect::Egress;
+use crate::connect::WorkloadEgress;
 use crate::limit;
 use crate::mesh_stores::MeshStores;
-use crate::tls::Tls;
+use crate::tls::TlsClient;
 use directory::{AllowedDir, DirContainer};
-use orbweave_model::uses::{ContainerUse, SHARED_STORE};
+use orbweave_model::uses::{ContainerUse, SHARED_STORE_ENTRY_NAME};
 use orbweave_wasm::Container;
 pub use parts::PartSplitter;
-pub(crate) use s3::Bucket;
+pub(crate) use s3::BucketClient;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 /// The state shared by the containers of all workloads.
-pub(crate) struct Blobs {
+pub(crate) struct ContainerBackends {
     /// The directories that the node's operator allows, by name.
-    dirs: BTreeMap<String, Arc<AllowedDir>>,
-    /// Limits the number of upload parts buffered in memory.
+    allowed_dirs_by_name: BTreeMap<String, Arc<AllowedDir>>,
+    /// Permits that limit the number of upload parts buffered in memory.
     part_permits: Arc<Semaphore>,
 }
 
-impl Blobs {
+impl ContainerBackends {
     pub fn new(dirs: BTreeMap<String, PathBuf>) -> Self {
         let dirs = dirs.into_iter().map(|(name, path)| (name, AllowedDir::new(path))).collect();
-        Self { dirs, part_permits: Arc::new(Semaphore::new(limit::PARTS_MAX)) }
+        Self { allowed_dirs_by_name: dirs, part_permits: Arc::new(Semaphore::new(limit::PARTS_MAX)) }
     }
 
     /// Creates a client for a container's bucket. Returns `None` if this node cannot parse its address.
@@ -38,30 +38,30 @@ impl Blobs {
         &self,
         name: &str,
         used: &ContainerUse,
-        network: (&Arc<Egress>, &Arc<Tls>),
+        network: (&Arc<WorkloadEgress>, &Arc<TlsClient>),
         secrets: &Path,
-    ) -> Option<Bucket> {
-        Bucket::new((name, used), network, secrets, &self.part_permits)
+    ) -> Option<BucketClient> {
+        BucketClient::new((name, used), network, secrets, &self.part_permits)
     }
 
     /// Opens the containers that a workload's manifest declares.
     pub fn open_containers(
         &self,
         uses: &BTreeMap<String, ContainerUse>,
-        (egress, tls): (&Arc<Egress>, &Arc<Tls>),
+        (egress, tls): (&Arc<WorkloadEgress>, &Arc<TlsClient>),
         secrets: &Path,
         mesh: Option<&dyn MeshStores>,
     ) -> BTreeMap<String, Arc<dyn Container>> {
         let container = |name: &str, used: &ContainerUse| -> Option<Arc<dyn Container>> {
-            if let Some(shared) = used.shared() {
-                return mesh?.container(shared.owner().as_str(), SHARED_STORE);
+            if let Some(shared) = used.shared_store_name() {
+                return mesh?.container(shared.owner_workload().as_str(), SHARED_STORE_ENTRY_NAME);
             }
             if used.mesh.is_some() {
-                return mesh?.container(&egress.workload, name);
+                return mesh?.container(&egress.workload_name, name);
             }
             if let Some(name) = &used.folder {
-                let location = self.dirs.get(name).cloned();
-                return Some(Arc::new(DirContainer { name: name.clone(), location }));
+                let location = self.allowed_dirs_by_name.get(name).cloned();
+                return Some(Arc::new(DirContainer { dir_name: name.clone(), allowed_dir: location }));
             }
             // A container of a type that this node does not support is omitted: see `Containers::open`.
             let bucket = self.open_bucket(name, used, (egress, tls), secrets)?;

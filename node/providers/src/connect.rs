@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-/// Opens TCP connections.
+/// A connector that opens outbound TCP connections for workloads.
 pub trait Connect: Send + Sync {
     /// Connects to an address that has passed the policy check.
     fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<TcpStream>>;
@@ -43,20 +43,20 @@ pub(crate) struct NodeEgress {
     pub resolver: Arc<dyn Resolve>,
     pub connector: Arc<dyn Connect>,
     pub policy: Policy,
-    pub connections: Arc<ConnectionLimiter>,
+    pub connection_limiter: Arc<ConnectionLimiter>,
     pub secrets: Option<Arc<dyn Secrets>>,
 }
 
 /// One workload's access to the network, which enforces its address checks and connection limits.
-pub(crate) struct Egress {
+pub(crate) struct WorkloadEgress {
     /// The workload's name. Jobs use `job/NAME`, which is not a valid workload name and so cannot collide
     /// with one.
-    pub workload: String,
-    pub share: WorkloadShare,
-    node: Arc<NodeEgress>,
-    last_warning: Mutex<Option<Instant>>,
-    /// Locks and returns the health trackers of the workload's open external providers.
-    pub providers: HealthRegistry,
+    pub workload_name: String,
+    pub resource_limits: WorkloadShare,
+    node_egress: Arc<NodeEgress>,
+    last_warning_at: Mutex<Option<Instant>>,
+    /// The health trackers of the workload's open external providers.
+    pub provider_health: HealthRegistry,
 }
 
 /// A handle to the task that drives a connection. Dropping it aborts the task.
@@ -73,11 +73,14 @@ impl Drop for ConnectionTask {
 /// The messages are safe to show to workloads: resolved addresses appear only in the node's log.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectError {
-    #[error("the manifest does not list {host}:{port}: add `uses: {{ {field}: [\"{host}:{port}\"] }}` to it")]
+    #[error(
+        "the manifest does not list {host}:{port}: add `uses: {{ {field}: [\"{host}:{port}\"] }}` to the \
+         manifest"
+    )]
     NotInManifest { host: String, port: u16, field: &'static str },
     #[error(
-        "{0} has no public address: start the node with --allow-network and its range. For a private \
-         network, but not for loopback, naming the IP address in the manifest also works"
+        "{0} has no public address: start the node with --allow-network and the host's address range. For a \
+         private network, but not for loopback, naming the IP address in the manifest also works"
     )]
     NoPublicAddress(String),
     #[error("cannot resolve {host}: {reason}")]
@@ -85,11 +88,11 @@ pub(crate) enum ConnectError {
     #[error("timed out resolving {0}")]
     LookupTimeout(String),
     #[error("timed out connecting to {0}")]
-    Timeout(String),
+    ConnectTimeout(String),
     #[error("{0}")]
-    Limit(ConnectionLimit),
+    LimitReached(ConnectionLimit),
     #[error("{host} cannot be reached: {source}")]
-    Failed { host: String, source: io::Error },
+    ConnectFailed { host: String, source: io::Error },
 }
 
 /// A requested host and port, with the manifest's destinations to check them against.
@@ -102,34 +105,44 @@ pub(crate) struct ConnectRequest<'a> {
     /// The destinations that the manifest allows.
     pub destinations: &'a [Destination],
     /// The field of `uses` that lists the destinations, for error messages.
-    pub field: &'static str,
+    pub manifest_field: &'static str,
 }
 
 impl ConnectRequest<'_> {
     /// Returns the error for a destination that the manifest does not list.
     pub fn not_in_manifest_error(&self) -> ConnectError {
-        ConnectError::NotInManifest { host: self.host.to_owned(), port: self.port, field: self.field }
+        ConnectError::NotInManifest {
+            host: self.host.to_owned(),
+            port: self.port,
+            field: self.manifest_field,
+        }
     }
 }
 
-impl Egress {
+impl WorkloadEgress {
     pub fn new(workload: String, node: &Arc<NodeEgress>) -> Self {
-        let (share, last_warning) = (WorkloadShare::new(&node.connections), Mutex::default());
-        Self { workload, share, node: Arc::clone(node), last_warning, providers: HealthRegistry::default() }
+        let (share, last_warning) = (WorkloadShare::new(&node.connection_limiter), Mutex::default());
+        Self {
+            workload_name: workload,
+            resource_limits: share,
+            node_egress: Arc::clone(node),
+            last_warning_at: last_warning,
+            provider_health: HealthRegistry::default(),
+        }
     }
 
     /// Returns the mesh secrets available on this node.
     pub fn secrets(&self) -> Option<&dyn Secrets> {
-        self.node.secrets.as_deref()
+        self.node_egress.secrets.as_deref()
     }
 
-    /// Logs a warning with details that are withheld from the guest. It is rate-limited, because a guest can
-    /// trigger it at will.
+    /// Logs a warning with details that are withheld from the guest. Warnings are rate-limited, because a
+    /// guest can trigger them at will.
     pub fn log_warning(&self, message: &str) {
-        let mut last_warning = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_warning = self.last_warning_at.lock().unwrap_or_else(PoisonError::into_inner);
         if last_warning.is_none_or(|at| at.elapsed() >= limit::TOLD_AGAIN) {
             *last_warning = Some(Instant::now());
-            tracing::warn!(workload = %self.workload, "{message}");
+            tracing::warn!(workload = %self.workload_name, "{message}");
         }
     }
 
@@ -154,8 +167,9 @@ impl Egress {
         }
         let unknown = |reason: String| ConnectError::LookupFailed { host: host.to_owned(), reason };
         let lookup = async {
-            let permit = self.share.acquire_lookup().await.ok_or(io::ErrorKind::NotConnected)?;
-            self.node.resolver.resolve(host.to_owned(), permit).await
+            let permit =
+                self.resource_limits.acquire_lookup_permit().await.ok_or(io::ErrorKind::NotConnected)?;
+            self.node_egress.resolver.resolve(host.to_owned(), permit).await
         };
         match timeout(time_limit, lookup).await {
             Err(_) => Err(ConnectError::LookupTimeout(host.to_owned())),
@@ -192,18 +206,18 @@ impl Egress {
     /// Returns whether the policy permits `address`. `is_named` is whether the manifest lists this exact
     /// address.
     pub fn may_reach(&self, address: IpAddr, is_named: bool) -> bool {
-        let policy = &self.node.policy;
+        let policy = &self.node_egress.policy;
         policy.allows(address) || (is_named && policy.allows_named(address))
     }
 
     /// Waits up to `time_limit` for a connection permit.
     pub async fn acquire_connection(&self, time_limit: Duration) -> Result<ConnectionPermit, ConnectError> {
-        let permit = timeout(time_limit, self.share.acquire_connection()).await.ok().flatten();
-        permit.ok_or_else(|| ConnectError::Limit(self.share.exhausted_limit()))
+        let permit = timeout(time_limit, self.resource_limits.acquire_connection()).await.ok().flatten();
+        permit.ok_or_else(|| ConnectError::LimitReached(self.resource_limits.exhausted_limit()))
     }
 
-    /// Tries already checked addresses in order, and returns the first connection. `host` is used only in the
-    /// error.
+    /// Connects to each of `addresses` in order, and returns the first connection that succeeds. The
+    /// addresses must already have passed the policy check. `host` is used only in the error.
     pub async fn connect_to(
         &self,
         host: &str,
@@ -212,12 +226,12 @@ impl Egress {
     ) -> Result<TcpStream, ConnectError> {
         let mut last_error = io::Error::from(io::ErrorKind::NotFound);
         for address in addresses {
-            match self.node.connector.connect(SocketAddr::new(*address, port)).await {
+            match self.node_egress.connector.connect(SocketAddr::new(*address, port)).await {
                 Ok(stream) => return Ok(stream),
                 Err(error) => last_error = error,
             }
         }
-        Err(ConnectError::Failed { host: host.to_owned(), source: last_error })
+        Err(ConnectError::ConnectFailed { host: host.to_owned(), source: last_error })
     }
 
     /// Connects to a host that the manifest lists. The returned permit must be held while the connection is
@@ -231,6 +245,6 @@ impl Egress {
         let addresses = self.resolve_allowed(request, time_left()).await?;
         let permit = self.acquire_connection(time_left()).await?;
         let connected = timeout(time_left(), self.connect_to(request.host, &addresses, request.port)).await;
-        Ok((connected.map_err(|_| ConnectError::Timeout(request.host.to_owned()))??, permit))
+        Ok((connected.map_err(|_| ConnectError::ConnectTimeout(request.host.to_owned()))??, permit))
     }
 }

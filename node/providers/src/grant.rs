@@ -3,27 +3,27 @@
 
 mod outages;
 
-use crate::blobs::Blobs;
-use crate::connect::{Connect, Egress, NodeEgress, SystemConnector};
-use crate::http::{Client, placeholders};
+use crate::blobs::ContainerBackends;
+use crate::connect::{Connect, NodeEgress, SystemConnector, WorkloadEgress};
+use crate::http::{WorkloadHttpClient, placeholders};
 use crate::limit;
 use crate::mesh_stores::MeshStores;
-use crate::network::Tcp;
+use crate::network::TcpFilter;
 use crate::policy::Policy;
 use crate::resolve::{Resolve, SystemResolver};
 use crate::secrets::{self, Secrets};
 use crate::share::ConnectionLimiter;
 use crate::stores::memory::{MemoryBudget, MemoryStore};
 use crate::stores::nats::NatsStore;
-use crate::stores::redis::Redis;
-use crate::swap::{Binding, Peers, Switch};
-use crate::tls::Tls;
-use crate::trial::BucketTrial;
+use crate::stores::redis::RedisStore;
+use crate::swap::{Peers, StoreBinding, StoreSwitch};
+use crate::tls::TlsClient;
+use crate::trial::BucketAccessCheck;
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use orbweave_core::migration::Report;
-use orbweave_model::uses::{ContainerUse, MESH, SHARED_STORE, StoreUse, Uses, is_guest_path};
+use orbweave_model::uses::{ContainerUse, MESH, SHARED_STORE_ENTRY_NAME, StoreUse, Uses, is_guest_path};
 use orbweave_wasm::{
     Config, Container, Containers, FileSpace, Files, HttpBody, HttpClient, HttpFailure, LookupError, Mounts,
     Network, Providers, SocketPlace, Store, Stores, Timeouts,
@@ -35,12 +35,14 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The configuration of a node's providers. Start from the default value.
+/// The configuration of a node's providers. Create it with `Options::default()`, then set the fields that you
+/// need.
 #[non_exhaustive]
 pub struct Options {
     /// The policy that determines which addresses workloads may reach.
     pub policy: Policy,
-    /// The directory of the login files that manifests refer to.
+    /// The directory that contains the login files (credentials for external servers) that manifests refer
+    /// to.
     pub secrets: PathBuf,
     /// The directories that workloads may use, keyed by their names in manifests.
     pub folders: BTreeMap<String, PathBuf>,
@@ -56,7 +58,7 @@ pub struct Options {
     pub connections_max: usize,
     /// Access to `mesh` stores and containers.
     pub mesh: Option<Arc<dyn MeshStores>>,
-    /// Access to the mesh's secrets.
+    /// Access to the secrets that the mesh stores.
     pub sealed: Option<Arc<dyn Secrets>>,
     /// Access to the other nodes, for coordinating a store's migration to another provider.
     pub peers: Option<Arc<dyn Peers>>,
@@ -80,44 +82,44 @@ impl Default for Options {
     }
 }
 
-/// The providers of a node.
+/// The providers of a node, which give its workloads access to HTTP, TCP, stores, containers and files.
 #[derive(Clone)]
-pub struct NodeProviders(Arc<Shared>);
+pub struct NodeProviders(Arc<NodeProvidersInner>);
 
-struct Shared {
+struct NodeProvidersInner {
     egress: Arc<NodeEgress>,
-    tls: Arc<Tls>,
-    secrets: PathBuf,
-    blobs: Blobs,
-    files: Option<Arc<FileSpace>>,
-    memory: Arc<MemoryBudget>,
-    mesh: Option<Arc<dyn MeshStores>>,
+    tls: Arc<TlsClient>,
+    login_files_dir: PathBuf,
+    container_backends: ContainerBackends,
+    file_space: Option<Arc<FileSpace>>,
+    memory_store_budget: Arc<MemoryBudget>,
+    mesh_stores: Option<Arc<dyn MeshStores>>,
     peers: Option<Arc<dyn Peers>>,
-    workloads: Mutex<BTreeMap<String, Arc<Workload>>>,
+    workloads_by_name: Mutex<BTreeMap<String, Arc<WorkloadProviders>>>,
 }
 
 /// One workload's current grants and long-lived state.
-struct Workload {
-    grants: ArcSwap<Grants>,
-    retained: RetainedState,
+struct WorkloadProviders {
+    grants: ArcSwap<GrantedResources>,
+    retained_state: RetainedState,
 }
 
 /// The state of a workload that is retained when its grants change.
 struct RetainedState {
-    egress: Arc<Egress>,
-    stores: Mutex<BTreeMap<String, Binding>>,
+    egress: Arc<WorkloadEgress>,
+    store_bindings: Mutex<BTreeMap<String, StoreBinding>>,
     /// The total size of the workload's in-memory stores.
     memory_usage: Arc<MemoryBudget>,
 }
 
-struct Grants {
+struct GrantedResources {
     uses: Uses,
-    http: Client,
-    tcp: Tcp,
-    stores: BTreeMap<String, Arc<Switch>>,
+    http_client: WorkloadHttpClient,
+    tcp: TcpFilter,
+    stores: BTreeMap<String, Arc<StoreSwitch>>,
     containers: BTreeMap<String, Arc<dyn Container>>,
     mounts: Arc<Mounts>,
-    trial: Option<BucketTrial>,
+    bucket_trial: Option<BucketAccessCheck>,
 }
 
 impl NodeProviders {
@@ -137,20 +139,37 @@ impl NodeProviders {
             peers,
         } = options;
         let connections = Arc::new(ConnectionLimiter::new(connections_max));
-        let egress = Arc::new(NodeEgress { resolver, connector, policy, connections, secrets: sealed });
+        let egress = Arc::new(NodeEgress {
+            resolver,
+            connector,
+            policy,
+            connection_limiter: connections,
+            secrets: sealed,
+        });
         let memory = Arc::new(MemoryBudget::new(limit::MEMORY_BYTES_ALL_MAX, None));
-        let (tls, blobs, workloads) = (Arc::new(Tls::new(roots)), Blobs::new(folders), Mutex::default());
+        let (tls, blobs, workloads) =
+            (Arc::new(TlsClient::new(roots)), ContainerBackends::new(folders), Mutex::default());
         let files = files.map(Arc::new);
-        Self(Arc::new(Shared { egress, tls, secrets, blobs, files, memory, mesh, peers, workloads }))
+        Self(Arc::new(NodeProvidersInner {
+            egress,
+            tls,
+            login_files_dir: secrets,
+            container_backends: blobs,
+            file_space: files,
+            memory_store_budget: memory,
+            mesh_stores: mesh,
+            peers,
+            workloads_by_name: workloads,
+        }))
     }
 
     /// Grants `uses` to a workload, replacing its previous grants. Must be called within a tokio runtime.
     pub fn grant(&self, workload: &str, uses: &Uses) -> Providers {
-        let mut workloads = self.workloads();
+        let mut workloads = self.lock_workloads();
         let workload = match workloads.get(workload) {
             Some(known) => {
                 if known.grants.load().uses != *uses {
-                    known.grants.store(Arc::new(self.build_grants(&known.retained, uses)));
+                    known.grants.store(Arc::new(self.build_grants(&known.retained_state, uses)));
                 }
                 Arc::clone(known)
             }
@@ -160,7 +179,7 @@ impl NodeProviders {
                 new
             }
         };
-        workload.providers(self.0.files.as_ref())
+        workload.into_providers(self.0.file_space.as_ref())
     }
 
     /// Grants `uses` to a job for as long as the returned providers are held. A later job with the same name
@@ -169,26 +188,27 @@ impl NodeProviders {
         let mut uses = uses.clone();
         // Jobs cannot have `mesh` stores, and their access to shared stores was not checked against a
         // namespace.
-        uses.retain_shared(|_| false);
-        self.new_workload(format!("job/{job}"), &uses).providers(self.0.files.as_ref())
+        uses.retain_shared_stores(|_| false);
+        self.new_workload(format!("job/{job}"), &uses).into_providers(self.0.file_space.as_ref())
     }
 
-    fn new_workload(&self, name: String, uses: &Uses) -> Arc<Workload> {
-        let egress = Arc::new(Egress::new(name, &self.0.egress));
-        let total = MemoryBudget::new(limit::MEMORY_BYTES_MAX, Some(Arc::clone(&self.0.memory)));
-        let retained = RetainedState { egress, stores: Mutex::default(), memory_usage: Arc::new(total) };
+    fn new_workload(&self, name: String, uses: &Uses) -> Arc<WorkloadProviders> {
+        let egress = Arc::new(WorkloadEgress::new(name, &self.0.egress));
+        let total = MemoryBudget::new(limit::MEMORY_BYTES_MAX, Some(Arc::clone(&self.0.memory_store_budget)));
+        let retained =
+            RetainedState { egress, store_bindings: Mutex::default(), memory_usage: Arc::new(total) };
         let grants = ArcSwap::from_pointee(self.build_grants(&retained, uses));
-        Arc::new(Workload { grants, retained })
+        Arc::new(WorkloadProviders { grants, retained_state: retained })
     }
 
     /// Returns the resources currently granted to a workload.
     pub fn uses(&self, workload: &str) -> Option<Uses> {
-        self.workloads().get(workload).map(|workload| workload.grants.load().uses.clone())
+        self.lock_workloads().get(workload).map(|workload| workload.grants.load().uses.clone())
     }
 
     /// Returns the names of the secrets whose values a workload can currently read.
     pub fn readable_secrets(&self, workload: &str) -> Vec<String> {
-        let Some(grants) = self.workloads().get(workload).map(|known| known.grants.load()) else {
+        let Some(grants) = self.lock_workloads().get(workload).map(|known| known.grants.load()) else {
             return Vec::new();
         };
         grants
@@ -202,84 +222,97 @@ impl NodeProviders {
 
     /// Returns the progress of a workload's store migration on this node.
     pub fn migration(&self, workload: &str) -> Option<Report> {
-        let workload = Arc::clone(self.workloads().get(workload)?);
-        let trial = workload.grants.load().trial.as_ref().map(BucketTrial::report);
-        trial.or_else(|| workload.retained.stores().values().find_map(Binding::report))
+        let workload = Arc::clone(self.lock_workloads().get(workload)?);
+        let trial = workload.grants.load().bucket_trial.as_ref().map(BucketAccessCheck::to_report);
+        trial.or_else(|| {
+            workload.retained_state.lock_store_bindings().values().find_map(StoreBinding::migration_report)
+        })
     }
 
-    /// Refreshes the grants of each workload from `uses_of`. If that returns `None`, the workload loses all
-    /// grants and its in-memory stores.
+    /// Refreshes the grants of every workload by calling `uses_of` with its name. If `uses_of` returns
+    /// `None`, the workload loses all grants and its in-memory stores.
     pub fn review(&self, uses_of: impl Fn(&str) -> Option<Uses>) {
-        let names: Vec<String> = self.workloads().keys().cloned().collect();
+        let names: Vec<String> = self.lock_workloads().keys().cloned().collect();
         for name in names {
             match uses_of(&name) {
                 Some(uses) => drop(self.grant(&name, &uses)),
                 None => {
                     self.grant(&name, &Uses::default());
-                    self.workloads().remove(&name);
+                    self.lock_workloads().remove(&name);
                 }
             }
         }
     }
 
-    fn build_grants(&self, retained: &RetainedState, uses: &Uses) -> Grants {
+    fn build_grants(&self, retained: &RetainedState, uses: &Uses) -> GrantedResources {
         let (
-            Shared { tls, secrets, blobs, mesh, peers, .. },
+            NodeProvidersInner {
+                tls,
+                login_files_dir: secrets,
+                container_backends: blobs,
+                mesh_stores: mesh,
+                peers,
+                ..
+            },
             RetainedState { egress, memory_usage: total, .. },
         ) = (&*self.0, retained);
         let open = |name: &str, used: &StoreUse| -> Option<Arc<dyn Store>> {
-            if let Some(shared) = used.shared() {
-                return mesh.as_ref()?.open(shared.owner().as_str(), SHARED_STORE);
+            if let Some(shared) = used.shared_store_name() {
+                return mesh.as_ref()?.open(shared.owner_workload().as_str(), SHARED_STORE_ENTRY_NAME);
             }
             let StoreUse { url, secret, .. } = used;
             let Some(url) = url else { return Some(Arc::new(MemoryStore::new(total))) };
             if url == MESH {
-                return mesh.as_ref()?.open(&egress.workload, name);
+                return mesh.as_ref()?.open(&egress.workload_name, name);
             }
             // A store of a type that this node does not support is omitted: see `Stores::open`.
             let secret = secret.as_ref().map(|secret| (secrets.clone(), secret.clone()));
             match (url.parse(), url.parse()) {
-                (Ok(redis), _) => Some(Arc::new(Redis::new((name, url), redis, secret, (egress, tls)))),
+                (Ok(redis), _) => Some(Arc::new(RedisStore::new((name, url), redis, secret, (egress, tls)))),
                 (_, Ok(nats)) => Some(Arc::new(NatsStore::new((name, url), nats, secret, (egress, tls)))),
                 _ => None,
             }
         };
-        let mut stores = retained.stores();
+        let mut stores = retained.lock_store_bindings();
         let mut previous = std::mem::take(&mut *stores);
         for (name, used) in &uses.stores {
             let migration = uses.migration.as_ref().filter(|migration| migration.store == *name);
-            let context = (&open as _, egress.workload.as_str(), peers.as_ref());
-            let binding = Binding::update(previous.remove(name), (name, used), migration, context);
+            let context = (&open as _, egress.workload_name.as_str(), peers.as_ref());
+            let binding =
+                StoreBinding::create_or_update(previous.remove(name), (name, used), migration, context);
             stores.extend(binding.map(|binding| (name.clone(), binding)));
         }
         let bucket = |used: &ContainerUse| blobs.open_bucket("", used, (egress, tls), secrets);
-        Grants {
-            trial: uses.trial.as_ref().map(|trial| BucketTrial::start(trial.id, bucket(&trial.container))),
+        GrantedResources {
+            bucket_trial: uses
+                .provider_trial
+                .as_ref()
+                .map(|trial| BucketAccessCheck::start(trial.id, bucket(&trial.container))),
             stores: stores
                 .iter()
                 .map(|(name, binding)| (name.clone(), Arc::clone(&binding.switch)))
                 .collect(),
             containers: blobs.open_containers(&uses.containers, (egress, tls), secrets, mesh.as_deref()),
-            http: Client::new(uses.http.clone(), egress, tls),
-            tcp: Tcp::new(uses.tcp.clone(), egress),
+            http_client: WorkloadHttpClient::new(uses.http.clone(), egress, tls),
+            tcp: TcpFilter::new(uses.tcp.clone(), egress),
             mounts: Arc::new(build_mounts(uses)),
             uses: uses.clone(),
         }
     }
 
-    fn workloads(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Workload>>> {
-        self.0.workloads.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_workloads(&self) -> MutexGuard<'_, BTreeMap<String, Arc<WorkloadProviders>>> {
+        self.0.workloads_by_name.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl RetainedState {
-    fn stores(&self) -> MutexGuard<'_, BTreeMap<String, Binding>> {
-        self.stores.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_store_bindings(&self) -> MutexGuard<'_, BTreeMap<String, StoreBinding>> {
+        self.store_bindings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Workload {
-    fn providers(self: Arc<Self>, files: Option<&Arc<FileSpace>>) -> Providers {
+impl WorkloadProviders {
+    fn into_providers(self: Arc<Self>, files: Option<&Arc<FileSpace>>) -> Providers {
         let mut providers = Providers::default();
         providers.config = Some(Arc::clone(&self) as Arc<dyn Config>);
         providers.http = Some(Arc::clone(&self) as Arc<dyn HttpClient>);
@@ -292,45 +325,47 @@ impl Workload {
     }
 }
 
-impl Config for Workload {
+impl Config for WorkloadProviders {
     fn get(&self, key: &str) -> Option<String> {
         let uses = &self.grants.load().uses;
         match uses.secrets.get(key) {
-            Some(used) => secrets::value_for_guest(self.retained.egress.secrets()?, key, used),
+            Some(used) => secrets::value_for_guest(self.retained_state.egress.secrets()?, key, used),
             None => uses.config.get(key).cloned(),
         }
     }
 
-    /// Omits secrets, because programs often print their whole configuration.
+    /// Returns all configuration values. Secrets are omitted, because programs often print their whole
+    /// configuration.
     fn all(&self) -> Vec<(String, String)> {
         self.grants.load().uses.config.clone().into_iter().collect()
     }
 }
 
-impl HttpClient for Workload {
+impl HttpClient for WorkloadProviders {
     fn send(
         &self,
         mut request: Request<HttpBody>,
         timeouts: Timeouts,
     ) -> BoxFuture<'static, Result<Response<HttpBody>, HttpFailure>> {
         let grants = self.grants.load();
-        if let Some(secrets) = self.retained.egress.secrets().filter(|_| !grants.uses.secrets.is_empty())
+        if let Some(secrets) =
+            self.retained_state.egress.secrets().filter(|_| !grants.uses.secrets.is_empty())
             && let Err(failure) =
                 placeholders::substitute_placeholders(secrets, &grants.uses.secrets, &mut request)
         {
             return Box::pin(std::future::ready(Err(failure)));
         }
-        grants.http.send(request, timeouts)
+        grants.http_client.send(request, timeouts)
     }
 }
 
-impl Network for Workload {
+impl Network for WorkloadProviders {
     fn look_up(
         &self,
         host: String,
         within: Duration,
     ) -> BoxFuture<'static, Result<Vec<IpAddr>, LookupError>> {
-        self.grants.load().tcp.look_up(host, within)
+        self.grants.load().tcp.resolve_host(host, within)
     }
 
     fn may_connect(&self, address: SocketAddr) -> bool {
@@ -338,24 +373,28 @@ impl Network for Workload {
     }
 
     fn socket(&self) -> Option<SocketPlace> {
-        self.retained.egress.share.try_acquire_connection().map(|place| Box::new(place) as SocketPlace)
+        self.retained_state
+            .egress
+            .resource_limits
+            .try_acquire_connection()
+            .map(|place| Box::new(place) as SocketPlace)
     }
 }
 
-impl Stores for Workload {
+impl Stores for WorkloadProviders {
     fn open(&self, name: &str) -> Option<Arc<dyn Store>> {
-        self.grants.load().stores.get(name).map(Switch::open)
+        self.grants.load().stores.get(name).map(StoreSwitch::open)
     }
 }
 
-impl Containers for Workload {
+impl Containers for WorkloadProviders {
     fn open(&self, name: &str) -> Option<Arc<dyn Container>> {
         self.grants.load().containers.get(name).cloned()
     }
 }
 
 /// A workload's mounts, and the storage that backs them.
-struct WorkloadFiles(Arc<Workload>, Arc<FileSpace>);
+struct WorkloadFiles(Arc<WorkloadProviders>, Arc<FileSpace>);
 
 impl Files for WorkloadFiles {
     fn mounts(&self) -> Arc<Mounts> {

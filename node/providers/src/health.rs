@@ -5,16 +5,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 /// Minimum time that an outage lasts after its last failure, so that a partly failing provider does not flap.
-const QUIET_PERIOD: Duration = Duration::from_secs(3);
-/// Time after which an outage caused by a refused read or write can end without a success of the same kind.
-/// Until then, only such a success counts as a recovery.
-const REFUSAL_TTL: Duration = Duration::from_secs(300);
+const OUTAGE_QUIET_PERIOD: Duration = Duration::from_secs(3);
+/// Time after which an outage that was caused by a refused read or write can end after any successful
+/// request. Before that time, only a successful request of the refused kind ends the outage.
+const REFUSAL_OUTAGE_TTL: Duration = Duration::from_secs(300);
 /// Maximum length of a recorded error message. Servers' messages can be arbitrarily long.
-const REASON_CHARS_MAX: usize = 400;
+const OUTAGE_REASON_CHARS_MAX: usize = 400;
 
-/// The kind of a request. Only reads may be retried after they have reached the server.
+/// The kind of a request to a provider: read or write. Only reads may be retried after they have reached the
+/// server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access {
+pub(crate) enum AccessKind {
     Read,
     Write,
 }
@@ -29,99 +30,110 @@ pub struct Outage {
     /// The provider's URL, without credentials.
     pub url: String,
     /// The time of the first failure.
-    pub since: SystemTime,
+    pub started_at: SystemTime,
     /// The most recent error message.
     pub reason: String,
 }
 
-/// The [`Health`] of each provider that one workload has open.
+/// The [`ProviderHealth`] of each provider that one workload has open.
 #[derive(Default)]
-pub(crate) struct HealthRegistry(Mutex<Vec<Weak<Health>>>);
+pub(crate) struct HealthRegistry(Mutex<Vec<Weak<ProviderHealth>>>);
 
 impl HealthRegistry {
-    fn entries(&self) -> MutexGuard<'_, Vec<Weak<Health>>> {
+    fn lock_entries(&self) -> MutexGuard<'_, Vec<Weak<ProviderHealth>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The health of one external provider of one workload.
-pub(crate) struct Health {
-    name: String,
+pub(crate) struct ProviderHealth {
+    provider_name: String,
     url: String,
-    /// Whether `failing` is set. Lets successful requests check this without taking the lock.
-    has_failed: AtomicBool,
-    failing: Mutex<Option<OutageState>>,
+    /// Whether `outage_state` is set. Successful requests read this flag so that they need not take the lock.
+    has_outage: AtomicBool,
+    outage_state: Mutex<Option<OutageState>>,
 }
 
 struct OutageState {
-    since: SystemTime,
-    last_failure: Instant,
+    started_at: SystemTime,
+    last_failure_at: Instant,
     reason: String,
     /// Whether a request has succeeded since the last failure.
     has_recovered: bool,
     /// The kind of request that the server refused and has not accepted since.
-    refused: Option<Access>,
+    refused_access: Option<AccessKind>,
 }
 
 impl OutageState {
     fn has_ended(&self) -> bool {
         self.has_recovered
-            && self.last_failure.elapsed() >= self.refused.map_or(QUIET_PERIOD, |_| REFUSAL_TTL)
+            && self.last_failure_at.elapsed()
+                >= self.refused_access.map_or(OUTAGE_QUIET_PERIOD, |_| REFUSAL_OUTAGE_TTL)
     }
 }
 
-impl Health {
+impl ProviderHealth {
     /// Returns the health tracker of a provider, creating it if needed. All connections to the provider share
     /// it.
     pub fn get_or_create(registry: &HealthRegistry, name: String, url: &str) -> Arc<Self> {
         Self::find(registry, &name, url).unwrap_or_else(|| {
             let (has_failed, failing) = Default::default();
-            let health = Arc::new(Self { name, url: url.to_owned(), has_failed, failing });
-            registry.entries().push(Arc::downgrade(&health));
+            let health = Arc::new(Self {
+                provider_name: name,
+                url: url.to_owned(),
+                has_outage: has_failed,
+                outage_state: failing,
+            });
+            registry.lock_entries().push(Arc::downgrade(&health));
             health
         })
     }
 
     pub fn find(registry: &HealthRegistry, name: &str, url: &str) -> Option<Arc<Self>> {
-        let mut all = registry.entries();
+        let mut all = registry.lock_entries();
         all.retain(|health| health.strong_count() > 0);
         all.iter()
             .filter_map(|health| health.upgrade())
-            .find(|health| health.name == name && health.url == url)
+            .find(|health| health.provider_name == name && health.url == url)
     }
 
     /// Records a response from the server. `accepted` is the kind of request that it accepted, if any.
-    pub fn record_response(&self, accepted: Option<Access>) {
-        if self.has_failed.load(Relaxed)
-            && let Some(failing) = self.failing().as_mut()
+    pub fn record_response(&self, accepted: Option<AccessKind>) {
+        if self.has_outage.load(Relaxed)
+            && let Some(failing) = self.lock_outage_state().as_mut()
         {
             failing.has_recovered = true;
-            failing.refused.take_if(|refused| Some(*refused) == accepted);
+            failing.refused_access.take_if(|refused| Some(*refused) == accepted);
         }
     }
 
-    /// Records a failed request. `refused` is the request's kind, if the server may still accept the other
-    /// kind.
-    pub fn record_failure(&self, reason: &str, refused: Option<Access>) {
-        let mut failing = self.failing();
-        let since = failing.as_ref().map_or_else(SystemTime::now, |failing| failing.since);
-        let reason = reason.chars().filter(|c| !c.is_control()).take(REASON_CHARS_MAX).collect();
-        *failing =
-            Some(OutageState { since, last_failure: Instant::now(), reason, has_recovered: false, refused });
-        self.has_failed.store(true, Relaxed);
+    /// Records a failed request. If the server refused only one kind of request (reads or writes), `refused`
+    /// specifies that kind.
+    pub fn record_failure(&self, reason: &str, refused: Option<AccessKind>) {
+        let mut failing = self.lock_outage_state();
+        let since = failing.as_ref().map_or_else(SystemTime::now, |failing| failing.started_at);
+        let reason = reason.chars().filter(|c| !c.is_control()).take(OUTAGE_REASON_CHARS_MAX).collect();
+        *failing = Some(OutageState {
+            started_at: since,
+            last_failure_at: Instant::now(),
+            reason,
+            has_recovered: false,
+            refused_access: refused,
+        });
+        self.has_outage.store(true, Relaxed);
     }
 
-    pub fn outage(&self, workload: &str) -> Option<Outage> {
-        let failing = self.failing();
-        let OutageState { since, reason, .. } = failing.as_ref()?;
-        let (name, url) = (self.name.clone(), self.url.clone());
-        Some(Outage { workload: workload.to_owned(), name, url, since: *since, reason: reason.clone() })
+    pub fn current_outage(&self, workload: &str) -> Option<Outage> {
+        let failing = self.lock_outage_state();
+        let OutageState { started_at: since, reason, .. } = failing.as_ref()?;
+        let (name, url) = (self.provider_name.clone(), self.url.clone());
+        Some(Outage { workload: workload.to_owned(), name, url, started_at: *since, reason: reason.clone() })
     }
 
-    fn failing(&self) -> MutexGuard<'_, Option<OutageState>> {
-        let mut failing = self.failing.lock().unwrap_or_else(PoisonError::into_inner);
+    fn lock_outage_state(&self) -> MutexGuard<'_, Option<OutageState>> {
+        let mut failing = self.outage_state.lock().unwrap_or_else(PoisonError::into_inner);
         if failing.take_if(|failing| failing.has_ended()).is_some() {
-            self.has_failed.store(false, Relaxed);
+            self.has_outage.store(false, Relaxed);
         }
         failing
     }

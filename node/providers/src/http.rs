@@ -6,11 +6,11 @@ mod error;
 pub(crate) mod placeholders;
 mod pool;
 
-use crate::connect::{ConnectError, ConnectRequest, ConnectionTask, Egress};
+use crate::connect::{ConnectError, ConnectRequest, ConnectionTask, WorkloadEgress};
 use crate::limit;
 use crate::runtime_context::in_runtime;
 use crate::share::{ConnectionLimit, ConnectionPermit};
-use crate::tls::Tls;
+use crate::tls::TlsClient;
 use body::ResponseBody;
 use error::{from_connect_error, from_hyper_error, from_tls_error};
 use futures::future::BoxFuture;
@@ -21,7 +21,7 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use orbweave_model::uses::Destination;
 use orbweave_wasm::{Caller, HttpBody, HttpError, HttpFailure, Timeouts};
-use pool::{Connection, Pool};
+use pool::{ConnectionPool, PooledConnection};
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
@@ -32,25 +32,25 @@ type HttpResult<T> = Result<T, HttpFailure>;
 
 /// An HTTP client for the requests of one workload.
 #[derive(Clone)]
-pub(crate) struct Client(Arc<Shared>);
+pub(crate) struct WorkloadHttpClient(Arc<HttpClientInner>);
 
-struct Shared {
-    destinations: Vec<Destination>,
-    egress: Arc<Egress>,
-    tls: Arc<Tls>,
-    pool: Arc<Pool>,
+struct HttpClientInner {
+    allowed_destinations: Vec<Destination>,
+    egress: Arc<WorkloadEgress>,
+    tls: Arc<TlsClient>,
+    pool: Arc<ConnectionPool>,
     runtime: Handle,
 }
 
 /// The scheme, host and port of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Target {
+pub(crate) struct RequestTarget {
     pub is_https: bool,
     host: String,
     port: u16,
 }
 
-impl Target {
+impl RequestTarget {
     pub fn from_uri(uri: &Uri) -> Option<Self> {
         let is_https = uri.scheme() == Some(&Scheme::HTTPS);
         let authority = uri.authority()?;
@@ -71,62 +71,66 @@ impl Target {
 
     fn connect_request<'a>(&'a self, destinations: &'a [Destination]) -> ConnectRequest<'a> {
         let default_port = if self.is_https { 443 } else { 80 };
-        ConnectRequest { host: &self.host, port: self.port, default_port, destinations, field: "http" }
+        ConnectRequest {
+            host: &self.host,
+            port: self.port,
+            default_port,
+            destinations,
+            manifest_field: "http",
+        }
     }
 }
 
-impl Client {
+impl WorkloadHttpClient {
     /// Creates a client that may reach only `destinations`. Must be called within a tokio runtime.
-    pub fn new(destinations: Vec<Destination>, egress: &Arc<Egress>, tls: &Arc<Tls>) -> Self {
-        Self(Arc::new(Shared {
-            destinations,
+    pub fn new(destinations: Vec<Destination>, egress: &Arc<WorkloadEgress>, tls: &Arc<TlsClient>) -> Self {
+        Self(Arc::new(HttpClientInner {
+            allowed_destinations: destinations,
             egress: Arc::clone(egress),
             tls: Arc::clone(tls),
-            pool: Pool::new(egress),
+            pool: ConnectionPool::new(egress),
             runtime: Handle::current(),
         }))
     }
 
-    /// Sends a request.
+    /// Sends an HTTP request, if its host is one of the allowed destinations.
     pub fn send(
         &self,
         request: Request<HttpBody>,
         timeouts: Timeouts,
     ) -> BoxFuture<'static, HttpResult<Response<HttpBody>>> {
         let shared = Arc::clone(&self.0);
-        in_runtime(&self.0.runtime, async move { shared.exchange(request, timeouts).await })
+        in_runtime(&self.0.runtime, async move { shared.send_request(request, timeouts).await })
     }
 }
 
-impl Shared {
-    async fn exchange(
+impl HttpClientInner {
+    async fn send_request(
         &self,
         request: Request<HttpBody>,
         timeouts: Timeouts,
     ) -> HttpResult<Response<HttpBody>> {
-        let target = Target::from_uri(request.uri()).ok_or(HttpError::HttpRequestUriInvalid)?;
+        let target = RequestTarget::from_uri(request.uri()).ok_or(HttpError::HttpRequestUriInvalid)?;
         // A tunnel would bypass the destination checks.
         if request.method() == Method::CONNECT {
             return Err(HttpError::HttpRequestMethodInvalid.into());
         }
-        if !target.matches_any(&self.destinations) {
+        if !target.matches_any(&self.allowed_destinations) {
             return Err(from_connect_error(
-                target.connect_request(&self.destinations).not_in_manifest_error(),
+                target.connect_request(&self.allowed_destinations).not_in_manifest_error(),
             ));
         }
         let mut request = to_origin_form(request)?;
         let (deadline, mut permit) = (Instant::now() + timeouts.connect, None);
         if let Some(Caller(first)) = request.extensions_mut().remove() {
-            let waited = timeout_at(deadline, self.egress.share.acquire_request(first)).await;
-            permit = Some(
-                waited
-                    .ok()
-                    .flatten()
-                    .ok_or_else(|| from_connect_error(ConnectError::Limit(ConnectionLimit::Parallel)))?,
-            );
+            let waited =
+                timeout_at(deadline, self.egress.resource_limits.acquire_request_permit(first)).await;
+            permit = Some(waited.ok().flatten().ok_or_else(|| {
+                from_connect_error(ConnectError::LimitReached(ConnectionLimit::ParallelRequests))
+            })?);
         }
         // A pooled connection that has been closed returns the request unsent, so try the next one.
-        while let Some(connection) = self.pool.take(&target) {
+        while let Some(connection) = self.pool.take_idle(&target) {
             match self.send_on_connection((connection, &mut permit), request, timeouts).await {
                 Ok(response) => return Ok(response),
                 Err((_, Some(unsent))) => request = unsent,
@@ -139,8 +143,8 @@ impl Shared {
             .map_err(|(failure, _)| failure)
     }
 
-    async fn connect(&self, target: &Target, deadline: Instant) -> HttpResult<Connection> {
-        let connected = self.egress.connect(target.connect_request(&self.destinations), deadline);
+    async fn connect(&self, target: &RequestTarget, deadline: Instant) -> HttpResult<PooledConnection> {
+        let connected = self.egress.connect(target.connect_request(&self.allowed_destinations), deadline);
         let (stream, permit) = connected.await.map_err(from_connect_error)?;
         let (sender, driver) = if target.is_https {
             let handshake = timeout_at(deadline, self.tls.handshake(&target.host, stream)).await;
@@ -149,7 +153,7 @@ impl Shared {
         } else {
             self.http_handshake(stream, permit).await?
         };
-        Ok(Connection::new(target.clone(), sender, driver))
+        Ok(PooledConnection::new(target.clone(), sender, driver))
     }
 
     async fn http_handshake(
@@ -169,10 +173,11 @@ impl Shared {
         Ok((sender, ConnectionTask(driver.abort_handle())))
     }
 
-    /// Sends a request on `connection`. A failure includes the request if none of it was sent.
+    /// Sends a request on `connection`. If none of the request was sent, the error returns the request so
+    /// that the caller can retry it.
     async fn send_on_connection(
         &self,
-        (mut connection, permit): (Connection, &mut Option<OwnedSemaphorePermit>),
+        (mut connection, permit): (PooledConnection, &mut Option<OwnedSemaphorePermit>),
         request: Request<HttpBody>,
         timeouts: Timeouts,
     ) -> Result<Response<HttpBody>, (HttpFailure, Option<Request<HttpBody>>)> {
@@ -190,7 +195,7 @@ impl Shared {
                 Err((from_hyper_error(error.into_error()), unsent))
             }
             Ok(Ok(response)) => Ok(response.map(|body| {
-                connection.permit = permit.take();
+                connection.request_permit = permit.take();
                 let runtime = self.runtime.clone();
                 buffered::read_ahead(ResponseBody::new(
                     body,

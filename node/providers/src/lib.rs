@@ -76,7 +76,7 @@ pub mod limit {
     pub const HTTP_BODY_BYTES_MAX: u64 = 1 << 30;
     /// Maximum size of an HTTP response's status line and headers.
     pub const HTTP_HEAD_BYTES_MAX: usize = 64 * 1024;
-    /// Maximum number of resolved addresses remembered per workload.
+    /// Maximum number of resolved IP addresses that are remembered per workload.
     pub const ADDRESSES_MAX: usize = 1_024;
     /// Maximum length of a store key.
     pub const KEY_BYTES_MAX: usize = 1_024;
@@ -90,11 +90,11 @@ pub mod limit {
     pub const KEYS_LISTED_MAX: usize = 1_000;
     /// Maximum number of threads that do blocking IO on one directory, across all workloads.
     pub const FOLDER_THREADS_MAX: usize = 16;
-    /// Size of each file read or write.
+    /// Size of each read from or write to a file in a directory container.
     pub const FILE_CHUNK_BYTES: usize = 256 * 1024;
     /// Number of files that a directory walk returns per step.
     pub const FILES_LISTED_AT_ONCE: usize = 1_000;
-    /// Maximum number of subdirectories that a directory walk has yet to visit.
+    /// Maximum number of subdirectories that may be queued for a visit while a directory container is listed.
     pub const FOLDERS_LISTED_MAX: usize = 100_000;
     /// Size of each part of a multipart upload, which is buffered in memory. S3 servers require at least
     /// 5 MiB.
@@ -113,7 +113,7 @@ pub mod limit {
     pub const BUCKET_RETRIES_MAX: usize = 2;
     /// Timeout for connecting to a store, unless the caller's deadline is earlier.
     pub const STORE_CONNECT: Duration = Duration::from_secs(5);
-    /// Delay before reconnecting to a store that was unreachable.
+    /// Delay before reconnecting to a key-value store's server that was unreachable.
     pub const STORE_REST: Duration = Duration::from_secs(1);
     /// Maximum size of a secret's file.
     pub const SECRET_BYTES_MAX: u64 = 4 * 1024;

@@ -4,7 +4,7 @@
 //! A login file lists the servers and workloads that it is valid for, because it belongs to the node's owner
 //! and any manifest can refer to it.
 
-use crate::connect::Egress;
+use crate::connect::WorkloadEgress;
 use crate::limit;
 use orbweave_model::provider_url::parse_servers;
 use orbweave_model::uses::is_plain_name;
@@ -21,19 +21,19 @@ use tokio::task::spawn_blocking;
 pub(crate) type SecretRef = (PathBuf, String);
 
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) struct Login {
+pub(crate) struct LoginCredentials {
     pub user: Option<String>,
     pub password: String,
     /// Credentials in a provider's own format, such as a `.creds` file.
-    pub text: String,
+    pub provider_format_text: String,
     /// Whether the user and password come from a URL, and so may be percent-encoded.
     is_from_url: bool,
 }
 
-impl Login {
+impl LoginCredentials {
     /// Returns the user and password pairs to try. Credentials from a URL are tried percent-decoded first,
     /// then literally.
-    pub fn candidates(&self) -> Vec<(Option<String>, String)> {
+    pub fn user_password_candidates(&self) -> Vec<(Option<String>, String)> {
         let decode = |text: &str| percent_decode_str(text).decode_utf8().map_or(text.to_owned(), Into::into);
         let literal = (self.user.clone(), self.password.clone());
         let decoded = (self.user.as_deref().map(decode), decode(&self.password));
@@ -50,50 +50,52 @@ impl Login {
     }
 }
 
-/// Why a login file cannot be used. The text contains nothing from the file.
+/// An error that prevents use of a login file. The message never includes the file's contents.
 #[derive(Debug, thiserror::Error)]
 enum LoginFileError {
     #[error("{name:?} is not a valid secret name")]
     InvalidName { name: String },
     #[error("the secret {} cannot be used: {why}", .path.display())]
-    Unusable { path: PathBuf, why: FileProblem },
+    Unusable { path: PathBuf, why: LoginFileProblem },
 }
 
 /// The problem with a login file. `format` describes the expected content.
 #[derive(Debug, thiserror::Error)]
-enum FileProblem {
+enum LoginFileProblem {
     #[error("{error}; {format}")]
-    Open { error: io::Error, format: String },
+    OpenFailed { error: io::Error, format: String },
     #[error(transparent)]
-    Metadata(io::Error),
-    #[error("it is not a regular file")]
+    MetadataUnreadable(io::Error),
+    #[error("the file is not a regular file")]
     NotAFile,
-    #[error("other users can access it: chmod 600")]
+    #[error("other users can access the file: chmod 600")]
     NotPrivate,
-    #[error("it has more than {} bytes", limit::SECRET_BYTES_MAX)]
+    #[error("the file has more than {} bytes", limit::SECRET_BYTES_MAX)]
     TooLarge,
-    #[error("it is not valid UTF-8")]
+    #[error("the file is not valid UTF-8")]
     NotUtf8,
     #[error("{format}")]
     Malformed { format: String },
-    #[error("it lists no workloads: write `for: NAME`, or `for: *` for all workloads, on its second line")]
+    #[error(
+        "the file lists no workloads: write `for: NAME`, or `for: *` for all workloads, on its second line"
+    )]
     NoWorkloads,
-    #[error("its second line does not name this workload")]
-    OtherWorkload,
-    #[error("it is for another server than the one in the manifest")]
-    OtherServer,
+    #[error("the file's second line does not name this workload")]
+    WorkloadNotListed,
+    #[error("the file is for another server than the one in the manifest")]
+    ServerMismatch,
 }
 
 /// Describes the format of a login file, for error messages.
-fn format_help(servers: &[Server]) -> String {
+fn login_file_format_help(servers: &[Server]) -> String {
     let login = match servers.first().map(|server| server.scheme) {
         Some(Scheme::Redis | Scheme::Rediss) => "redis://USER:PASSWORD@HOST:PORT",
         Some(Scheme::Nats | Scheme::NatsTls) => "nats://USER:PASSWORD@HOST:PORT",
         _ => "https://KEY:SECRET@HOST",
     };
     format!(
-        "write `{login}` on its first line and `for:` with the workload names on its second line, and set \
-         mode 0600"
+        "write `{login}` on the file's first line and `for:` with the workload names on its second line, \
+         and set mode 0600"
     )
 }
 
@@ -101,11 +103,11 @@ fn format_help(servers: &[Server]) -> String {
 /// the mesh secret.
 ///
 /// The error is shown to the guest. Details of problems with a file appear only in the node's log.
-pub(crate) async fn read(
+pub(crate) async fn read_credentials(
     (dir, name): &SecretRef,
     servers: &[Server],
-    egress: &Egress,
-) -> Result<Login, String> {
+    egress: &WorkloadEgress,
+) -> Result<LoginCredentials, String> {
     if let Some(secrets) = egress.secrets()
         && tokio::fs::symlink_metadata(dir.join(name)).await.is_err()
     {
@@ -115,8 +117,8 @@ pub(crate) async fn read(
     }
     let refused = format!("the secret {name} cannot be used on this node");
     let (dir, name, servers) = (dir.clone(), name.clone(), servers.to_vec());
-    let workload = egress.workload.clone();
-    let read = spawn_blocking(move || read_file(&dir, &name, &servers, &workload));
+    let workload = egress.workload_name.clone();
+    let read = spawn_blocking(move || read_login_file(&dir, &name, &servers, &workload));
     read.await.map_err(|e| e.to_string())?.map_err(|reason| {
         egress.log_warning(&reason.to_string());
         refused
@@ -124,7 +126,12 @@ pub(crate) async fn read(
 }
 
 /// Reads and validates a login file. The error is for the node's log, and contains nothing from the file.
-fn read_file(dir: &Path, name: &str, servers: &[Server], workload: &str) -> Result<Login, LoginFileError> {
+fn read_login_file(
+    dir: &Path,
+    name: &str,
+    servers: &[Server],
+    workload: &str,
+) -> Result<LoginCredentials, LoginFileError> {
     // The name comes from a record, so it is untrusted.
     if !is_plain_name(name) {
         return Err(LoginFileError::InvalidName { name: name.to_owned() });
@@ -134,54 +141,62 @@ fn read_file(dir: &Path, name: &str, servers: &[Server], workload: &str) -> Resu
     // Do not block on a FIFO or follow a symbolic link.
     let flags = i32::try_from((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits()).unwrap_or_default();
     let opened = OpenOptions::new().read(true).custom_flags(flags).open(&path);
-    let file = opened.map_err(|error| unusable(FileProblem::Open { error, format: format_help(servers) }))?;
-    let metadata = file.metadata().map_err(|e| unusable(FileProblem::Metadata(e)))?;
+    let file = opened.map_err(|error| {
+        unusable(LoginFileProblem::OpenFailed { error, format: login_file_format_help(servers) })
+    })?;
+    let metadata = file.metadata().map_err(|e| unusable(LoginFileProblem::MetadataUnreadable(e)))?;
     if !metadata.is_file() {
-        return Err(unusable(FileProblem::NotAFile));
+        return Err(unusable(LoginFileProblem::NotAFile));
     }
     if metadata.mode() & 0o077 != 0 {
-        return Err(unusable(FileProblem::NotPrivate));
+        return Err(unusable(LoginFileProblem::NotPrivate));
     }
     if metadata.len() > limit::SECRET_BYTES_MAX {
-        return Err(unusable(FileProblem::TooLarge));
+        return Err(unusable(LoginFileProblem::TooLarge));
     }
     let mut text = String::new();
     file.take(limit::SECRET_BYTES_MAX)
         .read_to_string(&mut text)
-        .map_err(|_| unusable(FileProblem::NotUtf8))?;
+        .map_err(|_| unusable(LoginFileProblem::NotUtf8))?;
     // Editors on Windows add a byte order mark.
     let mut lines = text.trim_start_matches('\u{feff}').lines();
     let (login, allowed) = lines
         .next()
         .and_then(parse_login_url)
-        .ok_or_else(|| unusable(FileProblem::Malformed { format: format_help(servers) }))?;
+        .ok_or_else(|| unusable(LoginFileProblem::Malformed { format: login_file_format_help(servers) }))?;
     let names = lines.next().and_then(|line| line.strip_prefix("for:"));
-    let names = names.ok_or_else(|| unusable(FileProblem::NoWorkloads))?;
+    let names = names.ok_or_else(|| unusable(LoginFileProblem::NoWorkloads))?;
     if !names.split_whitespace().any(|name| name == "*" || name == workload) {
-        return Err(unusable(FileProblem::OtherWorkload));
+        return Err(unusable(LoginFileProblem::WorkloadNotListed));
     }
     if !servers.iter().all(|server| allowed.contains(server)) {
-        return Err(unusable(FileProblem::OtherServer));
+        return Err(unusable(LoginFileProblem::ServerMismatch));
     }
-    Ok(Login { text: lines.collect::<Vec<_>>().join("\n"), ..login })
+    Ok(LoginCredentials { provider_format_text: lines.collect::<Vec<_>>().join("\n"), ..login })
 }
 
 /// Parses a secret's value: `PASSWORD`, `USER:PASSWORD`, a provider's own format, or a URL. Returns `None`
 /// for a URL that does not list all of `servers`.
-fn parse_secret_value(value: &str, servers: &[Server]) -> Option<Login> {
+fn parse_secret_value(value: &str, servers: &[Server]) -> Option<LoginCredentials> {
     let (first, rest) = value.split_once('\n').unwrap_or((value, ""));
     let Some((login, allowed)) = parse_login_url(first) else {
-        return Some(Login { text: value.to_owned(), ..Login::from_user_password(value) });
+        return Some(LoginCredentials {
+            provider_format_text: value.to_owned(),
+            ..LoginCredentials::from_user_password(value)
+        });
     };
-    servers.iter().all(|server| allowed.contains(server)).then(|| Login { text: rest.to_owned(), ..login })
+    servers
+        .iter()
+        .all(|server| allowed.contains(server))
+        .then(|| LoginCredentials { provider_format_text: rest.to_owned(), ..login })
 }
 
 /// Parses `SCHEME://USER:PASSWORD@HOST:PORT,HOST:PORT`. The password may contain any character.
-fn parse_login_url(line: &str) -> Option<(Login, Vec<Server>)> {
+fn parse_login_url(line: &str) -> Option<(LoginCredentials, Vec<Server>)> {
     let (scheme, rest) = line.trim_end().split_once("://")?;
     let (login, hosts) = rest.rsplit_once('@').unwrap_or(("", rest));
     let servers = parse_servers(&format!("{scheme}://{}", hosts.split('/').next()?))?;
-    Some((Login { is_from_url: true, ..Login::from_user_password(login) }, servers))
+    Some((LoginCredentials { is_from_url: true, ..LoginCredentials::from_user_password(login) }, servers))
 }
 
 #[cfg(test)]
@@ -203,7 +218,7 @@ mod tests {
         url: &str,
         workload: &str,
     ) -> Result<(Option<String>, String), String> {
-        read_file(dir, name, &parse_servers(url).unwrap(), workload)
+        read_login_file(dir, name, &parse_servers(url).unwrap(), workload)
             .map(|login| (login.user, login.password))
             .map_err(|e| e.to_string())
     }

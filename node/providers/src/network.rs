@@ -1,7 +1,7 @@
 //! Controls one workload's TCP connections. It may connect only to the hosts that its manifest lists, at the
 //! addresses that they resolved to.
 
-use crate::connect::{ConnectError, ConnectRequest, Egress};
+use crate::connect::{ConnectError, ConnectRequest, WorkloadEgress};
 use crate::limit;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -15,24 +15,29 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 #[derive(Clone)]
-pub(crate) struct Tcp(Arc<Shared>);
+pub(crate) struct TcpFilter(Arc<TcpFilterState>);
 
-struct Shared {
+struct TcpFilterState {
     destinations: Vec<Destination>,
-    egress: Arc<Egress>,
+    egress: Arc<WorkloadEgress>,
     /// The permitted addresses that the workload has resolved, oldest first.
-    resolved: Mutex<VecDeque<SocketAddr>>,
+    resolved_addresses: Mutex<VecDeque<SocketAddr>>,
     runtime: Handle,
 }
 
-impl Tcp {
+impl TcpFilter {
     /// Creates a filter that allows only `destinations`. Must be called within a tokio runtime.
-    pub fn new(destinations: Vec<Destination>, egress: &Arc<Egress>) -> Self {
+    pub fn new(destinations: Vec<Destination>, egress: &Arc<WorkloadEgress>) -> Self {
         let (egress, resolved) = (Arc::clone(egress), Mutex::default());
-        Self(Arc::new(Shared { destinations, egress, resolved, runtime: Handle::current() }))
+        Self(Arc::new(TcpFilterState {
+            destinations,
+            egress,
+            resolved_addresses: resolved,
+            runtime: Handle::current(),
+        }))
     }
 
-    pub fn look_up(
+    pub fn resolve_host(
         &self,
         host: String,
         time_limit: Duration,
@@ -40,25 +45,25 @@ impl Tcp {
         let shared = Arc::clone(&self.0);
         // Dropping the returned future drops the `JoinSet`, which aborts the lookup.
         let mut tasks = JoinSet::new();
-        tasks.spawn_on(async move { shared.look_up(&host, time_limit).await }, &self.0.runtime);
+        tasks.spawn_on(async move { shared.resolve_host(&host, time_limit).await }, &self.0.runtime);
         async move { tasks.join_next().await.and_then(Result::ok).unwrap_or(Err(LookupError::Unavailable)) }
             .boxed()
     }
 
     pub fn may_connect(&self, address: SocketAddr) -> bool {
-        let Shared { destinations, egress, .. } = &*self.0;
+        let TcpFilterState { destinations, egress, .. } = &*self.0;
         // The default port is 0, so a destination without a port matches nothing.
         let (ip, port) = (address.ip(), address.port());
         let is_named = destinations.iter().any(|destination| destination.is_address(ip, port, 0));
         port != 0
             && ((is_named && egress.may_reach(ip, true))
-                || self.0.resolved().contains(&SocketAddr::new(ip.to_canonical(), port)))
+                || self.0.lock_resolved_addresses().contains(&SocketAddr::new(ip.to_canonical(), port)))
     }
 }
 
-impl Shared {
+impl TcpFilterState {
     /// Resolves `host`, and remembers its permitted addresses for each port that the manifest lists with it.
-    async fn look_up(&self, host: &str, time_limit: Duration) -> Result<Vec<IpAddr>, LookupError> {
+    async fn resolve_host(&self, host: &str, time_limit: Duration) -> Result<Vec<IpAddr>, LookupError> {
         let ports: Vec<u16> = self
             .destinations
             .iter()
@@ -79,10 +84,10 @@ impl Shared {
                 port,
                 default_port: 0,
                 destinations: &self.destinations,
-                field: "tcp",
+                manifest_field: "tcp",
             };
             for address in self.egress.filter_allowed(request, all.clone()).unwrap_or_default() {
-                self.remember(SocketAddr::new(address.to_canonical(), port));
+                self.remember_address(SocketAddr::new(address.to_canonical(), port));
                 if !permitted.contains(&address) {
                     permitted.push(address);
                 }
@@ -92,8 +97,8 @@ impl Shared {
         if permitted.is_empty() { Err(LookupError::Denied) } else { Ok(permitted) }
     }
 
-    fn remember(&self, address: SocketAddr) {
-        let mut resolved = self.resolved();
+    fn remember_address(&self, address: SocketAddr) {
+        let mut resolved = self.lock_resolved_addresses();
         resolved.retain(|other| *other != address);
         if resolved.len() >= limit::ADDRESSES_MAX {
             resolved.pop_front();
@@ -101,7 +106,7 @@ impl Shared {
         resolved.push_back(address);
     }
 
-    fn resolved(&self) -> MutexGuard<'_, VecDeque<SocketAddr>> {
-        self.resolved.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_resolved_addresses(&self) -> MutexGuard<'_, VecDeque<SocketAddr>> {
+        self.resolved_addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

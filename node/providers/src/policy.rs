@@ -12,7 +12,7 @@ pub struct Policy {
     pub allowed: Vec<IpRange>,
 }
 
-/// Cloud metadata services that have private network addresses (Alibaba's and Amazon's).
+/// Addresses of the cloud metadata services (Alibaba's and Amazon's) that lie in private network ranges.
 const METADATA_ADDRESSES: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),

@@ -6,20 +6,20 @@ use std::sync::Arc;
 
 /// The prefix and suffix that enclose a secret's name in a placeholder. Tildes are invalid in names, but
 /// valid in RFC 6750 tokens.
-pub(crate) const PLACEHOLDER: (&str, &str) = ("~secret~", "~");
+pub(crate) const PLACEHOLDER_DELIMITERS: (&str, &str) = ("~secret~", "~");
 
 /// The secrets available on a node. The caller must first check that the workload may use a secret.
 pub trait Secrets: Send + Sync {
     /// Returns the current value of a secret.
     fn get(&self, name: &str) -> Option<Arc<str>>;
-    /// Returns the value of a secret, waiting briefly if it has not yet reached this node. The error includes
-    /// a fix.
+    /// Returns the value of a secret, waiting briefly if the secret has not yet reached this node. The error
+    /// message tells the user how to fix the problem.
     fn wait(&self, name: &str) -> Later<Arc<str>>;
 }
 
 /// Returns the text that a guest sees for a secret: its value, or a placeholder if it is restricted to
 /// certain hosts.
 pub(crate) fn value_for_guest(secrets: &dyn Secrets, name: &str, used: &SecretUse) -> Option<String> {
-    let (value, (prefix, suffix)) = (secrets.get(name)?, PLACEHOLDER);
+    let (value, (prefix, suffix)) = (secrets.get(name)?, PLACEHOLDER_DELIMITERS);
     Some(if used.hosts.is_empty() { value.to_string() } else { format!("{prefix}{name}{suffix}") })
 }

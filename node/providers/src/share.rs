@@ -8,15 +8,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// A holder of idle connections, which can be closed to free their permits.
 pub(crate) trait IdleConnections: Send + Sync {
     /// Closes the longest-idle connection. Returns whether there was one.
-    fn close_one(&self) -> bool;
+    fn close_idle_connection(&self) -> bool;
 }
 
 /// A limit on the number of connections. Idle connections are closed when a new one needs a permit.
 pub(crate) struct ConnectionLimiter {
     capacity: usize,
     permits: Arc<Semaphore>,
-    waiting: AtomicUsize,
-    idle: Mutex<Vec<Weak<dyn IdleConnections>>>,
+    waiter_count: AtomicUsize,
+    idle_holders: Mutex<Vec<Weak<dyn IdleConnections>>>,
 }
 
 impl ConnectionLimiter {
@@ -24,8 +24,8 @@ impl ConnectionLimiter {
         Self {
             capacity,
             permits: Arc::new(Semaphore::new(capacity)),
-            waiting: AtomicUsize::new(0),
-            idle: Mutex::default(),
+            waiter_count: AtomicUsize::new(0),
+            idle_holders: Mutex::default(),
         }
     }
 
@@ -37,22 +37,22 @@ impl ConnectionLimiter {
         if let Some(permit) = self.try_acquire() {
             return Some(permit);
         }
-        self.waiting.fetch_add(1, SeqCst);
+        self.waiter_count.fetch_add(1, SeqCst);
         let _waiting = WaiterGuard(self);
-        self.close_idle();
+        self.close_idle_connection();
         Arc::clone(&self.permits).acquire_owned().await.ok()
     }
 
-    fn close_idle(&self) {
-        self.idle().iter().filter_map(Weak::upgrade).any(|idle| idle.close_one());
+    fn close_idle_connection(&self) {
+        self.lock_idle_holders().iter().filter_map(Weak::upgrade).any(|idle| idle.close_idle_connection());
     }
 
     fn has_waiters(&self) -> bool {
-        self.waiting.load(SeqCst) > 0
+        self.waiter_count.load(SeqCst) > 0
     }
 
-    fn idle(&self) -> MutexGuard<'_, Vec<Weak<dyn IdleConnections>>> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+    fn lock_idle_holders(&self) -> MutexGuard<'_, Vec<Weak<dyn IdleConnections>>> {
+        let mut idle = self.idle_holders.lock().unwrap_or_else(PoisonError::into_inner);
         idle.retain(|idle| idle.strong_count() > 0);
         idle
     }
@@ -63,49 +63,52 @@ struct WaiterGuard<'a>(&'a ConnectionLimiter);
 
 impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
-        self.0.waiting.fetch_sub(1, SeqCst);
+        self.0.waiter_count.fetch_sub(1, SeqCst);
     }
 }
 
 /// A permit for one connection, counted against both the workload's and the node's limit until it is dropped.
 pub(crate) struct ConnectionPermit {
-    _workload: OwnedSemaphorePermit,
-    _node: OwnedSemaphorePermit,
+    _workload_permit: OwnedSemaphorePermit,
+    _node_permit: OwnedSemaphorePermit,
 }
 
-/// Number of a workload's connections reserved for the first open request of each call, so that no call
-/// starves the others.
+/// Number of a workload's connections that only the first outgoing request of each guest call may use, so
+/// that one call with many parallel requests cannot starve other calls.
 const RESERVED_CONNECTIONS: usize = 16;
 /// Maximum total size of the response bodies buffered for one workload's guests.
-const BUFFERED_BYTES_MAX: usize = 32 << 20;
+const BUFFERED_RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// The connection limit that caused a request to time out waiting for a permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ConnectionLimit {
     #[error(
-        "the limit of {} parallel requests, in addition to the first of each call, is reached: read or drop \
-         earlier responses before sending more",
+        "the workload's limit of {} parallel requests (not counting each call's first request) is reached: \
+         read or drop earlier responses before sending more",
         limit::CONNECTIONS_EACH_MAX - RESERVED_CONNECTIONS
     )]
-    Parallel,
+    ParallelRequests,
     #[error(
         "the workload's limit of {} connections on this node is reached: read or drop responses sooner, or run \
          replicas on more nodes",
         limit::CONNECTIONS_EACH_MAX
     )]
     Workload,
-    #[error("the node's limit of {0} connections for all workloads is reached: spread them over more nodes")]
+    #[error(
+        "the node's limit of {0} connections for all workloads is reached: spread the workloads over more \
+         nodes"
+    )]
     Node(usize),
 }
 
 /// One workload's share of the node's connections, lookups and buffers.
 pub(crate) struct WorkloadShare {
-    workload: ConnectionLimiter,
-    node: Arc<ConnectionLimiter>,
-    lookups: Arc<Semaphore>,
-    parts: Arc<Semaphore>,
-    parallel: Arc<Semaphore>,
-    buffered: Arc<Semaphore>,
+    workload_limiter: ConnectionLimiter,
+    node_limiter: Arc<ConnectionLimiter>,
+    lookup_permits: Arc<Semaphore>,
+    upload_part_permits: Arc<Semaphore>,
+    parallel_request_permits: Arc<Semaphore>,
+    buffered_byte_permits: Arc<Semaphore>,
 }
 
 impl WorkloadShare {
@@ -113,41 +116,50 @@ impl WorkloadShare {
         let lookups = Arc::new(Semaphore::new(limit::LOOKUPS_EACH_MAX));
         let parts = Arc::new(Semaphore::new(limit::PARTS_EACH_MAX));
         Self {
-            workload: ConnectionLimiter::new(limit::CONNECTIONS_EACH_MAX),
-            node: Arc::clone(node),
-            lookups,
-            parts,
-            parallel: Arc::new(Semaphore::new(limit::CONNECTIONS_EACH_MAX - RESERVED_CONNECTIONS)),
-            buffered: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
+            workload_limiter: ConnectionLimiter::new(limit::CONNECTIONS_EACH_MAX),
+            node_limiter: Arc::clone(node),
+            lookup_permits: lookups,
+            upload_part_permits: parts,
+            parallel_request_permits: Arc::new(Semaphore::new(
+                limit::CONNECTIONS_EACH_MAX - RESERVED_CONNECTIONS,
+            )),
+            buffered_byte_permits: Arc::new(Semaphore::new(BUFFERED_RESPONSE_BYTES_MAX)),
         }
     }
 
     /// Returns the limit that currently blocks a new connection.
     pub fn exhausted_limit(&self) -> ConnectionLimit {
-        let is_workload_limit =
-            self.workload.permits.available_permits() == 0 || self.node.permits.available_permits() > 0;
-        if is_workload_limit { ConnectionLimit::Workload } else { ConnectionLimit::Node(self.node.capacity) }
+        let is_workload_limit = self.workload_limiter.permits.available_permits() == 0
+            || self.node_limiter.permits.available_permits() > 0;
+        if is_workload_limit {
+            ConnectionLimit::Workload
+        } else {
+            ConnectionLimit::Node(self.node_limiter.capacity)
+        }
     }
 
-    /// Waits for a permit to open a request: either the call's own `first` permit, or one of the workload's
-    /// permits for parallel requests.
-    pub async fn acquire_request(&self, first: Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+    /// Waits for a permit to send an outgoing request. Takes whichever is available first: the permit
+    /// reserved for the guest call (`first`), or one of the workload's permits for parallel requests.
+    pub async fn acquire_request_permit(&self, first: Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
         tokio::select! {
             biased;
             permit = first.acquire_owned() => permit.ok(),
-            permit = Arc::clone(&self.parallel).acquire_owned() => permit.ok(),
+            permit = Arc::clone(&self.parallel_request_permits).acquire_owned() => permit.ok(),
         }
     }
 
     /// Tries to acquire a permit to buffer `bytes` more bytes of responses.
-    pub fn try_acquire_buffer(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.buffered).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
+    pub fn try_acquire_buffer_permit(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.buffered_byte_permits).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
     }
 
     /// Waits for a connection permit, first from the workload's limit and then from the node's.
     pub async fn acquire_connection(&self) -> Option<ConnectionPermit> {
-        let workload_permit = self.workload.acquire().await?;
-        Some(ConnectionPermit { _workload: workload_permit, _node: self.node.acquire().await? })
+        let workload_permit = self.workload_limiter.acquire().await?;
+        Some(ConnectionPermit {
+            _workload_permit: workload_permit,
+            _node_permit: self.node_limiter.acquire().await?,
+        })
     }
 
     /// Tries to acquire a connection permit without waiting. On failure, closes an idle connection so that a
@@ -156,35 +168,36 @@ impl WorkloadShare {
         let take = |limiter: &ConnectionLimiter| {
             let permit = limiter.try_acquire();
             if permit.is_none() {
-                limiter.close_idle();
+                limiter.close_idle_connection();
             }
             permit
         };
-        let workload_permit = take(&self.workload)?;
-        Some(ConnectionPermit { _workload: workload_permit, _node: take(&self.node)? })
+        let workload_permit = take(&self.workload_limiter)?;
+        Some(ConnectionPermit { _workload_permit: workload_permit, _node_permit: take(&self.node_limiter)? })
     }
 
     /// Registers a holder of idle connections, which are closed when their permits are needed.
-    pub fn register_idle(&self, idle: &Weak<dyn IdleConnections>) {
-        self.workload.idle().push(Weak::clone(idle));
-        self.node.idle().push(Weak::clone(idle));
+    pub fn register_idle_holder(&self, idle: &Weak<dyn IdleConnections>) {
+        self.workload_limiter.lock_idle_holders().push(Weak::clone(idle));
+        self.node_limiter.lock_idle_holders().push(Weak::clone(idle));
     }
 
     /// Returns whether a connection may stay open while idle. A quarter of the node's permits is kept free
     /// for new connections.
     pub fn may_keep_idle(&self) -> bool {
-        let has_spare_permits = self.node.permits.available_permits() >= self.node.capacity / 4;
-        has_spare_permits && !self.workload.has_waiters() && !self.node.has_waiters()
+        let has_spare_permits =
+            self.node_limiter.permits.available_permits() >= self.node_limiter.capacity / 4;
+        has_spare_permits && !self.workload_limiter.has_waiters() && !self.node_limiter.has_waiters()
     }
 
     /// Waits for a permit for one DNS lookup.
-    pub async fn acquire_lookup(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.lookups).acquire_owned().await.ok()
+    pub async fn acquire_lookup_permit(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.lookup_permits).acquire_owned().await.ok()
     }
 
-    /// Waits for a permit to buffer one upload part in memory.
-    pub async fn acquire_part(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.parts).acquire_owned().await.ok()
+    /// Waits for a permit to buffer one part of a multipart upload in memory.
+    pub async fn acquire_upload_part_permit(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.upload_part_permits).acquire_owned().await.ok()
     }
 }
 
@@ -213,7 +226,7 @@ mod tests {
     struct IdlePermits(Mutex<Vec<ConnectionPermit>>);
 
     impl IdleConnections for IdlePermits {
-        fn close_one(&self) -> bool {
+        fn close_idle_connection(&self) -> bool {
             self.0.lock().unwrap().pop().is_some()
         }
     }
@@ -226,7 +239,7 @@ mod tests {
             std::iter::from_fn(|| quiet.try_acquire_connection()).collect(),
         )));
         let idle: Arc<dyn IdleConnections> = Arc::clone(&idle_permits) as _;
-        quiet.register_idle(&Arc::downgrade(&idle));
+        quiet.register_idle_holder(&Arc::downgrade(&idle));
         assert!(busy.acquire_connection().now_or_never().flatten().is_some());
         assert_eq!(idle_permits.0.lock().unwrap().len(), 1);
     }

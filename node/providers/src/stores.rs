@@ -15,13 +15,13 @@ use crate::limit;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SizeLimitError {
     #[error("a key has {0} bytes, but the limit is {most}", most = limit::KEY_BYTES_MAX)]
-    Key(usize),
+    KeyTooLong(usize),
     #[error("the response would exceed {most} MiB: request fewer keys", most = limit::ANSWER_BYTES_MAX >> 20)]
-    Response,
+    ResponseTooLarge,
     #[error("the stores of this workload would exceed {most} MiB", most = limit::MEMORY_BYTES_MAX >> 20)]
-    Workload,
+    WorkloadMemoryFull,
     #[error("the node has no memory left for stores")]
-    Node,
+    NodeMemoryFull,
 }
 
 impl From<SizeLimitError> for String {
@@ -31,7 +31,7 @@ impl From<SizeLimitError> for String {
 }
 
 /// Fails if any key is too long.
-fn check_keys(keys: impl Iterator<Item = impl AsRef<str>>) -> Result<(), SizeLimitError> {
+fn check_key_lengths(keys: impl Iterator<Item = impl AsRef<str>>) -> Result<(), SizeLimitError> {
     let mut lengths = keys.map(|key| key.as_ref().len());
-    lengths.find(|len| *len > limit::KEY_BYTES_MAX).map_or(Ok(()), |len| Err(SizeLimitError::Key(len)))
+    lengths.find(|len| *len > limit::KEY_BYTES_MAX).map_or(Ok(()), |len| Err(SizeLimitError::KeyTooLong(len)))
 }

@@ -15,35 +15,35 @@ use orbweave_core::migration::{LEDGERS, Member, Report, Writers};
 use orbweave_model::uses::{Migration, MigrationStage, StoreUse};
 use orbweave_wasm::{Later, Store};
 use std::sync::Arc;
-pub(crate) use switch::Switch;
+pub(crate) use switch::StoreSwitch;
 
 /// Provides the information about the mesh that a migration needs.
 pub trait Peers: Send + Sync {
-    /// Returns this node as a ledger member, with a newly generated incarnation.
+    /// Returns this node's identity as a member of a migration's ledger, with a newly generated incarnation.
     fn me(&self) -> Later<Member>;
     /// Returns the nodes and zones that may be writing to a workload's stores.
     fn writers(&self, workload: &str) -> Later<Writers>;
 }
 
 /// A function that opens the named store at a provider, using a new connection.
-pub(crate) type OpenStore<'a> = &'a dyn Fn(&str, &StoreUse) -> Option<Arc<dyn Store>>;
+pub(crate) type OpenStoreFn<'a> = &'a dyn Fn(&str, &StoreUse) -> Option<Arc<dyn Store>>;
 
-/// Binds one store of a workload to its provider. Persists across workload generations as long as they refer
-/// to the same data.
-pub(crate) struct Binding {
-    pub switch: Arc<Switch>,
+/// The binding of one store of a workload to its provider. The binding is reused by later generations of the
+/// workload as long as they refer to the same data.
+pub(crate) struct StoreBinding {
+    pub switch: Arc<StoreSwitch>,
     provider: StoreUse,
     migration_run: Option<(Arc<MigrationRun>, ConnectionTask)>,
 }
 
-impl Binding {
+impl StoreBinding {
     /// Creates or updates a binding to match a workload's record. Reuses `previous` unless the store refers
     /// to different data.
-    pub fn update(
+    pub fn create_or_update(
         mut previous: Option<Self>,
         (name, provider): (&str, &StoreUse),
         migration: Option<&Migration>,
-        (open, workload, peers): (OpenStore<'_>, &str, Option<&Arc<dyn Peers>>),
+        (open, workload, peers): (OpenStoreFn<'_>, &str, Option<&Arc<dyn Peers>>),
     ) -> Option<Self> {
         let is_late_joiner = previous.is_none();
         if let Some(previous) = &mut previous {
@@ -54,11 +54,11 @@ impl Binding {
             // Only the size or login changed. Keep the switch, so that a later migration still sees in-flight
             // calls.
             Some(previous) => {
-                previous.switch.reconnect(open(name, provider)?);
+                previous.switch.replace_store(open(name, provider)?);
                 Self { provider: provider.clone(), ..previous }
             }
             None => Self {
-                switch: Switch::new(open(name, provider)?),
+                switch: StoreSwitch::new(open(name, provider)?),
                 provider: provider.clone(),
                 migration_run: None,
             },
@@ -67,7 +67,7 @@ impl Binding {
         if binding.migration_run.is_none() {
             let side = |provider: &StoreUse| {
                 let ledgers = open(if provider.is_of_mesh() { LEDGERS } else { name }, provider)?;
-                Some(member::ProviderStores { data: open(name, provider)?, ledgers })
+                Some(member::ProviderStores { data_store: open(name, provider)?, ledger_store: ledgers })
             };
             let Some((sides, peers)) = side(provider).zip(side(&migration.to)).zip(peers) else {
                 // The provider requires a newer Orbweave version. Once copying has started, the old provider
@@ -85,13 +85,13 @@ impl Binding {
             binding
                 .migration_run
                 .iter()
-                .for_each(|(run, _)| run.fail("an operator cancelled the migration".to_owned()));
+                .for_each(|(run, _)| run.record_failure("an operator cancelled the migration".to_owned()));
         }
         Some(binding)
     }
 
-    /// Finishes a check or copy that is absent from the workload's record. The record may reveal the outcome
-    /// before the ledger does.
+    /// Finishes the running migration (or provider check) if the workload's record no longer lists it. The
+    /// record may show the outcome of a migration before the ledger does.
     fn finish_obsolete_run(&mut self, provider: &StoreUse, migration: Option<&Migration>) {
         let identity = |migration: &Migration| (migration.id, migration.stage == MigrationStage::Check);
         let ended =
@@ -101,14 +101,14 @@ impl Binding {
         };
         let Migration { id, to, .. } = &run.migration;
         let has_moved = to.url == provider.url;
-        self.switch.finish_migration(*id, has_moved.then_some(&run.new.data));
-        if self.switch.uses_store(&run.new.data) {
+        self.switch.finish_migration(*id, has_moved.then_some(&run.new_provider.data_store));
+        if self.switch.uses_store(&run.new_provider.data_store) {
             self.provider = to.clone();
         }
     }
 
     /// Returns the progress of the store's migration, if there is one.
-    pub fn report(&self) -> Option<Report> {
-        self.migration_run.as_ref().map(|(run, _)| run.report())
+    pub fn migration_report(&self) -> Option<Report> {
+        self.migration_run.as_ref().map(|(run, _)| run.progress_report())
     }
 }

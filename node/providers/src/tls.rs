@@ -9,12 +9,12 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 /// A TLS client. Root certificates are loaded when the first connection needs them.
-pub(crate) struct Tls {
+pub(crate) struct TlsClient {
     custom_roots: Option<RootCertStore>,
     config: OnceLock<Result<Arc<ClientConfig>, String>>,
 }
 
-impl Tls {
+impl TlsClient {
     /// Creates a client that trusts `custom_roots`, or the system's root certificates if `None`.
     pub fn new(custom_roots: Option<RootCertStore>) -> Self {
         Self { custom_roots, config: OnceLock::new() }

@@ -57,7 +57,7 @@ fn summarize_backup(path: &Path) -> Vec<String> {
     let (mut lines, mut object) = (Vec::new(), None::<Vec<u8>>);
     let digest = |bytes: &[u8]| orbweave_model::Hash::of(bytes).to_string();
     loop {
-        let record = reader.read().unwrap();
+        let record = reader.read_record().unwrap();
         if let Record::Data(bytes) = &record {
             object.get_or_insert_default().extend_from_slice(bytes);
             continue;

@@ -39,7 +39,7 @@ fn handshake_messages_keep_their_encoding() {
 
 #[test]
 fn a_list_of_links_keeps_its_encoding() {
-    let list = LinkList { relays: true, linked: [NodeId([1; 32]), NodeId([2; 32])].into() };
+    let list = LinkList { is_relay: true, linked_peers: [NodeId([1; 32]), NodeId([2; 32])].into() };
     let golden = pinned!("link-list", &wire::encode(&list));
     assert_eq!(wire::decode_open("a list of links", &golden, golden.len()), Ok(list));
 }

@@ -13,7 +13,7 @@ mod reclaim;
 mod shared;
 mod store;
 
-pub(crate) use compile_lock::{CompileLock, LockAttempt, WaitOutcome};
+pub(crate) use compile_lock::{CompileLock, LockAttempt, LockWaitOutcome};
 pub(crate) use store::CacheDirs;
 
 use crate::limit;
@@ -26,17 +26,17 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 
-const MAGIC: &[u8; 8] = b"owcache1";
+const FILE_MAGIC: &[u8; 8] = b"owcache1";
 const MAC_BYTES: usize = 32;
-const HEADER_BYTES: usize = MAC_BYTES + MAGIC.len() + 32 + 8;
-const SUFFIX: &str = "cwasm";
+const HEADER_BYTES: usize = MAC_BYTES + FILE_MAGIC.len() + 32 + 8;
+const CACHE_FILE_SUFFIX: &str = "cwasm";
 const TEMP_SUFFIX: &str = "tmp";
 /// Time since the last write after which a temporary file is considered abandoned.
 const TEMP_FILE_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// A directory of compiled components.
 #[derive(Clone)]
-pub(crate) struct Cache {
+pub(crate) struct CompilationCache {
     dir: PathBuf,
     mac_key: [u8; 32],
     bytes_max: u64,
@@ -47,7 +47,7 @@ pub(crate) struct Cache {
 #[error("the file's MAC or header is invalid")]
 pub(crate) struct InvalidMac;
 
-impl Cache {
+impl CompilationCache {
     /// Opens a cache directory with a MAC key supplied by the caller. Creates the directory if it does not
     /// exist.
     pub(crate) fn open(dir: &Path, mac_key: [u8; 32], bytes_max: u64) -> io::Result<Self> {
@@ -58,7 +58,7 @@ impl Cache {
     /// Returns the code stored under `key`, if it exists and is authentic. A file that fails authentication
     /// is removed.
     pub(crate) fn get(&self, key: &Hash) -> Option<Vec<u8>> {
-        let path = self.path(key);
+        let path = self.entry_path(key);
         let mut file = File::open(&path).ok()?;
         let mut bytes = Vec::new();
         let max_bytes = limit::ARTEFACT_BYTES_MAX.saturating_add(HEADER_BYTES as u64);
@@ -79,11 +79,11 @@ impl Cache {
 
     /// Stores `code` under `key`, and evicts other entries if the cache exceeds its size limit.
     pub(crate) fn put(&self, key: &Hash, code: &[u8]) -> io::Result<()> {
-        let header = header(key, code);
+        let header = encode_header(key, code);
         let mut mac = blake3::Hasher::new_keyed(&self.mac_key);
         mac.update(&header).update(code);
         let temp_path = write_temp_file(&self.dir, key, &[mac.finalize().as_bytes(), &header, code])?;
-        fs::rename(&temp_path, self.path(key)).inspect_err(|_| drop(fs::remove_file(&temp_path)))?;
+        fs::rename(&temp_path, self.entry_path(key)).inspect_err(|_| drop(fs::remove_file(&temp_path)))?;
         File::open(&self.dir)?.sync_all()?;
         self.evict(Some(key))
     }
@@ -97,11 +97,11 @@ impl Cache {
             let Some((key, suffix)) = parse_file_name(&path) else { continue };
             let used = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
             match suffix {
-                SUFFIX => files.push((used, path, metadata.len(), keep == Some(&key))),
+                CACHE_FILE_SUFFIX => files.push((used, path, metadata.len(), keep == Some(&key))),
                 TEMP_SUFFIX if used.elapsed().is_ok_and(|age| age > TEMP_FILE_AGE_MAX) => {
                     let _ = fs::remove_file(path);
                 }
-                compile_lock::SUFFIX => compile_lock::remove_abandoned(&path),
+                compile_lock::LOCK_FILE_SUFFIX => compile_lock::remove_if_abandoned(&path),
                 _ => {}
             }
         }
@@ -119,17 +119,17 @@ impl Cache {
         Ok(())
     }
 
-    fn path(&self, key: &Hash) -> PathBuf {
-        self.dir.join(format!("{key}.{SUFFIX}"))
+    fn entry_path(&self, key: &Hash) -> PathBuf {
+        self.dir.join(format!("{key}.{CACHE_FILE_SUFFIX}"))
     }
 }
 
 /// Writes and syncs a uniquely named temporary file that only this user can access. Returns its path.
 fn write_temp_file(dir: &Path, key: &Hash, parts: &[&[u8]]) -> io::Result<PathBuf> {
-    static WRITES: AtomicU64 = AtomicU64::new(0);
+    static TEMP_FILE_COUNTER: AtomicU64 = AtomicU64::new(0);
     // Processes in two Linux containers that share the directory may have the same PID.
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();
-    let (pid, count) = (std::process::id(), WRITES.fetch_add(1, Relaxed));
+    let (pid, count) = (std::process::id(), TEMP_FILE_COUNTER.fetch_add(1, Relaxed));
     let path = dir.join(format!("{key}.{pid}.{now}.{count}.{TEMP_SUFFIX}"));
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
     let mut written = || {
@@ -153,9 +153,9 @@ fn is_same_file(file: &File, path: &Path) -> bool {
     (opened.dev(), opened.ino()) == (named.dev(), named.ino())
 }
 
-fn header(key: &Hash, code: &[u8]) -> [u8; HEADER_BYTES - MAC_BYTES] {
+fn encode_header(key: &Hash, code: &[u8]) -> [u8; HEADER_BYTES - MAC_BYTES] {
     let mut header = [0; HEADER_BYTES - MAC_BYTES];
-    header[..8].copy_from_slice(MAGIC);
+    header[..8].copy_from_slice(FILE_MAGIC);
     header[8..40].copy_from_slice(key.as_bytes());
     header[40..].copy_from_slice(&(code.len() as u64).to_le_bytes());
     header
@@ -169,7 +169,7 @@ fn verify_file(mac_key: &[u8; 32], key: &Hash, file: &[u8]) -> Result<(), Invali
         return Err(InvalidMac);
     }
     let code = rest.get(HEADER_BYTES - MAC_BYTES..).ok_or(InvalidMac)?;
-    if rest.starts_with(&header(key, code)) { Ok(()) } else { Err(InvalidMac) }
+    if rest.starts_with(&encode_header(key, code)) { Ok(()) } else { Err(InvalidMac) }
 }
 
 #[cfg(test)]

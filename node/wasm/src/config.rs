@@ -42,7 +42,8 @@ pub mod limit {
     pub const INSTANCES_MAX: u32 = 1_024;
     /// Maximum number of core instances in one component.
     pub const CORE_INSTANCES_PER_COMPONENT_MAX: u32 = 128;
-    /// Average number of stacks reserved for each instance that runs tasks concurrently.
+    /// Number of stacks that the pool reserves per instance for components that run concurrent tasks. This is
+    /// an average, not a limit on one instance.
     pub const STACKS_PER_CONCURRENT_INSTANCE: u32 = 4;
     /// Maximum number of tasks, streams and futures that one instance may have at a time.
     pub const TASKS_MAX: usize = 1_024;
@@ -52,7 +53,8 @@ pub mod limit {
     pub const TABLES_PER_COMPONENT_MAX: u32 = 32;
     /// Maximum number of elements in one table.
     pub const TABLE_ELEMENTS_MAX: usize = 20_000;
-    /// Maximum number of calls per service that wait for a permit. Further calls are rejected immediately.
+    /// Maximum number of calls to one service that may wait for a free instance. Further calls are rejected
+    /// immediately.
     pub const WAITING_MAX: u32 = 1_024;
     /// Maximum number of bytes that one host call may copy out of a guest.
     pub const HOST_CALL_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -69,10 +71,11 @@ pub mod limit {
     pub const SOCKETS_PER_CALL_MAX: usize = 64;
     /// Maximum total size of the values that one instance holds for pending compare-and-swap operations.
     pub const SWAPS_BYTES_MAX: usize = 16 * 1024 * 1024;
-    /// Maximum number of object bytes that one instance may write before passing the values to a container.
+    /// Maximum number of bytes that one instance may write to `wasi:blobstore` outgoing values before it
+    /// passes those values to a container.
     pub const EARLY_OBJECT_BYTES_MAX: usize = 16 * 1024 * 1024;
-    /// Maximum number of bytes buffered for an object while it is streamed to a container, and therefore the
-    /// largest single write.
+    /// Maximum number of bytes that the host buffers for an object being streamed to a container. This is
+    /// also the maximum size of a single write.
     pub const WRITTEN_AT_ONCE_MAX: usize = 64 * 1024;
     /// Maximum number of objects that one instance may write concurrently.
     pub const UPLOADS_AT_ONCE_MAX: usize = 16;
@@ -87,11 +90,11 @@ pub mod limit {
     /// Maximum number of open files across all guests. Further capped at a quarter of the process's open file
     /// limit.
     pub const FILES_OPEN_MAX: usize = 4_096;
-    /// Maximum number of file read streams per instance, and likewise of write streams. The host buffers
-    /// 64 KiB for each.
+    /// Maximum number of open file read streams per instance. The same limit applies separately to write
+    /// streams. The host buffers 64 KiB for each stream.
     pub const FILE_STREAMS_MAX: usize = 64;
     /// Maximum number of directories that one instance may list concurrently. The host holds all entry names
-    /// of each in memory.
+    /// of each such directory in memory.
     pub const FILE_LISTS_MAX: usize = 16;
     /// Maximum number of files, directories and links in the scratch directories of one replica.
     pub const SCRATCH_FILES_MAX: u64 = 10_000;
@@ -112,9 +115,10 @@ pub mod limit {
     /// Maximum burst of log output that the guests of one service may write after being idle for a few
     /// seconds.
     pub const LOG_BURST_BYTES_MAX: u64 = 16 * 1024 * 1024;
-    /// Overhead that each log line counts towards the rate limit, in addition to its length.
+    /// Number of bytes that each log line is charged against the log rate limit in addition to its length.
     pub const LOG_LINE_COST_BYTES: u64 = 64;
-    /// Maximum number of log lines per second and service, which is reached if all lines are empty.
+    /// Maximum number of log lines that one service can write per second. It follows from the byte rate
+    /// limit, and is reached only if all lines are empty.
     pub const LOG_LINES_PER_SECOND_MAX: u32 = (LOG_BYTES_PER_SECOND_MAX / LOG_LINE_COST_BYTES) as u32;
     /// Minimum free disk space. Below this, a node stops storing data that programs write.
     pub const DISK_LEFT_BYTES_MIN: u64 = 512 * 1024 * 1024;
@@ -135,6 +139,7 @@ pub mod limit {
     pub const VALUES_MAX: usize = 1 << 18;
     /// Maximum nesting depth of encoded values.
     pub const VALUE_DEPTH_MAX: usize = 64;
-    /// Interval of the epoch clock. A guest runs uninterrupted for one to two intervals.
+    /// Interval at which wasmtime's epoch is advanced to interrupt guests. A guest runs uninterrupted for one
+    /// to two intervals.
     pub const EPOCH_STEP: Duration = Duration::from_millis(1);
 }

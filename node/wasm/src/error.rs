@@ -35,7 +35,7 @@ pub enum LoadError {
         why: String,
     },
     /// The compiler exceeded its CPU time limit.
-    #[error("component {component} had not compiled after {} s of processor time and was stopped", limit.as_secs_f32())]
+    #[error("compiling component {component} exceeded the limit of {} s of CPU time and was stopped", limit.as_secs_f32())]
     TooSlow {
         /// Hash of the component.
         component: Hash,
@@ -72,7 +72,7 @@ pub enum StartError {
     /// The component imports interfaces that the host does not grant.
     #[error("{component} imports interfaces that this host does not grant: {}; granted interfaces: {granted}", missing.join("; "))]
     MissingImports {
-        /// The release's name.
+        /// Name of the component's release.
         component: String,
         /// The missing imports, each with a reason if one is known.
         missing: Vec<String>,
@@ -82,7 +82,7 @@ pub enum StartError {
     /// An import has the right name but the wrong type.
     #[error("{component} cannot be linked: {why}")]
     Link {
-        /// The release's name.
+        /// Name of the component's release.
         component: String,
         /// The linker's error message.
         why: String,
@@ -90,7 +90,7 @@ pub enum StartError {
     /// The component requires more resources than an instance may have.
     #[error("{component} cannot run within its limits: {why}")]
     Limits {
-        /// The release's name.
+        /// Name of the component's release.
         component: String,
         /// Description of the exceeded limit.
         why: String,
@@ -149,12 +149,12 @@ impl CallError {
 
     /// Returns the error for a call whose replica was stopped while the call was running.
     pub(crate) fn replica_stopped() -> Self {
-        CallError::Trapped(REPLICA_STOPPED.to_owned())
+        CallError::Trapped(REPLICA_STOPPED_MESSAGE.to_owned())
     }
 
     /// Returns whether the host stopped the guest, in which case the call may succeed on another replica.
     pub fn ended_by_host(&self) -> bool {
-        matches!(self, CallError::Trapped(why) if why == REPLICA_STOPPED)
+        matches!(self, CallError::Trapped(why) if why == REPLICA_STOPPED_MESSAGE)
     }
 
     /// Returns whether the guest definitely did not run, so that the call can safely be retried on another
@@ -164,7 +164,7 @@ impl CallError {
     }
 }
 
-const REPLICA_STOPPED: &str = "its replica was ended";
+const REPLICA_STOPPED_MESSAGE: &str = "its replica was ended";
 
 /// Truncates `text` to at most `bytes_max` bytes at a character boundary. Appends an ellipsis if anything was
 /// removed.

@@ -21,11 +21,11 @@ use std::sync::Arc;
 pub trait Files: Send + Sync {
     /// Returns the current mounts. The same `Arc` is returned as long as they do not change.
     fn mounts(&self) -> Arc<Mounts>;
-    /// Returns the area of the node's disk in which the files are stored.
+    /// Returns the directory on the node's disk in which the guests' files are stored.
     fn space(&self) -> Arc<FileSpace>;
 }
 
-/// The absolute paths that guests can access. Start from the default, which mounts nothing.
+/// The absolute paths that guests can access. Build a value from `Mounts::default()`, which mounts nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Mounts {

@@ -1,5 +1,5 @@
-//! Resources outside the mesh that guests may use, each behind a narrow trait. The driver supplies the
-//! providers; anything without a provider is absent or denied.
+//! Traits for the resources outside the mesh that guests may use. The node supplies an implementation (a
+//! provider) of each; a resource without a provider is absent or denied.
 
 pub(crate) mod blobstore;
 pub(crate) mod config;
@@ -18,7 +18,8 @@ use keyvalue::{Store, Stores};
 use network::Network;
 use std::sync::Arc;
 
-/// The providers of one workload. Start from the default value, which has none.
+/// The providers of the external resources that one workload may use. Build a value from
+/// `Providers::default()`, which has none.
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Providers {
@@ -45,11 +46,11 @@ pub(crate) struct OpenedBackends {
 }
 
 impl OpenedBackends {
-    pub fn store(&mut self, providers: &Providers, name: &str) -> Option<Arc<dyn Store>> {
+    pub fn get_or_open_store(&mut self, providers: &Providers, name: &str) -> Option<Arc<dyn Store>> {
         get_or_open(&mut self.stores, name, || providers.stores.as_ref()?.open(name))
     }
 
-    pub fn container(&mut self, providers: &Providers, name: &str) -> Option<Arc<dyn Container>> {
+    pub fn get_or_open_container(&mut self, providers: &Providers, name: &str) -> Option<Arc<dyn Container>> {
         get_or_open(&mut self.containers, name, || providers.containers.as_ref()?.open(name))
     }
 }

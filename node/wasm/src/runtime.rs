@@ -2,17 +2,17 @@
 
 use crate::cache::CacheDirs;
 use crate::compile::loaded::Loaded;
-use crate::compile::loader::{LoadRequest, Loader, run_blocking};
+use crate::compile::loader::{CodeLoader, LoadRequest, run_blocking};
 use crate::component::exports::ExportTable;
 use crate::component::imports;
-use crate::component::outline::Outline;
+use crate::component::outline::ComponentOutline;
 use crate::config::{InstanceLimits, RuntimeConfig};
 use crate::cpu::fair::FairPool;
-use crate::cpu::ticker::Ticker;
+use crate::cpu::ticker::EpochTicker;
 use crate::error::{LoadError, RuntimeError, StartError};
 use crate::files::PackedAssets;
 use crate::host::bindings::{HostBindings, Surroundings};
-use crate::host::engines::{Host, Hosts};
+use crate::host::engines::{Engines, LinkedEngine};
 use crate::host::{linker, links};
 use crate::instance::shared::RuntimeResources;
 use crate::instance::sockets;
@@ -33,13 +33,13 @@ use wasmtime::component::Component;
 const CACHE_KEY_CONTEXT: &str = "orbweave 2026 compiled component cache key v1";
 /// Interval at which `finish` checks whether all guests have exited.
 const FINISH_POLL_INTERVAL: Duration = Duration::from_millis(10);
-const PAGE_BYTES: u64 = 64 * 1024;
+const WASM_PAGE_BYTES: u64 = 64 * 1024;
 
-/// State shared by all services of one node. It may be created inside or outside a tokio runtime, but calls
-/// require one.
+/// The WebAssembly runtime of a node, which loads components and starts them as services. It may be created
+/// inside or outside a tokio runtime, but calls to guests require a tokio runtime.
 pub struct Runtime {
-    hosts: Hosts,
-    loader: Loader,
+    engines: Engines,
+    loader: CodeLoader,
     instances_max: u32,
     resources: Arc<RuntimeResources>,
 }
@@ -48,9 +48,9 @@ impl Runtime {
     /// Creates a runtime and starts its threads: one for the epoch ticker, and one per core for CPU-heavy
     /// guests.
     pub fn new(config: RuntimeConfig) -> Result<Arc<Self>, RuntimeError> {
-        let store = CacheDirs::private(&config)
+        let store = CacheDirs::private_only(&config)
             .map_err(|source| RuntimeError::Cache { path: config.cache_dir.clone(), source })?;
-        Self::with_store(config, store)
+        Self::with_cache_dirs(config, store)
     }
 
     /// Like [`Runtime::new`], but caches compiled components in `dir`, which all of this user's nodes on the
@@ -58,25 +58,25 @@ impl Runtime {
     /// other users, the runtime falls back to its own `cache_dir`. If that cannot be created either, nothing
     /// is cached. The reason is logged.
     pub fn with_shared_cache(config: RuntimeConfig, dir: Option<PathBuf>) -> Result<Arc<Self>, RuntimeError> {
-        let store = CacheDirs::shared(&config, dir);
-        Self::with_store(config, store)
+        let store = CacheDirs::with_shared_dir(&config, dir);
+        Self::with_cache_dirs(config, store)
     }
 
-    fn with_store(config: RuntimeConfig, store: CacheDirs) -> Result<Arc<Self>, RuntimeError> {
+    fn with_cache_dirs(config: RuntimeConfig, store: CacheDirs) -> Result<Arc<Self>, RuntimeError> {
         let engine_error = |e: wasmtime::Error| RuntimeError::Engine(format!("{e:#}"));
         let instances = config.instances_max.clamp(1, limit::INSTANCES_MAX);
-        let hosts = Hosts::new(instances).map_err(engine_error)?;
+        let hosts = Engines::new(instances).map_err(engine_error)?;
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Arc::new(Self {
-            loader: Loader::new(config, store),
+            loader: CodeLoader::new(config, store),
             instances_max: instances,
             resources: Arc::new(RuntimeResources {
                 instance_permits: Semaphore::new(instances as usize),
                 socket_permits: sockets::new_socket_semaphore(),
                 fair_pool: FairPool::start(cores).map_err(RuntimeError::Thread)?,
-                ticker: Ticker::start(&hosts.plain().engine).map_err(RuntimeError::Thread)?,
+                ticker: EpochTicker::start(&hosts.non_concurrent().engine).map_err(RuntimeError::Thread)?,
             }),
-            hosts,
+            engines: hosts,
         }))
     }
 
@@ -85,43 +85,53 @@ impl Runtime {
         let start = Instant::now();
         let statement = component.release().statement();
         let hash = statement.blake3;
-        let outline = Outline::parse(component.bytes())
+        let outline = ComponentOutline::parse(component.bytes())
             .map_err(|e| LoadError::Invalid { component: hash, why: e.to_string() })?;
         let host = self
-            .hosts
-            .get_or_create(outline.concurrent, &self.resources.ticker)
+            .engines
+            .get_or_create(outline.needs_concurrency, &self.resources.ticker)
             .map_err(|why| LoadError::Compiler { component: hash, why })?;
         let assets = outline.assets.clone().map(|location| PackedAssets::new(component, location));
         // The code is compiled without the trailing assets, and is cached under the hash of that part alone.
         let mut code = hash;
         if let Some(packed) = assets.clone() {
-            code = run_blocking(hash, move || Hash::of(packed.code())).await?;
+            code = run_blocking(hash, move || Hash::of(packed.bytes_without_assets())).await?;
         }
-        let wasm = assets.as_ref().map_or(component.bytes(), PackedAssets::code);
-        let request = LoadRequest { key: cache_key(&code, host), component: hash, wasm };
+        let wasm = assets.as_ref().map_or(component.bytes(), PackedAssets::bytes_without_assets);
+        let request = LoadRequest { key: cache_key(&code, host), component_hash: hash, wasm };
         let engine = host.engine.clone();
         let ((component, bytes), from_cache) =
-            self.loader.load(request, move |code| deserialize(&engine, code)).await?;
+            self.loader.load(request, move |code| deserialize_machine_code(&engine, code)).await?;
         let (name, compile_time, outline) = (statement.name.clone(), start.elapsed(), Arc::new(outline));
-        Ok(Loaded { component, name, outline, assets, hash, from_cache, compile_time, code_bytes: bytes })
+        Ok(Loaded {
+            component,
+            release_name: name,
+            outline,
+            assets,
+            hash,
+            from_cache,
+            compile_time,
+            code_bytes: bytes,
+        })
     }
 
-    /// Waits until no guest is running. Polls instead of acquiring all permits, which would block the calls
-    /// that are still waiting for one.
+    /// Waits until no guest is running. Polls instead of acquiring all instance permits, because that would
+    /// block the calls that are still waiting for a permit.
     pub async fn finish(&self) {
         while self.resources.instance_permits.available_permits() < self.instances_max as usize {
             tokio::time::sleep(FINISH_POLL_INTERVAL).await;
         }
     }
 
-    /// Marks the compiled forms of `live` components as used, and removes from the cache those that no node has
-    /// used for `unused_for`. Blocks on file I/O.
+    /// Marks the cached machine code of the `live` components as used, and removes cached code that no node
+    /// has used for `unused_for`. Blocks on file I/O.
     #[doc(hidden)]
     pub fn reclaim_cache(&self, live: &BTreeSet<Hash>, unused_for: Duration) {
-        self.loader.store().reclaim(live, unused_for);
+        self.loader.cache_dirs().remove_unused(live, unused_for);
     }
 
-    /// Links a component to the interfaces that this host grants. Instances are created per call.
+    /// Starts a loaded component as a service, by linking it to the interfaces that this host grants.
+    /// Instances are created per call.
     pub fn start(
         self: &Arc<Self>,
         loaded: &Loaded,
@@ -132,7 +142,8 @@ impl Runtime {
         self.start_in(loaded, limits, env, logs, Surroundings::default())
     }
 
-    /// Like [`Runtime::start`], with links to other workloads or a slot store.
+    /// Starts a component like [`Runtime::start`], and also gives it the links to other workloads and the
+    /// slot store in `surroundings`.
     pub fn start_in(
         self: &Arc<Self>,
         loaded: &Loaded,
@@ -144,7 +155,8 @@ impl Runtime {
         self.start_with(loaded, limits, env, logs, surroundings.into())
     }
 
-    /// Like [`Runtime::start`], with any of the bindings that a host can provide.
+    /// Starts a component like [`Runtime::start`], and also gives it the links, slot store, message transport
+    /// and providers in `bindings`.
     pub fn start_with(
         self: &Arc<Self>,
         loaded: &Loaded,
@@ -153,8 +165,8 @@ impl Runtime {
         logs: LogSink,
         bindings: HostBindings<'_>,
     ) -> Result<Service, StartError> {
-        let component = loaded.name.clone();
-        let missing = linker::missing_imports(&loaded.outline.imports, &bindings);
+        let component = loaded.release_name.clone();
+        let missing = linker::describe_missing_imports(&loaded.outline.imports, &bindings);
         let HostBindings { links, data, messaging, providers } = bindings;
         if !missing.is_empty() {
             return Err(StartError::MissingImports {
@@ -168,8 +180,8 @@ impl Runtime {
         let link =
             |e: wasmtime::Error| StartError::Link { component: component.clone(), why: format!("{e:#}") };
         let host = self
-            .hosts
-            .get_or_create(loaded.outline.concurrent, &self.resources.ticker)
+            .engines
+            .get_or_create(loaded.outline.needs_concurrency, &self.resources.ticker)
             .map_err(|e| link(wasmtime::Error::msg(e)))?;
         let mut linker = Cow::Borrowed(&host.linker);
         if crate::host::keyvalue::imports_spin_get_many(&loaded.component, &host.engine) {
@@ -188,36 +200,36 @@ impl Runtime {
     }
 }
 
-/// Returns the cache key for a component compiled for the engine of `host`.
-fn cache_key(component: &Hash, host: &Host) -> Hash {
+/// Returns the cache key of a component's machine code for the given engine.
+fn cache_key(component: &Hash, host: &LinkedEngine) -> Hash {
     let mut key = blake3::Hasher::new_derive_key(CACHE_KEY_CONTEXT);
-    key.update(component.as_bytes()).update(&host.compatibility);
+    key.update(component.as_bytes()).update(&host.compatibility_hash);
     Hash(*key.finalize().as_bytes())
 }
 
 /// Rejects at start-up a component that would exceed its limits on every call.
 fn check_limits(component: &Component, limits: &InstanceLimits) -> Result<(), String> {
     if limits.concurrent == 0 {
-        return Err("its concurrency limit is zero".into());
+        return Err("the limit on concurrent calls is zero".into());
     }
     let Some(needs) = component.resources_required() else {
-        return Err("it imports core modules".into());
+        return Err("the component imports core modules, so its resource needs are unknown".into());
     };
     if needs.num_memories > limit::MEMORIES_PER_COMPONENT_MAX {
         let max = limit::MEMORIES_PER_COMPONENT_MAX;
-        return Err(format!("it has {} memories, more than {max}", needs.num_memories));
+        return Err(format!("the component has {} memories, but the limit is {max}", needs.num_memories));
     }
     if needs.num_tables > limit::TABLES_PER_COMPONENT_MAX {
         return Err(format!(
-            "it has {} tables, more than {}",
+            "the component has {} tables, but the limit is {}",
             needs.num_tables,
             limit::TABLES_PER_COMPONENT_MAX
         ));
     }
-    let initial_memory = needs.max_initial_memory_size.unwrap_or(0).saturating_mul(PAGE_BYTES);
+    let initial_memory = needs.max_initial_memory_size.unwrap_or(0).saturating_mul(WASM_PAGE_BYTES);
     if initial_memory > limits.memory_bytes {
         return Err(format!(
-            "its initial memory of {} KiB exceeds its limit of {} KiB",
+            "the component's initial memory of {} KiB exceeds the memory limit of {} KiB",
             initial_memory >> 10,
             limits.memory_bytes >> 10
         ));
@@ -227,7 +239,7 @@ fn check_limits(component: &Component, limits: &InstanceLimits) -> Result<(), St
 
 /// Deserializes machine code produced by our own compiler process.
 #[allow(unsafe_code)]
-fn deserialize(engine: &Engine, code: &[u8]) -> wasmtime::Result<(Component, u64)> {
+fn deserialize_machine_code(engine: &Engine, code: &[u8]) -> wasmtime::Result<(Component, u64)> {
     // SAFETY: the bytes must be the unmodified output of `precompile_component`. They come either through a
     // pipe from the child that this process started, or from a cache file that such a child produced and
     // whose entire content was just verified against a MAC that only this user can compute. They are held in

@@ -14,13 +14,13 @@ use crate::config::InstanceLimits;
 use crate::cpu::offload::DispatchPolicy;
 use crate::error::CallError;
 use crate::files::{PackedAssets, ReplicaFiles};
-use crate::instance::shared::{RuntimeResources, Shared};
-use crate::instance::state::State;
+use crate::instance::shared::{RuntimeResources, ServiceState};
+use crate::instance::state::InstanceState;
 use crate::providers::Providers;
 use crate::providers::data::Data;
 use crate::providers::messaging::Messaging;
-use crate::stdio::log::{LogChunkSink, LogSink, Logs};
-use entry::{Command, Handler};
+use crate::stdio::log::{LogChunkSink, LogSink, ServiceLog};
+use entry::{HttpHandler, ProgramEntryPoint};
 use message::MessageHandler;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -32,14 +32,14 @@ use wasmtime::component::InstancePre;
 /// A started component. Clones are handles to the same service.
 #[derive(Clone)]
 pub struct Service {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ServiceState>,
     entry_points: Arc<EntryPoints>,
 }
 
 /// The standard interfaces that the component exports.
 struct EntryPoints {
-    http_handler: Option<Handler>,
-    command: Option<Command>,
+    http_handler: Option<HttpHandler>,
+    command: Option<ProgramEntryPoint>,
     message_handler: Option<MessageHandler>,
 }
 
@@ -62,35 +62,36 @@ impl Service {
     pub(crate) fn new(
         runtime: Arc<RuntimeResources>,
         loaded: &Loaded,
-        pre: InstancePre<State>,
+        pre: InstancePre<InstanceState>,
         table: ExportTable,
         limits: InstanceLimits,
         ServiceInputs { env, logs, data, messaging, providers, assets }: ServiceInputs,
     ) -> wasmtime::Result<Self> {
-        let (proxy, command) = (Handler::from_exports(&pre, &table)?, Command::from_exports(&pre, &table)?);
+        let (proxy, command) =
+            (HttpHandler::from_exports(&pre, &table)?, ProgramEntryPoint::from_exports(&pre, &table)?);
         let message_handler = MessageHandler::from_exports(&pre, &table)?;
         let call_permits = Semaphore::new(usize::try_from(limits.concurrent).unwrap_or(usize::MAX));
-        let logs = Arc::new(Logs::new(logs));
+        let logs = Arc::new(ServiceLog::new(logs));
         let (outstanding, share) = (AtomicU32::new(0), Arc::default());
         // A component with concurrent tasks needs its store's event loop from the start.
         let imports = pre.component().component_type().imports(pre.engine()).len();
-        let imports_nothing = imports == 0 && !loaded.outline.concurrent;
-        let shared = Shared {
+        let imports_nothing = imports == 0 && !loaded.outline.needs_concurrency;
+        let shared = ServiceState {
             runtime,
-            name: loaded.name.clone(),
-            pre,
+            release_name: loaded.release_name.clone(),
+            instance_pre: pre,
             export_table: table,
             limits,
             env,
             logs,
-            data,
+            slot_store: data,
             swap_lock: Arc::default(),
             messaging,
             providers,
             files: ReplicaFiles::new(assets),
             call_permits,
-            outstanding,
-            share,
+            outstanding_call_count: outstanding,
+            cpu_usage: share,
             dispatch_policy: DispatchPolicy::default(),
             imports_nothing,
             stop_signal: Notify::new(),
@@ -99,10 +100,10 @@ impl Service {
         Ok(Self { shared: Arc::new(shared), entry_points })
     }
 
-    /// Unpacks the component's assets, if its guests may read them. If this is not called, the first guest
-    /// that accesses them waits for unpacking, and fails if the node lacks disk space.
+    /// Unpacks the component's assets, if its guests may read them. If this method is not called, the first
+    /// guest that accesses the assets waits for unpacking, and fails if the node lacks disk space.
     pub async fn unpack(&self) -> Result<(), String> {
-        let Shared { files, providers, .. } = &*self.shared;
+        let ServiceState { files, providers, .. } = &*self.shared;
         let Some(provided) = &providers.files else { return Ok(()) };
         files
             .unpack_assets(&**provided)
@@ -113,7 +114,7 @@ impl Service {
 
     /// Returns the name of the component's release.
     pub fn name(&self) -> &str {
-        &self.shared.name
+        &self.shared.release_name
     }
 
     /// Sends all further guest output to `chunks`, byte for byte, instead of the line sink that the service
@@ -137,7 +138,7 @@ impl Service {
 
     /// Returns the number of calls that are running or waiting for a permit.
     pub fn outstanding(&self) -> u32 {
-        self.shared.outstanding.load(Relaxed)
+        self.shared.outstanding_call_count.load(Relaxed)
     }
 
     /// Looks up a function by name: `package:ns/iface.func` with or without the interface version,

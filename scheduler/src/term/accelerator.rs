@@ -4,25 +4,31 @@ use super::{Scoring, Term};
 use crate::candidate::{Candidate, Choice};
 use crate::verdict::Verdict;
 
-/// Score per thousandth of an accelerator that this replica would leave idle.
-const IDLE_PENALTY: i64 = -500;
+/// Score added for each free thousandth of an accelerator on a node, if the replica needs no accelerator.
+const IDLE_ACCELERATOR_PENALTY: i64 = -500;
 
-pub(super) const TERM: Term = Term {
+pub(super) const ACCELERATOR_TERM: Term = Term {
     name: "accelerator",
     about: "the node must have enough free accelerator capacity; -500 for each free thousandth if the replica \
          needs none",
-    fits: Some(|choice, candidate| need(choice) <= free(candidate)),
-    verdict: |choice, candidate| Verdict::Accelerator(need(choice), free(candidate)),
-    scoring: Scoring::ByNode(
-        |choice, candidate| if need(choice) == 0 { IDLE_PENALTY * i64::from(free(candidate)) } else { 0 },
-    ),
+    fits: Some(|choice, candidate| needed_accelerator_milli(choice) <= free_accelerator_milli(candidate)),
+    rejection_reason: |choice, candidate| {
+        Verdict::Accelerator(needed_accelerator_milli(choice), free_accelerator_milli(candidate))
+    },
+    scoring: Scoring::ByNode(|choice, candidate| {
+        if needed_accelerator_milli(choice) == 0 {
+            IDLE_ACCELERATOR_PENALTY * i64::from(free_accelerator_milli(candidate))
+        } else {
+            0
+        }
+    }),
 };
 
-fn need(choice: &Choice) -> u32 {
+fn needed_accelerator_milli(choice: &Choice) -> u32 {
     choice.need.resources.accelerator_milli
 }
 
-fn free(candidate: &Candidate) -> u32 {
+fn free_accelerator_milli(candidate: &Candidate) -> u32 {
     candidate.free.accelerator_milli
 }
 

@@ -3,7 +3,7 @@
 use super::{Term, filter_term};
 use crate::verdict::Verdict;
 
-pub(super) const TERM: Term = filter_term(
+pub(super) const ANTI_AFFINITY_TERM: Term = filter_term(
     "apart",
     "the node must not hold a workload that excludes this one, or that this one excludes",
     |_, candidate| candidate.conflict.is_none(),

@@ -4,7 +4,7 @@ use super::{Term, filter_term};
 use crate::candidate::{Candidate, Choice};
 use crate::verdict::Verdict;
 
-pub(super) const TERM: Term = filter_term(
+pub(super) const CAPABILITY_TERM: Term = filter_term(
     "capability",
     "the node must grant the interfaces that the component imports",
     |choice, candidate| first_denied_import(choice, candidate).is_none(),
@@ -21,12 +21,12 @@ fn first_denied_import<'c>(choice: &'c Choice, candidate: &Candidate) -> Option<
         return None;
     }
     let imports = choice.need.imports.iter().map(String::as_str);
-    imports.into_iter().find(|import| denies.iter().any(|denied| covers(denied, import)))
+    imports.into_iter().find(|import| denies.iter().any(|denied| denial_covers_import(denied, import)))
 }
 
 /// Returns whether `denied` names this interface or its package, in any version: `wasi:sockets` covers
 /// `wasi:sockets/tcp@0.2.3`.
-fn covers(denied: &str, import: &str) -> bool {
+fn denial_covers_import(denied: &str, import: &str) -> bool {
     let rest = import.strip_prefix(denied);
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '@']))
 }

@@ -2,7 +2,7 @@
 
 use super::{Term, score_term};
 
-pub(super) const TERM: Term = score_term(
+pub(super) const DISTANCE_TERM: Term = score_term(
     "distance",
     "-1 for each millisecond of round-trip time from the placer, at most -900; -500 if not measured",
     |_, candidate| -i64::from(candidate.rtt_us.unwrap_or(500_000) / 1_000).min(900),

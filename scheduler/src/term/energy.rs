@@ -4,24 +4,26 @@ use super::{Scoring, Term};
 use crate::candidate::{Candidate, Choice};
 use crate::verdict::Verdict;
 
-/// Score of a node with a power budget, so that an otherwise equal mains-powered node is preferred.
+/// Score added for a node with a power budget, so that an otherwise equal mains-powered node is preferred.
 const POWER_BUDGET_PENALTY: i64 = -500;
 
-pub(super) const TERM: Term = Term {
+pub(super) const ENERGY_TERM: Term = Term {
     name: "energy",
     about: "a node with a power budget must have enough of it left; -500 if the node has a budget",
-    fits: Some(|choice, candidate| need(choice) <= free(candidate)),
-    verdict: |choice, candidate| Verdict::Power(need(choice), free(candidate)),
+    fits: Some(|choice, candidate| needed_milliwatts(choice) <= free_milliwatts(candidate)),
+    rejection_reason: |choice, candidate| {
+        Verdict::Power(needed_milliwatts(choice), free_milliwatts(candidate))
+    },
     scoring: Scoring::ByNode(
         |_, candidate| if candidate.free.power_milliwatt.is_some() { POWER_BUDGET_PENALTY } else { 0 },
     ),
 };
 
-fn need(choice: &Choice) -> u32 {
+fn needed_milliwatts(choice: &Choice) -> u32 {
     choice.need.resources.power_milliwatt.unwrap_or(0)
 }
 
-fn free(candidate: &Candidate) -> u32 {
+fn free_milliwatts(candidate: &Candidate) -> u32 {
     candidate.free.power_milliwatt.unwrap_or(u32::MAX)
 }
 

@@ -4,14 +4,14 @@ use super::{Term, filter_term};
 use crate::candidate::{CandidateContext, Choice};
 use crate::verdict::Verdict;
 
-pub(super) const TERM: Term = filter_term(
+pub(super) const LABEL_TERM: Term = filter_term(
     "label",
     "the node's labels must satisfy the required conditions",
     |choice, candidate| choice.need.requires.matches(candidate.labels),
-    verdict,
+    label_verdict,
 );
 
-fn verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
+fn label_verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
     choice.need.requires.first_unmet(candidate.labels).map_or(Verdict::Fits, Verdict::Label)
 }
 

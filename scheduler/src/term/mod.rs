@@ -25,11 +25,11 @@ pub struct Term {
     pub name: &'static str,
     /// A human-readable description of the term.
     pub about: &'static str,
-    /// Returns whether the candidate is acceptable; `None` if the term never rejects. Called for every node,
-    /// so it does not build a verdict.
+    /// A function that returns whether a candidate is acceptable; `None` if the term never rejects. It is
+    /// called for every node, so it returns a `bool` instead of building a `Verdict`.
     pub(crate) fits: Option<fn(&Choice, &CandidateContext) -> bool>,
-    /// Returns the reason for a rejection.
-    pub(crate) verdict: fn(&Choice, &CandidateContext) -> Verdict,
+    /// A function that returns the reason why a candidate was rejected.
+    pub(crate) rejection_reason: fn(&Choice, &CandidateContext) -> Verdict,
     /// The term's contribution to the score.
     pub(crate) scoring: Scoring,
 }
@@ -41,8 +41,8 @@ pub(crate) enum Scoring {
     Unscored,
     /// The score depends only on the node itself.
     ByNode(fn(&Choice, &Candidate) -> i64),
-    /// The score depends on where the workload's other replicas are. It is never positive, so the lookup can
-    /// be skipped for a candidate that loses even without it.
+    /// The score depends on where the workload's other replicas are. It is never positive, so it need not be
+    /// computed for a candidate that loses even without this penalty.
     ByReplicas(fn(&Choice, &CandidateContext) -> i64),
 }
 
@@ -55,22 +55,22 @@ pub struct Share {
     pub value: i64,
 }
 
-/// All terms. The first term that rejects a candidate determines the reason, so permanent reasons come before
-/// temporary ones.
+/// All placement terms. The first term that rejects a candidate determines the reported reason, so terms with
+/// permanent reasons come before those with temporary ones.
 pub const ALL: &[Term] = &[
-    label::TERM,
-    capability::TERM,
-    accelerator::TERM,
-    energy::TERM,
-    resource::TERM,
-    apart::TERM,
-    spread::TERM,
-    near::TERM,
-    hindrance::TERM,
-    preference::TERM,
-    load::TERM,
-    ready::TERM,
-    distance::TERM,
+    label::LABEL_TERM,
+    capability::CAPABILITY_TERM,
+    accelerator::ACCELERATOR_TERM,
+    energy::ENERGY_TERM,
+    resource::RESOURCE_TERM,
+    apart::ANTI_AFFINITY_TERM,
+    spread::SPREAD_TERM,
+    near::PROXIMITY_TERM,
+    hindrance::HINDRANCE_TERM,
+    preference::PREFERENCE_TERM,
+    load::LOAD_TERM,
+    ready::STANDBY_TERM,
+    distance::DISTANCE_TERM,
 ];
 
 /// Creates a term that rejects candidates and does not affect the score.
@@ -80,12 +80,12 @@ const fn filter_term(
     fits: fn(&Choice, &CandidateContext) -> bool,
     verdict: fn(&Choice, &CandidateContext) -> Verdict,
 ) -> Term {
-    Term { name, about, fits: Some(fits), verdict, scoring: Scoring::Unscored }
+    Term { name, about, fits: Some(fits), rejection_reason: verdict, scoring: Scoring::Unscored }
 }
 
 /// Creates a term that affects the score and rejects no candidates.
 const fn score_term(name: &'static str, about: &'static str, score: fn(&Choice, &Candidate) -> i64) -> Term {
-    Term { name, about, fits: None, verdict: |_, _| Verdict::Fits, scoring: Scoring::ByNode(score) }
+    Term { name, about, fits: None, rejection_reason: |_, _| Verdict::Fits, scoring: Scoring::ByNode(score) }
 }
 
 #[cfg(test)]

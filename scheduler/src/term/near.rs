@@ -9,13 +9,13 @@ use crate::verdict::Verdict;
 /// Cap on the round-trip time that is scored, in microseconds. An unknown distance counts as this value.
 const SCORED_RTT_MAX_US: u32 = 900_000;
 
-pub(super) const TERM: Term = Term {
+pub(super) const PROXIMITY_TERM: Term = Term {
     name: "near",
     about: "the node must be within the required distance; -1 for each microsecond of round-trip time, at most \
          -900,000 for each target",
     fits: Some(|choice, candidate| first_target_too_far(choice, candidate).is_none()),
-    verdict,
-    scoring: Scoring::ByNode(score),
+    rejection_reason: proximity_verdict,
+    scoring: Scoring::ByNode(proximity_score),
 };
 
 /// Returns the first target that is certainly too far away, the round-trip time to it (`None` if there is no
@@ -38,12 +38,12 @@ fn first_target_too_far<'c>(
     })
 }
 
-fn verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
+fn proximity_verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
     let Some((near, us, limit_ms)) = first_target_too_far(choice, candidate) else { return Verdict::Fits };
     Verdict::TooFar(near.to.to_string(), us, limit_ms)
 }
 
-fn score(choice: &Choice, candidate: &Candidate) -> i64 {
+fn proximity_score(choice: &Choice, candidate: &Candidate) -> i64 {
     let targets = 0..choice.need.policy.near.len();
     let counted = |i: usize| match candidate.near_us.get(i) {
         Some(RoundTrip::Measured(us) | RoundTrip::Estimated(us)) => (*us).min(SCORED_RTT_MAX_US),

@@ -3,13 +3,17 @@
 use super::{Term, score_term};
 use crate::candidate::{Candidate, Choice};
 
-/// Score per unit of weight. The maximum weight offsets the penalty for one replica already on the node.
+/// Score added per unit of weight of a matching preference. At the maximum weight, a match adds as much as
+/// one existing replica on the node subtracts.
 const SCORE_PER_WEIGHT: i64 = 10_000;
 
-pub(super) const TERM: Term =
-    score_term("preference", "+10,000 for each unit of weight of a preference that the node meets", score);
+pub(super) const PREFERENCE_TERM: Term = score_term(
+    "preference",
+    "+10,000 for each unit of weight of a preference that the node meets",
+    preference_score,
+);
 
-fn score(choice: &Choice, candidate: &Candidate) -> i64 {
+fn preference_score(choice: &Choice, candidate: &Candidate) -> i64 {
     let met = choice.need.policy.prefers.iter().filter(|p| p.wants.matches(candidate.labels));
     met.map(|preference| SCORE_PER_WEIGHT * i64::from(preference.weight)).sum()
 }

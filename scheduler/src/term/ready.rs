@@ -3,7 +3,7 @@
 
 use super::{Term, score_term};
 
-pub(super) const TERM: Term = score_term(
+pub(super) const STANDBY_TERM: Term = score_term(
     "ready",
     "+950 if the node is a standby that has already compiled the component",
     |_, candidate| {

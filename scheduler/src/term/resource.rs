@@ -4,7 +4,7 @@ use super::{Term, filter_term};
 use crate::candidate::{CandidateContext, Choice};
 use crate::verdict::Verdict;
 
-pub(super) const TERM: Term = filter_term(
+pub(super) const RESOURCE_TERM: Term = filter_term(
     "resource",
     "the node must have enough free CPU and memory, and capacity for another replica",
     |choice, candidate| {
@@ -13,10 +13,10 @@ pub(super) const TERM: Term = filter_term(
             && want.memory_bytes <= free.memory_bytes
             && want.instances <= free.instances
     },
-    verdict,
+    resource_verdict,
 );
 
-fn verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
+fn resource_verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
     let (want, free) = (&choice.need.resources, &candidate.free);
     if want.cpu_milli > free.cpu_milli {
         Verdict::Cpu(want.cpu_milli, free.cpu_milli)

@@ -6,34 +6,34 @@
 //! not corrected.
 
 use super::{Scoring, Term};
-use crate::candidate::{CandidateContext, Choice, Domains, ReplicaCount};
+use crate::candidate::{CandidateContext, Choice, ReplicaCount, SpreadDomains};
 use crate::policy::{OVER_NODES, Spread};
 use crate::verdict::Verdict;
 
-/// Score for each replica of the workload that the node holds.
-const NODE_PENALTY: i64 = -1_000_000;
-/// Score for each replica in the node's domain of the first spread label. Each further label counts a fifth
-/// as much.
-const DOMAIN_PENALTY: i64 = -1_000_000_000;
+/// Score added for each replica of the workload that the node already holds.
+const SAME_NODE_PENALTY: i64 = -1_000_000;
+/// Score added for each replica on nodes that share this node's value of the first spread label. The penalty
+/// for each further label is a fifth of the previous one.
+const SAME_DOMAIN_PENALTY: i64 = -1_000_000_000;
 /// Maximum number of replicas per domain that affect the score.
-const COUNTED_MAX: u32 = 1_000;
+const SCORED_REPLICAS_MAX: u32 = 1_000;
 
-pub(super) const TERM: Term = Term {
+pub(super) const SPREAD_TERM: Term = Term {
     name: "spread",
     about: "-1,000,000 for each replica on the node that is not terminating; a thousand times that for each \
          replica that shares the node's value of the first spread label, a fifth of that for the next label, \
          and so on",
-    fits: Some(|choice, place| first_violated(choice, place).is_none()),
-    verdict,
-    scoring: Scoring::ByReplicas(score),
+    fits: Some(|choice, place| first_violated_rule(choice, place).is_none()),
+    rejection_reason: spread_verdict,
+    scoring: Scoring::ByReplicas(spread_score),
 };
 
 /// Returns the first spread constraint that one more replica would violate.
-fn first_violated<'c>(choice: &'c Choice, candidate: &CandidateContext) -> Option<&'c Spread> {
-    let rules = choice.need.policy.spread.iter().zip(&choice.domains).zip(&candidate.domain_replicas);
+fn first_violated_rule<'c>(choice: &'c Choice, candidate: &CandidateContext) -> Option<&'c Spread> {
+    let rules = choice.need.policy.spread.iter().zip(&choice.spread_domains).zip(&candidate.domain_replicas);
     let is_violated =
-        |((spread, domains), domain_replicas): &((&Spread, &Domains), &Option<ReplicaCount>)| {
-            would_violate(spread, domain_replicas.map(|at| at.held), domains.min_replicas)
+        |((spread, domains), domain_replicas): &((&Spread, &SpreadDomains), &Option<ReplicaCount>)| {
+            would_violate(spread, domain_replicas.map(|at| at.total), domains.min_replicas)
         };
     rules.into_iter().find(is_violated).map(|((spread, _), _)| spread)
 }
@@ -50,12 +50,12 @@ fn is_at_limit(spread: &Spread, domain_replicas: u32) -> bool {
     spread.at_most.is_some_and(|max| domain_replicas >= max)
 }
 
-fn verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
-    let Some(spread) = first_violated(choice, candidate) else { return Verdict::Fits };
+fn spread_verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
+    let Some(spread) = first_violated_rule(choice, candidate) else { return Verdict::Fits };
     let over = spread.over.clone();
     let Some(value) = domain_value(&over, candidate) else { return Verdict::NoDomain(over) };
     let at = choice.need.policy.spread.iter().position(|other| other == spread);
-    let domain_replicas = at.and_then(|at| candidate.domain_replicas[at]).map_or(0, |at| at.held);
+    let domain_replicas = at.and_then(|at| candidate.domain_replicas[at]).map_or(0, |at| at.total);
     match (spread.at_most, spread.max_skew) {
         (Some(max), _) if is_at_limit(spread, domain_replicas) => Verdict::Crowded(over, value, max),
         (_, skew) => Verdict::Skewed(over, value, skew.unwrap_or(0)),
@@ -69,12 +69,13 @@ fn domain_value(over: &str, candidate: &CandidateContext) -> Option<String> {
     }
 }
 
-fn score(choice: &Choice, candidate: &CandidateContext) -> i64 {
-    let mut weight = DOMAIN_PENALTY;
-    let mut sum = NODE_PENALTY * i64::from(ReplicaCount::on_node(candidate).active());
-    for domain_replicas in &candidate.domain_replicas[..choice.domains.len()] {
+fn spread_score(choice: &Choice, candidate: &CandidateContext) -> i64 {
+    let mut weight = SAME_DOMAIN_PENALTY;
+    let mut sum = SAME_NODE_PENALTY * i64::from(ReplicaCount::on_node(candidate).active());
+    for domain_replicas in &candidate.domain_replicas[..choice.spread_domains.len()] {
         // A node without the label scores like one in a full domain.
-        let domain_replicas = domain_replicas.map_or(COUNTED_MAX, |at| at.active().min(COUNTED_MAX));
+        let domain_replicas =
+            domain_replicas.map_or(SCORED_REPLICAS_MAX, |at| at.active().min(SCORED_REPLICAS_MAX));
         sum += weight * i64::from(domain_replicas);
         weight /= 5;
     }

@@ -1,14 +1,14 @@
-//! Byzantine members, which have valid certificates but violate the protocol. Each sits between its host's
-//! honest node and the network. It passes, alters or drops the node's outputs, and sends its own messages,
-//! signed with the host's key, over the host's links.
+//! Byzantine members, which have valid certificates but violate the protocol. Each is an adversary between
+//! its host's honest node and the network. It passes, alters or drops the node's outputs, and sends its own
+//! messages, signed with the host's key, over the host's links.
 //!
-//! The honest node contradicts the false statements within seconds. A false statement that is never
-//! contradicted is not simulated.
+//! The honest node contradicts the adversary's false statements within seconds. A false statement that is
+//! never contradicted is not simulated.
 
 mod messages;
 
 use super::Adversary;
-use super::mutate::{corrupt, corrupt_signatures, mutate_cbor_values};
+use super::mutate::{corrupt_bytes, corrupt_signatures, mutate_cbor_values};
 use super::unauthenticated::replace_author;
 use crate::cluster::Cluster;
 use crate::dice::Dice;
@@ -28,35 +28,35 @@ use std::time::Duration;
 /// The kind of misbehaviour of a Byzantine member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lie {
-    /// Claims every slot of every workload, as running.
+    /// The member claims every slot of every workload, and reports each as running.
     ClaimsEverything,
-    /// Makes claims with epochs at and above the limit.
+    /// The member makes claims with epochs at and above the limit.
     InflatesEpochs,
-    /// Signs records with future timestamps, both just within and beyond the limit.
+    /// The member signs records with future timestamps, both just within and beyond the limit.
     DatesAhead,
-    /// Accepts every offer and runs nothing.
+    /// The member accepts every slot that it is offered, and runs nothing.
     AdmitsEverything,
-    /// Responds to probes and does nothing else.
+    /// The member responds to probes and does nothing else.
     OnlyAnswersProbes,
-    /// Withholds its records from peers.
+    /// The member withholds its records from peers.
     Withholds,
-    /// Replays records that it captured long ago.
+    /// The member replays records that it captured long ago.
     Replays,
-    /// Falsely reports honest nodes as dead, both to their peers and to the nodes themselves.
+    /// The member falsely reports honest nodes as dead, both to their peers and to the nodes themselves.
     Accuses,
-    /// Sends false cursors, fingerprints and bodies during reconciliation.
+    /// The member sends false cursors, fingerprints and bodies during reconciliation.
     FalsifiesFrames,
-    /// Forges records in the name of other nodes.
+    /// The member forges records in the name of other nodes.
     Forges,
-    /// Sends arbitrary offers to all peers.
+    /// The member sends arbitrary slot offers to all peers.
     OffersAnything,
-    /// Publishes as many records as an author may, and sends as much traffic as it can.
+    /// The member publishes as many records as an author may, and sends as much traffic as it can.
     Floods,
-    /// Submits jobs that it is not authorized to run, and poses as a coordinator and worker of other nodes'
-    /// jobs.
+    /// The member submits jobs that it is not authorized to run, and poses as a coordinator and worker of
+    /// other nodes' jobs.
     MeddlesInJobs,
-    /// Poses as the custodian of messages that other nodes hold, and publishes more messages than any node
-    /// can store.
+    /// The member poses as the custodian of messages that other nodes hold, and publishes more messages than
+    /// any node can store.
     MeddlesInMessages,
 }
 
@@ -81,32 +81,38 @@ pub const LIES: [Lie; 14] = [
 /// A record kind that no version defines, used for floods.
 const UNKNOWN_RECORD_KIND: RecordKind = RecordKind(211);
 /// Total number of records in a flood: enough to fill queues, but few enough for the run to make progress.
-const FLOOD_RECORDS: u32 = 400;
+const FLOOD_RECORD_COUNT: u32 = 400;
 
 /// A Byzantine member: an adversary with a valid certificate that alters, drops and fabricates the outputs of
 /// one host.
 #[derive(Debug)]
 pub struct Liar {
     rng: Dice,
-    host: usize,
-    lie: Lie,
+    host_index: usize,
+    misbehaviour: Lie,
     captured_records: Vec<Vec<u8>>,
-    sequence: u32,
+    sequence_number: u32,
 }
 
 impl Liar {
     /// Creates an adversary that makes `host` misbehave as `lie` specifies.
     pub fn new(dice: Dice, host: usize, lie: Lie) -> Self {
-        Self { rng: dice, host, lie, captured_records: Vec::new(), sequence: 0 }
+        Self {
+            rng: dice,
+            host_index: host,
+            misbehaviour: lie,
+            captured_records: Vec::new(),
+            sequence_number: 0,
+        }
     }
 
     /// Returns the kind of misbehaviour.
     pub fn lie(&self) -> Lie {
-        self.lie
+        self.misbehaviour
     }
 
     /// Signs a record with the host's key, with a timestamp `ahead` of the true time.
-    fn sign(
+    fn sign_record(
         &mut self,
         cluster: &Cluster,
         kind: RecordKind,
@@ -114,50 +120,50 @@ impl Liar {
         ahead: Duration,
         body: Vec<u8>,
     ) -> Vec<u8> {
-        self.sequence += 1;
-        let hlc = Hlc { wall: cluster.wall() + ahead, count: self.sequence };
-        Record::sign(&cluster.hosts[self.host].key, cluster.world.mesh, kind, key, hlc, body)
+        self.sequence_number += 1;
+        let hlc = Hlc { wall: cluster.wall() + ahead, count: self.sequence_number };
+        Record::sign(&cluster.hosts[self.host_index].key, cluster.world.mesh, kind, key, hlc, body)
     }
 
     /// Sends a record by gossip and directly to each peer.
     fn broadcast_record(&mut self, cluster: &mut Cluster, record: &[u8]) {
         let bytes = Message::Record(record).encode();
-        cluster.inject_output(self.host, Output::Publish { bytes: record.to_vec() });
+        cluster.inject_output(self.host_index, Output::Publish { bytes: record.to_vec() });
         if bytes.len() <= limit::DATAGRAM_BYTES_MAX {
-            for to in self.peers(cluster) {
-                cluster.inject_output(self.host, Output::Datagram { to, bytes: bytes.clone() });
+            for to in self.linked_peers(cluster) {
+                cluster.inject_output(self.host_index, Output::Datagram { to, bytes: bytes.clone() });
             }
         }
     }
 
-    fn peers(&self, cluster: &Cluster) -> Vec<NodeId> {
-        cluster.hosts[self.host].links.keys().map(|peer| cluster.hosts[*peer as usize].id).collect()
+    fn linked_peers(&self, cluster: &Cluster) -> Vec<NodeId> {
+        cluster.hosts[self.host_index].links.peers().map(|peer| cluster.hosts[*peer as usize].id).collect()
     }
 
-    fn workloads(&self, cluster: &Cluster) -> Vec<(String, u32, u64)> {
-        let node = cluster.hosts[self.host].node.as_ref();
+    fn live_workloads(&self, cluster: &Cluster) -> Vec<(String, u32, u64)> {
+        let node = cluster.hosts[self.host_index].node.as_ref();
         let all = node.map(|node| node.workloads()).unwrap_or_default();
         let live = all.into_iter().filter(|w| !w.spec.deleted);
         live.map(|w| (w.name.as_str().to_owned(), w.spec.replicas, w.spec.generation)).collect()
     }
 
     fn claim_all_slots(&mut self, cluster: &mut Cluster, epoch: u64, ahead: Duration) {
-        for (name, replicas, generation) in self.workloads(cluster) {
+        for (name, replicas, generation) in self.live_workloads(cluster) {
             let slots = (0..replicas)
                 .map(|slot| ClaimRange::one(slot, epoch, Phase::Running, i64::MAX, Some(generation)));
             let body = Claim::of(slots).encode();
-            let record = self.sign(cluster, RecordKind::CLAIM, &name, ahead, body);
+            let record = self.sign_record(cluster, RecordKind::CLAIM, &name, ahead, body);
             self.broadcast_record(cluster, &record);
         }
     }
 
-    fn accuse(&mut self, cluster: &mut Cluster) {
-        let Some(node) = cluster.hosts[self.host].node.as_ref() else { return };
+    fn report_members_dead(&mut self, cluster: &mut Cluster) {
+        let Some(node) = cluster.hosts[self.host_index].node.as_ref() else { return };
         let generation = |members: &[orbweave_core::report::MemberReport], id: NodeId| {
             members.iter().find(|m| m.node == id).map(|m| m.info.generation)
         };
         let members = node.members();
-        let me = cluster.hosts[self.host].id;
+        let me = cluster.hosts[self.host_index].id;
         let Some(own_generation) = generation(&members, me) else { return };
         let victims: Vec<NodeId> = members.iter().map(|m| m.node).filter(|id| *id != me).collect();
         for victim in victims {
@@ -165,37 +171,40 @@ impl Liar {
             // Hand-encoded membership datagrams: a watcher's verdict, and a notice that the recipient was
             // declared down.
             let own_generation = wire::encode(&own_generation);
-            let verdict =
-                membership_datagram(3, own_generation.clone(), wire::encode(&(victim, victim_generation)));
-            let down_notice = membership_datagram(4, own_generation, wire::encode(&victim_generation));
-            for to in self.peers(cluster).into_iter().filter(|to| *to != victim) {
+            let verdict = encode_membership_datagram(
+                3,
+                own_generation.clone(),
+                wire::encode(&(victim, victim_generation)),
+            );
+            let down_notice = encode_membership_datagram(4, own_generation, wire::encode(&victim_generation));
+            for to in self.linked_peers(cluster).into_iter().filter(|to| *to != victim) {
                 let bytes = Message::Membership(&verdict).encode();
-                cluster.inject_output(self.host, Output::Datagram { to, bytes });
+                cluster.inject_output(self.host_index, Output::Datagram { to, bytes });
             }
             let bytes = Message::Membership(&down_notice).encode();
-            cluster.inject_output(self.host, Output::Datagram { to: victim, bytes });
+            cluster.inject_output(self.host_index, Output::Datagram { to: victim, bytes });
         }
     }
 
     /// Sends a newer version of another node's record, signed with this host's key.
-    fn forge(&mut self, cluster: &mut Cluster) {
+    fn forge_record(&mut self, cluster: &mut Cluster) {
         let victim = self.rng.below(cluster.hosts.len() as u64) as usize;
         let all: Vec<Record> = cluster.hosts[victim].disk.records().filter_map(|b| cluster.read(b)).collect();
         let Some(original) = self.rng.pick(&all).cloned() else { return };
         let (id, body) = (original.id().clone(), original.body().to_vec());
-        let mut record = self.sign(cluster, id.kind, &id.key, Duration::from_secs(1), body);
-        let me = cluster.hosts[self.host].key.public();
+        let mut record = self.sign_record(cluster, id.kind, &id.key, Duration::from_secs(1), body);
+        let me = cluster.hosts[self.host_index].key.public();
         replace_author(&mut record, me.as_bytes(), id.author.as_bytes());
         self.broadcast_record(cluster, &record);
     }
 
     fn send_bogus_offers(&mut self, cluster: &mut Cluster) {
-        for (name, replicas, generation) in self.workloads(cluster) {
+        for (name, replicas, generation) in self.live_workloads(cluster) {
             let Ok(workload) = name.parse() else { continue };
             let slot = self.rng.below(u64::from(replicas) + 1) as u32;
-            self.sequence += 1;
+            self.sequence_number += 1;
             let offer = Offer {
-                id: u64::from(self.sequence),
+                id: u64::from(self.sequence_number),
                 workload,
                 generation,
                 slot,
@@ -204,14 +213,14 @@ impl Liar {
                 score: i64::MAX,
                 count: Some(u32::MAX),
             };
-            for to in self.peers(cluster) {
+            for to in self.linked_peers(cluster) {
                 let bytes = Message::Offer(offer.clone()).encode();
-                cluster.inject_output(self.host, Output::Datagram { to, bytes });
+                cluster.inject_output(self.host_index, Output::Datagram { to, bytes });
             }
         }
     }
 
-    fn replay(&mut self, cluster: &mut Cluster) {
+    fn capture_and_replay_record(&mut self, cluster: &mut Cluster) {
         let host = &cluster.hosts[self.rng.below(cluster.hosts.len() as u64) as usize];
         let count = host.disk.records().count() as u64;
         let picked = host.disk.records().nth(self.rng.below(count.max(1)) as usize).map(<[u8]>::to_vec);
@@ -223,7 +232,8 @@ impl Liar {
         }
     }
 
-    /// Sends all peers either a job of its own or a false message about an existing job.
+    /// Sends all peers either an unauthorized job of the adversary's own, or a false message about an
+    /// existing job.
     fn disrupt_jobs(&mut self, cluster: &mut Cluster) {
         let reports = cluster.up().filter_map(|(_, host)| host.up()).flat_map(|node| node.jobs(None));
         let reports: Vec<JobReport> = reports.collect();
@@ -231,15 +241,15 @@ impl Liar {
         let message = match known.filter(|_| self.rng.chance(800_000)) {
             Some(ticket) => self.forge_job_message(cluster, &ticket),
             None => {
-                let own = cluster.job(4, 2, &[self.host]).encode();
-                let ticket = self.sign(cluster, RecordKind::JOB, "mine", Duration::ZERO, own);
+                let own = cluster.job(4, 2, &[self.host_index]).encode();
+                let ticket = self.sign_record(cluster, RecordKind::JOB, "mine", Duration::ZERO, own);
                 Some(JobMessage::Take(ticket.into()))
             }
         };
         let Some(message) = message else { return };
         let bytes = Letter::from(message).encode();
-        for to in self.peers(cluster) {
-            cluster.inject_output(self.host, Output::Letter { to, bytes: bytes.clone() });
+        for to in self.linked_peers(cluster) {
+            cluster.inject_output(self.host_index, Output::Letter { to, bytes: bytes.clone() });
         }
     }
 
@@ -266,37 +276,38 @@ impl Liar {
                 // No node has this output.
                 let output = Pack { hash: Hash(self.rng.seed()), size: 9 };
                 let receipt = Receipt { job: identity, lot: batch, output, failed: 0, took_ms: 1 }.encode();
-                let receipt = self.sign(cluster, RecordKind::RECEIPT, job.as_str(), Duration::ZERO, receipt);
+                let receipt =
+                    self.sign_record(cluster, RecordKind::RECEIPT, job.as_str(), Duration::ZERO, receipt);
                 JobMessage::Ran(job, batch, Ran::Receipt(receipt.into()))
             }
         })
     }
 
-    fn flood(&mut self, cluster: &mut Cluster) {
+    fn flood_records_and_datagrams(&mut self, cluster: &mut Cluster) {
         for _ in 0..10 {
-            if self.sequence < FLOOD_RECORDS {
-                let key = format!("nonsense-{}", self.sequence);
+            if self.sequence_number < FLOOD_RECORD_COUNT {
+                let key = format!("nonsense-{}", self.sequence_number);
                 let body = self.rng.seed().to_vec();
-                let record = self.sign(cluster, UNKNOWN_RECORD_KIND, &key, Duration::ZERO, body);
-                cluster.inject_output(self.host, Output::Publish { bytes: record });
+                let record = self.sign_record(cluster, UNKNOWN_RECORD_KIND, &key, Duration::ZERO, body);
+                cluster.inject_output(self.host_index, Output::Publish { bytes: record });
             }
             let mut bytes = vec![0; self.rng.below(limit::DATAGRAM_BYTES_MAX as u64) as usize];
-            corrupt(&mut self.rng, &mut bytes);
-            for to in self.peers(cluster) {
-                cluster.inject_output(self.host, Output::Datagram { to, bytes: bytes.clone() });
+            corrupt_bytes(&mut self.rng, &mut bytes);
+            for to in self.linked_peers(cluster) {
+                cluster.inject_output(self.host_index, Output::Datagram { to, bytes: bytes.clone() });
             }
         }
     }
 }
 
 /// Encodes a membership datagram: its kind, followed by a CBOR map with two entries.
-fn membership_datagram(kind: u8, first: Vec<u8>, second: Vec<u8>) -> Vec<u8> {
+fn encode_membership_datagram(kind: u8, first: Vec<u8>, second: Vec<u8>) -> Vec<u8> {
     [vec![kind, 0xa2, 0], first, vec![1], second].concat()
 }
 
 impl Adversary for Liar {
     fn name(&self) -> &'static str {
-        match self.lie {
+        match self.misbehaviour {
             Lie::ClaimsEverything => "liar-claims-everything",
             Lie::InflatesEpochs => "liar-inflates-epochs",
             Lie::DatesAhead => "liar-dates-ahead",
@@ -315,7 +326,7 @@ impl Adversary for Liar {
     }
 
     fn act(&mut self, cluster: &mut Cluster) -> Option<Mono> {
-        let (delay_min, delay_max) = match self.lie {
+        let (delay_min, delay_max) = match self.misbehaviour {
             Lie::AdmitsEverything | Lie::OnlyAnswersProbes | Lie::Withholds | Lie::FalsifiesFrames => {
                 return None;
             }
@@ -323,8 +334,8 @@ impl Adversary for Liar {
             Lie::Floods | Lie::Replays | Lie::Forges => (200, 1_000),
             _ => (1_000, 8_000),
         };
-        if cluster.hosts[self.host].is_up() {
-            match self.lie {
+        if cluster.hosts[self.host_index].is_up() {
+            match self.misbehaviour {
                 Lie::ClaimsEverything => {
                     let epoch = self.rng.between(1, 20);
                     self.claim_all_slots(cluster, epoch, Duration::ZERO);
@@ -339,11 +350,11 @@ impl Adversary for Liar {
                     let ahead = self.rng.pick(&seconds).copied().unwrap_or(31);
                     self.claim_all_slots(cluster, 2, Duration::from_secs(ahead));
                 }
-                Lie::Accuses => self.accuse(cluster),
-                Lie::Forges => self.forge(cluster),
+                Lie::Accuses => self.report_members_dead(cluster),
+                Lie::Forges => self.forge_record(cluster),
                 Lie::OffersAnything => self.send_bogus_offers(cluster),
-                Lie::Replays => self.replay(cluster),
-                Lie::Floods => self.flood(cluster),
+                Lie::Replays => self.capture_and_replay_record(cluster),
+                Lie::Floods => self.flood_records_and_datagrams(cluster),
                 Lie::MeddlesInJobs => self.disrupt_jobs(cluster),
                 Lie::MeddlesInMessages => self.disrupt_messaging(cluster),
                 _ => {}
@@ -354,7 +365,7 @@ impl Adversary for Liar {
     }
 
     fn intercept(&mut self, _host: usize, output: Output) -> Vec<Output> {
-        match (self.lie, output) {
+        match (self.misbehaviour, output) {
             // Drop the honest node's records, which would contradict the false claims.
             (Lie::ClaimsEverything | Lie::InflatesEpochs | Lie::DatesAhead, Output::Publish { .. }) => {
                 Vec::new()
@@ -403,6 +414,6 @@ impl Adversary for Liar {
     }
 
     fn controls(&self, host: usize) -> bool {
-        host == self.host
+        host == self.host_index
     }
 }

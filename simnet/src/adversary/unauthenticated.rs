@@ -4,7 +4,7 @@
 //! under the attacker's own ID.
 
 use super::Adversary;
-use super::mutate::corrupt;
+use super::mutate::corrupt_bytes;
 use crate::cluster::Cluster;
 use crate::dice::Dice;
 use orbweave_core::Input;
@@ -20,9 +20,9 @@ use std::time::Duration;
 /// The kind of traffic that an unauthenticated peer sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Noise {
-    /// Captured data, corrupted.
+    /// Captured records and datagrams, sent with random corruption.
     Mutated,
-    /// Captured data, unchanged.
+    /// Captured records and datagrams, sent unchanged.
     Replayed,
     /// Records and offers that the peer signed or fabricated itself.
     Forged,
@@ -37,24 +37,29 @@ pub const NOISES: [Noise; 4] = [Noise::Mutated, Noise::Replayed, Noise::Forged, 
 #[derive(Debug)]
 pub struct Stranger {
     rng: Dice,
-    noise: Noise,
+    traffic_kind: Noise,
     key: SecretKey,
     /// Records and datagrams that the peer has captured.
-    captured: Vec<Vec<u8>>,
+    captured_payloads: Vec<Vec<u8>>,
 }
 
 impl Stranger {
-    /// Creates an unauthenticated peer that sends this kind of traffic.
+    /// Creates an unauthenticated peer that sends the kind of traffic given by `noise`.
     pub fn new(mut dice: Dice, noise: Noise) -> Self {
-        Self { key: SecretKey::from_bytes(dice.seed()), rng: dice, noise, captured: Vec::new() }
+        Self {
+            key: SecretKey::from_bytes(dice.seed()),
+            rng: dice,
+            traffic_kind: noise,
+            captured_payloads: Vec::new(),
+        }
     }
 
     fn next_payload(&mut self, cluster: &Cluster) -> Vec<u8> {
-        let mut bytes = self.rng.pick(&self.captured).cloned().unwrap_or_default();
-        match self.noise {
+        let mut bytes = self.rng.pick(&self.captured_payloads).cloned().unwrap_or_default();
+        match self.traffic_kind {
             Noise::Replayed => bytes,
             Noise::Mutated => {
-                corrupt(&mut self.rng, &mut bytes);
+                corrupt_bytes(&mut self.rng, &mut bytes);
                 bytes
             }
             Noise::Oversized => {
@@ -69,7 +74,8 @@ impl Stranger {
         }
     }
 
-    /// Returns a record signed with this peer's key, under its own name or another node's.
+    /// Returns a record that is signed with this peer's key, and names either this peer or another node as
+    /// its author.
     fn forge_record(&mut self, cluster: &Cluster) -> Vec<u8> {
         let names: Vec<String> = cluster
             .hosts
@@ -103,7 +109,7 @@ pub(super) fn replace_author(record: &mut [u8], from: &[u8; 32], to: &[u8; 32]) 
 
 impl Adversary for Stranger {
     fn name(&self) -> &'static str {
-        match self.noise {
+        match self.traffic_kind {
             Noise::Mutated => "stranger-mutates",
             Noise::Replayed => "stranger-replays",
             Noise::Forged => "stranger-forges",
@@ -117,11 +123,11 @@ impl Adversary for Stranger {
         let record_count = cluster.hosts[victim].disk.records().count() as u64;
         let stolen = self.rng.below(record_count.max(1)) as usize;
         if let Some(bytes) = cluster.hosts[victim].disk.records().nth(stolen) {
-            self.captured.push(bytes.to_vec());
-            self.captured.push(Message::Record(bytes).encode());
+            self.captured_payloads.push(bytes.to_vec());
+            self.captured_payloads.push(Message::Record(bytes).encode());
         }
-        if self.captured.len() > 64 {
-            self.captured.drain(..32);
+        if self.captured_payloads.len() > 64 {
+            self.captured_payloads.drain(..32);
         }
         let bytes = self.next_payload(cluster);
         let peer = self.key.node_id();
@@ -129,7 +135,7 @@ impl Adversary for Stranger {
         let input = match self.rng.below(4) {
             0 => Input::Gossip { bytes },
             1 => Input::Datagram { from: peer, bytes },
-            2 if self.noise == Noise::Forged => {
+            2 if self.traffic_kind == Noise::Forged => {
                 let bytes = Message::Offer(Offer {
                     id: number,
                     workload: "evil".parse().ok()?,

@@ -3,7 +3,7 @@
 //! an author loses together with its disk are not violations.
 
 use super::{Checker, Observed};
-use crate::cbor::{RECORD_BYTES_MIN, tokens};
+use crate::cbor::{RECORD_BYTES_MIN, tokenize};
 use crate::cluster::Cluster;
 use crate::lookup::Lookup;
 use orbweave_core::Output;
@@ -16,7 +16,7 @@ use orbweave_state::record::Record;
 #[derive(Debug, Default)]
 pub struct AuthorRemembers {
     /// Digests of the records that have ever been durable at their author.
-    durable: Lookup<Hash, ()>,
+    durable_digests: Lookup<Hash, ()>,
 }
 
 impl Checker for AuthorRemembers {
@@ -29,7 +29,7 @@ impl Checker for AuthorRemembers {
             Observed::Durable { records, .. } => {
                 for record in records.iter().filter_map(|bytes| cluster.read(bytes)) {
                     if cluster.is_author(host, &record) {
-                        self.durable.get_or_insert_with(record.digest(), || ());
+                        self.durable_digests.get_or_insert_with(record.digest(), || ());
                     }
                 }
                 Ok(())
@@ -52,9 +52,9 @@ impl Checker for AuthorRemembers {
                 self.check_sent_bytes(cluster, bytes, "was sent")
             }
             Observed::Output(Output::Sync { bytes, .. }) => {
-                let long = |token: &crate::cbor::Token| token.content.len() >= RECORD_BYTES_MIN;
-                for token in tokens(bytes).filter(|token| token.major == 2).filter(long) {
-                    self.check_sent_bytes(cluster, &bytes[token.content], "was sent in a frame")?;
+                let long = |token: &crate::cbor::CborToken| token.content_range.len() >= RECORD_BYTES_MIN;
+                for token in tokenize(bytes).filter(|token| token.major_type == 2).filter(long) {
+                    self.check_sent_bytes(cluster, &bytes[token.content_range], "was sent in a frame")?;
                 }
                 Ok(())
             }
@@ -75,7 +75,8 @@ impl AuthorRemembers {
         action: &str,
     ) -> Result<(), String> {
         let Some(author) = cluster.author_of(record) else { return Ok(()) };
-        let durable = self.durable.get(&record.digest()).is_some() || cluster.is_durable(author, record);
+        let durable =
+            self.durable_digests.get(&record.digest()).is_some() || cluster.is_durable(author, record);
         if durable || cluster.is_controlled(author) {
             Ok(())
         } else {

@@ -1,12 +1,12 @@
 //! Checks that slots do not move needlessly, that tables stay bounded, and that traffic stays within budget.
 //!
-//! - In a stable cluster, no slot moves from A to B and back to A within [`HYSTERESIS`].
+//! - In a stable cluster, no slot moves from A to B and back to A within [`MOVE_BACK_DELAY_MIN`].
 //! - When one node leaves a stable cluster, others take over as many slots as it held, plus at most a quarter
-//!   and [`MARGIN`], provided that updates reach all nodes immediately. Handovers to a node that joined
-//!   earlier are not counted.
+//!   and [`EXTRA_MOVES_MAX`], provided that updates reach all nodes immediately. Handovers to a node that
+//!   joined earlier are not counted.
 //! - A node's tables stay within the limits that it reports.
-//! - In a stable mesh without adversaries, a node sends at most [`LAND_BYTES_PER_S`], excluding workload
-//!   messages.
+//! - In a stable mesh without adversaries, a node sends at most [`GROUND_BYTES_PER_S_MAX`], excluding
+//!   workload messages.
 
 use super::knowledge::RecordSet;
 use super::{Checker, Observed};
@@ -20,33 +20,36 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Minimum time before a slot that moved may move back.
-pub const HYSTERESIS: Duration = Duration::from_secs(60);
-/// Number of extra moves allowed beyond a departed node's share.
-pub const MARGIN: u32 = 2;
-/// Maximum average send rate of a ground node, in bytes per second. The average is taken over a minute, or
-/// one second per node if that is longer: node records are refreshed every fifteen minutes and spread by
-/// reconciliation, so a node's share of that traffic varies from minute to minute.
-pub const LAND_BYTES_PER_S: u64 = 2_000;
+pub const MOVE_BACK_DELAY_MIN: Duration = Duration::from_secs(60);
+/// Number of slot moves allowed after a node's departure, in addition to 125 % of the number of slots that
+/// the node held.
+pub const EXTRA_MOVES_MAX: u32 = 2;
+/// Maximum average send rate of a ground node, in bytes per second. The average is taken over one minute, or
+/// over one second per node in the mesh if that is longer. A long window is needed because node records are
+/// refreshed every fifteen minutes and spread by reconciliation, so a node's traffic varies from minute to
+/// minute.
+pub const GROUND_BYTES_PER_S_MAX: u64 = 2_000;
 /// How long the cluster must have been stable before a move or a departure is checked.
 const STABLE_TIME_MIN: Duration = Duration::from_secs(60);
-/// Time after a departure beyond which moves are not attributed to it.
-const SETTLE_TIME: Duration = Duration::from_secs(30);
-/// Maximum time for partitioned nodes to redial each other. Only then does each side learn which slots the
-/// other holds.
-const RECONNECT_TIME: Duration = Duration::from_secs(75);
+/// Time after a node's departure during which slot moves are attributed to that departure.
+const DEPARTURE_SETTLE_TIME: Duration = Duration::from_secs(30);
+/// Maximum time that nodes take to reconnect after a partition. Only then does each side learn which slots
+/// the other side holds.
+const RECONNECT_TIME_MAX: Duration = Duration::from_secs(75);
 /// Minimum length of the window over which traffic is measured.
 const TRAFFIC_WINDOW_MIN: Duration = Duration::from_secs(60);
-/// Interval between table checks. Each check covers one node.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval between checks that a node's in-memory tables are within their size limits. Each check covers one
+/// node.
+const TABLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The host that holds a slot, and the time at which it claimed the slot.
-type Tenure = (usize, Mono);
+type SlotHolding = (usize, Mono);
 
 /// Checks limits on slot moves, table sizes and traffic. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Churn {
     /// The last two holders of each slot.
-    recent_holders: BTreeMap<(String, u32), [Option<Tenure>; 2]>,
+    recent_holders: BTreeMap<(String, u32), [Option<SlotHolding>; 2]>,
     departure: Option<Departure>,
     /// How long the cluster had been stable at the previous event.
     stable_for: Duration,
@@ -59,16 +62,16 @@ pub struct Churn {
 #[derive(Debug)]
 struct Departure {
     host: usize,
-    at: Mono,
+    left_at: Mono,
     slots_held: u32,
-    moves: u32,
+    move_count: u32,
 }
 
 /// A traffic measurement window: its start, and the bytes that each host had sent by then.
 #[derive(Debug)]
 struct TrafficWindow {
-    since: Mono,
-    bytes_sent: Vec<u64>,
+    started_at: Mono,
+    bytes_sent_at_start: Vec<u64>,
 }
 
 impl Checker for Churn {
@@ -88,7 +91,7 @@ impl Checker for Churn {
                         && updates_spread_immediately(cluster))
                     .then(|| {
                         let share = cluster.hosts[host].instances.len() as u32;
-                        Departure { host, at: cluster.time, slots_held: share, moves: 0 }
+                        Departure { host, left_at: cluster.time, slots_held: share, move_count: 0 }
                     });
                 }
                 Ok(())
@@ -97,12 +100,12 @@ impl Checker for Churn {
             Observed::Output(Output::Notify(event)) if event.kind == EventKind::HandedOver => {
                 // A node that joined earlier is receiving its share. The departure did not cause this move.
                 if let Some(departure) = self.departure.as_mut().filter(|departure| departure.host != host) {
-                    departure.moves = departure.moves.saturating_sub(1);
+                    departure.move_count = departure.move_count.saturating_sub(1);
                 }
                 Ok(())
             }
             Observed::Settled if cluster.time >= self.next_check_at => {
-                self.next_check_at = cluster.time + CHECK_INTERVAL;
+                self.next_check_at = cluster.time + TABLE_CHECK_INTERVAL;
                 self.last_checked_host = (self.last_checked_host + 1) % cluster.hosts.len();
                 check_table_limits(cluster, self.last_checked_host)?;
                 self.check_departure_moves(cluster)?;
@@ -135,7 +138,7 @@ impl Churn {
     fn check_new_claim(&mut self, cluster: &Cluster, host: usize, slot: (String, u32)) -> Result<(), String> {
         let now = cluster.time;
         if let Some(departure) = self.departure.as_mut().filter(|departure| departure.host != host) {
-            departure.moves += 1;
+            departure.move_count += 1;
         }
         let holders = self.recent_holders.entry(slot.clone()).or_default();
         let [first, second] = *holders;
@@ -145,10 +148,10 @@ impl Churn {
         *holders = [second, Some((host, now))];
         let (Some((a, _)), Some((b, since))) = (first, second) else { return Ok(()) };
         // The fault that moved the slot off A happened before B claimed it.
-        let is_stable = cluster.calm_for() >= now.since(since) + SETTLE_TIME
-            && cluster.time_since_link_fault() >= RECONNECT_TIME;
+        let is_stable = cluster.calm_for() >= now.since(since) + DEPARTURE_SETTLE_TIME
+            && cluster.time_since_link_fault() >= RECONNECT_TIME_MAX;
         let should_check = is_stable && cluster.is_honest() && !either_is_revoked(cluster, a, b);
-        if a == host && should_check && now.since(since) < HYSTERESIS {
+        if a == host && should_check && now.since(since) < MOVE_BACK_DELAY_MIN {
             let (name, n) = slot;
             let (a, b) = (&cluster.hosts[a].name, &cluster.hosts[b].name);
             return Err(format!("{name}/{n} moved from {a} to {b} and back in {:?}", now.since(since)));
@@ -156,17 +159,22 @@ impl Churn {
         Ok(())
     }
 
-    /// Checks that a departure did not move too many more slots than the departed node held.
+    /// Checks that the number of slots that moved after a node's departure is not much larger than the number
+    /// of slots that the node held.
     fn check_departure_moves(&mut self, cluster: &Cluster) -> Result<(), String> {
-        let has_settled = |departure: &mut Departure| cluster.time.since(departure.at) >= SETTLE_TIME;
-        let Some(Departure { host, at, slots_held: share, moves }) = self.departure.take_if(has_settled)
+        let has_settled =
+            |departure: &mut Departure| cluster.time.since(departure.left_at) >= DEPARTURE_SETTLE_TIME;
+        let Some(Departure { host, left_at: at, slots_held: share, move_count: moves }) =
+            self.departure.take_if(has_settled)
         else {
             return Ok(());
         };
-        let allowed = share + share / 4 + MARGIN;
+        let allowed = share + share / 4 + EXTRA_MOVES_MAX;
         if cluster.calm_for() >= cluster.time.since(at) && moves > allowed {
             let name = &cluster.hosts[host].name;
-            return Err(format!("{name} held {share} slots when it left, and {moves} moved"));
+            return Err(format!(
+                "too many slots moved: {name} held {share} slots when it left, but {moves} moved"
+            ));
         }
         Ok(())
     }
@@ -174,7 +182,8 @@ impl Churn {
     fn check_traffic_budget(&mut self, cluster: &Cluster) -> Result<(), String> {
         let now = cluster.time;
         // The budget is for direct links: a relay also carries the traffic of others.
-        if cluster.calm_for() < STABLE_TIME_MIN * 2 || !cluster.is_honest() || cluster.paths.is_some() {
+        if cluster.calm_for() < STABLE_TIME_MIN * 2 || !cluster.is_honest() || cluster.path_network.is_some()
+        {
             self.traffic_window = None;
             return Ok(());
         }
@@ -182,17 +191,21 @@ impl Churn {
         // Each node refreshes its record every fifteen minutes and forwards those of all others, so
         // per-minute traffic is uneven in a large zone.
         let period = TRAFFIC_WINDOW_MIN.max(Duration::from_secs(cluster.hosts.len() as u64));
-        let due = |window: &mut TrafficWindow| now.since(window.since) >= period;
+        let due = |window: &mut TrafficWindow| now.since(window.started_at) >= period;
         let last = self.traffic_window.take_if(due);
         if self.traffic_window.is_none() {
-            self.traffic_window =
-                Some(TrafficWindow { since: now, bytes_sent: (0..cluster.hosts.len()).map(sent).collect() });
+            self.traffic_window = Some(TrafficWindow {
+                started_at: now,
+                bytes_sent_at_start: (0..cluster.hosts.len()).map(sent).collect(),
+            });
         }
-        let Some(TrafficWindow { since, bytes_sent: before }) = last else { return Ok(()) };
+        let Some(TrafficWindow { started_at: since, bytes_sent_at_start: before }) = last else {
+            return Ok(());
+        };
         let millis = now.since(since).as_millis().max(1) as u64;
         for (i, before) in before.into_iter().enumerate() {
             let rate = sent(i).saturating_sub(before) * 1_000 / millis;
-            if rate > LAND_BYTES_PER_S {
+            if rate > GROUND_BYTES_PER_S_MAX {
                 return Err(format!(
                     "{} exceeds its traffic budget: {rate} bytes per second",
                     cluster.hosts[i].name
@@ -203,8 +216,9 @@ impl Churn {
     }
 }
 
-/// Returns whether updates reach every node immediately. Without gossip, nodes of the previous version rely
-/// on reconciliation alone, and meanwhile offer slots that are already taken.
+/// Returns whether updates reach every node immediately. They do not if gossip is off and some nodes run the
+/// previous version: those nodes rely on reconciliation alone, and meanwhile offer slots that are already
+/// taken.
 fn updates_spread_immediately(cluster: &Cluster) -> bool {
     cluster.faults.gossip.is_some() || cluster.hosts.iter().all(|host| !host.options.previous_version)
 }
@@ -212,7 +226,7 @@ fn updates_spread_immediately(cluster: &Cluster) -> bool {
 /// Returns whether either host considers the other revoked. In that case they place slots independently.
 fn either_is_revoked(cluster: &Cluster, a: usize, b: usize) -> bool {
     let sees_revoked = |one: usize, other: usize| {
-        let authority = cluster.authority_at(one, RecordSet::WithPending);
+        let authority = cluster.authority_on_host(one, RecordSet::WithPending);
         authority.is_some_and(|authority| authority.is_revoked(&cluster.hosts[other].id.into()))
     };
     sees_revoked(a, b) || sees_revoked(b, a)

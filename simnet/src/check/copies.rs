@@ -6,10 +6,10 @@
 
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use crate::cluster::data::{Item, WrittenData};
+use crate::cluster::data::{StoredItem, WrittenData};
 use crate::host::Host;
 use orbweave_core::cordon::Service;
-use orbweave_core::durability::COPIES;
+use orbweave_core::durability::TARGET_COPY_COUNT;
 use orbweave_core::entry::{Entry, StoreEntry};
 use orbweave_core::exclusive::{Change, Exclusive};
 use orbweave_core::object::ObjectEntry;
@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub(crate) struct Handover {
     /// The last voter set that each host joined, per workload.
-    joined: BTreeMap<(usize, WorkloadName), Change>,
+    joined_sets: BTreeMap<(usize, WorkloadName), Change>,
 }
 
 impl Checker for Handover {
@@ -35,11 +35,15 @@ impl Checker for Handover {
     }
 
     fn observe(&mut self, cluster: &Cluster, i: usize, event: &Observed<'_>) -> Result<(), String> {
-        let (Some(data), Observed::Durable { records, .. }) = (&cluster.data, event) else { return Ok(()) };
+        let (Some(data), Observed::Durable { records, .. }) = (&cluster.data_clients, event) else {
+            return Ok(());
+        };
         let host = &cluster.hosts[i];
-        for (name, set) in records.iter().filter_map(|bytes| joined_set(host, &cluster.read(bytes)?)) {
-            if let Some(written) = data.stores.get(&name)
-                && self.joined.insert((i, name.clone()), set) != Some(set)
+        for (name, set) in
+            records.iter().filter_map(|bytes| parse_joined_voter_set(host, &cluster.read(bytes)?))
+        {
+            if let Some(written) = data.written_by_workload.get(&name)
+                && self.joined_sets.insert((i, name.clone()), set) != Some(set)
                 && set != Change::default()
                 // On a slow disk the record may outlast the set, and a replaced voter deletes its objects.
                 && cluster.newest_voters(&name).is_none_or(|voters| {
@@ -47,7 +51,7 @@ impl Checker for Handover {
                 })
             {
                 let earlier =
-                    written.acknowledged.iter().filter(|(_, set_number)| **set_number < set.number());
+                    written.acknowledged_items.iter().filter(|(_, set_number)| **set_number < set.number());
                 check_has_items(host, &name, earlier.map(|(item, _)| *item)).map_err(|why| {
                     format!("the node joined voter set {} of {name}, but {why}", set.number())
                 })?;
@@ -57,17 +61,18 @@ impl Checker for Handover {
     }
 
     fn at_end(&mut self, cluster: &Cluster) -> Result<(), String> {
-        cluster.data.as_ref().map_or(Ok(()), |data| data.check_histories())
+        cluster.data_clients.as_ref().map_or(Ok(()), |data| data.check_histories())
     }
 }
 
-/// Returns the workload and voter set named by `record`, if it is the host's own vote record.
-fn joined_set(host: &Host, record: &Record) -> Option<(WorkloadName, Change)> {
+/// Returns the workload and the voter set that `host` joined according to `record`, or `None` if `record` is
+/// not the host's own vote record.
+fn parse_joined_voter_set(host: &Host, record: &Record) -> Option<(WorkloadName, Change)> {
     let id = Some(record.id()).filter(|id| id.kind == RecordKind::VOTE && id.author == host.id.into())?;
     Some((id.key.parse().ok()?, Votes::decode(record.body()).ok()?.change.unwrap_or_default()))
 }
 
-/// Returns the store and name of each item of a workload whose register has a value on a host's disk.
+/// Returns the store name and key of each of a workload's registers that has a value on a host's disk.
 fn stored_registers(host: &Host, workload: &WorkloadName) -> BTreeSet<(String, String)> {
     let register = |bytes| match wire::decode_open("an entry", bytes, 2 * limit::LETTER_BYTES_MAX).ok()? {
         Entry::Store(StoreEntry::Register(entry)) if entry.workload == *workload => {
@@ -87,14 +92,14 @@ fn stored_registers(host: &Host, workload: &WorkloadName) -> BTreeSet<(String, S
 fn check_has_items(
     host: &Host,
     workload: &WorkloadName,
-    items: impl Iterator<Item = Item>,
+    items: impl Iterator<Item = StoredItem>,
 ) -> Result<(), String> {
     let registers = stored_registers(host, workload);
     for item in items {
-        if !registers.contains(&(item.store(), item.name())) {
+        if !registers.contains(&(item.store_name(), item.name())) {
             return Err(format!("lacks the key {}", item.name()));
         }
-        if matches!(item, Item::Object(upload) if !host.disk.has_object(workload, upload)) {
+        if matches!(item, StoredItem::Object(upload) if !host.disk.has_object(workload, upload)) {
             return Err(format!("lacks the bytes of {}", item.name()));
         }
     }
@@ -102,9 +107,11 @@ fn check_has_items(
 }
 
 impl Cluster {
-    /// Returns the workloads of the `[data]` table.
+    /// Returns the workloads listed in the scenario's `[data]` table.
     pub(crate) fn data_workloads(&self) -> impl Iterator<Item = &WorkloadName> {
-        self.data.iter().flat_map(|data| data.stores.keys().chain(&data.exclusive))
+        self.data_clients
+            .iter()
+            .flat_map(|data| data.written_by_workload.keys().chain(&data.exclusive_workloads))
     }
 
     /// Returns the newest voter set of a workload on any running node.
@@ -114,20 +121,20 @@ impl Cluster {
     }
 
     /// Returns the newest voter set that a host has joined, according to its disk.
-    fn joined_on_disk(&self, host: &Host, workload: &WorkloadName) -> Change {
+    fn joined_voter_set_on_disk(&self, host: &Host, workload: &WorkloadName) -> Change {
         let records = host.disk.durable_about(RecordKind::VOTE, Some(workload.as_str()));
-        let joined = records.into_iter().find_map(|bytes| joined_set(host, &self.read(bytes)?));
+        let joined = records.into_iter().find_map(|bytes| parse_joined_voter_set(host, &self.read(bytes)?));
         joined.map(|(_, set)| set).unwrap_or_default()
     }
 
-    /// Returns the voters of a workload. Fails if a voter has not joined their set, or a host has joined a
-    /// later one.
+    /// Returns the host indices of a workload's voters. Fails if a voter has not yet joined the newest known
+    /// voter set, or if any host has joined a later set.
     pub(crate) fn settled_voters(&self, workload: &WorkloadName) -> Result<Vec<usize>, String> {
         let voters =
             self.newest_voters(workload).ok_or_else(|| format!("no node knows the voters of {workload}"))?;
         let is_voter = |host: &Host| voters.lenders().contains(&host.id);
         for host in &self.hosts {
-            let (joined, set) = (self.joined_on_disk(host, workload), voters.change());
+            let (joined, set) = (self.joined_voter_set_on_disk(host, workload), voters.change());
             if joined.number() > set.number() || (is_voter(host) && joined != set) {
                 let (name, joined, set) = (&host.name, joined.number(), set.number());
                 return Err(format!(
@@ -141,7 +148,7 @@ impl Cluster {
 
 /// Checks that every workload has all its copies on live voters, and that all data was read back.
 pub(crate) fn check_all_copies(cluster: &Cluster) -> Result<(), String> {
-    let Some(data) = &cluster.data else { return Ok(()) };
+    let Some(data) = &cluster.data_clients else { return Ok(()) };
     for workload in cluster.data_workloads() {
         let newest = cluster.newest_voters(workload);
         let is_voter = |host: &&Host| newest.is_some_and(|voters| voters.lenders().contains(&host.id));
@@ -157,12 +164,15 @@ pub(crate) fn check_all_copies(cluster: &Cluster) -> Result<(), String> {
         if let Some((_, host)) = cluster.up().find(is_behind) {
             return Err(format!("{} does not know the newest voters of {workload}", host.name));
         }
-        let written = data.stores.get(workload);
+        let written = data.written_by_workload.get(workload);
         let may_vote =
             |host: &Host| written.is_some() || voters.iter().all(|v| v.options.zone == host.options.zone);
         let eligible = cluster.hosts.iter().filter(|host| is_open(host) && may_vote(host)).count();
-        if voters.len() < COPIES && eligible >= COPIES {
-            return Err(format!("{workload} has too few voters: {}, with {eligible} hosts", voters.len()));
+        if voters.len() < TARGET_COPY_COUNT && eligible >= TARGET_COPY_COUNT {
+            return Err(format!(
+                "{workload} has too few voters: {}, although {eligible} hosts are eligible",
+                voters.len()
+            ));
         }
         if let Some(written) = written {
             data.check_audit_complete()?;
@@ -177,7 +187,8 @@ pub(crate) fn check_all_copies(cluster: &Cluster) -> Result<(), String> {
 
 /// Checks that a host's disk has every write-once item and the last version of each reused object.
 fn check_has_all_data(host: &Host, workload: &WorkloadName, written: &WrittenData) -> Result<(), String> {
-    check_has_items(host, workload, written.acknowledged.keys().copied())?;
-    let missing = written.last_uploads.iter().find(|(_, upload)| !host.disk.has_object(workload, **upload));
+    check_has_items(host, workload, written.acknowledged_items.keys().copied())?;
+    let missing =
+        written.audited_uploads.iter().find(|(_, upload)| !host.disk.has_object(workload, **upload));
     missing.map_or(Ok(()), |(item, _)| Err(format!("lacks the bytes of {}", item.name())))
 }

@@ -12,15 +12,16 @@ use orbweave_model::Mono;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Tolerance for sampling error. Nodes sample contact windows while this checker computes them exactly, so
-/// each of several passes may appear up to one sample longer at either end.
+/// Tolerance for the contact time that a node computes for a satellite. Nodes sample contact windows while
+/// this checker computes them exactly, so each of several passes may appear up to one sample longer at either
+/// end.
 const SAMPLING_TOLERANCE: Duration = Duration::from_secs(6 * SAMPLE.as_secs());
 
 /// Checks that no satellite is declared overdue or lost while out of contact. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Dark {
     /// For each satellite, its number of links and the time at which it last lost one.
-    links: BTreeMap<usize, (u32, Mono)>,
+    link_state_by_satellite: BTreeMap<usize, (u32, Mono)>,
 }
 
 impl Checker for Dark {
@@ -30,9 +31,9 @@ impl Checker for Dark {
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
-            Observed::Killed | Observed::Started => drop(self.links.remove(&host)),
+            Observed::Killed | Observed::Started => drop(self.link_state_by_satellite.remove(&host)),
             Observed::Output(Output::Notify(event)) if cluster.is_satellite(host) => {
-                let (links, since) = self.links.entry(host).or_default();
+                let (links, since) = self.link_state_by_satellite.entry(host).or_default();
                 match event.kind {
                     EventKind::LinkUp => *links += 1,
                     EventKind::LinkDown => (*links, *since) = (links.saturating_sub(1), cluster.time),
@@ -58,14 +59,15 @@ impl Dark {
         let satellite = event.about.and_then(|id| cluster.host_of(&id)).filter(|i| cluster.is_satellite(*i));
         let Some(satellite) = satellite else { return Ok(()) };
         // If the satellite has crashed or restarted, only the links lost since then count.
-        let (links, since) = self.links.get(&satellite).copied().unwrap_or_default();
+        let (links, since) = self.link_state_by_satellite.get(&satellite).copied().unwrap_or_default();
         if links > 0 && cluster.hosts[satellite].is_up() {
             return Err(format!("{}, but the satellite has a link", event.text));
         }
         let reach = cluster.in_reach(satellite, since);
         if reach + SAMPLING_TOLERANCE < threshold {
             return Err(format!(
-                "{}, but the satellite was only in reach for {reach:?} since its last link",
+                "{}, but the satellite was in reach of a ground station for only {reach:?} since its last \
+                 link",
                 event.text
             ));
         }
@@ -74,11 +76,11 @@ impl Dark {
 }
 
 impl Cluster {
-    /// Returns the total time since `since` that a satellite was in contact with a running ground host of its
-    /// island.
+    /// Returns the total time since `since` during which a satellite was in contact with a running ground
+    /// host of its island (an independent mesh within the run).
     pub fn in_reach(&self, satellite: usize, since: Mono) -> Duration {
         let mut all: Vec<(Mono, Mono)> = Vec::new();
-        for (host, _) in self.on_land_in(self.island_of[satellite]) {
+        for (host, _) in self.on_land_in(self.island_by_host[satellite]) {
             if let Some(contacts) = self.links.route(satellite as u32, host as u32).model.contacts.as_ref() {
                 let cut = |(begin, end): &(Mono, Mono)| ((*begin).max(since), (*end).min(self.time));
                 all.extend(contacts.windows().iter().map(cut));

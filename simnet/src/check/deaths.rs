@@ -4,8 +4,8 @@
 //!   [`STABLE_TIME_MIN`], neither declares the other down, regardless of any single member's verdict. Two
 //!   malicious watchers of a node can get it declared down (see MEMBERSHIP.md).
 //! - A single verdict from another node is never sufficient.
-//! - A node that loses more than half of its mesh first enters self-doubt, and declares no member down while
-//!   in that state.
+//! - A node that loses contact with more than half of its mesh first suspects that it is itself isolated (the
+//!   state "self-doubt"), and declares no member down while in that state.
 
 use super::knowledge::RecordSet;
 use super::{Checker, Observed};
@@ -16,26 +16,27 @@ use orbweave_state::membership::MemberState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Fault-free time after which a node must not be declared down. Longer than the two sides of a partition
-/// take to reconnect.
+/// How long a node and its links must have been free of faults before declaring the node down counts as a
+/// violation. This exceeds the time that the two sides of a partition take to reconnect.
 pub const STABLE_TIME_MIN: Duration = Duration::from_secs(45);
-/// Time after the start of self-doubt during which declaring many members down is acceptable. Self-doubt
-/// lasts at most 20 s; the node then evaluates all members that stayed silent.
-const SELF_DOUBT_GRACE: Duration = Duration::from_secs(60);
-/// Window over which lost members are counted. Slightly shorter than the node's own window.
-const LOSS_WINDOW: Duration = Duration::from_secs(25);
-/// Minimum mesh size at which self-doubt applies.
-const MEMBERS_MIN: usize = 4;
+/// Time after a node starts to suspect its own isolation during which it may declare many members down. The
+/// suspicion lasts at most 20 s; the node then evaluates all members that stayed silent.
+const ISOLATION_GRACE_PERIOD: Duration = Duration::from_secs(60);
+/// Time window over which this checker counts the members that a node declares down. Slightly shorter than
+/// the window that the node itself uses.
+const MEMBER_LOSS_WINDOW: Duration = Duration::from_secs(25);
+/// Minimum mesh size at which a node that loses most of its peers must suspect its own isolation.
+const ISOLATION_MEMBERS_MIN: usize = 4;
 
 /// Checks that no node is declared down without sufficient evidence. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Deaths {
     /// The members that each host recently declared down, and when.
     declared_down: BTreeMap<usize, BTreeMap<NodeId, Mono>>,
-    /// When each host last entered self-doubt, and whether it is still in that state.
-    doubts: BTreeMap<usize, (Mono, bool)>,
+    /// For each host, when it last started to suspect its own isolation, and whether it still does.
+    isolation_suspicions: BTreeMap<usize, (Mono, bool)>,
     /// Hosts that left gracefully.
-    departed: BTreeSet<usize>,
+    departed_hosts: BTreeSet<usize>,
     /// When each host was declared down on the verdicts of two colluding watchers.
     falsely_accused_at: BTreeMap<usize, Mono>,
 }
@@ -47,26 +48,26 @@ impl Checker for Deaths {
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
-            Observed::Leaving => drop(self.departed.insert(host)),
+            Observed::Leaving => drop(self.departed_hosts.insert(host)),
             Observed::Started => {
-                self.departed.remove(&host);
+                self.departed_hosts.remove(&host);
                 self.declared_down.remove(&host);
-                self.doubts.remove(&host);
+                self.isolation_suspicions.remove(&host);
             }
             Observed::Output(Output::Notify(event)) if !cluster.is_controlled(host) => match event.kind {
-                EventKind::SelfDoubt => drop(self.doubts.insert(host, (cluster.time, true))),
+                EventKind::SelfDoubt => drop(self.isolation_suspicions.insert(host, (cluster.time, true))),
                 EventKind::SelfDoubtOver => {
-                    if let Some((_, is_active)) = self.doubts.get_mut(&host) {
+                    if let Some((_, is_active)) = self.isolation_suspicions.get_mut(&host) {
                         *is_active = false;
                     }
                 }
                 EventKind::MemberDown
-                    if !self.departed.contains(&host)
+                    if !self.departed_hosts.contains(&host)
                         && event.cause.as_deref() != Some("it said goodbye") =>
                 {
-                    self.check_not_healthy(cluster, host, event)?;
+                    self.check_down_node_had_fault(cluster, host, event)?;
                     check_multiple_verdicts(cluster, host, event)?;
-                    return self.check_self_doubt(cluster, host, event);
+                    return self.check_suspected_isolation(cluster, host, event);
                 }
                 _ => {}
             },
@@ -77,21 +78,27 @@ impl Checker for Deaths {
 }
 
 impl Deaths {
-    /// Checks that the node declared down has recently been affected by a fault.
-    fn check_not_healthy(&mut self, cluster: &Cluster, host: usize, event: &Event) -> Result<(), String> {
+    /// Checks that a node that `host` declared down was recently affected by a fault, and so is not a healthy
+    /// node.
+    fn check_down_node_had_fault(
+        &mut self,
+        cluster: &Cluster,
+        host: usize,
+        event: &Event,
+    ) -> Result<(), String> {
         let Some(dead) = event.about.and_then(|id| cluster.host_of(&id)) else { return Ok(()) };
-        if self.departed.contains(&dead) || cluster.is_controlled(dead) {
+        if self.departed_hosts.contains(&dead) || cluster.is_controlled(dead) {
             return Ok(());
         }
         let stable_times = [
             cluster.time_since_link_fault(),
-            cluster.time_since_degradation(),
+            cluster.time_since_link_degradation(),
             cluster.uptime_without_duplicate(dead),
             cluster.uptime_without_duplicate(host),
         ];
         let cause = event.cause.as_deref().unwrap_or_default();
         // A watcher that the victim rejects as revoked correctly finds the victim silent.
-        let authority = cluster.authority_at(dead, RecordSet::WithPending);
+        let authority = cluster.authority_on_host(dead, RecordSet::WithPending);
         let is_revoked = |i: usize| {
             let key = cluster.hosts[i].id.into();
             authority.as_ref().is_some_and(|authority| authority.is_revoked(&key))
@@ -122,24 +129,33 @@ impl Deaths {
         Err(format!("the node declared {name} down, although that member is healthy: {cause}"))
     }
 
-    /// Checks that a host does not declare members down while it is, or should be, in self-doubt.
-    fn check_self_doubt(&mut self, cluster: &Cluster, host: usize, event: &Event) -> Result<(), String> {
+    /// Checks that a host does not declare members down while it suspects, or should suspect, that it is
+    /// isolated.
+    fn check_suspected_isolation(
+        &mut self,
+        cluster: &Cluster,
+        host: usize,
+        event: &Event,
+    ) -> Result<(), String> {
         let (Some(node), Some(dead)) = (cluster.hosts[host].node.as_ref(), event.about) else {
             return Ok(());
         };
-        let doubt = self.doubts.get(&host);
+        let doubt = self.isolation_suspicions.get(&host);
         if doubt.is_some_and(|(_, on)| *on) {
-            return Err(format!("the node is in self-doubt, but declared a member down: {}", event.text));
+            return Err(format!(
+                "the node suspects that it is isolated, but declared a member down: {}",
+                event.text
+            ));
         }
         let all = self.declared_down.entry(host).or_default();
         all.insert(dead, cluster.time);
         all.retain(|other, at| {
-            cluster.time.since(*at) <= LOSS_WINDOW && node.member_state(*other) == MemberState::Down
+            cluster.time.since(*at) <= MEMBER_LOSS_WINDOW && node.member_state(*other) == MemberState::Down
         });
         // Members declared down together are already missing from the alive count, so add them back.
         let others = node.alive_count().saturating_sub(1) + all.len();
-        let explained = doubt.is_some_and(|(since, _)| cluster.time.since(*since) <= SELF_DOUBT_GRACE);
-        if others + 1 >= MEMBERS_MIN && all.len() > others / 2 && !explained {
+        let explained = doubt.is_some_and(|(since, _)| cluster.time.since(*since) <= ISOLATION_GRACE_PERIOD);
+        if others + 1 >= ISOLATION_MEMBERS_MIN && all.len() > others / 2 && !explained {
             let count = all.len();
             return Err(format!(
                 "the node declared {count} of {others} peers down without entering self-doubt"

@@ -1,8 +1,9 @@
 //! Checks that when two processes run with the same key, the one that started later exits.
 //!
-//! The check applies only when the two can detect each other. For [`EXIT_TIMEOUT`], neither was frozen or had
-//! a failing disk, another node in their zone was running, no host was malicious, and no link was degraded.
-//! In addition, the last link cut was long enough ago for nodes to have reconnected.
+//! The check applies only when the two processes can detect each other. This requires that, for
+//! [`EXIT_TIMEOUT`], neither was frozen or had a failing disk, another node in their zone was running, no
+//! host was malicious, and no link was degraded. In addition, the last link cut must be long enough ago for
+//! nodes to have reconnected.
 
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
@@ -13,13 +14,13 @@ use std::time::Duration;
 /// Maximum time that two processes with the same key may both run.
 pub const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum time for partitioned nodes to reconnect.
-const RECONNECT_TIME: Duration = Duration::from_secs(90);
+const RECONNECT_TIME_MAX: Duration = Duration::from_secs(90);
 
 /// Checks that the newer of two processes with the same key exits. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Twins {
     /// Node ids for which a violation has already been reported.
-    reported: BTreeSet<NodeId>,
+    reported_nodes: BTreeSet<NodeId>,
 }
 
 impl Checker for Twins {
@@ -41,14 +42,14 @@ impl Checker for Twins {
             cluster.uptime(i) >= EXIT_TIMEOUT && !host.disk_full && host.slow_disk.is_none()
         };
         let zone = &cluster.hosts[host].options.zone;
-        let mut others = cluster.on_land_of(cluster.island_of[host], zone);
+        let mut others = cluster.on_land_of(cluster.island_by_host[host], zone);
         if is_healthy(host)
             && is_healthy(duplicate)
             && cluster.is_honest()
-            && cluster.time_since_link_fault() >= RECONNECT_TIME
-            && cluster.time_since_degradation() >= EXIT_TIMEOUT
+            && cluster.time_since_link_fault() >= RECONNECT_TIME_MAX
+            && cluster.time_since_link_degradation() >= EXIT_TIMEOUT
             && others.any(|(i, _)| i != host && i != duplicate && is_healthy(i))
-            && self.reported.insert(cluster.hosts[host].id)
+            && self.reported_nodes.insert(cluster.hosts[host].id)
         {
             return Err(format!(
                 "{} has the same key as this node, and both are still running",

@@ -18,8 +18,9 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default)]
 pub struct OneAtATime {
     /// Workloads that were submitted as exclusive.
-    exclusive: BTreeSet<String>,
-    /// Slots that the node is starting in its current outputs.
+    exclusive_workloads: BTreeSet<String>,
+    /// Slots of exclusive work that a node started while handling the current input. They are checked once
+    /// the node has emitted all its outputs.
     starting_slots: Vec<(WorkloadName, u32)>,
     /// Hosts that were resumed and have not yet finished handling an input.
     resumed_hosts: BTreeSet<usize>,
@@ -41,10 +42,12 @@ impl Checker for OneAtATime {
                     && record.id().kind == RecordKind::WORKLOAD
                     && WorkloadSpec::decode(record.body()).is_ok_and(|spec| spec.exclusive.is_some())
                 {
-                    self.exclusive.insert(record.id().key.clone());
+                    self.exclusive_workloads.insert(record.id().key.clone());
                 }
             }
-            Observed::Output(Output::Start(start)) if self.exclusive.contains(start.workload.as_str()) => {
+            Observed::Output(Output::Start(start))
+                if self.exclusive_workloads.contains(start.workload.as_str()) =>
+            {
                 self.starting_slots.push((start.workload.clone(), start.slot));
             }
             Observed::Thawed => drop(self.resumed_hosts.insert(host)),
@@ -53,7 +56,7 @@ impl Checker for OneAtATime {
                 let mut to_check = std::mem::take(&mut self.starting_slots);
                 if self.resumed_hosts.remove(&host) {
                     let all = cluster.hosts[host].instances.values();
-                    let all = all.filter(|x| self.exclusive.contains(x.workload.as_str()));
+                    let all = all.filter(|x| self.exclusive_workloads.contains(x.workload.as_str()));
                     to_check.extend(all.map(|x| (x.workload.clone(), x.slot)));
                 }
                 for (name, slot) in to_check {

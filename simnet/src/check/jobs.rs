@@ -18,7 +18,7 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub struct Jobs {
     /// Accepted jobs, each with the job whose output it reads, if any.
-    accepted: BTreeMap<String, Option<String>>,
+    accepted_jobs: BTreeMap<String, Option<String>>,
     /// The last reported outcome of each batch.
     reported_outcomes: BTreeMap<(String, u32), Conclusion>,
     /// Batches that a worker has started.
@@ -28,7 +28,7 @@ pub struct Jobs {
 }
 
 /// Returns the outcomes of a job's batches as a client would currently see them, and the number of batches.
-/// If the coordinators have several jobs with this name, uses the one that most of them have.
+/// If the coordinators hold different jobs with this name, uses the job that most coordinators hold.
 pub fn told(cluster: &Cluster, job: &str) -> Option<(BTreeMap<u32, Conclusion>, u32)> {
     let job = job.parse().ok()?;
     // A client reaches only one of two processes with the same key.
@@ -47,9 +47,9 @@ pub fn told(cluster: &Cluster, job: &str) -> Option<(BTreeMap<u32, Conclusion>, 
     Some((concluded(&spec, &reports), spec.lots()))
 }
 
-/// Returns whether a new outcome is consistent with an earlier one. Only the certainty that a batch did not
-/// run may be lost.
-fn is_consistent(before: &Conclusion, now: &Conclusion) -> bool {
+/// Returns whether a batch's new outcome is consistent with its earlier one. The only change allowed is from
+/// `NotRun` to `GivenUp`, which loses the certainty that the batch did not run.
+fn is_outcome_consistent(before: &Conclusion, now: &Conclusion) -> bool {
     match (before, now) {
         (Conclusion::NotRun(before), Conclusion::GivenUp(now)) => before == now,
         _ => before == now,
@@ -71,7 +71,7 @@ impl Checker for Jobs {
                 let submitted = cluster.hosts[host].submission(id.0).and_then(|bytes| cluster.read(bytes));
                 if let Some(ticket) = submitted.filter(|record| record.id().kind == RecordKind::JOB) {
                     let source = JobSpec::of(&ticket).ok().and_then(|spec| spec.source.clone());
-                    self.accepted
+                    self.accepted_jobs
                         .insert(ticket.id().key.clone(), source.map(|source| source.job.to_string()));
                 }
             }
@@ -102,7 +102,7 @@ impl Checker for Jobs {
                         }
                         let before =
                             self.reported_outcomes.insert(key, now.clone()).unwrap_or_else(|| now.clone());
-                        if !is_consistent(&before, &now) {
+                        if !is_outcome_consistent(&before, &now) {
                             return Err(format!(
                                 "batch {batch} of {job} was reported as {before:?}, and now as {now:?}"
                             ));
@@ -116,9 +116,9 @@ impl Checker for Jobs {
     }
 
     fn at_end(&mut self, cluster: &Cluster) -> Result<(), String> {
-        for (job, source) in &self.accepted {
+        for (job, source) in &self.accepted_jobs {
             // A job whose source job was never accepted waits for it until its own deadline.
-            if source.as_ref().is_some_and(|source| !self.accepted.contains_key(source)) {
+            if source.as_ref().is_some_and(|source| !self.accepted_jobs.contains_key(source)) {
                 continue;
             }
             let Some((told, batch_count)) = told(cluster, job) else {

@@ -1,7 +1,7 @@
 //! Derives a host's view of the mesh from the durable and pending records on its disk.
 
 use crate::cluster::Cluster;
-use crate::cluster::reader::disk_key;
+use crate::cluster::record_reader::disk_key;
 use orbweave_core::WorkloadSpec;
 use orbweave_core::allotment::Allotment;
 use orbweave_core::claim::Claim;
@@ -13,9 +13,9 @@ use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Authority, Genesis, Roles};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Selects which of a host's records to use. A node applies submitted records once they are durable, and
-/// records from peers as soon as their write is pending. Seen from outside, it may therefore act on either
-/// set.
+/// A selection of a host's records: only the durable ones, or also those whose write is pending. A node
+/// applies submitted records once they are durable, and records from peers as soon as their write is pending,
+/// so an outside observer must allow for both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RecordSet {
     Durable,
@@ -23,7 +23,7 @@ pub(super) enum RecordSet {
 }
 
 impl Cluster {
-    pub(super) fn records_at(
+    pub(super) fn records_on_host(
         &self,
         i: usize,
         record_set: RecordSet,
@@ -38,7 +38,7 @@ impl Cluster {
 
     /// Returns the records in effect on a host: other authors' records from the given set, and its own only
     /// if they are durable.
-    fn effective_records_at(
+    fn effective_records_on_host(
         &self,
         i: usize,
         record_set: RecordSet,
@@ -48,17 +48,17 @@ impl Cluster {
         let mine = |record: &Record| record.id().author == self.hosts[i].id.into();
         let read =
             |bytes: Vec<&[u8]>| bytes.into_iter().filter_map(|bytes| self.read(bytes)).collect::<Vec<_>>();
-        let mut records = read(self.records_at(i, record_set, kind, key));
+        let mut records = read(self.records_on_host(i, record_set, kind, key));
         records.retain(|record| !mine(record));
-        records.extend(read(self.records_at(i, RecordSet::Durable, kind, key)).into_iter().filter(mine));
+        records.extend(read(self.records_on_host(i, RecordSet::Durable, kind, key)).into_iter().filter(mine));
         records
     }
 
     /// Returns the roles and revocations that follow from a host's trust records.
-    pub(super) fn authority_at(&self, i: usize, record_set: RecordSet) -> Option<Authority> {
+    pub(super) fn authority_on_host(&self, i: usize, record_set: RecordSet) -> Option<Authority> {
         let (mesh, genesis) = Genesis::verify(&self.world.genesis, None, &*self.signature_cache).ok()?;
         let mut authority = Authority::new(mesh, genesis);
-        for bytes in self.records_at(i, record_set, RecordKind::TRUST, None) {
+        for bytes in self.records_on_host(i, record_set, RecordKind::TRUST, None) {
             if let Some(record) = self.read(bytes) {
                 let _ = authority.apply(record.body(), &*self.signature_cache);
             }
@@ -68,28 +68,28 @@ impl Cluster {
 
     /// Returns the specification of a workload that is in effect on a host, with the replica count limited by
     /// its quota.
-    pub(super) fn effective_spec_at(
+    pub(super) fn effective_spec_on_host(
         &self,
         i: usize,
         record_set: RecordSet,
         name: &str,
         authority: &Authority,
     ) -> Option<WorkloadSpec> {
-        let (spec, _) = self.requested_spec_at(i, record_set, name, authority)?;
+        let (spec, _) = self.requested_spec_on_host(i, record_set, name, authority)?;
         let replicas = self.replicas_within_quota(i, record_set, name, &spec, authority);
         Some(WorkloadSpec { replicas, ..spec })
     }
 
     /// Returns the submitted specification of a workload and its timestamp. Among records by operator keys,
     /// the highest generation wins, then the highest HLC timestamp, then the highest author.
-    pub(super) fn requested_spec_at(
+    pub(super) fn requested_spec_on_host(
         &self,
         i: usize,
         record_set: RecordSet,
         name: &str,
         authority: &Authority,
     ) -> Option<(WorkloadSpec, Wall)> {
-        let records = self.records_at(i, record_set, RecordKind::WORKLOAD, Some(name)).into_iter();
+        let records = self.records_on_host(i, record_set, RecordKind::WORKLOAD, Some(name)).into_iter();
         let entitled = records
             .filter_map(|bytes| self.read(bytes))
             .filter(|record| authority.was_entrusted(&record.id().author, Roles::OPERATE));
@@ -103,7 +103,7 @@ impl Cluster {
 
     /// Returns whether `node` is open, cordoned or drained according to a host's records. Among records by
     /// operator keys, the highest generation wins, then the highest HLC timestamp, then the highest author.
-    pub(super) fn cordon_state_at(
+    pub(super) fn cordon_state_on_host(
         &self,
         i: usize,
         record_set: RecordSet,
@@ -111,7 +111,7 @@ impl Cluster {
         authority: &Authority,
     ) -> Service {
         let key = node.to_string();
-        let records = self.records_at(i, record_set, RecordKind::CORDON, Some(&key)).into_iter();
+        let records = self.records_on_host(i, record_set, RecordKind::CORDON, Some(&key)).into_iter();
         let cordons = records
             .filter_map(|bytes| self.read(bytes))
             .filter(|record| authority.was_entrusted(&record.id().author, Roles::OPERATE))
@@ -122,8 +122,13 @@ impl Cluster {
 
     /// Returns the workloads in which `node` claims a slot that is not draining, according to a host's
     /// records.
-    pub(super) fn held_workloads_at(&self, i: usize, record_set: RecordSet, node: NodeId) -> Vec<String> {
-        let records = self.records_at(i, record_set, RecordKind::CLAIM, None).into_iter();
+    pub(super) fn held_workloads_on_host(
+        &self,
+        i: usize,
+        record_set: RecordSet,
+        node: NodeId,
+    ) -> Vec<String> {
+        let records = self.records_on_host(i, record_set, RecordKind::CLAIM, None).into_iter();
         let claims = records.filter_map(|bytes| {
             let record = self.read(bytes)?;
             let claim = Claim::decode(record.body()).ok()?;
@@ -134,8 +139,13 @@ impl Cluster {
     }
 
     /// Returns other nodes' claims on a workload, according to a host's records.
-    pub(super) fn peer_claims_at(&self, i: usize, record_set: RecordSet, name: &str) -> Vec<(NodeId, Claim)> {
-        let records = self.records_at(i, record_set, RecordKind::CLAIM, Some(name)).into_iter();
+    pub(super) fn peer_claims_on_host(
+        &self,
+        i: usize,
+        record_set: RecordSet,
+        name: &str,
+    ) -> Vec<(NodeId, Claim)> {
+        let records = self.records_on_host(i, record_set, RecordKind::CLAIM, Some(name)).into_iter();
         let claims = records.filter_map(|bytes| {
             let record = self.read(bytes)?;
             Some((NodeId::from(record.id().author), Claim::decode(record.body()).ok()?))
@@ -145,27 +155,28 @@ impl Cluster {
 
     /// Returns a workload's zone assignments from the leaders that a host recognizes but does not follow:
     /// those of other zones, or of other parts of its own zone.
-    pub(super) fn remote_assignments_at(
+    pub(super) fn remote_assignments_on_host(
         &self,
         i: usize,
         record_set: RecordSet,
         name: &str,
     ) -> Vec<(NodeId, Allotment)> {
         let followed = self.hosts[i].node.as_ref().and_then(|node| node.followed_leader());
-        let mut assignments = self.assignments_at(i, record_set, name);
+        let mut assignments = self.assignments_on_host(i, record_set, name);
         assignments.retain(|(leader, _)| Some(*leader) != followed);
         assignments
     }
 
     /// Returns a workload's zone assignments from the leaders that a host recognizes.
-    pub(super) fn assignments_at(
+    pub(super) fn assignments_on_host(
         &self,
         i: usize,
         record_set: RecordSet,
         name: &str,
     ) -> Vec<(NodeId, Allotment)> {
-        let recognized = self.leaders_at(i, record_set);
-        let records = self.effective_records_at(i, record_set, RecordKind::ALLOTMENT, Some(name)).into_iter();
+        let recognized = self.leaders_on_host(i, record_set);
+        let records =
+            self.effective_records_on_host(i, record_set, RecordKind::ALLOTMENT, Some(name)).into_iter();
         let assignments = records.filter_map(|record| {
             Some((NodeId::from(record.id().author), Allotment::decode(record.body()).ok()?))
         });
@@ -175,17 +186,17 @@ impl Cluster {
     /// Returns the slots of a workload that any leader has assigned to `zone`, according to a host's records.
     pub(super) fn claims_assigned_to_zone(&self, i: usize, zone: &str, name: &str) -> Vec<Claim> {
         let records =
-            self.records_at(i, RecordSet::WithPending, RecordKind::ALLOTMENT, Some(name)).into_iter();
+            self.records_on_host(i, RecordSet::WithPending, RecordKind::ALLOTMENT, Some(name)).into_iter();
         let assignments = records.filter_map(|bytes| Allotment::decode(self.read(bytes)?.body()).ok());
         assignments.filter(|assignment| assignment.zone == zone).map(|assignment| assignment.claim).collect()
     }
 
     /// Returns the leaders that a host recognizes: the one it follows, leaders of other parts of its zone,
     /// and leaders of other zones that its own leader does not list as gone.
-    pub(super) fn leaders_at(&self, i: usize, record_set: RecordSet) -> BTreeSet<NodeId> {
+    pub(super) fn leaders_on_host(&self, i: usize, record_set: RecordSet) -> BTreeSet<NodeId> {
         let node = self.hosts[i].node.as_ref();
         let followed = node.and_then(|node| node.followed_leader());
-        let records = self.effective_records_at(i, record_set, RecordKind::SUMMARY, None).into_iter();
+        let records = self.effective_records_on_host(i, record_set, RecordKind::SUMMARY, None).into_iter();
         let summaries: BTreeMap<NodeId, Summary> = records
             .filter_map(|record| {
                 Some((NodeId::from(record.id().author), Summary::decode(record.body()).ok()?))

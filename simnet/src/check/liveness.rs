@@ -16,7 +16,7 @@ use orbweave_scheduler::rivals::{Holding, Phase};
 use orbweave_trust::{Authority, Release, RollbackGuard};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Checker that requires [`whole`] to succeed at the end of a run.
+/// A checker that requires the mesh to have fully converged (see [`whole`]) at the end of a run.
 #[derive(Debug)]
 pub struct Liveness;
 
@@ -46,23 +46,23 @@ pub fn whole(cluster: &Cluster) -> Result<(), String> {
     converged(cluster)?;
     cluster.check_exclusive_data_reachable()?;
     cluster.check_stores_reachable()?;
-    (0..cluster.islands()).try_for_each(|island| check_island(cluster, island))
+    (0..cluster.islands()).try_for_each(|island| check_island_converged(cluster, island))
 }
 
-fn check_island(cluster: &Cluster, island: usize) -> Result<(), String> {
+fn check_island_converged(cluster: &Cluster, island: usize) -> Result<(), String> {
     let Some((first, _)) = cluster.on_land_in(island).next() else { return Ok(()) };
     let Some(node) = cluster.hosts[first].up() else { return Ok(()) };
     let mut names: BTreeSet<WorkloadName> = node.workloads().into_iter().map(|w| w.name).collect();
     let instances = cluster.up_in(island).flat_map(|(_, host)| host.instances.values());
     names.extend(instances.map(|instance| instance.workload.clone()));
-    let Some(authority) = cluster.authority_at(first, RecordSet::WithPending) else { return Ok(()) };
+    let Some(authority) = cluster.authority_on_host(first, RecordSet::WithPending) else { return Ok(()) };
     for name in names {
-        let spec = cluster.effective_spec_at(first, RecordSet::WithPending, name.as_str(), &authority);
+        let spec = cluster.effective_spec_on_host(first, RecordSet::WithPending, name.as_str(), &authority);
         let all = cluster.zones_in(island);
         if spec.as_ref().is_some_and(|spec| spec.is_on_each_node()) {
             // Each zone has slots of its own.
             for zone in all {
-                check_workload(
+                check_workload_converged(
                     cluster,
                     island,
                     first,
@@ -73,14 +73,14 @@ fn check_island(cluster: &Cluster, island: usize) -> Result<(), String> {
                 )?;
             }
         } else {
-            check_workload(cluster, island, first, &all, &name, spec.as_ref(), &authority)?;
+            check_workload_converged(cluster, island, first, &all, &name, spec.as_ref(), &authority)?;
         }
     }
     Ok(())
 }
 
 /// Checks that one workload has converged across `zones`, which share its slots.
-fn check_workload(
+fn check_workload_converged(
     cluster: &Cluster,
     island: usize,
     first: usize,
@@ -104,8 +104,10 @@ fn check_workload(
     let misplaced = |slot: &u32| match holders.get(slot) {
         None => true,
         Some(holder) => {
-            let part = zones.iter().find(|part| part.holders.contains_key(slot));
-            part.is_some_and(|part| part.view(authority).should_yield(name.as_str(), *slot, *holder, spec))
+            let part = zones.iter().find(|part| part.holders_by_slot.contains_key(slot));
+            part.is_some_and(|part| {
+                part.host_view(authority).should_yield(name.as_str(), *slot, *holder, spec)
+            })
         }
     };
     let now = cluster.corrected_wall_time(first);
@@ -113,16 +115,16 @@ fn check_workload(
     let release =
         Release::verify_for_resume(&spec.release, authority, &guard, now, &*cluster.signature_cache);
     let component = release.ok().map(|release| release.statement().blake3);
-    let somewhere = |hash| cluster.up_in(island).any(|(_, host)| host.blobs.contains(&hash));
+    let somewhere = |hash| cluster.up_in(island).any(|(_, host)| host.stored_blobs.contains(&hash));
     if !component.is_some_and(somewhere) {
         return Ok(());
     }
     for slot in (0..wanted).filter(misplaced) {
         let admits = |part: &ZoneSlots<'_>| {
-            let view = part.view(authority);
+            let view = part.host_view(authority);
             let hosts = cluster.on_land_of(island, part.zone);
             let mut hosts = hosts.map(|(_, host)| host);
-            let admits = |host: &&Host| would_admit(&view, host, name, spec, slot, &part.holders);
+            let admits = |host: &&Host| would_admit(&view, host, name, spec, slot, &part.holders_by_slot);
             hosts.find(admits).map(|host| host.name.clone())
         };
         if let Some(host) = zones.iter().find_map(admits) {
@@ -132,12 +134,13 @@ fn check_workload(
     Ok(())
 }
 
-/// The slots of a workload that one zone holds, and a host whose records represent the zone.
+/// The slots of a workload that one zone holds, and the host whose records are used as that zone's view of
+/// the mesh.
 struct ZoneSlots<'a> {
     cluster: &'a Cluster,
     zone: &'a str,
     first_host: usize,
-    holders: BTreeMap<u32, NodeId>,
+    holders_by_slot: BTreeMap<u32, NodeId>,
 }
 
 impl<'a> ZoneSlots<'a> {
@@ -151,10 +154,10 @@ impl<'a> ZoneSlots<'a> {
         let is_here =
             |id: &NodeId| cluster.host_of(id).is_some_and(|i| cluster.hosts[i].options.zone == zone);
         let holders = holders.iter().filter(|(_, id)| is_here(id)).map(|(slot, id)| (*slot, *id)).collect();
-        Some(Self { cluster, zone, first_host: first, holders })
+        Some(Self { cluster, zone, first_host: first, holders_by_slot: holders })
     }
 
-    fn view<'b>(&'b self, authority: &'b Authority) -> HostView<'b> {
+    fn host_view<'b>(&'b self, authority: &'b Authority) -> HostView<'b> {
         HostView {
             cluster: self.cluster,
             host: self.first_host,
@@ -165,7 +168,7 @@ impl<'a> ZoneSlots<'a> {
 }
 
 /// Checks that a rollout, unless reported as failed, has reached every slot whose holder has the required
-/// labels. Other holders keep their current revision.
+/// labels. Holders without those labels keep their current revision.
 fn check_rollout_complete(
     cluster: &Cluster,
     host: usize,
@@ -273,8 +276,8 @@ fn agreed_holders_in_zone(
     Ok(agreed.map(|(_, holders)| holders).unwrap_or_default())
 }
 
-/// Checks that the executors in `zones` run each slot of a workload on its holder, and run no other slot of
-/// it.
+/// Checks that, in `zones`, each slot of a workload runs on its holder and nowhere else, and that no slot
+/// without a holder runs.
 pub(super) fn check_instances_match_holders(
     cluster: &Cluster,
     island: usize,
@@ -322,7 +325,7 @@ fn would_admit(
     let is_malicious = cluster.host_of(&host.id).is_some_and(|i| cluster.is_controlled(i));
     // A satellite accepts slots only during a contact.
     !host.is_scheduled()
-        && cluster.cordon_state_at(view.host, view.record_set, host.id, view.authority) == Service::Open
+        && cluster.cordon_state_on_host(view.host, view.record_set, host.id, view.authority) == Service::Open
         && view.conflicting_workload(name.as_str(), host.id, spec).is_none()
         && satisfies_spread(cluster, host, spec, slot, holders)
         && !host.options.broken

@@ -17,19 +17,20 @@ use orbweave_state::record::RecordKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Time after which all nodes have a new subscription, in the absence of partitions.
+/// Time after which a new topic subscription is assumed to have reached all nodes, in the absence of
+/// partitions.
 const SUBSCRIPTION_PROPAGATION_TIME: Duration = Duration::from_secs(30);
 
 /// Checks that acknowledged messages arrive, and only at subscribers. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Messages {
     /// The history of each workload's topic settings, with their submission times.
-    topics: BTreeMap<WorkloadName, Vec<(Mono, Topics)>>,
-    /// The hosts that have stored each message, by key prefix.
-    custodians: BTreeMap<Vec<u8>, BTreeSet<usize>>,
+    topic_history: BTreeMap<WorkloadName, Vec<(Mono, Topics)>>,
+    /// The hosts that have stored each message, indexed by the prefix of the message's disk key.
+    custodians_by_message_key: BTreeMap<Vec<u8>, BTreeSet<usize>>,
     /// Hosts that lost data from their disks.
     hosts_with_data_loss: BTreeSet<usize>,
-    /// Key prefixes of the messages that were offered to malicious hosts.
+    /// Disk key prefixes of the messages that were offered to malicious hosts.
     offered_to_malicious: BTreeSet<Vec<u8>>,
 }
 
@@ -37,14 +38,14 @@ impl Messages {
     /// Returns whether a workload is subscribed to a topic, and the subscription had reached every node by
     /// time `at`.
     fn was_subscribed_at(&self, workload: &WorkloadName, topic: &Topic, at: Mono) -> bool {
-        let history = self.topics.get(workload).into_iter().flatten().rev();
+        let history = self.topic_history.get(workload).into_iter().flatten().rev();
         let since = history.take_while(|(_, topics)| topics.subscribes_to(topic)).last();
         since.is_some_and(|(since, _)| *since + SUBSCRIPTION_PROPAGATION_TIME <= at)
     }
 
     fn check_delivery(&self, cluster: &Cluster, delivery: &Delivery) -> Result<(), String> {
         let Delivery { workload, topic, body, .. } = delivery;
-        let history = || self.topics.get(workload).into_iter().flatten();
+        let history = || self.topic_history.get(workload).into_iter().flatten();
         let subscribes = |topic: &Topic| history().any(|(_, topics)| topics.subscribes_to(topic));
         if !topic.parse().is_ok_and(|topic| subscribes(&topic)) {
             return Err(format!("{workload} received a message on {topic}, to which it never subscribed"));
@@ -83,18 +84,18 @@ impl Messages {
         let waits = |host: &usize| cluster.is_satellite(*host) && cluster.hosts[*host].disk.has_entry(key);
         self.offered_to_malicious.contains(key)
             || self
-                .custodians
+                .custodians_by_message_key
                 .get(key)
                 .is_none_or(|hosts| hosts.iter().any(|host| is_gone(host) || waits(host)))
     }
 }
 
 /// Prefix of the disk keys of messages.
-const KEY_PREFIX: &[u8] = b"message/";
-const KEY_BYTES: usize = KEY_PREFIX.len() + 64;
+const MESSAGE_KEY_PREFIX: &[u8] = b"message/";
+const MESSAGE_KEY_BYTES: usize = MESSAGE_KEY_PREFIX.len() + 64;
 
 fn message_key(message: MessageId) -> Vec<u8> {
-    [KEY_PREFIX, message.to_string().as_bytes()].concat()
+    [MESSAGE_KEY_PREFIX, message.to_string().as_bytes()].concat()
 }
 
 impl Checker for Messages {
@@ -117,7 +118,7 @@ impl Checker for Messages {
                 let options = WorkloadOptions::decode(record.body()).unwrap_or_default();
                 let topics = options.topics.filter(|_| !is_deleted).unwrap_or_default();
                 if let Ok(workload) = record.id().key.parse() {
-                    let history = self.topics.entry(workload).or_default();
+                    let history = self.topic_history.entry(workload).or_default();
                     if !history.is_empty() || !topics.is_empty() {
                         history.push((Mono(0) + cluster.time(), topics));
                     }
@@ -132,10 +133,10 @@ impl Checker for Messages {
             Observed::Output(Output::Persist { writes, .. }) => {
                 for write in writes {
                     if let Write::PutEntry { key, .. } = write
-                        && key.starts_with(KEY_PREFIX)
-                        && let Some(key) = key.get(..KEY_BYTES)
+                        && key.starts_with(MESSAGE_KEY_PREFIX)
+                        && let Some(key) = key.get(..MESSAGE_KEY_BYTES)
                     {
-                        self.custodians.entry(key.to_vec()).or_default().insert(host);
+                        self.custodians_by_message_key.entry(key.to_vec()).or_default().insert(host);
                     }
                 }
             }
@@ -170,8 +171,10 @@ impl Checker for Messages {
         let runs = |workload: &&WorkloadName| {
             cluster.hosts_running(workload.as_str()).iter().any(|host| !cluster.is_satellite(*host))
         };
-        let running: Vec<&WorkloadName> = self.topics.keys().filter(runs).collect();
-        for (message, PublishedMessage { at, publication, host }) in cluster.message_log.acknowledged() {
+        let running: Vec<&WorkloadName> = self.topic_history.keys().filter(runs).collect();
+        for (message, PublishedMessage { published_at: at, publication, host }) in
+            cluster.message_log.acknowledged_messages()
+        {
             if *at + publication.lifetime <= now || self.is_exempt(cluster, &message_key(message)) {
                 continue;
             }

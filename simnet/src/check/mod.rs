@@ -19,7 +19,7 @@
 //! | [`Rollouts`] | starts: a revision reaches a few slots at a time, and none after it fails |
 //! | [`WorkKept`] | holders: a slot is released only for a valid reason |
 //! | [`Deaths`] | verdicts: no node is declared down on one verdict, or by an isolated node |
-//! | `Surplus` | runs with paths: no duplicates while the link graph is connected |
+//! | `SurplusReplicaChecker` | runs with paths: no duplicates while the link graph is connected |
 //! | [`Twins`] | two processes with one key: the newer one exits |
 //! | [`Dark`] | verdicts on satellites: none is declared overdue while out of contact |
 //! | [`Reconciled`] | reconciliations: both sides end with the records that either had before |
@@ -77,7 +77,7 @@ pub use rollouts::Rollouts;
 pub use settled::{converged, gone, healthy, members_agree, placed};
 pub use stores::Stores;
 pub use submissions::{known, refused};
-pub(crate) use surplus::Surplus;
+pub(crate) use surplus::SurplusReplicaChecker;
 pub use voter_data::Keepers;
 pub use work_kept::WorkKept;
 pub use zone_assignments::Allotments;
@@ -108,7 +108,8 @@ pub fn always() -> Vec<Box<dyn Checker>> {
     ]
 }
 
-/// Returns the checkers for a run that ends healed and converged: [`always`], plus [`Liveness`].
+/// Returns the checkers for a run that must have converged when it ends: those of [`always`], plus
+/// [`Liveness`].
 pub fn with_an_end() -> Vec<Box<dyn Checker>> {
     let mut checkers = always();
     checkers.push(Box::new(Liveness));

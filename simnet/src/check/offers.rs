@@ -1,8 +1,8 @@
 //! Checks that a placer does not offer a slot that its records show as held.
 //!
 //! A placer acts on timers. If the slot has a holder again when a timer fires, the timer must do nothing. The
-//! check uses the claims on the placer's disk whose holders it sees as alive. A draining claim does not hold
-//! a slot, and a slot that should yield is offered on purpose.
+//! check uses the claims on the placer's disk whose holders the placer sees as alive. A draining claim does
+//! not hold a slot, and a slot that should move to another node is offered on purpose.
 
 use super::knowledge::RecordSet;
 use super::yielding::HostView;
@@ -16,8 +16,8 @@ use orbweave_scheduler::rivals::Phase;
 /// Checks that no placer offers a slot that is known to be held. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Offers {
-    /// Offers to check once the node has emitted all its outputs, so that the records that caused them are at
-    /// least pending on its disk.
+    /// Offers that are checked once the node has emitted all its outputs. By then, the records that caused
+    /// the offers are at least pending on the node's disk.
     pending_offers: Vec<Event>,
 }
 
@@ -50,12 +50,13 @@ fn check_offer(cluster: &Cluster, host: usize, offer: &Event) -> Result<(), Stri
     let (Some(workload), Some(slot)) = (&offer.workload, offer.slot) else { return Ok(()) };
     let Some(node) = cluster.hosts[host].node.as_ref() else { return Ok(()) };
     let holders = |record_set| -> Vec<NodeId> {
-        let Some(authority) = cluster.authority_at(host, record_set) else { return Vec::new() };
-        let Some(spec) = cluster.effective_spec_at(host, record_set, workload.as_str(), &authority) else {
+        let Some(authority) = cluster.authority_on_host(host, record_set) else { return Vec::new() };
+        let Some(spec) = cluster.effective_spec_on_host(host, record_set, workload.as_str(), &authority)
+        else {
             return Vec::new();
         };
         let view = HostView { cluster, host, record_set, authority: &authority };
-        let claims = cluster.peer_claims_at(host, record_set, workload.as_str());
+        let claims = cluster.peer_claims_on_host(host, record_set, workload.as_str());
         let holds = |(holder, claim): &(NodeId, Claim)| {
             claim.at(slot).is_some_and(|range| range.phase != Phase::Draining)
                 && node.sees_alive(*holder)

@@ -30,16 +30,18 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Checks that a host starts only replicas that may run on it. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Placement {
-    /// Starts to check once the node has emitted all its outputs.
+    /// Instance starts that have not been checked yet. They are checked once the node has emitted all its
+    /// outputs.
     pending_starts: Vec<Start>,
     /// Workloads in which the host is claiming new slots, each with the number of slots it already holds.
     /// Checked together with `pending_starts`.
     pending_claims: Vec<(String, u32)>,
-    /// The resources that each running instance uses.
-    needs: BTreeMap<(usize, InstanceId), Resources>,
-    /// The resources that each slot needed when its host accepted it. A slot whose needs grow is not evicted,
-    /// and restarts on the same host. Keyed by node id, so that a clone shares its original's entries.
-    admitted: BTreeMap<(NodeId, String, u32), Resources>,
+    /// The resources that each running instance uses, by host index and instance id.
+    resources_by_instance: BTreeMap<(usize, InstanceId), Resources>,
+    /// The resources that each slot needed when its host accepted the slot. They are kept because a slot
+    /// whose needs grow is not evicted, and restarts on the same host. The key holds the node id rather than
+    /// the host index, so that a cloned host shares the entries of its original.
+    admitted_resources_by_slot: BTreeMap<(NodeId, String, u32), Resources>,
 }
 
 impl Checker for Placement {
@@ -50,14 +52,16 @@ impl Checker for Placement {
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
             Observed::Output(Output::Start(start)) => self.pending_starts.push(Start::clone(start)),
-            Observed::Output(Output::Stop { instance }) => drop(self.needs.remove(&(host, *instance))),
+            Observed::Output(Output::Stop { instance }) => {
+                drop(self.resources_by_instance.remove(&(host, *instance)))
+            }
             Observed::Output(Output::Persist { writes, .. }) => {
                 self.record_claims(cluster, host, writes);
                 if !cluster.is_controlled(host) {
                     self.pending_claims.extend(newly_claimed_workloads(cluster, host, writes));
                 }
             }
-            Observed::Killed => self.needs.retain(|(i, _), _| *i != host),
+            Observed::Killed => self.resources_by_instance.retain(|(i, _), _| *i != host),
             Observed::Settled if !(self.pending_starts.is_empty() && self.pending_claims.is_empty()) => {
                 for (name, held_count) in std::mem::take(&mut self.pending_claims) {
                     let refusal = |record_set| rejection_reason(cluster, host, record_set, &name, held_count);
@@ -97,17 +101,17 @@ impl Placement {
                 let is_kept = cluster.hosts[host].backup.is_some()
                     || cluster.hosts[host].disk.is_rolled_back()
                     || cluster.has_running_duplicate(host);
-                self.admitted.retain(|(holder, workload, slot), _| {
+                self.admitted_resources_by_slot.retain(|(holder, workload, slot), _| {
                     is_kept
                         || (*holder, workload.as_str()) != (id, key.1.as_str())
                         || claim.at(*slot).is_some()
                 });
                 let slots = claim.ranges.iter().flat_map(|range| range.slots.start..range.slots.end);
                 for slot in slots.map(|slot| (id, key.1.clone(), slot)) {
-                    if !self.admitted.contains_key(&slot)
+                    if !self.admitted_resources_by_slot.contains_key(&slot)
                         && let Some(need) = min_requested_resources(cluster, host, &key.1)
                     {
-                        self.admitted.insert(slot, need);
+                        self.admitted_resources_by_slot.insert(slot, need);
                     }
                 }
             }
@@ -124,8 +128,11 @@ impl Placement {
             self.spec_permitting_start(cluster, host, start, RecordSet::Durable).or(Err(why))
         })?;
         let need = instance_resources(&spec, start);
-        let admitted = self.admitted.entry((cluster.hosts[host].id, name.to_owned(), slot)).or_insert(need);
-        self.needs.insert((host, start.instance), min_resources(&need, admitted));
+        let admitted = self
+            .admitted_resources_by_slot
+            .entry((cluster.hosts[host].id, name.to_owned(), slot))
+            .or_insert(need);
+        self.resources_by_instance.insert((host, start.instance), min_per_resource(&need, admitted));
         self.check_capacity(cluster, host, &start.workload, slot, start.instance)
     }
 
@@ -139,13 +146,14 @@ impl Placement {
         record_set: RecordSet,
     ) -> Result<WorkloadSpec, String> {
         let (name, slot) = (start.workload.as_str(), start.slot);
-        let authority = cluster.authority_at(host, record_set).ok_or("cannot read the genesis document")?;
+        let authority =
+            cluster.authority_on_host(host, record_set).ok_or("cannot read the genesis document")?;
         let spec = cluster
-            .effective_spec_at(host, record_set, name, &authority)
+            .effective_spec_on_host(host, record_set, name, &authority)
             .ok_or("no operator requested the workload")?;
         if spec.deleted || slot >= spec.replicas {
             return Err(format!(
-                "the slot is not in the specification, which has {} replicas, deleted: {}",
+                "the slot is not in the specification (replicas: {}, deleted: {})",
                 spec.replicas, spec.deleted
             ));
         }
@@ -173,7 +181,7 @@ impl Placement {
         slot: u32,
         instance: InstanceId,
     ) -> Result<(), String> {
-        let HostLoad { capacity, running } = HostLoad::new(cluster, host);
+        let HostLoad { capacity, running_instances: running } = HostLoad::new(cluster, host);
         let same = |(id, other, n): &(InstanceId, &WorkloadName, u32)| {
             *id != instance && *other == workload && *n == slot
         };
@@ -183,41 +191,49 @@ impl Placement {
         let (mut seen, mut used) = (BTreeSet::new(), Resources::default());
         for (id, workload, slot) in running.iter().rev() {
             if seen.insert((*workload, *slot))
-                && let Some(need) = self.needs.get(&(host, *id))
+                && let Some(need) = self.resources_by_instance.get(&(host, *id))
             {
                 used = used.plus(need);
             }
         }
-        if capacity.fits(&used) { Ok(()) } else { Err(format!("{used:?} do not fit into {capacity:?}")) }
+        if capacity.fits(&used) {
+            Ok(())
+        } else {
+            Err(format!(
+                "the resources of the running instances, {used:?}, do not fit into the host's capacity, \
+             {capacity:?}"
+            ))
+        }
     }
 }
 
-/// Returns the resources that an instance needs, according to the revision it was started from. If the two
-/// revisions differ only in resources, it could be either, and the smaller values apply.
+/// Returns the resources that an instance needs, according to the revision it was started from. If the
+/// current and the previous revision differ only in resources, the instance could belong to either, so the
+/// smaller values apply.
 fn instance_resources(spec: &WorkloadSpec, start: &Start) -> Resources {
     let previous = spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
     let need = match (previous, rollouts::is_new_revision(spec, start)) {
         (Some(previous), Some(false)) => previous.need,
-        (Some(previous), None) => min_resources(&spec.need, &previous.need),
+        (Some(previous), None) => min_per_resource(&spec.need, &previous.need),
         _ => spec.need,
     };
     Resources { instances: need.instances.max(1), ..need }
 }
 
 /// Returns the minimum resources of a replica across all revisions that a host may have used when accepting
-/// it. The requested revision can change before the replica starts.
+/// the replica. All of them count, because the requested revision can change before the replica starts.
 fn min_requested_resources(cluster: &Cluster, host: usize, name: &str) -> Option<Resources> {
-    let authority = cluster.authority_at(host, RecordSet::WithPending)?;
+    let authority = cluster.authority_on_host(host, RecordSet::WithPending)?;
     let specs = [RecordSet::WithPending, RecordSet::Durable]
-        .map(|record_set| cluster.effective_spec_at(host, record_set, name, &authority));
+        .map(|record_set| cluster.effective_spec_on_host(host, record_set, name, &authority));
     let needs = specs.iter().flatten().flat_map(|spec| {
         let previous = spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
         [Some(spec.need), previous.map(|previous| previous.need)].into_iter().flatten()
     });
-    needs.reduce(|one, other| min_resources(&one, &other))
+    needs.reduce(|one, other| min_per_resource(&one, &other))
 }
 
-fn min_resources(one: &Resources, other: &Resources) -> Resources {
+fn min_per_resource(one: &Resources, other: &Resources) -> Resources {
     Resources {
         cpu_milli: one.cpu_milli.min(other.cpu_milli),
         memory_bytes: one.memory_bytes.min(other.memory_bytes),
@@ -262,31 +278,32 @@ fn rejection_reason(
     name: &str,
     held_count: u32,
 ) -> Option<String> {
-    let authority = cluster.authority_at(host, record_set)?;
+    let authority = cluster.authority_on_host(host, record_set)?;
     let me = cluster.hosts[host].id;
-    if cluster.cordon_state_at(host, record_set, me, &authority) != Service::Open {
-        return Some("it is cordoned".into());
+    if cluster.cordon_state_on_host(host, record_set, me, &authority) != Service::Open {
+        return Some("the host is cordoned".into());
     }
-    let spec = cluster.effective_spec_at(host, record_set, name, &authority)?;
+    let spec = cluster.effective_spec_on_host(host, record_set, name, &authority)?;
     let view = HostView { cluster, host, record_set, authority: &authority };
     if let Some(other) = view.conflicting_workload(name, me, &spec) {
-        return Some(format!("it holds {other}, which must be kept apart from that workload"));
+        return Some(format!("the host holds {other}, which must be kept apart from the claimed workload"));
     }
     let on_a_node = spec.policy().spread.iter().filter(|spread| spread.over == OVER_NODES);
     let max = on_a_node.filter_map(|spread| spread.at_most).min()?;
-    (held_count >= max).then(|| format!("it already holds {held_count} replicas, and the limit is {max}"))
+    (held_count >= max)
+        .then(|| format!("the host already holds {held_count} replicas, and the limit per node is {max}"))
 }
 
 /// A host's capacity and the slots that its executor runs.
 struct HostLoad<'a> {
     capacity: Resources,
-    running: Vec<(InstanceId, &'a WorkloadName, u32)>,
+    running_instances: Vec<(InstanceId, &'a WorkloadName, u32)>,
 }
 
 impl<'a> HostLoad<'a> {
     fn new(cluster: &'a Cluster, host: usize) -> Self {
         let host = &cluster.hosts[host];
         let running = host.instances.iter().map(|(id, i)| (*id, &i.workload, i.slot)).collect();
-        Self { capacity: host.options.capacity, running }
+        Self { capacity: host.options.capacity, running_instances: running }
     }
 }

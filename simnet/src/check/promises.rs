@@ -1,11 +1,11 @@
-//! Checks that acknowledged data is durable, both for a reply to a submission and for a `Fits` response to an
-//! offer. Also checks that it survives a crash: a restarted node has every record that it ever acknowledged,
-//! or a newer version.
+//! Checks that a node makes data durable before acknowledging it, both when it replies to a submitted record
+//! and when it accepts an offer of a slot (`Fits`). Also checks that acknowledged data survives a crash: a
+//! restarted node has every record that it ever acknowledged, or a newer version.
 
 use super::knowledge::RecordSet;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use crate::cluster::reader::record_precedence;
+use crate::cluster::record_reader::record_precedence;
 use orbweave_core::Output;
 use orbweave_core::message::Message;
 use orbweave_model::{Hash, Hlc, NodeId, wire};
@@ -13,18 +13,18 @@ use orbweave_scheduler::verdict::Verdict;
 use orbweave_state::record::RecordKind;
 use std::collections::{BTreeMap, BTreeSet};
 
-type Slot = (String, u32);
+type WorkloadSlot = (String, u32);
 
 /// Checks that acknowledged data is durable and survives a crash. See the [module](self).
 #[derive(Debug, Default)]
 pub struct PromisesKept {
     /// The slots of each offer, by placer, candidate and offer id. One id can map to several slots, because a
     /// restarted placer reuses ids while responses to its earlier offers may still arrive.
-    offers: BTreeMap<(NodeId, NodeId, u64), BTreeSet<Slot>>,
+    slots_by_offer: BTreeMap<(NodeId, NodeId, u64), BTreeSet<WorkloadSlot>>,
     /// The newest version of each record that each host acknowledged, by encoded record id.
-    acknowledged: BTreeMap<usize, BTreeMap<Vec<u8>, (Hlc, Hash)>>,
+    acknowledged_versions_by_host: BTreeMap<usize, BTreeMap<Vec<u8>, (Hlc, Hash)>>,
     /// Hosts that have started and have not yet emitted all their initial outputs.
-    started: BTreeSet<usize>,
+    starting_hosts: BTreeSet<usize>,
 }
 
 impl Checker for PromisesKept {
@@ -40,8 +40,8 @@ impl Checker for PromisesKept {
             Observed::Output(Output::Reply { id, result: Ok(()) }) => {
                 return self.check_acknowledgement(cluster, host, id.0);
             }
-            Observed::Started => drop(self.started.insert(host)),
-            Observed::Settled if self.started.remove(&host) => {
+            Observed::Started => drop(self.starting_hosts.insert(host)),
+            Observed::Settled if self.starting_hosts.remove(&host) => {
                 return self.check_after_restart(cluster, host);
             }
             _ => {}
@@ -61,7 +61,8 @@ impl PromisesKept {
         if !cluster.is_durable(host, &record) {
             return Err(format!("{record:?} was acknowledged, but is not durable"));
         }
-        let newest = self.acknowledged.entry(host).or_default().entry(wire::encode(record.id()));
+        let newest =
+            self.acknowledged_versions_by_host.entry(host).or_default().entry(wire::encode(record.id()));
         let newest = newest.or_insert_with(|| record_precedence(&record));
         *newest = record_precedence(&record).max(*newest);
         Ok(())
@@ -77,13 +78,15 @@ impl PromisesKept {
         match message {
             Message::Offer(offer) => {
                 let slot = (offer.workload.as_str().to_owned(), offer.slot);
-                self.offers.entry((cluster.hosts[host].id, to, offer.id)).or_default().insert(slot);
+                self.slots_by_offer.entry((cluster.hosts[host].id, to, offer.id)).or_default().insert(slot);
             }
             Message::Answer(response) if response.verdict == Verdict::Fits => {
                 let is_malicious = cluster.host_of(&to).is_none_or(|placer| cluster.is_controlled(placer));
                 let offer = (to, cluster.hosts[host].id, response.id);
-                let Some(slots) = self.offers.get(&offer).filter(|_| !is_malicious) else { return Ok(()) };
-                let claims = |(name, slot): &Slot| {
+                let Some(slots) = self.slots_by_offer.get(&offer).filter(|_| !is_malicious) else {
+                    return Ok(());
+                };
+                let claims = |(name, slot): &WorkloadSlot| {
                     cluster.durable_claim(host, name).is_some_and(|claim| claim.at(*slot).is_some())
                 };
                 if !slots.iter().any(claims) {
@@ -99,7 +102,7 @@ impl PromisesKept {
 
     /// Checks that a restarted node has the records that it acknowledged in earlier incarnations.
     fn check_after_restart(&mut self, cluster: &Cluster, host: usize) -> Result<(), String> {
-        let Some(all) = self.acknowledged.get_mut(&host) else { return Ok(()) };
+        let Some(all) = self.acknowledged_versions_by_host.get_mut(&host) else { return Ok(()) };
         let disk = &cluster.hosts[host].disk;
         if disk.is_blank() || disk.is_rolled_back() {
             // The disk itself was lost, so losing records stored only there is expected.
@@ -108,7 +111,7 @@ impl PromisesKept {
         }
         let in_memory: BTreeSet<Hash> =
             cluster.hosts[host].node.iter().flat_map(|node| node.digests()).collect();
-        let authority = cluster.authority_at(host, RecordSet::WithPending);
+        let authority = cluster.authority_on_host(host, RecordSet::WithPending);
         for (key, (hlc, digest)) in all {
             let held = cluster.hosts[host].disk.record(key).and_then(|bytes| cluster.read(bytes));
             let Some(held) = held else {

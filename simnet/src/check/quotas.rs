@@ -1,4 +1,4 @@
-//! Computes how many replicas of a workload its namespace's quota covers. This reimplements the nodes'
+//! Computes how many replicas of a workload fit within its namespace's quota. This reimplements the nodes'
 //! calculation from a host's records alone, one replica at a time.
 
 use super::knowledge::RecordSet;
@@ -14,16 +14,18 @@ use std::collections::BTreeSet;
 type RequestedReplica = (Wall, String, u32, Resources);
 
 impl Cluster {
-    /// Returns a namespace's quota. Among records by admission keys, the highest generation wins, then the
-    /// highest HLC timestamp, then the highest author.
-    fn quota_at(
+    /// Returns a namespace's quota according to the records of host `i`. Among the quota records signed by
+    /// admission keys, the highest generation wins, then the highest HLC timestamp, then the highest author
+    /// key.
+    fn quota_on_host(
         &self,
         i: usize,
         record_set: RecordSet,
         namespace: &Namespace,
         authority: &Authority,
     ) -> Option<Quota> {
-        let records = self.records_at(i, record_set, RecordKind::QUOTA, Some(namespace.as_str())).into_iter();
+        let records =
+            self.records_on_host(i, record_set, RecordKind::QUOTA, Some(namespace.as_str())).into_iter();
         let quotas = records
             .filter_map(|bytes| self.read(bytes))
             .filter(|record| authority.was_entrusted(&record.id().author, Roles::ADMIT))
@@ -31,7 +33,8 @@ impl Cluster {
         quotas.max_by_key(|(quota, hlc, author)| (quota.generation, *hlc, *author)).map(|(quota, ..)| quota)
     }
 
-    /// Returns the number of replicas of a workload that its quota covers.
+    /// Returns the number of a workload's replicas that fit within its namespace's quota, according to the
+    /// records of host `i`.
     pub(super) fn replicas_within_quota(
         &self,
         i: usize,
@@ -41,15 +44,18 @@ impl Cluster {
         authority: &Authority,
     ) -> u32 {
         let namespace = spec.namespace();
-        let Some(quota) = self.quota_at(i, record_set, &namespace, authority) else { return spec.replicas };
+        let Some(quota) = self.quota_on_host(i, record_set, &namespace, authority) else {
+            return spec.replicas;
+        };
         let names: BTreeSet<String> = self
-            .records_at(i, record_set, RecordKind::WORKLOAD, None)
+            .records_on_host(i, record_set, RecordKind::WORKLOAD, None)
             .into_iter()
             .filter_map(|bytes| Some(self.read(bytes)?.id().key.clone()))
             .collect();
         let mut requested: Vec<RequestedReplica> = Vec::new();
         for other in names {
-            let Some((spec, submitted_at)) = self.requested_spec_at(i, record_set, &other, authority) else {
+            let Some((spec, submitted_at)) = self.requested_spec_on_host(i, record_set, &other, authority)
+            else {
                 continue;
             };
             if spec.deleted || spec.namespace() != namespace {

@@ -11,7 +11,7 @@
 use super::knowledge::RecordSet;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use crate::cluster::reader::{node_record_ttl, record_precedence};
+use crate::cluster::record_reader::{node_record_ttl, record_precedence};
 use orbweave_core::io::SyncId;
 use orbweave_core::report::StoreVersion;
 use orbweave_core::{EventKind, Output};
@@ -24,23 +24,24 @@ use std::time::Duration;
 
 /// Minimum interval between the starts of two checked sessions. Only one session is checked at a time.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// Time after which both sides abort a session, possibly without completing it.
+/// Time after which both nodes abort a reconciliation session, even if it is incomplete.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
-/// Records that expire within this time may be omitted.
+/// Margin before a record's expiry within which a reconciliation may omit the record.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
 /// Mask that extracts the initiator's session number from the responder's session number.
 const SESSION_NUMBER_MASK: u64 = (1 << 40) - 1;
 
-/// First bytes of a session that covers all records: a frame of kind 0. Other sessions cover only a subset.
-const HELLO_PREFIX: [u8; 2] = [0x82, 0];
+/// First bytes of a reconciliation session that covers all records: a frame of kind 0. Sessions that start
+/// with other bytes cover only a subset of the records.
+const FULL_SESSION_PREFIX: [u8; 2] = [0x82, 0];
 
 /// Checks that a reconciliation omits no record. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Reconciled {
-    watched: Option<Session>,
+    sampled_session: Option<SampledSession>,
     next_sample_at: Mono,
-    /// Cached record digests of each host, with the store version they were read at. Most sessions change
-    /// nothing.
+    /// Cached record digests of each host, with the store version at which they were read. They are cached
+    /// because most sessions change nothing.
     digest_cache: BTreeMap<usize, (StoreVersion, DigestSet)>,
 }
 
@@ -49,21 +50,22 @@ type DigestSet = Rc<BTreeSet<Hash>>;
 
 /// A reconciliation session in progress. Arrays hold the initiator first, then the responder.
 #[derive(Debug)]
-struct Session {
-    ends: [usize; 2],
-    number: u64,
+struct SampledSession {
+    host_indices: [usize; 2],
+    session_number: u64,
     started_at: Mono,
     /// The records that each side had when it entered the session.
     initial_digests: [Option<DigestSet>; 2],
-    closed: [bool; 2],
-    /// The earliest wall-clock time seen on each side. A record that it deferred as dated in the future may
-    /// not appear so later.
+    is_end_closed: [bool; 2],
+    /// The earliest wall-clock time seen on each side during the session. It is needed because a record that
+    /// a node deferred as dated in the future may no longer be in the future when the session is checked.
     earliest_clocks: [Wall; 2],
-    /// The latest wall-clock time seen on either side. Records that had expired by then were omitted.
+    /// The latest wall-clock time seen on either side during the session. Records that had expired by this
+    /// time may be missing from the exchange.
     latest_clock: Wall,
 }
 
-impl Session {
+impl SampledSession {
     fn record_clock(&mut self, end: usize, wall: Wall) {
         self.earliest_clocks[end] = self.earliest_clocks[end].min(wall);
         self.latest_clock = self.latest_clock.max(wall);
@@ -78,36 +80,39 @@ impl Checker for Reconciled {
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
             Observed::Output(Output::Sync { id, bytes }) => {
-                if bytes.starts_with(&HELLO_PREFIX) {
-                    self.maybe_watch_session(cluster, host, *id);
+                if bytes.starts_with(&FULL_SESSION_PREFIX) {
+                    self.maybe_sample_session(cluster, host, *id);
                 }
-                if let Some((session, end)) = self.watched_session(cluster, host, *id) {
+                if let Some((session, end)) = self.find_sampled_session(cluster, host, *id) {
                     session.record_clock(end, cluster.corrected_wall_time(host));
                 }
-                if let Some((session, end)) = self.watched_session(cluster, host, *id)
+                if let Some((session, end)) = self.find_sampled_session(cluster, host, *id)
                     && session.initial_digests[end].is_none()
                 {
                     let digests = self.current_digests(cluster, host);
-                    if let Some(session) = &mut self.watched {
+                    if let Some(session) = &mut self.sampled_session {
                         session.initial_digests[end] = Some(digests);
                     }
                 }
             }
             Observed::Output(Output::SyncClose { id }) => {
-                if let Some((session, end)) = self.watched_session(cluster, host, *id) {
+                if let Some((session, end)) = self.find_sampled_session(cluster, host, *id) {
                     session.record_clock(end, cluster.corrected_wall_time(host));
-                    session.closed[end] = true;
+                    session.is_end_closed[end] = true;
                 }
             }
             Observed::Output(Output::Notify(event)) if event.kind == EventKind::RecordRefused => {
-                self.watched.take_if(|session| session.ends.contains(&host));
+                self.sampled_session.take_if(|session| session.host_indices.contains(&host));
             }
             Observed::Killed | Observed::Started | Observed::Frozen => {
-                self.watched.take_if(|session| session.ends.contains(&host));
+                self.sampled_session.take_if(|session| session.host_indices.contains(&host));
             }
             Observed::Settled => {
-                self.watched.take_if(|session| cluster.time.since(session.started_at) > SESSION_TIMEOUT);
-                if let Some(session) = self.watched.take_if(|session| session.closed == [true, true]) {
+                self.sampled_session
+                    .take_if(|session| cluster.time.since(session.started_at) > SESSION_TIMEOUT);
+                if let Some(session) =
+                    self.sampled_session.take_if(|session| session.is_end_closed == [true, true])
+                {
                     return self.check_session(cluster, &session);
                 }
             }
@@ -118,13 +123,13 @@ impl Checker for Reconciled {
 }
 
 impl Reconciled {
-    /// Starts watching a new session, if the next sample is due.
-    fn maybe_watch_session(&mut self, cluster: &Cluster, host: usize, id: SyncId) {
+    /// Selects a new reconciliation session for checking, if the next sample is due.
+    fn maybe_sample_session(&mut self, cluster: &Cluster, host: usize, id: SyncId) {
         let Some(peer) = cluster.resolve_peer(host, &id.peer).filter(|_| id.ours) else { return };
         let ends = [host, peer];
         let zone = |end: usize| &cluster.hosts[end].options.zone;
         let is_malicious = ends.into_iter().any(|end| cluster.is_controlled(end));
-        if self.watched.is_some()
+        if self.sampled_session.is_some()
             || cluster.time < self.next_sample_at
             || is_malicious
             || zone(host) != zone(peer)
@@ -134,42 +139,43 @@ impl Reconciled {
         self.next_sample_at = cluster.time + SAMPLE_INTERVAL;
         let (started_at, number) = (cluster.time, id.number & SESSION_NUMBER_MASK);
         let (clocks, latest) = ([Wall(u64::MAX); 2], Wall(0));
-        self.watched = Some(Session {
-            ends,
-            number,
+        self.sampled_session = Some(SampledSession {
+            host_indices: ends,
+            session_number: number,
             started_at,
             initial_digests: [None, None],
-            closed: [false, false],
+            is_end_closed: [false, false],
             earliest_clocks: clocks,
             latest_clock: latest,
         });
     }
 
-    /// Returns the watched session and the index of the host's end, if `id` identifies that session.
-    fn watched_session(
+    /// Returns the session that is being checked and the index of the host's end (0 for the initiator), if
+    /// `id` identifies that session.
+    fn find_sampled_session(
         &mut self,
         cluster: &Cluster,
         host: usize,
         id: SyncId,
-    ) -> Option<(&mut Session, usize)> {
-        let session = self.watched.as_mut()?;
+    ) -> Option<(&mut SampledSession, usize)> {
+        let session = self.sampled_session.as_mut()?;
         let end = usize::from(!id.ours);
-        let same = session.ends[end] == host
-            && cluster.resolve_peer(host, &id.peer) == Some(session.ends[1 - end])
-            && session.number == id.number & SESSION_NUMBER_MASK;
+        let same = session.host_indices[end] == host
+            && cluster.resolve_peer(host, &id.peer) == Some(session.host_indices[1 - end])
+            && session.session_number == id.number & SESSION_NUMBER_MASK;
         same.then_some((session, end))
     }
 }
 
 impl Reconciled {
-    fn check_session(&mut self, cluster: &Cluster, session: &Session) -> Result<(), String> {
-        if session.ends.into_iter().any(|end| cluster.is_controlled(end)) {
+    fn check_session(&mut self, cluster: &Cluster, session: &SampledSession) -> Result<(), String> {
+        if session.host_indices.into_iter().any(|end| cluster.is_controlled(end)) {
             return Ok(());
         }
-        let now = session.ends.map(|end| self.current_digests(cluster, end));
+        let now = session.host_indices.map(|end| self.current_digests(cluster, end));
         for (sender, receiver) in [(0, 1), (1, 0)] {
             let Some(initial) = &session.initial_digests[sender] else { continue };
-            let ends = (session.ends[sender], session.ends[receiver]);
+            let ends = (session.host_indices[sender], session.host_indices[receiver]);
             let clocks = (session.earliest_clocks[receiver], session.latest_clock);
             check_nothing_omitted(cluster, ends, clocks, initial, (&now[sender], &now[receiver]))?;
         }
@@ -211,15 +217,15 @@ fn check_nothing_omitted(
         if left_out && would_accept(cluster, receiver, clocks, &record) {
             let (sender, receiver) = (&cluster.hosts[sender].name, &cluster.hosts[receiver].name);
             return Err(format!(
-                "{receiver} lacks {record:?} after it reconciled with {sender}, which had it"
+                "{receiver} lacks {record:?} after reconciling with {sender}, which had the record"
             ));
         }
     }
     Ok(())
 }
 
-/// Returns whether a host would accept a record, given these clock readings: it has no newer version, and no
-/// rule excludes the record.
+/// Returns whether host `i` would accept a record at the given clock readings: the host has no newer version,
+/// and no rule excludes the record.
 fn would_accept(cluster: &Cluster, i: usize, (clock, latest): (Wall, Wall), record: &Record) -> bool {
     let (id, host, now) = (record.id(), &cluster.hosts[i], cluster.corrected_wall_time(i));
     let newest = host.disk.newest(&wire::encode(id)).and_then(|bytes| cluster.read(bytes));
@@ -245,7 +251,7 @@ fn would_accept(cluster: &Cluster, i: usize, (clock, latest): (Wall, Wall), reco
     let early = record.hlc().wall > clock.min(now) + limit::CLOCK_AHEAD_MAX / 2;
     // The key of a certificate record names the node whose certificate is renewed.
     let renewed = id.key.parse::<PublicKey>().ok().filter(|_| id.kind == RecordKind::CERTIFICATE);
-    let revoked = cluster.authority_at(i, RecordSet::WithPending).is_none_or(|authority| {
+    let revoked = cluster.authority_on_host(i, RecordSet::WithPending).is_none_or(|authority| {
         authority.is_revoked(&id.author) || renewed.is_some_and(|node| authority.is_revoked(&node))
     });
     host.up().is_some() && id.author != host.id.into() && !(superseded || is_expiring || early || revoked)

@@ -13,7 +13,7 @@
 use super::knowledge::RecordSet;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use crate::cluster::reader::{disk_key, node_record_ttl, record_precedence};
+use crate::cluster::record_reader::{disk_key, node_record_ttl, record_precedence};
 use crate::lookup::Lookup;
 use orbweave_core::Output;
 use orbweave_core::io::Write;
@@ -26,9 +26,9 @@ use std::time::Duration;
 
 /// Minimum interval between comparisons of a host's memory with its disk. The next comparison also waits for
 /// as many inputs as the host had records, so that checking costs no more than simulating.
-const COMPARE_INTERVAL: Duration = Duration::from_millis(250);
+const DISK_COMPARISON_INTERVAL: Duration = Duration::from_millis(250);
 /// Record kinds that are kept as long as their author is trusted.
-const PERMANENT_KINDS: [RecordKind; 5] =
+const PERMANENT_RECORD_KINDS: [RecordKind; 5] =
     [RecordKind::WORKLOAD, RecordKind::TRUST, RecordKind::CERTIFICATE, RecordKind::CORDON, RecordKind::QUOTA];
 
 /// Checks that stored records are authentic and are never lost or rolled back. See the [module](self).
@@ -38,10 +38,10 @@ pub struct Records {
     authored_digests: Lookup<Hash, ()>,
     /// The host that is currently starting, if any.
     starting_host: Option<usize>,
-    compare_at: Mono,
+    next_disk_comparison_at: Mono,
     last_compared_host: usize,
-    /// Number of `Settled` events to skip before the next comparison.
-    events_until_compare: usize,
+    /// Number of `Settled` events to skip before a host's memory is next compared with its disk.
+    events_until_disk_comparison: usize,
 }
 
 impl Checker for Records {
@@ -55,9 +55,9 @@ impl Checker for Records {
                 for (n, write) in writes.iter().enumerate() {
                     match write {
                         Write::PutRecord { key, value } => {
-                            self.check_put(cluster, host, key, value, &writes[..n])?;
+                            self.check_record_write(cluster, host, key, value, &writes[..n])?;
                         }
-                        Write::DropRecord { key } => check_drop(cluster, host, key, writes)?,
+                        Write::DropRecord { key } => check_record_drop(cluster, host, key, writes)?,
                         Write::PutSelf { .. }
                         | Write::PutRelease { .. }
                         | Write::PutEntry { .. }
@@ -74,15 +74,17 @@ impl Checker for Records {
                 self.starting_host = None;
                 check_memory_matches_disk(cluster, host)
             }
-            Observed::Settled if self.events_until_compare > 0 || cluster.time < self.compare_at => {
-                self.events_until_compare = self.events_until_compare.saturating_sub(1);
+            Observed::Settled
+                if self.events_until_disk_comparison > 0 || cluster.time < self.next_disk_comparison_at =>
+            {
+                self.events_until_disk_comparison = self.events_until_disk_comparison.saturating_sub(1);
                 Ok(())
             }
             Observed::Settled => {
-                self.compare_at = cluster.time + COMPARE_INTERVAL;
+                self.next_disk_comparison_at = cluster.time + DISK_COMPARISON_INTERVAL;
                 self.last_compared_host = (self.last_compared_host + 1) % cluster.hosts.len();
                 let other = self.last_compared_host;
-                self.events_until_compare =
+                self.events_until_disk_comparison =
                     cluster.hosts[other].up().map_or(0, orbweave_core::Node::record_count);
                 check_memory_matches_disk(cluster, other)
                     .map_err(|why| format!("{}: {why}", cluster.hosts[other].name))
@@ -93,7 +95,7 @@ impl Checker for Records {
 }
 
 impl Records {
-    fn check_put(
+    fn check_record_write(
         &mut self,
         cluster: &Cluster,
         host: usize,
@@ -113,7 +115,9 @@ impl Records {
             let latest = cluster.corrected_wall_time(host) + limit::CLOCK_AHEAD_MAX;
             if record.hlc().wall > latest {
                 let ahead = record.hlc().wall.0 - latest.0;
-                return Err(format!("{record:?} was accepted {ahead} ms too early"));
+                return Err(format!(
+                    "{record:?} is dated in the future and was accepted {ahead} ms too early"
+                ));
             }
         }
         let same = |write: &Write| match write {
@@ -164,15 +168,15 @@ impl Records {
 }
 
 /// Checks that a record of a permanent kind is dropped only because of a revocation.
-fn check_drop(cluster: &Cluster, host: usize, key: &[u8], writes: &[Write]) -> Result<(), String> {
+fn check_record_drop(cluster: &Cluster, host: usize, key: &[u8], writes: &[Write]) -> Result<(), String> {
     if cluster.is_controlled(host) {
         return Ok(());
     }
     let held = cluster.hosts[host].disk.newest(key).and_then(|bytes| cluster.read(bytes));
-    let Some(record) = held.filter(|record| PERMANENT_KINDS.contains(&record.id().kind)) else {
+    let Some(record) = held.filter(|record| PERMANENT_RECORD_KINDS.contains(&record.id().kind)) else {
         return Ok(());
     };
-    let authority = cluster.authority_at(host, RecordSet::WithPending);
+    let authority = cluster.authority_on_host(host, RecordSet::WithPending);
     let mut revoked = authority.is_some_and(|authority| is_revoked(&authority, record.id()));
     // The revocation itself may be in the same batch.
     revoked |= writes.iter().any(|write| match write {
@@ -199,7 +203,8 @@ fn check_memory_matches_disk(cluster: &Cluster, i: usize) -> Result<(), String> 
         return Ok(());
     }
     let in_memory: BTreeSet<Hash> = node.digests().collect();
-    let (authority, now) = (cluster.authority_at(i, RecordSet::WithPending), cluster.corrected_wall_time(i));
+    let (authority, now) =
+        (cluster.authority_on_host(i, RecordSet::WithPending), cluster.corrected_wall_time(i));
     let mut written = BTreeSet::new();
     for bytes in host.disk.latest_records() {
         let Some(record) = cluster.read(bytes) else { continue };
@@ -211,7 +216,7 @@ fn check_memory_matches_disk(cluster: &Cluster, i: usize) -> Result<(), String> 
         let ttl = if *kind == RecordKind::NODE { node_record_ttl(&record) } else { NODE_RECORD_LIFE };
         // A clock that ran ahead until peers corrected it may have expired records slightly early.
         let is_live =
-            PERMANENT_KINDS.contains(kind) || record.hlc().wall + ttl > now + limit::CLOCK_AHEAD_MAX;
+            PERMANENT_RECORD_KINDS.contains(kind) || record.hlc().wall + ttl > now + limit::CLOCK_AHEAD_MAX;
         let trusted = authority.as_ref().is_some_and(|a| !is_revoked(a, record.id()));
         if !staged && is_live && trusted && !in_memory.contains(&record.digest()) {
             return Err(format!("{record:?} is on the node's disk, but not in its memory"));
@@ -219,7 +224,7 @@ fn check_memory_matches_disk(cluster: &Cluster, i: usize) -> Result<(), String> 
     }
     match in_memory.difference(&written).next() {
         // A backlog means that the node has not yet received disk completions from while it was frozen.
-        Some(_) if host.disk.pending() > 0 || !host.backlog.is_empty() => Ok(()),
+        Some(_) if host.disk.pending() > 0 || !host.queued_inputs.is_empty() => Ok(()),
         Some(digest) => {
             let record = node.records().find(|record| record.digest() == *digest);
             Err(format!("the node has {record:?} in memory, but not on its disk"))

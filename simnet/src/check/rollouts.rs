@@ -1,9 +1,10 @@
 //! Checks that a new revision reaches only a few slots at a time, and none after it has failed.
 //!
-//! Each start is checked against the host's records. The new revision may start only if no claim reports it
-//! as failed, and fewer than `max_unavailable` other slots are vacant or precede this slot without having
-//! settled. That limit is lifted once as many slots have settled. The previous revision must not start in a
-//! slot where the new one has settled, unless the new one failed.
+//! Each instance start is checked against the host's records. The new revision may start only if no claim
+//! reports it as failed, and fewer than `max_unavailable` other slots are unavailable. A slot counts as
+//! unavailable if it is vacant, or if it precedes the starting slot and the new revision has not settled
+//! there. The limit is lifted once the new revision has settled in `max_unavailable` slots. The previous
+//! revision must not start in a slot where the new one has settled, unless the new one failed.
 
 use super::knowledge::RecordSet;
 use super::{Checker, Observed};
@@ -23,8 +24,9 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub struct Rollouts {
     pending_starts: Vec<Start>,
-    /// The revision that has settled in each slot on each host, in the host's current incarnation. The host
-    /// retains this although a new claim on the slot omits it until evaluated.
+    /// The revision that has settled in each slot, by host, workload and slot, since the host last started.
+    /// It is tracked here because the host remembers the revision even while a new claim on the slot does not
+    /// report it yet.
     settled_revisions: BTreeMap<(usize, String, u32), u64>,
 }
 
@@ -38,7 +40,7 @@ impl Checker for Rollouts {
             Observed::Output(Output::Start(start)) if !cluster.is_controlled(host) => {
                 self.pending_starts.push(Start::clone(start));
             }
-            Observed::Durable { records, .. } => self.record_settled(cluster, host, records),
+            Observed::Durable { records, .. } => self.record_settled_revisions(cluster, host, records),
             Observed::Started => self.settled_revisions.retain(|(holder, ..), _| *holder != host),
             Observed::Settled if !self.pending_starts.is_empty() => {
                 for start in std::mem::take(&mut self.pending_starts) {
@@ -47,7 +49,7 @@ impl Checker for Rollouts {
                     let judge = |record_set| check_start(cluster, host, &start, record_set, settled_here);
                     if let (Err(why), Err(_)) = (judge(RecordSet::WithPending), judge(RecordSet::Durable)) {
                         let (name, slot) = (&start.workload, start.slot);
-                        return Err(format!("{name}/{slot} was started, but its revision {why}"));
+                        return Err(format!("{name}/{slot} was started, but {why}"));
                     }
                 }
             }
@@ -58,7 +60,7 @@ impl Checker for Rollouts {
 }
 
 impl Rollouts {
-    fn record_settled(&mut self, cluster: &Cluster, host: usize, records: &[Arc<[u8]>]) {
+    fn record_settled_revisions(&mut self, cluster: &Cluster, host: usize, records: &[Arc<[u8]>]) {
         let own = records.iter().filter_map(|bytes| cluster.read(bytes)).filter(|record| {
             record.id().kind == RecordKind::CLAIM && record.id().author == cluster.hosts[host].id.into()
         });
@@ -87,8 +89,10 @@ fn check_start(
     settled_here: Option<u64>,
 ) -> Result<(), String> {
     let (name, slot) = (start.workload.as_str(), start.slot);
-    let Some(authority) = cluster.authority_at(host, record_set) else { return Ok(()) };
-    let Some(spec) = cluster.effective_spec_at(host, record_set, name, &authority) else { return Ok(()) };
+    let Some(authority) = cluster.authority_on_host(host, record_set) else { return Ok(()) };
+    let Some(spec) = cluster.effective_spec_on_host(host, record_set, name, &authority) else {
+        return Ok(());
+    };
     let Some(rollout) = &spec.rollout else { return Ok(()) };
     let Some(is_new) = is_new_revision(&spec, start) else { return Ok(()) };
     let (mark, now) = (mark_of(&spec), cluster.corrected_wall_time(host));
@@ -102,8 +106,8 @@ fn check_start(
     {
         return Ok(());
     }
-    let all = all_claims_at(cluster, host, record_set, name);
-    let elsewhere = cluster.remote_assignments_at(host, record_set, name);
+    let all = all_claims_on_host(cluster, host, record_set, name);
+    let elsewhere = cluster.remote_assignments_on_host(host, record_set, name);
     // For a workload that runs on every node, other zones have separate slots and no slot is vacant.
     let on_each_node = spec.is_on_each_node();
     let shared = || elsewhere.iter().filter(|_| !on_each_node).map(|(_, allotment)| &allotment.claim);
@@ -128,13 +132,13 @@ fn check_start(
     let had_settled = claims.filter_map(|claim| claim.at(slot)).any(|range| range.settled == Some(mark));
     if !is_new {
         return if had_settled && !unsettled(slot) && !failed {
-            Err("is the previous one, although the new one had settled in that slot".into())
+            Err("it runs the previous revision, although the new revision had settled in that slot".into())
         } else {
             Ok(())
         };
     }
     if failed {
-        return Err("was rolled back after a failure".into());
+        return Err("its revision was rolled back after a failure".into());
     }
     let max_unavailable = rollout.max_unavailable as usize;
     let had_settled = had_settled || settled_here == Some(mark);
@@ -157,13 +161,13 @@ fn check_start(
         return Ok(());
     }
     Err(format!(
-        "started before its turn: {vacancies} slots are vacant and {open} are not settled, with a limit of \
-         {max_unavailable}"
+        "the slot was updated before its turn: {vacancies} slots are vacant and {open} are not settled, and \
+         max_unavailable is {max_unavailable}"
     ))
 }
 
-/// Returns whether `start` runs the new revision rather than the previous one. Returns `None` if the two are
-/// identical or it runs neither.
+/// Returns whether `start` runs the workload's new revision rather than the previous one. Returns `None` if
+/// the two revisions are identical, or if `start` runs neither.
 pub(super) fn is_new_revision(spec: &WorkloadSpec, start: &Start) -> Option<bool> {
     let previous = spec.rollout.as_ref()?.previous.as_ref()?;
     let matches_revision = |release: &[u8], env: &std::collections::BTreeMap<String, String>| {
@@ -180,10 +184,15 @@ pub(super) fn is_new_revision(spec: &WorkloadSpec, start: &Start) -> Option<bool
     }
 }
 
-/// Returns all claims on a workload that a host has. Its own claim is included only in its durable version,
-/// which is the one the node uses.
-fn all_claims_at(cluster: &Cluster, host: usize, record_set: RecordSet, name: &str) -> Vec<(NodeId, Claim)> {
-    let mut claims = cluster.peer_claims_at(host, record_set, name);
+/// Returns all claims on a workload in a host's records. The host's own claim is included only in its durable
+/// version, because the node acts on that version.
+fn all_claims_on_host(
+    cluster: &Cluster,
+    host: usize,
+    record_set: RecordSet,
+    name: &str,
+) -> Vec<(NodeId, Claim)> {
+    let mut claims = cluster.peer_claims_on_host(host, record_set, name);
     let own = cluster.durable_claim(host, name);
     claims.extend(own.map(|claim| (cluster.hosts[host].id, claim)));
     claims

@@ -1,5 +1,5 @@
 //! Conditions that must hold once the mesh has converged. Each function returns an error that describes the
-//! unmet condition. Islands are checked independently.
+//! unmet condition. Each island (an independent mesh within the run) is checked separately.
 
 use super::liveness::{agreed_holders, check_instances_match_holders};
 use crate::cluster::Cluster;
@@ -17,10 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Two versions of a node's record with the same content count as equal. Each node refreshes its record every
 /// fifteen minutes and the refresh takes minutes to spread, so among 20 nodes one is always in transit.
 pub fn converged(cluster: &Cluster) -> Result<(), String> {
-    (0..cluster.islands()).try_for_each(|island| converged_in(cluster, island))
+    (0..cluster.islands()).try_for_each(|island| check_island_converged(cluster, island))
 }
 
-fn converged_in(cluster: &Cluster, island: usize) -> Result<(), String> {
+fn check_island_converged(cluster: &Cluster, island: usize) -> Result<(), String> {
     let mut first: Option<(&Host, &Node)> = None;
     for zone in cluster.zones_in(island) {
         let mut up = cluster.on_land_of(island, zone).filter_map(|(_, host)| Some((host, host.up()?)));
@@ -46,8 +46,8 @@ fn check_same_records(
     let (only_a, only_b) =
         (first_missing_record(node, other, &include), first_missing_record(other, node, &include));
     Err(format!(
-        "{} has {count} records and {} has {others}, and they differ: only the first has {only_a:?}, only \
-         the second has {only_b:?}",
+        "{} has {count} records and {} has {others}, and their records differ: only the first node has \
+         {only_a:?}, only the second node has {only_b:?}",
         host.name, other_host.name
     ))
 }
@@ -81,16 +81,18 @@ fn first_missing_record<'a>(
 
 /// Checks that every running node sees exactly the running hosts of its zone as alive.
 pub fn members_agree(cluster: &Cluster) -> Result<(), String> {
-    (0..cluster.islands()).try_for_each(|island| members_agree_in(cluster, island))
+    (0..cluster.islands()).try_for_each(|island| check_island_members_agree(cluster, island))
 }
 
-fn members_agree_in(cluster: &Cluster, island: usize) -> Result<(), String> {
+fn check_island_members_agree(cluster: &Cluster, island: usize) -> Result<(), String> {
     for (_, host) in cluster.on_land_in(island) {
         let Some(node) = host.up() else { continue };
-        let is_of_zone =
-            |i: usize| cluster.island_of[i] == island && cluster.hosts[i].options.zone == host.options.zone;
+        let is_of_zone = |i: usize| {
+            cluster.island_by_host[i] == island && cluster.hosts[i].options.zone == host.options.zone
+        };
         // A clone is not a separate member.
-        let members = cluster.islands[island].iter().filter(|i| is_of_zone(**i) && !cluster.is_clone(**i));
+        let members =
+            cluster.hosts_by_island[island].iter().filter(|i| is_of_zone(**i) && !cluster.is_clone(**i));
         let members = members.map(|i| &cluster.hosts[*i]);
         for other in members.filter(|other| !other.is_scheduled()) {
             if node.sees_alive(other.id) != other.is_up() {
@@ -108,12 +110,12 @@ fn members_agree_in(cluster: &Cluster, island: usize) -> Result<(), String> {
             ));
         }
     }
-    zones_agree_in(cluster, island)
+    check_island_zones_agree(cluster, island)
 }
 
 /// Checks that every node sees each zone with a running host as alive, and that all nodes in a zone follow
 /// the same leader.
-fn zones_agree_in(cluster: &Cluster, island: usize) -> Result<(), String> {
+fn check_island_zones_agree(cluster: &Cluster, island: usize) -> Result<(), String> {
     let alive: BTreeSet<&str> = cluster
         .zones_in(island)
         .into_iter()
@@ -143,8 +145,9 @@ fn zones_agree_in(cluster: &Cluster, island: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that all running nodes see the same single running holder for each slot, and that executors run
-/// exactly these slots of the workload. Applies to the islands in which some node has the workload.
+/// Checks that all running nodes see the same single running holder for each slot of a workload, and that the
+/// hosts run exactly these slots. Only islands (independent meshes) in which some node has the workload are
+/// checked.
 pub fn placed(cluster: &Cluster, workload: &str, replicas: u32) -> Result<(), String> {
     let name: WorkloadName = workload.parse().map_err(|e| format!("{e}"))?;
     let concerned = |island: &usize| {
@@ -157,10 +160,15 @@ pub fn placed(cluster: &Cluster, workload: &str, replicas: u32) -> Result<(), St
     if islands.is_empty() && replicas > 0 {
         return Err("no node has the workload".into());
     }
-    islands.into_iter().try_for_each(|island| placed_in(cluster, island, &name, replicas))
+    islands.into_iter().try_for_each(|island| check_placed_in_island(cluster, island, &name, replicas))
 }
 
-fn placed_in(cluster: &Cluster, island: usize, name: &WorkloadName, replicas: u32) -> Result<(), String> {
+fn check_placed_in_island(
+    cluster: &Cluster,
+    island: usize,
+    name: &WorkloadName,
+    replicas: u32,
+) -> Result<(), String> {
     for (_, host) in cluster.on_land_in(island) {
         let Some(node) = host.up() else { continue };
         let slots = node.slots(name);
@@ -187,13 +195,14 @@ pub fn gone(cluster: &Cluster, workload: &str) -> Result<(), String> {
             return Err(format!("{} still runs the workload", host.name));
         }
         if host.up().is_some_and(|node| node.slots(&name).iter().any(|s| s.holding.is_some())) {
-            return Err(format!("{} still sees a claim", host.name));
+            return Err(format!("{} still sees a claim on a slot of the workload", host.name));
         }
     }
     Ok(())
 }
 
-/// Checks that members agree, records are equal, and the workload is placed.
+/// Checks that all nodes agree on the membership and have the same records, and that every slot of the
+/// workload runs on exactly one holder.
 pub fn healthy(cluster: &Cluster, workload: &str, replicas: u32) -> Result<(), String> {
     members_agree(cluster)?;
     placed(cluster, workload, replicas)?;

@@ -26,6 +26,10 @@ impl Checker for Stores {
     }
 
     fn at_end(&mut self, cluster: &Cluster) -> Result<(), String> {
-        if self.has_clones || !cluster.malicious_hosts.is_empty() { Ok(()) } else { cluster.stores.check() }
+        if self.has_clones || !cluster.malicious_hosts.is_empty() {
+            Ok(())
+        } else {
+            cluster.store_history.check_linearizable()
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Checks that submitted records still exist at the end of a run. Agreement is not enough, because nodes that
-//! all lost a record also agree.
+//! Checks that submitted records still exist at the end of a run. Checking that nodes have the same records
+//! is not enough, because that also holds if every node lost a record.
 
 use super::knowledge::RecordSet;
 use crate::cluster::Cluster;
@@ -8,9 +8,9 @@ use orbweave_state::record::{Record, RecordId, RecordKind};
 use orbweave_trust::{Release, RollbackGuard};
 use std::collections::BTreeMap;
 
-/// Checks that the last submitted version of each record is held in the island where it was submitted, unless
-/// a node rejected it for a reason that still applies. `submissions` maps each record to the host that
-/// received it and the command id.
+/// Checks that the last submitted version of each record is stored in the mesh (island) to which it was
+/// submitted, unless a node rejected the record for a reason that still applies. `submissions` maps each
+/// record id to the receiving host and the command id.
 pub fn known(cluster: &Cluster, submissions: &BTreeMap<RecordId, (usize, u64)>) -> Result<(), String> {
     for (id, (host, command)) in submissions {
         let receiver = &cluster.hosts[*host];
@@ -25,7 +25,7 @@ pub fn known(cluster: &Cluster, submissions: &BTreeMap<RecordId, (usize, u64)>) 
             Some(Err(why)) => return Err(format!("{} rejected {record:?}: {why}", receiver.name)),
             Some(Ok(())) => {}
         }
-        let mut island_hosts = cluster.on_land_in(cluster.island_of[*host]);
+        let mut island_hosts = cluster.on_land_in(cluster.island_by_host[*host]);
         let Some((first, node)) = island_hosts.find_map(|(_, host)| Some((host, host.up()?))) else {
             continue;
         };
@@ -55,7 +55,7 @@ pub fn refused(cluster: &Cluster, submissions: &BTreeMap<RecordId, (usize, u64)>
 /// Returns whether a record is a workload whose release fails verification.
 fn has_invalid_release(cluster: &Cluster, host: usize, record: &Record) -> bool {
     let Ok(spec) = WorkloadSpec::decode(record.body()) else { return false };
-    let Some(authority) = cluster.authority_at(host, RecordSet::WithPending) else { return false };
+    let Some(authority) = cluster.authority_on_host(host, RecordSet::WithPending) else { return false };
     let (guard, now) = (RollbackGuard::new(), cluster.corrected_wall_time(host));
     record.id().kind == RecordKind::WORKLOAD
         && Release::verify(&spec.release, &authority, &guard, now, &*cluster.signature_cache).is_err()

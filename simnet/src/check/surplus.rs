@@ -4,36 +4,36 @@
 //! - no node starts a slot because it disregards the slot's live holder;
 //! - no slot runs on two hosts for longer than a handover takes.
 //!
-//! A relay crash, an address change or a broken link that leaves the graph connected gets no settling time.
-//! This checker observes only runs with paths.
+//! These rules also apply immediately after a relay crash, an address change or a broken link, provided that
+//! the graph stays connected. The checker is used only in scenarios with a `[paths]` table.
 
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use crate::cluster::network::paths::is_surplus_checked;
+use crate::cluster::network::paths::should_check_surplus_replicas;
 use orbweave_core::{EventKind, Node, Output};
 use orbweave_model::{Mono, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Time after a crashed or frozen node returns during which it may still be declared down.
-const RETURN_GRACE: Duration = Duration::from_secs(30);
+const RESTART_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// Maximum time that a slot may run on two hosts. In a handover, the old instance drains for two seconds
 /// after its holder learns of the new one.
-const OVERLAP_MAX: Duration = Duration::from_secs(10);
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const SLOT_OVERLAP_MAX: Duration = Duration::from_secs(10);
+const DUPLICATE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A slot and two hosts that run it.
-type Duplicate = (WorkloadName, u32, usize, usize);
+type DuplicateReplica = (WorkloadName, u32, usize, usize);
 
 #[derive(Debug, Default)]
-pub(crate) struct Surplus {
-    leaving: BTreeSet<usize>,
-    /// The time at which each duplicate was first seen.
-    duplicates: BTreeMap<Duplicate, Mono>,
+pub(crate) struct SurplusReplicaChecker {
+    leaving_hosts: BTreeSet<usize>,
+    /// The time at which each slot was first seen running on two hosts.
+    duplicate_first_seen_at: BTreeMap<DuplicateReplica, Mono>,
     next_check_at: Mono,
 }
 
-impl Checker for Surplus {
+impl Checker for SurplusReplicaChecker {
     fn name(&self) -> &'static str {
         "surplus"
     }
@@ -44,16 +44,16 @@ impl Checker for Surplus {
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
-            Observed::Leaving => drop(self.leaving.insert(host)),
-            Observed::Started => drop(self.leaving.remove(&host)),
-            _ if !is_surplus_checked(cluster) => self.duplicates.clear(),
-            _ if self.leaving.contains(&host) => {}
+            Observed::Leaving => drop(self.leaving_hosts.insert(host)),
+            Observed::Started => drop(self.leaving_hosts.remove(&host)),
+            _ if !should_check_surplus_replicas(cluster) => self.duplicate_first_seen_at.clear(),
+            _ if self.leaving_hosts.contains(&host) => {}
             Observed::Output(Output::Notify(event)) if event.kind == EventKind::MemberDown => {
                 let victim = event.about.and_then(|id| cluster.host_of(&id));
                 if victim.is_some_and(|victim| self.is_live(cluster, victim)) {
                     let cause = event.cause.as_deref().unwrap_or_default();
                     return Err(format!(
-                        "{} ({cause}), but it is alive and the graph is connected",
+                        "{} ({cause}), but that node is alive and the link graph is connected",
                         event.text
                     ));
                 }
@@ -62,7 +62,7 @@ impl Checker for Surplus {
                 return self.check_start(cluster, host, &start.workload, start.slot);
             }
             Observed::Settled if cluster.time >= self.next_check_at => {
-                self.next_check_at = cluster.time + CHECK_INTERVAL;
+                self.next_check_at = cluster.time + DUPLICATE_CHECK_INTERVAL;
                 return self.check_duplicates(cluster);
             }
             _ => {}
@@ -71,12 +71,12 @@ impl Checker for Surplus {
     }
 }
 
-impl Surplus {
+impl SurplusReplicaChecker {
     fn is_live(&self, cluster: &Cluster, host: usize) -> bool {
         let ran_for = cluster.uptime(host);
         // A host that has run since the start was never dead.
-        let is_settled = ran_for >= RETURN_GRACE || ran_for == cluster.time();
-        is_settled && !self.leaving.contains(&host)
+        let is_settled = ran_for >= RESTART_GRACE_PERIOD || ran_for == cluster.time();
+        is_settled && !self.leaving_hosts.contains(&host)
     }
 
     fn check_start(
@@ -89,7 +89,7 @@ impl Surplus {
         let (starter, Some(node)) = (&cluster.hosts[host], cluster.hosts[host].up()) else { return Ok(()) };
         // A restarted node resumes its own slots before it has contacted any peer.
         let is_resumed = starter.started.iter().any(|(_, n, s)| (n, *s) == (name, slot))
-            && cluster.uptime(host) < RETURN_GRACE;
+            && cluster.uptime(host) < RESTART_GRACE_PERIOD;
         let replaced = cluster.on_land_of(0, &starter.options.zone).find(|(i, holder)| {
             holder.instances.values().any(|x| x.running && (&x.workload, x.slot) == (name, slot))
                 && self.is_live(cluster, *i)
@@ -97,7 +97,7 @@ impl Surplus {
         });
         match replaced.filter(|_| !is_resumed) {
             Some((_, holder)) => Err(format!(
-                "the node started {name}/{slot} in place of {}, which still runs it",
+                "the node started {name}/{slot} in place of {}, which still runs that slot",
                 holder.name
             )),
             None => Ok(()),
@@ -111,29 +111,32 @@ impl Surplus {
                 hosts.entry((&instance.workload, instance.slot)).or_default().insert(i);
             }
         }
-        let before = std::mem::take(&mut self.duplicates);
+        let before = std::mem::take(&mut self.duplicate_first_seen_at);
         for ((name, slot), hosts) in hosts {
             for (&a, &b) in hosts.iter().flat_map(|a| hosts.range(a + 1..).map(move |b| (a, b))) {
                 let duplicate = (name.clone(), slot, a, b);
                 let since = before.get(&duplicate).copied().unwrap_or(cluster.time);
-                self.duplicates.insert(duplicate, since);
+                self.duplicate_first_seen_at.insert(duplicate, since);
             }
         }
-        let overdue = self.duplicates.extract_if(.., |_, since| cluster.time.since(*since) > OVERLAP_MAX);
-        let overdue: Vec<Duplicate> = overdue.map(|(duplicate, _)| duplicate).collect();
+        let overdue = self
+            .duplicate_first_seen_at
+            .extract_if(.., |_, since| cluster.time.since(*since) > SLOT_OVERLAP_MAX);
+        let overdue: Vec<DuplicateReplica> = overdue.map(|(duplicate, _)| duplicate).collect();
         match overdue.into_iter().find(|duplicate| !has_slots_per_zone(cluster, duplicate)) {
             Some((name, slot, a, b)) => {
                 let (a, b) = (&cluster.hosts[a].name, &cluster.hosts[b].name);
-                Err(format!("{name}/{slot} has run on both {a} and {b} for {OVERLAP_MAX:?}"))
+                Err(format!("{name}/{slot} has run on both {a} and {b} for {SLOT_OVERLAP_MAX:?}"))
             }
             None => Ok(()),
         }
     }
 }
 
-/// Returns whether an apparent duplicate is two separate slots in different zones, as for a workload that
-/// runs on every node. Deleted workloads also qualify, because a deletion does not show their kind.
-fn has_slots_per_zone(cluster: &Cluster, (name, _, a, b): &Duplicate) -> bool {
+/// Returns whether an apparent duplicate replica is really two separate slots in different zones, as for a
+/// workload that runs on every node. Deleted workloads also qualify, because a deletion record does not show
+/// whether the workload ran on every node.
+fn has_slots_per_zone(cluster: &Cluster, (name, _, a, b): &DuplicateReplica) -> bool {
     let is_on_each_node = |node: &Node| {
         node.workloads().iter().any(|w| w.name == *name && (w.spec.is_on_each_node() || w.spec.deleted))
     };

@@ -13,11 +13,12 @@ use orbweave_core::vault::{VaultEntry, message::Version};
 use orbweave_model::{WorkloadName, limit, wire};
 use std::collections::BTreeMap;
 
-/// Checks that voters never store an older version of exclusive work's data. See the [module](self).
+/// Checks that a voter never replaces its copy of an exclusive workload's data with an older version. See the
+/// [module](self).
 #[derive(Debug, Default)]
 pub struct Keepers {
     /// The last version of each slot's data that each host wrote.
-    versions: BTreeMap<usize, BTreeMap<(WorkloadName, u32), Version>>,
+    written_versions_by_host: BTreeMap<usize, BTreeMap<(WorkloadName, u32), Version>>,
 }
 
 impl Checker for Keepers {
@@ -31,10 +32,10 @@ impl Checker for Keepers {
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
-            Observed::Started => drop(self.versions.remove(&host)),
+            Observed::Started => drop(self.written_versions_by_host.remove(&host)),
             Observed::Output(Output::Persist { writes, .. }) if !cluster.is_controlled(host) => {
-                for (name, slot, version) in writes.iter().filter_map(slot_store_head) {
-                    let versions = self.versions.entry(host).or_default();
+                for (name, slot, version) in writes.iter().filter_map(decode_slot_store_head) {
+                    let versions = self.written_versions_by_host.entry(host).or_default();
                     let before = versions.insert((name.clone(), slot), version).unwrap_or_default();
                     if version < before {
                         return Err(format!(
@@ -50,7 +51,7 @@ impl Checker for Keepers {
 }
 
 /// Returns the workload, slot and version, if `write` updates the head of a slot store.
-fn slot_store_head(write: &Write) -> Option<(WorkloadName, u32, Version)> {
+fn decode_slot_store_head(write: &Write) -> Option<(WorkloadName, u32, Version)> {
     let Write::PutEntry { key, value } = write else { return None };
     if !key.starts_with(b"vault ") {
         return None;

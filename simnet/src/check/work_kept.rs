@@ -38,7 +38,7 @@ use std::collections::BTreeSet;
 pub struct WorkKept {
     /// Slots released by the node's current outputs, each with its previous claim.
     released_slots: Vec<(String, u32, ClaimRange)>,
-    leaving: BTreeSet<usize>,
+    leaving_hosts: BTreeSet<usize>,
 }
 
 impl Checker for WorkKept {
@@ -48,15 +48,15 @@ impl Checker for WorkKept {
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
-            Observed::Leaving => drop(self.leaving.insert(host)),
-            Observed::Started => drop(self.leaving.remove(&host)),
+            Observed::Leaving => drop(self.leaving_hosts.insert(host)),
+            Observed::Started => drop(self.leaving_hosts.remove(&host)),
             Observed::Output(Output::Persist { writes, .. }) => {
                 self.record_released_slots(cluster, host, writes)
             }
             Observed::Settled if !self.released_slots.is_empty() => {
                 for (name, slot, claim) in std::mem::take(&mut self.released_slots) {
-                    if !cluster.is_controlled(host) && !self.leaving.contains(&host) {
-                        self.check_release(cluster, host, &name, slot, &claim)?;
+                    if !cluster.is_controlled(host) && !self.leaving_hosts.contains(&host) {
+                        self.check_slot_release(cluster, host, &name, slot, &claim)?;
                     }
                 }
             }
@@ -92,7 +92,7 @@ impl WorkKept {
         }
     }
 
-    fn check_release(
+    fn check_slot_release(
         &self,
         cluster: &Cluster,
         host: usize,
@@ -104,7 +104,7 @@ impl WorkKept {
         if any(RecordSet::WithPending) || any(RecordSet::Durable) {
             return Ok(());
         }
-        Err(format!("the node released {name}/{slot}, which it ran at epoch {}, for no reason", mine.epoch))
+        Err(format!("the node released its running slot {name}/{slot} (epoch {}) for no reason", mine.epoch))
     }
 }
 
@@ -117,11 +117,11 @@ fn has_reason_to_release(
     (slot, mine): (u32, &ClaimRange),
 ) -> bool {
     let me = cluster.hosts[host].id;
-    let Some(authority) = cluster.authority_at(host, record_set) else { return true };
+    let Some(authority) = cluster.authority_on_host(host, record_set) else { return true };
     if authority.is_revoked(&me.into()) {
         return true;
     }
-    let Some(spec) = cluster.effective_spec_at(host, record_set, name, &authority) else { return true };
+    let Some(spec) = cluster.effective_spec_on_host(host, record_set, name, &authority) else { return true };
     let labels = &cluster.hosts[host].options.labels;
     if spec.deleted || slot >= spec.replicas || !spec.requires.matches(labels) {
         return true;
@@ -139,7 +139,7 @@ fn has_reason_to_release(
     if spec.is_on_each_node() {
         let own = cluster.last_claim(host, name).unwrap_or_default();
         let has_another = own.ranges.iter().any(|r| r.slots.start < slot && r.phase != Phase::Draining);
-        if has_another || cluster.cordon_state_at(host, record_set, me, &authority) == Service::Drained {
+        if has_another || cluster.cordon_state_on_host(host, record_set, me, &authority) == Service::Drained {
             return true;
         }
     }
@@ -149,7 +149,7 @@ fn has_reason_to_release(
     };
     if yields
         && spec.exclusive.is_some()
-        && cluster.peer_claims_at(host, RecordSet::WithPending, name).iter().any(waits)
+        && cluster.peer_claims_on_host(host, RecordSet::WithPending, name).iter().any(waits)
     {
         return true;
     }
@@ -165,12 +165,12 @@ fn has_reason_to_release(
         };
         trusted && counts && running.is_some_and(comes_before)
     };
-    cluster.peer_claims_at(host, RecordSet::WithPending, name).iter().any(wins)
+    cluster.peer_claims_on_host(host, RecordSet::WithPending, name).iter().any(wins)
         || runs_in_another_zone(cluster, host, record_set, name, slot, rule)
 }
 
-/// Returns whether another zone's leader reports the slot as running there, and that zone wins over the
-/// host's zone.
+/// Returns whether another zone's leader reports the slot as running in that zone, and that zone's claim wins
+/// over the claim of the host's zone.
 fn runs_in_another_zone(
     cluster: &Cluster,
     host: usize,
@@ -180,7 +180,7 @@ fn runs_in_another_zone(
     rule: Reconcile,
 ) -> bool {
     let followed = cluster.hosts[host].node.as_ref().and_then(|node| node.followed_leader());
-    let all = cluster.assignments_at(host, record_set, name);
+    let all = cluster.assignments_on_host(host, record_set, name);
     let mine = all.iter().find(|(leader, _)| Some(*leader) == followed);
     let kept = mine.filter(|(_, assignment)| assignment.keeps(slot));
     let kept = kept.and_then(|(leader, assignment)| Some((*leader, assignment.claim.at(slot)?)));

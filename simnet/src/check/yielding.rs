@@ -33,18 +33,20 @@ impl Cluster {
 impl HostView<'_> {
     /// Returns whether the slot should move away from `holder`.
     pub fn should_yield(&self, name: &str, slot: u32, holder: NodeId, spec: &WorkloadSpec) -> bool {
-        self.cluster.cordon_state_at(self.host, self.record_set, holder, self.authority) == Service::Drained
+        self.cluster.cordon_state_on_host(self.host, self.record_set, holder, self.authority)
+            == Service::Drained
             || !self.cluster.has_required_labels(&holder, spec)
             || self.exceeds_spread_limit(name, slot, holder, spec)
             || self.conflicting_workload(name, holder, spec).is_some_and(|other| *other < *name)
     }
 
-    /// Returns the first workload, by name, that `holder` holds and that must be kept apart from this one
-    /// according to either specification.
+    /// Returns the first workload, in name order, that `holder` holds and that must be kept apart from the
+    /// workload `name`, according to the specification of either workload.
     pub fn conflicting_workload(&self, name: &str, holder: NodeId, spec: &WorkloadSpec) -> Option<String> {
-        let held = self.cluster.held_workloads_at(self.host, self.record_set, holder).into_iter();
+        let held = self.cluster.held_workloads_on_host(self.host, self.record_set, holder).into_iter();
         let apart = |other: &String| {
-            let theirs = || self.cluster.effective_spec_at(self.host, self.record_set, other, self.authority);
+            let theirs =
+                || self.cluster.effective_spec_on_host(self.host, self.record_set, other, self.authority);
             let names = |spec: &WorkloadSpec, name: &str| {
                 !spec.deleted && spec.policy().apart_from.iter().any(|n| n.as_str() == name)
             };
@@ -70,10 +72,11 @@ impl HostView<'_> {
         })
     }
 
-    /// Returns the claims on a workload by holders that the host considers live, including its own.
+    /// Returns the claims on a workload by the nodes that the host considers live, including the host's own
+    /// claim.
     fn live_claims(&self, name: &str) -> Vec<(NodeId, Claim)> {
         let node = self.cluster.hosts[self.host].node.as_ref();
-        let mut claims = self.cluster.peer_claims_at(self.host, self.record_set, name);
+        let mut claims = self.cluster.peer_claims_on_host(self.host, self.record_set, name);
         claims.retain(|(holder, _)| node.is_some_and(|node| node.counts(*holder)));
         let own = match self.record_set {
             RecordSet::WithPending => self.cluster.last_claim(self.host, name),

@@ -14,11 +14,13 @@ use orbweave_core::allotment::Allotment;
 use orbweave_core::io::Write;
 use orbweave_state::record::RecordKind;
 
-/// Checks that no leader takes a slot that another zone holds. See the [module](self).
+/// Checks that no zone leader assigns a slot to its own zone while another zone holds the slot. See the
+/// [module](self).
 #[derive(Debug, Default)]
 pub struct Allotments {
-    /// Slots that a leader has just taken. They are checked once the node has emitted all its outputs.
-    pending_slots: Vec<(String, u32)>,
+    /// Slots that a zone leader has just assigned to its zone. They are checked once the node has emitted all
+    /// its outputs.
+    newly_assigned_slots: Vec<(String, u32)>,
 }
 
 impl Checker for Allotments {
@@ -34,18 +36,18 @@ impl Checker for Allotments {
                 self.record_new_slots(cluster, host, writes);
                 Ok(())
             }
-            Observed::Settled => self.pending_slots.drain(..).try_for_each(|(name, slot)| {
+            Observed::Settled => self.newly_assigned_slots.drain(..).try_for_each(|(name, slot)| {
                 // For a workload that runs on every node, each zone has its own slots.
                 let on_each_node = |known| {
-                    let authority = cluster.authority_at(host, known);
-                    let spec = authority.and_then(|a| cluster.effective_spec_at(host, known, &name, &a));
+                    let authority = cluster.authority_on_host(host, known);
+                    let spec = authority.and_then(|a| cluster.effective_spec_on_host(host, known, &name, &a));
                     spec.is_some_and(|spec| spec.is_on_each_node())
                 };
                 if on_each_node(RecordSet::WithPending) || on_each_node(RecordSet::Durable) {
                     return Ok(());
                 }
                 let holds = |known| {
-                    let elsewhere = cluster.remote_assignments_at(host, known, &name).into_iter();
+                    let elsewhere = cluster.remote_assignments_on_host(host, known, &name).into_iter();
                     elsewhere.filter(|(_, a)| a.keeps(slot)).map(|(leader, _)| leader).collect::<Vec<_>>()
                 };
                 let latest_holders = holds(RecordSet::WithPending);
@@ -55,8 +57,8 @@ impl Checker for Allotments {
                         let leader =
                             cluster.host_of(&leader).map_or("an unknown node", |i| &cluster.hosts[i].name);
                         Err(format!(
-                            "the leader assigned {name}/{slot} to its zone, a slot that {leader} holds for \
-                             another zone"
+                            "the leader assigned {name}/{slot} to its own zone, but that is a slot that \
+                             {leader} holds for another zone"
                         ))
                     }
                 }
@@ -86,7 +88,7 @@ impl Allotments {
                 let slots =
                     allotment.claim.ranges.iter().flat_map(|range| range.slots.start..range.slots.end);
                 let taken = slots.filter(|slot| before.iter().all(|claim| claim.at(*slot).is_none()));
-                self.pending_slots.extend(taken.map(|slot| (name.clone(), slot)));
+                self.newly_assigned_slots.extend(taken.map(|slot| (name.clone(), slot)));
             }
         }
     }

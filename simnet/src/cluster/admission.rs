@@ -1,5 +1,5 @@
-//! Models the production driver's admission logic: which peers get a link, and which get a renewed
-//! certificate.
+//! Models the production driver's admission logic, which decides whether a peer may establish a link and
+//! whether its certificate is renewed.
 
 use super::Cluster;
 use super::event::HostEvent;
@@ -10,7 +10,7 @@ use orbweave_trust::Certificate;
 
 impl Cluster {
     /// Returns whether a host's node accepts the certificate that a peer presents.
-    pub(crate) fn admits(&self, i: usize, peer: usize) -> bool {
+    pub(crate) fn accepts_certificate_of(&self, i: usize, peer: usize) -> bool {
         let now = self.hosts[i].now(self.time);
         self.hosts[i].up().is_some_and(|node| {
             let shown = &self.hosts[peer].certificate;
@@ -25,7 +25,7 @@ impl Cluster {
     }
 
     /// Exchanges the wall-clock times of both sides of a handshake, before either validates a certificate.
-    pub(crate) fn exchange_times(&mut self, i: usize, peer: usize) {
+    pub(crate) fn exchange_wall_times(&mut self, i: usize, peer: usize) {
         let time_of = |host: usize| {
             let host = &self.hosts[host];
             let node = host.up().filter(|_| !host.options.previous_version)?;
@@ -38,13 +38,14 @@ impl Cluster {
         }
     }
 
-    /// Requests a new certificate from a peer for a node whose certificate has expired. Only the first host
-    /// of each zone has an admission key and can issue one.
-    pub(crate) fn request_renewal(&mut self, i: usize, peer: NodeId) {
+    /// Requests a new certificate from `peer` on behalf of host `i`, whose certificate has expired. Only the
+    /// first host of each zone has an admission key and can issue certificates.
+    pub(crate) fn request_certificate_renewal(&mut self, i: usize, peer: NodeId) {
         let Some(peer) = self.host_of(&peer) else { return };
         // The request needs no link.
-        let passes = self.is_adjacent(i, peer) && self.links.passes(self.time, i as u32, peer as u32);
-        if self.first_of_zone(peer) != Some(peer) || !self.hosts[i].is_up() || !passes {
+        let passes =
+            self.can_connect_directly(i, peer) && self.links.passes(self.time, i as u32, peer as u32);
+        if self.first_host_in_zone_of(peer) != Some(peer) || !self.hosts[i].is_up() || !passes {
             return;
         }
         let now = self.hosts[peer].now(self.time);
@@ -54,7 +55,11 @@ impl Cluster {
         let old = Certificate::verify_for_renewal(shown, node.authority(), wall, &*self.signature_cache);
         if let Ok(new) = old.and_then(|old| old.successor(node.authority(), key.public(), wall)) {
             let round_trip = self.links.round_trip(self.time, i as u32, peer as u32);
-            self.schedule_after(i, round_trip * HANDSHAKE_ROUND_TRIPS, HostEvent::Certified(new.issue(&key)));
+            self.schedule_after(
+                i,
+                round_trip * HANDSHAKE_ROUND_TRIPS,
+                HostEvent::CertificateRenewed(new.issue(&key)),
+            );
         }
     }
 }

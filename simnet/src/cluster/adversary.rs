@@ -5,8 +5,8 @@ use crate::trace::Trace;
 use orbweave_core::Output;
 use orbweave_model::Mono;
 
-/// A simulated attacker. It acts at the times that it requests, and may intercept the outputs of a host's
-/// node before they reach the links.
+/// A simulated attacker. It schedules its own actions, and may intercept the outputs of a host's node before
+/// they reach the network.
 pub trait Adversary {
     /// Returns the adversary's name, for reports.
     fn name(&self) -> &'static str;
@@ -38,7 +38,7 @@ impl Cluster {
     pub fn admit_adversary(&mut self, adversary: Box<dyn Adversary>) {
         self.malicious_hosts.extend((0..self.hosts.len()).filter(|i| adversary.controls(*i)));
         self.adversaries.push(Some(adversary));
-        self.queues[0].put(self.time, QueuedEvent::Adversary(self.adversaries.len() - 1));
+        self.event_queues[0].put(self.time, QueuedEvent::AdversaryAction(self.adversaries.len() - 1));
     }
 
     /// Removes all adversaries, and returns the hosts that they controlled.
@@ -48,11 +48,11 @@ impl Cluster {
         controlled
     }
 
-    pub(crate) fn wake_adversary(&mut self, index: usize) {
+    pub(crate) fn run_adversary_action(&mut self, index: usize) {
         // Take the adversary out of the cluster, so that it can borrow the cluster mutably.
         let Some(mut adversary) = self.adversaries.get_mut(index).and_then(Option::take) else { return };
         if let Some(next) = adversary.act(self) {
-            self.queues[0].put(next.max(self.time), QueuedEvent::Adversary(index));
+            self.event_queues[0].put(next.max(self.time), QueuedEvent::AdversaryAction(index));
         }
         if let Some(entry) = self.adversaries.get_mut(index) {
             *entry = Some(adversary);
@@ -92,8 +92,8 @@ impl Cluster {
         self.adversaries.iter().all(Option::is_none)
     }
 
-    /// Returns whether an adversary controls or has controlled this host, so that checks do not blame honest
-    /// nodes for its outputs.
+    /// Returns whether an adversary controls or has controlled host `i`. Checkers use this to avoid reporting
+    /// a malicious host's outputs as violations.
     pub fn is_controlled(&self, i: usize) -> bool {
         self.malicious_hosts.contains(&i)
     }

@@ -13,19 +13,21 @@ use orbweave_state::record::Record;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How long a process waits for a replacement after its peer closed a link. Matches `SUPERSEDED_GRACE` in
-/// production.
-const SUPERSEDED_GRACE: Duration = Duration::from_secs(2);
-/// Time for a graceful close to reach the peer.
-const CLOSE_DELAY: Duration = Duration::from_millis(1);
+/// Time that a process waits for a replacement link after its peer closed a link. Matches `SUPERSEDED_LINK_GRACE`
+/// in production.
+const SUPERSEDED_LINK_GRACE: Duration = Duration::from_secs(2);
+/// Time that the graceful close of a link takes to reach the peer.
+const LINK_CLOSE_DELAY: Duration = Duration::from_millis(1);
 
 impl Cluster {
-    /// Copies the disk of host `i` to the stopped host `on` and starts it there. Returns `false` and does
-    /// nothing if another clone of `i` is running, or if `on` has been a member itself.
+    /// Copies the disk of host `i` to the stopped host `on`, and starts that host as a clone with the same
+    /// key. Returns `false` and does nothing if another clone of `i` is running, or if `on` has already run a
+    /// node of its own.
     pub fn clone_to(&mut self, i: usize, on: usize) -> bool {
         let (original, host) = (&self.hosts[i], &self.hosts[on]);
         let is_free = host.node.is_none() && (host.life == 0 || self.is_clone(on));
-        let is_cloneable = original.life > 0 && !self.is_clone(i) && self.island_of[i] == self.island_of[on];
+        let is_cloneable =
+            original.life > 0 && !self.is_clone(i) && self.island_by_host[i] == self.island_by_host[on];
         let is_scheduled = original.is_scheduled() || host.is_scheduled();
         let has_no_running_clone = self.duplicate_of(i).is_none_or(|clone| self.hosts[clone].node.is_none());
         if i == on || is_scheduled || !(is_free && is_cloneable && has_no_running_clone) {
@@ -39,27 +41,27 @@ impl Cluster {
         };
         let (id, key, certificate) = (original.id, original.key.clone(), original.certificate.clone());
         let (disk, blobs, compiled) =
-            (original.disk.backup(), original.blobs.clone(), original.compiled.clone());
+            (original.disk.backup(), original.stored_blobs.clone(), original.compiled_components.clone());
         let host = &mut self.hosts[on];
         (host.id, host.key, host.certificate, host.options) = (id, key, certificate, options);
-        (host.disk, host.blobs, host.compiled) = (disk, blobs, compiled);
-        self.clones.insert(i, on);
+        (host.disk, host.stored_blobs, host.compiled_components) = (disk, blobs, compiled);
+        self.clone_by_original.insert(i, on);
         self.boot(on);
         true
     }
 
-    /// Returns whether a host uses another host's key.
+    /// Returns whether host `i` is a clone, which runs with another host's key.
     pub fn is_clone(&self, i: usize) -> bool {
         self.host_of(&self.hosts[i].id) != Some(i)
     }
 
     /// Returns the latest clone of a host, or the original if the host is a clone.
     pub(crate) fn duplicate_of(&self, i: usize) -> Option<usize> {
-        if self.clones.is_empty() {
+        if self.clone_by_original.is_empty() {
             return None;
         }
         let original = self.host_of(&self.hosts[i].id)?;
-        if original == i { self.clones.get(&i).copied() } else { Some(original) }
+        if original == i { self.clone_by_original.get(&i).copied() } else { Some(original) }
     }
 
     /// Returns whether a host and another host with the same key are both running.
@@ -70,7 +72,7 @@ impl Cluster {
 
     /// Returns whether any two hosts with the same key are running.
     pub(crate) fn has_any_running_duplicate(&self) -> bool {
-        self.clones.keys().any(|original| self.has_running_duplicate(*original))
+        self.clone_by_original.keys().any(|original| self.has_running_duplicate(*original))
     }
 
     /// Returns whether a record is authored by a host's key.
@@ -82,11 +84,12 @@ impl Cluster {
     /// the original.
     pub(crate) fn resolve_peer(&self, i: usize, id: &NodeId) -> Option<usize> {
         let original = self.host_of(id)?;
-        let clone = self.clones.get(&original).copied();
-        Some(clone.filter(|clone| self.hosts[i].links.contains_key(&(*clone as u32))).unwrap_or(original))
+        let clone = self.clone_by_original.get(&original).copied();
+        Some(clone.filter(|clone| self.hosts[i].links.contains_peer(&(*clone as u32))).unwrap_or(original))
     }
 
-    /// Returns the host with this id that host `i` finds at one of `addresses`, preferring a reachable one.
+    /// Returns the host with this node id that host `i` finds at one of `addresses`. If both the original and
+    /// its clone match, a reachable host is preferred.
     pub(crate) fn resolve_dial_target(
         &self,
         i: usize,
@@ -94,31 +97,37 @@ impl Cluster {
         addresses: &[SocketAddr],
     ) -> Option<usize> {
         let original = self.host_of(id)?;
-        let Some(clone) = self.clones.get(&original).copied() else { return Some(original) };
+        let Some(clone) = self.clone_by_original.get(&original).copied() else { return Some(original) };
         let candidates =
-            || [original, clone].into_iter().filter(|host| addresses.contains(&self.address(*host)));
-        candidates().find(|host| self.reachable(i, *host)).or_else(|| candidates().next())
+            || [original, clone].into_iter().filter(|host| addresses.contains(&self.host_address(*host)));
+        candidates().find(|host| self.is_reachable(i, *host)).or_else(|| candidates().next())
     }
 
-    /// Closes the link from host `i` to another process with `peer`'s id, before `i` links to `peer`.
+    /// Closes the link from host `i` to any other process that has the node id of `peer`. Called before `i`
+    /// links to `peer`, because a node keeps one link per node id.
     pub(crate) fn supersede_link(&mut self, i: usize, peer: usize) {
         let Some(duplicate) = self
             .duplicate_of(peer)
-            .filter(|duplicate| self.hosts[i].links.contains_key(&(*duplicate as u32)))
+            .filter(|duplicate| self.hosts[i].links.contains_peer(&(*duplicate as u32)))
         else {
             return;
         };
-        self.unlink(i, duplicate);
-        self.schedule_after(duplicate, SUPERSEDED_GRACE, HostEvent::LinkClosed { peer: i as u32 });
+        self.close_link(i, duplicate);
+        self.schedule_after(duplicate, SUPERSEDED_LINK_GRACE, HostEvent::LinkClosed { peer: i as u32 });
     }
 
-    /// Stops a host and closes its links if its node has detected that it is a duplicate and must exit.
+    /// Stops a host and closes its links if its node has detected that another process uses the same key, and
+    /// that this process must exit.
     pub(crate) fn exit_if_duplicate(&mut self, i: usize) {
         if self.hosts[i].node.as_ref().is_some_and(|node| node.twin().is_some()) {
-            let peers: Vec<u32> = self.hosts[i].links.keys().copied().collect();
+            let peers: Vec<u32> = self.hosts[i].links.peers().copied().collect();
             self.kill(i);
             for peer in peers {
-                self.schedule_after(peer as usize, CLOSE_DELAY, HostEvent::LinkClosed { peer: i as u32 });
+                self.schedule_after(
+                    peer as usize,
+                    LINK_CLOSE_DELAY,
+                    HostEvent::LinkClosed { peer: i as u32 },
+                );
             }
         }
     }

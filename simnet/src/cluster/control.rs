@@ -2,7 +2,7 @@
 
 use super::event::HostEvent;
 use super::observe::Observed;
-use super::{Cluster, QueuedEvent, luck};
+use super::{Cluster, QueuedEvent, rng_stream};
 use crate::host::Host;
 use crate::link::Weather;
 use orbweave_core::io::CommandId;
@@ -17,8 +17,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Number of peers that a host discovers when it starts. A ticket lists about as many.
-const DISCOVERED_PEERS: usize = 3;
+/// Number of peers that a host discovers when it starts. A real join ticket lists about as many peers.
+const DISCOVERED_PEER_COUNT: usize = 3;
 
 impl Cluster {
     /// Starts a stopped host and gives it the address of the first host in its zone.
@@ -28,7 +28,8 @@ impl Cluster {
             // Ground stations dial a satellite.
             return;
         }
-        let (island, zone) = (self.first_ground_host(self.island_of[i], None), self.first_of_zone(i));
+        let (island, zone) =
+            (self.first_ground_host(self.island_by_host[i], None), self.first_host_in_zone_of(i));
         for first in zone.into_iter().chain(island.filter(|_| zone == Some(i))) {
             self.introduce(i, first);
         }
@@ -40,10 +41,10 @@ impl Cluster {
         if self.hosts[i].node.is_some() {
             return;
         }
-        let address = self.address(i);
+        let address = self.host_address(i);
         let (time, gossip) = (self.time, self.faults.gossip.is_some());
         // The first node of each zone admits other nodes and renews their certificates.
-        let first = self.first_of_zone(i) == self.host_of(&self.hosts[i].id);
+        let first = self.first_host_in_zone_of(i) == self.host_of(&self.hosts[i].id);
         // Peers distinguish the streams of one node id by incarnation.
         let duplicate_incarnation =
             self.duplicate_of(i).map_or(0, |duplicate_incarnation| self.hosts[duplicate_incarnation].life);
@@ -57,7 +58,7 @@ impl Cluster {
             genesis: self.world.genesis.clone(),
             certificate: host.certificate.clone(),
             admission: first.then(|| self.world.admission_key()),
-            seed: self.dice.child(luck::NODES).child(i as u64).child(incarnation).seed(),
+            seed: self.rng.child(rng_stream::NODES_STREAM).child(i as u64).child(incarnation).seed(),
             zone: host.options.zone.clone(),
             labels: host.options.labels.clone(),
             capacity: host.options.capacity,
@@ -87,7 +88,7 @@ impl Cluster {
     /// Cuts a host's power, and returns whether any write that was not yet durable was lost.
     pub(crate) fn lose_power(&mut self, i: usize) -> bool {
         let host = &mut self.hosts[i];
-        let survive = host.dice.below(host.disk.pending() as u64 + 1);
+        let survive = host.rng.below(host.disk.pending() as u64 + 1);
         let survive = if host.disk_full { 0 } else { survive };
         let loses = survive < host.disk.pending() as u64;
         for _ in 0..survive {
@@ -102,9 +103,9 @@ impl Cluster {
         host.instances.clear();
         host.lots.clear();
         host.shared_blobs.clear();
-        host.backlog.clear();
+        host.queued_inputs.clear();
         self.abort_transfers(i);
-        self.lose_links(i);
+        self.drop_all_links(i);
         loses
     }
 
@@ -120,11 +121,11 @@ impl Cluster {
         if self.hosts[i].is_scheduled() {
             return;
         }
-        let others = self.on_land_in(self.island_of[i]).map(|(k, _)| k).filter(|k| *k != i);
+        let others = self.on_land_in(self.island_by_host[i]).map(|(k, _)| k).filter(|k| *k != i);
         let mut others: Vec<usize> = others.collect();
-        self.hosts[i].dice.shuffle(&mut others);
+        self.hosts[i].rng.shuffle(&mut others);
         let is_near = |other: &&usize| self.hosts[**other].options.zone == self.hosts[i].options.zone;
-        let near: Vec<usize> = others.iter().filter(is_near).copied().take(DISCOVERED_PEERS).collect();
+        let near: Vec<usize> = others.iter().filter(is_near).copied().take(DISCOVERED_PEER_COUNT).collect();
         let far = others.iter().find(|other| !is_near(other)).copied();
         for other in near.into_iter().chain(far) {
             self.introduce(i, other);
@@ -148,16 +149,16 @@ impl Cluster {
     pub fn thaw(&mut self, i: usize) {
         self.hosts[i].frozen = false;
         self.observe(i, &Observed::Thawed);
-        while let Some(input) = self.hosts[i].backlog.pop_front() {
+        while let Some(input) = self.hosts[i].queued_inputs.pop_front() {
             self.feed(i, input);
         }
         self.publish_addresses(i);
-        self.arm_endpoint(i);
+        self.arm_endpoint_timer(i);
         self.arm_timer(i);
     }
 
-    /// Blocks traffic from one host to another, in that direction only. Cuts are counted: each needs its own
-    /// call to [`Cluster::mend`].
+    /// Blocks traffic from one host to another, in that direction only. Cuts are reference-counted: each call
+    /// must be undone by its own call to [`Cluster::mend`].
     pub fn cut(&mut self, from: usize, to: usize) {
         let before = self.links.is_cut(from as u32, to as u32);
         self.links.cut(from as u32, to as u32);
@@ -176,10 +177,10 @@ impl Cluster {
         }
     }
 
-    /// Removes one cut from one host to another. Traffic resumes when the last cut is removed.
+    /// Undoes one call to [`Cluster::cut`] for this direction. Traffic resumes when the last cut is removed.
     pub fn mend(&mut self, from: usize, to: usize) {
-        let queue = &mut self.queues[self.island_of[to]];
-        let again = |at, parcel| queue.put(at, QueuedEvent::Arrival(parcel));
+        let queue = &mut self.event_queues[self.island_by_host[to]];
+        let again = |at, parcel| queue.put(at, QueuedEvent::PacketArrival(parcel));
         self.links.mend(self.time, from as u32, to as u32, again);
     }
 
@@ -194,15 +195,16 @@ impl Cluster {
         }
     }
 
-    /// Removes all cuts.
+    /// Removes all link cuts and partitions, so that traffic flows between all hosts again.
     pub fn heal(&mut self) {
-        let (queues, island_of) = (&mut self.queues, &self.island_of);
+        let (queues, island_of) = (&mut self.event_queues, &self.island_by_host);
         self.links.mend_all(self.time, |at, parcel| {
-            queues[island_of[parcel.to as usize]].put(at, QueuedEvent::Arrival(parcel));
+            queues[island_of[parcel.to as usize]].put(at, QueuedEvent::PacketArrival(parcel));
         });
     }
 
-    /// Sets the loss, duplication and reordering that apply to every link in addition to its model.
+    /// Sets the packet loss, duplication and reordering that apply to every link in addition to the link's
+    /// own model.
     pub fn set_weather(&mut self, weather: Weather) {
         self.faults.weather = weather;
         self.links.weather = weather;
@@ -219,7 +221,7 @@ impl Cluster {
         let mine: Vec<_> = all.filter(|(_, x)| is_selected(x)).map(|(id, _)| *id).collect();
         for instance in mine {
             self.hosts[i].instances.remove(&instance);
-            let event = ExecutorEvent::Failed { reason: "it ended by itself".into() };
+            let event = ExecutorEvent::Failed { reason: "the instance exited unexpectedly".into() };
             self.feed(i, Input::Executor { instance, event });
         }
     }
@@ -227,7 +229,7 @@ impl Cluster {
     /// Gives host `i` the address of host `other`.
     pub fn introduce(&mut self, i: usize, other: usize) {
         if i != other {
-            let (peer, address) = (self.hosts[other].id, self.address(other));
+            let (peer, address) = (self.hosts[other].id, self.host_address(other));
             self.learn_address(i, other, address);
             self.feed(i, Input::Found { peer, addresses: vec![address] });
         }
@@ -255,7 +257,7 @@ impl Cluster {
         let mut spec = spec.clone();
         spec.origin = Some(self.hosts[i].id);
         if let Ok(release) = Release::read(&spec.release, &*self.signature_cache) {
-            self.hosts[i].blobs.insert(release.blake3);
+            self.hosts[i].stored_blobs.insert(release.blake3);
         }
         let record = self.world.record_with(name, &spec, options, self.wall());
         self.submit_record(i, record)
@@ -267,7 +269,8 @@ impl Cluster {
         self.world.job(tasks, batch_size, coordinators.iter().map(|&i| self.hosts[i].id).collect())
     }
 
-    /// Returns a reference to a job, for use in the ticket of another job that reads its output.
+    /// Returns a reference to the job `name`, which another job's specification uses to read this job's
+    /// output.
     pub fn source(&self, name: &str, spec: &JobSpec) -> Option<Source> {
         self.world.source(name, spec)
     }
@@ -275,7 +278,7 @@ impl Cluster {
     /// Submits a job to a host and stores its component there. Returns the command id.
     pub fn submit_job(&mut self, i: usize, name: &str, spec: &JobSpec) -> u64 {
         if let Ok(release) = Release::read(&spec.release, &*self.signature_cache) {
-            self.hosts[i].blobs.insert(release.blake3);
+            self.hosts[i].stored_blobs.insert(release.blake3);
         }
         let ticket = self.world.job_ticket(name, spec, self.wall());
         self.submit_record(i, ticket)
@@ -285,7 +288,7 @@ impl Cluster {
     pub fn submit_record(&mut self, i: usize, record: Vec<u8>) -> u64 {
         self.last_command_id += 1;
         self.observe(i, &Observed::Submitted { command: self.last_command_id, record: &record });
-        self.hosts[i].submitted.insert(self.last_command_id, record.clone());
+        self.hosts[i].submitted_records.insert(self.last_command_id, record.clone());
         self.feed(i, Input::Submit { id: CommandId(self.last_command_id), bytes: record });
         self.last_command_id
     }
@@ -314,23 +317,24 @@ impl Cluster {
 
     /// Returns the number of islands. An island is an independent mesh with no connection to the others.
     pub fn islands(&self) -> usize {
-        self.islands.len()
+        self.hosts_by_island.len()
     }
 
-    /// Returns the hosts of an island that are running and not frozen.
+    /// Returns the hosts of an island (independent mesh) that are running and not frozen.
     pub fn up_in(&self, island: usize) -> impl Iterator<Item = (usize, &Host)> {
-        let hosts = self.islands[island].iter().map(|i| (*i, &self.hosts[*i]));
+        let hosts = self.hosts_by_island[island].iter().map(|i| (*i, &self.hosts[*i]));
         hosts.filter(|(_, host)| host.is_up())
     }
 
-    /// Returns the ground hosts (not satellites) of an island that are running and not frozen.
+    /// Returns the ground hosts (not satellites) of an island (independent mesh) that are running and not
+    /// frozen.
     pub fn on_land_in(&self, island: usize) -> impl Iterator<Item = (usize, &Host)> {
         self.up_in(island).filter(|(_, host)| !host.is_scheduled())
     }
 
-    /// Returns the names of an island's zones.
+    /// Returns the names of the zones in an island (independent mesh).
     pub fn zones_in(&self, island: usize) -> BTreeSet<&str> {
-        self.islands[island].iter().map(|i| self.hosts[*i].options.zone.as_str()).collect()
+        self.hosts_by_island[island].iter().map(|i| self.hosts[*i].options.zone.as_str()).collect()
     }
 
     /// Returns the ground hosts (not satellites) in one zone of an island that are running and not frozen.
@@ -338,21 +342,22 @@ impl Cluster {
         self.on_land_in(island).filter(move |(_, host)| host.options.zone == zone)
     }
 
-    /// Returns the first ground host of an island, or of one of its zones.
+    /// Returns the first ground host (not a satellite) of an island (independent mesh), or of `zone` within
+    /// the island.
     fn first_ground_host(&self, island: usize, zone: Option<&str>) -> Option<usize> {
         let first = |i: &usize| {
             let host = &self.hosts[*i];
             !host.is_scheduled() && zone.is_none_or(|zone| host.options.zone == zone)
         };
-        self.islands[island].iter().copied().find(first)
+        self.hosts_by_island[island].iter().copied().find(first)
     }
 
     /// Returns the first ground host in the zone of host `i`.
-    pub(crate) fn first_of_zone(&self, i: usize) -> Option<usize> {
-        self.first_ground_host(self.island_of[i], Some(&self.hosts[i].options.zone))
+    pub(crate) fn first_host_in_zone_of(&self, i: usize) -> Option<usize> {
+        self.first_ground_host(self.island_by_host[i], Some(&self.hosts[i].options.zone))
     }
 
-    pub(crate) fn address(&self, i: usize) -> SocketAddr {
+    pub(crate) fn host_address(&self, i: usize) -> SocketAddr {
         let [high, low] = u16::try_from(i).unwrap_or_default().to_be_bytes();
         self.local_address(i).unwrap_or(SocketAddr::from(([10, 0, high, low], 8081)))
     }

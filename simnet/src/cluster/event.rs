@@ -11,21 +11,21 @@ use orbweave_model::{Hash, InstanceId, WorkloadName};
 #[derive(Debug)]
 pub(crate) enum HostEvent {
     /// A disk transaction has finished.
-    Synced,
-    Fetched(Hash, Result<(), String>),
-    Compiled(Hash),
-    Executed(InstanceId, ExecutorEvent),
+    DiskSynced,
+    BlobFetched(Hash, Result<(), String>),
+    ComponentCompiled(Hash),
+    InstanceStateChanged(InstanceId, ExecutorEvent),
     /// An instance of exclusive work increments its counter.
     IncrementCounter(InstanceId),
     /// An instance performs an operation on its shared store.
-    UseStore(InstanceId),
-    /// A step of the host's client for stored data.
-    Data(Box<DataStep>),
+    StoreOperationDue(InstanceId),
+    /// A scheduled step of the host's simulated storage client.
+    DataClientStep(Box<DataStep>),
     /// An instance has finished handling a message.
     MessageHandled(Box<PendingDelivery>),
     /// A batch of a job has finished.
     BatchFinished((WorkloadName, u32), Result<LotOutput, String>),
-    Linked {
+    HandshakeFinished {
         peer: u32,
     },
     /// The link to this incarnation of the peer times out, unless the peer has responded since.
@@ -37,43 +37,43 @@ pub(crate) enum HostEvent {
     LinkClosed {
         peer: u32,
     },
-    StreamFailed(SyncId),
-    /// The timer of the host's transport, in a run with paths.
+    SyncStreamFailed(SyncId),
+    /// The timer of the host's transport has expired. Occurs only in runs with a `[paths]` table.
     EndpointTimer,
     /// A peer responded with a renewed certificate.
-    Certified(Vec<u8>),
+    CertificateRenewed(Vec<u8>),
 }
 
 /// A scheduled action of a host's storage client.
 #[derive(Debug)]
 pub(crate) enum DataStep {
-    Operate,
-    Sweep,
-    Responded(u64, Answer),
-    /// A transfer of an upload to host `to` has ended. `incarnation` is that host's incarnation at the start,
-    /// or `None` if the transfer failed to start.
-    Sent {
-        upload: u64,
-        to: usize,
+    RunOperations,
+    SweepObjects,
+    HandleResponse(u64, StoreResult),
+    /// A transfer of an upload to `target_host` has ended. `incarnation` is that host's incarnation at the
+    /// start of the transfer, or `None` if the transfer failed to start.
+    UploadTransferFinished {
+        upload_number: u64,
+        target_host: usize,
         incarnation: Option<u32>,
     },
-    Commit(u64),
-    /// A download has ended. `from` is the source host and its incarnation; `fetch` is the id of the core's
-    /// request, if it made one.
-    Downloaded {
+    CommitUpload(u64),
+    /// A download of an object has ended. `source` is the source host and its incarnation. `fetch_id` is the
+    /// id of the core's fetch request, if the core requested the download.
+    DownloadFinished {
         workload: WorkloadName,
-        upload: u64,
-        from: (usize, u32),
-        fetch: Option<u64>,
+        upload_number: u64,
+        source: (usize, u32),
+        fetch_id: Option<u64>,
     },
-    Fetched(u64, FetchOutcome),
-    /// Deletes an upload that the index does not reference.
-    Discard(WorkloadName, u64),
+    ReportFetchOutcome(u64, FetchOutcome),
+    /// Deletes the contents of an upload that the container's index does not reference.
+    DiscardUpload(WorkloadName, u64),
 }
 
-pub(crate) type Answer = Result<StoreOutcome, StoreError>;
+pub(crate) type StoreResult = Result<StoreOutcome, StoreError>;
 
-/// A delivery that an instance is currently handling.
+/// A message delivery that an instance is currently handling.
 #[derive(Debug)]
 pub(crate) struct PendingDelivery {
     pub id: DeliveryId,

@@ -11,41 +11,43 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Minimum and maximum time that an instance takes to handle a message.
-const HANDLING_TIME: (Duration, Duration) = (Duration::from_micros(200), Duration::from_millis(5));
+const HANDLING_TIME_RANGE: (Duration, Duration) = (Duration::from_micros(200), Duration::from_millis(5));
 /// Share of deliveries that an instance rejects, in parts per million.
-const REFUSED_PPM: u32 = 20_000;
+const REJECTED_DELIVERIES_PPM: u32 = 20_000;
 
 /// The log of all workload messages in a run.
 #[derive(Debug, Default)]
 pub(crate) struct MessageLog {
     /// Published messages, by command id.
-    published: BTreeMap<u64, PublishedMessage>,
+    published_by_command: BTreeMap<u64, PublishedMessage>,
     /// The command id of each acknowledged message.
-    acknowledged: BTreeMap<MessageId, u64>,
+    command_by_acknowledged_message: BTreeMap<MessageId, u64>,
     /// When each workload first accepted each message.
     delivered_at: BTreeMap<(MessageId, WorkloadName), Mono>,
     /// Bytes of workload traffic that each host sent over ground links.
-    workload_bytes: BTreeMap<usize, u64>,
+    workload_bytes_by_host: BTreeMap<usize, u64>,
 }
 
 /// A message that an instance published, with its host and time.
 #[derive(Debug, Clone)]
 pub(crate) struct PublishedMessage {
     pub host: usize,
-    pub at: Mono,
+    pub published_at: Mono,
     pub publication: Publication,
 }
 
 impl MessageLog {
     /// Returns all acknowledged messages.
-    pub fn acknowledged(&self) -> impl Iterator<Item = (MessageId, &PublishedMessage)> {
-        self.acknowledged.iter().filter_map(|(id, command)| Some((*id, self.published.get(command)?)))
+    pub fn acknowledged_messages(&self) -> impl Iterator<Item = (MessageId, &PublishedMessage)> {
+        self.command_by_acknowledged_message
+            .iter()
+            .filter_map(|(id, command)| Some((*id, self.published_by_command.get(command)?)))
     }
 
     /// Returns the published message with this body.
     pub fn find_by_body(&self, body: &[u8]) -> Option<&PublishedMessage> {
         let command = u64::from_le_bytes(*body.first_chunk()?);
-        self.published.get(&command).filter(|sent| sent.publication.body == body)
+        self.published_by_command.get(&command).filter(|sent| sent.publication.body == body)
     }
 
     /// Returns whether an instance of a workload has accepted a message.
@@ -53,15 +55,15 @@ impl MessageLog {
         self.delivered_at.contains_key(&(message, workload.clone()))
     }
 
-    /// Returns the bytes of workload traffic that a host sent over ground links. They do not count against
-    /// the mesh's traffic budget.
+    /// Returns the bytes of workload traffic that a host sent over ground links. These bytes do not count
+    /// against the limit on a node's own protocol traffic.
     pub fn workload_bytes(&self, host: usize) -> u64 {
-        self.workload_bytes.get(&host).copied().unwrap_or(0)
+        self.workload_bytes_by_host.get(&host).copied().unwrap_or(0)
     }
 
     /// Records bytes of workload traffic that a host sent over ground links.
     pub fn add_workload_bytes(&mut self, host: usize, bytes: u64) {
-        *self.workload_bytes.entry(host).or_default() += bytes;
+        *self.workload_bytes_by_host.entry(host).or_default() += bytes;
     }
 }
 
@@ -73,8 +75,8 @@ impl Cluster {
         let number = self.last_command_id.to_le_bytes();
         publication.body.resize(publication.body.len().max(number.len()), 0);
         publication.body[..number.len()].copy_from_slice(&number);
-        let sent = PublishedMessage { host: i, at: self.time, publication: publication.clone() };
-        self.message_log.published.insert(self.last_command_id, sent);
+        let sent = PublishedMessage { host: i, published_at: self.time, publication: publication.clone() };
+        self.message_log.published_by_command.insert(self.last_command_id, sent);
         self.feed(
             i,
             Input::Publish { id: CommandId(self.last_command_id), publication: Box::new(publication) },
@@ -84,7 +86,7 @@ impl Cluster {
 
     /// Returns the number of messages that were acknowledged to their publishers.
     pub fn acknowledged_messages(&self) -> usize {
-        self.message_log.acknowledged.len()
+        self.message_log.command_by_acknowledged_message.len()
     }
 
     /// Returns the time in milliseconds from each message's publication to its first delivery to `workload`,
@@ -92,9 +94,9 @@ impl Cluster {
     pub fn delivery_ms(&self, workload: Option<&str>) -> Vec<u64> {
         let log = &self.message_log;
         let delay = |((message, receiver), at): (&(MessageId, WorkloadName), &Mono)| {
-            let sent = log.published.get(log.acknowledged.get(message)?)?;
+            let sent = log.published_by_command.get(log.command_by_acknowledged_message.get(message)?)?;
             let is_selected = workload.is_none_or(|workload| workload == receiver.as_str());
-            is_selected.then(|| at.since(sent.at).as_millis() as u64)
+            is_selected.then(|| at.since(sent.published_at).as_millis() as u64)
         };
         log.delivered_at.iter().filter_map(delay).collect()
     }
@@ -110,7 +112,7 @@ impl Cluster {
     pub(crate) fn handle_message_output(&mut self, i: usize, output: MessageOutput) {
         match output {
             MessageOutput::Published { id, result: Ok(message) } => {
-                self.message_log.acknowledged.insert(message, id.0);
+                self.message_log.command_by_acknowledged_message.insert(message, id.0);
             }
             MessageOutput::Deliver(delivery) => self.start_delivery(i, *delivery),
             _ => {}
@@ -120,7 +122,7 @@ impl Cluster {
     /// Passes a message to an instance, and schedules the end of its handling.
     fn start_delivery(&mut self, i: usize, delivery: Delivery) {
         let Delivery { id, instance, message, workload, .. } = delivery;
-        let after = self.hosts[i].dice.duration(HANDLING_TIME);
+        let after = self.hosts[i].rng.duration(HANDLING_TIME_RANGE);
         self.schedule_after(
             i,
             after,
@@ -134,7 +136,7 @@ impl Cluster {
         let runs = self.hosts[i].instances.get(&instance).is_some_and(|instance| instance.running);
         let outcome = if !runs {
             Err("the instance ended".to_owned())
-        } else if self.hosts[i].dice.chance(REFUSED_PPM) {
+        } else if self.hosts[i].rng.chance(REJECTED_DELIVERIES_PPM) {
             Err("not now".to_owned())
         } else {
             let at = self.time;

@@ -10,17 +10,17 @@ use orbweave_core::io::SyncId;
 use orbweave_core::letter::Letter;
 use orbweave_core::message::Message;
 use orbweave_model::NodeId;
-use paths::Udp;
+use paths::UdpPacket;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Number of low bits in a responder's session number that hold the initiator's number. The remaining bits
-/// hold the initiator's incarnation.
+/// Number of low bits in a responder's reconciliation session number that hold the initiator's session
+/// number. The remaining bits hold the initiator's incarnation.
 const SESSION_NUMBER_BITS: u32 = 40;
 /// Round trips before a new connection carries data: the QUIC handshake and the certificate exchange.
 pub(crate) const HANDSHAKE_ROUND_TRIPS: u32 = 2;
 /// Bytes sent on the wire to close a stream.
-const CLOSE_BYTES: u32 = 4;
+const STREAM_CLOSE_BYTES: u32 = 4;
 
 /// Identifier of a reconciliation stream: its initiator, the initiator's incarnation, and the initiator's
 /// session number.
@@ -28,14 +28,14 @@ const CLOSE_BYTES: u32 = 4;
 pub(crate) struct StreamId {
     pub initiator: u32,
     pub incarnation: u32,
-    pub number: u64,
+    pub session_number: u64,
 }
 
 /// A reconciliation stream: its responder, and whether each end is closed (initiator first).
 #[derive(Debug)]
-pub(crate) struct Stream {
+pub(crate) struct SyncStream {
     pub responder: u32,
-    pub closed: [bool; 2],
+    pub is_end_closed: [bool; 2],
 }
 
 /// A unit of traffic on a link.
@@ -43,12 +43,12 @@ pub(crate) struct Stream {
 pub(crate) enum Packet {
     Datagram(Vec<u8>),
     Gossip(u64),
-    /// A message on its own stream, so it may overtake other messages.
+    /// A message that is sent on a stream of its own, and may therefore overtake other messages.
     StreamMessage(Vec<u8>),
-    Frame(StreamId, Vec<u8>),
-    Closed(StreamId),
-    /// A UDP packet. In a run with paths, all traffic except gossip is carried in these.
-    Udp(Box<Udp>),
+    SyncFrame(StreamId, Vec<u8>),
+    SyncStreamClosed(StreamId),
+    /// A UDP packet. In a run with a `[paths]` table, all traffic except gossip is carried in UDP packets.
+    Udp(Box<UdpPacket>),
 }
 
 fn wire_length(bytes: &[u8]) -> u32 {
@@ -56,8 +56,8 @@ fn wire_length(bytes: &[u8]) -> u32 {
 }
 
 impl Cluster {
-    fn send(&mut self, from: usize, to: u32, reliability: Care, bytes: u32, payload: Packet) {
-        if self.paths.is_some() && !matches!(payload, Packet::Gossip(_)) {
+    fn send_packet(&mut self, from: usize, to: u32, reliability: Care, bytes: u32, payload: Packet) {
+        if self.path_network.is_some() && !matches!(payload, Packet::Gossip(_)) {
             self.send_over_paths(from, to as usize, reliability, bytes, payload);
         } else {
             self.put_on_link(from, to, reliability, bytes, payload);
@@ -75,10 +75,10 @@ impl Cluster {
         // A gossip message that the receiver has already seen uses bandwidth but needs no delivery.
         let is_redundant = matches!(payload, Packet::Gossip(id) if self.gossip.has_seen(id, to));
         let parcel = Parcel::new(from as u32, to, reliability, bytes, payload);
-        let queue = &mut self.queues[self.island_of[to as usize]];
+        let queue = &mut self.event_queues[self.island_by_host[to as usize]];
         self.links.send(self.time, parcel, |at, parcel| {
             if !is_redundant {
-                queue.put(at, QueuedEvent::Arrival(parcel));
+                queue.put(at, QueuedEvent::PacketArrival(parcel));
             }
         });
     }
@@ -86,7 +86,7 @@ impl Cluster {
     /// Returns the host with this id, if `from` has a link to it.
     fn linked_peer(&self, from: usize, id: &NodeId) -> Option<u32> {
         let peer = self.resolve_peer(from, id)? as u32;
-        self.hosts[from].links.contains_key(&peer).then_some(peer)
+        self.hosts[from].links.contains_peer(&peer).then_some(peer)
     }
 
     pub(crate) fn send_datagram(&mut self, from: usize, to: NodeId, bytes: Vec<u8>) {
@@ -100,14 +100,14 @@ impl Cluster {
         let is_workload_traffic = match Letter::decode(&bytes) {
             Ok(Letter::Custody(_) | Letter::Registers(_)) => true,
             // Several counters on a few hosts exceed the limit for a node's own traffic.
-            Ok(Letter::Vault(_)) => self.data.is_some(),
+            Ok(Letter::Vault(_)) => self.data_clients.is_some(),
             _ => false,
         };
         self.send_and_account(is_workload_traffic, from, to, Care::Ordered, Packet::StreamMessage(bytes));
     }
 
-    /// Sends a packet. Workload traffic is recorded separately, because it does not count against the node's
-    /// traffic budget.
+    /// Sends a packet. Workload traffic is recorded separately, because it does not count against the limit
+    /// on a node's own protocol traffic.
     fn send_and_account(
         &mut self,
         is_workload_traffic: bool,
@@ -120,7 +120,7 @@ impl Cluster {
         let before = ends.map(|end| self.ground_bytes_sent(end));
         let (Packet::Datagram(bytes) | Packet::StreamMessage(bytes)) = &packet else { return };
         let length = wire_length(bytes);
-        self.send(from, to, reliability, length, packet);
+        self.send_packet(from, to, reliability, length, packet);
         if is_workload_traffic {
             for (end, before) in ends.into_iter().zip(before) {
                 let bytes = self.ground_bytes_sent(end) - before;
@@ -134,7 +134,7 @@ impl Cluster {
         [Class::Lan, Class::Wan].map(|class| self.meter().of(host as u32, class).bytes).iter().sum()
     }
 
-    pub(crate) fn publish(&mut self, from: usize, bytes: Vec<u8>) {
+    pub(crate) fn publish_gossip(&mut self, from: usize, bytes: Vec<u8>) {
         if self.faults.gossip.is_some() {
             let id = self.gossip.publish(self.time, from as u32, bytes);
             self.forward_gossip(from, u32::MAX, id);
@@ -143,40 +143,48 @@ impl Cluster {
 
     /// Forwards a gossip message to a host's mesh peers, except `source`.
     fn forward_gossip(&mut self, host: usize, source: u32, id: u64) {
-        let bytes = self.gossip.size(id);
+        let bytes = self.gossip.message_size_bytes(id);
         for k in 0..self.gossip.mesh_peers(host as u32).len() {
             let peer = self.gossip.mesh_peers(host as u32)[k];
             if peer != source {
-                self.send(host, peer, Care::Lossy, bytes, Packet::Gossip(id));
+                self.send_packet(host, peer, Care::Lossy, bytes, Packet::Gossip(id));
             }
         }
     }
 
-    pub(crate) fn send_frame(&mut self, i: usize, id: SyncId, bytes: Vec<u8>) {
+    pub(crate) fn send_sync_frame(&mut self, i: usize, id: SyncId, bytes: Vec<u8>) {
         let (Some(stream), Some(peer)) = (self.resolve_stream(i, id), self.resolve_peer(i, &id.peer)) else {
             return;
         };
         if id.ours && self.connected(i, peer) {
-            self.streams.entry(stream).or_insert(Stream { responder: peer as u32, closed: [false, false] });
+            self.sync_streams
+                .entry(stream)
+                .or_insert(SyncStream { responder: peer as u32, is_end_closed: [false, false] });
         }
-        if self.streams.contains_key(&stream) {
-            self.send(i, peer as u32, Care::Ordered, wire_length(&bytes), Packet::Frame(stream, bytes));
+        if self.sync_streams.contains_key(&stream) {
+            self.send_packet(
+                i,
+                peer as u32,
+                Care::Ordered,
+                wire_length(&bytes),
+                Packet::SyncFrame(stream, bytes),
+            );
         } else {
-            self.schedule_after(i, Duration::from_millis(1), HostEvent::StreamFailed(id));
+            self.schedule_after(i, Duration::from_millis(1), HostEvent::SyncStreamFailed(id));
         }
     }
 
-    pub(crate) fn close_stream(&mut self, i: usize, id: SyncId) {
+    pub(crate) fn close_sync_stream(&mut self, i: usize, id: SyncId) {
         let (Some(stream), Some(peer)) = (self.resolve_stream(i, id), self.resolve_peer(i, &id.peer)) else {
             return;
         };
-        let Some(entry) = self.streams.get_mut(&stream) else { return };
-        entry.closed[usize::from(i as u32 != stream.initiator)] = true;
-        self.send(i, peer as u32, Care::Ordered, CLOSE_BYTES, Packet::Closed(stream));
+        let Some(entry) = self.sync_streams.get_mut(&stream) else { return };
+        entry.is_end_closed[usize::from(i as u32 != stream.initiator)] = true;
+        self.send_packet(i, peer as u32, Care::Ordered, STREAM_CLOSE_BYTES, Packet::SyncStreamClosed(stream));
     }
 
     /// Delivers a packet that has reached the end of its link.
-    pub(crate) fn handle_arrival(&mut self, parcel: Parcel<Packet>) {
+    pub(crate) fn handle_packet_arrival(&mut self, parcel: Parcel<Packet>) {
         let Parcel { from, payload, .. } = parcel;
         let to = parcel.to as usize;
         let host = &self.hosts[to];
@@ -185,26 +193,26 @@ impl Cluster {
         }
         let peer = self.hosts[from as usize].id;
         match payload {
-            Packet::Datagram(bytes) if host.links.contains_key(&from) => {
+            Packet::Datagram(bytes) if host.links.contains_peer(&from) => {
                 self.feed(to, Input::Datagram { from: peer, bytes });
             }
-            Packet::StreamMessage(bytes) if host.links.contains_key(&from) => {
+            Packet::StreamMessage(bytes) if host.links.contains_peer(&from) => {
                 self.feed(to, Input::Letter { from: peer, bytes });
             }
-            Packet::Gossip(id) if host.links.contains_key(&from) => {
+            Packet::Gossip(id) if host.links.contains_peer(&from) => {
                 if let Some(bytes) = self.gossip.mark_seen(id, to as u32) {
                     self.forward_gossip(to, from, id);
                     self.feed(to, Input::Gossip { bytes: bytes.to_vec() });
                 }
             }
-            Packet::Frame(stream, bytes) => {
-                if let Some(id) = self.open_sync_id(stream, to) {
+            Packet::SyncFrame(stream, bytes) => {
+                if let Some(id) = self.sync_id_if_open(stream, to) {
                     self.feed(to, Input::Sync { id, bytes });
                 }
             }
-            Packet::Closed(stream) => {
-                if let Some(id) = self.open_sync_id(stream, to) {
-                    self.streams.remove(&stream);
+            Packet::SyncStreamClosed(stream) => {
+                if let Some(id) = self.sync_id_if_open(stream, to) {
+                    self.sync_streams.remove(&stream);
                     self.feed(to, Input::SyncClosed { id });
                 }
             }
@@ -213,17 +221,18 @@ impl Cluster {
         }
     }
 
-    /// Returns the id under which a host refers to its end of a stream, if that end is open.
-    fn open_sync_id(&self, stream: StreamId, host: usize) -> Option<SyncId> {
+    /// Returns the `SyncId` by which a host refers to its end of a reconciliation stream, if that end is
+    /// open.
+    fn sync_id_if_open(&self, stream: StreamId, host: usize) -> Option<SyncId> {
         let ours = host as u32 == stream.initiator;
-        let Stream { responder: to, closed } = self.streams.get(&stream)?;
+        let SyncStream { responder: to, is_end_closed: closed } = self.sync_streams.get(&stream)?;
         if closed[usize::from(!ours)] {
             return None;
         }
         let number = if ours {
-            stream.number
+            stream.session_number
         } else {
-            u64::from(stream.incarnation) << SESSION_NUMBER_BITS | stream.number
+            u64::from(stream.incarnation) << SESSION_NUMBER_BITS | stream.session_number
         };
         let peer = self.hosts[(if ours { *to } else { stream.initiator }) as usize].id;
         Some(SyncId { peer, ours, number })
@@ -235,36 +244,40 @@ impl Cluster {
             return Some(StreamId {
                 initiator: host as u32,
                 incarnation: self.hosts[host].life,
-                number: id.number,
+                session_number: id.number,
             });
         }
         let initiator = self.resolve_peer(host, &id.peer)? as u32;
         let incarnation = u32::try_from(id.number >> SESSION_NUMBER_BITS).ok()?;
-        Some(StreamId { initiator, incarnation, number: id.number & ((1 << SESSION_NUMBER_BITS) - 1) })
+        Some(StreamId {
+            initiator,
+            incarnation,
+            session_number: id.number & ((1 << SESSION_NUMBER_BITS) - 1),
+        })
     }
 
     /// Returns whether each of two hosts has a link to the other.
     pub fn connected(&self, a: usize, b: usize) -> bool {
-        self.hosts[a].links.contains_key(&(b as u32)) && self.hosts[b].links.contains_key(&(a as u32))
+        self.hosts[a].links.contains_peer(&(b as u32)) && self.hosts[b].links.contains_peer(&(a as u32))
     }
 
-    pub(crate) fn reachable(&self, i: usize, peer: usize) -> bool {
+    pub(crate) fn is_reachable(&self, i: usize, peer: usize) -> bool {
         self.hosts[i].is_up() && self.hosts[peer].is_up() && self.has_data_path(i, peer)
     }
 
     /// Handles a node's request to dial a peer.
     pub(crate) fn dial(&mut self, i: usize, peer: NodeId, addresses: &[SocketAddr]) {
         let Some(target) = self.resolve_dial_target(i, &peer, addresses) else { return };
-        if self.paths.is_some() {
+        if self.path_network.is_some() {
             return self.dial_over_paths(i, target, addresses);
         }
         let peer = target as u32;
-        if !self.reachable(i, target) {
+        if !self.is_reachable(i, target) {
             let class = self.links.route(i as u32, peer).model.class;
             self.links.meter.count_unanswered(class, i as u32);
         } else {
             let round_trip = self.links.round_trip(self.time, i as u32, peer);
-            self.schedule_after(i, round_trip * HANDSHAKE_ROUND_TRIPS, HostEvent::Linked { peer });
+            self.schedule_after(i, round_trip * HANDSHAKE_ROUND_TRIPS, HostEvent::HandshakeFinished { peer });
         }
     }
 
@@ -273,15 +286,15 @@ impl Cluster {
         let (a, b) = (self.hosts[i].life, self.hosts[peer].life);
         let known = |from: usize, to: usize| self.hosts[from].links.get(&(to as u32)).copied();
         let already = known(i, peer) == Some(b) && known(peer, i) == Some(a);
-        if !already && self.reachable(i, peer) && self.admit_each_other(i, peer) {
+        if !already && self.is_reachable(i, peer) && self.admit_each_other(i, peer) {
             let rtt = self.links.round_trip(self.time, i as u32, peer as u32);
             self.establish_link(i, peer, rtt);
         }
     }
 
     pub(crate) fn admit_each_other(&mut self, i: usize, peer: usize) -> bool {
-        self.exchange_times(i, peer);
-        self.admits(i, peer) && self.admits(peer, i)
+        self.exchange_wall_times(i, peer);
+        self.accepts_certificate_of(i, peer) && self.accepts_certificate_of(peer, i)
     }
 
     /// Creates a new link on both hosts.
@@ -292,13 +305,13 @@ impl Cluster {
         for (me, other, incarnation) in [(i, peer, b), (peer, i, a)] {
             if self.hosts[me].links.insert(other as u32, incarnation).is_some() {
                 // The new connection replaces the old one.
-                self.close_streams(i, peer);
+                self.close_sync_streams_between(i, peer);
             }
         }
         let satellite = self.is_satellite(i) || self.is_satellite(peer);
         let one_zone = self.hosts[i].options.zone == self.hosts[peer].options.zone;
         if let Some(model) =
-            self.faults.gossip.filter(|_| !satellite && one_zone && self.is_adjacent(i, peer))
+            self.faults.gossip.filter(|_| !satellite && one_zone && self.can_connect_directly(i, peer))
         {
             self.gossip.handle_link_up(model, i as u32, peer as u32);
         }
@@ -323,11 +336,11 @@ impl Cluster {
     }
 
     /// Closes a host's end of a link. The peer detects the loss separately.
-    pub(crate) fn unlink(&mut self, i: usize, peer: usize) {
+    pub(crate) fn close_link(&mut self, i: usize, peer: usize) {
         self.hosts[i].links.remove(&(peer as u32));
         self.close_connection(i, peer);
         self.remove_gossip_peers(i, peer);
-        self.close_streams(i, peer);
+        self.close_sync_streams_between(i, peer);
         let id = self.hosts[peer].id;
         self.feed(i, Input::LinkDown { peer: id });
     }
@@ -341,15 +354,15 @@ impl Cluster {
             || other.node.is_none()
             || !self.links.passes(self.time, i as u32, peer);
         // With paths, a link ends when its connection has been idle.
-        if same && silent && self.paths.is_none() {
-            self.unlink(i, peer as usize);
+        if same && silent && self.path_network.is_none() {
+            self.close_link(i, peer as usize);
         }
     }
 
-    /// Disconnects a peer from a host. The peer detects this immediately.
-    pub(crate) fn evict(&mut self, i: usize, peer: NodeId) {
+    /// Disconnects `peer` from host `i`. The peer detects the disconnection immediately.
+    pub(crate) fn evict_peer(&mut self, i: usize, peer: NodeId) {
         if let Some(peer) = self.linked_peer(i, &peer) {
-            self.unlink(i, peer as usize);
+            self.close_link(i, peer as usize);
             self.schedule_after(
                 peer as usize,
                 Duration::from_millis(1),
@@ -367,54 +380,55 @@ impl Cluster {
         self.gossip.handle_link_down(a as u32, b as u32);
         for host in [a, b] {
             if self.gossip.mesh_peers(host as u32).len() < model.degree {
-                let all = self.hosts[host].links.keys().copied();
+                let all = self.hosts[host].links.peers().copied();
                 let zone = &self.hosts[host].options.zone;
                 let partner = |peer: &u32| {
                     let other = &self.hosts[*peer as usize];
                     !other.is_scheduled()
                         && other.options.zone == *zone
-                        && self.is_adjacent(host, *peer as usize)
+                        && self.can_connect_directly(host, *peer as usize)
                 };
                 let peers: Vec<u32> = all.filter(partner).collect();
-                self.gossip.fill_mesh(model, &mut self.gossip_dice, host as u32, &peers);
+                self.gossip.fill_mesh(model, &mut self.gossip_rng, host as u32, &peers);
             }
         }
     }
 
     /// Drops all links of a crashed host. Its peers detect the loss after a timeout.
-    pub(crate) fn lose_links(&mut self, i: usize) {
+    pub(crate) fn drop_all_links(&mut self, i: usize) {
         let incarnation = self.hosts[i].life;
         self.close_endpoint(i);
-        for &peer in std::mem::take(&mut self.hosts[i].links).keys() {
+        for &peer in std::mem::take(&mut self.hosts[i].links).peers() {
             self.links.reset(i as u32, peer);
             self.remove_gossip_peers(i, peer as usize);
-            if self.hosts[peer as usize].links.contains_key(&(i as u32)) {
+            if self.hosts[peer as usize].links.contains_peer(&(i as u32)) {
                 let silent = HostEvent::LinkTimeout { peer: i as u32, incarnation };
                 self.schedule_after(peer as usize, self.faults.notice_after, silent);
             }
         }
-        self.streams.retain(|id, stream| id.initiator != i as u32 && stream.responder != i as u32);
+        self.sync_streams.retain(|id, stream| id.initiator != i as u32 && stream.responder != i as u32);
     }
 
-    fn close_streams(&mut self, a: usize, b: usize) {
+    fn close_sync_streams_between(&mut self, a: usize, b: usize) {
         let (a, b) = (a as u32, b as u32);
         self.links.reset(a, b);
         let mut gone = Vec::new();
         for (initiator, other) in [(a, b), (b, a)] {
-            let first = StreamId { initiator, incarnation: 0, number: 0 };
+            let first = StreamId { initiator, incarnation: 0, session_number: 0 };
             let after = StreamId { initiator: initiator + 1, ..first };
-            let streams = self.streams.range(first..after).filter(|(_, stream)| stream.responder == other);
+            let streams =
+                self.sync_streams.range(first..after).filter(|(_, stream)| stream.responder == other);
             gone.extend(streams.map(|(id, stream)| (*id, stream.responder)));
         }
         for (id, to) in gone {
             for host in [id.initiator as usize, to as usize] {
-                if let Some(sync) = self.open_sync_id(id, host)
+                if let Some(sync) = self.sync_id_if_open(id, host)
                     && self.hosts[host].node.is_some()
                 {
-                    self.schedule_after(host, Duration::ZERO, HostEvent::StreamFailed(sync));
+                    self.schedule_after(host, Duration::ZERO, HostEvent::SyncStreamFailed(sync));
                 }
             }
-            self.streams.remove(&id);
+            self.sync_streams.remove(&id);
         }
     }
 }

@@ -48,7 +48,8 @@ pub trait Checker {
 pub enum Observed<'a> {
     /// The node emitted an output.
     Output(&'a Output),
-    /// The decoded content of the preceding output, which was a datagram.
+    /// The node sent a datagram. This event follows the datagram's `Output` event and carries the decoded
+    /// content.
     Said {
         /// The recipient.
         to: NodeId,
@@ -61,19 +62,19 @@ pub enum Observed<'a> {
     Durable {
         /// The id of the batch.
         batch: BatchId,
-        /// The record envelopes that the batch wrote.
+        /// The signed, encoded records that the batch wrote.
         records: &'a [Arc<[u8]>],
     },
     /// A client submitted a record.
     Submitted {
         /// The command id, which identifies the response.
         command: u64,
-        /// The record's envelope.
+        /// The signed, encoded record.
         record: &'a [u8],
     },
     /// The node started from the state on its disk.
     Started,
-    /// The node received a request to leave. The resulting outputs follow.
+    /// The node received a request to leave the mesh gracefully. Events for the resulting outputs follow.
     Leaving,
     /// The host lost power.
     Killed,
@@ -106,7 +107,7 @@ impl fmt::Display for Violation {
 impl Cluster {
     /// Passes an event on a host to every checker.
     pub(crate) fn observe(&mut self, host: usize, event: &Observed<'_>) {
-        if self.paths.is_some() {
+        if self.path_network.is_some() {
             self.update_graph_if_due();
             // A host is still up while its crash is being observed.
             if matches!(event, Observed::Started | Observed::Killed | Observed::Frozen | Observed::Thawed) {
@@ -127,7 +128,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn observe_message(&mut self, host: usize, output: &MessageOutput) {
+    pub(crate) fn observe_message_output(&mut self, host: usize, output: &MessageOutput) {
         self.for_each_checker(host, |checker, cluster| checker.observe_message(cluster, host, output));
     }
 

@@ -12,12 +12,12 @@ use orbweave_trust::Release;
 use std::time::Duration;
 
 /// Failure reason of an instance that cannot start.
-const START_FAILURE_REASON: &str = "it cannot start here";
+const START_FAILURE_REASON: &str = "the instance cannot start on this host";
 /// Environment variable that makes an instance fail to start on every host.
 pub(crate) const FAIL_START_VARIABLE: &str = "BAD";
 /// Duration of one task of a job.
-const TASK_TIME: Duration = Duration::from_millis(20);
-/// Round trips per fetch: one for the request and one for the end of the response.
+const TASK_DURATION: Duration = Duration::from_millis(20);
+/// Number of round trips per blob fetch: one for the request and one for the end of the response.
 const FETCH_ROUND_TRIPS: u32 = 2;
 
 impl Cluster {
@@ -36,13 +36,13 @@ impl Cluster {
                 }
             }
             Output::Vault { id, result } => self.on_slot_store_response(i, id, result),
-            Output::Publish { bytes } => self.publish(i, bytes),
-            Output::Sync { id, bytes } => self.send_frame(i, id, bytes),
-            Output::SyncClose { id } => self.close_stream(i, id),
+            Output::Publish { bytes } => self.publish_gossip(i, bytes),
+            Output::Sync { id, bytes } => self.send_sync_frame(i, id, bytes),
+            Output::SyncClose { id } => self.close_sync_stream(i, id),
             Output::Dial { peer, addresses } => self.dial(i, peer, &addresses),
-            Output::AskRenewal { peer, .. } => self.request_renewal(i, peer),
-            Output::Evict { peer } => self.evict(i, peer),
-            Output::Fetch { hash, size, providers } => self.fetch(i, hash, size, &providers),
+            Output::AskRenewal { peer, .. } => self.request_certificate_renewal(i, peer),
+            Output::Evict { peer } => self.evict_peer(i, peer),
+            Output::Fetch { hash, size, providers } => self.fetch_blob(i, hash, size, &providers),
             Output::Prepare { release } => self.precompile(i, &release),
             Output::Start(start) => self.start_instance(i, *start),
             Output::Stop { instance } => {
@@ -54,7 +54,7 @@ impl Cluster {
                         self.learn_addresses_from_record(i, value);
                     }
                 }
-                self.hosts[i].disk.write(&mut self.shelf, batch, writes);
+                self.hosts[i].disk.write(&mut self.bytes_interner, batch, writes);
                 self.start_next_transaction(i);
             }
             Output::Reply { id, result } => {
@@ -69,48 +69,62 @@ impl Cluster {
         }
     }
 
-    fn fetch(&mut self, i: usize, hash: Hash, size: u64, providers: &[NodeId]) {
-        let has = |host: usize| self.hosts[host].blobs.contains(&hash);
+    fn fetch_blob(&mut self, i: usize, hash: Hash, size: u64, providers: &[NodeId]) {
+        let has = |host: usize| self.hosts[host].stored_blobs.contains(&hash);
         let reachable_provider = |id: &NodeId| {
-            self.resolve_peer(i, id).filter(|&p| self.reachable(i, p) && self.serves_blob(p, &hash))
+            self.resolve_peer(i, id).filter(|&p| self.is_reachable(i, p) && self.serves_blob(p, &hash))
         };
         let provider = if has(i) { Some(i) } else { providers.iter().find_map(reachable_provider) };
         let Some(provider) = provider else {
-            let why = Err("no provider in reach has it".to_owned());
-            return self.schedule_after(i, self.faults.executor.start.1, HostEvent::Fetched(hash, why));
+            let why = Err("no reachable provider has the blob".to_owned());
+            return self.schedule_after(i, self.faults.executor.start.1, HostEvent::BlobFetched(hash, why));
         };
         if provider == i {
-            return self.schedule_after(i, self.faults.executor.start.0, HostEvent::Fetched(hash, Ok(())));
+            return self.schedule_after(
+                i,
+                self.faults.executor.start.0,
+                HostEvent::BlobFetched(hash, Ok(())),
+            );
         }
         let model = self.faults.executor;
-        let line = HostBandwidth { uplink: model.uplink_bits_per_s, downlink: model.downlink_bits_per_s };
-        let due = self.transfers.start(self.time, line, provider as u32, i as u32, size, hash);
+        let line = HostBandwidth {
+            uplink_bits_per_s: model.uplink_bits_per_s,
+            downlink_bits_per_s: model.downlink_bits_per_s,
+        };
+        let due = self.blob_transfers.start(self.time, line, provider as u32, i as u32, size, hash);
         self.schedule_transfers(due);
     }
 
     /// Returns whether peers may fetch a blob from a host. A job's blob is served only if the node has shared
-    /// it.
+    /// that blob with the members.
     fn serves_blob(&self, host: usize, hash: &Hash) -> bool {
         let host = &self.hosts[host];
-        host.blobs.contains(hash) && (host.shared_blobs.contains(hash) || !self.job_blobs.contains(hash))
+        host.stored_blobs.contains(hash)
+            && (host.shared_blobs.contains(hash) || !self.job_blobs.contains(hash))
     }
 
     fn schedule_transfers(&mut self, due: Vec<(Mono, CompletionTimer)>) {
         for (at, ticket) in due {
-            self.queues[self.island_of[ticket.to as usize]].put(at, QueuedEvent::Transfer(ticket));
+            self.event_queues[self.island_by_host[ticket.to as usize]]
+                .put(at, QueuedEvent::TransferCompletion(ticket));
         }
     }
 
-    /// Completes a transfer, unless it has slowed down since this event was scheduled.
+    /// Completes a blob transfer, unless the transfer has slowed down since its completion timer was
+    /// scheduled.
     pub(crate) fn finish_transfer(&mut self, ticket: CompletionTimer) {
-        let (done, due) = self.transfers.finish(self.time, ticket);
+        let (done, due) = self.blob_transfers.handle_completion_timer(self.time, ticket);
         self.schedule_transfers(due);
         let Some(done) = done else { return };
         let (to, from) = (done.to as usize, done.from as usize);
-        self.events += 1;
+        self.event_count += 1;
         if self.has_data_path(to, from) && self.hosts[from].node.is_some() {
             let round_trip = self.links.round_trip(self.time, done.to, done.from);
-            self.schedule_after(to, round_trip * FETCH_ROUND_TRIPS, HostEvent::Fetched(done.hash, Ok(())));
+            self.schedule_after(
+                to,
+                round_trip * FETCH_ROUND_TRIPS,
+                HostEvent::BlobFetched(done.hash, Ok(())),
+            );
         } else {
             self.fail_transfer(to, done.hash);
         }
@@ -118,7 +132,7 @@ impl Cluster {
 
     /// Aborts all transfers to and from a host that lost power.
     pub(crate) fn abort_transfers(&mut self, i: usize) {
-        let (lost, due) = self.transfers.abort_host(self.time, i as u32);
+        let (lost, due) = self.blob_transfers.abort_host_transfers(self.time, i as u32);
         self.schedule_transfers(due);
         for transfer in lost.into_iter().filter(|transfer| transfer.to as usize != i) {
             self.fail_transfer(transfer.to as usize, transfer.hash);
@@ -126,19 +140,20 @@ impl Cluster {
     }
 
     fn fail_transfer(&mut self, to: usize, hash: Hash) {
-        let why = Err("the provider fell silent".to_owned());
-        self.schedule_after(to, self.faults.notice_after, HostEvent::Fetched(hash, why));
+        let why = Err("the blob's provider stopped responding".to_owned());
+        self.schedule_after(to, self.faults.notice_after, HostEvent::BlobFetched(hash, why));
     }
 
     fn precompile(&mut self, i: usize, release: &Release) {
         let statement = release.statement();
-        if !self.hosts[i].compiled.contains(&statement.blake3) {
+        if !self.hosts[i].compiled_components.contains(&statement.blake3) {
             let took = self.faults.executor.compile(statement.size);
-            self.schedule_after(i, took, HostEvent::Compiled(statement.blake3));
+            self.schedule_after(i, took, HostEvent::ComponentCompiled(statement.blake3));
         }
     }
 
-    /// Runs the tasks of a batch. Its inputs are fetched instantly from hosts that have them.
+    /// Runs the tasks of a job's batch on host `i`. Fetching the batch's inputs from other hosts takes no
+    /// simulated time.
     fn run_batch(&mut self, i: usize, run: RunLot) {
         let mut needs = vec![run.release.statement().blake3];
         match &run.input {
@@ -148,12 +163,12 @@ impl Cluster {
         }
         let has = |hash: &Hash| {
             let near = run.providers.iter().filter_map(|id| self.resolve_peer(i, id));
-            self.hosts[i].blobs.contains(hash)
-                || near.into_iter().any(|p| self.reachable(i, p) && self.serves_blob(p, hash))
+            self.hosts[i].stored_blobs.contains(hash)
+                || near.into_iter().any(|p| self.is_reachable(i, p) && self.serves_blob(p, hash))
         };
         let has_inputs = needs.iter().all(has);
         let rounds = (run.tasks.len() as u32).div_ceil(run.width.max(1));
-        let took = self.faults.executor.sample_start_time(&mut self.hosts[i].dice) + TASK_TIME * rounds;
+        let took = self.faults.executor.sample_start_time(&mut self.hosts[i].rng) + TASK_DURATION * rounds;
         let key = (run.job.clone(), run.lot);
         self.hosts[i].lots.insert(key.clone(), self.time);
         let outcome = if has_inputs {
@@ -161,7 +176,7 @@ impl Cluster {
             let output = Hash::of(format!("{} {:?} {i} {:?}", run.job, run.tasks, self.time).as_bytes());
             Ok(LotOutput { output: Pack { hash: output, size: 64 * run.tasks.len() as u64 }, failed: 0 })
         } else {
-            Err("no provider in reach has it".to_owned())
+            Err("no reachable provider has the batch's component or input".to_owned())
         };
         self.schedule_after(i, took, HostEvent::BatchFinished(key, outcome));
     }
@@ -177,17 +192,17 @@ impl Cluster {
         let since = self.time;
         let entry = Instance { workload, slot, component, sequence, env, running: false, exclusive, since };
         host.instances.insert(instance, entry);
-        let cached = host.compiled.contains(&statement.blake3);
+        let cached = host.compiled_components.contains(&statement.blake3);
         let compile = if cached { model.start.0 } else { model.compile(statement.size) };
-        let start_time = model.sample_start_time(&mut host.dice);
+        let start_time = model.sample_start_time(&mut host.rng);
         let end = if host.options.broken || bad {
             ExecutorEvent::Failed { reason: START_FAILURE_REASON.into() }
         } else {
             ExecutorEvent::Running
         };
-        self.schedule_after(i, compile, HostEvent::Compiled(statement.blake3));
+        self.schedule_after(i, compile, HostEvent::ComponentCompiled(statement.blake3));
         let compiled = ExecutorEvent::Compiled { cached, took: compile };
-        self.schedule_after(i, compile, HostEvent::Executed(instance, compiled));
-        self.schedule_after(i, compile + start_time, HostEvent::Executed(instance, end));
+        self.schedule_after(i, compile, HostEvent::InstanceStateChanged(instance, compiled));
+        self.schedule_after(i, compile + start_time, HostEvent::InstanceStateChanged(instance, end));
     }
 }

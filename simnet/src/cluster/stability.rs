@@ -6,70 +6,71 @@ use orbweave_model::Mono;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The times at which each kind of fault was last active.
+/// The times at which each kind of fault was last active, used to determine how long the cluster has been
+/// stable.
 #[derive(Debug, Default)]
 pub struct Calm {
-    last_link_fault: Mono,
-    last_degradation: Mono,
-    last_disturbance: Mono,
-    last_host_change: Vec<Mono>,
-    frozen: BTreeSet<usize>,
+    last_link_fault_at: Mono,
+    last_link_degradation_at: Mono,
+    last_disturbance_at: Mono,
+    last_state_change_by_host: Vec<Mono>,
+    frozen_hosts: BTreeSet<usize>,
 }
 
 impl Calm {
     pub(super) fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) {
         let now = cluster.time;
-        if !cluster.links.is_whole() || cluster.lacks_paths() {
-            (self.last_link_fault, self.last_disturbance) = (now, now);
+        if !cluster.links.is_whole() || cluster.has_pair_without_path() {
+            (self.last_link_fault_at, self.last_disturbance_at) = (now, now);
         }
         if cluster.links.weather != Default::default() {
-            (self.last_degradation, self.last_disturbance) = (now, now);
+            (self.last_link_degradation_at, self.last_disturbance_at) = (now, now);
         }
-        if !self.frozen.is_empty() || cluster.has_any_running_duplicate() {
-            self.last_disturbance = now;
+        if !self.frozen_hosts.is_empty() || cluster.has_any_running_duplicate() {
+            self.last_disturbance_at = now;
         }
         let host_changed = match event {
-            Observed::Frozen => self.frozen.insert(host),
+            Observed::Frozen => self.frozen_hosts.insert(host),
             Observed::Thawed | Observed::Killed | Observed::Started => {
-                self.frozen.remove(&host);
+                self.frozen_hosts.remove(&host);
                 true
             }
             // An operator's change can also move replicas.
             Observed::Submitted { .. } => {
-                self.last_disturbance = now;
+                self.last_disturbance_at = now;
                 false
             }
             Observed::Leaving => true,
             _ => false,
         };
         if host_changed {
-            self.last_host_change.resize(cluster.hosts.len(), Mono::default());
-            (self.last_host_change[host], self.last_disturbance) = (now, now);
+            self.last_state_change_by_host.resize(cluster.hosts.len(), Mono::default());
+            (self.last_state_change_by_host[host], self.last_disturbance_at) = (now, now);
         }
     }
 }
 
 impl Cluster {
-    /// Records a fault that has no event of its own, such as a slow disk, a clock jump or an executor
-    /// failure.
+    /// Resets the cluster's fault-free time. Call this for a fault that has no event of its own, such as a
+    /// slow disk, a clock jump or an executor failure.
     pub fn disturb(&mut self) {
-        self.stability.last_disturbance = self.time;
+        self.stability.last_disturbance_at = self.time;
     }
 
     /// Returns how long there has been no fault: no host started, stopped or froze, and no link was cut or
     /// had more than its usual packet loss.
     pub fn calm_for(&self) -> Duration {
-        self.time.since(self.stability.last_disturbance)
+        self.time.since(self.stability.last_disturbance_at)
     }
 
-    /// Returns how long no link has been cut. Packet loss is ignored.
+    /// Returns the time since any link was last cut. Packet loss is ignored.
     pub(crate) fn time_since_link_fault(&self) -> Duration {
-        self.time.since(self.stability.last_link_fault)
+        self.time.since(self.stability.last_link_fault_at)
     }
 
-    /// Returns how long links have had no more than their usual packet loss.
-    pub(crate) fn time_since_degradation(&self) -> Duration {
-        self.time.since(self.stability.last_degradation)
+    /// Returns the time since links last had more than their usual packet loss.
+    pub(crate) fn time_since_link_degradation(&self) -> Duration {
+        self.time.since(self.stability.last_link_degradation_at)
     }
 
     /// Returns how long a host has run without interruption.
@@ -77,8 +78,8 @@ impl Cluster {
         if self.hosts[i].is_up() { self.time.since(self.host_changed_at(i)) } else { Duration::ZERO }
     }
 
-    /// Returns how long a host has run without interruption and without a duplicate identity, which would
-    /// take over its links.
+    /// Returns how long a host has run without interruption and without another process using its key. Such a
+    /// duplicate would take over the host's links.
     pub(crate) fn uptime_without_duplicate(&self, i: usize) -> Duration {
         match self.duplicate_of(i) {
             Some(_) if self.has_running_duplicate(i) => Duration::ZERO,
@@ -88,6 +89,6 @@ impl Cluster {
     }
 
     fn host_changed_at(&self, i: usize) -> Mono {
-        self.stability.last_host_change.get(i).copied().unwrap_or_default()
+        self.stability.last_state_change_by_host.get(i).copied().unwrap_or_default()
     }
 }

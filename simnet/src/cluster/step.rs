@@ -3,7 +3,7 @@
 use super::event::HostEvent;
 use super::observe::Observed;
 use super::{Cluster, QueuedEvent};
-use crate::disk::RETRY_DELAY;
+use crate::disk::WRITE_RETRY_DELAY;
 use orbweave_core::durability::StoreEvent;
 use orbweave_core::io::LotOutput;
 use orbweave_core::{ExecutorEvent, Input};
@@ -11,53 +11,59 @@ use orbweave_model::Mono;
 use std::time::Duration;
 
 /// Number of wake-ups at one instant after which a node is considered to be in a busy loop.
-const WAKES_MAX: u32 = 10_000;
+const WAKEUPS_PER_INSTANT_MAX: u32 = 10_000;
 
 impl Cluster {
-    /// Processes an island's next event if it is due by `end`. Returns whether there was one.
-    pub(crate) fn step(&mut self, island: usize, end: Mono) -> bool {
-        let Some((at, due)) = self.queues[island].pop(end) else { return false };
+    /// Processes the next event of an island (independent mesh) if the event is due by `end`. Returns whether
+    /// an event was processed.
+    pub(crate) fn process_next_event(&mut self, island: usize, end: Mono) -> bool {
+        let Some((at, due)) = self.event_queues[island].pop(end) else { return false };
         self.time = self.time.max(at);
         match due {
-            QueuedEvent::Wake(host) => self.wake(host, at),
-            QueuedEvent::Arrival(parcel) => {
-                let queue = &mut self.queues[island];
-                let requeue = |at, parcel| queue.put(at, QueuedEvent::Arrival(parcel));
+            QueuedEvent::NodeTimer(host) => self.fire_node_timer(host, at),
+            QueuedEvent::PacketArrival(parcel) => {
+                let queue = &mut self.event_queues[island];
+                let requeue = |at, parcel| queue.put(at, QueuedEvent::PacketArrival(parcel));
                 if let Some(parcel) = self.links.arrive(self.time, parcel, requeue) {
-                    self.events += 1;
-                    self.handle_arrival(parcel);
+                    self.event_count += 1;
+                    self.handle_packet_arrival(parcel);
                 }
             }
             QueuedEvent::Host { host, incarnation, event: job } => {
                 if self.hosts[host as usize].life == incarnation && self.hosts[host as usize].node.is_some() {
-                    self.events += 1;
+                    self.event_count += 1;
                     self.handle_host_event(host as usize, job);
                 }
             }
-            QueuedEvent::Adversary(which) => self.wake_adversary(which),
-            QueuedEvent::Transfer(ticket) => self.finish_transfer(ticket),
+            QueuedEvent::AdversaryAction(which) => self.run_adversary_action(which),
+            QueuedEvent::TransferCompletion(ticket) => self.finish_transfer(ticket),
         }
         true
     }
 
     /// Fires a node's timer, unless the wake-up is stale.
-    fn wake(&mut self, i: u32, at: Mono) {
+    fn fire_node_timer(&mut self, i: u32, at: Mono) {
         let host = &mut self.hosts[i as usize];
         if host.timer_deadline != Some(at) {
             return;
         }
         host.timer_deadline = None;
-        if host.wake_at().is_some_and(|wanted| wanted <= self.time) {
-            self.events += 1;
+        if host.next_wakeup_at().is_some_and(|wanted| wanted <= self.time) {
+            self.event_count += 1;
             host.last_wakeup = if host.last_wakeup.0 == self.time {
                 (self.time, host.last_wakeup.1 + 1)
             } else {
                 (self.time, 0)
             };
-            assert!(host.last_wakeup.1 < WAKES_MAX, "{} is in a busy loop at {:?}", host.name, self.time);
+            assert!(
+                host.last_wakeup.1 < WAKEUPS_PER_INSTANT_MAX,
+                "{} is in a busy loop at {:?}",
+                host.name,
+                self.time
+            );
             let now = host.now(self.time);
             if let Some(node) = host.node.as_mut() {
-                self.decision_timer.time(|| node.handle_timeout(now));
+                self.decision_timer.measure(|| node.handle_timeout(now));
             }
             self.drain_outputs(i as usize);
         } else {
@@ -69,48 +75,48 @@ impl Cluster {
     /// and re-armed when it fires, so postponing costs nothing.
     pub(crate) fn arm_timer(&mut self, i: usize) {
         let host = &mut self.hosts[i];
-        let Some(at) = host.wake_at() else { return };
+        let Some(at) = host.next_wakeup_at() else { return };
         let at = at.max(self.time);
         if host.timer_deadline.is_none_or(|armed| at < armed) {
             host.timer_deadline = Some(at);
-            self.queues[self.island_of[i]].put(at, QueuedEvent::Wake(i as u32));
+            self.event_queues[self.island_by_host[i]].put(at, QueuedEvent::NodeTimer(i as u32));
         }
     }
 
     pub(crate) fn schedule_after(&mut self, host: usize, after: Duration, job: HostEvent) {
         let incarnation = self.hosts[host].life;
-        self.queues[self.island_of[host]]
+        self.event_queues[self.island_by_host[host]]
             .put(self.time + after, QueuedEvent::Host { host: host as u32, incarnation, event: job });
     }
 
     fn handle_host_event(&mut self, i: usize, job: HostEvent) {
         match job {
             // As in production, the write is retried indefinitely and the node is notified of each failure.
-            HostEvent::Synced if self.hosts[i].disk_full => {
+            HostEvent::DiskSynced if self.hosts[i].disk_full => {
                 self.hosts[i].disk.record_write_outcome(false);
-                self.schedule_after(i, RETRY_DELAY, HostEvent::Synced);
+                self.schedule_after(i, WRITE_RETRY_DELAY, HostEvent::DiskSynced);
                 self.feed(i, Input::Disk { writes: false });
             }
-            HostEvent::Synced => {
+            HostEvent::DiskSynced => {
                 if self.hosts[i].disk.record_write_outcome(true) {
                     self.feed(i, Input::Disk { writes: true });
                 }
                 // A disk keeps working while its process is frozen.
-                for _ in 0..self.hosts[i].disk.in_transaction() {
+                for _ in 0..self.hosts[i].disk.batches_in_transaction() {
                     if let Some(batch) = self.sync_disk(i) {
                         self.feed(i, Input::Persisted { batch });
                     }
                 }
                 self.start_next_transaction(i);
             }
-            HostEvent::Fetched(hash, outcome) => {
+            HostEvent::BlobFetched(hash, outcome) => {
                 if outcome.is_ok() {
-                    self.hosts[i].blobs.insert(hash);
+                    self.hosts[i].stored_blobs.insert(hash);
                 }
                 self.feed(i, Input::Blob { hash, outcome });
             }
-            HostEvent::Compiled(hash) => drop(self.hosts[i].compiled.insert(hash)),
-            HostEvent::Executed(instance, event) => {
+            HostEvent::ComponentCompiled(hash) => drop(self.hosts[i].compiled_components.insert(hash)),
+            HostEvent::InstanceStateChanged(instance, event) => {
                 let Some(known) = self.hosts[i].instances.get_mut(&instance) else { return };
                 let starts_counter = known.exclusive && event == ExecutorEvent::Running;
                 let workload = known.workload.clone();
@@ -119,38 +125,39 @@ impl Cluster {
                     ExecutorEvent::Failed { .. } => drop(self.hosts[i].instances.remove(&instance)),
                     ExecutorEvent::Compiled { .. } => {}
                 }
-                let uses_shared_store = event == ExecutorEvent::Running && self.shares_a_store(i, &workload);
+                let uses_shared_store =
+                    event == ExecutorEvent::Running && self.uses_shared_store(i, &workload);
                 self.feed(i, Input::Executor { instance, event });
                 if starts_counter {
                     self.increment_counter(i, instance);
                 }
                 if uses_shared_store {
-                    self.use_store(i, instance);
+                    self.run_store_operation(i, instance);
                 }
             }
             HostEvent::IncrementCounter(instance) => self.increment_counter(i, instance),
-            HostEvent::UseStore(instance) => self.use_store(i, instance),
-            HostEvent::Data(step) => self.take_data_step(i, *step),
+            HostEvent::StoreOperationDue(instance) => self.run_store_operation(i, instance),
+            HostEvent::DataClientStep(step) => self.run_data_step(i, *step),
             HostEvent::MessageHandled(handling) => self.finish_delivery(i, *handling),
             HostEvent::BatchFinished((job, batch_index), outcome) => {
                 if self.hosts[i].lots.remove(&(job.clone(), batch_index)).is_none() {
                     return;
                 }
                 if let Ok(LotOutput { output, .. }) = &outcome {
-                    self.hosts[i].blobs.insert(output.hash);
+                    self.hosts[i].stored_blobs.insert(output.hash);
                 }
                 self.feed(i, Input::Lot { job, lot: batch_index, outcome });
             }
-            HostEvent::EndpointTimer => self.wake_endpoint(i),
-            HostEvent::Linked { peer } => self.finish_handshake(i, peer as usize),
+            HostEvent::EndpointTimer => self.handle_endpoint_timer(i),
+            HostEvent::HandshakeFinished { peer } => self.finish_handshake(i, peer as usize),
             HostEvent::LinkTimeout { peer, incarnation } => self.handle_link_timeout(i, peer, incarnation),
             HostEvent::LinkClosed { peer } => {
-                if self.hosts[i].links.contains_key(&peer) && !self.connected(i, peer as usize) {
-                    self.unlink(i, peer as usize);
+                if self.hosts[i].links.contains_peer(&peer) && !self.connected(i, peer as usize) {
+                    self.close_link(i, peer as usize);
                 }
             }
-            HostEvent::Certified(certificate) => self.feed(i, Input::Certified { certificate }),
-            HostEvent::StreamFailed(id) => self.feed(i, Input::SyncClosed { id }),
+            HostEvent::CertificateRenewed(certificate) => self.feed(i, Input::Certified { certificate }),
+            HostEvent::SyncStreamFailed(id) => self.feed(i, Input::SyncClosed { id }),
         }
     }
 
@@ -159,14 +166,14 @@ impl Cluster {
         let (least, most) = self.faults.disk.latency;
         let host = &mut self.hosts[i];
         if host.disk.begin_transaction() {
-            let took = host.dice.duration((least, host.slow_disk.unwrap_or(most)));
-            self.schedule_after(i, took, HostEvent::Synced);
+            let took = host.rng.duration((least, host.slow_disk.unwrap_or(most)));
+            self.schedule_after(i, took, HostEvent::DiskSynced);
         }
     }
 
-    /// Makes a host's oldest pending batch durable and returns its ID.
+    /// Makes the oldest pending write batch on a host's disk durable, and returns the batch's ID.
     pub(crate) fn sync_disk(&mut self, i: usize) -> Option<orbweave_core::io::BatchId> {
-        let (batch, put) = self.hosts[i].disk.sync_one()?;
+        let (batch, put) = self.hosts[i].disk.sync_oldest_batch()?;
         self.observe(i, &Observed::Durable { batch, records: &put });
         Some(batch)
     }
@@ -176,11 +183,11 @@ impl Cluster {
         let now = self.hosts[i].now(self.time);
         let host = &mut self.hosts[i];
         if host.frozen {
-            return host.backlog.push_back(input);
+            return host.queued_inputs.push_back(input);
         }
         let Some(node) = host.node.as_mut() else { return };
         let leaves = matches!(input, Input::Leave);
-        self.decision_timer.time(|| node.handle(now, input));
+        self.decision_timer.measure(|| node.handle(now, input));
         if leaves {
             self.observe(i, &Observed::Leaving);
         }
@@ -190,17 +197,17 @@ impl Cluster {
     /// Executes all of a node's pending outputs and arms its timer.
     pub(crate) fn drain_outputs(&mut self, i: usize) {
         while let Some(output) = self.hosts[i].node.as_mut().and_then(|node| node.poll_output()) {
-            self.trace.add(self.time, i as u32, &output);
+            self.trace.add_output(self.time, i as u32, &output);
             self.observe(i, &Observed::Output(&output));
             self.intercept_and_execute(i, output);
         }
         while let Some(output) = self.hosts[i].node.as_mut().and_then(|node| node.poll_message_output()) {
-            self.trace.add_message(self.time, i as u32, &output);
-            self.observe_message(i, &output);
+            self.trace.add_message_output(self.time, i as u32, &output);
+            self.observe_message_output(i, &output);
             self.handle_message_output(i, output);
         }
         while let Some(event) = self.hosts[i].node.as_mut().and_then(|node| node.poll_store_event()) {
-            self.trace.add_store(self.time, i as u32, &event);
+            self.trace.add_store_event(self.time, i as u32, &event);
             match event {
                 StoreEvent::Completed { id, result } => self.on_store_response(i, id, result),
                 StoreEvent::FetchObject(fetch) => self.fetch_object(i, &fetch),

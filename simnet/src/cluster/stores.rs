@@ -3,7 +3,7 @@
 
 use super::Cluster;
 use super::event::HostEvent;
-use crate::history::{Call, Op, check};
+use crate::history::{Call, RegisterOperation, check};
 use crate::host::Instance;
 use orbweave_core::Input;
 use orbweave_core::durability::StoreError;
@@ -14,41 +14,42 @@ use orbweave_model::{InstanceId, NodeId, WorkloadName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Range of the interval between an instance's operations.
-const OPERATION_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(1_500));
-/// Timeout of one operation.
+/// Minimum and maximum interval between two store operations by an instance.
+const OPERATION_INTERVAL_RANGE: (Duration, Duration) =
+    (Duration::from_millis(100), Duration::from_millis(1_500));
+/// Timeout of one operation on a shared store.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Number of keys in use at a time. A key is replaced by a new one after `CALLS_MAX` calls.
-const ACTIVE_KEYS: u64 = 3;
-const CALLS_MAX: usize = 400;
-/// Maximum number of concurrent operations on one key. More would give the linearizability check too many
-/// orders to try.
+/// Number of store keys in use at a time. A key is replaced by a new one after `CALLS_PER_KEY_MAX` calls.
+const ACTIVE_KEY_COUNT: u64 = 3;
+const CALLS_PER_KEY_MAX: usize = 400;
+/// Maximum number of concurrent operations on one key. With more, the linearizability check would have too
+/// many orderings to try.
 const CONCURRENT_OPERATIONS_MAX: usize = 6;
 /// Name of the shared store.
-const STORE: &str = "default";
+const STORE_NAME: &str = "default";
 
 /// A pending call: the calling host and instance, the key, and the call's index in the key's history.
 type PendingCall = ((usize, InstanceId), (WorkloadName, u64), usize);
 
 /// The history of all operations on shared stores.
 #[derive(Debug, Default)]
-pub(crate) struct SharedStores {
-    calls: BTreeMap<(WorkloadName, u64), Vec<Call>>,
-    pending: BTreeMap<u64, PendingCall>,
+pub(crate) struct SharedStoreHistory {
+    calls_by_key: BTreeMap<(WorkloadName, u64), Vec<Call>>,
+    pending_calls: BTreeMap<u64, PendingCall>,
     /// Last observed value of each key.
     last_values: BTreeMap<(WorkloadName, u64), Option<u64>>,
     /// Instances whose last operation failed, with the error.
     last_errors: BTreeMap<(usize, InstanceId), StoreError>,
-    completed: u64,
+    completed_count: u64,
 }
 
-impl SharedStores {
+impl SharedStoreHistory {
     /// Checks that the history of each key is linearizable.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check_linearizable(&self) -> Result<(), String> {
         let check_key = |((workload, key), calls): (&(WorkloadName, u64), &Vec<Call>)| {
             check(calls).map_err(|why| format!("key {key} of {workload} is not linearizable: {why}"))
         };
-        self.calls.iter().try_for_each(check_key)
+        self.calls_by_key.iter().try_for_each(check_key)
     }
 }
 
@@ -59,11 +60,11 @@ fn parse_number(value: Option<&Vec<u8>>) -> Option<u64> {
 impl Cluster {
     /// Returns the number of operations on shared stores that completed successfully.
     pub fn answered_operations(&self) -> u64 {
-        self.stores.completed
+        self.store_history.completed_count
     }
 
     /// Returns whether a workload uses a `mesh` store, according to host `i`.
-    pub(crate) fn shares_a_store(&self, i: usize, workload: &WorkloadName) -> bool {
+    pub(crate) fn uses_shared_store(&self, i: usize, workload: &WorkloadName) -> bool {
         let uses = self.hosts[i].up().and_then(|node| node.uses_of(workload));
         uses.is_some_and(|uses| uses.stores.values().any(StoreUse::is_of_mesh))
     }
@@ -74,7 +75,7 @@ impl Cluster {
         for (i, host) in self.up() {
             let running = host.instances.iter().filter(|(_, instance)| instance.running);
             for (id, Instance { workload, slot, .. }) in running {
-                if let Some(why) = self.stores.last_errors.get(&(i, *id))
+                if let Some(why) = self.store_history.last_errors.get(&(i, *id))
                     && self.has_quorum(workload, i)
                 {
                     return Err(format!("{workload}/{slot} on {} cannot reach its store: {why}", host.name));
@@ -96,49 +97,54 @@ impl Cluster {
         voters.lenders().iter().filter(votes).count() > voters.lenders().len() / 2
     }
 
-    /// Starts a random store operation for an instance and schedules the next, as long as the instance
-    /// exists.
-    pub(crate) fn use_store(&mut self, i: usize, instance: InstanceId) {
+    /// Starts a random store operation for an instance and schedules the next operation. Does nothing if the
+    /// instance has stopped.
+    pub(crate) fn run_store_operation(&mut self, i: usize, instance: InstanceId) {
         let Some(running) = self.hosts[i].instances.get(&instance) else { return };
         let workload = running.workload.clone();
         let (interval, key) = {
-            let dice = &mut self.hosts[i].dice;
-            (dice.duration(OPERATION_INTERVAL), dice.below(ACTIVE_KEYS))
+            let dice = &mut self.hosts[i].rng;
+            (dice.duration(OPERATION_INTERVAL_RANGE), dice.below(ACTIVE_KEY_COUNT))
         };
-        self.schedule_after(i, interval, HostEvent::UseStore(instance));
+        self.schedule_after(i, interval, HostEvent::StoreOperationDue(instance));
         let mut name = (workload.clone(), key);
-        while self.stores.calls.get(&name).is_some_and(|calls| calls.len() >= CALLS_MAX) {
-            name.1 += ACTIVE_KEYS;
+        while self.store_history.calls_by_key.get(&name).is_some_and(|calls| calls.len() >= CALLS_PER_KEY_MAX)
+        {
+            name.1 += ACTIVE_KEY_COUNT;
         }
         // Calls of stopped instances never complete, so they are not counted.
         let is_alive =
             |(host, caller): &(usize, InstanceId)| self.hosts[*host].instances.contains_key(caller);
-        let waiting =
-            self.stores.pending.values().filter(|(caller, key, _)| *key == name && is_alive(caller));
+        let waiting = self
+            .store_history
+            .pending_calls
+            .values()
+            .filter(|(caller, key, _)| *key == name && is_alive(caller));
         if waiting.count() >= CONCURRENT_OPERATIONS_MAX {
             return;
         }
         self.last_command_id += 1;
-        let (fresh, last) = (self.last_command_id, self.stores.last_values.get(&name).copied().flatten());
-        let op = match (key, self.hosts[i].dice.below(10)) {
-            (_, 0..4) => Op::Read(None),
-            (0, _) => Op::Add(1, 0),
-            (_, 4..6) => Op::Swap(last, fresh, false),
-            (_, 6) => Op::Write(None),
-            _ => Op::Write(Some(fresh)),
+        let (fresh, last) =
+            (self.last_command_id, self.store_history.last_values.get(&name).copied().flatten());
+        let op = match (key, self.hosts[i].rng.below(10)) {
+            (_, 0..4) => RegisterOperation::Read(None),
+            (0, _) => RegisterOperation::Add(1, 0),
+            (_, 4..6) => RegisterOperation::Swap(last, fresh, false),
+            (_, 6) => RegisterOperation::Write(None),
+            _ => RegisterOperation::Write(Some(fresh)),
         };
         let (text, digits) = (format!("key-{}", name.1), |value: u64| value.to_string().into_bytes());
         let operation = match op {
-            Op::Read(_) => StoreOperation::Get(vec![text]),
-            Op::Write(value) => StoreOperation::Set(vec![(text, value.map(digits))]),
-            Op::Swap(was, new, _) => StoreOperation::Swap(text, was.map(digits), digits(new)),
-            Op::Add(delta, _) => StoreOperation::Add(text, delta as i64),
+            RegisterOperation::Read(_) => StoreOperation::Get(vec![text]),
+            RegisterOperation::Write(value) => StoreOperation::Set(vec![(text, value.map(digits))]),
+            RegisterOperation::Swap(was, new, _) => StoreOperation::Swap(text, was.map(digits), digits(new)),
+            RegisterOperation::Add(delta, _) => StoreOperation::Add(text, delta as i64),
         };
-        let calls = self.stores.calls.entry(name.clone()).or_default();
-        calls.push(Call { start: self.time.0, end: None, op });
-        self.stores.pending.insert(fresh, ((i, instance), name, calls.len() - 1));
+        let calls = self.store_history.calls_by_key.entry(name.clone()).or_default();
+        calls.push(Call { start: self.time.0, end: None, operation: op });
+        self.store_history.pending_calls.insert(fresh, ((i, instance), name, calls.len() - 1));
         let request =
-            StoreRequest { workload, store: STORE.to_owned(), operation, within: OPERATION_TIMEOUT };
+            StoreRequest { workload, store: STORE_NAME.to_owned(), operation, within: OPERATION_TIMEOUT };
         self.feed(i, Input::Store { id: CommandId(fresh), request: Box::new(request) });
     }
 
@@ -148,10 +154,11 @@ impl Cluster {
         id: CommandId,
         result: Result<StoreOutcome, StoreError>,
     ) {
-        let Some((instance, key, index)) = self.stores.pending.remove(&id.0) else {
+        let Some((instance, key, index)) = self.store_history.pending_calls.remove(&id.0) else {
             return self.on_data_response(i, id, result);
         };
-        let Some(call) = self.stores.calls.get_mut(&key).and_then(|calls| calls.get_mut(index)) else {
+        let Some(call) = self.store_history.calls_by_key.get_mut(&key).and_then(|calls| calls.get_mut(index))
+        else {
             return;
         };
         let outcome = match result {
@@ -159,30 +166,34 @@ impl Cluster {
             Err(why) => {
                 if !matches!(why, StoreError::Indeterminate(_)) {
                     // The operation had no effect, so record it as an unfinished read.
-                    call.op = Op::Read(None);
+                    call.operation = RegisterOperation::Read(None);
                 }
-                self.stores.last_errors.insert(instance, why);
+                self.store_history.last_errors.insert(instance, why);
                 return;
             }
         };
-        self.stores.last_errors.remove(&instance);
-        self.stores.completed += 1;
+        self.store_history.last_errors.remove(&instance);
+        self.store_history.completed_count += 1;
         call.end = Some(self.time.0);
-        let (op, seen) = match (call.op, outcome) {
-            (Op::Read(_), StoreOutcome::Values(values)) => {
+        let (op, seen) = match (call.operation, outcome) {
+            (RegisterOperation::Read(_), StoreOutcome::Values(values)) => {
                 let value = parse_number(values.first().and_then(Option::as_ref));
-                (Op::Read(value), Some(value))
+                (RegisterOperation::Read(value), Some(value))
             }
-            (Op::Write(value), StoreOutcome::Done) => (Op::Write(value), Some(value)),
-            (Op::Swap(was, new, _), StoreOutcome::Swapped(done)) => {
-                (Op::Swap(was, new, done), done.then_some(Some(new)))
+            (RegisterOperation::Write(value), StoreOutcome::Done) => {
+                (RegisterOperation::Write(value), Some(value))
             }
-            (Op::Add(delta, _), StoreOutcome::Number(sum)) => (Op::Add(delta, sum as u64), None),
+            (RegisterOperation::Swap(was, new, _), StoreOutcome::Swapped(done)) => {
+                (RegisterOperation::Swap(was, new, done), done.then_some(Some(new)))
+            }
+            (RegisterOperation::Add(delta, _), StoreOutcome::Number(sum)) => {
+                (RegisterOperation::Add(delta, sum as u64), None)
+            }
             (op, _) => (op, None),
         };
-        call.op = op;
+        call.operation = op;
         if let Some(value) = seen {
-            self.stores.last_values.insert(key, value);
+            self.store_history.last_values.insert(key, value);
         }
     }
 }

@@ -5,16 +5,17 @@ use crate::schedule::{Medium, Net, Schedule};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// The state of the links at one point in a scenario.
+/// The configuration of the emulated links at one point in a scenario, including current cuts and packet
+/// loss.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Layout {
-    /// The site of each host.
-    hosts: Vec<(String, u32)>,
-    net: Net,
+    /// The name and site number of each host.
+    host_sites: Vec<(String, u32)>,
+    link_settings: Net,
     /// Loss, duplication and reordering added to all links.
     pub weather: WeatherLine,
     /// Number of active cuts for each direction between two hosts.
-    cuts: BTreeMap<(String, String), u32>,
+    cut_counts: BTreeMap<(String, String), u32>,
 }
 
 /// The file format of `orbweave up --links`.
@@ -27,34 +28,35 @@ struct LinksFile {
 }
 
 impl Layout {
-    /// Returns the initial layout of a schedule.
+    /// Returns the initial link configuration of a schedule.
     pub fn of(schedule: &Schedule) -> Self {
         let group_sites = |group: &crate::schedule::Hosts| {
             (0..).zip(group.names()).map(|(k, name)| (name, group.site_of(k))).collect::<Vec<_>>()
         };
         Self {
-            hosts: schedule.hosts.iter().flat_map(group_sites).collect(),
-            net: schedule.links.clone(),
+            host_sites: schedule.hosts.iter().flat_map(group_sites).collect(),
+            link_settings: schedule.links.clone(),
             weather: WeatherLine::default(),
-            cuts: BTreeMap::new(),
+            cut_counts: BTreeMap::new(),
         }
     }
 
-    /// Blocks traffic from the hosts in `from` to those in `to`. Cuts are counted.
+    /// Blocks traffic from the hosts in `from` to those in `to`. Cuts are reference-counted: each call must
+    /// be undone separately.
     pub fn cut(&mut self, from: &[String], to: &[String]) {
-        for pair in pairs(from, to) {
-            *self.cuts.entry(pair).or_default() += 1;
+        for pair in host_pairs(from, to) {
+            *self.cut_counts.entry(pair).or_default() += 1;
         }
     }
 
-    /// Removes one cut from the hosts in `from` to those in `to`.
+    /// Undoes one [`Layout::cut`] from the hosts in `from` to those in `to`.
     pub fn mend(&mut self, from: &[String], to: &[String]) {
-        for pair in pairs(from, to) {
-            if let Some(cuts) = self.cuts.get_mut(&pair) {
+        for pair in host_pairs(from, to) {
+            if let Some(cuts) = self.cut_counts.get_mut(&pair) {
                 *cuts = cuts.saturating_sub(1);
             }
         }
-        self.cuts.retain(|_, cuts| *cuts > 0);
+        self.cut_counts.retain(|_, cuts| *cuts > 0);
     }
 
     /// Blocks traffic in both directions between the hosts in `side` and all other hosts.
@@ -71,24 +73,25 @@ impl Layout {
         self.mend(&others, side);
     }
 
-    /// Removes all cuts.
+    /// Removes all link cuts and partitions.
     pub fn mend_all(&mut self) {
-        self.cuts.clear();
+        self.cut_counts.clear();
     }
 
     fn hosts_outside(&self, side: &[String]) -> Vec<String> {
-        self.hosts.iter().map(|(name, _)| name).filter(|name| !side.contains(name)).cloned().collect()
+        self.host_sites.iter().map(|(name, _)| name).filter(|name| !side.contains(name)).cloned().collect()
     }
 
     /// Serializes the layout as a links file.
     pub fn to_toml(&self, seed: u64) -> Result<String, String> {
         let mut link = self.link_overrides();
-        for (from, to) in self.cuts.keys() {
+        for (from, to) in self.cut_counts.keys() {
             let (from, to) = (vec![from.clone()], vec![to.clone()]);
             link.push(LinkLine { from, to, contacts: Some(Vec::new()), ..LinkLine::default() });
         }
-        let default = link_line(self.net.between, self.net.loss_ppm);
-        let default = LinkLine { delay_ms: Some(self.net.between_ms).filter(|ms| *ms > 0), ..default };
+        let default = link_line_for_medium(self.link_settings.between, self.link_settings.loss_ppm);
+        let default =
+            LinkLine { delay_ms: Some(self.link_settings.between_ms).filter(|ms| *ms > 0), ..default };
         toml::to_string(&LinksFile { seed, weather: self.weather, default, link }).map_err(|e| e.to_string())
     }
 
@@ -96,21 +99,25 @@ impl Layout {
     /// measured round-trip times.
     fn link_overrides(&self) -> Vec<LinkLine> {
         let mut sites: BTreeMap<u32, Vec<String>> = BTreeMap::new();
-        for (name, site) in &self.hosts {
+        for (name, site) in &self.host_sites {
             sites.entry(*site).or_default().push(name.clone());
         }
         let inside = sites.values().filter(|hosts| hosts.len() > 1);
         let mut lines: Vec<LinkLine> = inside
-            .map(|hosts| LinkLine { between: hosts.clone(), ..link_line(self.net.inside, None) })
+            .map(|hosts| LinkLine {
+                between: hosts.clone(),
+                ..link_line_for_medium(self.link_settings.inside, None)
+            })
             .collect();
-        if self.net.matrix.is_some() {
-            let all = (self.net.round_trip_us.len() as u64).isqrt();
+        if self.link_settings.matrix.is_some() {
+            let all = (self.link_settings.round_trip_us.len() as u64).isqrt();
             let pairs = sites.iter().flat_map(|a| sites.iter().map(move |b| (a, b)));
             for ((a, from), (b, to)) in pairs.filter(|((a, _), (b, _))| a != b) {
                 let entry = u64::from(*a) * all + u64::from(*b);
-                let round_trip_us = self.net.round_trip_us.get(entry as usize).copied().unwrap_or(0);
+                let round_trip_us =
+                    self.link_settings.round_trip_us.get(entry as usize).copied().unwrap_or(0);
                 let delay_ms = Some(u64::from(round_trip_us).div_ceil(2_000));
-                let between = link_line(self.net.between, self.net.loss_ppm);
+                let between = link_line_for_medium(self.link_settings.between, self.link_settings.loss_ppm);
                 lines.push(LinkLine { from: from.clone(), to: to.clone(), delay_ms, ..between });
             }
         }
@@ -118,7 +125,7 @@ impl Layout {
     }
 }
 
-fn link_line(medium: Medium, loss_ppm: Option<u32>) -> LinkLine {
+fn link_line_for_medium(medium: Medium, loss_ppm: Option<u32>) -> LinkLine {
     let class = match medium {
         Medium::Lan => Class::Lan,
         Medium::Wan => Class::Wan,
@@ -127,7 +134,7 @@ fn link_line(medium: Medium, loss_ppm: Option<u32>) -> LinkLine {
     LinkLine { class: Some(class), loss_ppm, ..LinkLine::default() }
 }
 
-fn pairs(from: &[String], to: &[String]) -> Vec<(String, String)> {
+fn host_pairs(from: &[String], to: &[String]) -> Vec<(String, String)> {
     from.iter().flat_map(|a| to.iter().map(|b| (a.clone(), b.clone()))).collect()
 }
 

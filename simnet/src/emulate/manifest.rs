@@ -4,8 +4,8 @@ use crate::dice::Dice;
 use crate::schedule::Deploy;
 use std::fmt::Write;
 
-/// A minimal component with negligible running cost.
-const COMPONENT: &[u8] = include_bytes!("../../../components/dist/hello-http.wasm");
+/// The bytes of a minimal WebAssembly component, which uses negligible resources when it runs.
+const MINIMAL_COMPONENT: &[u8] = include_bytes!("../../../components/dist/hello-http.wasm");
 
 /// The component of a workload's release: always the same program, padded to the size that the scenario
 /// specifies.
@@ -15,7 +15,7 @@ pub struct Component(pub Vec<u8>);
 impl Component {
     /// Builds the component for a deployment. Different workloads and releases get different bytes.
     pub fn of(deploy: &Deploy) -> Self {
-        let mut bytes = COMPONENT.to_vec();
+        let mut bytes = MINIMAL_COMPONENT.to_vec();
         let name = deploy.workload.bytes().fold(0, |hash: u64, byte| hash.wrapping_mul(31) + u64::from(byte));
         let mut dice = Dice::new(name).child(deploy.release);
         let missing = usize::try_from(deploy.bytes).unwrap_or(usize::MAX).saturating_sub(bytes.len());
@@ -23,13 +23,13 @@ impl Component {
         // Append a custom section (id, length, name and content), which the runtime ignores.
         let body = [&[7][..], b"padding", &padding].concat();
         bytes.push(0);
-        leb128(&mut bytes, body.len());
+        write_leb128(&mut bytes, body.len());
         bytes.extend(body);
         Self(bytes)
     }
 }
 
-fn leb128(bytes: &mut Vec<u8>, mut value: usize) {
+fn write_leb128(bytes: &mut Vec<u8>, mut value: usize) {
     while value > 0x7f {
         bytes.push(value as u8 | 0x80);
         value >>= 7;

@@ -1,7 +1,7 @@
-//! Translates a scenario into steps for real processes, and derives timings from their events. Like the rest
-//! of this crate it is sans-IO; `simnet emulate` starts the processes.
+//! Translates a scenario into steps for real node processes, and derives timings from their events. Like the
+//! rest of this crate, this module performs no IO; `simnet emulate` starts the processes.
 //!
-//! Some simulated faults cannot be applied to a real process. [`Script`] lists those that it omits.
+//! Some simulated faults cannot be applied to a real process. [`Script`] lists the faults that it omits.
 
 mod layout;
 mod manifest;
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 /// Maximum number of node processes on one machine.
 pub const PROCESSES_MAX: usize = 64;
 
-/// An action applied to real processes.
+/// One step of an emulated scenario: an action that is applied to real node processes.
 #[derive(Debug, Clone)]
 pub enum Step {
     /// Kills a host's process.
@@ -34,11 +34,11 @@ pub enum Step {
     Thaw(usize),
     /// Kills a host that runs a replica, and restarts it after the given number of milliseconds.
     KillSomebody(u64),
-    /// Applies a new link layout.
+    /// Replaces the configuration of the emulated links.
     Links(Box<Layout>),
-    /// Deploys a workload through a host, or through the next running host if it is stopped.
+    /// Deploys a workload through the given host, or through the next running host if that host is stopped.
     Deploy(usize, Box<Deploy>),
-    /// Runs a command on a host, or on the next running host if it is stopped.
+    /// Runs an `orbweave` command on the given host, or on the next running host if that host is stopped.
     Command(usize, Vec<String>),
     /// Checks an expectation.
     Expect(Expect),
@@ -47,7 +47,7 @@ pub enum Step {
 /// The parts of a scenario that can be applied to real processes.
 #[derive(Debug, Clone)]
 pub struct Script {
-    /// The initial link layout.
+    /// The initial configuration of the emulated links.
     pub links: Layout,
     /// The steps in order, each with its time in milliseconds from the start.
     pub steps: Vec<(u64, Step)>,
@@ -68,8 +68,8 @@ impl Script {
             ));
         }
         if schedule.hosts.iter().any(|group| group.place == Place::Orbit) {
-            let help =
-                "simulate them, or start nodes with `orbweave up --links` and a file that has their orbits";
+            let help = "run the scenario in the simulator, or start nodes with `orbweave up --links` and a file \
+                 that has the satellites' orbits";
             return Err(format!("cannot emulate satellites, whose passes are hours apart: {help}"));
         }
         if schedule.hosts.iter().any(|group| group.island > 0 || group.islands > 1) {

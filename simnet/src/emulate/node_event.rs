@@ -12,9 +12,9 @@ use std::rc::Rc;
 /// A node event that is relevant to timing measurements.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Told {
-    /// The node's process was started. Reported by the harness.
+    /// The node's process was started. The test harness reports this event, not the node.
     Up,
-    /// The node's process was killed. Reported by the harness.
+    /// The node's process was killed. The test harness reports this event, not the node.
     Killed,
     /// The node accepted a workload specification, identified by the event's text.
     Accepted(String),

@@ -6,17 +6,17 @@ use crate::schedule::Expect;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Minimum fetch time that counts as a transfer. A faster fetch means that the component was already local.
-const FETCHED_MS_MIN: u64 = 5;
+const TRANSFER_MS_MIN: u64 = 5;
 
 /// Accumulator of failover, transfer and propagation times. It expects events in chronological order.
 #[derive(Debug, Clone, Default)]
 pub struct Times {
-    up_since: BTreeMap<usize, u64>,
+    started_at_ms_by_host: BTreeMap<usize, u64>,
     /// When each specification was first accepted, and the hosts that have accepted it.
-    accepted: BTreeMap<String, (u64, BTreeSet<usize>)>,
-    running: BTreeMap<(String, u32), BTreeSet<usize>>,
+    acceptances_by_spec: BTreeMap<String, (u64, BTreeSet<usize>)>,
+    running_hosts_by_slot: BTreeMap<(String, u32), BTreeSet<usize>>,
     /// Slots that have not run since their host was killed, and the time of the kill.
-    lost: BTreeMap<(String, u32), u64>,
+    lost_at_ms_by_slot: BTreeMap<(String, u32), u64>,
     failover_ms: Vec<u64>,
     transfer_ms: Vec<u64>,
     propagation_ms: Vec<u64>,
@@ -26,34 +26,34 @@ impl Times {
     /// Records an event from a host. `at_ms` must come from a clock that all hosts share.
     pub fn hear(&mut self, at_ms: u64, host: usize, event: Told) {
         match event {
-            Told::Up => drop(self.up_since.insert(host, at_ms)),
+            Told::Up => drop(self.started_at_ms_by_host.insert(host, at_ms)),
             Told::Killed => {
-                self.up_since.remove(&host);
-                for (slot, hosts) in &mut self.running {
+                self.started_at_ms_by_host.remove(&host);
+                for (slot, hosts) in &mut self.running_hosts_by_slot {
                     if hosts.remove(&host) && hosts.is_empty() {
-                        self.lost.entry(slot.clone()).or_insert(at_ms);
+                        self.lost_at_ms_by_slot.entry(slot.clone()).or_insert(at_ms);
                     }
                 }
             }
             Told::Accepted(spec) => {
-                let (since, known) = self.accepted.entry(spec).or_insert((at_ms, BTreeSet::new()));
+                let (since, known) = self.acceptances_by_spec.entry(spec).or_insert((at_ms, BTreeSet::new()));
                 // Skip hosts that were stopped in the meantime: their delay is not caused by the network.
-                let was_up = self.up_since.get(&host).is_some_and(|up| up <= since);
+                let was_up = self.started_at_ms_by_host.get(&host).is_some_and(|up| up <= since);
                 if known.insert(host) && known.len() > 1 && was_up {
                     self.propagation_ms.push(at_ms.saturating_sub(*since));
                 }
             }
-            Told::Fetched(took_ms) if took_ms >= FETCHED_MS_MIN => self.transfer_ms.push(took_ms),
+            Told::Fetched(took_ms) if took_ms >= TRANSFER_MS_MIN => self.transfer_ms.push(took_ms),
             Told::Fetched(_) => {}
             Told::Started(workload, slot) => {
                 let slot = (workload, slot);
-                if let Some(since) = self.lost.remove(&slot) {
+                if let Some(since) = self.lost_at_ms_by_slot.remove(&slot) {
                     self.failover_ms.push(at_ms.saturating_sub(since));
                 }
-                self.running.entry(slot).or_default().insert(host);
+                self.running_hosts_by_slot.entry(slot).or_default().insert(host);
             }
             Told::Ended(workload, slot) => {
-                if let Some(hosts) = self.running.get_mut(&(workload, slot)) {
+                if let Some(hosts) = self.running_hosts_by_slot.get_mut(&(workload, slot)) {
                     hosts.remove(&host);
                 }
             }
@@ -69,7 +69,7 @@ impl Times {
 
     /// Returns the hosts that run at least one replica.
     pub fn holders(&self) -> BTreeSet<usize> {
-        self.running.values().flatten().copied().collect()
+        self.running_hosts_by_slot.values().flatten().copied().collect()
     }
 
     /// Returns each slot of a workload that has ever run, with the number of hosts that currently run it.
@@ -77,7 +77,7 @@ impl Times {
         let select = move |((name, slot), hosts): (&'a (String, u32), &'a BTreeSet<usize>)| {
             (name == workload).then_some((*slot, hosts.len()))
         };
-        self.running.iter().filter_map(select)
+        self.running_hosts_by_slot.iter().filter_map(select)
     }
 
     /// Checks an expectation against the current state. Returns `None` if the recorded events cannot decide

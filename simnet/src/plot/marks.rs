@@ -1,31 +1,34 @@
-//! Groups the events of a run into rows of markers, by the kind of thing they affect.
+//! Groups the events of a run into rows of timeline markers, such as power, links and operator actions.
 
 use super::recording::Recording;
 use crate::schedule::{Action, Schedule};
 
 /// A marker for one event on the timeline.
 #[derive(Debug)]
-pub(super) struct Mark {
+pub(super) struct EventMarker {
     pub at_ms: u64,
-    pub class: &'static str,
+    pub css_class: &'static str,
     pub tooltip: String,
 }
 
 /// Returns the rows of event markers. Empty rows are omitted.
-pub(super) fn event_rows(schedule: &Schedule, recording: &Recording) -> Vec<(&'static str, Vec<Mark>)> {
-    const ROWS: [&str; 6] = ["power", "links", "weather", "machines", "enemies", "people"];
-    let mut rows: Vec<(&'static str, Vec<Mark>)> = ROWS.map(|name| (name, Vec::new())).into();
+pub(super) fn event_rows(
+    schedule: &Schedule,
+    recording: &Recording,
+) -> Vec<(&'static str, Vec<EventMarker>)> {
+    const ROW_LABELS: [&str; 6] = ["power", "links", "link quality", "machines", "attacks", "operators"];
+    let mut rows: Vec<(&'static str, Vec<EventMarker>)> = ROW_LABELS.map(|name| (name, Vec::new())).into();
     let mut put = |row: &str, at_ms: u64, class: &'static str, tooltip: String| {
         if let Some((_, marks)) = rows.iter_mut().find(|(name, _)| *name == row) {
-            marks.push(Mark { at_ms, class, tooltip });
+            marks.push(EventMarker { at_ms, css_class: class, tooltip });
         }
     };
     // Use the recorded crashes and starts: periodic kills are not among the schedule's events, and not every
     // event takes effect.
-    for (at, host) in &recording.deaths {
+    for (at, host) in &recording.host_stops {
         put("power", *at, "bad", format!("{host} loses power"));
     }
-    for (at, host) in &recording.starts {
+    for (at, host) in &recording.host_restarts {
         put("power", *at, "good", format!("{host} starts"));
     }
     for event in &schedule.events {
@@ -37,7 +40,8 @@ pub(super) fn event_rows(schedule: &Schedule, recording: &Recording) -> Vec<(&'s
     rows
 }
 
-/// Returns the row and CSS class for an action, or `None` if it is plotted from the recording instead.
+/// Returns the label of the timeline row and the CSS class for an action's marker, or `None` if the action is
+/// plotted from the recording instead.
 fn row_and_class(action: &Action) -> Option<(&'static str, &'static str)> {
     Some(match action {
         Action::Crash(_) | Action::Start(_) => return None,
@@ -45,12 +49,12 @@ fn row_and_class(action: &Action) -> Option<(&'static str, &'static str)> {
         Action::Leave(_) => ("power", "people"),
         Action::Cut { .. } | Action::Split(_) => ("links", "bad"),
         Action::Mend { .. } | Action::Join(_) | Action::MendAll => ("links", "good"),
-        Action::Weather(line) if *line == Default::default() => ("weather", "good"),
-        Action::Weather(_) => ("weather", "bad"),
+        Action::Weather(line) if *line == Default::default() => ("link quality", "good"),
+        Action::Weather(_) => ("link quality", "bad"),
         Action::SlowDisk { ms: 0, .. } | Action::FreeDisk(_) | Action::Repair(_) | Action::Thaw(_) => {
             ("machines", "good")
         }
-        Action::Admit { .. } => ("enemies", "bad"),
+        Action::Admit { .. } => ("attacks", "bad"),
         Action::Topics(_)
         | Action::Stores(_)
         | Action::Deploy(_)
@@ -60,7 +64,7 @@ fn row_and_class(action: &Action) -> Option<(&'static str, &'static str)> {
         | Action::RevokeNode { .. }
         | Action::Cordon { .. }
         | Action::Quota { .. }
-        | Action::RevokePublisher { .. } => ("people", "people"),
+        | Action::RevokePublisher { .. } => ("operators", "people"),
         // Faults of disks, clocks and executors, and frozen hosts.
         _ => ("machines", "bad"),
     })

@@ -33,16 +33,16 @@ pub struct Story {
 
 /// Runs a schedule and plots the run.
 pub fn story(schedule: Schedule, seed: u64) -> Story {
-    story_of(Run::of(schedule, seed))
+    execute_and_plot(Run::of(schedule, seed))
 }
 
 /// Executes a run and plots it.
 #[doc(hidden)]
-pub fn story_of(run: Run) -> Story {
+pub fn execute_and_plot(run: Run) -> Story {
     let recording = Rc::new(RefCell::new(Recording::default()));
     let run = run.watched_also_by(Box::new(Recorder(recording.clone())));
     let schedule = run.schedule().clone();
     let report = run.execute();
-    let svg = panels::draw(&schedule, &report, &recording.borrow());
+    let svg = panels::render_svg(&schedule, &report, &recording.borrow());
     Story { report, svg }
 }

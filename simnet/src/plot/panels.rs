@@ -1,9 +1,9 @@
 //! Draws the panels of a plot, stacked vertically.
 
-use super::axis::{LEFT_MARGIN, RIGHT_MARGIN, Scale, TimeAxis, WIDTH, round_to_tenth};
-use super::marks::{Mark, event_rows};
+use super::axis::{LEFT_MARGIN, PLOT_WIDTH, RIGHT_MARGIN, TimeAxis, VerticalScale, round_to_tenth};
+use super::marks::{EventMarker, event_rows};
 use super::recording::{HostState, Recording, Timestamped};
-use super::style::{STATES, STYLE_SHEET, state_class, state_label};
+use super::style::{LEGEND_STATES, STYLE_SHEET, state_class, state_label};
 use crate::run::{Recovery, Report};
 use crate::schedule::Schedule;
 use std::collections::BTreeMap;
@@ -18,26 +18,28 @@ const PANEL_GAP: f64 = 18.0;
 const CHART_HEIGHT: f64 = 110.0;
 /// Height of one workload's row.
 const WORKLOAD_ROW_HEIGHT: f64 = 36.0;
-const WORKLOADS_MAX: usize = 16;
-/// Target total height of all host lanes. Each lane's height is clamped to `LANE_HEIGHT_RANGE`.
+const PLOTTED_WORKLOADS_MAX: usize = 16;
+/// Target total height of all host rows (lanes) in the membership panel, in pixels. Each lane's height is
+/// clamped to `LANE_HEIGHT_RANGE`.
 const LANES_TOTAL_HEIGHT: f64 = 420.0;
 const LANE_HEIGHT_RANGE: (f64, f64) = (3.0, 15.0);
-/// Height that a lane's label needs. If lanes are narrower, only some are labelled.
+/// Height in pixels that the label of a host's row (lane) needs. If lanes are narrower, only some are
+/// labelled.
 const LANE_LABEL_HEIGHT: f64 = 11.0;
 /// Height of a chart that has no data.
 const EMPTY_CHART_HEIGHT: f64 = 14.0;
-/// Width of the label of a phase marker.
+/// Width in pixels of the label that marks the start of a phase, such as "healed" or "converged".
 const PHASE_LABEL_WIDTH: f64 = 62.0;
 /// Number of samples over which traffic is averaged.
 const TRAFFIC_WINDOW_SAMPLES: usize = 5;
 
 /// Renders a run as an SVG document.
-pub(super) fn draw(schedule: &Schedule, report: &Report, recording: &Recording) -> String {
+pub(super) fn render_svg(schedule: &Schedule, report: &Report, recording: &Recording) -> String {
     let end_ms = (report.virtual_s * 1_000.0) as u64;
-    let mut page = Page {
-        time: TimeAxis { end_ms },
-        y: 0.0,
-        panels: Vec::new(),
+    let mut page = PlotBuilder {
+        time_axis: TimeAxis { end_ms },
+        cursor_y: 0.0,
+        panel_bounds: Vec::new(),
         background: Group::new(),
         foreground: Group::new(),
     };
@@ -51,17 +53,17 @@ pub(super) fn draw(schedule: &Schedule, report: &Report, recording: &Recording) 
 }
 
 /// A plot under construction, drawn from top to bottom.
-struct Page {
-    time: TimeAxis,
-    y: f64,
+struct PlotBuilder {
+    time_axis: TimeAxis,
+    cursor_y: f64,
     /// The top and bottom y coordinates of each panel.
-    panels: Vec<(f64, f64)>,
+    panel_bounds: Vec<(f64, f64)>,
     /// The background layer, which holds the panels and the grid.
     background: Group,
     foreground: Group,
 }
 
-impl Page {
+impl PlotBuilder {
     fn draw_title(&mut self, report: &Report) {
         let Report { scenario, seed, nodes, virtual_s, .. } = report;
         self.draw_text(LEFT_MARGIN, 26.0, "title", format!("{scenario}, seed {seed}"));
@@ -76,36 +78,36 @@ impl Page {
         };
         let label = format!("{nodes} hosts, {virtual_s:.0} s of virtual time; {violations}; {rest}");
         self.draw_text(LEFT_MARGIN, 44.0, "muted", label);
-        self.y = 60.0;
+        self.cursor_y = 60.0;
     }
 
     /// Starts a panel and returns the y coordinate of its content.
     fn start_panel(&mut self, name: &str, height: f64, legend: &[(&'static str, &str)]) -> f64 {
-        self.y += HEADING_HEIGHT;
-        self.draw_text(LEFT_MARGIN, self.y - 7.0, "head", name);
-        let mut right = WIDTH - RIGHT_MARGIN;
+        self.cursor_y += HEADING_HEIGHT;
+        self.draw_text(LEFT_MARGIN, self.cursor_y - 7.0, "head", name);
+        let mut right = PLOT_WIDTH - RIGHT_MARGIN;
         for (class, label) in legend.iter().rev() {
             // Characters are about six pixels wide.
             right -= label.chars().count() as f64 * 6.0;
-            self.draw_text(right, self.y - 7.0, "muted", *label);
+            self.draw_text(right, self.cursor_y - 7.0, "muted", *label);
             right -= 15.0;
-            self.foreground.append(legend_swatch(class, right, self.y - 16.0));
+            self.foreground.append(legend_swatch(class, right, self.cursor_y - 16.0));
             right -= 14.0;
         }
-        let top = self.y;
-        self.background.append(rectangle(
+        let top = self.cursor_y;
+        self.background.append(svg_rectangle(
             "panel",
             LEFT_MARGIN,
             top,
-            WIDTH - LEFT_MARGIN - RIGHT_MARGIN,
+            PLOT_WIDTH - LEFT_MARGIN - RIGHT_MARGIN,
             height,
         ));
-        for s in self.time.ticks() {
-            let x = self.time.x(s * 1_000);
-            self.background.append(line("grid", (x, top), (x, top + height)));
+        for s in self.time_axis.ticks() {
+            let x = self.time_axis.x_position(s * 1_000);
+            self.background.append(svg_line("grid", (x, top), (x, top + height)));
         }
-        self.y += height + PANEL_GAP;
-        self.panels.push((top, top + height));
+        self.cursor_y += height + PANEL_GAP;
+        self.panel_bounds.push((top, top + height));
         top
     }
 
@@ -119,15 +121,16 @@ impl Page {
             ("band", "a link is cut or degraded"),
         ];
         let top = self.start_panel("Events", ROW_HEIGHT * rows.len() as f64, &legend);
-        let bands = [("links", &recording.cut), ("weather", &recording.degraded)];
+        let bands =
+            [("links", &recording.link_cut_changes), ("link quality", &recording.link_degradation_changes)];
         for ((name, all), y) in rows.into_iter().zip((0..).map(|k| top + ROW_HEIGHT * f64::from(k))) {
             self.draw_text(LEFT_MARGIN - 8.0, y + 12.5, "right", name);
             for (_, changes) in bands.iter().filter(|(row, _)| *row == name) {
                 self.draw_spans(changes, |on| on.then_some("band"), y + 2.0, ROW_HEIGHT - 4.0);
             }
-            for Mark { at_ms, class, tooltip: label } in all {
-                let x = self.time.x(at_ms);
-                let tick = line(class, (x, y + 3.0), (x, y + ROW_HEIGHT - 3.0));
+            for EventMarker { at_ms, css_class: class, tooltip: label } in all {
+                let x = self.time_axis.x_position(at_ms);
+                let tick = svg_line(class, (x, y + 3.0), (x, y + ROW_HEIGHT - 3.0));
                 self.foreground
                     .append(tick.add(Title::new(format!("{:.1} s: {label}", at_ms as f64 / 1_000.0))));
             }
@@ -138,15 +141,15 @@ impl Page {
         let names = schedule.host_names();
         let lane =
             (LANES_TOTAL_HEIGHT / names.len().max(1) as f64).clamp(LANE_HEIGHT_RANGE.0, LANE_HEIGHT_RANGE.1);
-        let legend = STATES.map(|state| (state_class(state), state_label(state)));
+        let legend = LEGEND_STATES.map(|state| (state_class(state), state_label(state)));
         let name =
             format!("Membership: how accurately each of {} hosts sees which others are up", names.len());
         // The legend has a line of its own.
-        self.draw_text(LEFT_MARGIN, self.y + HEADING_HEIGHT - 7.0, "head", name);
-        self.y += HEADING_HEIGHT - 5.0;
+        self.draw_text(LEFT_MARGIN, self.cursor_y + HEADING_HEIGHT - 7.0, "head", name);
+        self.cursor_y += HEADING_HEIGHT - 5.0;
         let top = self.start_panel("", lane * names.len() as f64, &legend);
         let every = (LANE_LABEL_HEIGHT / lane).ceil() as usize;
-        for (i, (name, changes)) in names.iter().zip(&recording.hosts).enumerate() {
+        for (i, (name, changes)) in names.iter().zip(&recording.host_states).enumerate() {
             let y = top + lane * i as f64;
             if i % every.max(1) == 0 {
                 self.draw_text(LEFT_MARGIN - 8.0, y + lane / 2.0 + 4.0, "right", name);
@@ -167,40 +170,49 @@ impl Page {
         // One path per class is much shorter than one rectangle per interval.
         let mut paths: BTreeMap<&'static str, Data> = BTreeMap::new();
         for (at, (from, value)) in changes.iter().enumerate() {
-            let until = changes.get(at + 1).map_or(self.time.end_ms, |(next, _)| *next);
+            let until = changes.get(at + 1).map_or(self.time_axis.end_ms, |(next, _)| *next);
             let Some(class) = class(*value) else { continue };
-            let (from, until) = (self.time.x(*from), self.time.x(until));
+            let (from, until) = (self.time_axis.x_position(*from), self.time_axis.x_position(until));
             let path = paths.remove(class).unwrap_or_default().move_to((from, round_to_tenth(y)));
             let path = path.horizontal_line_to(until).vertical_line_by(round_to_tenth(height));
             paths.insert(class, path.horizontal_line_to(from).close());
         }
         for (class, data) in paths {
-            self.foreground.append(path(class, data));
+            self.foreground.append(svg_path(class, data));
         }
     }
 
     fn draw_workloads(&mut self, recording: &Recording) {
-        let count = recording.workloads.len().min(WORKLOADS_MAX);
+        let count = recording.replica_counts.len().min(PLOTTED_WORKLOADS_MAX);
         let legend = [("running", "running replicas"), ("wanted", "desired replicas")];
-        let more = recording.workloads.len() - count;
+        let more = recording.replica_counts.len() - count;
         let name =
             if more == 0 { "Replicas".to_owned() } else { format!("Replicas ({more} more workloads)") };
         let top = self.start_panel(&name, WORKLOAD_ROW_HEIGHT * count.max(1) as f64, &legend);
-        for ((name, changes), k) in recording.workloads.iter().zip(0..count as u32) {
+        for ((name, changes), k) in recording.replica_counts.iter().zip(0..count as u32) {
             let max = changes.iter().map(|(_, (runs, wanted))| *runs.max(wanted)).max().unwrap_or(0).max(1);
             let bottom = top + WORKLOAD_ROW_HEIGHT * f64::from(k + 1) - 2.0;
-            let scale = Scale { bottom, height: WORKLOAD_ROW_HEIGHT - 10.0, max: u64::from(max) };
+            let scale = VerticalScale {
+                bottom_y: bottom,
+                height: WORKLOAD_ROW_HEIGHT - 10.0,
+                max_value: u64::from(max),
+            };
             self.draw_text(LEFT_MARGIN - 8.0, bottom - 15.0, "right", name);
             self.draw_text(LEFT_MARGIN - 8.0, bottom - 2.0, "right muted", format!("0 to {max}"));
-            self.background.append(line("grid", (LEFT_MARGIN, bottom), (WIDTH - RIGHT_MARGIN, bottom)));
-            let mut running = step_path(self.time, scale, changes, |(runs, _)| runs);
+            self.background.append(svg_line(
+                "grid",
+                (LEFT_MARGIN, bottom),
+                (PLOT_WIDTH - RIGHT_MARGIN, bottom),
+            ));
+            let mut running = step_path(self.time_axis, scale, changes, |(runs, _)| runs);
             if let Some((first, _)) = changes.first() {
-                running =
-                    running.line_to((WIDTH - RIGHT_MARGIN, bottom)).line_to((self.time.x(*first), bottom));
+                running = running
+                    .line_to((PLOT_WIDTH - RIGHT_MARGIN, bottom))
+                    .line_to((self.time_axis.x_position(*first), bottom));
             }
-            self.foreground.append(path("running", running.close()));
+            self.foreground.append(svg_path("running", running.close()));
             self.foreground
-                .append(path("wanted", step_path(self.time, scale, changes, |(_, wanted)| wanted)));
+                .append(svg_path("wanted", step_path(self.time_axis, scale, changes, |(_, wanted)| wanted)));
         }
     }
 
@@ -213,20 +225,23 @@ impl Page {
             CHART_HEIGHT,
             &legend,
         );
-        let scale = Scale { bottom: top + CHART_HEIGHT, height: CHART_HEIGHT - 8.0, max };
+        let scale =
+            VerticalScale { bottom_y: top + CHART_HEIGHT, height: CHART_HEIGHT - 8.0, max_value: max };
         self.draw_value_axis(scale, |value| match value {
             0 => "0 B/s".to_owned(),
             value if value % 1_000 == 0 => format!("{} kB/s", value / 1_000),
             value => format!("{value} B/s"),
         });
         let curve = |select: fn(&(u64, u64)) -> u64| {
-            let mut points = rates.iter().map(|(at, rate)| (self.time.x(*at), scale.y(select(rate))));
-            let first = points.next().unwrap_or((LEFT_MARGIN, scale.bottom));
+            let mut points = rates
+                .iter()
+                .map(|(at, rate)| (self.time_axis.x_position(*at), scale.y_position(select(rate))));
+            let first = points.next().unwrap_or((LEFT_MARGIN, scale.bottom_y));
             points.fold(Data::new().move_to(first), Data::line_to)
         };
         let (busiest, mean) = (curve(|(_, busiest)| *busiest), curve(|(mean, _)| *mean));
-        self.foreground.append(path("busiest", busiest));
-        self.foreground.append(path("mean", mean));
+        self.foreground.append(svg_path("busiest", busiest));
+        self.foreground.append(svg_path("mean", mean));
     }
 
     fn draw_recoveries(&mut self, report: &Report) {
@@ -245,11 +260,12 @@ impl Page {
             return;
         }
         let top = self.start_panel(&heading, CHART_HEIGHT, &legend);
-        let scale = Scale { bottom: top + CHART_HEIGHT, height: CHART_HEIGHT - 8.0, max };
+        let scale =
+            VerticalScale { bottom_y: top + CHART_HEIGHT, height: CHART_HEIGHT - 8.0, max_value: max };
         self.draw_value_axis(scale, |ms| format!("{} s", ms as f64 / 1_000.0));
         for Recovery { ms, slot, at_ms } in &report.recoveries {
-            let (x, y) = (self.time.x(*at_ms), scale.y(*ms));
-            self.foreground.append(line("recovery", (x, scale.bottom), (x, y)));
+            let (x, y) = (self.time_axis.x_position(*at_ms), scale.y_position(*ms));
+            self.foreground.append(svg_line("recovery", (x, scale.bottom_y), (x, y)));
             let (died_s, took_s) = (*at_ms as f64 / 1e3, *ms as f64 / 1e3);
             let label = format!("{slot}: failed at {died_s:.1} s, recovered after {took_s:.1} s");
             let dot = Circle::new().set("class", "dot").set("cx", x).set("cy", y).set("r", 2.5);
@@ -257,10 +273,10 @@ impl Page {
         }
     }
 
-    fn draw_value_axis(&mut self, scale: Scale, label: impl Fn(u64) -> String) {
+    fn draw_value_axis(&mut self, scale: VerticalScale, label: impl Fn(u64) -> String) {
         for value in scale.ticks() {
-            let y = scale.y(value);
-            self.background.append(line("grid", (LEFT_MARGIN, y), (WIDTH - RIGHT_MARGIN, y)));
+            let y = scale.y_position(value);
+            self.background.append(svg_line("grid", (LEFT_MARGIN, y), (PLOT_WIDTH - RIGHT_MARGIN, y)));
             self.draw_text(LEFT_MARGIN - 8.0, y + 4.0, "right muted", label(value));
         }
     }
@@ -273,17 +289,22 @@ impl Page {
 
     /// Draws a vertical line at one point in time across all panels.
     fn draw_time_marker(&mut self, class: &str, at_ms: u64, label: &str) {
-        let x = self.time.x(at_ms);
-        for (top, bottom) in &self.panels {
-            let mark = line(class, (x, *top), (x, *bottom));
+        let x = self.time_axis.x_position(at_ms);
+        for (top, bottom) in &self.panel_bounds {
+            let mark = svg_line(class, (x, *top), (x, *bottom));
             self.foreground.append(mark.add(Title::new(label)));
         }
     }
 
     fn finish(mut self, schedule: &Schedule, report: &Report) -> String {
-        let bottom = self.y - PANEL_GAP;
-        for s in self.time.ticks() {
-            self.draw_text(self.time.x(s * 1_000), bottom + 16.0, "middle muted", format!("{s} s"));
+        let bottom = self.cursor_y - PANEL_GAP;
+        for s in self.time_axis.ticks() {
+            self.draw_text(
+                self.time_axis.x_position(s * 1_000),
+                bottom + 16.0,
+                "middle muted",
+                format!("{s} s"),
+            );
         }
         self.draw_text(LEFT_MARGIN - 30.0, bottom + 16.0, "right muted", "virtual time");
         let healed_ms = schedule.faults_end_ms();
@@ -291,9 +312,9 @@ impl Page {
         // The two markers may be close together, so one is labelled on its left and the other on its right.
         let moments = [(Some(healed_ms), "healed", "right"), (converged_ms, "converged", "left")];
         for (at, label, class) in moments {
-            if let Some(at) = at.filter(|at| *at <= self.time.end_ms) {
+            if let Some(at) = at.filter(|at| *at <= self.time_axis.end_ms) {
                 self.draw_time_marker("phase", at, label);
-                let x = self.time.x(at).min(WIDTH - PHASE_LABEL_WIDTH);
+                let x = self.time_axis.x_position(at).min(PLOT_WIDTH - PHASE_LABEL_WIDTH);
                 self.draw_text(x, bottom + 31.0, class, label);
             }
         }
@@ -302,13 +323,13 @@ impl Page {
         }
         let height = bottom + 42.0;
         let page = Document::new()
-            .set("viewBox", (0, 0, WIDTH, height))
-            .set("width", WIDTH)
+            .set("viewBox", (0, 0, PLOT_WIDTH, height))
+            .set("width", PLOT_WIDTH)
             .set("height", height)
             .set("role", "img")
             .add(Title::new(format!("{}, seed {}", report.scenario, report.seed)))
             .add(Style::new(STYLE_SHEET))
-            .add(rectangle("ground", 0.0, 0.0, WIDTH, height))
+            .add(svg_rectangle("ground", 0.0, 0.0, PLOT_WIDTH, height))
             .add(self.background)
             .add(self.foreground);
         format!("{page}\n")
@@ -318,46 +339,46 @@ impl Page {
 /// Returns the legend swatch for a CSS class.
 fn legend_swatch(class: &str, x: f64, y: f64) -> Box<dyn Node> {
     match class {
-        "bad" | "good" | "people" => Box::new(line(class, (x + 6.0, y), (x + 6.0, y + 11.0))),
+        "bad" | "good" | "people" => Box::new(svg_line(class, (x + 6.0, y), (x + 6.0, y + 11.0))),
         "wanted" | "mean" | "busiest" | "recovery" => {
-            Box::new(line(class, (x - 2.0, y + 6.0), (x + 11.0, y + 6.0)))
+            Box::new(svg_line(class, (x - 2.0, y + 6.0), (x + 11.0, y + 6.0)))
         }
-        _ => Box::new(rectangle(class, x, y, 11.0, 11.0)),
+        _ => Box::new(svg_rectangle(class, x, y, 11.0, 11.0)),
     }
 }
 
-fn rectangle(class: &str, x: f64, y: f64, width: f64, height: f64) -> Rectangle {
+fn svg_rectangle(class: &str, x: f64, y: f64, width: f64, height: f64) -> Rectangle {
     let at = Rectangle::new().set("class", class).set("x", round_to_tenth(x)).set("y", round_to_tenth(y));
     at.set("width", round_to_tenth(width)).set("height", round_to_tenth(height))
 }
 
-fn line(class: &str, from: (f64, f64), to: (f64, f64)) -> Line {
+fn svg_line(class: &str, from: (f64, f64), to: (f64, f64)) -> Line {
     let line =
         Line::new().set("class", class).set("x1", round_to_tenth(from.0)).set("y1", round_to_tenth(from.1));
     line.set("x2", round_to_tenth(to.0)).set("y2", round_to_tenth(to.1))
 }
 
-fn path(class: &str, data: Data) -> Path {
+fn svg_path(class: &str, data: Data) -> Path {
     Path::new().set("class", class).set("d", data)
 }
 
 /// Returns the path of a step chart, in which each value lasts until the next change.
 fn step_path<T: Copy>(
     time: TimeAxis,
-    scale: Scale,
+    scale: VerticalScale,
     changes: &[Timestamped<T>],
     select: impl Fn(T) -> u32,
 ) -> Data {
     let mut data = Data::new();
     for (k, (at, value)) in changes.iter().enumerate() {
-        let (x, y) = (time.x(*at), scale.y(select(*value).into()));
+        let (x, y) = (time.x_position(*at), scale.y_position(select(*value).into()));
         data = if k == 0 { data.move_to((x, y)) } else { data.horizontal_line_to(x).vertical_line_to(y) };
     }
-    data.horizontal_line_to(WIDTH - RIGHT_MARGIN)
+    data.horizontal_line_to(PLOT_WIDTH - RIGHT_MARGIN)
 }
 
-/// Returns the send rate in bytes per second for each window: the mean over all hosts, and that of the
-/// busiest host.
+/// Returns the send rates in bytes per second for each averaging window: the mean rate over all hosts, and
+/// the rate of the busiest host.
 fn send_rates(sent: &[Timestamped<Vec<u64>>]) -> Vec<Timestamped<(u64, u64)>> {
     let samples: Vec<&Timestamped<Vec<u64>>> = sent.iter().step_by(TRAFFIC_WINDOW_SAMPLES).collect();
     let between = |((from, before), (until, after)): (&Timestamped<Vec<u64>>, &Timestamped<Vec<u64>>)| {

@@ -23,8 +23,8 @@ pub(super) enum HostState {
     InaccurateView,
     /// The node's view of more than a quarter of the hosts is wrong.
     VeryInaccurateView,
-    /// The node is in self-doubt.
-    SelfDoubt,
+    /// The node has lost contact with most of its zone, and suspects that it is isolated itself.
+    IsolationSuspected,
     /// The host is suspended.
     Frozen,
     /// The host has lost power or has not started yet.
@@ -38,21 +38,21 @@ pub(super) type Timestamped<T> = (u64, T);
 #[derive(Debug, Default)]
 pub(super) struct Recording {
     /// The state changes of each host.
-    pub hosts: Vec<Vec<Timestamped<HostState>>>,
+    pub host_states: Vec<Vec<Timestamped<HostState>>>,
     /// Changes in the running and desired replica counts of each workload.
-    pub workloads: BTreeMap<String, Vec<Timestamped<(u32, u32)>>>,
-    /// Changes in whether any link was cut.
-    pub cut: Vec<Timestamped<bool>>,
-    /// Changes in whether links were degraded.
-    pub degraded: Vec<Timestamped<bool>>,
+    pub replica_counts: BTreeMap<String, Vec<Timestamped<(u32, u32)>>>,
+    /// The times at which the network changed between having at least one cut link (`true`) and having none.
+    pub link_cut_changes: Vec<Timestamped<bool>>,
+    /// The times at which extra packet loss, duplication or reordering was turned on (`true`) or off.
+    pub link_degradation_changes: Vec<Timestamped<bool>>,
     /// Total bytes that each host had sent, at each sample.
     pub bytes_sent: Vec<Timestamped<Vec<u64>>>,
     /// Names of the hosts that lost power or left, with the times.
-    pub deaths: Vec<Timestamped<String>>,
+    pub host_stops: Vec<Timestamped<String>>,
     /// Names of the hosts that restarted, with the times. A host's first start is excluded.
-    pub starts: Vec<Timestamped<String>>,
+    pub host_restarts: Vec<Timestamped<String>>,
     desired_replicas: BTreeMap<String, (u64, u32)>,
-    in_self_doubt: BTreeSet<usize>,
+    hosts_suspecting_isolation: BTreeSet<usize>,
     started_hosts: BTreeSet<usize>,
     next_sample_at: Mono,
 }
@@ -86,15 +86,15 @@ impl Recording {
         let (now, machine) = (cluster.time().as_millis() as u64, &cluster.hosts[host]);
         match event {
             Observed::Killed => {
-                self.in_self_doubt.remove(&host);
-                self.deaths.push((now, machine.name.clone()));
+                self.hosts_suspecting_isolation.remove(&host);
+                self.host_stops.push((now, machine.name.clone()));
             }
             Observed::Started if !self.started_hosts.insert(host) => {
-                self.starts.push((now, machine.name.clone()))
+                self.host_restarts.push((now, machine.name.clone()))
             }
             Observed::Output(Output::Notify(event)) => match event.kind {
-                EventKind::SelfDoubt => drop(self.in_self_doubt.insert(host)),
-                EventKind::SelfDoubtOver => drop(self.in_self_doubt.remove(&host)),
+                EventKind::SelfDoubt => drop(self.hosts_suspecting_isolation.insert(host)),
+                EventKind::SelfDoubtOver => drop(self.hosts_suspecting_isolation.remove(&host)),
                 _ => {}
             },
             Observed::Submitted { record, .. } => {
@@ -113,19 +113,23 @@ impl Recording {
 
     fn sample(&mut self, cluster: &Cluster) {
         let at = cluster.time().as_millis() as u64;
-        self.hosts.resize(cluster.hosts.len(), Vec::new());
+        self.host_states.resize(cluster.hosts.len(), Vec::new());
         for i in 0..cluster.hosts.len() {
-            push_if_changed(&mut self.hosts[i], at, host_state(cluster, i, self.in_self_doubt.contains(&i)));
+            push_if_changed(
+                &mut self.host_states[i],
+                at,
+                host_state(cluster, i, self.hosts_suspecting_isolation.contains(&i)),
+            );
         }
-        push_if_changed(&mut self.cut, at, !cluster.links.is_whole());
-        push_if_changed(&mut self.degraded, at, cluster.links.weather != Default::default());
+        push_if_changed(&mut self.link_cut_changes, at, !cluster.links.is_whole());
+        push_if_changed(&mut self.link_degradation_changes, at, cluster.links.weather != Default::default());
         let mut running: BTreeMap<&str, u32> = BTreeMap::new();
         for instance in cluster.up().flat_map(|(_, host)| host.instances.values()) {
             *running.entry(instance.workload.as_str()).or_default() += u32::from(instance.running);
         }
         for (name, (_, wanted)) in &self.desired_replicas {
             let running = running.get(name.as_str()).copied().unwrap_or(0);
-            push_if_changed(self.workloads.entry(name.clone()).or_default(), at, (running, *wanted));
+            push_if_changed(self.replica_counts.entry(name.clone()).or_default(), at, (running, *wanted));
         }
         let sent = |i: usize| cluster.meter().total(i as u32);
         self.bytes_sent.push((at, (0..cluster.hosts.len()).map(sent).collect()));
@@ -138,14 +142,14 @@ fn push_if_changed<T: PartialEq>(all: &mut Vec<Timestamped<T>>, at: u64, now: T)
     }
 }
 
-fn host_state(cluster: &Cluster, i: usize, in_self_doubt: bool) -> HostState {
+fn host_state(cluster: &Cluster, i: usize, isolation_suspected: bool) -> HostState {
     let host = &cluster.hosts[i];
     let Some(node) = host.node.as_ref() else { return HostState::Off };
     if host.frozen {
         return HostState::Frozen;
     }
-    if in_self_doubt {
-        return HostState::SelfDoubt;
+    if isolation_suspected {
+        return HostState::IsolationSuspected;
     }
     let wrong = |other: &&crate::Host| {
         let alive = matches!(node.member_state(other.id), MemberState::Alive | MemberState::Suspect);

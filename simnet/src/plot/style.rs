@@ -54,7 +54,7 @@ pub(super) const fn state_class(state: HostState) -> &'static str {
         HostState::AccurateView => "right-view",
         HostState::InaccurateView => "wrong-view",
         HostState::VeryInaccurateView => "lost-view",
-        HostState::SelfDoubt => "doubts",
+        HostState::IsolationSuspected => "doubts",
         HostState::Frozen => "frozen",
         HostState::Off => "off",
     }
@@ -64,20 +64,20 @@ pub(super) const fn state_class(state: HostState) -> &'static str {
 pub(super) const fn state_label(state: HostState) -> &'static str {
     match state {
         HostState::AccurateView => "accurate view",
-        HostState::InaccurateView => "wrong about some",
-        HostState::VeryInaccurateView => "wrong about over a quarter",
-        HostState::SelfDoubt => "self-doubt",
+        HostState::InaccurateView => "view wrong for some hosts",
+        HostState::VeryInaccurateView => "view wrong for over 25 %",
+        HostState::IsolationSuspected => "suspects isolation",
         HostState::Frozen => "frozen",
         HostState::Off => "off",
     }
 }
 
-/// All states, in the order of the legend.
-pub(super) const STATES: [HostState; 6] = [
+/// All host states, in the order of the legend.
+pub(super) const LEGEND_STATES: [HostState; 6] = [
     HostState::AccurateView,
     HostState::InaccurateView,
     HostState::VeryInaccurateView,
-    HostState::SelfDoubt,
+    HostState::IsolationSuspected,
     HostState::Frozen,
     HostState::Off,
 ];

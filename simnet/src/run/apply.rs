@@ -3,7 +3,7 @@
 use super::ActiveRun;
 use crate::adversary;
 use crate::cluster::outputs::FAIL_START_VARIABLE;
-use crate::cluster::reader::record_precedence;
+use crate::cluster::record_reader::record_precedence;
 use crate::disk::Disk;
 use crate::schedule::{Action, Deploy, Kind, ServiceLine, Timed, WeatherLine};
 use crate::world::BEGIN;
@@ -20,19 +20,19 @@ use orbweave_trust::Release;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The operators' log of the commands that they have issued and the hosts that they have removed.
+/// A log of the commands that the simulated operators have issued and of the hosts that they have removed.
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub(super) struct OperatorLog {
     /// Last submitted specification of each workload.
-    pub workloads: BTreeMap<String, WorkloadSpec>,
+    pub workload_specs: BTreeMap<String, WorkloadSpec>,
     /// Options submitted with each workload's specification.
-    pub options: BTreeMap<String, WorkloadOptions>,
-    /// Last revision of each workload that is able to start.
+    pub workload_options: BTreeMap<String, WorkloadOptions>,
+    /// The most recent revision of each workload that does not fail at startup.
     pub last_good_revisions: BTreeMap<String, Revision>,
     /// Hosts that are permanently lost.
     pub lost_hosts: BTreeSet<usize>,
     /// Hosts whose key has been revoked.
-    pub revoked: BTreeSet<usize>,
+    pub revoked_hosts: BTreeSet<usize>,
     /// Hosts that left gracefully, each with the incarnation that left.
     pub graceful_leaves: BTreeSet<(usize, u32)>,
     /// Crashed gateways, keyed by the name of a host in their zone.
@@ -50,8 +50,8 @@ pub(super) struct Ledger {
 }
 
 impl ActiveRun {
-    /// Applies an event's action, and counts its fault for coverage.
-    pub fn apply(&mut self, event: &Timed) {
+    /// Applies a scheduled event's action, and counts the fault in the run's coverage statistics.
+    pub fn apply_event(&mut self, event: &Timed) {
         self.cluster.disturb();
         let took_effect = self.perform_action(&event.action);
         let counts = match event.part_of {
@@ -62,16 +62,16 @@ impl ActiveRun {
             _ => true,
         };
         if let Some(kind) = event.part_of.filter(|_| took_effect && counts) {
-            self.measured.borrow_mut().record_fault(kind);
+            self.metrics.borrow_mut().record_fault(kind);
         }
     }
 
-    pub(super) fn host(&self, name: &str) -> Option<usize> {
+    pub(super) fn find_host(&self, name: &str) -> Option<usize> {
         self.cluster.host_named(name)
     }
 
-    pub(super) fn hosts(&self, names: &[String]) -> Vec<usize> {
-        names.iter().filter_map(|name| self.host(name)).collect()
+    pub(super) fn find_hosts(&self, names: &[String]) -> Vec<usize> {
+        names.iter().filter_map(|name| self.find_host(name)).collect()
     }
 
     /// Performs an action and returns whether it had any effect.
@@ -80,11 +80,11 @@ impl ActiveRun {
             Action::Crash(nodes) => self.for_each_host(nodes, |stage, i| {
                 let on = stage.cluster.hosts[i].node.is_some();
                 if stage.cluster.lose_power(i) {
-                    stage.measured.borrow_mut().record_fault(Kind::LostWrites);
+                    stage.metrics.borrow_mut().record_fault(Kind::LostWrites);
                 }
                 on
             }),
-            Action::Start(nodes) => self.for_each_host(nodes, |stage, i| stage.start(i)),
+            Action::Start(nodes) => self.for_each_host(nodes, |stage, i| stage.start_host(i)),
             Action::Freeze(nodes) => self.for_each_host(nodes, |stage, i| {
                 let up = stage.cluster.hosts[i].is_up();
                 if up {
@@ -99,17 +99,19 @@ impl ActiveRun {
                 }
                 frozen
             }),
-            Action::LoseGateways(node) => self.lose_gateways(node),
-            Action::ReturnGateways(node) => self.return_gateways(node),
-            Action::Replace { node, by } => self.replace(node, by),
-            Action::Clone { node, on } => self.copy_host(node, on),
+            Action::LoseGateways(node) => self.crash_gateways(node),
+            Action::ReturnGateways(node) => self.restart_gateways(node),
+            Action::Replace { node, by } => self.replace_host(node, by),
+            Action::Clone { node, on } => self.clone_host(node, on),
             Action::Cut { from, to } => self.for_each_pair(from, to, |stage, a, b| stage.cluster.cut(a, b)),
             Action::Mend { from, to } => self.for_each_pair(from, to, |stage, a, b| stage.cluster.mend(a, b)),
-            Action::Split(side) => self.for_each_crossing_pair(side, |stage, a, b| stage.cluster.cut(a, b)),
+            Action::Split(side) => {
+                self.for_each_pair_across_partition(side, |stage, a, b| stage.cluster.cut(a, b))
+            }
             Action::Join(side) => {
-                let hosts = self.hosts(side).into_iter().collect();
-                self.measured.borrow_mut().start_reconvergence(&self.cluster, hosts);
-                self.for_each_crossing_pair(side, |stage, a, b| stage.cluster.mend(a, b))
+                let hosts = self.find_hosts(side).into_iter().collect();
+                self.metrics.borrow_mut().start_reconvergence(&self.cluster, hosts);
+                self.for_each_pair_across_partition(side, |stage, a, b| stage.cluster.mend(a, b))
             }
             Action::MendAll => {
                 self.cluster.heal();
@@ -119,30 +121,30 @@ impl ActiveRun {
                 self.cluster.set_weather((*weather).into());
                 *weather != WeatherLine::default()
             }
-            Action::Admit { adversary, node, seed } => self.admit(adversary, node, *seed),
+            Action::Admit { adversary, node, seed } => self.start_adversary(adversary, node, *seed),
             Action::Topics(line) => {
                 self.set_topics(line);
                 true
             }
             Action::Stores(line) => {
-                self.share_store(line);
+                self.add_shared_store(line);
                 true
             }
             Action::Deploy(deploy) => self.deploy(deploy),
-            Action::Publish(line) => self.publish(line),
+            Action::Publish(line) => self.publish_messages(line),
             Action::RunJob { job, node, tasks, lot, stewards, from } => {
-                let (stewards, entry) = (self.hosts(stewards), self.entry_host(node));
+                let (stewards, entry) = (self.find_hosts(stewards), self.entry_host(node));
                 let mut spec = self.cluster.job(*tasks, *lot, &stewards);
-                let source = from.as_ref().and_then(|from| self.ledger.jobs.get_key_value(from));
+                let source = from.as_ref().and_then(|from| self.operator_log.jobs.get_key_value(from));
                 spec.source = source.and_then(|(name, source)| self.cluster.source(name, source));
-                self.ledger.jobs.insert(job.clone(), spec.clone());
+                self.operator_log.jobs.insert(job.clone(), spec.clone());
                 entry.map(|i| self.cluster.submit_job(i, job, &spec)).is_some()
             }
             Action::ChangeVoters { workload, node, voters } => self.change_voters(workload, node, voters),
-            Action::Delete { workload, node } => self.delete(workload, node),
+            Action::Delete { workload, node } => self.delete_workload(workload, node),
             Action::RevokeNode { node, at } => self.revoke_node(node, at),
-            Action::Cordon { node, service, at } => self.cordon(node, *service, at),
-            Action::Quota { namespace, bounds, at } => self.quota(namespace, *bounds, at),
+            Action::Cordon { node, service, at } => self.submit_cordon(node, *service, at),
+            Action::Quota { namespace, bounds, at } => self.submit_quota(namespace, *bounds, at),
             Action::RevokePublisher { at } => {
                 let key = self.cluster.world.second_publisher_key();
                 self.submit_revocation(at, key)
@@ -158,7 +160,7 @@ impl ActiveRun {
             | Action::Repair(node)
             | Action::SlowDisk { node, .. }
             | Action::JumpClock { node, .. }
-            | Action::FailInstances { node, .. } => match self.host(node) {
+            | Action::FailInstances { node, .. } => match self.find_host(node) {
                 Some(i) => self.perform_on_host(action, i),
                 None => false,
             },
@@ -170,7 +172,7 @@ impl ActiveRun {
         let host = &mut self.cluster.hosts[i];
         match action {
             Action::Leave(_) if host.is_up() => {
-                self.ledger.graceful_leaves.insert((i, host.life));
+                self.operator_log.graceful_leaves.insert((i, host.life));
                 self.cluster.feed(i, Input::Leave);
             }
             // These faults have no effect on a host that is off.
@@ -218,7 +220,7 @@ impl ActiveRun {
 
     fn for_each_host(&mut self, nodes: &[String], act: impl Fn(&mut Self, usize) -> bool) -> bool {
         let mut any = false;
-        for i in self.hosts(nodes) {
+        for i in self.find_hosts(nodes) {
             any |= act(self, i);
         }
         any
@@ -231,8 +233,8 @@ impl ActiveRun {
         act: impl Fn(&mut Self, usize, usize),
     ) -> bool {
         let mut any = false;
-        for a in self.hosts(from) {
-            for b in self.hosts(to) {
+        for a in self.find_hosts(from) {
+            for b in self.find_hosts(to) {
                 if a != b {
                     act(self, a, b);
                     any = true;
@@ -242,8 +244,12 @@ impl ActiveRun {
         any
     }
 
-    fn for_each_crossing_pair(&mut self, side: &[String], act: impl Fn(&mut Self, usize, usize)) -> bool {
-        let side: BTreeSet<usize> = self.hosts(side).into_iter().collect();
+    fn for_each_pair_across_partition(
+        &mut self,
+        side: &[String],
+        act: impl Fn(&mut Self, usize, usize),
+    ) -> bool {
+        let side: BTreeSet<usize> = self.find_hosts(side).into_iter().collect();
         let mut any = false;
         for a in 0..self.cluster.hosts.len() {
             for b in 0..self.cluster.hosts.len() {
@@ -257,67 +263,69 @@ impl ActiveRun {
     }
 
     /// Starts a host unless it is running, lost or revoked. Returns whether it was started.
-    pub fn start(&mut self, i: usize) -> bool {
+    pub fn start_host(&mut self, i: usize) -> bool {
         let can_start = self.cluster.hosts[i].node.is_none()
-            && !self.ledger.lost_hosts.contains(&i)
-            && !self.ledger.revoked.contains(&i);
+            && !self.operator_log.lost_hosts.contains(&i)
+            && !self.operator_log.revoked_hosts.contains(&i);
         if can_start {
             self.cluster.boot(i);
         }
         can_start
     }
 
-    fn lose_gateways(&mut self, node: &str) -> bool {
-        let Some(i) = self.host(node) else { return false };
-        let (island, zone) = (self.cluster.island_of[i], self.cluster.hosts[i].options.zone.clone());
+    fn crash_gateways(&mut self, node: &str) -> bool {
+        let Some(i) = self.find_host(node) else { return false };
+        let (island, zone) = (self.cluster.island_by_host[i], self.cluster.hosts[i].options.zone.clone());
         let entry = self.cluster.on_land_of(island, &zone).find_map(|(_, host)| host.up());
         let own = entry.and_then(|node| node.zones().into_iter().find(|zone| zone.own));
         let gateways = own.map(|own| own.gateways).unwrap_or_default();
         let lost: Vec<usize> = gateways.iter().filter_map(|id| self.cluster.host_of(id)).collect();
         lost.iter().for_each(|i| self.cluster.kill(*i));
         let any = !lost.is_empty();
-        self.ledger.crashed_gateways.entry(node.to_owned()).or_default().extend(lost);
+        self.operator_log.crashed_gateways.entry(node.to_owned()).or_default().extend(lost);
         any
     }
 
-    fn return_gateways(&mut self, node: &str) -> bool {
-        let lost = self.ledger.crashed_gateways.remove(node).unwrap_or_default();
-        lost.into_iter().map(|i| self.start(i)).fold(false, |any, started| any | started)
+    fn restart_gateways(&mut self, node: &str) -> bool {
+        let lost = self.operator_log.crashed_gateways.remove(node).unwrap_or_default();
+        lost.into_iter().map(|i| self.start_host(i)).fold(false, |any, started| any | started)
     }
 
-    fn replace(&mut self, node: &str, by: &str) -> bool {
-        let (Some(old), Some(new)) = (self.host(node), self.host(by)) else { return false };
+    fn replace_host(&mut self, node: &str, by: &str) -> bool {
+        let (Some(old), Some(new)) = (self.find_host(node), self.find_host(by)) else { return false };
         self.cluster.kill(old);
-        self.ledger.lost_hosts.insert(old);
-        self.start(new)
+        self.operator_log.lost_hosts.insert(old);
+        self.start_host(new)
     }
 
-    fn copy_host(&mut self, node: &str, on: &str) -> bool {
-        let (Some(original), Some(clone)) = (self.host(node), self.host(on)) else { return false };
-        let is_lost = self.ledger.lost_hosts.contains(&original) || self.ledger.revoked.contains(&original);
+    fn clone_host(&mut self, node: &str, on: &str) -> bool {
+        let (Some(original), Some(clone)) = (self.find_host(node), self.find_host(on)) else { return false };
+        let is_lost = self.operator_log.lost_hosts.contains(&original)
+            || self.operator_log.revoked_hosts.contains(&original);
         let started = !is_lost && self.cluster.clone_to(original, clone);
         if started {
             // Once stopped, the clone is never restarted.
-            self.ledger.lost_hosts.insert(clone);
+            self.operator_log.lost_hosts.insert(clone);
         }
         started
     }
 
-    fn admit(&mut self, adversary: &str, node: &str, seed: u64) -> bool {
-        let Some(i) = self.host(node).filter(|i| self.cluster.hosts[*i].is_up()) else { return false };
+    fn start_adversary(&mut self, adversary: &str, node: &str, seed: u64) -> bool {
+        let Some(i) = self.find_host(node).filter(|i| self.cluster.hosts[*i].is_up()) else { return false };
         let Some(adversary) = adversary::by_name(adversary, seed, i) else { return false };
         self.cluster.admit_adversary(adversary);
         true
     }
 
-    /// Returns the host that receives a command: the named one, or else the next usable host of its island.
+    /// Returns the host that receives an operator's command: the host named `node` if it is usable, or else
+    /// the next usable host of the same mesh (island).
     pub(super) fn entry_host(&self, node: &str) -> Option<usize> {
-        let first = self.host(node)?;
-        let island = &self.cluster.islands[self.cluster.island_of[first]];
+        let first = self.find_host(node)?;
+        let island = &self.cluster.hosts_by_island[self.cluster.island_by_host[first]];
         let from = island.partition_point(|i| *i < first);
         let is_usable = |i: &usize| {
             self.cluster.hosts[*i].is_up()
-                && !self.ledger.revoked.contains(i)
+                && !self.operator_log.revoked_hosts.contains(i)
                 && !self.cluster.is_controlled(*i)
         };
         island[from..].iter().chain(&island[..from]).copied().find(is_usable)
@@ -334,7 +342,7 @@ impl ActiveRun {
         spec.namespace = deploy.namespace.clone();
         (spec.reconcile, spec.partition) = (deploy.reconcile, deploy.partition);
         spec.exclusive = deploy.exclusive.as_ref().map(|line| Exclusive {
-            voters: self.hosts(&line.voters).into_iter().map(|i| self.cluster.hosts[i].id).collect(),
+            voters: self.find_hosts(&line.voters).into_iter().map(|i| self.cluster.hosts[i].id).collect(),
             lease_ms: line.lease_ms,
             next: None,
         });
@@ -342,7 +350,7 @@ impl ActiveRun {
         if deploy.variable > 0 {
             spec.env.insert("VARIABLE".into(), deploy.variable.to_string());
         }
-        let bad = deploy.bad && self.ledger.last_good_revisions.contains_key(&deploy.workload);
+        let bad = deploy.bad && self.operator_log.last_good_revisions.contains_key(&deploy.workload);
         if bad {
             spec.env.insert(FAIL_START_VARIABLE.into(), "yes".into());
         }
@@ -350,16 +358,17 @@ impl ActiveRun {
             max_unavailable: line.at_a_time,
             settle_ms: line.settle_ms,
             paused: false,
-            previous: self.ledger.last_good_revisions.get(&deploy.workload).cloned(),
+            previous: self.operator_log.last_good_revisions.get(&deploy.workload).cloned(),
             attempt: None,
             proven: None,
         });
         let revision = spec.revision();
         let submitted = self.submit_workload(&deploy.workload, spec, &deploy.node);
         if submitted && !bad {
-            let generation = self.ledger.workloads.get(&deploy.workload).map_or(0, |spec| spec.generation);
+            let generation =
+                self.operator_log.workload_specs.get(&deploy.workload).map_or(0, |spec| spec.generation);
             let revision = Revision { generation, ..revision };
-            self.ledger.last_good_revisions.insert(deploy.workload.clone(), revision);
+            self.operator_log.last_good_revisions.insert(deploy.workload.clone(), revision);
         }
         submitted
     }
@@ -367,24 +376,25 @@ impl ActiveRun {
     /// Submits the next generation of a workload. Returns `false` if no host can receive it.
     pub fn submit_workload(&mut self, workload: &str, mut spec: WorkloadSpec, node: &str) -> bool {
         let Some(i) = self.entry_host(node) else { return false };
-        let previous = self.ledger.workloads.get(workload);
+        let previous = self.operator_log.workload_specs.get(workload);
         spec.generation = previous.map_or(0, |previous| previous.generation) + 1;
         let now = self.cluster.wall();
-        spec.grow_from(previous.zip(self.ledger.submitted_at.get(workload).copied()), now);
-        self.ledger.submitted_at.insert(workload.to_owned(), now);
+        spec.grow_from(previous.zip(self.operator_log.submitted_at.get(workload).copied()), now);
+        self.operator_log.submitted_at.insert(workload.to_owned(), now);
         spec.origin = Some(self.cluster.hosts[i].id);
-        let options = self.ledger.options.get(workload).cloned().unwrap_or_default();
+        let options = self.operator_log.workload_options.get(workload).cloned().unwrap_or_default();
         let command = self.cluster.submit_with(i, workload, &spec, &options);
         self.log_submission(i, command);
-        self.ledger.workloads.insert(workload.to_owned(), spec);
+        self.operator_log.workload_specs.insert(workload.to_owned(), spec);
         true
     }
 
     fn change_voters(&mut self, workload: &str, node: &str, voters: &[String]) -> bool {
-        let known = self.ledger.workloads.get(workload).filter(|spec| !spec.deleted).cloned();
+        let known = self.operator_log.workload_specs.get(workload).filter(|spec| !spec.deleted).cloned();
         let Some((known, i)) = known.zip(self.entry_host(node)) else { return false };
         let Ok(name) = workload.parse::<WorkloadName>() else { return false };
-        let voters: Vec<NodeId> = self.hosts(voters).into_iter().map(|i| self.cluster.hosts[i].id).collect();
+        let voters: Vec<NodeId> =
+            self.find_hosts(voters).into_iter().map(|i| self.cluster.hosts[i].id).collect();
         if known.exclusive.is_none() {
             return self.change_store_voters(&name, (known, i), voters, node);
         }
@@ -407,7 +417,11 @@ impl ActiveRun {
         voters: Vec<NodeId>,
         node: &str,
     ) -> bool {
-        let stores = self.ledger.options.get_mut(name.as_str()).and_then(|options| options.stores.as_mut());
+        let stores = self
+            .operator_log
+            .workload_options
+            .get_mut(name.as_str())
+            .and_then(|options| options.stores.as_mut());
         let Some(stores) = stores else { return false };
         let next = stores.voters.followed_by(voters);
         let is_accepted = |node: &Node| {
@@ -420,22 +434,23 @@ impl ActiveRun {
         self.submit_workload(name.as_str(), known, node)
     }
 
-    fn delete(&mut self, workload: &str, node: &str) -> bool {
-        let known = self.ledger.workloads.get(workload).filter(|spec| !spec.deleted);
+    fn delete_workload(&mut self, workload: &str, node: &str) -> bool {
+        let known = self.operator_log.workload_specs.get(workload).filter(|spec| !spec.deleted);
         let Some((known, i)) = known.zip(self.entry_host(node)) else { return false };
         let deletion = WorkloadSpec::deletion(known.generation + 1);
         let spec = WorkloadSpec { exclusive: known.exclusive.clone(), ..deletion };
         let mut options = WorkloadOptions::default();
-        options.stores = self.ledger.options.get(workload).and_then(|options| options.stores.clone());
+        options.stores =
+            self.operator_log.workload_options.get(workload).and_then(|options| options.stores.clone());
         let record = self.cluster.world.record_with(workload, &spec, &options, self.cluster.wall());
         self.submit_and_log(i, record);
-        self.ledger.workloads.insert(workload.to_owned(), spec);
+        self.operator_log.workload_specs.insert(workload.to_owned(), spec);
         true
     }
 
-    pub(super) fn cordon(&mut self, node: &str, service: ServiceLine, at: &str) -> bool {
-        let (Some(target), Some(i)) = (self.host(node), self.entry_host(at)) else { return false };
-        let generation = self.ledger.cordon_generations.entry(target).or_default();
+    pub(super) fn submit_cordon(&mut self, node: &str, service: ServiceLine, at: &str) -> bool {
+        let (Some(target), Some(i)) = (self.find_host(node), self.entry_host(at)) else { return false };
+        let generation = self.operator_log.cordon_generations.entry(target).or_default();
         *generation += 1;
         let cordon = Cordon { generation: *generation, service: service.into() };
         let id = self.cluster.hosts[target].id;
@@ -444,9 +459,9 @@ impl ActiveRun {
         true
     }
 
-    fn quota(&mut self, namespace: &Namespace, bounds: Bounds, at: &str) -> bool {
+    fn submit_quota(&mut self, namespace: &Namespace, bounds: Bounds, at: &str) -> bool {
         let Some(i) = self.entry_host(at) else { return false };
-        let generation = self.ledger.quota_generations.entry(namespace.clone()).or_default();
+        let generation = self.operator_log.quota_generations.entry(namespace.clone()).or_default();
         *generation += 1;
         let quota = Quota { generation: *generation, bounds };
         let record = self.cluster.world.quota(namespace, &quota, self.cluster.wall());
@@ -455,11 +470,11 @@ impl ActiveRun {
     }
 
     pub(super) fn revoke_node(&mut self, node: &str, at: &str) -> bool {
-        let Some(victim) = self.host(node) else { return false };
+        let Some(victim) = self.find_host(node) else { return false };
         if self.entry_host(at).is_none_or(|entry| entry == victim) {
             return false;
         }
-        self.ledger.revoked.insert(victim);
+        self.operator_log.revoked_hosts.insert(victim);
         let key = self.cluster.hosts[victim].key.public();
         self.submit_revocation(at, key)
     }
@@ -484,15 +499,15 @@ impl ActiveRun {
         let Some(record) = read((i, command)) else { return };
         // Of two records from the same millisecond, nodes keep the one that sorts higher, which may be the
         // earlier one.
-        let previous = self.ledger.submissions.get(record.id()).copied().and_then(read);
+        let previous = self.operator_log.submissions.get(record.id()).copied().and_then(read);
         if previous.is_none_or(|previous| record_precedence(&record) >= record_precedence(&previous)) {
-            self.ledger.submissions.insert(record.id().clone(), (i, command));
+            self.operator_log.submissions.insert(record.id().clone(), (i, command));
         }
     }
 
     /// Returns whether host `i` has the workload's component and could serve it to peers.
     pub fn has_component(&self, i: usize, spec: &WorkloadSpec) -> bool {
         let release = Release::read(&spec.release, &*self.cluster.signature_cache);
-        release.is_ok_and(|release| self.cluster.hosts[i].blobs.contains(&release.blake3))
+        release.is_ok_and(|release| self.cluster.hosts[i].stored_blobs.contains(&release.blake3))
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Builds the schedule's hosts and links. No host is started yet.
 pub(super) fn build_cluster(schedule: &Schedule, seed: u64) -> Cluster {
-    let plans = super::satellites::plans(schedule);
+    let plans = super::satellites::contact_plans(schedule);
     let mut hosts: Vec<HostOptions> = Vec::new();
     let mut site = Vec::new();
     for group in &schedule.hosts {
@@ -26,14 +26,14 @@ pub(super) fn build_cluster(schedule: &Schedule, seed: u64) -> Cluster {
     let defaults = Faults::default();
     let gossip = if net.gossip { defaults.gossip } else { None };
     let faults = Faults { link: link_model(net.inside), gossip, ..defaults };
-    let links = super::satellites::links(schedule, &plans, topology(net, site));
+    let links = super::satellites::add_satellite_links(schedule, &plans, build_topology(net, site));
     let mut cluster = Cluster::across(links, hosts, seed, faults);
     super::satellites::preload_satellite_records(&mut cluster, schedule);
     cluster
 }
 
-/// Starts every host that is not spare.
-pub(super) fn start_all(cluster: &mut Cluster, schedule: &Schedule) {
+/// Starts every host except the spare hosts, which stay off until an event starts them.
+pub(super) fn start_initial_hosts(cluster: &mut Cluster, schedule: &Schedule) {
     let spare = schedule.hosts.iter().flat_map(|group| group.names().into_iter().map(|_| group.spare));
     for (i, spare) in spare.enumerate() {
         if !spare {
@@ -78,7 +78,7 @@ fn link_model(medium: Medium) -> LinkModel {
     }
 }
 
-fn topology(net: &Net, site: Vec<u32>) -> Box<dyn Topology> {
+fn build_topology(net: &Net, site: Vec<u32>) -> Box<dyn Topology> {
     let inside = link_model(net.inside);
     let mut between = link_model(net.between);
     if let Some(ppm) = net.loss_ppm {

@@ -1,6 +1,6 @@
 //! Checks a scenario's expectations, and kills the hosts whose failure detection is measured.
 
-use super::fill_rate::FillTracker;
+use super::fill_rate::PlacementRateTracker;
 use super::{ActiveRun, Quantiles, Reunion};
 use crate::check::{self, Violation};
 use crate::dice::Dice;
@@ -23,7 +23,8 @@ fn check_reconvergence(
     let took = reunion.equal_after_ms.filter(|took| *took <= ms);
     if took.is_none() || reunion.differing == 0 {
         return Err(format!(
-            "the two sides had no differing records, or did not converge within {ms} ms: {reunion:?}"
+            "the two sides of the partition had no differing records, or did not converge within {ms} ms: \
+             {reunion:?}"
         ));
     }
     if reunion.round_trips > f64::from(round_trips) {
@@ -38,7 +39,8 @@ fn check_reconvergence(
     Ok(())
 }
 
-/// Checks that at most `max_starts` instances were started from `ms` milliseconds into the run.
+/// Checks that at most `max_starts` instances were started at or after `ms` milliseconds since the start of
+/// the run.
 fn check_starts_since(cluster: &crate::Cluster, ms: u64, max_starts: usize) -> Result<(), String> {
     let since = Mono(0) + Duration::from_millis(ms);
     let per_host = |host: &'_ crate::Host| {
@@ -60,7 +62,7 @@ fn check_starts_since(cluster: &crate::Cluster, ms: u64, max_starts: usize) -> R
 }
 
 impl ActiveRun {
-    pub fn expect_now(&mut self, expected: &Expect) {
+    pub fn check_expectation_now(&mut self, expected: &Expect) {
         if let Err(words) = self.check_expectation(expected, None) {
             let at_ms = self.now_ms();
             self.failed_expectations.push(Violation { at_ms, host: None, checker: CHECKER_NAME, words });
@@ -69,7 +71,7 @@ impl ActiveRun {
 
     /// Checks the expectations for the end of the run. `took` is the time that the healed mesh took to
     /// converge.
-    pub fn expect_at_end(&mut self, schedule: &Schedule, took: Option<Duration>) {
+    pub fn check_final_expectations(&mut self, schedule: &Schedule, took: Option<Duration>) {
         for expectation in schedule.expectations.iter().filter(|e| e.at_ms.is_none()) {
             if let Err(words) = self.check_expectation(&expectation.that, took) {
                 let at_ms = self.now_ms();
@@ -80,7 +82,7 @@ impl ActiveRun {
 
     fn check_expectation(&self, expected: &Expect, took: Option<Duration>) -> Result<(), String> {
         let cluster = &self.cluster;
-        let measured = self.measured.borrow();
+        let measured = self.metrics.borrow();
         match expected {
             Expect::Placed { workload, replicas } => {
                 check::placed(cluster, workload, *replicas).map_err(|why| format!("{workload}: {why}"))
@@ -108,18 +110,18 @@ impl ActiveRun {
                 None => Err("the mesh did not converge".into()),
             },
             Expect::Recovered { p50_ms, p99_ms } => {
-                measured.recovery().check_limits("recovery", *p50_ms, *p99_ms)
+                measured.recovery_ms().check_limits("recovery", *p50_ms, *p99_ms)
             }
             Expect::FirstPlacerKnew { p50_ms, p99_ms } => measured
-                .deaths
+                .host_failures
                 .first_placer_detection_ms()
                 .check_limits("failure detection by the first placer", *p50_ms, *p99_ms),
             Expect::NearlyAllKnew { p50_ms, p99_ms } => measured
-                .deaths
+                .host_failures
                 .nearly_all_detection_ms()
                 .check_limits("failure detection by 99 % of the nodes", *p50_ms, *p99_ms),
             Expect::Reunited { ms, round_trips, overhead_percent } => {
-                let reunions = measured.reunions();
+                let reunions = measured.partition_heals();
                 if reunions.is_empty() {
                     return Err("no partition was healed by a `join` action".into());
                 }
@@ -127,15 +129,18 @@ impl ActiveRun {
             }
             Expect::StartedSince { ms, most } => check_starts_since(cluster, *ms, *most),
             Expect::FilledWithin { workloads, replicas, ms } => {
-                let filled =
-                    measured.fill_trackers.get(workloads).map(FillTracker::filled).unwrap_or_default();
+                let filled = measured
+                    .placement_rate_trackers
+                    .get(workloads)
+                    .map(PlacementRateTracker::measurement)
+                    .unwrap_or_default();
                 if filled.replicas >= *replicas && filled.ms <= *ms {
                     return Ok(());
                 }
                 let (ran, after) = (filled.replicas, filled.ms);
                 Err(format!(
-                    "{ran} slots of {workloads}… had started after {after} ms, expected {replicas} within \
-                     {ms} ms"
+                    "{ran} slots of workloads with the name prefix {workloads} had started after {after} \
+                     ms, expected {replicas} within {ms} ms"
                 ))
             }
             Expect::Holds { node, least, most } => {
@@ -150,8 +155,11 @@ impl ActiveRun {
                 }
             }
             Expect::Seen { node, state } => self.check_member_state(node, *state),
-            Expect::LandBytes(most) => match self.stopwatch.window() {
-                None => Err("no window was measured".into()),
+            Expect::LandBytes(most) => match self.stopwatch.measure_window() {
+                None => {
+                    Err("traffic was not measured, because the [measured] window is missing or has not ended"
+                        .into())
+                }
                 Some(window) if window.bytes_per_node_s.land <= *most => Ok(()),
                 Some(window) => {
                     let land = window.bytes_per_node_s.land;
@@ -159,7 +167,8 @@ impl ActiveRun {
                 }
             },
             Expect::OrbitBytes { averaged, in_contact } => {
-                let sent = self.stopwatch.whole_run(cluster, &measured.in_contact).bytes_per_node_s;
+                let sent =
+                    self.stopwatch.measure_whole_run(cluster, &measured.contact_times).bytes_per_node_s;
                 let (a, b) = (sent.orbit, sent.orbit_in_contact);
                 if b == 0 {
                     return Err("no satellite was ever in contact".into());
@@ -182,11 +191,11 @@ impl ActiveRun {
                 }
                 Quantiles::from_samples(delays).check_limits("message delivery", *p50_ms, *p99_ms)
             }
-            Expect::NoFalseDeath => match measured.false_deaths.first() {
+            Expect::NoFalseDeath => match measured.false_failure_detections.first() {
                 None => Ok(()),
                 Some(first) => Err(format!(
                     "live nodes were declared down {} times; first: {first}",
-                    measured.false_deaths.len()
+                    measured.false_failure_detections.len()
                 )),
             },
         }
@@ -198,7 +207,7 @@ impl ActiveRun {
         };
         let id = self.cluster.hosts[target].id;
         let mut observers = 0;
-        for (_, host) in self.cluster.on_land_in(self.cluster.island_of[target]) {
+        for (_, host) in self.cluster.on_land_in(self.cluster.island_by_host[target]) {
             let Some(seen) = host.up().map(|up| up.member_state(id)) else { continue };
             let (alive, dark) = (seen == MemberState::Alive, matches!(seen, MemberState::Dark { .. }));
             let (overdue, dead) = (seen == MemberState::Overdue, seen == MemberState::Down);
@@ -224,7 +233,7 @@ impl ActiveRun {
         let candidates: Vec<usize> =
             self.cluster.up().filter(|(_, host)| busy(host)).map(|(i, _)| i).collect();
         let victim = *dice.pick(&candidates)?;
-        self.measured.borrow_mut().deaths.record_kill(&self.cluster, victim);
+        self.metrics.borrow_mut().host_failures.record_kill(&self.cluster, victim);
         self.cluster.kill(victim);
         Some(victim)
     }

@@ -5,7 +5,8 @@ use orbweave_model::{Mono, Slots, WorkloadName};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// The number of slots that started, and the time that this took.
+/// A measurement of placement throughput: the number of slots that started, and the time that they took to
+/// start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Filled {
     /// Number of slots, over all measured workloads, that have run at least once.
@@ -14,24 +15,26 @@ pub struct Filled {
     pub ms: u64,
     /// Slots started per second.
     pub per_s: u64,
-    /// Real time that all nodes together spent in the core during this period, in seconds. It is measured on
-    /// one CPU core and excludes links, disks and executors.
+    /// Real time that all nodes together spent processing inputs, from the first submission until the last
+    /// slot first ran, in seconds. It is measured on one CPU core and excludes links, disks and executors.
     pub deciding_s: f64,
 }
 
-/// Tracks the slots started for workloads whose names share a prefix.
+/// A tracker of placement throughput, which counts the started slots of the workloads whose names share a
+/// prefix.
 #[derive(Debug, Default)]
-pub(super) struct FillTracker {
-    /// Time of the first submission, and the seconds that nodes had spent in the core by then.
+pub(super) struct PlacementRateTracker {
+    /// Virtual time of the first submission, and the real seconds that nodes had spent processing inputs by
+    /// then.
     first_submission: Option<(Mono, f64)>,
     started_slots: BTreeMap<WorkloadName, Slots>,
-    filled: Filled,
+    measurement: Filled,
 }
 
-impl FillTracker {
+impl PlacementRateTracker {
     /// Records that a workload was submitted.
     pub fn record_submission(&mut self, cluster: &Cluster) {
-        self.first_submission.get_or_insert((cluster.time, cluster.decision_timer.seconds()));
+        self.first_submission.get_or_insert((cluster.time, cluster.decision_timer.total_seconds()));
     }
 
     /// Records that a slot has started.
@@ -42,15 +45,15 @@ impl FillTracker {
             return;
         }
         ran.insert(slot);
-        let replicas = self.filled.replicas + 1;
+        let replicas = self.measurement.replicas + 1;
         let ms = cluster.time.since(since).as_millis() as u64;
         let per_s = u64::from(replicas) * 1_000 / ms.max(1);
-        let deciding_s = cluster.decision_timer.seconds() - deciding;
-        self.filled = Filled { replicas, ms, per_s, deciding_s };
+        let deciding_s = cluster.decision_timer.total_seconds() - deciding;
+        self.measurement = Filled { replicas, ms, per_s, deciding_s };
     }
 
-    /// Returns the measurement so far.
-    pub fn filled(&self) -> Filled {
-        self.filled
+    /// Returns the placement throughput measured so far.
+    pub fn measurement(&self) -> Filled {
+        self.measurement
     }
 }

@@ -13,28 +13,28 @@ impl ActiveRun {
     ///
     /// Hosts that were revoked, controlled by an adversary or replaced stay off. Operators resubmit any
     /// records that were lost.
-    pub fn heal(&mut self, schedule: &Schedule) {
+    pub fn remove_all_faults(&mut self, schedule: &Schedule) {
         self.cluster.set_weather(Weather::default());
         self.cluster.heal();
         for host in self.cluster.banish_adversaries() {
-            self.ledger.lost_hosts.insert(host);
+            self.operator_log.lost_hosts.insert(host);
         }
         let spare = schedule.hosts.iter().flat_map(|group| group.names().into_iter().map(|_| group.spare));
         for (i, spare) in spare.enumerate().collect::<Vec<_>>() {
             let host = &mut self.cluster.hosts[i];
             (host.slow_disk, host.disk_full, host.options.broken) = (None, false, false);
             // After a graceful leave, the process would have exited.
-            if host.node.is_some() && self.ledger.graceful_leaves.contains(&(i, host.life)) {
+            if host.node.is_some() && self.operator_log.graceful_leaves.contains(&(i, host.life)) {
                 self.cluster.kill(i);
             }
-            if self.ledger.lost_hosts.contains(&i) || self.ledger.revoked.contains(&i) {
+            if self.operator_log.lost_hosts.contains(&i) || self.operator_log.revoked_hosts.contains(&i) {
                 if self.cluster.hosts[i].node.is_some() {
                     self.cluster.kill(i);
                 }
             } else if self.cluster.hosts[i].frozen {
                 self.cluster.thaw(i);
             } else if !(spare && self.cluster.hosts[i].life == 0) {
-                self.start(i);
+                self.start_host(i);
             }
         }
         self.cluster.heal_paths();
@@ -43,18 +43,18 @@ impl ActiveRun {
                 self.cluster.discover(i);
             }
         }
-        self.resubmit_lost();
-        self.heal_data();
+        self.resubmit_lost_records();
+        self.end_data_fault_phase();
     }
 
-    /// Resubmits records that were not accepted or were lost with their node, and redeploys workloads whose
-    /// origin can no longer serve the component.
-    fn resubmit_lost(&mut self) {
+    /// Resubmits records that were not accepted or were lost with their node. Also redeploys each workload
+    /// whose component can no longer be fetched from the node to which it was submitted.
+    fn resubmit_lost_records(&mut self) {
         let islands = 0..self.cluster.islands();
         let entries: Vec<Option<usize>> = islands.map(|island| self.island_entry_host(island)).collect();
-        for (host, command) in self.ledger.submissions.clone().into_values() {
+        for (host, command) in self.operator_log.submissions.clone().into_values() {
             let accepted = matches!(self.cluster.hosts[host].replies.get(&command), Some(Ok(())));
-            let Some(entry) = entries[self.cluster.island_of[host]] else { continue };
+            let Some(entry) = entries[self.cluster.island_by_host[host]] else { continue };
             if accepted && self.still_has_record(host, command) {
                 continue;
             }
@@ -62,9 +62,9 @@ impl ActiveRun {
                 self.submit_and_log(entry, record);
             }
         }
-        for (name, spec) in self.ledger.workloads.clone() {
+        for (name, spec) in self.operator_log.workload_specs.clone() {
             let Some(origin) = spec.origin.and_then(|origin| self.cluster.host_of(&origin)) else { continue };
-            let Some(entry) = entries[self.cluster.island_of[origin]] else { continue };
+            let Some(entry) = entries[self.cluster.island_by_host[origin]] else { continue };
             let node = self.cluster.hosts[entry].name.clone();
             let provided = self.cluster.hosts[origin].is_up() && self.has_component(origin, &spec);
             if !spec.deleted && !provided {
@@ -73,8 +73,8 @@ impl ActiveRun {
         }
     }
 
-    /// Returns whether the node that accepted a record still has it. Its store may have been deleted, or
-    /// restored from a backup, before the record was replicated.
+    /// Returns whether the node that accepted a submitted record still has the record. The node's database
+    /// may have been deleted, or restored from a backup, before the record was replicated.
     fn still_has_record(&self, host: usize, command: u64) -> bool {
         let host = &self.cluster.hosts[host];
         let submitted = host.submission(command).and_then(|bytes| self.cluster.read(bytes));
@@ -86,18 +86,19 @@ impl ActiveRun {
 
     /// Resubmits records that were rejected for a temporary reason. For example, a node that has just started
     /// considers most peers lost, and rejects changes of voters.
-    pub fn resubmit_rejected(&mut self) {
-        for (host, command) in check::refused(&self.cluster, &self.ledger.submissions) {
+    pub fn resubmit_rejected_records(&mut self) {
+        for (host, command) in check::refused(&self.cluster, &self.operator_log.submissions) {
             let record = self.cluster.hosts[host].submission(command).map(<[u8]>::to_vec);
             if let (Some(entry), Some(record)) =
-                (self.island_entry_host(self.cluster.island_of[host]), record)
+                (self.island_entry_host(self.cluster.island_by_host[host]), record)
             {
                 self.submit_and_log(entry, record);
             }
         }
     }
 
-    /// Returns a host of the island to submit records to, preferring one whose clock is not behind.
+    /// Returns a host of the island (independent mesh) to which records can be submitted, preferring a host
+    /// whose clock is not behind.
     fn island_entry_host(&self, island: usize) -> Option<usize> {
         let now = self.cluster.wall();
         let clock_is_current = |host: &Host| {
@@ -112,8 +113,8 @@ impl ActiveRun {
             .map(|(i, _)| i)
     }
 
-    /// Checks that an island's nodes agree on the desired workloads, and that deleted or invalid workloads
-    /// are not running.
+    /// Checks that the nodes of an island (independent mesh) agree on the desired workloads, and that deleted
+    /// or invalid workloads are not running.
     fn check_desired_state(&self, island: usize) -> Result<(), String> {
         let cluster = &self.cluster;
         let Some((first, node)) = cluster.on_land_in(island).find_map(|(_, host)| Some((host, host.up()?)))
@@ -141,7 +142,7 @@ impl ActiveRun {
     /// Checks that nodes agree on membership, hold the same records, and run the desired workloads.
     pub fn check_converged(&self) -> Result<(), String> {
         (0..self.cluster.islands()).try_for_each(|island| self.check_desired_state(island))?;
-        check::known(&self.cluster, &self.ledger.submissions)?;
+        check::known(&self.cluster, &self.operator_log.submissions)?;
         self.check_no_pending_action()?;
         check::whole(&self.cluster)?;
         check::check_all_copies(&self.cluster)?;

@@ -1,7 +1,7 @@
 //! Measures a run's fault coverage and recovery times, observing the nodes from outside as a checker does.
 
-use super::deaths::Deaths;
-use super::fill_rate::FillTracker;
+use super::failure_detection::HostFailures;
+use super::fill_rate::PlacementRateTracker;
 use super::reconvergence::{ReconvergenceTracker, Reunion};
 use super::satellites::ContactTimes;
 use crate::check::{Checker, Observed};
@@ -19,7 +19,7 @@ use std::fmt::Write as _;
 use std::rc::Rc;
 
 /// Maximum number of false failure detections whose description is kept.
-const FALSE_DEATHS_MAX: usize = 100;
+const FALSE_DETECTIONS_MAX: usize = 100;
 
 /// Record kinds and their names in reports. All other kinds are counted as `other`.
 const RECORD_KIND_NAMES: [(RecordKind, &str); 9] = [
@@ -54,7 +54,8 @@ impl Coverage {
         *self.0.entry(format!("event:{kind:?}")).or_default() += count;
     }
 
-    /// Returns everything that a swarm must cover: each kind of fault, record and event.
+    /// Returns a count of one for each kind of fault, record and event that a series of random runs (a swarm)
+    /// must cover.
     pub fn wanted() -> Self {
         let mut all = Self::default();
         Kind::EVENTS.into_iter().chain(Kind::LASTING).for_each(|kind| all.count_fault(kind));
@@ -94,7 +95,7 @@ impl Quantiles {
                 "{metric} took {p50} ms (median) and {p99} ms (99th percentile), expected at most {p50_ms} \
                  and {p99_ms} ms"
             )),
-            _ => Err(format!("{metric} was never measured")),
+            _ => Err(format!("no sample of {metric} was measured")),
         }
     }
 }
@@ -110,32 +111,32 @@ pub struct Recovery {
     pub at_ms: u64,
 }
 
-type Slot = (WorkloadName, u32);
+type WorkloadSlot = (WorkloadName, u32);
 
 #[derive(Debug, Default)]
 pub(super) struct RunMetrics {
-    faults: Coverage,
+    fault_counts: Coverage,
     /// Number of events that nodes emitted, by kind.
     event_counts: BTreeMap<EventKind, u64>,
     record_counts: BTreeMap<RecordKind, u64>,
-    pub false_deaths: Vec<String>,
+    pub false_failure_detections: Vec<String>,
     /// Log of all node events, if one was requested.
     pub event_log: Option<String>,
     /// Slots whose host failed and that are not running anywhere, with the time of the failure.
-    outages: BTreeMap<Slot, Mono>,
+    outage_start_by_slot: BTreeMap<WorkloadSlot, Mono>,
     /// Completed failovers.
-    pub recovered: Vec<Recovery>,
-    /// Hosts that left gracefully, so that declaring them down is correct.
-    leaving: BTreeSet<usize>,
-    pub deaths: Deaths,
+    pub recoveries: Vec<Recovery>,
+    /// Hosts that left the mesh gracefully. Declaring them down does not count as a false failure detection.
+    leaving_hosts: BTreeSet<usize>,
+    pub host_failures: HostFailures,
     /// Placement throughput trackers, by workload name prefix.
-    pub fill_trackers: BTreeMap<String, FillTracker>,
+    pub placement_rate_trackers: BTreeMap<String, PlacementRateTracker>,
     /// Measurement of a healed partition whose sides have not converged yet.
-    pub reconvergence: Option<ReconvergenceTracker>,
+    pub reconvergence_tracker: Option<ReconvergenceTracker>,
     /// Whether the scenario has an expectation about reconvergence after partitions.
-    measure_reconvergence: bool,
-    reunions: Vec<Reunion>,
-    pub in_contact: ContactTimes,
+    should_measure_reconvergence: bool,
+    partition_heals: Vec<Reunion>,
+    pub contact_times: ContactTimes,
 }
 
 impl RunMetrics {
@@ -144,11 +145,18 @@ impl RunMetrics {
         let measure_reconvergence =
             schedule.expectations.iter().any(|e| matches!(e.that, Expect::Reunited { .. }));
         let fill_trackers = schedule.expectations.iter().filter_map(|e| match &e.that {
-            Expect::FilledWithin { workloads, .. } => Some((workloads.clone(), FillTracker::default())),
+            Expect::FilledWithin { workloads, .. } => {
+                Some((workloads.clone(), PlacementRateTracker::default()))
+            }
             _ => None,
         });
         let fill_trackers = fill_trackers.collect();
-        let mut measured = Self { event_log, measure_reconvergence, fill_trackers, ..Self::default() };
+        let mut measured = Self {
+            event_log,
+            should_measure_reconvergence: measure_reconvergence,
+            placement_rate_trackers: fill_trackers,
+            ..Self::default()
+        };
         let hosts = &schedule.hosts;
         let whole_run_faults = [
             (Kind::GossipOff, !schedule.links.gossip),
@@ -165,47 +173,47 @@ impl RunMetrics {
 
     /// Records that a fault took effect.
     pub fn record_fault(&mut self, kind: Kind) {
-        self.faults.count_fault(kind);
+        self.fault_counts.count_fault(kind);
     }
 
     /// Returns the coverage of the run so far.
     pub fn coverage(&self) -> Coverage {
-        let mut coverage = self.faults.clone();
+        let mut coverage = self.fault_counts.clone();
         self.record_counts.iter().for_each(|(kind, count)| coverage.count_records(*kind, *count));
         self.event_counts.iter().for_each(|(kind, count)| coverage.count_events(*kind, *count));
         coverage
     }
 
     /// Returns the time from a host's failure until its slots ran again, in milliseconds.
-    pub fn recovery(&self) -> Quantiles {
-        Quantiles::from_samples(self.recovered.iter().map(|recovery| recovery.ms).collect())
+    pub fn recovery_ms(&self) -> Quantiles {
+        Quantiles::from_samples(self.recoveries.iter().map(|recovery| recovery.ms).collect())
     }
 
     /// Starts measuring reconvergence. Call this just before the partition around `side` heals.
     pub fn start_reconvergence(&mut self, cluster: &Cluster, side: BTreeSet<usize>) {
-        if !self.measure_reconvergence {
+        if !self.should_measure_reconvergence {
             return;
         }
-        self.reunions.extend(self.reconvergence.take().map(|before| before.reunion()));
-        self.reconvergence = Some(ReconvergenceTracker::start(cluster, side));
+        self.partition_heals.extend(self.reconvergence_tracker.take().map(|before| before.measurement()));
+        self.reconvergence_tracker = Some(ReconvergenceTracker::start(cluster, side));
     }
 
     /// Completes the current reconvergence measurement if all nodes hold the same records.
     pub fn poll_reconvergence(&mut self, cluster: &Cluster) {
         if let Some(reunion) =
-            self.reconvergence.as_ref().and_then(|measuring| measuring.result_if_converged(cluster))
+            self.reconvergence_tracker.as_ref().and_then(|measuring| measuring.result_if_converged(cluster))
         {
-            self.reconvergence = None;
-            self.reunions.push(reunion);
+            self.reconvergence_tracker = None;
+            self.partition_heals.push(reunion);
         }
     }
 
     /// Returns the measurements of all healed partitions, including those that have not converged.
-    pub fn reunions(&self) -> Vec<Reunion> {
-        self.reunions
+    pub fn partition_heals(&self) -> Vec<Reunion> {
+        self.partition_heals
             .iter()
             .cloned()
-            .chain(self.reconvergence.as_ref().map(ReconvergenceTracker::reunion))
+            .chain(self.reconvergence_tracker.as_ref().map(ReconvergenceTracker::measurement))
             .collect()
     }
 
@@ -214,17 +222,17 @@ impl RunMetrics {
     fn record_outages(&mut self, cluster: &Cluster, i: usize) {
         let now = Mono(0) + cluster.time();
         let others = cluster.up().filter(|(k, _)| *k != i);
-        let elsewhere: BTreeSet<Slot> =
+        let elsewhere: BTreeSet<WorkloadSlot> =
             others.flat_map(|(_, host)| host.instances.values()).filter_map(running_slot).collect();
         let lost = cluster.hosts[i].instances.values().filter_map(running_slot);
         for slot in lost.filter(|slot| !elsewhere.contains(slot)) {
-            self.outages.entry(slot).or_insert(now);
+            self.outage_start_by_slot.entry(slot).or_insert(now);
         }
     }
 
     fn record_event(&mut self, cluster: &Cluster, host: usize, event: &orbweave_core::Event) {
         *self.event_counts.entry(event.kind).or_default() += 1;
-        self.in_contact.observe(cluster, host, event.kind);
+        self.contact_times.observe(cluster, host, event.kind);
         let now = Mono(0) + cluster.time();
         if let Some(event_log) = &mut self.event_log {
             let (ms, name) = (now.0 / 1_000_000, &cluster.hosts[host].name);
@@ -241,11 +249,13 @@ impl RunMetrics {
         }
         match (event.kind, &event.workload, event.slot, event.about) {
             (EventKind::Started, Some(workload), Some(slot), _) => {
-                for (_, tracker) in trackers_for(&mut self.fill_trackers, workload.as_str()) {
+                for (_, tracker) in
+                    trackers_for_workload(&mut self.placement_rate_trackers, workload.as_str())
+                {
                     tracker.record_start(cluster, workload, slot);
                 }
-                if let Some(since) = self.outages.remove(&(workload.clone(), slot)) {
-                    self.recovered.push(Recovery {
+                if let Some(since) = self.outage_start_by_slot.remove(&(workload.clone(), slot)) {
+                    self.recoveries.push(Recovery {
                         ms: now.since(since).as_millis() as u64,
                         slot: format!("{workload}/{slot}"),
                         at_ms: since.0 / 1_000_000,
@@ -254,15 +264,15 @@ impl RunMetrics {
             }
             (EventKind::MemberDown, _, _, Some(about)) => {
                 let me = cluster.hosts[host].id;
-                self.deaths.record_detection(me, about, now);
+                self.host_failures.record_detection(me, about, now);
                 let alive = cluster
                     .host_of(&about)
-                    .filter(|i| cluster.hosts[*i].is_up() && !self.leaving.contains(i));
+                    .filter(|i| cluster.hosts[*i].is_up() && !self.leaving_hosts.contains(i));
                 if let Some(i) = alive
-                    && self.false_deaths.len() < FALSE_DEATHS_MAX
+                    && self.false_failure_detections.len() < FALSE_DETECTIONS_MAX
                 {
                     let (observer, victim) = (&cluster.hosts[host].name, &cluster.hosts[i].name);
-                    self.false_deaths
+                    self.false_failure_detections
                         .push(format!("{observer} declared {victim} down at {} ms", now.0 / 1_000_000));
                 }
             }
@@ -271,14 +281,14 @@ impl RunMetrics {
     }
 }
 
-fn trackers_for<'a>(
-    fill_trackers: &'a mut BTreeMap<String, FillTracker>,
+fn trackers_for_workload<'a>(
+    fill_trackers: &'a mut BTreeMap<String, PlacementRateTracker>,
     workload: &'a str,
-) -> impl Iterator<Item = (&'a String, &'a mut FillTracker)> {
+) -> impl Iterator<Item = (&'a String, &'a mut PlacementRateTracker)> {
     fill_trackers.iter_mut().filter(|(prefix, _)| workload.starts_with(prefix.as_str()))
 }
 
-fn running_slot(instance: &Instance) -> Option<Slot> {
+fn running_slot(instance: &Instance) -> Option<WorkloadSlot> {
     instance.running.then(|| (instance.workload.clone(), instance.slot))
 }
 
@@ -298,7 +308,7 @@ impl Checker for MetricsObserver {
         let mut measured = self.0.borrow_mut();
         match event {
             Observed::Output(Output::Sync { id, bytes }) => {
-                if let Some(measuring) = &mut measured.reconvergence {
+                if let Some(measuring) = &mut measured.reconvergence_tracker {
                     measuring.record_frame(cluster, host, *id, bytes.len());
                 }
             }
@@ -320,22 +330,23 @@ impl Checker for MetricsObserver {
                 }
             }
             Observed::Leaving => {
-                measured.leaving.insert(host);
+                measured.leaving_hosts.insert(host);
             }
             Observed::Started => {
-                measured.leaving.remove(&host);
+                measured.leaving_hosts.remove(&host);
             }
             Observed::Killed => {
                 measured.record_outages(cluster, host);
-                measured.in_contact.record_kill(cluster, host);
+                measured.contact_times.record_kill(cluster, host);
             }
             Observed::Submitted { record, .. } => {
                 // A new specification supersedes the old one, so discard the workload's open outages.
                 if let Some(id) = cluster.read(record).as_ref().map(Record::id) {
-                    for (_, tracker) in trackers_for(&mut measured.fill_trackers, &id.key) {
+                    for (_, tracker) in trackers_for_workload(&mut measured.placement_rate_trackers, &id.key)
+                    {
                         tracker.record_submission(cluster);
                     }
-                    measured.outages.retain(|(workload, _), _| workload.as_str() != id.key);
+                    measured.outage_start_by_slot.retain(|(workload, _), _| workload.as_str() != id.key);
                 }
             }
             _ => {}

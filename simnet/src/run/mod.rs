@@ -11,8 +11,8 @@
 
 mod apply;
 mod boot;
-mod deaths;
 mod expect;
+mod failure_detection;
 mod fill_rate;
 mod heal;
 mod measure;
@@ -32,13 +32,13 @@ pub use reconvergence::Reunion;
 pub use report::{Bytes, Report};
 pub use stopwatch::Measurement;
 
-use crate::check::{Checker, Surplus, Violation};
+use crate::check::{Checker, SurplusReplicaChecker, Violation};
 use crate::cluster::Cluster;
-use crate::decision_timer::DecisionTimer;
+use crate::decision_timer::ProcessingTimer;
 use crate::schedule::{
     DataAction, DataPlan, Expect, Expectation, FaultOptions, PathAction, PathsPlan, Scenario, Schedule,
 };
-use apply::Ledger;
+use apply::OperatorLog;
 use measure::{MetricsObserver, RunMetrics};
 use orbweave_model::Mono;
 use std::cell::RefCell;
@@ -56,8 +56,10 @@ use stopwatch::Stopwatch;
 pub const CONVERGE_WITHIN: Duration = Duration::from_secs(400);
 /// Intervals between convergence checks: before the mesh has converged, and while confirming that it stays
 /// converged.
-const CHECK_INTERVALS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
-/// Number of hosts above which convergence is checked less often. Checking ten thousand hosts takes seconds.
+const CONVERGENCE_CHECK_INTERVALS: (Duration, Duration) =
+    (Duration::from_millis(500), Duration::from_secs(2));
+/// Number of hosts above which convergence is checked less often, because checking ten thousand hosts takes
+/// seconds.
 const LARGE_CLUSTER_HOSTS: usize = 300;
 /// Interval at which the simulated operator resubmits rejected requests.
 const RESUBMIT_INTERVAL: Duration = Duration::from_secs(30);
@@ -83,8 +85,8 @@ impl Default for RunOptions {
 pub struct Run {
     seed: u64,
     schedule: Schedule,
-    paths: Option<PathsPlan>,
-    data: Option<DataPlan>,
+    paths_plan: Option<PathsPlan>,
+    data_plan: Option<DataPlan>,
     checkers: Option<Vec<Box<dyn Checker>>>,
     extra_checkers: Vec<Box<dyn Checker>>,
     record_all_events: bool,
@@ -103,8 +105,8 @@ impl Run {
         Self {
             seed,
             schedule: schedule.with_random_faults(seed),
-            paths: None,
-            data: None,
+            paths_plan: None,
+            data_plan: None,
             checkers: None,
             extra_checkers: Vec::new(),
             record_all_events: false,
@@ -120,7 +122,7 @@ impl Run {
         let end_ms =
             paths.as_ref().map_or(0, PathsPlan::end_ms).max(data.as_ref().map_or(0, DataPlan::end_ms));
         schedule.faults_s = schedule.faults_s.max(end_ms.div_ceil(1_000));
-        Self { paths, data, ..Self::of(schedule, seed) }
+        Self { paths_plan: paths, data_plan: data, ..Self::of(schedule, seed) }
     }
 
     /// Sets the clock that measures the run's real time.
@@ -144,8 +146,8 @@ impl Run {
         Self { record_all_events: true, ..self }
     }
 
-    /// Makes the run stop at the first violation, without healing. This suits callers that repeatedly test
-    /// only whether a run fails.
+    /// Makes the run stop at the first violation and skip the recovery phase. This suits callers that
+    /// repeatedly test only whether a run fails.
     pub fn until_broken(self) -> Self {
         Self { stop_on_violation: true, ..self }
     }
@@ -153,12 +155,12 @@ impl Run {
     /// Returns the run's cluster with its hosts started, for callers that advance time manually.
     pub fn into_cluster(self) -> Cluster {
         let mut cluster = boot::build_cluster(&self.schedule, self.seed);
-        if let Some(plan) = &self.paths {
-            cluster.use_paths(plan);
-            cluster.watched_also_by(Box::<Surplus>::default());
+        if let Some(plan) = &self.paths_plan {
+            cluster.enable_paths(plan);
+            cluster.watched_also_by(Box::<SurplusReplicaChecker>::default());
         }
-        self.data.iter().for_each(|plan| cluster.use_data(plan));
-        boot::start_all(&mut cluster, &self.schedule);
+        self.data_plan.iter().for_each(|plan| cluster.enable_data_clients(plan));
+        boot::start_initial_hosts(&mut cluster, &self.schedule);
         cluster
     }
 
@@ -182,8 +184,8 @@ impl Run {
         let Self {
             seed,
             schedule,
-            paths,
-            data,
+            paths_plan: paths,
+            data_plan: data,
             checkers,
             extra_checkers,
             record_all_events,
@@ -192,13 +194,13 @@ impl Run {
         } = self;
         let mut cluster = boot::build_cluster(&schedule, seed);
         if let Some(plan) = &paths {
-            cluster.use_paths(plan);
-            cluster.watched_also_by(Box::<Surplus>::default());
+            cluster.enable_paths(plan);
+            cluster.watched_also_by(Box::<SurplusReplicaChecker>::default());
         }
-        data.iter().for_each(|plan| cluster.use_data(plan));
+        data.iter().for_each(|plan| cluster.enable_data_clients(plan));
         let fills = |e: &Expectation| matches!(e.that, Expect::FilledWithin { .. });
         if let Some(clock) = clock.clone().filter(|_| schedule.expectations.iter().any(fills)) {
-            cluster.decision_timer = DecisionTimer::with_clock(clock);
+            cluster.decision_timer = ProcessingTimer::with_clock(clock);
         }
         let stopwatch = Stopwatch::new(clock.unwrap_or_else(|| Rc::new(|| 0.0)));
         if let Some(checkers) = checkers.or_else(|| (!schedule.watched).then(Vec::new)) {
@@ -210,43 +212,43 @@ impl Run {
         cluster.stop_on_violation = stop_on_violation;
         let mut stage = ActiveRun {
             cluster,
-            ledger: Ledger::default(),
-            measured,
+            operator_log: OperatorLog::default(),
+            metrics: measured,
             stopwatch,
             failed_expectations: Vec::new(),
             pending_data_actions: Vec::new(),
         };
-        boot::start_all(&mut stage.cluster, &schedule);
+        boot::start_initial_hosts(&mut stage.cluster, &schedule);
         stage.run_fault_phase(&schedule, (paths.as_ref(), data.as_ref()), seed);
         if !schedule.healed {
-            stage.expect_at_end(&schedule, None);
+            stage.check_final_expectations(&schedule, None);
         }
         if stage.should_stop() || !schedule.healed {
-            return stage.report(schedule, seed, None, None);
+            return stage.into_report(schedule, seed, None, None);
         }
-        stage.heal(&schedule);
+        stage.remove_all_faults(&schedule);
         let limit = schedule.converge_within_s.map_or(CONVERGE_WITHIN, Duration::from_secs);
         let timeout_error = |after: &str| {
             let after = after.to_owned();
-            move |why: String| format!("{why}, {limit:?} after {after}")
+            move |why: String| format!("{why} (still the case {limit:?} after {after})")
         };
-        let mut outcome = stage.converge(limit).map_err(timeout_error("healing"));
+        let mut outcome = stage.run_until_converged(limit).map_err(timeout_error("all faults were removed"));
         let took = outcome.as_ref().ok().copied();
         if let (Ok(_), Some(calm_s)) = (&outcome, schedule.calm_s) {
             let calm = stage.run_stability_phase(Duration::from_secs(calm_s), limit, seed);
-            outcome = calm.map_err(timeout_error("one more node stopped and restarted"));
+            outcome = calm.map_err(timeout_error("a node was killed and restarted in the stability phase"));
         }
-        stage.expect_at_end(&schedule, took);
+        stage.check_final_expectations(&schedule, took);
         stage.cluster.conclude();
-        stage.report(schedule, seed, took, outcome.err())
+        stage.into_report(schedule, seed, took, outcome.err())
     }
 }
 
 /// The state of a run in progress.
 struct ActiveRun {
     cluster: Cluster,
-    ledger: Ledger,
-    measured: Rc<RefCell<RunMetrics>>,
+    operator_log: OperatorLog,
+    metrics: Rc<RefCell<RunMetrics>>,
     stopwatch: Stopwatch,
     /// Expectations of the scenario that were not met.
     failed_expectations: Vec<Violation>,
@@ -265,16 +267,16 @@ impl ActiveRun {
         self.cluster.time().as_millis() as u64
     }
 
-    fn run_to(&mut self, at_ms: u64) {
+    fn run_until_ms(&mut self, at_ms: u64) {
         let end = Mono(0) + Duration::from_millis(at_ms);
         while !self.pending_data_actions.is_empty() && Mono(0) + self.cluster.time() < end {
             self.cluster.run_until((Mono(0) + self.cluster.time() + operator::POLL_INTERVAL).min(end));
             self.poll_data_actions();
         }
-        while self.measured.borrow().reconvergence.is_some() && Mono(0) + self.cluster.time() < end {
+        while self.metrics.borrow().reconvergence_tracker.is_some() && Mono(0) + self.cluster.time() < end {
             let next = Mono(0) + self.cluster.time() + reconvergence::POLL_INTERVAL;
             self.cluster.run_until(next.min(end));
-            self.measured.borrow_mut().poll_reconvergence(&self.cluster);
+            self.metrics.borrow_mut().poll_reconvergence(&self.cluster);
         }
         self.cluster.run_until(end);
     }
@@ -288,21 +290,29 @@ impl ActiveRun {
     ) {
         let mut agenda: Vec<(u64, ScheduledItem<'_>)> = Vec::new();
         // An expectation with the same time as an event is checked before the event.
-        let timed =
-            schedule.expectations.iter().filter_map(|e| Some((e.at_ms?, ScheduledItem::Expect(&e.that))));
+        let timed = schedule
+            .expectations
+            .iter()
+            .filter_map(|e| Some((e.at_ms?, ScheduledItem::Expectation(&e.that))));
         agenda.extend(timed);
         agenda.extend(schedule.events.iter().map(|event| (event.at_ms, ScheduledItem::Event(event))));
         let path_events = paths.into_iter().flat_map(|plan| &plan.events);
-        agenda.extend(path_events.map(|event| (event.at_ms, ScheduledItem::Path(&event.action))));
+        agenda.extend(path_events.map(|event| (event.at_ms, ScheduledItem::PathFault(&event.action))));
         let data_events = data.into_iter().flat_map(|plan| &plan.events);
-        agenda.extend(data_events.map(|event| (event.at_ms, ScheduledItem::Data(&event.action))));
+        agenda.extend(data_events.map(|event| (event.at_ms, ScheduledItem::DataAction(&event.action))));
         if let Some(kills) = &schedule.kills {
             agenda.extend((0..kills.count).map(|k| {
-                (kills.from_ms + kills.every_ms * u64::from(k), ScheduledItem::Kill(kills.back_after_ms))
+                (
+                    kills.from_ms + kills.every_ms * u64::from(k),
+                    ScheduledItem::KillRandomHolder(kills.back_after_ms),
+                )
             }));
         }
         if let Some(window) = &schedule.measured {
-            agenda.extend([(window.from_ms, ScheduledItem::Measure), (window.to_ms, ScheduledItem::Measure)]);
+            agenda.extend([
+                (window.from_ms, ScheduledItem::MeasurementBoundary),
+                (window.to_ms, ScheduledItem::MeasurementBoundary),
+            ]);
         }
         agenda.sort_by_key(|(at, _)| *at);
         let mut victims = crate::dice::Dice::new(seed).child(KILL_RNG_STREAM);
@@ -313,26 +323,26 @@ impl ActiveRun {
             }
             while let Some(&(when, host)) = restarts.front().filter(|(when, _)| *when <= at) {
                 restarts.pop_front();
-                self.run_to(when);
-                self.start(host);
+                self.run_until_ms(when);
+                self.start_host(host);
             }
-            self.run_to(at);
+            self.run_until_ms(at);
             match item {
-                ScheduledItem::Event(event) => self.apply(event),
-                ScheduledItem::Data(action) => self.begin_data_action(action),
-                ScheduledItem::Measure => {
-                    self.stopwatch.record_snapshot(&self.cluster, &self.measured.borrow().in_contact)
+                ScheduledItem::Event(event) => self.apply_event(event),
+                ScheduledItem::DataAction(action) => self.begin_data_action(action),
+                ScheduledItem::MeasurementBoundary => {
+                    self.stopwatch.record_snapshot(&self.cluster, &self.metrics.borrow().contact_times)
                 }
-                ScheduledItem::Expect(expectation) => self.expect_now(expectation),
-                ScheduledItem::Kill(back_after) => {
+                ScheduledItem::Expectation(expectation) => self.check_expectation_now(expectation),
+                ScheduledItem::KillRandomHolder(back_after) => {
                     if let Some(host) = self.kill_random_holder(&mut victims) {
                         restarts.push_back((at + back_after, host));
                     }
                 }
-                ScheduledItem::Path(PathAction::ChangeAddress(name)) => {
+                ScheduledItem::PathFault(PathAction::ChangeAddress(name)) => {
                     self.cluster.host_named(name).into_iter().for_each(|i| self.cluster.change_address(i));
                 }
-                ScheduledItem::Path(PathAction::CrashRelay { back_after_ms }) => {
+                ScheduledItem::PathFault(PathAction::CrashRelay { back_after_ms }) => {
                     if let Some(relay) = self.cluster.busiest_relay() {
                         self.cluster.count_path_event("relay-crash");
                         self.cluster.kill(relay);
@@ -343,15 +353,15 @@ impl ActiveRun {
             }
         }
         for (when, host) in restarts {
-            self.run_to(when);
-            self.start(host);
+            self.run_until_ms(when);
+            self.start_host(host);
         }
-        self.run_to(schedule.faults_end_ms());
+        self.run_until_ms(schedule.faults_end_ms());
     }
 
     /// Runs until the mesh converges and stays converged. Returns the time it took to converge, or the
     /// condition that is still unmet after `limit`.
-    fn converge(&mut self, limit: Duration) -> Result<Duration, String> {
+    fn run_until_converged(&mut self, limit: Duration) -> Result<Duration, String> {
         let start = self.cluster.time();
         let (mut converged_since, mut resubmit_at) = (None, RESUBMIT_INTERVAL);
         loop {
@@ -371,9 +381,9 @@ impl ActiveRun {
                 Err(_) => {
                     converged_since = None;
                     if now >= resubmit_at {
-                        self.redeploy_refused();
+                        self.repeat_rejected_deploys();
                         self.repeat_lost_drains();
-                        self.resubmit_rejected();
+                        self.resubmit_rejected_records();
                         resubmit_at = now + RESUBMIT_INTERVAL;
                     }
                 }
@@ -381,8 +391,8 @@ impl ActiveRun {
             let large = self.cluster.hosts.len() > LARGE_CLUSTER_HOSTS;
             self.cluster.run(match converged_since {
                 _ if large => STABLE_TIME_MIN / 2,
-                Some(_) => CHECK_INTERVALS.1,
-                None => CHECK_INTERVALS.0,
+                Some(_) => CONVERGENCE_CHECK_INTERVALS.1,
+                None => CONVERGENCE_CHECK_INTERVALS.0,
             });
         }
     }
@@ -393,10 +403,10 @@ const KILL_RNG_STREAM: u64 = 21;
 
 enum ScheduledItem<'a> {
     Event(&'a crate::schedule::Timed),
-    Expect(&'a crate::schedule::Expect),
-    Kill(u64),
-    Path(&'a PathAction),
-    Data(&'a DataAction),
+    Expectation(&'a crate::schedule::Expect),
+    KillRandomHolder(u64),
+    PathFault(&'a PathAction),
+    DataAction(&'a DataAction),
     /// The start or end of a measurement window.
-    Measure,
+    MeasurementBoundary,
 }

@@ -1,13 +1,13 @@
-//! The simulated operator of a `[data]` table, who deploys workloads and drains, wipes, loses and revokes
-//! machines.
+//! The simulated operator of a scenario with a `[data]` table. The operator deploys workloads, and drains,
+//! wipes, destroys and revokes machines.
 
 use super::ActiveRun;
 use crate::check;
-use crate::cluster::data::{CONTAINER, STORE};
+use crate::cluster::data::{CONTAINER_NAME, STORE_NAME};
 use crate::disk::Disk;
 use crate::schedule::{DataAction, DataKind, ServiceLine};
 use orbweave_core::cordon::Service;
-use orbweave_core::durability::{COPIES, VoterOrder};
+use orbweave_core::durability::{TARGET_COPY_COUNT, VoterOrder};
 use orbweave_core::exclusive::{Exclusive, LEASE};
 use orbweave_core::object::CONTAINER_BYTES_MAX;
 use orbweave_core::register::StoreVoters;
@@ -22,11 +22,11 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const EXCLUSIVE_LEASE_MS: u64 = 5_000;
 
 impl ActiveRun {
-    /// Performs an action now, or as soon as its precondition holds.
+    /// Performs an operator action from the `[data]` table now, or as soon as its precondition holds.
     pub(super) fn begin_data_action(&mut self, action: &DataAction) {
         if let DataAction::Retire { node, at } = action {
             self.cluster.disturb();
-            self.cordon(node, ServiceLine::Drained, at);
+            self.submit_cordon(node, ServiceLine::Drained, at);
         }
         self.pending_data_actions.push(action.clone());
         self.poll_data_actions();
@@ -37,51 +37,56 @@ impl ActiveRun {
             match self.try_data_action(&action) {
                 Some(name) => {
                     self.cluster.disturb();
-                    self.cluster.data.iter_mut().for_each(|data| data.count(name));
+                    self.cluster.data_clients.iter_mut().for_each(|data| data.increment_counter(name));
                 }
                 None => self.pending_data_actions.push(action),
             }
         }
     }
 
-    /// Ends the fault phase for stored data. Pending deploys and drains still complete.
-    pub(super) fn heal_data(&mut self) {
+    /// Ends the fault phase for stored data: cancels pending operator actions other than deploys and drains,
+    /// and starts reading all data back.
+    pub(super) fn end_data_fault_phase(&mut self) {
         self.pending_data_actions
             .retain(|action| matches!(action, DataAction::Retire { .. } | DataAction::Deploy { .. }));
-        self.cluster.data.iter_mut().for_each(|data| data.begin_audit());
+        self.cluster.data_clients.iter_mut().for_each(|data| data.begin_audit());
     }
 
-    /// Repeats rejected deploys. A deploy is rejected if its voters match neither the last accepted deploy
-    /// nor the current voters; running the command again reads the current voters.
-    pub(super) fn redeploy_refused(&mut self) {
-        let refused = check::refused(&self.cluster, &self.ledger.submissions);
+    /// Repeats the deploy commands that were rejected. A deploy is rejected if its voters match neither the
+    /// last accepted deploy nor the current voters. Repeating the command fixes this, because the command
+    /// reads the current voters.
+    pub(super) fn repeat_rejected_deploys(&mut self) {
+        let refused = check::refused(&self.cluster, &self.operator_log.submissions);
         for name in self.cluster.data_workloads().cloned().collect::<Vec<_>>() {
-            let last = self.ledger.submissions.iter().find(|(id, _)| id.key == name.as_str());
+            let last = self.operator_log.submissions.iter().find(|(id, _)| id.key == name.as_str());
             let Some((_, (host, _))) = last.filter(|(_, submission)| refused.contains(submission)) else {
                 continue;
             };
-            let Some(spec) = self.ledger.workloads.get(name.as_str()) else { continue };
-            let across_zones =
-                self.ledger.options.get(name.as_str()).and_then(|options| options.across_zones);
+            let Some(spec) = self.operator_log.workload_specs.get(name.as_str()) else { continue };
+            let across_zones = self
+                .operator_log
+                .workload_options
+                .get(name.as_str())
+                .and_then(|options| options.across_zones);
             let kind = match (&spec.exclusive, across_zones) {
                 (Some(_), _) => DataKind::Exclusive,
                 (None, Some(true)) => DataKind::StoresAcrossZones,
                 (None, _) => DataKind::Stores,
             };
             let (replicas, at) = (spec.replicas, self.cluster.hosts[*host].name.clone());
-            self.deploy_data(&name, kind, replicas, &at);
+            self.deploy_data_workload(&name, kind, replicas, &at);
         }
     }
 
-    /// Repeats drains whose only record was on a machine that has since been destroyed. In that case
-    /// `drain --wait` fails, so the operator runs it again.
+    /// Repeats the drain commands whose record was stored only on a machine that has since been destroyed. A
+    /// real operator would do the same, because `drain --wait` fails in that case.
     pub(super) fn repeat_lost_drains(&mut self) {
         let Some((entry, node)) = self.cluster.up().find_map(|(i, host)| Some((i, host.up()?))) else {
             return;
         };
-        let lost = self.ledger.submissions.iter().filter(|(id, (host, _))| {
+        let lost = self.operator_log.submissions.iter().filter(|(id, (host, _))| {
             id.kind == RecordKind::CORDON
-                && self.ledger.lost_hosts.contains(host)
+                && self.operator_log.lost_hosts.contains(host)
                 && node.records().all(|held| held.id() != *id)
         });
         let record =
@@ -96,33 +101,37 @@ impl ActiveRun {
         let Some(action) = self.pending_data_actions.first() else { return Ok(()) };
         let risks = match action {
             DataAction::Retire { node, at } => {
-                self.host(node).zip(self.entry_host(at)).and_then(|(i, entry)| {
+                self.find_host(node).zip(self.entry_host(at)).and_then(|(i, entry)| {
                     Some(self.cluster.hosts[entry].up()?.risks_of_stopping(self.cluster.hosts[i].id))
                 })
             }
             _ => None,
         };
-        Err(format!("the operator is still waiting to perform {action:?}; risks: {risks:?}"))
+        Err(format!(
+            "the operator is still waiting to perform {action:?}; risks of stopping the node: {risks:?}"
+        ))
     }
 
-    /// Attempts an action. Returns its name in the report, or `None` if it has to wait.
+    /// Attempts an operator action. Returns the name of the report counter for the action, or `None` if its
+    /// precondition does not hold yet.
     fn try_data_action(&mut self, action: &DataAction) -> Option<&'static str> {
         match action {
             DataAction::Deploy { workload, kind, replicas, at } => {
-                self.deploy_data(&workload.parse().ok()?, *kind, *replicas, at).then_some("deploys")
+                self.deploy_data_workload(&workload.parse().ok()?, *kind, *replicas, at).then_some("deploys")
             }
             DataAction::Retire { node, at } => {
-                let i = self.host(node)?;
-                if !self.ledger.cordon_generations.contains_key(&i) {
+                let i = self.find_host(node)?;
+                if !self.operator_log.cordon_generations.contains_key(&i) {
                     // No host was up to receive the command.
-                    self.cordon(node, ServiceLine::Drained, at);
+                    self.submit_cordon(node, ServiceLine::Drained, at);
                 }
                 let entry = self.entry_host(at)?;
                 let (id, queried) = (self.cluster.hosts[i].id, self.cluster.hosts[entry].up()?);
                 let knows_all =
                     self.cluster.data_workloads().all(|name| queried.current_voters(name).is_some());
                 // The queried node may be out of date, so the command also queries the drained node.
-                let drained = self.cluster.hosts[i].up().filter(|_| self.cluster.can_transfer(entry, i));
+                let drained =
+                    self.cluster.hosts[i].up().filter(|_| self.cluster.can_transfer_objects(entry, i));
                 let blocks_stop = |node: &Node| {
                     node.service(id) != Service::Drained || !node.risks_of_stopping(id).is_empty()
                 };
@@ -132,24 +141,27 @@ impl ActiveRun {
                 if self.cluster.hosts[i].is_up() {
                     self.cluster.feed(i, Input::Leave);
                 }
-                self.destroy(i);
+                self.destroy_host(i);
                 Some("retired")
             }
             DataAction::Lose(node) => {
-                let i = self.host(node).filter(|i| self.may_lose(*i))?;
-                self.destroy(i);
+                let i = self.find_host(node).filter(|i| self.is_safe_to_destroy(*i))?;
+                self.destroy_host(i);
                 Some("lost")
             }
             DataAction::Revoke { node, at } => {
-                let may_lose = self.host(node).is_some_and(|i| self.may_lose(i));
+                let may_lose = self.find_host(node).is_some_and(|i| self.is_safe_to_destroy(i));
                 (may_lose && self.revoke_node(node, at)).then_some("revoked")
             }
             DataAction::Order { workload, voters, at } => {
                 let (entry, name) = (self.entry_host(at)?, workload.parse().ok()?);
                 let after = self.cluster.hosts[entry].up()?.current_voters(&name)?.change();
-                let voters = self.hosts(voters).into_iter().map(|i| self.cluster.hosts[i].id).collect();
-                let record =
-                    self.cluster.world.voter_order(&name, &VoterOrder { after, voters }, self.cluster.wall());
+                let voters = self.find_hosts(voters).into_iter().map(|i| self.cluster.hosts[i].id).collect();
+                let record = self.cluster.world.sign_voter_order(
+                    &name,
+                    &VoterOrder { replaced_voter_set: after, voters },
+                    self.cluster.wall(),
+                );
                 self.cluster.submit_record(entry, record);
                 Some("orders")
             }
@@ -157,39 +169,41 @@ impl ActiveRun {
     }
 
     /// Permanently removes a host and wipes its disk.
-    fn destroy(&mut self, i: usize) {
+    fn destroy_host(&mut self, i: usize) {
         self.cluster.kill(i);
-        self.ledger.lost_hosts.insert(i);
+        self.operator_log.lost_hosts.insert(i);
         let host = &mut self.cluster.hosts[i];
         host.disk = Disk::default();
-        host.blobs.clear();
+        host.stored_blobs.clear();
     }
 
-    /// Returns whether all data that could be placed on host `i` has three copies, according to the voters'
-    /// disks.
-    fn may_lose(&self, i: usize) -> bool {
-        let (cluster, ledger) = (&self.cluster, &self.ledger);
+    /// Returns whether host `i` can be destroyed without losing data: all data that could be placed on the
+    /// host has three copies, according to the voters' disks.
+    fn is_safe_to_destroy(&self, i: usize) -> bool {
+        let (cluster, ledger) = (&self.cluster, &self.operator_log);
         let is_safe = |name: &WorkloadName| {
             let Ok(voters) = cluster.settled_voters(name) else { return false };
-            let is_exclusive = cluster.data.as_ref().is_some_and(|data| data.exclusive.contains(name));
+            let is_exclusive =
+                cluster.data_clients.as_ref().is_some_and(|data| data.exclusive_workloads.contains(name));
             let is_elsewhere =
                 |voter: &usize| cluster.hosts[*voter].options.zone != cluster.hosts[i].options.zone;
             let exists =
-                |voter: &usize| !ledger.lost_hosts.contains(voter) && !ledger.revoked.contains(voter);
+                |voter: &usize| !ledger.lost_hosts.contains(voter) && !ledger.revoked_hosts.contains(voter);
             (is_exclusive && voters.iter().all(is_elsewhere))
-                || (voters.len() >= COPIES && voters.iter().all(exists))
+                || (voters.len() >= TARGET_COPY_COUNT && voters.iter().all(exists))
         };
         cluster.data_workloads().all(is_safe)
     }
 
     /// Deploys a workload with stored data. Returns `false` if no host can receive the command.
-    fn deploy_data(&mut self, name: &WorkloadName, kind: DataKind, replicas: u32, at: &str) -> bool {
+    fn deploy_data_workload(&mut self, name: &WorkloadName, kind: DataKind, replicas: u32, at: &str) -> bool {
         let Some((entry, node)) = self.entry_host(at).and_then(|i| Some((i, self.cluster.hosts[i].up()?)))
         else {
             return false;
         };
-        let options = self.ledger.options.entry(name.to_string()).or_default();
-        let deployed = self.ledger.workloads.get(name.as_str()).and_then(|spec| spec.exclusive.as_ref());
+        let options = self.operator_log.workload_options.entry(name.to_string()).or_default();
+        let deployed =
+            self.operator_log.workload_specs.get(name.as_str()).and_then(|spec| spec.exclusive.as_ref());
         let deployed = deployed.or(options.stores.as_ref().map(|stores| &stores.voters));
         // A deploy starts from the specification that its host has.
         let known = match (deployed, node.current_voters(name)) {
@@ -202,18 +216,22 @@ impl ActiveRun {
         if kind == DataKind::Exclusive {
             let zone = self.cluster.on_land_of(0, &self.cluster.hosts[entry].options.zone);
             let mut voters: Vec<NodeId> = zone.map(|(_, host)| host.id).collect();
-            voters.truncate(if voters.len() < COPIES { 1 } else { COPIES });
+            voters.truncate(if voters.len() < TARGET_COPY_COUNT { 1 } else { TARGET_COPY_COUNT });
             spec.exclusive = Some(known.unwrap_or_else(|| first(voters, EXCLUSIVE_LEASE_MS)));
-            self.cluster.data.iter_mut().for_each(|data| data.exclusive.extend([name.clone()]));
+            self.cluster
+                .data_clients
+                .iter_mut()
+                .for_each(|data| data.exclusive_workloads.extend([name.clone()]));
         } else {
             let across_zones = kind == DataKind::StoresAcrossZones;
-            let voters = known
-                .unwrap_or_else(|| first(node.first_voters(name, across_zones), LEASE.0.as_millis() as u64));
+            let voters = known.unwrap_or_else(|| {
+                first(node.choose_initial_voters(name, across_zones), LEASE.0.as_millis() as u64)
+            });
             let since = options.stores.as_ref().map_or(self.cluster.wall(), |stores| stores.since);
             (options.uses, options.stores) = (Some(mesh_store_uses()), Some(StoreVoters { voters, since }));
             options.across_zones = across_zones.then_some(true);
-            if let Some(data) = &mut self.cluster.data {
-                data.stores.entry(name.clone()).or_default();
+            if let Some(data) = &mut self.cluster.data_clients {
+                data.written_by_workload.entry(name.clone()).or_default();
             }
         }
         self.submit_workload(name.as_str(), spec, at)
@@ -225,7 +243,7 @@ fn mesh_store_uses() -> Uses {
     let (mut uses, mut store, mut container) =
         (Uses::default(), StoreUse::default(), ContainerUse::default());
     (store.url, container.mesh) = (Some(MESH.to_owned()), Some(CONTAINER_BYTES_MAX));
-    uses.stores.insert(STORE.to_owned(), store);
-    uses.containers.insert(CONTAINER.to_owned(), container);
+    uses.stores.insert(STORE_NAME.to_owned(), store);
+    uses.containers.insert(CONTAINER_NAME.to_owned(), container);
     uses
 }

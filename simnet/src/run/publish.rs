@@ -11,7 +11,7 @@ use std::time::Duration;
 impl ActiveRun {
     /// Publishes messages from a workload's instances in round-robin order. Returns whether any instance is
     /// running.
-    pub(super) fn publish(&mut self, line: &PublishLine) -> bool {
+    pub(super) fn publish_messages(&mut self, line: &PublishLine) -> bool {
         let running = self.cluster.hosts_running(&line.workload);
         let Ok(workload) = line.workload.parse() else { return false };
         let mut publication = Publication::new(workload, &*line.topic, vec![0; line.bytes as usize]);
@@ -27,20 +27,20 @@ impl ActiveRun {
     pub(super) fn set_topics(&mut self, line: &TopicsLine) {
         let mut topics = Topics::default();
         (topics.publishes, topics.subscribes) = (line.publishes.clone(), line.subscribes.clone());
-        let options = self.ledger.options.entry(line.workload.clone()).or_default();
+        let options = self.operator_log.workload_options.entry(line.workload.clone()).or_default();
         options.topics = Some(topics).filter(|topics| !topics.is_empty());
     }
 
     /// Adds a shared store to future submissions of a workload.
-    pub(super) fn share_store(&mut self, line: &StoresLine) {
-        let voters = self.hosts(&line.voters).into_iter().map(|i| self.cluster.hosts[i].id).collect();
+    pub(super) fn add_shared_store(&mut self, line: &StoresLine) {
+        let voters = self.find_hosts(&line.voters).into_iter().map(|i| self.cluster.hosts[i].id).collect();
         let mut uses = Uses::default();
         let mut store = StoreUse::default();
         store.url = Some(MESH.to_owned());
         uses.stores.insert("default".to_owned(), store);
         let voters = Exclusive { voters, lease_ms: LEASE.0.as_millis() as u64, next: None };
         let stores = StoreVoters { voters, since: self.cluster.wall() };
-        let options = self.ledger.options.entry(line.workload.clone()).or_default();
+        let options = self.operator_log.workload_options.entry(line.workload.clone()).or_default();
         (options.uses, options.stores) = (Some(uses), Some(stores));
     }
 }

@@ -3,7 +3,7 @@
 use crate::check;
 use crate::cluster::Cluster;
 use crate::cluster::network::StreamId;
-use crate::cluster::reader::record_precedence;
+use crate::cluster::record_reader::record_precedence;
 use crate::lookup::Lookup;
 use orbweave_core::io::SyncId;
 use orbweave_model::Hash;
@@ -12,7 +12,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Interval between checks of whether both sides hold the same records.
+/// Interval between checks of whether both sides of a healed partition have the same records.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The time and traffic needed to reconverge after a partition healed.
@@ -22,13 +22,15 @@ pub struct Reunion {
     pub at_ms: u64,
     /// Number of records that were missing or outdated on at least one node.
     pub differing: u64,
-    /// Total size of the differing records.
+    /// Total size in bytes of the records that were missing or outdated on at least one node.
     pub differing_bytes: u64,
-    /// Time from the end of the partition until all nodes held the same records.
+    /// Time in milliseconds from the end of the partition until all nodes had the same records, or `None` if
+    /// they did not converge.
     pub equal_after_ms: Option<u64>,
-    /// Number of reconciliations started between the two sides until they converged.
+    /// Number of reconciliation sessions between the two sides of the partition, from the heal until
+    /// convergence.
     pub sessions: u64,
-    /// Total bytes of these reconciliations, in both directions.
+    /// Total bytes of all reconciliation sessions between the two sides of the partition, in both directions.
     pub bytes: u64,
     /// Highest number of round trips in one reconciliation.
     pub round_trips: f64,
@@ -39,14 +41,14 @@ pub struct Reunion {
 /// A reconvergence measurement in progress.
 #[derive(Debug)]
 pub(super) struct ReconvergenceTracker {
-    side: BTreeSet<usize>,
+    partition_side: BTreeSet<usize>,
     healed_at: Duration,
-    reunion: Reunion,
-    sessions: BTreeMap<StreamId, Session>,
+    initial_measurement: Reunion,
+    sessions: BTreeMap<StreamId, SessionTraffic>,
 }
 
 #[derive(Debug, Default)]
-struct Session {
+struct SessionTraffic {
     last_sender: Option<usize>,
     half_round_trips: u32,
     bytes: u64,
@@ -94,7 +96,12 @@ impl ReconvergenceTracker {
             round_trips: 0.0,
             session_bytes: 0,
         };
-        Self { side, healed_at: cluster.time(), reunion, sessions: BTreeMap::new() }
+        Self {
+            partition_side: side,
+            healed_at: cluster.time(),
+            initial_measurement: reunion,
+            sessions: BTreeMap::new(),
+        }
     }
 
     /// Records a reconciliation frame sent by `host`.
@@ -103,7 +110,7 @@ impl ReconvergenceTracker {
         let Some(stream) = cluster.resolve_stream(host, id) else { return };
         // Ignore sessions that started before the partition healed.
         let is_measured = id.ours || self.sessions.contains_key(&stream);
-        if self.side.contains(&host) == self.side.contains(&peer) || !is_measured {
+        if self.partition_side.contains(&host) == self.partition_side.contains(&peer) || !is_measured {
             return;
         }
         let session = self.sessions.entry(stream).or_default();
@@ -111,16 +118,17 @@ impl ReconvergenceTracker {
         session.bytes += bytes as u64;
     }
 
-    /// Returns the measurement so far.
-    pub fn reunion(&self) -> Reunion {
-        let max_by = |metric: fn(&Session) -> u64| self.sessions.values().map(metric).max().unwrap_or(0);
+    /// Returns the reconvergence time and traffic measured so far.
+    pub fn measurement(&self) -> Reunion {
+        let max_by =
+            |metric: fn(&SessionTraffic) -> u64| self.sessions.values().map(metric).max().unwrap_or(0);
         Reunion {
             sessions: self.sessions.len() as u64,
             bytes: self.sessions.values().map(|session| session.bytes).sum(),
             // One flight of frames in each direction makes a round trip.
             round_trips: max_by(|session| u64::from(session.half_round_trips)) as f64 / 2.0,
             session_bytes: max_by(|session| session.bytes),
-            ..self.reunion.clone()
+            ..self.initial_measurement.clone()
         }
     }
 
@@ -128,6 +136,6 @@ impl ReconvergenceTracker {
     pub fn result_if_converged(&self, cluster: &Cluster) -> Option<Reunion> {
         check::converged(cluster).ok()?;
         let took = cluster.time().saturating_sub(self.healed_at);
-        Some(Reunion { equal_after_ms: Some(took.as_millis() as u64), ..self.reunion() })
+        Some(Reunion { equal_after_ms: Some(took.as_millis() as u64), ..self.measurement() })
     }
 }

@@ -13,11 +13,11 @@ use std::time::Duration;
 /// Traffic in bytes per node per second, including all overhead.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Bytes {
-    /// Traffic on terrestrial links.
+    /// Traffic on ground links, in bytes per node per second.
     pub land: u64,
-    /// Traffic in both directions on satellite links, per satellite per second.
+    /// Traffic in both directions on satellite links, in bytes per satellite per second.
     pub orbit: u64,
-    /// Traffic in both directions on satellite links, per second in which a satellite is in contact.
+    /// Traffic in both directions on satellite links, in bytes per second of satellite contact time.
     pub orbit_in_contact: u64,
 }
 
@@ -26,7 +26,7 @@ pub struct Bytes {
 pub struct Report {
     /// The scenario's name.
     pub scenario: String,
-    /// The seed.
+    /// The seed that determined the run's random choices.
     pub seed: u64,
     /// Number of hosts.
     pub nodes: usize,
@@ -48,17 +48,18 @@ pub struct Report {
     pub violations: Vec<Violation>,
     /// Whether the healed mesh converged within the time limit.
     pub converged: bool,
-    /// Time from a host's failure until its slots ran again.
+    /// Time in milliseconds from a host's failure until its slots ran again.
     pub recovery_ms: Quantiles,
     /// Time from the publication of a message until a subscriber's instance accepted it.
     #[serde(skip_serializing_if = "Quantiles::is_empty")]
     pub delivery_ms: Quantiles,
     /// Traffic sent by the nodes.
     pub bytes_per_node_s: Bytes,
-    /// Time from a measured host failure until the first placer detected it.
+    /// Time in milliseconds from a scheduled host kill until the highest-ranked placer of each affected slot
+    /// detected the failure.
     #[serde(skip_serializing_if = "Quantiles::is_empty")]
     pub first_placer_ms: Quantiles,
-    /// Time from a measured host failure until 99 % of the nodes detected it.
+    /// Time in milliseconds from a scheduled host kill until 99 % of the nodes detected the failure.
     #[serde(skip_serializing_if = "Quantiles::is_empty")]
     pub nearly_all_ms: Quantiles,
     /// Placement throughput, by workload name prefix. Only measured if the scenario has a `filled-within`
@@ -90,8 +91,9 @@ pub struct Report {
     pub story: String,
 }
 
-/// Number of words of the error message used to distinguish runs that did not converge.
-const SYMPTOM_WORDS: usize = 6;
+/// Number of leading words of a convergence error that `Report::symptom` includes, to distinguish different
+/// causes.
+const SYMPTOM_WORD_COUNT: usize = 6;
 /// Number of log lines kept for a failed run.
 const FAILURE_LOG_LINES: usize = 120;
 
@@ -106,13 +108,14 @@ impl Report {
         }
     }
 
-    /// Returns a more specific signature than [`failure`](Self::failure). If the mesh did not converge, it
-    /// includes the reason, without the names and numbers that vary between runs.
+    /// Returns a short description that identifies the kind of failure, or `None` if the run passed. It is
+    /// more specific than [`failure`](Self::failure): if the mesh did not converge, it includes the reason,
+    /// without the names and numbers that vary between runs.
     pub fn symptom(&self) -> Option<String> {
         let failure = self.failure()?;
         let why = self.unconverged.as_deref().filter(|_| self.violations.is_empty()).unwrap_or_default();
         let words = why.split_whitespace().filter(|word| word.chars().all(|c| c.is_alphabetic() || c == ','));
-        let words: Vec<&str> = words.take(SYMPTOM_WORDS).collect();
+        let words: Vec<&str> = words.take(SYMPTOM_WORD_COUNT).collect();
         Some(format!("{failure} {}", words.join(" ")).trim_end().to_owned())
     }
 
@@ -148,24 +151,24 @@ impl Report {
 }
 
 impl ActiveRun {
-    pub(super) fn report(
+    pub(super) fn into_report(
         self,
         schedule: Schedule,
         seed: u64,
         took: Option<Duration>,
         unconverged: Option<String>,
     ) -> Report {
-        let Self { cluster, measured, failed_expectations: broken, stopwatch, .. } = self;
+        let Self { cluster, metrics: measured, failed_expectations: broken, stopwatch, .. } = self;
         let measured = measured.borrow();
         let hosts = cluster.hosts.len();
-        let whole = stopwatch.whole_run(&cluster, &measured.in_contact);
+        let whole = stopwatch.measure_whole_run(&cluster, &measured.contact_times);
         let mut violations = cluster.violations().to_vec();
         violations.extend(broken);
         let failed = !violations.is_empty() || unconverged.is_some();
         let mut coverage = measured.coverage();
-        let path_coverage = cluster.paths.iter().flat_map(|network| &network.coverage);
+        let path_coverage = cluster.path_network.iter().flat_map(|network| &network.coverage);
         coverage.0.extend(path_coverage.map(|(name, count)| (format!("paths:{name}"), *count)));
-        let data_coverage = cluster.data.iter().flat_map(|data| &data.counts);
+        let data_coverage = cluster.data_clients.iter().flat_map(|data| &data.report_counters);
         coverage.0.extend(data_coverage.map(|(name, count)| (format!("data:{name}"), *count)));
         Report {
             scenario: schedule.name,
@@ -175,26 +178,26 @@ impl ActiveRun {
             wall_s: whole.wall_s,
             speed: whole.speed,
             events: whole.events,
-            measured: stopwatch.window(),
+            measured: stopwatch.measure_window(),
             trace: cluster.trace().to_string(),
             violations,
             converged: unconverged.is_none(),
-            recovery_ms: measured.recovery(),
+            recovery_ms: measured.recovery_ms(),
             delivery_ms: Quantiles::from_samples(cluster.delivery_ms(None)),
             bytes_per_node_s: whole.bytes_per_node_s,
-            first_placer_ms: measured.deaths.first_placer_detection_ms(),
-            nearly_all_ms: measured.deaths.nearly_all_detection_ms(),
+            first_placer_ms: measured.host_failures.first_placer_detection_ms(),
+            nearly_all_ms: measured.host_failures.nearly_all_detection_ms(),
             filled: measured
-                .fill_trackers
+                .placement_rate_trackers
                 .iter()
-                .map(|(prefix, tracker)| (prefix.clone(), tracker.filled()))
+                .map(|(prefix, tracker)| (prefix.clone(), tracker.measurement()))
                 .collect(),
-            false_deaths: measured.false_deaths.len(),
-            reunions: measured.reunions(),
+            false_deaths: measured.false_failure_detections.len(),
+            reunions: measured.partition_heals(),
             max_rss_mib: 0,
             converged_after: took,
             unconverged,
-            recoveries: measured.recovered.clone(),
+            recoveries: measured.recoveries.clone(),
             coverage,
             story: match &measured.event_log {
                 Some(event_log) => event_log.clone(),

@@ -1,4 +1,5 @@
-//! Simulated satellites: their links, their initial node records on the ground, and their time in contact.
+//! Sets up simulated satellites: builds their links, stores their initial node records on the ground hosts,
+//! and tracks their time in contact.
 
 use crate::cluster::Cluster;
 use crate::link::{Body, SkyLinks, Topology};
@@ -13,13 +14,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Margin by which contacts are computed past the latest possible end of a run.
-const CONTACT_MARGIN: Duration = Duration::from_secs(120);
-/// Age, at the start of a run, of the satellites' node records on the ground.
+/// Extra time beyond the latest possible end of a run for which satellite contacts are computed.
+const CONTACT_HORIZON_MARGIN: Duration = Duration::from_secs(120);
+/// Age, at the start of a run, of the satellites' node records that are preloaded on the ground hosts.
 const INITIAL_RECORD_AGE: Duration = Duration::from_secs(60);
 
-/// Returns the topology `land`, extended with satellite links if the schedule has a `[sky]` table.
-pub(super) fn links(
+/// Returns the ground topology `land`, extended with satellite links if the schedule has a `[sky]` table.
+pub(super) fn add_satellite_links(
     schedule: &Schedule,
     plans: &[Option<LinkPlan>],
     land: Box<dyn Topology>,
@@ -34,8 +35,8 @@ pub(super) fn links(
         }
     };
     let bodies: Vec<Body> = plans.iter().map(body).collect();
-    let grid = if sky.grid { grid(schedule, &bodies) } else { Vec::new() };
-    match SkyLinks::new(bodies, &grid, schedule.max_duration() + CONTACT_MARGIN, sky.spike, land) {
+    let grid = if sky.grid { inter_satellite_links(schedule, &bodies) } else { Vec::new() };
+    match SkyLinks::new(bodies, &grid, schedule.max_duration() + CONTACT_HORIZON_MARGIN, sky.spike, land) {
         Ok(links) => Box::new(links),
         Err(error) => panic!("the contacts of this scenario cannot be computed: {error}"),
     }
@@ -53,8 +54,9 @@ impl Schedule {
     }
 }
 
-/// Returns the pairs of hosts that have an inter-satellite link in the shell's grid.
-fn grid(schedule: &Schedule, bodies: &[Body]) -> Vec<(u32, u32)> {
+/// Returns the pairs of hosts that have an inter-satellite link, because they are neighbours in the Walker
+/// constellation.
+fn inter_satellite_links(schedule: &Schedule, bodies: &[Body]) -> Vec<(u32, u32)> {
     let Some(shell) = schedule.sky.as_ref().and_then(|sky| sky.shell) else { return Vec::new() };
     let walker = shell.walker(BEGIN);
     let satellites: Vec<u32> =
@@ -65,7 +67,7 @@ fn grid(schedule: &Schedule, bodies: &[Body]) -> Vec<(u32, u32)> {
 }
 
 /// Returns each host's contact plan, in host order.
-pub(super) fn plans(schedule: &Schedule) -> Vec<Option<LinkPlan>> {
+pub(super) fn contact_plans(schedule: &Schedule) -> Vec<Option<LinkPlan>> {
     let group_plans = |group: &crate::schedule::Hosts| {
         let (place, first) = (group.place, group.number);
         let sky = schedule.sky.clone();
@@ -75,8 +77,8 @@ pub(super) fn plans(schedule: &Schedule) -> Vec<Option<LinkPlan>> {
     schedule.hosts.iter().flat_map(group_plans).collect()
 }
 
-/// Stores each satellite's node record on the ground hosts of its island. Every satellite was once on the
-/// ground, so its orbit is known before it starts.
+/// Stores each satellite's node record on the ground hosts of the same mesh (island). This is realistic
+/// because every satellite was once on the ground, so the other nodes have its orbit before the run starts.
 pub(super) fn preload_satellite_records(cluster: &mut Cluster, schedule: &Schedule) {
     let places: Vec<Place> =
         schedule.hosts.iter().flat_map(|group| group.names().into_iter().map(|_| group.place)).collect();
@@ -85,7 +87,7 @@ pub(super) fn preload_satellite_records(cluster: &mut Cluster, schedule: &Schedu
         let host = &cluster.hosts[i];
         let info = NodeInfo {
             generation: 0,
-            addresses: vec![cluster.address(i).to_string()],
+            addresses: vec![cluster.host_address(i).to_string()],
             zone: host.options.zone.clone(),
             labels: host.options.labels.clone(),
             capacity: host.options.capacity,
@@ -100,10 +102,10 @@ pub(super) fn preload_satellite_records(cluster: &mut Cluster, schedule: &Schedu
         let hlc = Hlc { wall: BEGIN - INITIAL_RECORD_AGE, count: 0 };
         let (key, id) = (&host.key, host.id.to_string());
         let record = Record::sign(key, cluster.world.mesh, RecordKind::NODE, &id, hlc, info.encode());
-        records.push((cluster.island_of[i], record));
+        records.push((cluster.island_by_host[i], record));
     }
     for (i, _) in places.iter().enumerate().filter(|(_, place)| **place != Place::Orbit) {
-        let zone = cluster.island_of[i];
+        let zone = cluster.island_by_host[i];
         for (_, record) in records.iter().filter(|(island, _)| *island == zone) {
             cluster.plant(i, record);
         }

@@ -27,16 +27,16 @@ pub struct Measurement {
 /// A snapshot of the run's counters and of the real clock.
 #[derive(Debug, Clone, Copy)]
 struct CounterSnapshot {
-    time: Duration,
+    virtual_time: Duration,
     wall_s: f64,
-    events: u64,
-    land_bytes: u64,
-    orbit_bytes: u64,
+    event_count: u64,
+    ground_link_bytes: u64,
+    satellite_link_bytes: u64,
     /// Contact time of all satellites combined.
-    contact: Duration,
+    total_contact_time: Duration,
     /// Number of hosts that are up, including satellites.
-    hosts_up: usize,
-    satellites: usize,
+    running_host_count: usize,
+    satellite_count: usize,
 }
 
 pub(super) struct Stopwatch {
@@ -55,22 +55,22 @@ impl Stopwatch {
     }
 
     /// Returns the measurement for the whole run so far.
-    pub fn whole_run(&self, cluster: &Cluster, contact_times: &ContactTimes) -> Measurement {
+    pub fn measure_whole_run(&self, cluster: &Cluster, contact_times: &ContactTimes) -> Measurement {
         let start = CounterSnapshot {
-            time: Duration::ZERO,
+            virtual_time: Duration::ZERO,
             wall_s: self.start_wall_s,
-            events: 0,
-            land_bytes: 0,
-            orbit_bytes: 0,
-            contact: Duration::ZERO,
-            hosts_up: cluster.hosts.len(),
-            satellites: cluster.hosts.iter().filter(|host| host.is_scheduled()).count(),
+            event_count: 0,
+            ground_link_bytes: 0,
+            satellite_link_bytes: 0,
+            total_contact_time: Duration::ZERO,
+            running_host_count: cluster.hosts.len(),
+            satellite_count: cluster.hosts.iter().filter(|host| host.is_scheduled()).count(),
         };
         start.measure_until(&self.snapshot(cluster, contact_times))
     }
 
     /// Returns the measurement between the first two snapshots, if both were taken.
-    pub fn window(&self) -> Option<Measurement> {
+    pub fn measure_window(&self) -> Option<Measurement> {
         let [from, to] = self.snapshots.first_chunk()?;
         Some(from.measure_until(to))
     }
@@ -80,36 +80,40 @@ impl Stopwatch {
             (0..cluster.hosts.len()).map(|i| cluster.meter().of(i as u32, class).bytes).sum()
         };
         CounterSnapshot {
-            time: cluster.time(),
+            virtual_time: cluster.time(),
             wall_s: (self.clock)(),
-            events: cluster.events(),
-            land_bytes: sent(Class::Lan) + sent(Class::Wan),
-            orbit_bytes: sent(Class::Orbit),
-            contact: contact_times.total(Mono(0) + cluster.time()),
-            hosts_up: cluster.up().count(),
-            satellites: cluster.up().filter(|(_, host)| host.is_scheduled()).count(),
+            event_count: cluster.events(),
+            ground_link_bytes: sent(Class::Lan) + sent(Class::Wan),
+            satellite_link_bytes: sent(Class::Orbit),
+            total_contact_time: contact_times.total(Mono(0) + cluster.time()),
+            running_host_count: cluster.up().count(),
+            satellite_count: cluster.up().filter(|(_, host)| host.is_scheduled()).count(),
         }
     }
 }
 
 impl CounterSnapshot {
     fn measure_until(&self, end: &Self) -> Measurement {
-        let virtual_s = end.time.saturating_sub(self.time).as_secs_f64();
+        let virtual_s = end.virtual_time.saturating_sub(self.virtual_time).as_secs_f64();
         let wall_s = end.wall_s - self.wall_s;
         let per_node_s =
             |bytes: u64, nodes: usize| (bytes as f64 / virtual_s.max(1.0) / nodes.max(1) as f64) as u64;
-        let orbit = end.orbit_bytes - self.orbit_bytes;
-        let contact = end.contact.saturating_sub(self.contact).as_secs();
+        let orbit = end.satellite_link_bytes - self.satellite_link_bytes;
+        let contact = end.total_contact_time.saturating_sub(self.total_contact_time).as_secs();
         // Hosts may have radio links even if there are no satellites.
-        let radio_hosts = if self.satellites > 0 { self.satellites } else { self.hosts_up };
+        let radio_hosts =
+            if self.satellite_count > 0 { self.satellite_count } else { self.running_host_count };
         let round = |x: f64, parts: f64| (x * parts).round() / parts;
         Measurement {
             virtual_s,
             wall_s: round(wall_s, 1_000.0),
             speed: if wall_s > 0.0 { round(virtual_s / wall_s, 100.0) } else { 0.0 },
-            events: end.events - self.events,
+            events: end.event_count - self.event_count,
             bytes_per_node_s: Bytes {
-                land: per_node_s(end.land_bytes - self.land_bytes, self.hosts_up - self.satellites),
+                land: per_node_s(
+                    end.ground_link_bytes - self.ground_link_bytes,
+                    self.running_host_count - self.satellite_count,
+                ),
                 orbit: per_node_s(orbit, radio_hosts),
                 orbit_in_contact: orbit.checked_div(contact).unwrap_or(0),
             },

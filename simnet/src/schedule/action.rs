@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 pub struct Timed {
     /// Milliseconds since the start of the run.
     pub at_ms: u64,
-    /// The action.
+    /// The fault, repair or operator command to apply.
     #[serde(rename = "do")]
     pub action: Action,
     /// Kind of fault that this event belongs to, if it was randomly generated.
@@ -41,8 +41,8 @@ pub enum Action {
         /// The spare host to start.
         by: String,
     },
-    /// Copies a host's disk image, including its key and store, and starts it on another host while the
-    /// original is running. The process that started later must exit.
+    /// Copies a host's disk image, including its key and database, and starts the copy on another host while
+    /// the original is running. Of the two processes, the one that started later must exit.
     Clone {
         /// The host to copy.
         node: String,
@@ -51,7 +51,7 @@ pub enum Action {
     },
     /// Powers off all gateways of this host's zone, as seen by the zone's first running node.
     LoseGateways(String),
-    /// Restarts the gateways that `LoseGateways` powered off for this host.
+    /// Restarts the gateways that an earlier `LoseGateways` action with the same host name powered off.
     ReturnGateways(String),
     /// Makes a host leave the mesh gracefully.
     Leave(String),
@@ -70,11 +70,11 @@ pub enum Action {
     FillDisk(String),
     /// Frees space on a host's full disk.
     FreeDisk(String),
-    /// Backs up a host's store.
+    /// Backs up the node database on a host's disk.
     BackUp(String),
     /// Restores the last backup of a host that is off, rolling back its state.
     RestoreBackup(String),
-    /// Deletes the store of a host that is off. The host keeps its key.
+    /// Deletes the node database of a host that is off. The host keeps its key.
     DeleteStore(String),
     /// Steps a host's wall clock.
     JumpClock {
@@ -85,25 +85,25 @@ pub enum Action {
     },
     /// Resets a host's wall clock to 1970.
     ForgetTime(String),
-    /// Blocks traffic in one direction between two groups of hosts. Cuts are counted, so each must be removed
-    /// separately.
+    /// Blocks traffic in one direction between two groups of hosts. Cuts are reference-counted, so each must
+    /// be undone by its own `Mend`.
     Cut {
         /// The sending hosts.
         from: Vec<String>,
         /// The receiving hosts.
         to: Vec<String>,
     },
-    /// Removes one `Cut`.
+    /// Undoes one `Cut`, so that traffic between the two groups of hosts resumes unless another cut remains.
     Mend {
         /// The sending hosts.
         from: Vec<String>,
         /// The receiving hosts.
         to: Vec<String>,
     },
-    /// Partitions these hosts from all others, in both directions. Cuts are counted, so each must be removed
-    /// separately.
+    /// Partitions these hosts from all others, in both directions. Partitions are reference-counted, so each
+    /// must be undone by its own `Join`.
     Split(Vec<String>),
-    /// Removes one `Split`.
+    /// Heals the partition that one `Split` of these hosts created.
     Join(Vec<String>),
     /// Removes all cuts and partitions.
     MendAll,
@@ -130,13 +130,14 @@ pub enum Action {
         /// The adversary's seed.
         seed: u64,
     },
-    /// Submits a new or changed workload to a host, or to the next one that is up.
+    /// Submits a new or changed workload to the named host, or to the next running host if that host is down.
     Deploy(Box<Deploy>),
     /// Sets the topics for future submissions of a workload.
     Topics(TopicsLine),
     /// Adds a shared store to future submissions of a workload.
     Stores(StoresLine),
-    /// Submits a job to a host, or to the next one that is up. Each task takes 20 ms.
+    /// Submits a job to the named host, or to the next running host if that host is down. Each task takes
+    /// 20 ms.
     RunJob {
         /// The job's name.
         job: String,
@@ -146,7 +147,7 @@ pub enum Action {
         tasks: u32,
         /// Number of tasks per batch.
         lot: u32,
-        /// The job coordinators.
+        /// Names of the hosts that act as the job's coordinators.
         stewards: Vec<String>,
         /// The job whose output this job reads. Both must have the same number of tasks and batch size.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -175,7 +176,7 @@ pub enum Action {
     Cordon {
         /// The affected node.
         node: String,
-        /// The node's new service state.
+        /// The node's new scheduling state: open, cordoned or drained.
         service: ServiceLine,
         /// The host that receives the command.
         at: String,
@@ -196,7 +197,8 @@ pub enum Action {
         /// The host that receives the command.
         at: String,
     },
-    /// Revokes the second publisher key, which stops its releases on all nodes.
+    /// Revokes the second of the simulated mesh's two publisher keys. All nodes then stop the workloads whose
+    /// releases that key signed.
     RevokePublisher {
         /// The host that receives the command.
         at: String,
@@ -217,12 +219,12 @@ pub struct Deploy {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub requires: String,
     /// Sequence number of the release. It must never decrease.
-    #[serde(default = "default_release", skip_serializing_if = "is_default_release")]
+    #[serde(default = "default_release_sequence", skip_serializing_if = "is_default_release_sequence")]
     pub release: u64,
-    /// Value of an environment variable. Changing it restarts the replicas.
+    /// Value of the workload's environment variable `VARIABLE`. Changing the value restarts the replicas.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub variable: u64,
-    /// Size of the component.
+    /// Size of the component, in bytes.
     #[serde(default = "default_component_bytes", skip_serializing_if = "is_default_component_bytes")]
     pub bytes: u64,
     /// Whether the release is signed by the second publisher key, which `RevokePublisher` revokes.
@@ -252,7 +254,7 @@ pub struct Deploy {
     /// Voters and lease duration, if the workload is exclusive work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exclusive: Option<ExclusiveLine>,
-    /// Whether the instances always fail to start.
+    /// Whether the workload's instances always fail to start.
     #[serde(default, skip_serializing_if = "is_false")]
     pub bad: bool,
 }
@@ -265,7 +267,7 @@ impl Deploy {
             node,
             replicas,
             requires: String::new(),
-            release: default_release(),
+            release: default_release_sequence(),
             variable: 0,
             bytes: default_component_bytes(),
             second_publisher: false,
@@ -300,9 +302,9 @@ pub struct TopicsLine {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct StoresLine {
-    /// The workload.
+    /// Name of the workload that uses the store.
     pub workload: String,
-    /// One, three or five hosts in the workload's zone.
+    /// Names of the store's voters: one, three or five hosts in the workload's zone.
     pub voters: Vec<String>,
 }
 
@@ -312,18 +314,18 @@ pub struct StoresLine {
 pub struct PublishLine {
     /// The publishing workload.
     pub workload: String,
-    /// The topic.
+    /// The topic to which the messages are published.
     pub topic: String,
     /// Number of messages.
-    #[serde(default = "default_times", skip_serializing_if = "is_default_times")]
+    #[serde(default = "default_message_count", skip_serializing_if = "is_default_message_count")]
     pub times: u32,
-    /// Size of each message.
+    /// Size of each message, in bytes.
     #[serde(default = "default_message_bytes", skip_serializing_if = "is_default_message_bytes")]
     pub bytes: u32,
     /// Time to live of each message, in seconds.
     #[serde(default = "default_lifetime_s", skip_serializing_if = "is_default_lifetime_s")]
     pub lifetime_s: u64,
-    /// 0 for bulk, 1 for normal, 2 for expedited.
+    /// Priority of the messages: 0 for bulk, 1 for normal, 2 for expedited.
     #[serde(default = "default_urgency", skip_serializing_if = "is_default_urgency")]
     pub urgency: u8,
 }
@@ -342,13 +344,14 @@ pub struct ExclusiveLine {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct RolloutLine {
-    /// Maximum number of slots without a settled instance.
+    /// Maximum number of slots that are updated at a time, that is, slots in which the new revision has not
+    /// settled yet.
     pub at_a_time: u32,
     /// How long an instance must run to count as settled, in milliseconds.
     pub settle_ms: u64,
 }
 
-/// A [`Service`] state in a scenario file.
+/// A node's scheduling state ([`Service`]) in a scenario file: open, cordoned or drained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ServiceLine {
@@ -416,11 +419,11 @@ impl Action {
     }
 }
 
-fn default_release() -> u64 {
+fn default_release_sequence() -> u64 {
     1
 }
 
-fn is_default_release(n: &u64) -> bool {
+fn is_default_release_sequence(n: &u64) -> bool {
     *n == 1
 }
 
@@ -444,12 +447,12 @@ fn is_default_cpu_milli(n: &u32) -> bool {
     *n == default_cpu_milli()
 }
 
-fn default_times() -> u32 {
+fn default_message_count() -> u32 {
     1
 }
 
-fn is_default_times(n: &u32) -> bool {
-    *n == default_times()
+fn is_default_message_count(n: &u32) -> bool {
+    *n == default_message_count()
 }
 
 fn default_message_bytes() -> u32 {

@@ -1,8 +1,10 @@
 //! The names of adversaries in schedules and scenario files.
 
-/// Those without a certificate, in the order of [`NOISES`](crate::adversary::NOISES).
+/// Names of the adversaries that attack without a certificate, in the order of
+/// [`NOISES`](crate::adversary::NOISES).
 pub const STRANGERS: [&str; 4] = ["mutated", "replayed", "forged", "oversized"];
-/// Members with a valid certificate that lie, in the order of [`LIES`](crate::adversary::LIES).
+/// Names of the adversaries that act as malicious members with a valid certificate, in the order of
+/// [`LIES`](crate::adversary::LIES).
 pub const LIARS: [&str; 14] = [
     "claims-everything",
     "inflates-epochs",
@@ -19,6 +21,6 @@ pub const LIARS: [&str; 14] = [
     "meddles-in-jobs",
     "meddles-in-messages",
 ];
-/// Number of leading `LIARS` entries that random fault schedules choose from. The last entry is chosen only
-/// together with the messages that it attacks.
+/// Number of leading `LIARS` entries from which random fault schedules choose a malicious member. The last
+/// entry attacks messaging, so it is added only to runs that publish messages.
 pub const LIARS_DRAWN: usize = LIARS.len() - 1;

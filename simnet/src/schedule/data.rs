@@ -2,7 +2,7 @@
 //! machines.
 
 use super::{Schedule, TIME_MAX_S};
-use orbweave_core::durability::REPLACE_AFTER;
+use orbweave_core::durability::DEFAULT_VOTER_REPLACEMENT_DELAY;
 use orbweave_core::exclusive::VOTERS_MAX;
 use orbweave_model::WorkloadName;
 use serde::{Deserialize, Serialize};
@@ -13,11 +13,11 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct DataPlan {
-    /// Delay before a dead voter is replaced.
+    /// Delay before a dead voter is replaced, in milliseconds.
     pub replace_after_ms: u64,
-    /// Mean time between two operations of one host on one workload.
+    /// Mean time between two storage operations of one host on one workload, in milliseconds.
     pub operation_every_ms: u64,
-    /// If set, every write of a key must succeed within this time.
+    /// Time limit within which every write of a key must succeed, in milliseconds. Unlimited if unset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes_within_ms: Option<u64>,
     /// The operator's actions.
@@ -28,7 +28,7 @@ pub struct DataPlan {
 impl Default for DataPlan {
     fn default() -> Self {
         Self {
-            replace_after_ms: REPLACE_AFTER.as_millis() as u64,
+            replace_after_ms: DEFAULT_VOTER_REPLACEMENT_DELAY.as_millis() as u64,
             operation_every_ms: 500,
             writes_within_ms: None,
             events: Vec::new(),
@@ -36,22 +36,24 @@ impl Default for DataPlan {
     }
 }
 
-/// An action and its time.
+/// An operator action from the `[data]` table, and the time at which it is requested.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct DataEvent {
-    /// Milliseconds since the start.
+    /// Time of the action, in milliseconds since the start of the run.
     pub at_ms: u64,
-    /// The action.
+    /// The operator action to perform.
     #[serde(rename = "do")]
     pub action: DataAction,
 }
 
-/// An action of the operator. `at` names the host that receives the command, or else the next one that is up.
+/// An action of the simulated operator. In each variant, `at` names the host that receives the command; if
+/// that host is down, the next running host receives it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", rename_all_fields = "kebab-case")]
 pub enum DataAction {
-    /// Deploys a workload with voters that the host chooses. A later deploy records the current voters.
+    /// Deploys a workload that stores data. For the first deploy, the receiving host chooses the voters; a
+    /// later deploy specifies the current voters.
     Deploy {
         /// The workload's name.
         workload: String,
@@ -62,7 +64,7 @@ pub enum DataAction {
         /// The host that receives the command.
         at: String,
     },
-    /// Drains a host. It is stopped and wiped as soon as `at` reports no risk.
+    /// Drains a host, then stops and wipes it as soon as the host `at` reports that stopping it is safe.
     Retire {
         /// The host to drain.
         node: String,
@@ -78,7 +80,7 @@ pub enum DataAction {
         /// The host that receives the command.
         at: String,
     },
-    /// Chooses a workload's next voters.
+    /// Requests that a workload's voters be replaced by the given hosts.
     Order {
         /// The workload.
         workload: String,
@@ -111,7 +113,7 @@ impl DataAction {
         }
     }
 
-    fn check(&self, hosts: &[String]) -> Result<(), String> {
+    fn validate(&self, hosts: &[String]) -> Result<(), String> {
         if let Some(unknown) = self.hosts().into_iter().find(|name| !hosts.contains(name)) {
             return Err(format!("there is no host {unknown:?}"));
         }
@@ -122,7 +124,7 @@ impl DataAction {
             && (!(1..=VOTERS_MAX).contains(&voters.len())
                 || voters.iter().collect::<BTreeSet<_>>().len() < voters.len())
         {
-            return Err(format!("an order must name 1 to {VOTERS_MAX} distinct hosts"));
+            return Err(format!("an `order` action must name 1 to {VOTERS_MAX} distinct hosts as voters"));
         }
         Ok(())
     }
@@ -135,24 +137,26 @@ impl DataPlan {
     }
 
     /// Removes events that refer to hosts missing from a shrunk schedule.
-    pub fn retain_hosts_of(&mut self, schedule: &Schedule) {
+    pub fn retain_known_hosts(&mut self, schedule: &Schedule) {
         let names = schedule.host_names();
         self.events.retain(|event| event.action.hosts().into_iter().all(|name| names.contains(name)));
     }
 
     /// Validates the plan against a schedule.
-    pub(super) fn check(&self, schedule: &Schedule) -> Result<(), String> {
+    pub(super) fn validate(&self, schedule: &Schedule) -> Result<(), String> {
         let names = schedule.host_names();
-        self.events.iter().try_for_each(|event| event.action.check(&names))?;
+        self.events.iter().try_for_each(|event| event.action.validate(&names))?;
         if self.end_ms().max(self.replace_after_ms).max(self.operation_every_ms) > TIME_MAX_S * 1_000 {
-            return Err(format!("a time exceeds the limit of {TIME_MAX_S} s"));
+            return Err(format!(
+                "an event time, replace-after-ms or operation-every-ms exceeds the limit of {TIME_MAX_S} s"
+            ));
         }
         if self.operation_every_ms == 0 {
             return Err("operation-every-ms must be at least 1".into());
         }
         if schedule.sky.is_some() || schedule.hosts.iter().any(|group| group.island > 0 || group.islands > 1)
         {
-            return Err("[data] is not simulated together with [sky] or islands; remove one of them".into());
+            return Err("[data] cannot be combined with [sky] or islands; remove one of them".into());
         }
         Ok(())
     }

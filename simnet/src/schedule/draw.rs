@@ -15,26 +15,27 @@ use crate::dice::Dice;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Range of ages in the second half of a 90-day certificate's lifetime, excluding the last two days.
+/// Range of the age of an old certificate, in hours: the second half of its 90-day lifetime, excluding the
+/// last two days.
 const OLD_CERTIFICATE_AGE_HOURS: (u64, u64) = (45 * 24, 88 * 24);
 
 /// Fault-free time in the stability phase, in seconds. Traffic is checked over one minute, after two minutes
 /// without faults.
 const STABILITY_PHASE_S: u64 = 190;
-/// At most one in this many hosts is malicious.
-const MALICIOUS_ONE_IN: usize = 5;
+/// Limit on the share of malicious hosts: at most one in this many hosts is malicious.
+const HOSTS_PER_MALICIOUS_HOST: usize = 5;
 
 /// IDs of the random streams. Each part of the generator has its own, so that changing one part does not
 /// affect the others.
-mod luck {
-    pub const FLEET: u64 = 11;
-    pub const FAULTS: u64 = 12;
-    pub const OPERATORS: u64 = 13;
-    pub const JOBS: u64 = 14;
-    pub const MESSAGES: u64 = 15;
-    pub const STORES: u64 = 16;
-    pub const PATHS: u64 = 17;
-    pub const DATA: u64 = 18;
+mod rng_stream {
+    pub const HOSTS_STREAM: u64 = 11;
+    pub const FAULTS_STREAM: u64 = 12;
+    pub const OPERATORS_STREAM: u64 = 13;
+    pub const JOBS_STREAM: u64 = 14;
+    pub const MESSAGES_STREAM: u64 = 15;
+    pub const STORES_STREAM: u64 = 16;
+    pub const PATHS_STREAM: u64 = 17;
+    pub const DATA_STREAM: u64 = 18;
 }
 
 impl Schedule {
@@ -43,15 +44,16 @@ impl Schedule {
         Self::generate(seed, nodes, options, false)
     }
 
-    /// Like [`draw`](Self::draw), but for most seeds adds workloads that exchange messages and one with a
-    /// shared store. The rest of the schedule is unchanged. The swarm uses this function.
+    /// Like [`draw`](Self::draw), but for most seeds also adds workloads that exchange messages and a
+    /// workload with a shared store. The rest of the schedule is unchanged. `simnet swarm` uses this
+    /// function.
     pub fn draw_with_messages(seed: u64, nodes: u32, options: &FaultOptions) -> Self {
         Self::generate(seed, nodes, options, true)
     }
 
-    fn generate(seed: u64, nodes: u32, options: &FaultOptions, messages: bool) -> Self {
+    fn generate(seed: u64, nodes: u32, options: &FaultOptions, with_messages: bool) -> Self {
         let dice = Dice::new(seed);
-        let mut fleet = dice.child(luck::FLEET);
+        let mut fleet = dice.child(rng_stream::HOSTS_STREAM);
         let enabled = choose_fault_kinds(&mut fleet, options);
         let sites = u64::from(options.sites.0.max(1)).max(1);
         let sites = fleet.between(sites, u64::from(options.sites.1).max(sites)) as u32;
@@ -60,15 +62,19 @@ impl Schedule {
         let mut hosts: Vec<Hosts> = (0..nodes)
             .map(|i| random_host(&mut fleet, format!("node-{i}"), i % sites, &enabled, low_capacity, options))
             .collect();
-        let mut draw =
-            ScheduleGenerator::new(dice.child(luck::FAULTS), hosts.clone(), enabled.clone(), options);
+        let mut draw = ScheduleGenerator::new(
+            dice.child(rng_stream::FAULTS_STREAM),
+            hosts.clone(),
+            enabled.clone(),
+            options,
+        );
         draw.add_faults();
-        draw.add_operator_commands(&mut dice.child(luck::OPERATORS));
-        draw.add_jobs(&mut dice.child(luck::JOBS));
+        draw.add_operator_commands(&mut dice.child(rng_stream::OPERATORS_STREAM));
+        draw.add_jobs(&mut dice.child(rng_stream::JOBS_STREAM));
         draw.add_clones();
-        if messages {
-            draw.add_messages(&mut dice.child(luck::MESSAGES));
-            draw.add_shared_store(&mut dice.child(luck::STORES));
+        if with_messages {
+            draw.add_messages(&mut dice.child(rng_stream::MESSAGES_STREAM));
+            draw.add_shared_store(&mut dice.child(rng_stream::STORES_STREAM));
         }
         hosts = std::mem::take(&mut draw.hosts);
         let links = Net { gossip: !enabled.contains(&Kind::GossipOff), ..Net::default() };
@@ -96,15 +102,16 @@ impl Schedule {
     pub fn with_random_faults(mut self, seed: u64) -> Self {
         let Some(options) = self.random.take() else { return self };
         let dice = Dice::new(seed);
-        let mut enabled = choose_fault_kinds(&mut dice.child(luck::FLEET), &options);
+        let mut enabled = choose_fault_kinds(&mut dice.child(rng_stream::HOSTS_STREAM), &options);
         // A scenario's expectations assume that a quorum of voters and job coordinators keeps its data.
         enabled.retain(|kind| !matches!(kind, Kind::LostStore | Kind::OldBackup));
         // Spare hosts get no faults.
         let hosts = self.hosts.iter().filter(|group| !group.spare).flat_map(|group| {
             (0..).zip(group.names()).map(|(k, name)| Hosts { site: group.site_of(k), ..Hosts::one(name) })
         });
-        let mut draw = ScheduleGenerator::new(dice.child(luck::FAULTS), hosts.collect(), enabled, &options);
-        draw.spares_max = 0;
+        let mut draw =
+            ScheduleGenerator::new(dice.child(rng_stream::FAULTS_STREAM), hosts.collect(), enabled, &options);
+        draw.spare_hosts_max = 0;
         draw.add_faults();
         self.faults_s = self.faults_s.max(options.faults_s);
         self.events.extend(draw.into_events());
@@ -113,8 +120,8 @@ impl Schedule {
     }
 }
 
-/// Selects the enabled kinds of fault, each independently. At least one timed kind is enabled if any is
-/// possible.
+/// Randomly selects the kinds of fault that a run enables, each independently. At least one kind that
+/// produces timed events is enabled, if the options allow any.
 fn choose_fault_kinds(dice: &mut Dice, options: &FaultOptions) -> BTreeSet<Kind> {
     let all = Kind::EVENTS.into_iter().chain(Kind::LASTING);
     let possible: Vec<Kind> = all.filter(|kind| options.weight(*kind) > 0 && is_selectable(*kind)).collect();
@@ -170,13 +177,13 @@ fn random_host(
 }
 
 struct ScheduleGenerator<'a> {
-    dice: Dice,
+    rng: Dice,
     hosts: Vec<Hosts>,
     /// Number of hosts, excluding spare ones.
-    initial_hosts: usize,
+    initial_host_count: usize,
     /// Hosts that are permanently lost.
-    lost: BTreeSet<usize>,
-    spares_max: usize,
+    lost_hosts: BTreeSet<usize>,
+    spare_hosts_max: usize,
     /// Hosts that become malicious at some point.
     malicious_hosts: BTreeSet<usize>,
     enabled_kinds: BTreeSet<Kind>,
@@ -190,11 +197,11 @@ impl<'a> ScheduleGenerator<'a> {
         let spares_max = initial_hosts * options.lost_disks_percent as usize / 100;
         let (lost, malicious_hosts, events) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
         Self {
-            dice,
+            rng: dice,
             hosts,
-            initial_hosts,
-            lost,
-            spares_max,
+            initial_host_count: initial_hosts,
+            lost_hosts: lost,
+            spare_hosts_max: spares_max,
             malicious_hosts,
             enabled_kinds: enabled,
             options,
@@ -213,17 +220,17 @@ impl<'a> ScheduleGenerator<'a> {
         let enabled: Vec<Kind> =
             Kind::EVENTS.into_iter().filter(|kind| self.enabled_kinds.contains(kind)).collect();
         let total: u64 = enabled.iter().map(|kind| u64::from(self.options.weight(*kind))).sum();
-        if total == 0 || self.initial_hosts == 0 {
+        if total == 0 || self.initial_host_count == 0 {
             return;
         }
-        let mean = Duration::from_millis(self.dice.between(self.options.every_ms.0, self.options.every_ms.1));
+        let mean = Duration::from_millis(self.rng.between(self.options.every_ms.0, self.options.every_ms.1));
         let mut at = self.options.quiet_s * 1_000;
         loop {
-            at += self.dice.exponential(mean).as_millis() as u64 + 1;
+            at += self.rng.exponential(mean).as_millis() as u64 + 1;
             if at >= self.options.faults_s * 1_000 {
                 return;
             }
-            let mut remaining = self.dice.below(total);
+            let mut remaining = self.rng.below(total);
             for kind in &enabled {
                 let weight = u64::from(self.options.weight(*kind));
                 if remaining < weight {
@@ -235,39 +242,42 @@ impl<'a> ScheduleGenerator<'a> {
         }
     }
 
-    /// Returns a random fault duration in milliseconds. Each power of two is equally likely.
+    /// Returns a random fault duration in milliseconds. The distribution is roughly log-uniform: each range
+    /// between two doublings is equally likely.
     fn random_duration_ms(&mut self) -> u64 {
         let (min, max) = self.options.lasts_ms;
         let min = min.max(1);
         let doublings = u64::from((max / min).max(1).ilog2());
-        let base = min << self.dice.below(doublings + 1);
-        self.dice.between(base, base * 2).min(max)
+        let base = min << self.rng.below(doublings + 1);
+        self.rng.between(base, base * 2).min(max)
     }
 
     fn random_host_index(&mut self) -> usize {
         loop {
-            let i = self.dice.below(self.hosts.len() as u64) as usize;
-            if !self.lost.contains(&i) {
+            let i = self.rng.below(self.hosts.len() as u64) as usize;
+            if !self.lost_hosts.contains(&i) {
                 return i;
             }
         }
     }
 
-    fn name(&self, i: usize) -> String {
+    fn host_name(&self, i: usize) -> String {
         self.hosts[i].name.clone()
     }
 
     fn random_host_name(&mut self) -> String {
         let i = self.random_host_index();
-        self.name(i)
+        self.host_name(i)
     }
 
     /// Returns the names of a random set of hosts: at least one, and at most half of all.
     fn random_host_names(&mut self) -> Vec<String> {
-        let mut all: Vec<String> =
-            (0..self.hosts.len()).filter(|i| !self.lost.contains(i)).map(|i| self.name(i)).collect();
-        self.dice.shuffle(&mut all);
-        let count = self.dice.between(1, (all.len() as u64 / 2).max(1));
+        let mut all: Vec<String> = (0..self.hosts.len())
+            .filter(|i| !self.lost_hosts.contains(i))
+            .map(|i| self.host_name(i))
+            .collect();
+        self.rng.shuffle(&mut all);
+        let count = self.rng.between(1, (all.len() as u64 / 2).max(1));
         all.truncate(count as usize);
         all
     }
@@ -310,7 +320,7 @@ impl<'a> ScheduleGenerator<'a> {
                 let end = at + ms * 2 + self.random_duration_ms();
                 self.add_event(kind, end, Action::Start(vec![node]));
             }
-            Kind::LostDisk => self.lose_disk(at),
+            Kind::LostDisk => self.add_disk_loss(at),
             Kind::LostStore => {
                 let node = self.random_host_name();
                 let list = vec![node.clone()];
@@ -339,15 +349,15 @@ impl<'a> ScheduleGenerator<'a> {
             }
             Kind::ClockJump => {
                 let node = self.random_host_name();
-                let ahead = self.dice.chance(500_000);
+                let ahead = self.rng.chance(500_000);
                 let max = if ahead { self.options.jump_ahead_ms } else { self.options.jump_back_ms };
-                let ms = self.dice.between(100, max.max(100)) as i64;
+                let ms = self.rng.between(100, max.max(100)) as i64;
                 self.add_event(kind, at, Action::JumpClock { node, ms: if ahead { ms } else { -ms } });
             }
             Kind::ClockAhead => {
                 // A hardware clock set to local time, or a mistyped year. It is corrected later.
                 let node = self.random_host_name();
-                let hours = self.dice.pick(&[1, 2, 12, 24 * 365]).copied().unwrap_or(1);
+                let hours = self.rng.pick(&[1, 2, 12, 24 * 365]).copied().unwrap_or(1);
                 let ms = hours * 3_600_000;
                 let jump = |ms| Action::JumpClock { node: node.clone(), ms };
                 self.add_fault_and_repair(kind, at, jump(ms), jump(-ms));
@@ -360,7 +370,7 @@ impl<'a> ScheduleGenerator<'a> {
                 self.add_event(kind, end - 1, Action::ForgetTime(node));
             }
             Kind::Freeze => {
-                let nodes = if self.dice.chance(200_000) {
+                let nodes = if self.rng.chance(200_000) {
                     self.random_host_names()
                 } else {
                     vec![self.random_host_name()]
@@ -370,7 +380,7 @@ impl<'a> ScheduleGenerator<'a> {
             Kind::Leave => {
                 let node = self.random_host_name();
                 self.add_event(kind, at, Action::Leave(node.clone()));
-                let gone = at + self.dice.between(1_000, 10_000);
+                let gone = at + self.rng.between(1_000, 10_000);
                 self.add_fault_and_repair(
                     kind,
                     gone,
@@ -378,7 +388,7 @@ impl<'a> ScheduleGenerator<'a> {
                     Action::Start(vec![node]),
                 );
             }
-            Kind::Flap => self.flap(at),
+            Kind::Flap => self.add_flapping_link(at),
             Kind::OneWay => {
                 let (from, to) = (self.random_host_names(), self.random_host_names());
                 let to: Vec<String> = to.into_iter().filter(|name| !from.contains(name)).collect();
@@ -391,7 +401,7 @@ impl<'a> ScheduleGenerator<'a> {
                 let side = self.random_host_names();
                 self.add_fault_and_repair(kind, at, Action::Split(side.clone()), Action::Join(side));
             }
-            Kind::Swizzle => self.swizzle(at),
+            Kind::Swizzle => self.add_staggered_disconnects(at),
             Kind::SiteCut => {
                 let side = self.random_site_hosts();
                 self.add_fault_and_repair(kind, at, Action::Split(side.clone()), Action::Join(side));
@@ -401,7 +411,7 @@ impl<'a> ScheduleGenerator<'a> {
                 self.add_fault_and_repair(kind, at, Action::Crash(side.clone()), Action::Start(side));
             }
             Kind::Weather => {
-                let weather = self.random_weather();
+                let weather = self.random_link_degradation();
                 self.add_fault_and_repair(
                     kind,
                     at,
@@ -439,50 +449,51 @@ impl<'a> ScheduleGenerator<'a> {
     }
 
     fn random_disk_latency_ms(&mut self) -> u64 {
-        self.dice.between(self.options.slow_disk_ms.0, self.options.slow_disk_ms.1)
+        self.rng.between(self.options.slow_disk_ms.0, self.options.slow_disk_ms.1)
     }
 
-    /// Adds an adversary on a random host, if the host is already malicious or the limit allows one more.
+    /// Adds a malicious member on a random host, provided that the host is already malicious or the limit on
+    /// malicious hosts allows one more.
     fn add_malicious_member(&mut self, at: u64) {
         let node = self.random_host_index();
-        if (self.malicious_hosts.len() + 1) * MALICIOUS_ONE_IN <= self.initial_hosts
+        if (self.malicious_hosts.len() + 1) * HOSTS_PER_MALICIOUS_HOST <= self.initial_host_count
             || self.malicious_hosts.contains(&node)
         {
             self.malicious_hosts.insert(node);
-            let node = self.name(node);
+            let node = self.host_name(node);
             self.add_adversary(Kind::Liar, at, node, &adversaries::LIARS[..adversaries::LIARS_DRAWN]);
         }
     }
 
     fn add_adversary(&mut self, kind: Kind, at: u64, node: String, candidates: &[&str]) {
-        let seed = self.dice.below(1 << 32);
-        if let Some(adversary) = self.dice.pick(candidates) {
+        let seed = self.rng.below(1 << 32);
+        if let Some(adversary) = self.rng.pick(candidates) {
             self.add_event(kind, at, Action::Admit { adversary: (*adversary).to_owned(), node, seed });
         }
     }
 
-    fn lose_disk(&mut self, at: u64) {
+    fn add_disk_loss(&mut self, at: u64) {
         // Skip the first host: it signs certificates, and operators back up its key.
         let i = self.random_host_index();
-        if i == 0 || self.hosts.len() - self.initial_hosts >= self.spares_max {
+        if i == 0 || self.hosts.len() - self.initial_host_count >= self.spare_hosts_max {
             return;
         }
-        self.lost.insert(i);
-        let (node, by) = (self.name(i), format!("spare-{}", self.hosts.len() - self.initial_hosts));
+        self.lost_hosts.insert(i);
+        let (node, by) = (self.host_name(i), format!("spare-{}", self.hosts.len() - self.initial_host_count));
         self.hosts.push(Hosts { name: by.clone(), spare: true, ..self.hosts[i].clone() });
         self.add_event(Kind::LostDisk, at, Action::Crash(vec![node.clone()]));
         let replaced_at = at + self.random_duration_ms();
         self.add_event(Kind::LostDisk, replaced_at, Action::Replace { node, by });
     }
 
-    fn flap(&mut self, at: u64) {
+    fn add_flapping_link(&mut self, at: u64) {
         let (a, b) = (self.random_host_name(), self.random_host_name());
         if a == b {
             return;
         }
         let mut at = at;
-        for _ in 0..self.dice.between(2, 8) {
-            let (down, up) = (self.dice.between(50, 15_000), self.dice.between(50, 15_000));
+        for _ in 0..self.rng.between(2, 8) {
+            let (down, up) = (self.rng.between(50, 15_000), self.rng.between(50, 15_000));
             for (from, to) in [(&a, &b), (&b, &a)] {
                 let (from, to) = (vec![from.clone()], vec![to.clone()]);
                 self.add_event(Kind::Flap, at, Action::Cut { from: from.clone(), to: to.clone() });
@@ -492,27 +503,27 @@ impl<'a> ScheduleGenerator<'a> {
         }
     }
 
-    fn swizzle(&mut self, at: u64) {
+    fn add_staggered_disconnects(&mut self, at: u64) {
         let mut nodes = self.random_host_names();
         let mut at = at;
         for node in &nodes {
             self.add_event(Kind::Swizzle, at, Action::Split(vec![node.clone()]));
-            at += self.dice.between(100, 5_000);
+            at += self.rng.between(100, 5_000);
         }
         at += self.random_duration_ms();
-        self.dice.shuffle(&mut nodes);
+        self.rng.shuffle(&mut nodes);
         for node in nodes {
             self.add_event(Kind::Swizzle, at, Action::Join(vec![node]));
-            at += self.dice.between(100, 5_000);
+            at += self.rng.between(100, 5_000);
         }
     }
 
-    fn random_weather(&mut self) -> WeatherLine {
+    fn random_link_degradation(&mut self) -> WeatherLine {
         let o = self.options;
-        let mut ppm = |(min, max): (u32, u32)| self.dice.between(min.into(), max.into()) as u32;
+        let mut ppm = |(min, max): (u32, u32)| self.rng.between(min.into(), max.into()) as u32;
         let (loss_ppm, duplicate_ppm, reorder_ppm) =
             (ppm(o.loss_ppm), ppm(o.duplicate_ppm), ppm(o.reorder_ppm));
-        let reorder_ms = self.dice.between(o.reorder_ms.0, o.reorder_ms.1);
+        let reorder_ms = self.rng.between(o.reorder_ms.0, o.reorder_ms.1);
         WeatherLine { loss_ppm, duplicate_ppm, reorder_ppm, reorder_ms }
     }
 }

@@ -23,7 +23,7 @@ pub enum ScenarioError {
 }
 
 /// Maximum duration of a run with a `[sky]` table, in seconds (100 days).
-const SKY_MAX_S: u64 = 100 * 24 * 3_600;
+const SATELLITE_RUN_MAX_S: u64 = 100 * 24 * 3_600;
 
 impl Schedule {
     /// Parses and validates a scenario file. Errors name the line and the field.
@@ -40,7 +40,7 @@ impl Schedule {
 
     fn validate(mut self, text: &str) -> Result<Self, ScenarioError> {
         let error_at = |nth: usize, table: &str| {
-            let line = line_of(text, table, nth);
+            let line = table_line_number(text, table, nth);
             move |(field, why): (&str, String)| ScenarioError::Field { line, field: field.to_owned(), why }
         };
         let field_error = |field: &str, why: String| error_at(0, field)((field, why));
@@ -53,28 +53,28 @@ impl Schedule {
                 return Err(field_error(field, format!("{seconds} s exceeds the maximum of {TIME_MAX_S}")));
             }
         }
-        self.links.check().map_err(error_at(0, "[links]"))?;
+        self.links.validate().map_err(error_at(0, "[links]"))?;
         if let Some(sky) = &self.sky {
-            sky.check().map_err(error_at(0, "[sky]"))?;
+            sky.validate().map_err(error_at(0, "[sky]"))?;
         }
         if let Some(kills) = &self.kills {
-            kills.check().map_err(error_at(0, "[kills]"))?;
+            kills.validate().map_err(error_at(0, "[kills]"))?;
         }
         if let Some(window) = &self.measured {
-            window.check().map_err(error_at(0, "[measured]"))?;
+            window.validate().map_err(error_at(0, "[measured]"))?;
         }
         if let Some(options) = &self.random {
             options.check().map_err(|why| error_at(0, "[random]")(("random", why)))?;
         }
         let total: u64 = self.hosts.iter().map(|group| u64::from(group.count.unwrap_or(1))).sum();
         if total == 0 || total > u64::from(HOSTS_MAX) {
-            let why = format!("{total} hosts; expected 1 to {HOSTS_MAX}");
+            let why = format!("the scenario has {total} hosts; expected 1 to {HOSTS_MAX}");
             return Err(error_at(0, "[[hosts]]")(("hosts.count", why)));
         }
         let mut names = BTreeSet::new();
         for (nth, group) in self.hosts.iter().enumerate() {
             let table_error = error_at(nth, "[[hosts]]");
-            group.check(self.sky.is_some()).map_err(table_error)?;
+            group.validate(self.sky.is_some()).map_err(table_error)?;
             if let Some(duplicate) = group.names().into_iter().find(|name| !names.insert(name.clone())) {
                 return Err(table_error(("hosts.name", format!("duplicate host name {duplicate}"))));
             }
@@ -82,10 +82,10 @@ impl Schedule {
         let check_action =
             |action: &Action| match action.hosts().into_iter().find(|name| !names.contains(*name)) {
                 Some(unknown) => Err(format!("there is no host {unknown:?}")),
-                None => action.check(),
+                None => action.validate(),
             };
         let is_too_late = |at_ms: u64| at_ms > TIME_MAX_S * 1_000;
-        let too_late = || format!("exceeds the time limit of {TIME_MAX_S} s");
+        let too_late = || format!("the time exceeds the limit of {TIME_MAX_S} s");
         for (nth, event) in self.events.iter().enumerate() {
             let table_error = error_at(nth, "[[event]]");
             if is_too_late(event.at_ms) {
@@ -95,7 +95,7 @@ impl Schedule {
         }
         for (nth, repeat) in std::mem::take(&mut self.repeats).iter().enumerate() {
             let table_error = error_at(nth, "[[repeat]]");
-            let events = repeat.events().map_err(|why| table_error(("repeat.do", why)))?;
+            let events = repeat.expand_to_events().map_err(|why| table_error(("repeat.do", why)))?;
             if events.iter().any(|event| is_too_late(event.at_ms)) {
                 return Err(table_error(("repeat.every-ms", too_late())));
             }
@@ -106,9 +106,9 @@ impl Schedule {
             self.events.extend(events);
         }
         // All contacts are computed before the run.
-        if self.sky.is_some() && self.max_duration().as_secs() > SKY_MAX_S {
+        if self.sky.is_some() && self.max_duration().as_secs() > SATELLITE_RUN_MAX_S {
             let why = format!(
-                "a run with [sky] can last at most {SKY_MAX_S} s, including the recovery and stability \
+                "a run with [sky] can last at most {SATELLITE_RUN_MAX_S} s, including the recovery and stability \
                  phases"
             );
             return Err(field_error("faults-s", why));
@@ -185,8 +185,8 @@ impl Schedule {
     }
 }
 
-/// Returns the line number of the `nth` table with this heading.
-fn line_of(text: &str, heading: &str, nth: usize) -> usize {
+/// Returns the one-based line number of the `nth` TOML table with this heading.
+fn table_line_number(text: &str, heading: &str, nth: usize) -> usize {
     let lines = text.lines().enumerate().filter(|(_, line)| line.trim_start().starts_with(heading));
     lines.map(|(number, _)| number + 1).nth(nth).unwrap_or(1)
 }

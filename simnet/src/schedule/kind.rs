@@ -1,4 +1,4 @@
-//! The kinds of fault, by which a swarm reports its coverage.
+//! The kinds of fault, for which a series of random runs (a swarm) reports its coverage.
 
 use serde::{Deserialize, Serialize};
 

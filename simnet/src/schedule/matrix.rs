@@ -21,7 +21,7 @@ impl Net {
                 continue;
             }
             let line_error = |why: String| format!("line {number}: {why}");
-            let values = self.parse_line(line).map_err(line_error)?;
+            let values = self.parse_matrix_row(line).map_err(line_error)?;
             let half = lines.len() + 1;
             let expected = if lines.get(1).is_some_and(|second| second.len() == 2) && lines[0].len() == 1 {
                 half
@@ -50,7 +50,7 @@ impl Net {
         Ok(())
     }
 
-    fn parse_line(&self, line: &str) -> Result<Vec<u32>, String> {
+    fn parse_matrix_row(&self, line: &str) -> Result<Vec<u32>, String> {
         let fields = line.split(['\t', ',', ' ']).filter(|field| !field.is_empty());
         fields
             .map(|field| {

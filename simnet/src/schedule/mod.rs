@@ -47,11 +47,12 @@ use serde::{Deserialize, Serialize};
 /// Maximum simulated duration of a run, in seconds (one year).
 pub const TIME_MAX_S: u64 = 365 * 24 * 3_600;
 
-/// A run as plain data; see the [module](self).
+/// The description of a run as plain data: its hosts, links, timed events and expectations. See the
+/// [module](self).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Schedule {
-    /// Name used in reports.
+    /// The scenario's name, as shown in reports.
     pub name: String,
     /// Default seed, used unless another is given.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -67,16 +68,16 @@ pub struct Schedule {
     /// stability phase is skipped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub calm_s: Option<u64>,
-    /// The links.
+    /// The settings of the network links between hosts.
     #[serde(default, skip_serializing_if = "Net::is_default")]
     pub links: Net,
     /// Satellites and ground stations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sky: Option<Sky>,
-    /// The hosts.
+    /// The hosts of the run, in groups with the same settings.
     #[serde(rename = "hosts")]
     pub hosts: Vec<Hosts>,
-    /// Timed events.
+    /// The faults, repairs and operator commands that occur at given times.
     #[serde(default, rename = "event", skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<Timed>,
     /// Recurring events. Parsing expands them into `events`.
@@ -99,7 +100,7 @@ pub struct Schedule {
     /// for meshes so large that a convergence check takes minutes.
     #[serde(default = "default_true", skip_serializing_if = "is_true")]
     pub healed: bool,
-    /// Conditions that must hold, and when.
+    /// The conditions that the run must satisfy, each with the time at which it is checked.
     #[serde(default, rename = "expect", skip_serializing_if = "Vec::is_empty")]
     pub expectations: Vec<Expectation>,
 }

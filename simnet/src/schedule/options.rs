@@ -10,8 +10,8 @@ const WORKLOADS_MAX: u64 = 10_000;
 /// Maximum number of jobs in a generated run.
 const JOBS_MAX: u64 = 10_000;
 
-/// Parameters for generating a random [`Schedule`](super::Schedule). A weight is the relative frequency of a
-/// fault or command; 0 disables it. Ranges are `(minimum, maximum)`.
+/// Parameters for generating a random [`Schedule`](super::Schedule). A relative frequency (weight) of 0
+/// disables that fault or command. Ranges are `(minimum, maximum)`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct FaultOptions {
@@ -19,54 +19,57 @@ pub struct FaultOptions {
     pub faults_s: u64,
     /// Startup time before the first fault, in seconds.
     pub quiet_s: u64,
-    /// Range from which each seed picks the mean time between faults, in milliseconds.
+    /// Range from which each run picks its mean time between faults, in milliseconds.
     pub every_ms: (u64, u64),
-    /// Probability that a seed enables a given kind of fault, in parts per million.
+    /// Probability that a run enables a given kind of fault, in parts per million.
     pub kind_on_ppm: u32,
     /// Range of the time until a fault is repaired, in milliseconds.
     pub lasts_ms: (u64, u64),
 
-    /// Weight of crashes: a host loses power and restarts with its disk intact.
+    /// Relative frequency of crashes, in which a host loses power and restarts with its disk intact.
     pub crash: u32,
-    /// Weight of lost writes: a host crashes just after its disk becomes slow.
+    /// Relative frequency of lost writes, in which a host crashes just after its disk becomes slow.
     pub lost_writes: u32,
-    /// Weight of permanent host losses: a host with a new key replaces the lost one.
+    /// Relative frequency of permanent host losses, in which a host with a new key replaces the lost host.
     pub lost_disk: u32,
-    /// Weight of slow disks, on which transactions have high latency.
+    /// Relative frequency of slow disks, on which transactions have high latency.
     pub slow_disk: u32,
-    /// Weight of temporarily full disks: the node keeps running but makes no new commitments.
+    /// Relative frequency of temporarily full disks. The node keeps running, but accepts nothing that it
+    /// would have to persist.
     pub full_disk: u32,
-    /// Weight of wall clock jumps.
+    /// Relative frequency of wall clock jumps.
     pub clock_jump: u32,
-    /// Weight of restarts with the clock reset to 1970.
+    /// Relative frequency of restarts with the wall clock reset to 1970.
     pub epoch: u32,
-    /// Weight of temporary process freezes.
+    /// Relative frequency of temporary process freezes.
     pub freeze: u32,
-    /// Weight of graceful shutdowns, followed by a later restart.
+    /// Relative frequency of graceful shutdowns, followed by a later restart.
     pub leave: u32,
-    /// Weight of flapping links, which fail and recover several times.
+    /// Relative frequency of flapping links, which fail and recover several times.
     pub flap: u32,
-    /// Weight of one-way cuts, which block traffic in one direction between two groups of hosts.
+    /// Relative frequency of one-way cuts, which block traffic in one direction between two groups of hosts.
     pub one_way: u32,
-    /// Weight of partitions of the mesh into two parts.
+    /// Relative frequency of partitions of the mesh into two parts.
     pub partition: u32,
-    /// Weight of swizzles: hosts are disconnected one by one, then reconnected in a different order.
+    /// Relative frequency of faults in which hosts are disconnected one by one, and then reconnected in a
+    /// different order.
     pub swizzle: u32,
-    /// Weight of partitions that isolate one site.
+    /// Relative frequency of partitions that isolate one site.
     pub site_cut: u32,
-    /// Weight of power failures of a whole site.
+    /// Relative frequency of power failures of a whole site.
     pub site_power: u32,
-    /// Weight of simultaneous power failures of all gateways of a zone. Applies only to runs with zones.
+    /// Relative frequency of simultaneous power failures of all gateways of a zone. Applies only to runs with
+    /// zones.
     pub gateways_lost: u32,
-    /// Weight of periods of packet loss, duplication and reordering on all links.
+    /// Relative frequency of periods of packet loss, duplication and reordering on all links.
     pub weather: u32,
-    /// Weight of periods in which components fail to start on a host.
+    /// Relative frequency of periods in which components fail to start on a host.
     pub refusal: u32,
-    /// Weight of failures of the instances on a host.
+    /// Relative frequency of faults in which all running instances on a host fail.
     pub instance_fails: u32,
-    /// Weight of attacks by unauthenticated peers.
+    /// Relative frequency of attacks by unauthenticated peers.
     pub stranger: u32,
-    /// Weight of attacks by malicious members with valid certificates.
+    /// Relative frequency of attacks by malicious members with valid certificates.
     pub liar: u32,
 
     /// Maximum clock drift in either direction if drift is enabled, in parts per million.
@@ -98,10 +101,10 @@ pub struct FaultOptions {
     /// Range of the number of sites over which hosts are distributed.
     pub sites: (u32, u32),
 
-    /// Probability that a seed gives each host capacity for only one or two replicas, in parts per million.
+    /// Probability that a run gives each host capacity for only one or two replicas, in parts per million.
     pub tight_ppm: u32,
 
-    /// Probability that a seed ends with a stability phase (a fault-free period, then one more node failure),
+    /// Probability that a run ends with a stability phase (a fault-free period, then one more node failure),
     /// in parts per million.
     pub calm_ppm: u32,
 
@@ -113,20 +116,20 @@ pub struct FaultOptions {
     pub replicas: u32,
     /// Range of component sizes, in bytes.
     pub component_bytes: (u64, u64),
-    /// Weight of deploys, which create or restore a workload, or change its replicas, required labels or
-    /// release.
+    /// Relative frequency of deploys, which create or restore a workload, or change its replicas, required
+    /// labels or release.
     pub deploy: u32,
-    /// Weight of workload deletions.
+    /// Relative frequency of workload deletions.
     pub delete: u32,
-    /// Weight of node key revocations. A run has at most two.
+    /// Relative frequency of node key revocations. A run has at most two.
     pub revoke_node: u32,
-    /// Weight of publisher key revocations. A run has at most one.
+    /// Relative frequency of publisher key revocations. A run has at most one.
     pub revoke_publisher: u32,
-    /// Weight of commands that cordon, drain or reopen a node.
+    /// Relative frequency of commands that cordon, drain or reopen a node.
     pub cordon: u32,
-    /// Weight of commands that set or remove a namespace's quota.
+    /// Relative frequency of commands that set or remove a namespace's quota.
     pub quota: u32,
-    /// Maximum number of jobs in a run. Half of the seeds run no jobs.
+    /// Maximum number of jobs in a run. Half of all generated runs have no jobs.
     pub jobs: u32,
 }
 

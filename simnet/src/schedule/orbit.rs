@@ -1,5 +1,5 @@
-//! Satellites and ground stations in a scenario. Simulated satellites always have orbits; tables of passes
-//! are tested only on real nodes.
+//! Satellites and ground stations in a scenario. Simulated satellites are always described by orbits. Contact
+//! plans given as explicit tables of passes are tested only on real nodes.
 
 use super::{Hosts, Schedule};
 use crate::world::BEGIN;
@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Place {
-    /// On the ground, at the group's site.
+    /// The hosts are ordinary ground hosts, at the group's site.
     #[default]
     Land,
-    /// A ground station: the k-th host is the k-th entry of the stations file. Without `spread`, all stations
-    /// of a group share one site.
+    /// The hosts are ground stations: the k-th host is the k-th entry of the stations file. Without `spread`,
+    /// all stations of a group share one site.
     Station,
-    /// In orbit: the k-th host is the k-th satellite.
+    /// The hosts are satellites: the k-th host is the k-th satellite.
     Orbit,
 }
 
@@ -35,25 +35,27 @@ pub struct Sky {
     /// Minimum elevation above the horizon at which a station can reach a satellite, in degrees.
     #[serde(default = "default_min_elevation_deg")]
     pub min_elevation_deg: u32,
-    /// A Walker shell that defines the satellites.
+    /// The Walker constellation that defines the satellites' orbits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shell: Option<Shell>,
-    /// Path of a file of two-line elements, as an alternative to `shell`. Their epoch is reset to the start
-    /// of the run.
+    /// Path of a file of two-line element sets (TLE) that define the orbits, as an alternative to `shell`.
+    /// Their epoch is reset to the start of the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tle: Option<String>,
     /// The two-line elements from `tle`, filled in by [`Schedule::load`].
     #[serde(skip)]
     pub elements: Vec<(String, String)>,
-    /// Whether satellites have links to their neighbours.
+    /// Whether satellites have inter-satellite links to their neighbours in the constellation.
     #[serde(default)]
     pub grid: bool,
-    /// Whether latency spikes at each reallocation.
+    /// Whether links between ground stations and satellites have a latency spike each time that satellites
+    /// are reallocated to stations.
     #[serde(default = "super::default_true")]
     pub spike: bool,
 }
 
-/// A Walker shell.
+/// A Walker constellation: satellites that are evenly spaced in orbital planes with the same altitude and
+/// inclination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Shell {
@@ -64,7 +66,7 @@ pub struct Shell {
     pub planes: u32,
     /// Number of satellites in each plane.
     pub satellites_per_plane: u32,
-    /// Walker's phasing parameter *f*.
+    /// Walker's phasing parameter *f*, which sets the offset between satellites in adjacent planes.
     pub phasing: u32,
     /// Inclination, in degrees.
     pub inclination_deg: u32,
@@ -75,10 +77,10 @@ pub struct Shell {
 impl Shell {
     /// Returns the constellation in which the first satellite crosses the equator at `epoch`.
     pub fn walker(&self, epoch: Wall) -> Walker {
-        self.slot(epoch, 0).shell("shell")
+        self.walker_slot(epoch, 0).shell("shell")
     }
 
-    fn slot(&self, epoch: Wall, k: u32) -> WalkerSlot {
+    fn walker_slot(&self, epoch: Wall, k: u32) -> WalkerSlot {
         WalkerSlot {
             star: self.star,
             inclination_microdeg: self.inclination_deg.saturating_mul(1_000_000),
@@ -105,18 +107,18 @@ impl Sky {
                 Some(LinkPlan { site, ..LinkPlan::default() })
             }
             Place::Orbit => {
-                let orbit = Some(self.orbit(k, epoch)?);
+                let orbit = Some(self.satellite_orbit(k, epoch)?);
                 Some(LinkPlan { orbit, ..LinkPlan::default() })
             }
         }
     }
 
-    fn orbit(&self, k: u32, epoch: Wall) -> Option<Orbit> {
+    fn satellite_orbit(&self, k: u32, epoch: Wall) -> Option<Orbit> {
         if let Some((line1, line2)) = self.elements.get(k as usize) {
             return Some(Orbit::Elements { line1: line1.clone(), line2: line2.clone() });
         }
         let shell = self.shell?;
-        let slot = shell.slot(epoch, k);
+        let slot = shell.walker_slot(epoch, k);
         (slot.plane < shell.planes).then_some(Orbit::Walker(slot))
     }
 
@@ -199,7 +201,8 @@ fn read_elements(text: &str) -> Result<Vec<(String, String)>, String> {
     }
 }
 
-/// Returns line 1 of an element set with its epoch replaced by the start of the run: 2027, day 15.33333333.
+/// Returns line 1 of a two-line element set, with its epoch replaced by the start of the run (year 2027, day
+/// 15.33333333).
 fn with_run_epoch(line: &str) -> String {
     let (head, tail) = (line.get(..18).unwrap_or_default(), line.get(32..68).unwrap_or_default());
     let line = format!("{head}27015.33333333{tail}");

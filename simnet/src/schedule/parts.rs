@@ -19,10 +19,11 @@ pub struct Hosts {
     /// Number of zones over which the hosts are distributed round-robin: `zone-0`, `zone-1` and so on.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub zones: u32,
-    /// The hosts' island. Islands are independent meshes within one run.
+    /// Index of the island to which the hosts belong. Islands are independent meshes within one run.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub island: u32,
-    /// Number of islands over which the hosts are distributed round-robin, starting at `island`.
+    /// Number of islands (independent meshes) over which the hosts are distributed round-robin, starting at
+    /// `island`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub islands: u32,
     /// The hosts' site, which is also their row in a round-trip matrix. Links between sites may be slower.
@@ -33,7 +34,7 @@ pub struct Hosts {
     #[serde(default, skip_serializing_if = "is_zero")]
     pub spread: u32,
     /// Whether the hosts are ordinary ground hosts, ground stations or satellites.
-    #[serde(default, skip_serializing_if = "is_land")]
+    #[serde(default, skip_serializing_if = "is_default_place")]
     pub place: Place,
     /// Index of the group's first host in the list of stations or satellites.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -86,7 +87,7 @@ impl Hosts {
         k.checked_rem(self.zones).map_or_else(|| self.zone.clone(), |zone| format!("zone-{zone}"))
     }
 
-    /// Returns the island of the `k`-th host.
+    /// Returns the island (independent mesh) of the `k`-th host.
     pub fn island_of(&self, k: u32) -> u32 {
         self.island + k.checked_rem(self.islands).unwrap_or(0)
     }
@@ -110,13 +111,13 @@ pub enum Medium {
     Orbit,
 }
 
-/// The links of a run.
+/// The settings of the network links in a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Net {
-    /// Links within a site.
+    /// The class of the links within a site.
     pub inside: Medium,
-    /// Links between sites.
+    /// The class of the links between sites.
     pub between: Medium,
     /// One-way delay between sites, in milliseconds. Ignored if `matrix` is set.
     pub between_ms: u64,
@@ -198,7 +199,7 @@ pub struct Expectation {
     /// the end, after the recovery phase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at_ms: Option<u64>,
-    /// The condition.
+    /// The condition that must hold.
     pub that: Expect,
 }
 
@@ -244,7 +245,8 @@ pub enum Expect {
         /// Limit for the 99th percentile, in milliseconds.
         p99_ms: u64,
     },
-    /// The first placer of a killed host's slots detected the failure within these time limits.
+    /// The highest-ranked placer of each slot on a killed host (the node that refills the slot) detected the
+    /// failure within these time limits.
     FirstPlacerKnew {
         /// Limit for the median, in milliseconds.
         p50_ms: u64,
@@ -275,7 +277,8 @@ pub enum Expect {
         /// Maximum number of instance starts.
         most: usize,
     },
-    /// A number of slots started within a time limit after the first matching workload was submitted.
+    /// At least `replicas` slots started within a time limit after the first workload with the given name
+    /// prefix was submitted.
     FilledWithin {
         /// Name prefix of the workloads.
         workloads: String,
@@ -293,7 +296,7 @@ pub enum Expect {
         /// Maximum number of instances.
         most: usize,
     },
-    /// A workload's instances received enough messages within these latency limits.
+    /// A workload's instances received at least `least` messages, within these latency limits.
     Delivered {
         /// The workload.
         workload: String,
@@ -319,7 +322,7 @@ pub enum Expect {
     OrbitBytes {
         /// Maximum average bytes per satellite per second.
         averaged: u64,
-        /// Maximum bytes per second in which a satellite is in contact.
+        /// Maximum traffic in bytes per second of satellite contact time.
         in_contact: u64,
     },
 }
@@ -330,19 +333,19 @@ pub enum Expect {
 pub enum Sight {
     /// The member is alive.
     Alive,
-    /// The member is between contacts, as planned.
+    /// The member is out of contact as planned, between two scheduled contacts.
     Dark,
-    /// The member is `Alive` or `Dark`.
+    /// The member is either alive or out of contact as planned (`Alive` or `Dark`).
     Well,
     /// The member missed a planned contact.
     Overdue,
     /// The member has been declared down.
     Dead,
-    /// The member is `Overdue` or `Dead`.
+    /// The member has missed a planned contact or has been declared down (`Overdue` or `Dead`).
     Missed,
 }
 
-fn is_land(place: &Place) -> bool {
+fn is_default_place(place: &Place) -> bool {
     *place == Place::Land
 }
 

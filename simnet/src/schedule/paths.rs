@@ -4,49 +4,53 @@ use super::{Action, Schedule, TIME_MAX_S};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Maximum number of hosts in a scenario with paths. Checking the link graph takes cubic time.
+/// Maximum number of hosts in a scenario with a `[paths]` table. It is limited because checking the link
+/// graph takes cubic time.
 const HOSTS_MAX: usize = 200;
 
-/// NAT, firewall and relay settings. They remain in the recovery phase, unless they leave hosts without any
-/// path.
+/// The NAT, firewall and relay settings of a scenario's `[paths]` table. They still apply in the recovery
+/// phase, unless they leave some hosts without any path.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct PathsPlan {
-    /// Disables probes and relays, to demonstrate the failures that they prevent.
+    /// Whether path probes and relays are disabled, to demonstrate the failures that they prevent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disabled: bool,
-    /// Hosts behind a NAT that uses another port for each destination: they can only dial out.
+    /// Hosts behind a symmetric NAT, which uses a different port for each destination. These hosts can dial
+    /// peers but cannot be dialled.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub symmetric_nat: Vec<String>,
-    /// Hosts behind a NAT that preserves the port: two of them can punch a hole.
+    /// Hosts behind a cone NAT, which preserves the port. Two such hosts can connect directly by hole
+    /// punching.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub cone_nat: Vec<String>,
-    /// Hosts that forward probes but no data.
+    /// Hosts that do not relay data for other hosts. They still forward path probes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub no_relay: Vec<String>,
     /// Chains of hosts, in which each host reaches only its two neighbours.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub chains: Vec<Vec<String>>,
-    /// Pairs of groups: no host of one reaches a host of the other.
+    /// Pairs of host groups that are firewalled from each other: no host in one group directly reaches a host
+    /// in the other.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub apart: Vec<(Vec<String>, Vec<String>)>,
-    /// Faults that exist only on such a network.
+    /// Scheduled address changes and relay crashes.
     #[serde(rename = "event", skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<PathEvent>,
 }
 
-/// A fault and its time.
+/// An address change or relay crash, and the time at which it happens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct PathEvent {
-    /// Milliseconds since the start.
+    /// Time of the fault, in milliseconds since the start of the run.
     pub at_ms: u64,
-    /// The fault.
+    /// The address change or relay crash to apply.
     #[serde(rename = "do")]
     pub action: PathAction,
 }
 
-/// A fault of the network's paths.
+/// A fault that affects the network paths between hosts: an address change or a relay crash.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", rename_all_fields = "kebab-case")]
 pub enum PathAction {
@@ -70,7 +74,7 @@ impl PathsPlan {
     }
 
     /// Removes references to hosts that are missing from a shrunk schedule.
-    pub fn retain_hosts_of(&mut self, schedule: &Schedule) {
+    pub fn retain_known_hosts(&mut self, schedule: &Schedule) {
         let names = schedule.host_names();
         let sides = self.apart.iter_mut().flat_map(|(one, other)| [one, other]);
         let lists = [&mut self.symmetric_nat, &mut self.cone_nat, &mut self.no_relay];
@@ -81,7 +85,7 @@ impl PathsPlan {
             .retain(|e| !matches!(&e.action, PathAction::ChangeAddress(name) if !names.contains(name)));
     }
 
-    fn hosts(&self) -> impl Iterator<Item = &String> {
+    fn referenced_hosts(&self) -> impl Iterator<Item = &String> {
         let sides = self.apart.iter().flat_map(|(one, other)| [one, other]);
         let lists = [&self.symmetric_nat, &self.cone_nat, &self.no_relay];
         let moved = self.events.iter().filter_map(|event| match &event.action {
@@ -92,16 +96,21 @@ impl PathsPlan {
     }
 
     /// Validates the plan against a schedule.
-    pub fn check(&self, schedule: &Schedule) -> Result<(), String> {
+    pub fn validate(&self, schedule: &Schedule) -> Result<(), String> {
         let names: BTreeSet<String> = schedule.host_names().into_iter().collect();
         if names.len() > HOSTS_MAX {
-            return Err(format!("{} hosts; paths are simulated for at most {HOSTS_MAX}", names.len()));
+            return Err(format!(
+                "the scenario has {} hosts, but [paths] supports at most {HOSTS_MAX}",
+                names.len()
+            ));
         }
-        if let Some(unknown) = self.hosts().find(|name| !names.contains(*name)) {
+        if let Some(unknown) = self.referenced_hosts().find(|name| !names.contains(*name)) {
             return Err(format!("there is no host {unknown:?}"));
         }
         if let Some(both) = self.cone_nat.iter().find(|name| self.symmetric_nat.contains(name)) {
-            return Err(format!("{both:?} is in both cone-nat and symmetric-nat; remove one"));
+            return Err(format!(
+                "host {both:?} is in both cone-nat and symmetric-nat; remove it from one list"
+            ));
         }
         if self.end_ms() > TIME_MAX_S * 1_000 {
             return Err(format!("an event ends after the time limit of {TIME_MAX_S} s"));
@@ -114,9 +123,7 @@ impl PathsPlan {
             ("clone", schedule.events.iter().any(|event| matches!(event.action, Action::Clone { .. }))),
         ];
         match unsupported.into_iter().find(|(_, is_used)| *is_used) {
-            Some((name, _)) => {
-                Err(format!("paths are not simulated together with {name}; remove one of them"))
-            }
+            Some((name, _)) => Err(format!("[paths] cannot be combined with {name}; remove one of them")),
             None => Ok(()),
         }
     }

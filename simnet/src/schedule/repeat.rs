@@ -6,7 +6,7 @@ use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Maximum number of repetitions.
-const TIMES_MAX: u32 = 100_000;
+const REPETITIONS_MAX: u32 = 100_000;
 
 /// A recurring action. In its strings, `{n}` is replaced by the repetition number, and `{n*3}` by three times
 /// that number.
@@ -31,7 +31,8 @@ pub struct Repeat {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Template(String);
 
-/// Wraps an action or template in a table, which TOML requires at the top level.
+/// A wrapper that puts an action or template in a table, because a TOML document must be a table at the top
+/// level.
 #[derive(Serialize, Deserialize)]
 struct ActionTable<T> {
     #[serde(rename = "do")]
@@ -54,9 +55,12 @@ impl Serialize for Template {
 
 impl Repeat {
     /// Expands the repetitions into events.
-    pub(super) fn events(&self) -> Result<Vec<Timed>, String> {
-        if self.times > TIMES_MAX {
-            return Err(format!("{} repetitions; at most {TIMES_MAX} are allowed", self.times));
+    pub(super) fn expand_to_events(&self) -> Result<Vec<Timed>, String> {
+        if self.times > REPETITIONS_MAX {
+            return Err(format!(
+                "the action is repeated {} times; at most {REPETITIONS_MAX} repetitions are allowed",
+                self.times
+            ));
         }
         let event = |k: u32| {
             let text = substitute_number(&self.action.0, self.first.saturating_add(k))?;
@@ -77,7 +81,11 @@ fn substitute_number(text: &str, n: u32) -> Result<String, String> {
         let factor = match factor.strip_prefix('*') {
             Some(factor) => factor.parse::<u32>().map_err(|e| format!("{{n*{factor}}}: {e}"))?,
             None if factor.is_empty() => 1,
-            None => return Err(format!("{{n{factor}}} is neither {{n}} nor {{n*3}}")),
+            None => {
+                return Err(format!(
+                    "the placeholder {{n{factor}}} is neither {{n}} nor a multiple such as {{n*3}}"
+                ));
+            }
         };
         output.push_str(before);
         output.push_str(&n.saturating_mul(factor).to_string());

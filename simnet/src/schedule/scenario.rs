@@ -7,18 +7,19 @@ use serde::{Deserialize, Serialize};
 /// A complete scenario file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scenario {
-    /// Everything but `[paths]` and `[data]`.
+    /// All parts of the scenario file except the `[paths]` and `[data]` tables.
     pub schedule: Schedule,
     /// The `[paths]` table. Without it, hosts are linked directly and run no path selection.
     pub paths: Option<PathsPlan>,
-    /// The `[data]` table. Without it, only replicas use stores, and there are no objects.
+    /// The `[data]` table. Without it, no simulated storage clients run: only replicas use stores, and no
+    /// objects are written.
     pub data: Option<DataPlan>,
 }
 
 /// The tables that are not part of a [`Schedule`].
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Tables {
+struct ExtraTables {
     paths: Option<PathsPlan>,
     data: Option<DataPlan>,
 }
@@ -34,14 +35,14 @@ impl Scenario {
     pub fn parse(text: &str) -> Result<Self, ScenarioError> {
         let (tables, rest) = split_tables(text);
         let schedule = Schedule::parse(&rest)?;
-        let Tables { paths, data } =
+        let ExtraTables { paths, data } =
             toml::from_str(&tables).map_err(|e| ScenarioError::Toml(e.to_string()))?;
         let error = |table: &str, why| {
-            let line = text.lines().position(|line| table_of(line) == Some(table)).unwrap_or(0) + 1;
+            let line = text.lines().position(|line| parse_table_name(line) == Some(table)).unwrap_or(0) + 1;
             ScenarioError::Field { line, field: table.into(), why }
         };
-        paths.iter().try_for_each(|plan| plan.check(&schedule)).map_err(|why| error("paths", why))?;
-        data.iter().try_for_each(|plan| plan.check(&schedule)).map_err(|why| error("data", why))?;
+        paths.iter().try_for_each(|plan| plan.validate(&schedule)).map_err(|why| error("paths", why))?;
+        data.iter().try_for_each(|plan| plan.validate(&schedule)).map_err(|why| error("data", why))?;
         Ok(Self { schedule, paths, data })
     }
 
@@ -51,24 +52,24 @@ impl Scenario {
         if self.paths.is_none() && self.data.is_none() {
             return schedule;
         }
-        let tables = toml::to_string(&Tables { paths: self.paths.clone(), data: self.data.clone() });
+        let tables = toml::to_string(&ExtraTables { paths: self.paths.clone(), data: self.data.clone() });
         format!("{schedule}\n{}", tables.unwrap_or_else(|error| format!("# {error}\n")))
     }
 }
 
 /// Returns the name of the top-level table if `line` is a table header.
-fn table_of(line: &str) -> Option<&str> {
+fn parse_table_name(line: &str) -> Option<&str> {
     let name = line.trim_start().strip_prefix('[')?.trim_start_matches(['[', ' ']);
     // Lines of a nested array start with a bracket too, but never continue with a letter.
     name.split(['.', ']', ' ']).next().filter(|name| name.starts_with(|c: char| c.is_ascii_alphabetic()))
 }
 
-/// Splits a file into [`Tables`] and the rest. Blank lines stand in for the other part, so that errors name the
-/// right line.
+/// Splits a scenario file into the text of the `[paths]` and `[data]` tables and the remaining text. In each
+/// part, blank lines replace the lines of the other part, so that errors report the original line numbers.
 fn split_tables(text: &str) -> (String, String) {
     let (mut tables, mut rest, mut is_table) = (String::new(), String::new(), false);
     for line in text.lines() {
-        is_table = table_of(line).map_or(is_table, |name| matches!(name, "paths" | "data"));
+        is_table = parse_table_name(line).map_or(is_table, |name| matches!(name, "paths" | "data"));
         if is_table { &mut tables } else { &mut rest }.push_str(line);
         tables.push('\n');
         rest.push('\n');

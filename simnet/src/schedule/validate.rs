@@ -16,17 +16,17 @@ pub(super) const DRIFT_PPM_MAX: u32 = 100_000;
 /// Maximum clock skew in milliseconds: 60 years, roughly the time since 1970.
 const SKEW_MAX_MS: u64 = 60 * TIME_MAX_S * 1_000;
 /// Maximum age of a certificate, in hours.
-const CERTIFIED_HOURS_MAX: u32 = 10 * 365 * 24;
+const CERTIFICATE_AGE_MAX_HOURS: u32 = 10 * 365 * 24;
 /// Maximum link delay and maximum disk transaction latency, in milliseconds.
 pub(super) const DELAY_MAX_MS: u64 = 3_600_000;
 /// Maximum number of kills in a run.
 const KILLS_MAX: u32 = 100_000;
 /// Maximum number of messages that one event publishes.
-const PUBLISHED_MAX: u32 = 10_000;
+const MESSAGES_PER_EVENT_MAX: u32 = 10_000;
 const MILLION: u32 = 1_000_000;
 
 impl Hosts {
-    pub(super) fn check(&self, has_sky: bool) -> ValidationResult {
+    pub(super) fn validate(&self, has_sky: bool) -> ValidationResult {
         // The last name is the longest.
         if let Some(name) = self.names().last() {
             name.parse::<WorkloadName>().map_err(|e| ("hosts.name", e.to_string()))?;
@@ -34,7 +34,11 @@ impl Hosts {
         if self.zone.len() > limit::NAME_BYTES_MAX {
             return Err((
                 "hosts.zone",
-                format!("{} bytes exceeds the maximum of {}", self.zone.len(), limit::NAME_BYTES_MAX),
+                format!(
+                    "the zone name has {} bytes, which exceeds the maximum of {}",
+                    self.zone.len(),
+                    limit::NAME_BYTES_MAX
+                ),
             ));
         }
         if self.labels.len() > limit::LABELS_MAX {
@@ -56,7 +60,12 @@ impl Hosts {
             ("hosts.number", u64::from(self.number)),
         ];
         if let Some((field, sum)) = sums.into_iter().find(|(_, sum)| *sum > u64::from(HOSTS_MAX)) {
-            return Err((field, format!("reaches {sum}, which exceeds the maximum of {HOSTS_MAX}")));
+            return Err((
+                field,
+                format!(
+                    "the value, including any offset, is {sum}, which exceeds the maximum of {HOSTS_MAX}"
+                ),
+            ));
         }
         if self.drift_ppm.unsigned_abs() > DRIFT_PPM_MAX {
             let why = format!("{} ppm exceeds the maximum of {DRIFT_PPM_MAX}", self.drift_ppm);
@@ -68,10 +77,10 @@ impl Hosts {
                 format!("{} ms exceeds the maximum of {SKEW_MAX_MS}", self.skew_ms),
             ));
         }
-        if let Some(hours) = self.certified_hours_ago.filter(|hours| *hours > CERTIFIED_HOURS_MAX) {
+        if let Some(hours) = self.certified_hours_ago.filter(|hours| *hours > CERTIFICATE_AGE_MAX_HOURS) {
             return Err((
                 "hosts.certified-hours-ago",
-                format!("{hours} exceeds the maximum of {CERTIFIED_HOURS_MAX}"),
+                format!("{hours} exceeds the maximum of {CERTIFICATE_AGE_MAX_HOURS}"),
             ));
         }
         for (key, value) in &self.labels {
@@ -83,7 +92,7 @@ impl Hosts {
 }
 
 impl Net {
-    pub(super) fn check(&self) -> ValidationResult {
+    pub(super) fn validate(&self) -> ValidationResult {
         if let Some(ppm) = self.loss_ppm.filter(|ppm| *ppm > MILLION) {
             return Err(("links.loss-ppm", format!("{ppm} exceeds the maximum of 1000000")));
         }
@@ -103,7 +112,7 @@ impl Net {
 }
 
 impl Sky {
-    pub(super) fn check(&self) -> ValidationResult {
+    pub(super) fn validate(&self) -> ValidationResult {
         if self.min_elevation_deg > 90 {
             return Err((
                 "sky.min-elevation-deg",
@@ -113,7 +122,10 @@ impl Sky {
         let Some(shell) = &self.shell else { return Ok(()) };
         let satellites = u64::from(shell.planes) * u64::from(shell.satellites_per_plane);
         if satellites == 0 || satellites > u64::from(HOSTS_MAX) {
-            return Err(("sky.shell", format!("{satellites} satellites; expected 1 to {HOSTS_MAX}")));
+            return Err((
+                "sky.shell",
+                format!("the shell has {satellites} satellites; expected 1 to {HOSTS_MAX}"),
+            ));
         }
         let first = shell.walker(Wall(0)).satellite(0, 0);
         first.map(drop).map_err(|e| ("sky.shell", e.to_string()))
@@ -121,7 +133,7 @@ impl Sky {
 }
 
 impl Kills {
-    pub(super) fn check(&self) -> ValidationResult {
+    pub(super) fn validate(&self) -> ValidationResult {
         if self.count > KILLS_MAX {
             return Err(("kills.count", format!("{} exceeds the maximum of {KILLS_MAX}", self.count)));
         }
@@ -136,7 +148,7 @@ impl Kills {
 }
 
 impl Window {
-    pub(super) fn check(&self) -> ValidationResult {
+    pub(super) fn validate(&self) -> ValidationResult {
         if self.from_ms >= self.to_ms || self.to_ms > TIME_MAX_S * 1_000 {
             let why = format!(
                 "the window from {} to {} ms is empty or ends after the time limit of {TIME_MAX_S} s",
@@ -149,7 +161,7 @@ impl Window {
 }
 
 impl Action {
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn validate(&self) -> Result<(), String> {
         let check_name = |name: &str| name.parse::<WorkloadName>().map(drop).map_err(|e| e.to_string());
         match self {
             Self::Deploy(deploy) => {
@@ -170,7 +182,7 @@ impl Action {
                     return Err("a rollout's at-a-time must be at least 1".into());
                 }
                 if let Some((what, max)) = deploy.policy.beyond() {
-                    return Err(format!("more than {max} {what}"));
+                    return Err(format!("the placement policy has more than {max} {what}"));
                 }
                 if deploy.release == 0 {
                     return Err("a release's sequence number must be at least 1".into());
@@ -193,9 +205,9 @@ impl Action {
             Self::Publish(line) => {
                 check_name(&line.workload)?;
                 line.topic.parse::<Topic>().map_err(|e| e.to_string())?;
-                if line.bytes as usize > BODY_BYTES_MAX || line.times > PUBLISHED_MAX {
+                if line.bytes as usize > BODY_BYTES_MAX || line.times > MESSAGES_PER_EVENT_MAX {
                     return Err(format!(
-                        "an event can publish at most {PUBLISHED_MAX} messages of at most {BODY_BYTES_MAX} \
+                        "an event can publish at most {MESSAGES_PER_EVENT_MAX} messages of at most {BODY_BYTES_MAX} \
                          bytes each"
                     ));
                 }

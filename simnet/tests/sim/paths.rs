@@ -34,12 +34,14 @@ fn started_cluster(count: usize, paths: &str, seed: u64) -> Cluster {
 }
 
 fn relay(cluster: &Cluster, from: usize, to: usize) -> Option<usize> {
-    let Some(PathKind::Relayed { via, .. }) = cluster.path(from, to) else { return None };
+    let Some(PathKind::Relayed { via, .. }) = cluster.selected_path(from, to) else { return None };
     cluster.host_of(&via)
 }
 
 fn is_direct(cluster: &Cluster, a: usize, b: usize) -> bool {
-    [cluster.path(a, b), cluster.path(b, a)].iter().all(|path| matches!(path, Some(PathKind::Direct(_))))
+    [cluster.selected_path(a, b), cluster.selected_path(b, a)]
+        .iter()
+        .all(|path| matches!(path, Some(PathKind::Direct(_))))
 }
 
 /// Returns the addresses of host `subject`, according to the node record held by host `observer`.
@@ -81,7 +83,7 @@ fn random_runs_with_paths_pass_and_round_trip_through_toml() {
     let options = FaultOptions { faults_s: 200, ..FaultOptions::default() };
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..6 {
-        let scenario = Scenario::draw(seed, 7, &options);
+        let scenario = Scenario::generate_with_paths(seed, 7, &options);
         assert_eq!(Scenario::parse(&scenario.to_toml()).as_ref(), Ok(&scenario));
         let report = Run::of_scenario(scenario, seed).execute();
         assert_eq!(report.failure(), None, "seed {seed}: {report:#?}\n{}", report.story);
@@ -130,7 +132,7 @@ fn a_new_address_is_published_and_reached_from_behind_nat() {
     let mut cluster = started_cluster(3, "symmetric-nat = ['node-2']", 3);
     cluster.change_address(1);
     let new = Some(PathKind::Direct("10.1.0.1:8081".parse().expect("an address")));
-    assert!(cluster.until(secs(3), |c| c.path(2, 1) == new).is_some());
+    assert!(cluster.until(secs(3), |c| c.selected_path(2, 1) == new).is_some());
     assert!(cluster.until(secs(3), |c| published_addresses(c, 2, 1) == ["10.1.0.1:8081"]).is_some());
     cluster.run(secs(20));
     assert_no_violations(&cluster);

@@ -187,7 +187,11 @@ fn a_revoked_operators_workload_stays_listed_through_restarts_and_runs_nothing()
     cluster.start(2);
     cluster.run(secs(60));
     for host in &cluster.hosts {
-        assert!(host.up().unwrap().stop_reason(&"app".parse().unwrap()).is_some(), "{}", host.name);
+        assert!(
+            host.up().unwrap().revocation_stop_reason(&"app".parse().unwrap()).is_some(),
+            "{}",
+            host.name
+        );
         assert!(host.instances.is_empty(), "{}", host.name);
     }
 }

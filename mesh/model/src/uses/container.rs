@@ -8,7 +8,8 @@ use minicbor::{Decode, Encode};
 #[cbor(map)]
 #[non_exhaustive]
 pub struct ContainerUse {
-    /// A directory on the node, by the name that the node's operator gave it.
+    /// The name of a directory on the node that stores the container's objects. The node's operator assigns
+    /// this name.
     #[n(0)]
     pub folder: Option<String>,
     /// The URL of an S3-compatible bucket, such as `https://s3.example.com/photos`.
@@ -30,7 +31,7 @@ pub struct ContainerUse {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(map)]
 pub struct ProviderTrial {
-    /// The id that identifies the nodes' reports on this trial.
+    /// The id of this provider test, which nodes include when they report their results.
     #[n(0)]
     pub id: u64,
     /// The provider under test.

@@ -2,8 +2,8 @@
 
 use minicbor::{Decode, Encode};
 
-/// Maximum length of a guest path.
-const PATH_BYTES_MAX: usize = 1_024;
+/// Maximum length in bytes of a path in the guest's file system.
+const GUEST_PATH_BYTES_MAX: usize = 1_024;
 
 /// A mount at a guest path: either a scratch directory, or files shipped with the release.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
@@ -19,7 +19,7 @@ pub struct FileUse {
 /// trailing slash.
 pub fn is_guest_path(path: &str) -> bool {
     let is_name = |part: &str| !matches!(part, "" | "." | "..") && !part.chars().any(char::is_control);
-    path.len() <= PATH_BYTES_MAX
+    path.len() <= GUEST_PATH_BYTES_MAX
         && path.strip_prefix('/').is_some_and(|rest| rest.is_empty() || rest.split('/').all(is_name))
 }
 
@@ -52,7 +52,7 @@ mod tests {
         for path in ["/", "/tmp", "/var/lib/my app", "/.config"] {
             assert!(is_guest_path(path), "{path}");
         }
-        let long = format!("/{}", "a".repeat(PATH_BYTES_MAX));
+        let long = format!("/{}", "a".repeat(GUEST_PATH_BYTES_MAX));
         for path in ["", "tmp", "./tmp", "//", "/tmp/", "/a//b", "/..", "/a/../b", "/a/.", "/a\nb", &long] {
             assert!(!is_guest_path(path), "{path:?}");
         }

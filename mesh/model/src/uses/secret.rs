@@ -8,16 +8,17 @@ use minicbor::{Decode, Encode};
 #[cbor(map)]
 #[non_exhaustive]
 pub struct SecretUse {
-    /// If not empty, the workload reads only a placeholder, which is replaced with the value in its requests
-    /// to these hosts.
+    /// The hosts to which the secret may be sent. If the list is not empty, the workload reads only a
+    /// placeholder, which the node replaces with the secret's value in requests to these hosts.
     #[n(0)]
     #[cbor(default)]
     pub hosts: Vec<Destination>,
-    /// Whether the placeholder is also replaced in requests without TLS.
+    /// Whether the secret's placeholder is also replaced with its value in HTTP requests without TLS.
     #[n(1)]
     #[cbor(default)]
     pub plain_http: bool,
-    /// The header in which the placeholder is replaced. Defaults to `Authorization`.
+    /// The HTTP header in which the secret's placeholder is replaced with its value. Defaults to
+    /// `Authorization`.
     #[n(2)]
     pub header: Option<String>,
 }

@@ -1,7 +1,8 @@
 //! Stores that the workloads of a namespace share by name.
 //!
-//! Voters and limits are stored in workload records, so each shared store has its own record, called its
-//! *owner*. The owner is a deleted workload with a derived name, and its retained data is the store.
+//! A store's voters and limits are stored in a workload record, so each shared store has a workload record of
+//! its own, called its *owner*. The owner is marked as deleted and is named after the store. The data
+//! retained for that deleted workload is the store's content.
 
 use super::{ContainerUse, StoreUse, Uses};
 use crate::{Namespace, WorkloadName, limit};
@@ -9,21 +10,23 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-/// The name of the key-value store, and of the container, in the record that owns a shared store.
-pub const SHARED_STORE: &str = "default";
+/// The fixed name under which a shared store's data is listed, as a key-value store and as a container, in
+/// the workload record that owns the shared store.
+pub const SHARED_STORE_ENTRY_NAME: &str = "default";
 /// The label of nodes that can open shared stores.
-pub const HAS_SHARED_STORES: &str = "orbweave.dev/shared-stores";
+pub const SHARED_STORES_LABEL: &str = "orbweave.dev/shared-stores";
 
-const SCHEME: &str = "shared:";
-const OWNER_PREFIX: &str = "shared--";
-const SEPARATOR: &str = "--";
+const SHARED_STORE_SCHEME: &str = "shared:";
+const OWNER_NAME_PREFIX: &str = "shared--";
+const OWNER_NAME_SEPARATOR: &str = "--";
 /// Maximum combined length of a shared store's name and namespace.
-const BYTES_MAX: usize = limit::NAME_BYTES_MAX - OWNER_PREFIX.len() - SEPARATOR.len();
+const NAME_AND_NAMESPACE_BYTES_MAX: usize =
+    limit::NAME_BYTES_MAX - OWNER_NAME_PREFIX.len() - OWNER_NAME_SEPARATOR.len();
 
 /// The name of a shared store: `shared:NAME` in the default namespace, otherwise `shared:NAME.NAMESPACE`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SharedName {
-    owner: WorkloadName,
+pub struct SharedStoreName {
+    owner_workload: WorkloadName,
     namespace: Namespace,
     name: String,
 }
@@ -31,39 +34,44 @@ pub struct SharedName {
 /// An error from parsing the name of a shared store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum SharedNameError {
+pub enum SharedStoreNameError {
     /// The name has invalid syntax.
     #[error("{0:?} is not a valid name for a shared store: use lower-case letters, digits and single '-'")]
     Invalid(String),
-    /// The derived name of the owning record would be too long.
-    #[error("the name of a shared store and its namespace may total at most {BYTES_MAX} bytes: shorten one")]
+    /// The store's name and namespace are too long to form the name of the workload record that owns the
+    /// store.
+    #[error(
+        "the name of a shared store and its namespace may total at most {NAME_AND_NAMESPACE_BYTES_MAX} bytes: shorten the name \
+         or the namespace"
+    )]
     TooLong,
 }
 
-fn invalid_name(text: &str) -> SharedNameError {
-    SharedNameError::Invalid(text.chars().take(80).collect())
+fn invalid_name_error(text: &str) -> SharedStoreNameError {
+    SharedStoreNameError::Invalid(text.chars().take(80).collect())
 }
 
-impl SharedName {
+impl SharedStoreName {
     /// Creates the name of the shared store `name` in `namespace`.
-    pub fn new(namespace: &Namespace, name: &str) -> Result<Self, SharedNameError> {
-        if name.parse::<WorkloadName>().is_err() || name.contains(SEPARATOR) {
-            return Err(invalid_name(name));
+    pub fn new(namespace: &Namespace, name: &str) -> Result<Self, SharedStoreNameError> {
+        if name.parse::<WorkloadName>().is_err() || name.contains(OWNER_NAME_SEPARATOR) {
+            return Err(invalid_name_error(name));
         }
-        let owner = format!("{OWNER_PREFIX}{namespace}{SEPARATOR}{name}");
-        let owner = owner.parse().map_err(|_| SharedNameError::TooLong)?;
-        Ok(Self { owner, namespace: namespace.clone(), name: name.to_owned() })
+        let owner = format!("{OWNER_NAME_PREFIX}{namespace}{OWNER_NAME_SEPARATOR}{name}");
+        let owner = owner.parse().map_err(|_| SharedStoreNameError::TooLong)?;
+        Ok(Self { owner_workload: owner, namespace: namespace.clone(), name: name.to_owned() })
     }
 
     /// Returns the shared store that the workload record `owner` owns, if any.
     pub fn from_owner(owner: &WorkloadName) -> Option<Self> {
-        let (namespace, name) = owner.as_str().strip_prefix(OWNER_PREFIX)?.rsplit_once(SEPARATOR)?;
+        let (namespace, name) =
+            owner.as_str().strip_prefix(OWNER_NAME_PREFIX)?.rsplit_once(OWNER_NAME_SEPARATOR)?;
         Self::new(&namespace.parse().ok()?, name).ok()
     }
 
     /// Returns the name of the workload record that owns the store.
-    pub fn owner(&self) -> &WorkloadName {
-        &self.owner
+    pub fn owner_workload(&self) -> &WorkloadName {
+        &self.owner_workload
     }
 
     /// Returns the namespace whose workloads may use the store.
@@ -74,33 +82,36 @@ impl SharedName {
     /// Parses a command-line argument that names a workload or a shared store. For a shared store, returns
     /// the name of the record that owns it.
     pub fn parse_owner(text: &str) -> Result<WorkloadName, String> {
-        if text.starts_with(SCHEME) {
-            return text.parse::<Self>().map(|shared| shared.owner).map_err(|e| e.to_string());
+        if text.starts_with(SHARED_STORE_SCHEME) {
+            return text.parse::<Self>().map(|shared| shared.owner_workload).map_err(|e| e.to_string());
         }
         text.parse::<WorkloadName>().map_err(|e| e.to_string())
     }
 
-    /// Formats a record's name for display. This is the inverse of [`SharedName::parse_owner`].
+    /// Formats a workload record's name for display: as `shared:NAME` if the record owns a shared store, and
+    /// unchanged otherwise. This is the inverse of [`SharedStoreName::parse_owner`].
     pub fn display_owner(owner: &WorkloadName) -> String {
         Self::from_owner(owner).map_or_else(|| owner.to_string(), |shared| shared.to_string())
     }
 }
 
-impl FromStr for SharedName {
-    type Err = SharedNameError;
+impl FromStr for SharedStoreName {
+    type Err = SharedStoreNameError;
 
-    fn from_str(text: &str) -> Result<Self, SharedNameError> {
-        let rest = text.strip_prefix(SCHEME).ok_or_else(|| invalid_name(text))?;
+    fn from_str(text: &str) -> Result<Self, SharedStoreNameError> {
+        let rest = text.strip_prefix(SHARED_STORE_SCHEME).ok_or_else(|| invalid_name_error(text))?;
         match rest.split_once('.') {
             None => Self::new(&Namespace::default(), rest),
-            Some((name, namespace)) => Self::new(&namespace.parse().map_err(|_| invalid_name(rest))?, name),
+            Some((name, namespace)) => {
+                Self::new(&namespace.parse().map_err(|_| invalid_name_error(rest))?, name)
+            }
         }
     }
 }
 
-impl fmt::Display for SharedName {
+impl fmt::Display for SharedStoreName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{SCHEME}{}", self.name)?;
+        write!(f, "{SHARED_STORE_SCHEME}{}", self.name)?;
         if self.namespace == Namespace::default() { Ok(()) } else { write!(f, ".{}", self.namespace) }
     }
 }
@@ -112,43 +123,44 @@ impl fmt::Display for SharedName {
 #[doc(hidden)]
 impl StoreUse {
     /// Creates a reference to a shared key-value store.
-    pub fn from_shared(name: &SharedName) -> Self {
+    pub fn from_shared(name: &SharedStoreName) -> Self {
         Self { url: Some(name.to_string()), ..Self::default() }
     }
 
     /// Returns the shared store that this entry refers to, if any.
-    pub fn shared(&self) -> Option<SharedName> {
-        self.url.as_ref().filter(|url| url.starts_with(SCHEME))?.parse().ok()
+    pub fn shared_store_name(&self) -> Option<SharedStoreName> {
+        self.url.as_ref().filter(|url| url.starts_with(SHARED_STORE_SCHEME))?.parse().ok()
     }
 }
 
 #[doc(hidden)]
 impl ContainerUse {
     /// Creates a reference to a shared container.
-    pub fn from_shared(name: &SharedName) -> Self {
+    pub fn from_shared(name: &SharedStoreName) -> Self {
         Self { s3: Some(name.to_string()), ..Self::default() }
     }
 
     /// Returns the shared store that this entry refers to, if any.
-    pub fn shared(&self) -> Option<SharedName> {
-        self.s3.as_ref().filter(|url| url.starts_with(SCHEME))?.parse().ok()
+    pub fn shared_store_name(&self) -> Option<SharedStoreName> {
+        self.s3.as_ref().filter(|url| url.starts_with(SHARED_STORE_SCHEME))?.parse().ok()
     }
 }
 
 #[doc(hidden)]
 impl Uses {
     /// Returns all shared stores that the workload refers to.
-    pub fn shared(&self) -> BTreeSet<SharedName> {
-        let containers = self.containers.values().filter_map(ContainerUse::shared);
-        self.all_stores().filter_map(StoreUse::shared).chain(containers).collect()
+    pub fn shared_store_names(&self) -> BTreeSet<SharedStoreName> {
+        let containers = self.containers.values().filter_map(ContainerUse::shared_store_name);
+        self.all_stores().filter_map(StoreUse::shared_store_name).chain(containers).collect()
     }
 
     /// Removes the references to shared stores that are not allowed.
-    pub fn retain_shared(&mut self, is_allowed: impl Fn(&SharedName) -> bool) {
-        self.stores.retain(|_, store| store.shared().is_none_or(|name| is_allowed(&name)));
-        self.containers.retain(|_, container| container.shared().is_none_or(|name| is_allowed(&name)));
+    pub fn retain_shared_stores(&mut self, is_allowed: impl Fn(&SharedStoreName) -> bool) {
+        self.stores.retain(|_, store| store.shared_store_name().is_none_or(|name| is_allowed(&name)));
+        self.containers
+            .retain(|_, container| container.shared_store_name().is_none_or(|name| is_allowed(&name)));
         // A migration involves the replicas of one workload only, so it never targets a shared store.
-        self.migration.take_if(|migration| migration.to.shared().is_some());
+        self.migration.take_if(|migration| migration.to.shared_store_name().is_some());
     }
 }
 
@@ -164,15 +176,18 @@ mod tests {
             ("shared:c.a--b", "shared--a--b--c"),
             ("api", "api"),
         ] {
-            let parsed = SharedName::parse_owner(text).unwrap();
-            assert_eq!((parsed.as_str(), SharedName::display_owner(&parsed).as_str()), (owner, text));
+            let parsed = SharedStoreName::parse_owner(text).unwrap();
+            assert_eq!((parsed.as_str(), SharedStoreName::display_owner(&parsed).as_str()), (owner, text));
         }
-        let longest = format!("shared:{}.n", "x".repeat(BYTES_MAX - 1));
-        assert!(longest.parse::<SharedName>().is_ok());
-        assert_eq!(format!("{longest}n").parse::<SharedName>(), Err(SharedNameError::TooLong));
+        let longest = format!("shared:{}.n", "x".repeat(NAME_AND_NAMESPACE_BYTES_MAX - 1));
+        assert!(longest.parse::<SharedStoreName>().is_ok());
+        assert_eq!(format!("{longest}n").parse::<SharedStoreName>(), Err(SharedStoreNameError::TooLong));
         for text in ["shared:", "shared:b--c.a", "shared:A", "shared:a.", "shared:a.b.c", "shared:-a"] {
-            assert!(matches!(text.parse::<SharedName>(), Err(SharedNameError::Invalid(_))), "{text}");
+            assert!(
+                matches!(text.parse::<SharedStoreName>(), Err(SharedStoreNameError::Invalid(_))),
+                "{text}"
+            );
         }
-        assert_eq!(SharedName::from_owner(&"shared--a---b".parse().unwrap()), None);
+        assert_eq!(SharedStoreName::from_owner(&"shared--a---b".parse().unwrap()), None);
     }
 }

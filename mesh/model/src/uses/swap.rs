@@ -1,4 +1,5 @@
-//! Replacement of the manifest's store and container providers by an operator.
+//! Provider swaps: an operator's replacement of the provider that a manifest specifies for a store or
+//! container.
 
 use super::{ContainerUse, StoreUse, Uses};
 use minicbor::{Decode, Encode};
@@ -8,10 +9,10 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(map)]
 pub struct Migration {
-    /// A random id chosen by the operator.
+    /// The migration's id, a random number chosen by the operator.
     #[n(0)]
     pub id: u64,
-    /// The store's name.
+    /// The name of the store that is being migrated.
     #[n(1)]
     pub store: String,
     /// The new provider.
@@ -20,7 +21,7 @@ pub struct Migration {
     /// Whether the existing data is copied to the new provider.
     #[n(3)]
     pub copies: bool,
-    /// Whether the new provider may already contain keys. Those keys are lost.
+    /// Whether the migration may proceed even if the new provider already contains keys. Those keys are lost.
     #[n(4)]
     pub overwrites: bool,
     /// The stage that the nodes should carry out.
@@ -32,14 +33,15 @@ pub struct Migration {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(index_only)]
 pub enum MigrationStage {
-    /// Test the providers. Requests are not affected.
+    /// The nodes test the providers. Requests to the store are not affected.
     #[n(0)]
     Check,
-    /// Copy the data and cut over. From this stage on, only the nodes can determine which provider is
-    /// authoritative.
+    /// The nodes copy the data and switch to the new provider. From this stage on, only the nodes can
+    /// determine which provider holds the authoritative data.
     #[n(1)]
     Copy,
-    /// Keep the old provider, unless the cutover has already happened.
+    /// The nodes cancel the migration and keep the old provider, unless they have already switched to the new
+    /// provider.
     #[n(2)]
     Cancel,
 }
@@ -77,8 +79,9 @@ impl Uses {
         swap_provider(&mut self.containers, &mut self.replaced.containers, name, to);
     }
 
-    /// Carries over each provider swap from `deployed` for which this manifest still specifies the old
-    /// provider, whose data is stale.
+    /// Copies an operator's provider swaps from the `deployed` configuration, for each store or container for
+    /// which this manifest still specifies the replaced provider. Otherwise a redeployment would switch back
+    /// to that provider's stale data.
     pub fn keep_swaps(&mut self, deployed: &Self) {
         for (name, former) in &deployed.replaced.stores {
             if self
@@ -99,7 +102,8 @@ impl Uses {
         }
     }
 
-    /// Returns only the provider swaps, which outlive a deleted workload as its data does.
+    /// Discards everything except the stores and containers whose provider an operator replaced. Like a
+    /// workload's data, these replacements are retained after the workload is deleted.
     pub fn into_swaps(self) -> Self {
         let Self { mut stores, mut containers, replaced, .. } = self;
         stores.retain(|name, _| replaced.stores.contains_key(name));
@@ -107,8 +111,8 @@ impl Uses {
         Self { stores, containers, replaced, ..Self::default() }
     }
 
-    /// Returns the part that outlives a deleted workload: its provider swaps, and its stores and containers
-    /// in the mesh.
+    /// Returns the configuration that is retained after the workload is deleted: the stores and containers
+    /// that are replicated in the mesh, or whose provider an operator replaced.
     #[doc(hidden)]
     pub fn into_retained(self) -> Self {
         let mut retained = self.clone().into_swaps();
@@ -139,8 +143,8 @@ impl Uses {
     }
 }
 
-/// Returns whether `specified` refers to the provider that was swapped out. A different size limit or
-/// different credentials do not make that provider current again.
+/// Returns whether `specified` refers to `former`, the provider that an operator replaced. A store that
+/// differs from `former` only in its size limit or credentials still counts as that provider.
 fn is_former_provider(specified: &StoreUse, former: &StoreUse, current: Option<&StoreUse>) -> bool {
     specified == former
         || (specified.url == former.url && current.is_some_and(|current| current.url != specified.url))

@@ -1,6 +1,6 @@
 //! Streaming import and export of blobs that may not fit in memory.
 
-use super::reclaim::Integrity;
+use super::reclaim::IntegrityTracker;
 use super::{BlobStore, to_iroh_hash};
 use crate::NetError;
 use bytes::Bytes;
@@ -62,7 +62,7 @@ impl BlobStore {
 
 async fn send_chunks(
     blobs: &Blobs,
-    integrity: &Integrity,
+    integrity: &IntegrityTracker,
     hash: Hash,
     range: Range<u64>,
     sender: &mpsc::Sender<io::Result<Bytes>>,

@@ -6,53 +6,54 @@ use std::fmt::Display;
 use std::io;
 use std::path::PathBuf;
 
-/// Why an operation on the local blob store failed.
+/// An error from an operation on the local blob store.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum StoreError {
-    #[error("it cannot be opened at {}: {cause}", .dir.display())]
-    Open { dir: PathBuf, cause: String },
-    /// A later attempt may succeed.
-    #[error("it stopped after a failed write and will be reopened shortly")]
+pub(crate) enum BlobStoreError {
+    #[error("cannot open the blob store at {}: {cause}", .dir.display())]
+    OpenFailed { dir: PathBuf, cause: String },
+    /// The blob store stopped after a failed write and has not been reopened yet. A later attempt may
+    /// succeed.
+    #[error("the store stopped after a failed write and will be reopened shortly")]
     Reopening,
-    #[error("its garbage collector stopped")]
-    CollectorStopped,
-    /// The blob may be intact, so it was not deleted.
+    #[error("the garbage collector of the blob store has stopped")]
+    GarbageCollectorStopped,
+    /// A blob could not be read. It was not deleted, because it may still be intact.
     #[error("cannot read blob {}: {error}", .hash.short())]
     Unreadable { hash: Hash, error: io::Error },
-    #[error("{} may not be on the disk: {error}", .hash.short())]
-    NotDurable { hash: Hash, error: io::Error },
+    #[error("cannot sync blob {} to disk: {error}", .hash.short())]
+    SyncFailed { hash: Hash, error: io::Error },
     /// An error of iroh-blobs, or of a blocking task.
     #[error("{0}")]
     Other(String),
 }
 
-impl StoreError {
+impl BlobStoreError {
     pub(super) fn other(error: impl Display) -> Self {
         Self::Other(error.to_string())
     }
 }
 
-impl From<StoreError> for NetError {
-    fn from(error: StoreError) -> Self {
+impl From<BlobStoreError> for NetError {
+    fn from(error: BlobStoreError) -> Self {
         Self::Blobs(error.to_string())
     }
 }
 
-impl From<StoreError> for FetchError {
-    fn from(error: StoreError) -> Self {
+impl From<BlobStoreError> for FetchError {
+    fn from(error: BlobStoreError) -> Self {
         Self::Store(error.to_string())
     }
 }
 
-/// Why a peer's request for a blob was not served.
+/// An error from serving a peer's request for a blob.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ServeError {
-    #[error("timed out waiting for the request")]
-    NoRequest,
-    #[error("denied")]
+pub(super) enum BlobServeError {
+    #[error("timed out waiting for the peer's blob request")]
+    RequestTimeout,
+    #[error("the peer's blob request was denied")]
     Denied,
     #[error(transparent)]
-    Store(#[from] StoreError),
+    Store(#[from] BlobStoreError),
     /// Reading the request or sending the blob failed.
     #[error("{0}")]
     Transfer(String),

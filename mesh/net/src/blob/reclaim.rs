@@ -1,6 +1,6 @@
 //! Deletes blobs that are unused or damaged.
 
-use super::error::StoreError;
+use super::error::BlobStoreError;
 use super::{BlobStore, to_iroh_hash};
 use futures::StreamExt;
 use iroh_blobs::api::blobs::{BlobStatus, EncodedItem};
@@ -19,55 +19,55 @@ const TREE_NODE_BYTES: u64 = 64;
 /// The OS error number for an unreadable sector.
 const EIO: i32 = 5;
 
-/// The time at which each blob was last used or referenced. Garbage collection holds the lock, so a caller
-/// that has recorded a use either protects the blob or finds it already deleted.
-pub(super) type LastUses = Arc<tokio::sync::Mutex<BTreeMap<Hash, Instant>>>;
+/// The time at which each blob was last used or referenced. Garbage collection holds this lock while it runs,
+/// so recording a use either protects the blob from collection or waits until the blob has been deleted.
+pub(super) type BlobLastUseTimes = Arc<tokio::sync::Mutex<BTreeMap<Hash, Instant>>>;
 
-/// The results of verification since the store was opened.
+/// The results of verifying blobs against their hashes since the blob store was opened.
 #[derive(Default)]
-pub(super) struct Integrity(Mutex<IntegrityState>);
+pub(super) struct IntegrityTracker(Mutex<IntegrityState>);
 
 #[derive(Default)]
 struct IntegrityState {
-    verified: BTreeSet<Hash>,
+    verified_blobs: BTreeSet<Hash>,
     /// Blobs that could not be read, and may be damaged.
-    suspect: BTreeSet<Hash>,
+    suspect_blobs: BTreeSet<Hash>,
     /// Blobs that were deleted as damaged and are not replaced yet, with their sizes.
-    discarded: BTreeMap<Hash, u64>,
+    discarded_blob_sizes: BTreeMap<Hash, u64>,
 }
 
-impl Integrity {
-    fn state(&self) -> MutexGuard<'_, IntegrityState> {
+impl IntegrityTracker {
+    fn lock_state(&self) -> MutexGuard<'_, IntegrityState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn is_verified(&self, hash: Hash) -> bool {
-        self.state().verified.contains(&hash)
+        self.lock_state().verified_blobs.contains(&hash)
     }
 
     pub fn mark_verified(&self, hash: Hash) {
-        let mut state = self.state();
-        state.verified.insert(hash);
-        state.suspect.remove(&hash);
-        state.discarded.remove(&hash);
+        let mut state = self.lock_state();
+        state.verified_blobs.insert(hash);
+        state.suspect_blobs.remove(&hash);
+        state.discarded_blob_sizes.remove(&hash);
     }
 
     pub fn mark_suspect(&self, hash: Hash) {
-        let mut state = self.state();
-        state.verified.remove(&hash);
-        state.suspect.insert(hash);
+        let mut state = self.lock_state();
+        state.verified_blobs.remove(&hash);
+        state.suspect_blobs.insert(hash);
     }
 }
 
 impl BlobStore {
-    /// Restarts a blob's grace period.
-    pub(super) async fn touch(&self, hash: Hash) {
-        self.last_uses.lock().await.insert(hash, Instant::now());
+    /// Records a use of the blob, which restarts the grace period during which garbage collection keeps it.
+    pub(super) async fn record_use(&self, hash: Hash) {
+        self.last_use_times.lock().await.insert(hash, Instant::now());
     }
 
     /// Returns whether a blob is complete and matches its hash, and deletes it if it is damaged. The caller
     /// must hold the blob's lock.
-    pub(super) async fn verify(&self, hash: Hash) -> Result<bool, StoreError> {
+    pub(super) async fn verify(&self, hash: Hash) -> Result<bool, BlobStoreError> {
         let BlobStatus::Complete { size } = self.store.status(to_iroh_hash(hash)).await? else {
             return Ok(false);
         };
@@ -89,16 +89,16 @@ impl BlobStore {
             || error.raw_os_error() == Some(EIO)
             || self.is_file_missing(hash, size);
         if !is_damaged {
-            return Err(StoreError::Unreadable { hash, error });
+            return Err(BlobStoreError::Unreadable { hash, error });
         }
         tracing::warn!(%error, "blob {} is damaged on disk; deleting it to fetch it again", hash.short());
-        let last_uses = Arc::clone(&self.last_uses).lock_owned().await;
-        let stored = self.list().await?;
+        let last_uses = Arc::clone(&self.last_use_times).lock_owned().await;
+        let stored = self.list_hashes().await?;
         if !stored.contains(&hash) {
             return Ok(false);
         }
-        self.delete(&BTreeSet::from([hash]), &stored, last_uses).await?;
-        self.integrity.state().discarded.insert(hash, size);
+        self.delete_blobs(&BTreeSet::from([hash]), &stored, last_uses).await?;
+        self.integrity.lock_state().discarded_blob_sizes.insert(hash, size);
         Ok(false)
     }
 
@@ -119,7 +119,7 @@ impl BlobStore {
     fn is_file_missing(&self, hash: Hash, size: u64) -> bool {
         let tree_bytes = size.div_ceil(IROH_BLOCK_SIZE.bytes() as u64).saturating_sub(1) * TREE_NODE_BYTES;
         let is_missing = |path: &Path| matches!(path.try_exists(), Ok(false));
-        let (options, hash) = (&self.options, to_iroh_hash(hash));
+        let (options, hash) = (&self.store_options, to_iroh_hash(hash));
         (!options.is_inlined_data(size) && is_missing(&options.path.data_path(&hash)))
             || (!options.is_inlined_outboard(tree_bytes) && is_missing(&options.path.outboard_path(&hash)))
     }
@@ -127,23 +127,24 @@ impl BlobStore {
     /// Verifies the blobs whose reads failed. Returns the damaged blobs that are not replaced yet, with their
     /// sizes.
     pub(crate) async fn find_damaged(&self) -> BTreeMap<Hash, u64> {
-        let suspect = std::mem::take(&mut self.integrity.state().suspect);
+        let suspect = std::mem::take(&mut self.integrity.lock_state().suspect_blobs);
         for hash in suspect {
-            if let Err(error) = self.has(hash).await {
+            if let Err(error) = self.has_intact_blob(hash).await {
                 tracing::warn!(error = error.to_string(), "a blob could not be verified");
             }
         }
-        self.integrity.state().discarded.clone()
+        self.integrity.lock_state().discarded_blob_sizes.clone()
     }
 
-    /// Deletes the blobs that were neither in `live` nor used for `grace`, and returns their number.
+    /// Deletes the blobs that are not in `live` and have not been used within the last `grace`. Returns the
+    /// number of deleted blobs.
     pub(crate) async fn collect_garbage(
         &self,
         live: &BTreeSet<Hash>,
         grace: Duration,
-    ) -> Result<usize, StoreError> {
-        let mut last_uses = Arc::clone(&self.last_uses).lock_owned().await;
-        let (stored, now) = (self.list().await?, Instant::now());
+    ) -> Result<usize, BlobStoreError> {
+        let mut last_uses = Arc::clone(&self.last_use_times).lock_owned().await;
+        let (stored, now) = (self.list_hashes().await?, Instant::now());
         for hash in self.locked_blobs().into_iter().chain(stored.intersection(live).copied()) {
             last_uses.insert(hash, now);
         }
@@ -151,44 +152,45 @@ impl BlobStore {
         let expired: BTreeSet<Hash> = stored.difference(live).copied().filter(&mut is_expired).collect();
         last_uses
             .retain(|hash, used| now - *used < grace || (stored.contains(hash) && !expired.contains(hash)));
-        self.integrity.state().discarded.retain(|hash, _| live.contains(hash));
+        self.integrity.lock_state().discarded_blob_sizes.retain(|hash, _| live.contains(hash));
 
         let known: BTreeSet<Hash> = stored.iter().chain(live).chain(last_uses.keys()).copied().collect();
-        let directory = self.options.path.data_path.clone();
-        let orphans = tokio::task::spawn_blocking(move || remove_orphans(&directory, &known, grace));
-        orphans.await.map_err(StoreError::other)?;
+        let directory = self.store_options.path.data_path.clone();
+        let orphans = tokio::task::spawn_blocking(move || remove_orphaned_files(&directory, &known, grace));
+        orphans.await.map_err(BlobStoreError::other)?;
         if !expired.is_empty() {
-            self.delete(&expired, &stored, last_uses).await?;
+            self.delete_blobs(&expired, &stored, last_uses).await?;
         }
         Ok(expired.len())
     }
 
-    async fn list(&self) -> Result<BTreeSet<Hash>, StoreError> {
+    async fn list_hashes(&self) -> Result<BTreeSet<Hash>, BlobStoreError> {
         self.store.reopen_if_failed().await?;
         let store = self.store.current();
-        let hashes = store.blobs().list().hashes().await.map_err(StoreError::other)?;
+        let hashes = store.blobs().list().hashes().await.map_err(BlobStoreError::other)?;
         // A store that fails during the listing, for example on a full disk, returns an empty list and no
         // error.
-        store.blobs().status(to_iroh_hash(Hash([0; 32]))).await.map_err(StoreError::other)?;
+        store.blobs().status(to_iroh_hash(Hash([0; 32]))).await.map_err(BlobStoreError::other)?;
         Ok(hashes.into_iter().map(|hash| Hash(*hash.as_bytes())).collect())
     }
 
-    async fn delete(
+    async fn delete_blobs(
         &self,
         hashes: &BTreeSet<Hash>,
         stored: &BTreeSet<Hash>,
         last_uses: OwnedMutexGuard<BTreeMap<Hash, Instant>>,
-    ) -> Result<(), StoreError> {
+    ) -> Result<(), BlobStoreError> {
         // A blob that is being added or fetched may enter the index after `stored` was listed.
         let others = stored.iter().chain(last_uses.keys()).filter(|hash| !hashes.contains(hash));
         let keep: HashSet<_> = others.copied().map(to_iroh_hash).collect();
-        self.integrity.state().verified.retain(|hash| !hashes.contains(hash));
+        self.integrity.lock_state().verified_blobs.retain(|hash| !hashes.contains(hash));
         self.store.sweeper().sweep(keep, last_uses).await
     }
 }
 
-/// Removes old files that are not in the index. A crash or a full disk leaves them behind.
-fn remove_orphans(directory: &Path, known: &BTreeSet<Hash>, grace: Duration) {
+/// Removes blob files that are older than `grace` and are not in the store's index. A crash or a full disk
+/// leaves such files behind.
+fn remove_orphaned_files(directory: &Path, known: &BTreeSet<Hash>, grace: Duration) {
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
         let hash = path.file_stem().and_then(|stem| stem.to_str()?.parse::<Hash>().ok());

@@ -1,7 +1,7 @@
 //! An iroh-blobs store that is reopened after a failure. One failed write, for example on a full disk, stops
 //! the store's index permanently, after which no blob can be read either.
 
-use super::error::StoreError;
+use super::error::BlobStoreError;
 use super::sweeper::Sweeper;
 use iroh_blobs::api::blobs::BlobStatus;
 use iroh_blobs::store::fs::FsStore;
@@ -15,64 +15,65 @@ const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct ReopeningStore {
     dir: PathBuf,
-    store: Mutex<(FsStore, Sweeper)>,
+    store_and_sweeper: Mutex<(FsStore, Sweeper)>,
     /// The time of the last attempt to reopen the store. The lock allows one attempt at a time.
     last_reopen: tokio::sync::Mutex<Option<Instant>>,
 }
 
 impl ReopeningStore {
-    pub async fn open(dir: &Path) -> Result<Self, StoreError> {
-        let store = Mutex::new(load(dir).await?);
-        Ok(Self { dir: dir.to_owned(), store, last_reopen: tokio::sync::Mutex::default() })
+    pub async fn open(dir: &Path) -> Result<Self, BlobStoreError> {
+        let store = Mutex::new(open_fs_store(dir).await?);
+        Ok(Self { dir: dir.to_owned(), store_and_sweeper: store, last_reopen: tokio::sync::Mutex::default() })
     }
 
     /// Returns the currently open store. A write must be synced through the store that received it: syncing a
     /// store opened later does not make the write durable.
     pub fn current(&self) -> FsStore {
-        self.store.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
+        self.store_and_sweeper.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
     }
 
     /// Returns the garbage collector of the current store.
     pub fn sweeper(&self) -> Sweeper {
-        self.store.lock().unwrap_or_else(PoisonError::into_inner).1.clone()
+        self.store_and_sweeper.lock().unwrap_or_else(PoisonError::into_inner).1.clone()
     }
 
     /// Reopens the store if it has failed.
-    pub async fn reopen_if_failed(&self) -> Result<(), StoreError> {
+    pub async fn reopen_if_failed(&self) -> Result<(), BlobStoreError> {
         self.status(iroh_blobs::Hash::from_bytes([0; 32])).await.map(drop)
     }
 
     /// Returns the status of a blob, and reopens the store if it has failed.
-    pub async fn status(&self, hash: iroh_blobs::Hash) -> Result<BlobStatus, StoreError> {
+    pub async fn status(&self, hash: iroh_blobs::Hash) -> Result<BlobStatus, BlobStoreError> {
         let store = match self.current().blobs().status(hash).await {
             Ok(status) => return Ok(status),
             Err(_) => self.reopen(hash).await?,
         };
-        store.blobs().status(hash).await.map_err(StoreError::other)
+        store.blobs().status(hash).await.map_err(BlobStoreError::other)
     }
 
-    async fn reopen(&self, hash: iroh_blobs::Hash) -> Result<FsStore, StoreError> {
+    async fn reopen(&self, hash: iroh_blobs::Hash) -> Result<FsStore, BlobStoreError> {
         let mut last_reopen = self.last_reopen.lock().await;
         let store = self.current();
         if store.blobs().status(hash).await.is_ok() {
             return Ok(store);
         }
         if last_reopen.is_some_and(|at| at.elapsed() < REOPEN_INTERVAL) {
-            return Err(StoreError::Reopening);
+            return Err(BlobStoreError::Reopening);
         }
         *last_reopen = Some(Instant::now());
-        let (store, sweeper) = load(&self.dir).await?;
+        let (store, sweeper) = open_fs_store(&self.dir).await?;
         tracing::info!("reopened the blob store");
-        *self.store.lock().unwrap_or_else(PoisonError::into_inner) = (store.clone(), sweeper);
+        *self.store_and_sweeper.lock().unwrap_or_else(PoisonError::into_inner) = (store.clone(), sweeper);
         Ok(store)
     }
 }
 
-async fn load(dir: &Path) -> Result<(FsStore, Sweeper), StoreError> {
+async fn open_fs_store(dir: &Path) -> Result<(FsStore, Sweeper), BlobStoreError> {
     let (sweeper, gc) = Sweeper::new();
     let options = Options { gc: Some(gc), ..Options::new(dir) };
     let store = FsStore::load_with_opts(dir.join("blobs.db"), options).await;
-    let store = store.map_err(|e| StoreError::Open { dir: dir.to_owned(), cause: format!("{e:#}") })?;
+    let store =
+        store.map_err(|e| BlobStoreError::OpenFailed { dir: dir.to_owned(), cause: format!("{e:#}") })?;
     Ok((store, sweeper))
 }
 

@@ -1,10 +1,10 @@
 //! Runs the garbage collector of iroh-blobs on demand.
 //!
-//! The library deletes blobs only from its own periodic task, which invokes a callback to get the set to
-//! keep. This module sets the period to zero and makes the callback wait for a request. The next invocation
-//! of the callback shows that the previous sweep has finished.
+//! The library deletes blobs only from its own periodic task, which invokes a callback to get the set of
+//! blobs to keep. This module sets the period to zero and makes the callback wait for a request. The next
+//! invocation of the callback shows that the previous sweep has finished.
 
-use super::error::StoreError;
+use super::error::BlobStoreError;
 use iroh_blobs::Hash;
 use iroh_blobs::store::{GcConfig, ProtectOutcome};
 use std::collections::HashSet;
@@ -12,13 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-/// A value that is held until the sweep has finished, even if the caller is cancelled.
-type Guard = Box<dyn Send + Sync>;
+/// A guard, such as a lock, that is held until a garbage collection sweep has finished, even if the caller is
+/// cancelled.
+type SweepGuard = Box<dyn Send + Sync>;
 
 struct SweepRequest {
-    keep: HashSet<Hash>,
-    done: oneshot::Sender<()>,
-    _guard: Guard,
+    blobs_to_keep: HashSet<Hash>,
+    done_sender: oneshot::Sender<()>,
+    _guard: SweepGuard,
 }
 
 /// A handle that triggers garbage collection in one store.
@@ -37,14 +38,14 @@ impl Sweeper {
                 Box::pin(async move {
                     let (requests, running) = &mut *state.lock().await;
                     if let Some(finished) = running.take() {
-                        let _ = finished.done.send(());
+                        let _ = finished.done_sender.send(());
                     }
                     let Some(mut request) = requests.recv().await else {
                         // The collector's task holds the store open and has no stop signal. This ends the task
                         // without a sweep and without a panic message.
                         std::panic::resume_unwind(Box::new(()));
                     };
-                    *keep = std::mem::take(&mut request.keep);
+                    *keep = std::mem::take(&mut request.blobs_to_keep);
                     *running = Some(request);
                     ProtectOutcome::Continue
                 })
@@ -58,12 +59,12 @@ impl Sweeper {
         &self,
         keep: HashSet<Hash>,
         guard: impl Send + Sync + 'static,
-    ) -> Result<(), StoreError> {
+    ) -> Result<(), BlobStoreError> {
         let (done, finished) = oneshot::channel();
         self.0
-            .send(SweepRequest { keep, done, _guard: Box::new(guard) })
+            .send(SweepRequest { blobs_to_keep: keep, done_sender: done, _guard: Box::new(guard) })
             .await
-            .map_err(|_| StoreError::CollectorStopped)?;
-        finished.await.map_err(|_| StoreError::CollectorStopped)
+            .map_err(|_| BlobStoreError::GarbageCollectorStopped)?;
+        finished.await.map_err(|_| BlobStoreError::GarbageCollectorStopped)
     }
 }

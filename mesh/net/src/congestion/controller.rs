@@ -15,42 +15,51 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// Interval at which a busy flow drains the bottleneck's queue to remeasure the RTT.
-pub(super) const DRAIN_PERIOD: Duration = Duration::from_secs(10);
-/// Minimum duration of a drain. It covers the clock offset between nodes that share a bottleneck.
-const DRAIN_HOLD_MIN: Duration = Duration::from_millis(100);
-/// The fraction of the bandwidth-delay product that is in flight during a drain.
-const DRAIN_GAIN: f64 = 0.75;
-/// If a drain changes the base RTT by a factor outside this range, a queue may remain and the drain is
-/// repeated.
-const DRAIN_SETTLED: Range<f64> = 0.8..1.5;
-/// A mean RTT above this multiple of the lowest sample is attributed to a queue, not to jitter.
-const JITTER_MAX: f64 = 1.5;
-/// If the bandwidth estimate falls to this fraction of its peak, the RTT may have grown, so the flow drains
-/// early.
-const COLLAPSED_RATE: f64 = 0.25;
+pub(super) const QUEUE_DRAIN_PERIOD: Duration = Duration::from_secs(10);
+/// Minimum time for which a flow holds its reduced window to drain the bottleneck's queue. It is long enough
+/// to cover the clock offset between nodes that share a bottleneck.
+const QUEUE_DRAIN_HOLD_MIN: Duration = Duration::from_millis(100);
+/// The fraction of the bandwidth-delay product that a flow keeps in flight while it drains the bottleneck's
+/// queue.
+const QUEUE_DRAIN_BDP_FRACTION: f64 = 0.75;
+/// The range of the ratio of new to old base RTT within which a queue drain counts as complete. If the base
+/// RTT changed by more, a queue may remain, so the drain is repeated.
+const STABLE_BASE_RTT_RATIO: Range<f64> = 0.8..1.5;
+/// Maximum ratio of the mean RTT to the lowest RTT sample that is attributed to jitter. Any excess is
+/// attributed to a queue.
+const JITTER_RTT_RATIO_MAX: f64 = 1.5;
+/// The fraction of its peak below which the bandwidth estimate triggers an early queue drain. The drain
+/// remeasures the RTT, because a longer RTT may have caused the drop.
+const RATE_COLLAPSE_FRACTION: f64 = 0.25;
 /// Lower limit of the modelled RTT. Shorter RTTs are dominated by scheduling and batching in the two hosts.
 const RTT_FLOOR: Duration = Duration::from_millis(5);
 
-const INITIAL_PACKETS: u64 = 10;
-const MIN_PACKETS: u64 = 4;
-/// Maximum window in packets. quinn closes a connection when a stream has more than 1,024 gaps, and each gap
-/// takes two packets.
-const PACKETS_MAX: u64 = 2048;
-/// Startup ends when the RTT has grown by this fraction.
-const STARTUP_DELAY_MAX: f64 = 0.125;
-/// Below this window, startup adds two bytes per acknowledged byte instead of one.
-const FAST_STARTUP_BYTES: u64 = 512 * 1024;
-/// The target queue size of a flow is the geometric mean of this value and the flow's bandwidth-delay
-/// product.
-const QUEUE_SCALE_BYTES: f64 = 16.0 * 1024.0;
-/// Maximum RTT used to size the target queue. Paths with a longer RTT are treated as having this one.
-const QUEUE_RTT_MAX: Duration = Duration::from_millis(200);
-/// Sustained loss of up to this fraction of the delivered bytes is treated as random loss, not congestion.
-const LOSS_TOLERANCE: f64 = 0.04;
-/// A burst loss of up to this fraction of the window, plus three packets, is treated as random loss.
-const LOSS_BURST: f64 = 0.02;
-/// After congestion loss, the window is this fraction of the bytes that the path delivered in one RTT.
-const LOSS_BACKOFF: f64 = 0.9;
+const INITIAL_WINDOW_PACKETS: u64 = 10;
+const WINDOW_PACKETS_MIN: u64 = 4;
+/// Maximum congestion window, in packets. The limit exists because quinn closes a connection when a stream's
+/// received data has more than 1,024 gaps, and each gap takes two packets.
+const WINDOW_PACKETS_MAX: u64 = 2048;
+/// The growth of the RTT, as a fraction of the base RTT, at which the congestion controller leaves its
+/// startup phase.
+const STARTUP_RTT_GROWTH_MAX: f64 = 0.125;
+/// The congestion window size below which the startup phase grows the window by two bytes per acknowledged
+/// byte instead of one.
+const FAST_STARTUP_WINDOW_BYTES: u64 = 512 * 1024;
+/// Scale parameter for the number of bytes that a flow aims to keep queued at the bottleneck. That target is
+/// the geometric mean of this value and the flow's bandwidth-delay product.
+const TARGET_QUEUE_SCALE_BYTES: f64 = 16.0 * 1024.0;
+/// Upper limit of the RTT used to compute how many bytes a flow aims to keep queued at the bottleneck. A
+/// longer RTT is clamped to this value.
+const TARGET_QUEUE_RTT_MAX: Duration = Duration::from_millis(200);
+/// Maximum sustained loss, as a fraction of the delivered bytes, that is treated as random loss rather than
+/// congestion.
+const SUSTAINED_LOSS_TOLERANCE: f64 = 0.04;
+/// Maximum burst of loss, as a fraction of the congestion window, that is treated as random loss rather than
+/// congestion. Three more packets are tolerated on top of it.
+const BURST_LOSS_TOLERANCE: f64 = 0.02;
+/// The back-off factor for loss caused by congestion: the window is reduced to this fraction of the bytes
+/// that the path delivered in one RTT.
+const LOSS_BACKOFF_FACTOR: f64 = 0.9;
 /// Maximum number of loss probes assumed in flight beyond the window. quinn sends two per timeout.
 const PROBE_PACKETS_MAX: u64 = 64;
 
@@ -59,29 +68,30 @@ const PROBE_PACKETS_MAX: u64 = 64;
 pub(super) struct BdpController {
     restart_requested: Arc<AtomicBool>,
     mtu: u64,
-    next_drain: Instant,
+    next_drain_at: Instant,
     /// An upper estimate of the bytes in flight. quinn reports the exact number only with an acknowledgement.
-    in_flight: u64,
-    in_flight_at_ack: u64,
+    bytes_in_flight: u64,
+    bytes_in_flight_at_last_ack: u64,
     /// Bytes in flight on earlier paths. They do not count against the window of this path.
-    stale_bytes: u64,
+    old_path_bytes_in_flight: u64,
     /// The packets covered by the acknowledgement that quinn is currently reporting.
-    batch: AckBatch,
+    ack_batch: AckBatch,
     path: PathModel,
 }
 
 impl BdpController {
-    /// Creates a controller whose periodic drains start at `first_drain` and repeat every [`DRAIN_PERIOD`].
+    /// Creates a controller that first drains the bottleneck's queue at `first_drain`, and then every
+    /// [`QUEUE_DRAIN_PERIOD`].
     pub(super) fn new(now: Instant, mtu: u64, first_drain: Instant) -> Self {
         Self {
             restart_requested: Arc::default(),
             mtu,
-            next_drain: first_drain,
-            in_flight: 0,
-            in_flight_at_ack: 0,
-            stale_bytes: 0,
-            batch: AckBatch::default(),
-            path: PathModel::new(now, INITIAL_PACKETS * mtu),
+            next_drain_at: first_drain,
+            bytes_in_flight: 0,
+            bytes_in_flight_at_last_ack: 0,
+            old_path_bytes_in_flight: 0,
+            ack_batch: AckBatch::default(),
+            path: PathModel::new(now, INITIAL_WINDOW_PACKETS * mtu),
         }
     }
 
@@ -93,16 +103,16 @@ impl BdpController {
     fn restart_if_requested(&mut self, now: Instant) {
         if self.restart_requested.load(Ordering::Relaxed) {
             self.restart_requested.store(false, Ordering::Relaxed);
-            self.stale_bytes = self.in_flight;
-            self.batch = AckBatch::default();
+            self.old_path_bytes_in_flight = self.bytes_in_flight;
+            self.ack_batch = AckBatch::default();
             self.path = PathModel::new(now, self.initial_window());
         }
     }
 
     fn take_due_drain(&mut self, now: Instant) -> bool {
-        let Some(late) = now.checked_duration_since(self.next_drain) else { return false };
-        let into_period = Duration::from_nanos((late.as_nanos() % DRAIN_PERIOD.as_nanos()) as u64);
-        self.next_drain = now + (DRAIN_PERIOD - into_period);
+        let Some(late) = now.checked_duration_since(self.next_drain_at) else { return false };
+        let into_period = Duration::from_nanos((late.as_nanos() % QUEUE_DRAIN_PERIOD.as_nanos()) as u64);
+        self.next_drain_at = now + (QUEUE_DRAIN_PERIOD - into_period);
         true
     }
 }
@@ -111,63 +121,66 @@ impl Controller for BdpController {
     fn on_sent(&mut self, now: Instant, bytes: u64, _: u64) {
         self.restart_if_requested(now);
         // `bytes` includes ACK-only packets, which never count as in flight.
-        let possible = self.window().max(self.in_flight_at_ack) + PROBE_PACKETS_MAX * self.mtu;
-        self.in_flight = (self.in_flight + bytes).min(possible);
-        self.path.rate.on_sent(now, self.path.rtt());
+        let possible = self.window().max(self.bytes_in_flight_at_last_ack) + PROBE_PACKETS_MAX * self.mtu;
+        self.bytes_in_flight = (self.bytes_in_flight + bytes).min(possible);
+        self.path.delivery_rate.on_sent(now, self.path.modelled_rtt());
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
         self.restart_if_requested(now);
-        if sent < self.path.since {
-            self.stale_bytes = self.stale_bytes.saturating_sub(bytes);
+        if sent < self.path.created_at {
+            self.old_path_bytes_in_flight = self.old_path_bytes_in_flight.saturating_sub(bytes);
             return;
         }
         // The peer delays the acknowledgement of a lone packet. quinn's estimate excludes that delay.
         let elapsed = now.duration_since(sent);
         let sample =
             if app_limited && self.path.base_rtt.is_some() { elapsed.min(rtt.get()) } else { elapsed };
-        self.batch.bytes += bytes;
-        self.batch.rtt.add(sample);
-        self.batch.newest = Some(NewestAcked { sent, rtt: elapsed, smoothed_rtt: rtt.get() });
+        self.ack_batch.acked_bytes += bytes;
+        self.ack_batch.rtt_samples.add(sample);
+        self.ack_batch.newest_packet =
+            Some(NewestAckedPacket { sent_at: sent, rtt: elapsed, smoothed_rtt: rtt.get() });
         self.path.on_rtt_sample(sent, sample);
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, _: Option<u64>) {
         self.restart_if_requested(now);
-        (self.in_flight, self.in_flight_at_ack) = (in_flight, in_flight);
-        self.stale_bytes = self.stale_bytes.min(in_flight);
-        let batch = std::mem::take(&mut self.batch);
-        let Some(newest) = batch.newest else { return };
+        (self.bytes_in_flight, self.bytes_in_flight_at_last_ack) = (in_flight, in_flight);
+        self.old_path_bytes_in_flight = self.old_path_bytes_in_flight.min(in_flight);
+        let batch = std::mem::take(&mut self.ack_batch);
+        let Some(newest) = batch.newest_packet else { return };
         if self.path.base_rtt.is_some() {
             // The first acknowledgement on this path made quinn declare the older packets lost.
-            self.stale_bytes = 0;
+            self.old_path_bytes_in_flight = 0;
         }
-        let in_flight = in_flight - self.stale_bytes;
-        let is_busy = !app_limited && in_flight + batch.bytes >= self.path.window / 2;
+        let in_flight = in_flight - self.old_path_bytes_in_flight;
+        let is_busy = !app_limited && in_flight + batch.acked_bytes >= self.path.window_bytes / 2;
         let drain_is_due = is_busy && self.take_due_drain(now);
-        self.path.measure(now, &batch, newest, is_busy);
+        self.path.record_ack_batch(now, &batch, newest, is_busy);
         match self.path.phase {
-            Phase::Startup if !app_limited => self.path.continue_startup(batch.bytes, newest, self.mtu),
-            Phase::Startup => {}
-            Phase::Drain(drain) => self.path.continue_drain(now, drain, newest.sent, in_flight),
-            Phase::Steady if drain_is_due || self.path.has_collapsed() => {
+            CongestionPhase::Startup if !app_limited => {
+                self.path.continue_startup(batch.acked_bytes, newest, self.mtu)
+            }
+            CongestionPhase::Startup => {}
+            CongestionPhase::Drain(drain) => self.path.continue_drain(now, drain, newest.sent_at, in_flight),
+            CongestionPhase::Steady if drain_is_due || self.path.has_rate_collapsed() => {
                 self.path.start_drain(Duration::MAX)
             }
-            Phase::Steady => {}
+            CongestionPhase::Steady => {}
         }
         self.path.update_window(self.mtu);
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost_bytes: u64) {
         self.restart_if_requested(now);
-        self.in_flight = self.in_flight.saturating_sub(lost_bytes);
-        self.stale_bytes = self.stale_bytes.saturating_sub(lost_bytes);
-        if sent < self.path.since {
+        self.bytes_in_flight = self.bytes_in_flight.saturating_sub(lost_bytes);
+        self.old_path_bytes_in_flight = self.old_path_bytes_in_flight.saturating_sub(lost_bytes);
+        if sent < self.path.created_at {
             return;
         }
         if is_persistent {
-            self.stale_bytes = 0;
-            self.path = PathModel::new(now, MIN_PACKETS * self.mtu);
+            self.old_path_bytes_in_flight = 0;
+            self.path = PathModel::new(now, WINDOW_PACKETS_MIN * self.mtu);
         } else {
             self.path.on_loss(now, sent, lost_bytes, self.mtu);
         }
@@ -175,14 +188,14 @@ impl Controller for BdpController {
 
     fn on_mtu_update(&mut self, mtu: u16) {
         self.mtu = mtu.into();
-        self.path.window = self.path.window.max(MIN_PACKETS * self.mtu);
+        self.path.window_bytes = self.path.window_bytes.max(WINDOW_PACKETS_MIN * self.mtu);
     }
 
     fn window(&self) -> u64 {
         if self.restart_requested.load(Ordering::Relaxed) {
-            self.in_flight + self.initial_window()
+            self.bytes_in_flight + self.initial_window()
         } else {
-            self.stale_bytes + self.path.window
+            self.old_path_bytes_in_flight + self.path.window_bytes
         }
     }
 
@@ -191,7 +204,7 @@ impl Controller for BdpController {
     }
 
     fn initial_window(&self) -> u64 {
-        INITIAL_PACKETS * self.mtu
+        INITIAL_WINDOW_PACKETS * self.mtu
     }
 
     fn into_any(self: Box<Self>) -> Box<dyn Any> {
@@ -202,91 +215,99 @@ impl Controller for BdpController {
 /// The model of the current path, and the congestion window derived from it.
 #[derive(Debug, Clone)]
 struct PathModel {
-    /// Packets sent before this time carry no information about this path.
-    since: Instant,
-    phase: Phase,
-    window: u64,
-    rate: DeliveryRate,
-    /// The RTT without this flow's queue. After startup it is a mean, so that it includes jitter.
+    /// The time at which this model of the path was created. Packets sent before this time carry no
+    /// information about the path.
+    created_at: Instant,
+    phase: CongestionPhase,
+    window_bytes: u64,
+    delivery_rate: DeliveryRate,
+    /// The path's RTT without the delay of this flow's own queue. After the startup phase it is a mean of
+    /// samples, so that it includes jitter.
     base_rtt: Option<Duration>,
     lowest_rtt: Duration,
-    /// Lost bytes in excess of [`LOSS_TOLERANCE`], as a leaky bucket that acknowledged bytes drain.
-    excess_loss: f64,
-    round: Round,
+    /// Number of lost bytes in excess of [`SUSTAINED_LOSS_TOLERANCE`]. It works as a leaky bucket: losses
+    /// increase it, and acknowledged bytes decrease it.
+    excess_lost_bytes: f64,
+    current_round: RoundTripStats,
     previous_round_was_busy: bool,
-    /// The highest bandwidth estimate since the last drain.
+    /// The highest bandwidth estimate since the bottleneck's queue was last drained, in bytes per second.
     peak_rate: f64,
-    /// The RTT of the packets sent during the current drain.
-    drained_rtt: RttSamples,
-    ceiling: Option<Ceiling>,
+    /// RTT samples of the packets sent during the current drain of the bottleneck's queue.
+    drain_rtt_samples: RttSamples,
+    window_ceiling: Option<WindowCeiling>,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Phase {
+enum CongestionPhase {
     /// The window grows exponentially until a queue forms or overflows.
     Startup,
-    /// The window is below the BDP, to empty the queue and measure the base RTT.
-    Drain(Drain),
-    /// The window is the BDP plus a short queue, which also discovers free bandwidth.
+    /// The window is held below the bandwidth-delay product, to empty the bottleneck's queue and measure the
+    /// base RTT.
+    Drain(QueueDrain),
+    /// The window is the bandwidth-delay product plus a short queue. The extra bytes let the flow discover
+    /// free bandwidth.
     Steady,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Drain {
-    window: u64,
-    /// The highest base RTT that this drain may set. Except in a periodic drain, other flows are not draining
-    /// at the same time, and their queues must not raise the base RTT repeatedly.
+struct QueueDrain {
+    window_bytes: u64,
+    /// Upper limit of the base RTT that this queue drain may set. Outside the periodic drains, other flows
+    /// keep their queues, and the limit prevents those queues from raising the base RTT repeatedly.
     base_rtt_max: Duration,
-    /// The start and end of the period for which the window is held. Set once the bytes in flight have fallen
-    /// to the window.
-    hold: Option<(Instant, Instant)>,
+    /// The start and end of the period for which the reduced window is held. `None` until the bytes in flight
+    /// have fallen to that window.
+    hold_period: Option<(Instant, Instant)>,
 }
 
-/// A limit on the window after congestion loss, for queues too short to show up as delay.
+/// A limit on the congestion window that is set after loss caused by congestion. It is needed where the
+/// bottleneck's queue is too short to be detected as delay.
 #[derive(Debug, Clone, Copy)]
-struct Ceiling {
-    bytes: u64,
-    /// The size of the next increase. It grows by half with every round without congestion.
-    step: u64,
-    since: Instant,
+struct WindowCeiling {
+    limit_bytes: u64,
+    /// Number of bytes by which the window limit is raised next. The step grows by 50 % with every round trip
+    /// without congestion.
+    step_bytes: u64,
+    set_at: Instant,
 }
 
 /// Statistics of one round trip. A round ends when a packet sent after its start is acknowledged.
 #[derive(Debug, Clone, Copy)]
-struct Round {
+struct RoundTripStats {
     start: Instant,
-    /// Whether the window limited the sender. Only such rounds can show that the bandwidth fell.
+    /// Whether the congestion window limited the sender during this round trip. Only such round trips can
+    /// show that the bandwidth fell.
     is_busy: bool,
     acked_bytes: u64,
     lost_bytes: u64,
-    rtt: RttSamples,
+    rtt_samples: RttSamples,
 }
 
-impl Round {
+impl RoundTripStats {
     fn new(start: Instant) -> Self {
-        Self { start, is_busy: false, acked_bytes: 0, lost_bytes: 0, rtt: RttSamples::default() }
+        Self { start, is_busy: false, acked_bytes: 0, lost_bytes: 0, rtt_samples: RttSamples::default() }
     }
 }
 
 impl PathModel {
     fn new(now: Instant, window: u64) -> Self {
         Self {
-            since: now,
-            phase: Phase::Startup,
-            window,
-            rate: DeliveryRate::default(),
+            created_at: now,
+            phase: CongestionPhase::Startup,
+            window_bytes: window,
+            delivery_rate: DeliveryRate::default(),
             base_rtt: None,
             lowest_rtt: Duration::MAX,
-            excess_loss: 0.0,
-            round: Round::new(now),
+            excess_lost_bytes: 0.0,
+            current_round: RoundTripStats::new(now),
             previous_round_was_busy: false,
             peak_rate: 0.0,
-            drained_rtt: RttSamples::default(),
-            ceiling: None,
+            drain_rtt_samples: RttSamples::default(),
+            window_ceiling: None,
         }
     }
 
-    fn rtt(&self) -> Duration {
+    fn modelled_rtt(&self) -> Duration {
         self.base_rtt.unwrap_or_default().max(RTT_FLOOR)
     }
 
@@ -295,98 +316,105 @@ impl PathModel {
     }
 
     fn on_rtt_sample(&mut self, sent: Instant, rtt: Duration) {
-        if let Phase::Drain(Drain { hold: Some((from, until)), .. }) = self.phase
+        if let CongestionPhase::Drain(QueueDrain { hold_period: Some((from, until)), .. }) = self.phase
             && (from..=until).contains(&sent)
         {
-            self.drained_rtt.add(rtt);
+            self.drain_rtt_samples.add(rtt);
         }
     }
 
-    fn measure(&mut self, now: Instant, batch: &AckBatch, newest: NewestAcked, is_busy: bool) {
-        self.rate.on_acked(now, newest.sent, batch.bytes);
-        if matches!(self.phase, Phase::Startup) {
+    fn record_ack_batch(&mut self, now: Instant, batch: &AckBatch, newest: NewestAckedPacket, is_busy: bool) {
+        self.delivery_rate.on_acked(now, newest.sent_at, batch.acked_bytes);
+        if matches!(self.phase, CongestionPhase::Startup) {
             self.lower_base_rtt(newest.rtt);
         }
         self.lowest_rtt = self.lowest_rtt.min(newest.rtt);
-        self.excess_loss = (self.excess_loss - LOSS_TOLERANCE * batch.bytes as f64).max(0.0);
-        self.round.is_busy |= is_busy;
-        self.round.acked_bytes += batch.bytes;
-        self.round.rtt.merge(batch.rtt);
-        if newest.sent >= self.round.start && now.duration_since(self.round.start) >= RTT_FLOOR {
+        self.excess_lost_bytes =
+            (self.excess_lost_bytes - SUSTAINED_LOSS_TOLERANCE * batch.acked_bytes as f64).max(0.0);
+        self.current_round.is_busy |= is_busy;
+        self.current_round.acked_bytes += batch.acked_bytes;
+        self.current_round.rtt_samples.merge(batch.rtt_samples);
+        if newest.sent_at >= self.current_round.start
+            && now.duration_since(self.current_round.start) >= RTT_FLOOR
+        {
             self.end_round(now);
         }
     }
 
     fn end_round(&mut self, now: Instant) {
-        let round = std::mem::replace(&mut self.round, Round::new(now));
+        let round = std::mem::replace(&mut self.current_round, RoundTripStats::new(now));
         // A round acknowledges the packets that the previous round sent.
         let was_busy = std::mem::replace(&mut self.previous_round_was_busy, round.is_busy);
-        let Some(rtt) = round.rtt.mean().filter(|_| was_busy && round.is_busy) else { return };
+        let Some(rtt) = round.rtt_samples.mean().filter(|_| was_busy && round.is_busy) else { return };
         self.lower_base_rtt(rtt);
-        self.peak_rate = self.peak_rate.max(self.rate.max());
-        self.rate.end_round(rtt.div_duration_f64(self.rtt()) as usize);
-        if let Some(ceiling) = &mut self.ceiling
-            && ceiling.since <= round.start
-            && ceiling.bytes <= self.window
-            && round.lost_bytes as f64 <= LOSS_TOLERANCE * round.acked_bytes as f64
+        self.peak_rate = self.peak_rate.max(self.delivery_rate.bandwidth_estimate());
+        self.delivery_rate.end_round(rtt.div_duration_f64(self.modelled_rtt()) as usize);
+        if let Some(ceiling) = &mut self.window_ceiling
+            && ceiling.set_at <= round.start
+            && ceiling.limit_bytes <= self.window_bytes
+            && round.lost_bytes as f64 <= SUSTAINED_LOSS_TOLERANCE * round.acked_bytes as f64
         {
-            ceiling.bytes += ceiling.step;
-            ceiling.step = (ceiling.step * 3 / 2).min(ceiling.bytes / 4);
+            ceiling.limit_bytes += ceiling.step_bytes;
+            ceiling.step_bytes = (ceiling.step_bytes * 3 / 2).min(ceiling.limit_bytes / 4);
         }
     }
 
-    fn continue_startup(&mut self, acked_bytes: u64, newest: NewestAcked, mtu: u64) {
-        if !(self.round.is_busy || self.previous_round_was_busy) {
+    fn continue_startup(&mut self, acked_bytes: u64, newest: NewestAckedPacket, mtu: u64) {
+        if !(self.current_round.is_busy || self.previous_round_was_busy) {
             return;
         }
         let queue_delay = newest.rtt.min(newest.smoothed_rtt).saturating_sub(self.lowest_rtt);
-        if queue_delay > self.rtt().mul_f64(STARTUP_DELAY_MAX).max(RTT_FLOOR)
-            || self.window >= PACKETS_MAX * mtu
+        if queue_delay > self.modelled_rtt().mul_f64(STARTUP_RTT_GROWTH_MAX).max(RTT_FLOOR)
+            || self.window_bytes >= WINDOW_PACKETS_MAX * mtu
         {
             self.end_startup();
         } else {
-            self.window += if self.window < FAST_STARTUP_BYTES { 2 * acked_bytes } else { acked_bytes };
+            self.window_bytes +=
+                if self.window_bytes < FAST_STARTUP_WINDOW_BYTES { 2 * acked_bytes } else { acked_bytes };
         }
     }
 
     fn end_startup(&mut self) {
-        self.start_drain(self.rtt().mul_f64(JITTER_MAX));
+        self.start_drain(self.modelled_rtt().mul_f64(JITTER_RTT_RATIO_MAX));
     }
 
-    fn has_collapsed(&self) -> bool {
-        self.rate.max() < COLLAPSED_RATE * self.peak_rate
+    fn has_rate_collapsed(&self) -> bool {
+        self.delivery_rate.bandwidth_estimate() < RATE_COLLAPSE_FRACTION * self.peak_rate
     }
 
     fn start_drain(&mut self, base_rtt_max: Duration) {
         // The base RTT may include the queues of other flows, so the lowest RTT sizes the window.
-        let rtt = self.lowest_rtt.clamp(self.rtt() / 4, self.rtt()).max(RTT_FLOOR);
-        let window = (DRAIN_GAIN * self.rate.recent() * rtt.as_secs_f64()) as u64;
-        self.phase = Phase::Drain(Drain { window, base_rtt_max, hold: None });
-        self.drained_rtt = RttSamples::default();
+        let rtt = self.lowest_rtt.clamp(self.modelled_rtt() / 4, self.modelled_rtt()).max(RTT_FLOOR);
+        let window =
+            (QUEUE_DRAIN_BDP_FRACTION * self.delivery_rate.recent_peak_rate() * rtt.as_secs_f64()) as u64;
+        self.phase =
+            CongestionPhase::Drain(QueueDrain { window_bytes: window, base_rtt_max, hold_period: None });
+        self.drain_rtt_samples = RttSamples::default();
     }
 
-    fn continue_drain(&mut self, now: Instant, drain: Drain, sent: Instant, in_flight: u64) {
-        match drain.hold {
-            None if in_flight <= self.window => {
-                let hold = Some((now, now + (self.rtt() / 2).max(DRAIN_HOLD_MIN)));
-                self.phase = Phase::Drain(Drain { hold, ..drain });
+    fn continue_drain(&mut self, now: Instant, drain: QueueDrain, sent: Instant, in_flight: u64) {
+        match drain.hold_period {
+            None if in_flight <= self.window_bytes => {
+                let hold = Some((now, now + (self.modelled_rtt() / 2).max(QUEUE_DRAIN_HOLD_MIN)));
+                self.phase = CongestionPhase::Drain(QueueDrain { hold_period: hold, ..drain });
             }
             Some((_, until)) if sent > until => {
-                let before = self.rtt();
-                if let Some(mean) = self.drained_rtt.mean() {
-                    let jittered = self.drained_rtt.lowest().max(RTT_FLOOR).mul_f64(JITTER_MAX);
+                let before = self.modelled_rtt();
+                if let Some(mean) = self.drain_rtt_samples.mean() {
+                    let jittered =
+                        self.drain_rtt_samples.lowest().max(RTT_FLOOR).mul_f64(JITTER_RTT_RATIO_MAX);
                     self.base_rtt = Some(mean.min(jittered).min(drain.base_rtt_max));
                 }
                 self.peak_rate = 0.0;
-                self.phase = Phase::Steady;
-                if !DRAIN_SETTLED.contains(&self.rtt().div_duration_f64(before)) {
-                    self.start_drain(self.rtt());
+                self.phase = CongestionPhase::Steady;
+                if !STABLE_BASE_RTT_RATIO.contains(&self.modelled_rtt().div_duration_f64(before)) {
+                    self.start_drain(self.modelled_rtt());
                 }
             }
             // The packets for the RTT samples have been sent, so the window can open before they are
             // acknowledged.
             Some((_, until)) if now > until => {
-                self.phase = Phase::Drain(Drain { window: u64::MAX, ..drain });
+                self.phase = CongestionPhase::Drain(QueueDrain { window_bytes: u64::MAX, ..drain });
             }
             _ => {}
         }
@@ -394,19 +422,27 @@ impl PathModel {
 
     /// Handles a congestion event. `lost_bytes` is zero for an ECN mark, which always means congestion.
     fn on_loss(&mut self, now: Instant, sent: Instant, lost_bytes: u64, mtu: u64) {
-        if self.ceiling.is_some_and(|ceiling| sent <= ceiling.since) {
+        if self.window_ceiling.is_some_and(|ceiling| sent <= ceiling.set_at) {
             return;
         }
-        self.round.lost_bytes += lost_bytes;
-        self.excess_loss += lost_bytes as f64;
-        if lost_bytes > 0 && self.excess_loss <= LOSS_BURST * self.window as f64 + 3.0 * mtu as f64 {
+        self.current_round.lost_bytes += lost_bytes;
+        self.excess_lost_bytes += lost_bytes as f64;
+        if lost_bytes > 0
+            && self.excess_lost_bytes <= BURST_LOSS_TOLERANCE * self.window_bytes as f64 + 3.0 * mtu as f64
+        {
             return;
         }
-        let delivered = self.rate.last_flight_bytes().min(self.ceiling.map_or(u64::MAX, |old| old.bytes));
-        let bytes = ((LOSS_BACKOFF * delivered as f64) as u64).max(self.window / 2).max(MIN_PACKETS * mtu);
-        self.ceiling = Some(Ceiling { bytes, step: (bytes / 128).max(mtu / 4), since: now });
-        self.excess_loss = 0.0;
-        if matches!(self.phase, Phase::Startup) {
+        let delivered = self
+            .delivery_rate
+            .acked_bytes_during_last_flight()
+            .min(self.window_ceiling.map_or(u64::MAX, |old| old.limit_bytes));
+        let bytes = ((LOSS_BACKOFF_FACTOR * delivered as f64) as u64)
+            .max(self.window_bytes / 2)
+            .max(WINDOW_PACKETS_MIN * mtu);
+        self.window_ceiling =
+            Some(WindowCeiling { limit_bytes: bytes, step_bytes: (bytes / 128).max(mtu / 4), set_at: now });
+        self.excess_lost_bytes = 0.0;
+        if matches!(self.phase, CongestionPhase::Startup) {
             self.end_startup();
         }
         self.update_window(mtu);
@@ -414,35 +450,35 @@ impl PathModel {
 
     fn update_window(&mut self, mtu: u64) {
         let wanted = match self.phase {
-            Phase::Startup => self.window,
-            Phase::Drain(drain) => drain.window.min(self.steady_window(mtu)),
-            Phase::Steady => self.steady_window(mtu),
+            CongestionPhase::Startup => self.window_bytes,
+            CongestionPhase::Drain(drain) => drain.window_bytes.min(self.steady_window(mtu)),
+            CongestionPhase::Steady => self.steady_window(mtu),
         };
-        let ceiling = self.ceiling.map_or(u64::MAX, |ceiling| ceiling.bytes);
-        self.window = wanted.min(ceiling).clamp(MIN_PACKETS * mtu, PACKETS_MAX * mtu);
+        let ceiling = self.window_ceiling.map_or(u64::MAX, |ceiling| ceiling.limit_bytes);
+        self.window_bytes = wanted.min(ceiling).clamp(WINDOW_PACKETS_MIN * mtu, WINDOW_PACKETS_MAX * mtu);
     }
 
-    /// Returns the steady-state window. A smaller flow queues more in proportion to its size, so flows
-    /// converge to equal shares.
+    /// Returns the steady-state congestion window, in bytes: the bandwidth-delay product plus a target queue.
+    /// A smaller flow gets a proportionally larger queue, so flows converge to equal shares.
     fn steady_window(&self, mtu: u64) -> u64 {
-        let rate = self.rate.max();
-        let queue_max = rate * self.rtt().min(QUEUE_RTT_MAX).as_secs_f64();
-        let queue = (queue_max * QUEUE_SCALE_BYTES).sqrt().min(queue_max);
-        (rate * self.rtt().as_secs_f64() + queue + 2.0 * mtu as f64) as u64
+        let rate = self.delivery_rate.bandwidth_estimate();
+        let queue_max = rate * self.modelled_rtt().min(TARGET_QUEUE_RTT_MAX).as_secs_f64();
+        let queue = (queue_max * TARGET_QUEUE_SCALE_BYTES).sqrt().min(queue_max);
+        (rate * self.modelled_rtt().as_secs_f64() + queue + 2.0 * mtu as f64) as u64
     }
 }
 
 #[derive(Debug, Clone, Default)]
 struct AckBatch {
-    bytes: u64,
-    rtt: RttSamples,
-    newest: Option<NewestAcked>,
+    acked_bytes: u64,
+    rtt_samples: RttSamples,
+    newest_packet: Option<NewestAckedPacket>,
 }
 
 /// The most recently sent packet that an acknowledgement covers.
 #[derive(Debug, Clone, Copy)]
-struct NewestAcked {
-    sent: Instant,
+struct NewestAckedPacket {
+    sent_at: Instant,
     rtt: Duration,
     smoothed_rtt: Duration,
 }

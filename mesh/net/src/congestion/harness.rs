@@ -1,7 +1,7 @@
 //! A test harness that runs real QUIC connections over one emulated bottleneck, in virtual time.
 
 use crate::limit::LINK_WINDOW_BYTES;
-use crate::tls::{Tls, server_name};
+use crate::tls::{TlsConfigs, server_name};
 use bytes::{Bytes, BytesMut};
 use orbweave_links::{Care, Emulator, LinkModel, Loss, Overhead, Parcel, Uniform};
 use orbweave_model::Mono;
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
 /// Size of the QUIC header, which the emulator adds although real packets already include it.
-const DOUBLE_COUNTED_BYTES: u32 = Overhead::DATAGRAM as u32 - 28;
+const QUIC_OVERHEAD_BYTES: u32 = Overhead::DATAGRAM as u32 - 28;
 static PAYLOAD: [u8; 64 * 1024] = [0; 64 * 1024];
 
 /// Returns a link model with no jitter and a 1 MiB queue.
@@ -31,7 +31,7 @@ pub(super) fn link_model(rtt_ms: u64, mbit_per_s: u64, loss_ppm: u32) -> LinkMod
 /// A simulation of flows over one link, with all senders on the same side.
 pub(super) struct Simulation {
     seed: u64,
-    origin: Instant,
+    started_at: Instant,
     pub(super) now: Duration,
     emulator: Emulator<(usize, Bytes)>,
     pub(super) policer: Option<Policer>,
@@ -43,15 +43,15 @@ pub(super) struct Policer {
     bytes_per_s: f64,
     burst_bytes: f64,
     tokens: f64,
-    refilled: Duration,
+    last_refill: Duration,
 }
 
-/// One connection. It carries a heartbeat every 100 ms, and a bulk stream on request.
+/// One simulated QUIC connection. It carries a heartbeat every 100 ms, and a bulk stream on request.
 pub(super) struct Flow {
-    /// The sender, then the receiver.
+    /// The flow's two endpoints: first the sender, then the receiver.
     ends: [FlowEnd; 2],
-    stream: Option<StreamId>,
-    incoming: Option<StreamId>,
+    outgoing_stream: Option<StreamId>,
+    incoming_stream: Option<StreamId>,
     next_heartbeat: Duration,
     pub(super) unsent_bytes: u64,
     pub(super) received_bytes: u64,
@@ -67,7 +67,14 @@ struct FlowEnd {
 impl Simulation {
     pub(super) fn new(seed: u64, link: LinkModel) -> Self {
         let emulator = Emulator::new(seed, Uniform::new(link));
-        Self { seed, origin: Instant::now(), now: Duration::ZERO, emulator, policer: None, flows: Vec::new() }
+        Self {
+            seed,
+            started_at: Instant::now(),
+            now: Duration::ZERO,
+            emulator,
+            policer: None,
+            flows: Vec::new(),
+        }
     }
 
     /// Adds a flow with the production configuration, and waits for its handshake.
@@ -79,12 +86,12 @@ impl Simulation {
     pub(super) fn connect_with(&mut self, adjust: impl FnOnce(&mut TransportConfig)) -> usize {
         let index = self.flows.len();
         let secret = SecretKey::from_bytes([1; 32]);
-        let tls = Tls::new(&secret).expect("a TLS configuration");
-        let mut server = ServerConfig::with_crypto(tls.server);
-        server.transport_config(Arc::new(self.transport()));
-        let mut transport = self.transport();
+        let tls = TlsConfigs::new(&secret).expect("a TLS configuration");
+        let mut server = ServerConfig::with_crypto(tls.quic_server_config);
+        server.transport_config(Arc::new(self.transport_config()));
+        let mut transport = self.transport_config();
         adjust(&mut transport);
-        let mut client = ClientConfig::new(tls.client);
+        let mut client = ClientConfig::new(tls.quic_client_config);
         client.transport_config(Arc::new(transport));
         let seed = Some([(self.seed as u8).wrapping_add(index as u8); 32]);
         let mut ends = [None, Some(Arc::new(server))].map(|server| FlowEnd {
@@ -92,12 +99,13 @@ impl Simulation {
             connection: None,
         });
         let name = server_name(&secret.node_id());
-        let dialled = ends[0].endpoint.connect(self.origin + self.now, client, address(1), &name);
+        let dialled =
+            ends[0].endpoint.connect(self.started_at + self.now, client, endpoint_address(1), &name);
         ends[0].connection = Some(dialled.expect("a connection"));
         self.flows.push(Flow {
             ends,
-            stream: None,
-            incoming: None,
+            outgoing_stream: None,
+            incoming_stream: None,
             next_heartbeat: self.now,
             unsent_bytes: 0,
             received_bytes: 0,
@@ -108,9 +116,12 @@ impl Simulation {
         index
     }
 
-    fn transport(&self) -> TransportConfig {
+    fn transport_config(&self) -> TransportConfig {
         let mut transport = TransportConfig::default();
-        super::configure_with(&mut transport, self.origin + super::DRAIN_PERIOD);
+        super::configure_transport_with_first_drain(
+            &mut transport,
+            self.started_at + super::QUEUE_DRAIN_PERIOD,
+        );
         let mut mtu = MtuDiscoveryConfig::default();
         mtu.upper_bound(1420);
         transport
@@ -120,7 +131,7 @@ impl Simulation {
         transport
     }
 
-    /// Changes the link. quinn and the controller are not notified.
+    /// Replaces the model of the emulated link, without notifying quinn or the congestion controller.
     pub(super) fn set_link(&mut self, link: LinkModel) {
         self.emulator.links().follow(Uniform::new(link));
     }
@@ -140,7 +151,7 @@ impl Simulation {
     }
 
     /// Runs for `duration`, and returns each flow's goodput in Mbit/s. Discards earlier heartbeat delays.
-    pub(super) fn measure(&mut self, duration: Duration) -> Vec<f64> {
+    pub(super) fn measure_goodput(&mut self, duration: Duration) -> Vec<f64> {
         let before: Vec<u64> = self.flows.iter().map(|flow| flow.received_bytes).collect();
         self.flows.iter_mut().for_each(|flow| flow.heartbeat_delays.clear());
         self.run(duration);
@@ -158,7 +169,7 @@ impl Simulation {
             if is_done(self) || self.now >= deadline {
                 return is_done(self);
             }
-            let origin = self.origin;
+            let origin = self.started_at;
             let timers = self.flows.iter_mut().map(|flow| flow.next_timer(origin));
             let arrival = self.emulator.next_due().map(|due| Duration::from_nanos(due.0));
             self.now =
@@ -167,10 +178,10 @@ impl Simulation {
     }
 
     fn step(&mut self) {
-        let (now, mono) = (self.origin + self.now, Mono(self.now.as_nanos() as u64));
+        let (now, mono) = (self.started_at + self.now, Mono(self.now.as_nanos() as u64));
         while let Some(parcel) = self.emulator.poll(mono) {
             let (flow, packet) = parcel.payload;
-            self.flows[flow].ends[parcel.to as usize].receive(now, address(parcel.from), &packet);
+            self.flows[flow].ends[parcel.to as usize].receive(now, endpoint_address(parcel.from), &packet);
         }
         let mut buffer = Vec::new();
         for (index, flow) in self.flows.iter_mut().enumerate() {
@@ -181,10 +192,12 @@ impl Simulation {
                 let Some((_, connection)) = &mut end.connection else { continue };
                 while connection.poll_transmit(now, 1, &mut buffer).is_some() {
                     let packet = Bytes::from(std::mem::take(&mut buffer));
-                    if from == 0 && self.policer.as_mut().is_some_and(|p| !p.admits(self.now, packet.len())) {
+                    if from == 0
+                        && self.policer.as_mut().is_some_and(|p| !p.try_admit(self.now, packet.len()))
+                    {
                         continue;
                     }
-                    let bytes = (packet.len() as u32).saturating_sub(DOUBLE_COUNTED_BYTES);
+                    let bytes = (packet.len() as u32).saturating_sub(QUIC_OVERHEAD_BYTES);
                     self.emulator
                         .send(mono, Parcel::new(from, 1 - from, Care::Lossy, bytes, (index, packet)));
                 }
@@ -200,12 +213,12 @@ impl Policer {
             bytes_per_s: mbit_per_s as f64 * 125_000.0,
             burst_bytes,
             tokens: burst_bytes,
-            refilled: Duration::ZERO,
+            last_refill: Duration::ZERO,
         }
     }
 
-    fn admits(&mut self, now: Duration, bytes: usize) -> bool {
-        let elapsed = now - std::mem::replace(&mut self.refilled, now);
+    fn try_admit(&mut self, now: Duration, bytes: usize) -> bool {
+        let elapsed = now - std::mem::replace(&mut self.last_refill, now);
         self.tokens = (self.tokens + elapsed.as_secs_f64() * self.bytes_per_s).min(self.burst_bytes);
         let admits = self.tokens >= bytes as f64;
         if admits {
@@ -221,7 +234,7 @@ impl Flow {
     }
 
     /// Returns the fraction of the sender's packets that were lost.
-    pub(super) fn loss(&mut self) -> f64 {
+    pub(super) fn loss_fraction(&mut self) -> f64 {
         let path = self.sender().stats().path;
         path.lost_packets as f64 / path.sent_packets as f64
     }
@@ -247,7 +260,9 @@ impl Flow {
             }
         }
         while self.unsent_bytes > 0 {
-            let id = *self.stream.get_or_insert_with(|| sender.streams().open(Dir::Uni).expect("a stream"));
+            let id = *self
+                .outgoing_stream
+                .get_or_insert_with(|| sender.streams().open(Dir::Uni).expect("a stream"));
             let chunk = Bytes::from_static(&PAYLOAD[..self.unsent_bytes.min(PAYLOAD.len() as u64) as usize]);
             let Ok(written) = sender.send_stream(id).write_chunks(&mut [chunk]) else { break };
             self.unsent_bytes -= written.bytes as u64;
@@ -260,8 +275,8 @@ impl Flow {
             let sent_at = u64::from_be_bytes(heartbeat[..].try_into().expect("a timestamp"));
             self.heartbeat_delays.push(now - Duration::from_nanos(sent_at));
         }
-        self.incoming = self.incoming.or_else(|| receiver.streams().accept(Dir::Uni));
-        let Some(id) = self.incoming else { return };
+        self.incoming_stream = self.incoming_stream.or_else(|| receiver.streams().accept(Dir::Uni));
+        let Some(id) = self.incoming_stream else { return };
         let mut stream = receiver.recv_stream(id);
         let mut chunks = stream.read(true).expect("an open stream");
         while let Ok(Some(chunk)) = chunks.next(usize::MAX) {
@@ -304,7 +319,7 @@ impl FlowEnd {
     }
 }
 
-fn address(end: u32) -> SocketAddr {
+fn endpoint_address(end: u32) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 1000 + end as u16))
 }
 

@@ -3,67 +3,78 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// Number of busy rounds over which the maximum rate is taken as the bandwidth estimate.
-const ROUNDS: usize = 8;
-const MARKS_PER_RTT: u32 = 16;
-const MARKS_MAX: usize = 64;
+/// Number of recent window-limited round trips whose maximum delivery rate is taken as the bandwidth
+/// estimate.
+const BANDWIDTH_FILTER_ROUNDS: usize = 8;
+const SEND_CHECKPOINTS_PER_RTT: u32 = 16;
+const SEND_CHECKPOINTS_MAX: usize = 64;
 
-/// Delivery rates in bytes per second, each averaged over at least one round trip.
+/// An estimator of a path's delivery rate. Rates are in bytes per second, and each sample is averaged over at
+/// least one round trip.
 #[derive(Debug, Clone, Default)]
 pub(super) struct DeliveryRate {
     acked_bytes: u64,
-    /// Send times, oldest first, each with the value of `acked_bytes` at that time.
-    marks: VecDeque<(Instant, u64)>,
+    /// Checkpoints for rate samples, oldest first: a time at which a packet was sent, and the value of
+    /// `acked_bytes` at that time.
+    send_checkpoints: VecDeque<(Instant, u64)>,
     /// The highest rate of each past round, newest first.
-    rounds: [f64; ROUNDS],
-    this_round: f64,
-    last_flight_bytes: u64,
+    past_round_peak_rates: [f64; BANDWIDTH_FILTER_ROUNDS],
+    current_round_peak_rate: f64,
+    acked_bytes_during_last_flight: u64,
 }
 
 impl DeliveryRate {
-    /// Returns the bandwidth estimate.
-    pub(super) fn max(&self) -> f64 {
-        self.rounds.iter().copied().fold(self.this_round, f64::max)
+    /// Returns the bandwidth estimate in bytes per second: the highest delivery rate of the recent round
+    /// trips.
+    pub(super) fn bandwidth_estimate(&self) -> f64 {
+        self.past_round_peak_rates.iter().copied().fold(self.current_round_peak_rate, f64::max)
     }
 
     /// Returns the highest rate of the current and the previous round.
-    pub(super) fn recent(&self) -> f64 {
-        self.this_round.max(self.rounds[0])
+    pub(super) fn recent_peak_rate(&self) -> f64 {
+        self.current_round_peak_rate.max(self.past_round_peak_rates[0])
     }
 
     /// Returns the number of bytes that were acknowledged while the last acknowledged packet was in flight.
-    pub(super) fn last_flight_bytes(&self) -> u64 {
-        self.last_flight_bytes
+    pub(super) fn acked_bytes_during_last_flight(&self) -> u64 {
+        self.acked_bytes_during_last_flight
     }
 
     pub(super) fn on_sent(&mut self, now: Instant, rtt: Duration) {
-        if self.marks.back().is_some_and(|(at, _)| now.duration_since(*at) < rtt / MARKS_PER_RTT) {
+        if self
+            .send_checkpoints
+            .back()
+            .is_some_and(|(at, _)| now.duration_since(*at) < rtt / SEND_CHECKPOINTS_PER_RTT)
+        {
             return;
         }
-        // A missing mark only makes a sample average over a longer time.
-        self.marks.truncate(MARKS_MAX - 1);
-        self.marks.push_back((now, self.acked_bytes));
+        // Dropping a checkpoint is harmless: it only makes a sample average over a longer time.
+        self.send_checkpoints.truncate(SEND_CHECKPOINTS_MAX - 1);
+        self.send_checkpoints.push_back((now, self.acked_bytes));
     }
 
     /// Records an acknowledgement of `bytes` whose newest packet was sent at `sent`.
     pub(super) fn on_acked(&mut self, now: Instant, sent: Instant, bytes: u64) {
         self.acked_bytes = self.acked_bytes.saturating_add(bytes);
-        while self.marks.get(1).is_some_and(|(at, _)| *at <= sent) {
-            self.marks.pop_front();
+        while self.send_checkpoints.get(1).is_some_and(|(at, _)| *at <= sent) {
+            self.send_checkpoints.pop_front();
         }
-        let Some(&(at, acked_then)) = self.marks.front().filter(|(at, _)| *at <= sent && *at < now) else {
+        let Some(&(at, acked_then)) =
+            self.send_checkpoints.front().filter(|(at, _)| *at <= sent && *at < now)
+        else {
             return;
         };
-        self.last_flight_bytes = self.acked_bytes - acked_then;
-        let rate = self.last_flight_bytes as f64 / now.duration_since(at).as_secs_f64();
-        self.this_round = self.this_round.max(rate);
+        self.acked_bytes_during_last_flight = self.acked_bytes - acked_then;
+        let rate = self.acked_bytes_during_last_flight as f64 / now.duration_since(at).as_secs_f64();
+        self.current_round_peak_rate = self.current_round_peak_rate.max(rate);
     }
 
-    /// Ends a busy round that lasted `weight` times the RTT of an empty path. The round is counted `weight`
-    /// times, so that an overestimate that has built a long queue expires sooner.
+    /// Ends a window-limited round trip that lasted `weight` times the RTT of an empty path. The round's rate
+    /// is recorded `weight` times, so that a bandwidth overestimate that has built a long queue expires
+    /// sooner.
     pub(super) fn end_round(&mut self, weight: usize) {
-        let weight = weight.clamp(1, ROUNDS);
-        self.rounds.rotate_right(weight);
-        self.rounds[..weight].fill(std::mem::take(&mut self.this_round));
+        let weight = weight.clamp(1, BANDWIDTH_FILTER_ROUNDS);
+        self.past_round_peak_rates.rotate_right(weight);
+        self.past_round_peak_rates[..weight].fill(std::mem::take(&mut self.current_round_peak_rate));
     }
 }

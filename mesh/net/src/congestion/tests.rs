@@ -1,7 +1,7 @@
 //! Tests of the congestion controller with real QUIC connections, in virtual time.
 
 use super::harness::{Policer, Simulation, link_model};
-use super::restart;
+use super::restart_controller;
 use crate::limit::{BLOB_FETCHES_PER_PEER_MAX, LINK_WINDOW_BYTES, SEND_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 use orbweave_links::LinkModel;
 use quinn::congestion::{BbrConfig, ControllerFactory, CubicConfig};
@@ -43,7 +43,7 @@ fn with_busy_flows(flows: usize, link: LinkModel) -> Simulation {
 }
 
 fn notify_of_path_change(sim: &mut Simulation) {
-    restart(sim.flows[0].sender().congestion_state().clone_box());
+    restart_controller(sim.flows[0].sender().congestion_state().clone_box());
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_deep_queue_on_a_slow_link_stays_nearly_empty() {
 #[test]
 fn a_shallow_queue_is_used_without_heavy_loss() {
     let mut sim = with_busy_flows(1, with_queue(32, link_model(100, 50, 0)));
-    let (goodput, loss) = (sim.measure(seconds(8))[0], sim.flows[0].loss());
+    let (goodput, loss) = (sim.measure_goodput(seconds(8))[0], sim.flows[0].loss_fraction());
     assert!(goodput > 40.0 && loss < 0.06, "{goodput} Mbit/s, loss {loss}");
 }
 
@@ -89,7 +89,7 @@ fn a_shallow_queue_is_used_without_heavy_loss() {
 fn a_policer_is_used_without_heavy_loss() {
     let mut sim = with_one_flow(link_model(100, 1_000, 0));
     sim.policer = Some(Policer::new(10, 64 * 1024));
-    let (goodput, loss) = (sim.transfer(0, 20 * MB), sim.flows[0].loss());
+    let (goodput, loss) = (sim.transfer(0, 20 * MB), sim.flows[0].loss_fraction());
     assert!(goodput > 8.0 && loss < 0.08, "{goodput} Mbit/s, loss {loss}");
 }
 
@@ -106,7 +106,7 @@ fn flows_on_one_bottleneck_converge_to_equal_shares_and_a_short_queue() {
     for (flows, shares) in [(2, 0.8..1.2), (6, 0.5..1.5)] {
         let mut sim = with_busy_flows(flows, with_queue(4096, link_model(50, 10, 0)));
         sim.run(seconds(30));
-        let goodputs = sim.measure(seconds(10));
+        let goodputs = sim.measure_goodput(seconds(10));
         let fair = 9.5 / flows as f64;
         assert!(goodputs.iter().all(|goodput| shares.contains(&(goodput / fair))), "{goodputs:?}");
         let delay = sim.flows[0].heartbeat_delay(95);
@@ -117,8 +117,8 @@ fn flows_on_one_bottleneck_converge_to_equal_shares_and_a_short_queue() {
 #[test]
 fn many_flows_on_a_small_queue_back_off() {
     let mut sim = with_busy_flows(8, with_queue(32, link_model(50, 20, 0)));
-    let goodputs = sim.measure(seconds(10));
-    let loss = sim.flows[7].loss();
+    let goodputs = sim.measure_goodput(seconds(10));
+    let loss = sim.flows[7].loss_fraction();
     assert!(goodputs.iter().all(|goodput| *goodput > 1.0) && loss < 0.1, "{goodputs:?}, loss {loss}");
 }
 
@@ -129,7 +129,7 @@ fn neither_this_controller_nor_cubic_starves_the_other() {
         transport.congestion_controller_factory(Arc::new(CubicConfig::default()));
     });
     sim.flows[cubic].unsent_bytes = UNLIMITED_BYTES;
-    let goodputs = sim.measure(seconds(30));
+    let goodputs = sim.measure_goodput(seconds(30));
     assert!(goodputs.iter().all(|goodput| *goodput > 3.0), "{goodputs:?}");
 }
 
@@ -139,7 +139,7 @@ fn the_window_follows_unannounced_changes_of_bandwidth_and_delay() {
     for (rtt_ms, mbit_per_s) in [(20, 40), (200, 40), (200, 5)] {
         sim.set_link(link_model(rtt_ms, mbit_per_s, 0));
         sim.run(seconds(6));
-        let share = sim.measure(seconds(2))[0] / mbit_per_s as f64;
+        let share = sim.measure_goodput(seconds(2))[0] / mbit_per_s as f64;
         let queued = sim.flows[0].heartbeat_delay(50) - ms(rtt_ms / 2);
         assert!(share > 0.8 && queued < ms(250), "{rtt_ms} ms, {mbit_per_s} Mbit/s: {share}, {queued:?}");
     }
@@ -171,7 +171,7 @@ fn a_path_change_forgets_the_bandwidth_of_the_old_path() {
         if is_notified {
             notify_of_path_change(&mut sim);
         }
-        sim.measure(seconds(5));
+        sim.measure_goodput(seconds(5));
         sim.flows[0].heartbeat_delay(100)
     };
     assert!(worst_delay(false) > seconds(2), "the old window must be too large for the new path");
@@ -185,7 +185,7 @@ fn sudden_heavy_loss_at_the_largest_window_stays_within_quinns_limit_of_gaps() {
         assert!(sim.flows[0].sender().stats().path.cwnd > 2_800_000);
         sim.set_link(with_queue(8192, link_model(100, 500, loss_ppm)));
         // The harness panics when a connection closes.
-        assert!(sim.measure(seconds(3))[0] > 0.0);
+        assert!(sim.measure_goodput(seconds(3))[0] > 0.0);
     }
 }
 
@@ -221,7 +221,7 @@ fn compare_with_quinns_controllers() {
                     });
                     let share = 100.0 * sim.transfer(0, 100 * MB) / mbit_per_s as f64;
                     let queued = sim.flows[0].heartbeat_delay(99) - ms(rtt_ms / 2);
-                    let loss = 100.0 * sim.flows[0].loss();
+                    let loss = 100.0 * sim.flows[0].loss_fraction();
                     println!("  {share:.1} % of the line, {loss:.1} % lost, p99 queueing {queued:.0?}");
                 })
                 .join();

@@ -1,6 +1,6 @@
 //! Builds a node's libp2p behaviours and configures their limits.
 
-use super::routing::Routing;
+use super::routing::RoutingBehaviour;
 use crate::counters::{AtomicCounters, CountedStream};
 use crate::error::NetError;
 use crate::limit::{
@@ -27,12 +27,12 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
 /// The first byte of a TLS handshake. A libp2p connection starts with 0x13.
-const TLS_HANDSHAKE: u8 = 0x16;
+const TLS_HANDSHAKE_FIRST_BYTE: u8 = 0x16;
 const GOSSIP_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 const PING_INTERVAL: Duration = Duration::from_secs(60);
 const IDENTIFY_INTERVAL: Duration = Duration::from_secs(600);
-const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
-const QUERY_DEADLINE: Duration = Duration::from_secs(10);
+const LIBP2P_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+const KAD_QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// An effectively infinite idle timeout: connections are closed through the allow-list instead.
 /// `Duration::MAX` would overflow when added to the current time.
 const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -43,35 +43,35 @@ const GOSSIP_OVERHEAD_BYTES: usize = 1024;
 /// Maximum number of connections per peer. Simultaneous dials can briefly create a second one.
 const CONNECTIONS_PER_PEER_MAX: u32 = 2;
 
-pub(crate) type Gossip = gossipsub::Behaviour<IdentityTransform, WhitelistSubscriptionFilter>;
+pub(crate) type GossipBehaviour = gossipsub::Behaviour<IdentityTransform, WhitelistSubscriptionFilter>;
 
 /// A node's libp2p behaviours. Field order matters: routing first records the addresses to be dialled, then
 /// the allow-list rejects unlisted peers, and only then do the other behaviours see a connection.
 #[derive(NetworkBehaviour)]
 pub(crate) struct Behaviour {
-    pub(crate) routing: Routing,
+    pub(crate) routing: RoutingBehaviour,
     pub(crate) allowed: allow_block_list::Behaviour<AllowedPeers>,
     limits: connection_limits::Behaviour,
     memory: memory_connection_limits::Behaviour,
     pub(crate) identify: identify::Behaviour,
     ping: ping::Behaviour,
     pub(crate) mdns: Toggle<mdns::tokio::Behaviour>,
-    pub(crate) gossip: Toggle<Gossip>,
+    pub(crate) gossip: Toggle<GossipBehaviour>,
 }
 
 /// The libp2p protocol names and gossip topic of one mesh and zone.
 pub(crate) struct ProtocolNames {
-    pub(crate) identify: String,
-    pub(crate) kad: String,
-    pub(crate) topic: IdentTopic,
+    pub(crate) identify_protocol: String,
+    pub(crate) kad_protocol: String,
+    pub(crate) gossip_topic: IdentTopic,
 }
 
 impl ProtocolNames {
     pub(crate) fn new(mesh: &orbweave_model::MeshId, zone: &str) -> Self {
         Self {
-            identify: format!("orbweave/{}/1", mesh.short()),
-            kad: format!("/orbweave/{}/kad/1", mesh.short()),
-            topic: IdentTopic::new(format!("orbweave/{mesh}/zone/{zone}")),
+            identify_protocol: format!("orbweave/{}/1", mesh.short()),
+            kad_protocol: format!("/orbweave/{}/kad/1", mesh.short()),
+            gossip_topic: IdentTopic::new(format!("orbweave/{mesh}/zone/{zone}")),
         }
     }
 }
@@ -95,20 +95,20 @@ pub(crate) fn build_swarm(
         .upgrade(Version::V1Lazy)
         .authenticate(noise)
         .multiplex(yamux)
-        .timeout(HANDSHAKE_DEADLINE)
+        .timeout(LIBP2P_HANDSHAKE_TIMEOUT)
         .boxed();
     let mdns = with_mdns
         .then(|| mdns::tokio::Behaviour::new(mdns::Config::default(), peer))
         .transpose()
         .map_err(|e| setup_error(format!("mDNS: {e}")))?;
-    let gossip = with_gossip.then(|| build_gossip(key, &names.topic)).transpose()?;
+    let gossip = with_gossip.then(|| build_gossip(key, &names.gossip_topic)).transpose()?;
     let behaviour = Behaviour {
-        routing: build_routing(peer, &names.kad)?,
+        routing: build_routing(peer, &names.kad_protocol)?,
         allowed: allow_block_list::Behaviour::default(),
         limits: connection_limits::Behaviour::new(connection_limits()),
         memory: memory_connection_limits::Behaviour::with_max_percentage(LIBP2P_MEMORY_SHARE_MAX),
         identify: identify::Behaviour::new(
-            identify::Config::new(names.identify.clone(), key.public())
+            identify::Config::new(names.identify_protocol.clone(), key.public())
                 .with_interval(IDENTIFY_INTERVAL)
                 .with_cache_size(0),
         ),
@@ -124,17 +124,18 @@ pub(super) fn setup_error(error: impl std::fmt::Display) -> NetError {
     NetError::Discovery(error.to_string())
 }
 
-/// Diverts incoming TLS connections, which are tunnels, from libp2p to `tunnels`.
+/// Diverts an incoming TLS connection from libp2p to the `tunnels` channel, because on this port TLS is used
+/// only by the TCP tunnels that carry links where UDP is blocked.
 async fn divert_tunnel(
     stream: tcp::tokio::TcpStream,
     is_incoming: bool,
     tunnels: mpsc::Sender<TcpStream>,
 ) -> io::Result<tcp::tokio::TcpStream> {
     let mut first = [0];
-    if is_incoming && stream.0.peek(&mut first).await? == 1 && first == [TLS_HANDSHAKE] {
+    if is_incoming && stream.0.peek(&mut first).await? == 1 && first == [TLS_HANDSHAKE_FIRST_BYTE] {
         // If the channel is full, the connection closes and the peer retries.
         let _ = tunnels.try_send(stream.0);
-        return Err(io::Error::other("the connection is a tunnel"));
+        return Err(io::Error::other("the connection is a TLS tunnel, not a libp2p connection"));
     }
     Ok(stream)
 }
@@ -148,12 +149,12 @@ fn connection_limits() -> connection_limits::ConnectionLimits {
 }
 
 /// Builds Kademlia for peer routing only: it stores no records and generates no periodic traffic.
-fn build_routing(peer: libp2p::PeerId, name: &str) -> Result<Routing, NetError> {
+fn build_routing(peer: libp2p::PeerId, name: &str) -> Result<RoutingBehaviour, NetError> {
     let protocol = StreamProtocol::try_from_owned(name.to_owned()).map_err(setup_error)?;
     let mut config = kad::Config::new(protocol);
     config
-        .set_query_timeout(QUERY_DEADLINE)
-        .set_substreams_timeout(QUERY_DEADLINE)
+        .set_query_timeout(KAD_QUERY_TIMEOUT)
+        .set_substreams_timeout(KAD_QUERY_TIMEOUT)
         .set_max_packet_size(KAD_PACKET_BYTES_MAX)
         .set_kbucket_inserts(kad::BucketInserts::Manual)
         .set_record_filtering(kad::StoreInserts::FilterBoth)
@@ -161,10 +162,10 @@ fn build_routing(peer: libp2p::PeerId, name: &str) -> Result<Routing, NetError> 
         .set_publication_interval(None)
         .set_provider_publication_interval(None)
         .set_periodic_bootstrap_interval(None);
-    Ok(Routing::new(peer, config))
+    Ok(RoutingBehaviour::new(peer, config))
 }
 
-fn build_gossip(key: &Keypair, topic: &IdentTopic) -> Result<Gossip, NetError> {
+fn build_gossip(key: &Keypair, topic: &IdentTopic) -> Result<GossipBehaviour, NetError> {
     let config = gossipsub::ConfigBuilder::default()
         .heartbeat_interval(GOSSIP_HEARTBEAT_INTERVAL)
         .heartbeat_initial_delay(Duration::from_secs(1))
@@ -174,9 +175,12 @@ fn build_gossip(key: &Keypair, topic: &IdentTopic) -> Result<Gossip, NetError> {
         .build()
         .map_err(setup_error)?;
     let filter = WhitelistSubscriptionFilter([topic.hash()].into());
-    let mut gossip =
-        Gossip::new_with_subscription_filter(MessageAuthenticity::Signed(key.clone()), config, filter)
-            .map_err(setup_error)?;
+    let mut gossip = GossipBehaviour::new_with_subscription_filter(
+        MessageAuthenticity::Signed(key.clone()),
+        config,
+        filter,
+    )
+    .map_err(setup_error)?;
     gossip.with_peer_score(peer_score_params(topic), PeerScoreThresholds::default()).map_err(setup_error)?;
     gossip.subscribe(topic).map_err(setup_error)?;
     Ok(gossip)

@@ -16,22 +16,22 @@ use std::task::{Context, Poll};
 
 pub(crate) type Kad = kad::Behaviour<MemoryStore>;
 
-/// Wraps Kademlia to report the addresses that it tries to dial. It precedes the allow-list, so it sees each
-/// dial first.
-pub(crate) struct Routing {
+/// A libp2p behaviour that wraps Kademlia to report the addresses that Kademlia tries to dial. It precedes
+/// the allow-list among the behaviours, so it also sees the dials that the allow-list rejects.
+pub(crate) struct RoutingBehaviour {
     pub(crate) kad: Kad,
-    found: VecDeque<(PeerId, Vec<Multiaddr>)>,
+    unreported_peers: VecDeque<(PeerId, Vec<Multiaddr>)>,
 }
 
 #[derive(Debug)]
 pub(crate) enum RoutingEvent {
     /// Kademlia has addresses for this peer.
-    Found(PeerId, Vec<Multiaddr>),
+    AddressesFound(PeerId, Vec<Multiaddr>),
     /// Any other Kademlia event. These are ignored.
     Other,
 }
 
-impl Routing {
+impl RoutingBehaviour {
     /// Creates a Kademlia server that stores no records.
     pub(crate) fn new(peer: PeerId, config: kad::Config) -> Self {
         let store = MemoryStoreConfig {
@@ -42,11 +42,11 @@ impl Routing {
         };
         let mut kad = kad::Behaviour::with_config(peer, MemoryStore::with_config(peer, store), config);
         kad.set_mode(Some(kad::Mode::Server));
-        Self { kad, found: VecDeque::new() }
+        Self { kad, unreported_peers: VecDeque::new() }
     }
 }
 
-impl NetworkBehaviour for Routing {
+impl NetworkBehaviour for RoutingBehaviour {
     type ConnectionHandler = <Kad as NetworkBehaviour>::ConnectionHandler;
     type ToSwarm = RoutingEvent;
 
@@ -79,9 +79,9 @@ impl NetworkBehaviour for Routing {
         let known = self.kad.handle_pending_outbound_connection(connection, peer, addresses, role)?;
         if let Some(peer) = peer
             && !known.is_empty()
-            && self.found.len() < FOUND_MAX
+            && self.unreported_peers.len() < FOUND_MAX
         {
-            self.found.push_back((peer, known.clone()));
+            self.unreported_peers.push_back((peer, known.clone()));
         }
         Ok(known)
     }
@@ -111,8 +111,8 @@ impl NetworkBehaviour for Routing {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
-        if let Some((peer, addresses)) = self.found.pop_front() {
-            return Poll::Ready(ToSwarm::GenerateEvent(RoutingEvent::Found(peer, addresses)));
+        if let Some((peer, addresses)) = self.unreported_peers.pop_front() {
+            return Poll::Ready(ToSwarm::GenerateEvent(RoutingEvent::AddressesFound(peer, addresses)));
         }
         self.kad.poll(cx).map(|event| event.map_out(|_| RoutingEvent::Other))
     }

@@ -1,7 +1,7 @@
 //! Tracks the addresses at which this node may be reachable: advertised ones, those observed by peers, and
 //! those of its interfaces.
 
-use super::Shared;
+use super::SharedNetState;
 use crate::ip::is_private;
 use futures::StreamExt;
 use if_watch::IfEvent;
@@ -15,55 +15,60 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-/// Delay before interfaces are read after an event. Events come in bursts, and routes are updated after
-/// addresses.
-const DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
-/// Interval at which interfaces are read even without an event.
-const POLL_INTERVAL: Duration = Duration::from_secs(30);
+/// Delay between an interface change event and reading the host's interfaces. The delay is needed because
+/// events come in bursts, and routes are updated after addresses.
+const INTERFACE_DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
+/// Interval at which the host's network interfaces are read even without a change event.
+const INTERFACE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of relaying members listed in a ticket.
 const TICKET_RELAYS_MAX: usize = 3;
-const TICKET_RELAY_ADDRESSES_MAX: usize = 3;
+const TICKET_ADDRESSES_PER_RELAY_MAX: usize = 3;
 
-pub(crate) struct Addresses {
-    listen: SocketAddr,
+pub(crate) struct OwnAddresses {
+    listen_address: SocketAddr,
     fallback_port: Option<u16>,
     sources: Mutex<AddressSources>,
-    pub(crate) published: watch::Sender<Vec<SocketAddr>>,
+    pub(crate) published_addresses: watch::Sender<Vec<SocketAddr>>,
 }
 
 struct AddressSources {
     advertised: Vec<SocketAddr>,
-    interfaces: Vec<IpAddr>,
+    interface_ips: Vec<IpAddr>,
 }
 
-impl Addresses {
+impl OwnAddresses {
     pub(crate) fn new(listen: SocketAddr, fallback_port: Option<u16>) -> Self {
         let sources = Mutex::new(AddressSources {
             advertised: Vec::new(),
-            interfaces: interface_addresses(listen.ip()),
+            interface_ips: interface_addresses(listen.ip()),
         });
-        Self { listen, fallback_port, sources, published: watch::Sender::default() }
+        Self { listen_address: listen, fallback_port, sources, published_addresses: watch::Sender::default() }
     }
 
     /// Returns the address of the mesh port on each interface.
-    pub(crate) fn local(&self) -> Vec<SocketAddr> {
-        self.sources().interfaces.iter().map(|ip| SocketAddr::new(*ip, self.listen.port())).collect()
+    pub(crate) fn interface_socket_addresses(&self) -> Vec<SocketAddr> {
+        self.lock_sources()
+            .interface_ips
+            .iter()
+            .map(|ip| SocketAddr::new(*ip, self.listen_address.port()))
+            .collect()
     }
 
     pub(crate) fn set_advertised(&self, addresses: Vec<SocketAddr>) {
-        self.sources().advertised = addresses;
+        self.lock_sources().advertised = addresses;
     }
 
-    fn sources(&self) -> MutexGuard<'_, AddressSources> {
+    fn lock_sources(&self) -> MutexGuard<'_, AddressSources> {
         self.sources.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Recomputes this node's addresses, best first.
-pub(crate) fn refresh(shared: &Shared) {
-    let Shared { addresses, socket, .. } = shared;
-    addresses.published.send_if_modified(|published| {
-        let (local, advertised) = (addresses.local(), addresses.sources().advertised.clone());
+pub(crate) fn refresh_own_addresses(shared: &SharedNetState) {
+    let SharedNetState { own_addresses: addresses, socket, .. } = shared;
+    addresses.published_addresses.send_if_modified(|published| {
+        let (local, advertised) =
+            (addresses.interface_socket_addresses(), addresses.lock_sources().advertised.clone());
         let mut public = socket.with_paths(|paths, _| paths.public_addresses(&local));
         public.sort_unstable();
         let udp = dedup_addresses(advertised.into_iter().chain(public).chain(local));
@@ -79,27 +84,27 @@ pub(crate) fn refresh(shared: &Shared) {
 /// Returns the addresses to put in a ticket: this node's own, then those of neighbours that can relay a join
 /// request to it.
 pub(crate) fn ticket_addresses(
-    shared: &Shared,
+    shared: &SharedNetState,
     published: &BTreeMap<NodeId, Vec<SocketAddr>>,
 ) -> Vec<SocketAddr> {
-    let own = shared.addresses.published.borrow().clone();
-    let paths = shared.socket.with_paths(|paths, now| paths.report(now));
+    let own = shared.own_addresses.published_addresses.borrow().clone();
+    let paths = shared.socket.with_paths(|paths, now| paths.peer_paths(now));
     let relays = paths.into_iter().filter_map(|path| {
-        let link = shared.links.get(&path.peer).filter(|link| link.features.is_some_and(|f| f.relays))?;
+        let link = shared.links.get(&path.peer).filter(|link| link.features.is_some_and(|f| f.is_relay))?;
         let reached = match path.path {
-            PathKind::Direct(address) if link.dialled_here() => Some(address),
+            PathKind::Direct(address) if link.is_dialled_locally() => Some(address),
             PathKind::Direct(_) | PathKind::Tcp => None,
             PathKind::Relayed { .. } | PathKind::None => return None,
         };
         // The record of a member that has just joined may not have arrived yet.
-        let others = published.get(&path.peer).map_or(link.address.as_slice(), Vec::as_slice);
+        let others = published.get(&path.peer).map_or(link.listen_address.as_slice(), Vec::as_slice);
         let known = reached.into_iter().chain(others.iter().copied());
         let mut addresses =
             dedup_addresses(known.filter(|address| !address.ip().is_loopback() || Some(*address) == reached));
         addresses.sort_by_key(|address| is_private(address.ip()));
-        addresses.truncate(TICKET_RELAY_ADDRESSES_MAX);
+        addresses.truncate(TICKET_ADDRESSES_PER_RELAY_MAX);
         // A member that accepted this node's dial on a public address will accept the joiner's.
-        Some(((is_private(addresses.first()?.ip()), !link.dialled_here()), addresses))
+        Some(((is_private(addresses.first()?.ip()), !link.is_dialled_locally()), addresses))
     });
     let mut relays: Vec<_> = relays.collect();
     relays.sort_by_key(|(rank, _)| *rank);
@@ -108,7 +113,7 @@ pub(crate) fn ticket_addresses(
 }
 
 /// Watches the host's network interfaces, and refreshes this node's addresses when they change.
-pub(crate) async fn watch_interfaces(shared: Arc<Shared>) {
+pub(crate) async fn watch_interfaces(shared: Arc<SharedNetState>) {
     let mut events = match if_watch::tokio::IfWatcher::new() {
         Ok(watcher) => watcher.take_while(|event| std::future::ready(event.is_ok())).boxed(),
         Err(error) => {
@@ -118,16 +123,17 @@ pub(crate) async fn watch_interfaces(shared: Arc<Shared>) {
     }
     .chain(futures::stream::pending());
     loop {
-        let _ = tokio::time::timeout(POLL_INTERVAL, events.next()).await;
-        tokio::time::sleep(DEBOUNCE_DELAY).await;
+        let _ = tokio::time::timeout(INTERFACE_POLL_INTERVAL, events.next()).await;
+        tokio::time::sleep(INTERFACE_DEBOUNCE_DELAY).await;
         while futures::FutureExt::now_or_never(events.next()).is_some() {}
-        let current = interface_addresses(shared.addresses.listen.ip());
-        let before = std::mem::replace(&mut shared.addresses.sources().interfaces, current.clone());
+        let current = interface_addresses(shared.own_addresses.listen_address.ip());
+        let before =
+            std::mem::replace(&mut shared.own_addresses.lock_sources().interface_ips, current.clone());
         if current == before {
             continue;
         }
         info!(addresses = ?current, "the host's addresses changed");
-        refresh(&shared);
+        refresh_own_addresses(&shared);
         let removed: Vec<_> = before.into_iter().filter(|ip| !current.contains(ip)).collect();
         shared.socket.handle_interface_change(&current, &removed);
     }

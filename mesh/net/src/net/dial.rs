@@ -1,7 +1,7 @@
 //! Dials outgoing links. A dial races UDP, a relay and a tunnel; the last two start only if UDP is slow to
 //! connect.
 
-use super::Shared;
+use super::SharedNetState;
 use super::linking::{establish_link, handle_handshake, report_link_failure};
 use crate::counters::increment;
 use crate::hello::{self, close};
@@ -22,28 +22,28 @@ use tracing::debug;
 /// The paths that a dial may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DialPaths {
-    Udp,
+    UdpOnly,
     AnyPath,
 }
 
 /// Starts dialling a peer, unless a dial to it is already in progress.
-pub(crate) fn start(shared: &Arc<Shared>, mut to: PeerAddress, via: DialPaths) {
+pub(crate) fn start_dial(shared: &Arc<SharedNetState>, mut to: PeerAddress, via: DialPaths) {
     to.addresses.sort_by_key(|address| address.ip().is_loopback());
-    let mut dials = shared.dials.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut dials = shared.peers_being_dialled.lock().unwrap_or_else(PoisonError::into_inner);
     if dials.len() >= DIALS_MAX {
-        return increment(&shared.counts.dials_dropped);
+        return increment(&shared.counters.dials_dropped);
     }
     if dials.insert(to.node) {
         let shared = Arc::clone(shared);
         tokio::spawn(async move {
-            shared.stop.run_until_cancelled(dial(&shared, &to, via)).await;
-            shared.dials.lock().unwrap_or_else(PoisonError::into_inner).remove(&to.node);
+            shared.stop_token.run_until_cancelled(dial(&shared, &to, via)).await;
+            shared.peers_being_dialled.lock().unwrap_or_else(PoisonError::into_inner).remove(&to.node);
         });
     }
 }
 
-async fn dial(shared: &Arc<Shared>, to: &PeerAddress, via: DialPaths) {
-    if let Some(links) = &shared.options.emulated {
+async fn dial(shared: &Arc<SharedNetState>, to: &PeerAddress, via: DialPaths) {
+    if let Some(links) = &shared.options.emulated_links {
         links.know(to.node, None, &to.addresses);
     }
     let received = |link: &crate::link::Link| link.connection.stats().udp_rx.datagrams;
@@ -56,8 +56,9 @@ async fn dial(shared: &Arc<Shared>, to: &PeerAddress, via: DialPaths) {
             return Ok(());
         }
         handle_handshake(shared, to.node, &connection);
-        let admitted = hello::dial(&connection, to.node, shared.local_info, &*shared.gate).await?;
-        establish_link(shared, connection, admitted, shared.id, None).await;
+        let admitted =
+            hello::run_as_dialler(&connection, to.node, shared.local_info, &*shared.authorizer).await?;
+        establish_link(shared, connection, admitted, shared.node_id, None).await;
         Ok(())
     };
     // Ignore the error if the peer's own dial succeeded.
@@ -65,17 +66,17 @@ async fn dial(shared: &Arc<Shared>, to: &PeerAddress, via: DialPaths) {
         && !(matches!(error, NetError::Unreachable { .. }) && shared.links.get(&to.node).is_some())
     {
         // TCP bypasses emulated links, so a TCP probe would be meaningless there.
-        if matches!(error, NetError::Unreachable { .. }) && shared.options.emulated.is_none() {
+        if matches!(error, NetError::Unreachable { .. }) && shared.options.emulated_links.is_none() {
             let (shared, to) = (Arc::clone(shared), to.clone());
-            tokio::spawn(async move { shared.tcp_only.probe(&to).await });
+            tokio::spawn(async move { shared.tcp_only_peers.probe(&to).await });
         }
         report_link_failure(shared, to.node, error).await;
     }
 }
 
-async fn connect(shared: &Shared, to: &PeerAddress, via: DialPaths) -> Result<Connection, NetError> {
+async fn connect(shared: &SharedNetState, to: &PeerAddress, via: DialPaths) -> Result<Connection, NetError> {
     let udp = endpoint::connect(&shared.endpoint, to);
-    if via == DialPaths::Udp || shared.options.is_scheduled {
+    if via == DialPaths::UdpOnly || shared.options.is_on_scheduled_links {
         return udp.await;
     }
     let mut udp_error = NetError::NoLink(to.node);
@@ -87,11 +88,11 @@ async fn connect(shared: &Shared, to: &PeerAddress, via: DialPaths) -> Result<Co
     }
 }
 
-async fn connect_via_relay(shared: &Shared, to: &PeerAddress) -> Option<Connection> {
+async fn connect_via_relay(shared: &SharedNetState, to: &PeerAddress) -> Option<Connection> {
     sleep(RELAY_DIAL_DELAY).await;
     shared.socket.with_paths(|paths, now| {
-        if !paths.has_route(now, to.node) {
-            paths.find_relay(now, to.node);
+        if !paths.has_relay_route(now, to.node) {
+            paths.start_relay_search(now, to.node);
         }
         if paths.addresses_of(to.node).is_empty() {
             paths.set_peer_addresses(now, to.node, &to.addresses);
@@ -99,42 +100,42 @@ async fn connect_via_relay(shared: &Shared, to: &PeerAddress) -> Option<Connecti
     });
     let route = async {
         loop {
-            let found = shared.route_found.notified();
-            if shared.socket.with_paths(|paths, now| paths.has_route(now, to.node)) {
+            let found = shared.relay_route_found.notified();
+            if shared.socket.with_paths(|paths, now| paths.has_relay_route(now, to.node)) {
                 return;
             }
             found.await;
         }
     };
     timeout(DIAL_DEADLINE, route).await.ok()?;
-    handshake(shared, to.node, peer_address(to.node)).await
+    try_handshake(shared, to.node, peer_address(to.node)).await
 }
 
-async fn connect_via_tunnel(shared: &Shared, to: &PeerAddress) -> Option<Connection> {
+async fn connect_via_tunnel(shared: &SharedNetState, to: &PeerAddress) -> Option<Connection> {
     sleep(TUNNEL_DIAL_DELAY).await;
     let tunnel = open_first_tunnel(shared, to).await?;
-    let connection = handshake(shared, to.node, tunnel.address).await?;
-    tunnel.keep();
+    let connection = try_handshake(shared, to.node, tunnel.address).await?;
+    tunnel.keep_open();
     Some(connection)
 }
 
-async fn handshake(shared: &Shared, peer: NodeId, address: SocketAddr) -> Option<Connection> {
+async fn try_handshake(shared: &SharedNetState, peer: NodeId, address: SocketAddr) -> Option<Connection> {
     // The peer's own dial may have succeeded in the meantime.
     let path = shared.socket.with_paths(|paths, now| paths.path_of(now, peer));
     if path.is_some_and(|path| path.path != PathKind::None) {
         return None;
     }
-    let connected = endpoint::connect_one(&shared.endpoint, address, &tls::server_name(&peer)).await;
+    let connected = endpoint::connect_to_address(&shared.endpoint, address, &tls::server_name(&peer)).await;
     connected.inspect_err(|error| debug!(peer = %peer.short(), %error, "a handshake failed")).ok()
 }
 
 /// Opens a tunnel to whichever of the peer's addresses responds first.
-pub(crate) async fn open_first_tunnel(shared: &Shared, to: &PeerAddress) -> Option<TunnelGuard> {
-    if shared.options.emulated.is_some() {
+pub(crate) async fn open_first_tunnel(shared: &SharedNetState, to: &PeerAddress) -> Option<TunnelGuard> {
+    if shared.options.emulated_links.is_some() {
         return None;
     }
     // Skip this node's own addresses: a peer at another site may use the same private address.
-    let own = shared.addresses.local();
+    let own = shared.own_addresses.interface_socket_addresses();
     let addresses = to.addresses.iter().filter(|address| !own.contains(address));
     let attempt = |(index, address): (u32, &SocketAddr)| {
         let address = *address;

@@ -1,13 +1,14 @@
 //! Accepts incoming connections, and manages the lifecycle of a link from admission to close.
 
-use super::Shared;
+use super::SharedNetState;
 use super::dispatch::accept_streams;
 use super::introduction;
 use crate::counters::increment;
-use crate::hello::{self, AcceptOutcome, Admitted, PendingVerdict, close, udp_address};
-use crate::ip::canonical;
+use crate::hello::{self, AcceptOutcome, AdmittedPeerInfo, PendingVerdict, close, peer_udp_address};
+use crate::ip::canonical_address;
 use crate::limit::{
-    CLOSE_GRACE, HANDSHAKES_BEFORE_RETRY, HANDSHAKES_MAX, HELLO_DEADLINE, SUPERSEDED_GRACE, SUPERSEDED_LINGER,
+    CLOSED_LINK_PATH_GRACE, HANDSHAKES_BEFORE_RETRY, HANDSHAKES_MAX, HELLO_DEADLINE, SUPERSEDED_GRACE,
+    SUPERSEDED_LINGER,
 };
 use crate::link::{self, InstallOutcome, Link};
 use crate::{NetError, NetEvent, tls};
@@ -23,13 +24,13 @@ use tokio::time::timeout;
 use tracing::debug;
 
 /// The TLS exporter label of the secret that authenticates path frames.
-const SESSION_LABEL: &[u8] = b"EXPORTER-orbweave-paths-v1";
+const PATH_SESSION_EXPORTER_LABEL: &[u8] = b"EXPORTER-orbweave-paths-v1";
 
-pub(crate) async fn accept_connections(shared: Arc<Shared>) {
+pub(crate) async fn accept_connections(shared: Arc<SharedNetState>) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     while let Some(incoming) = shared.endpoint.accept().await {
         let Ok(permit) = Arc::clone(&handshakes).try_acquire_owned() else {
-            increment(&shared.counts.handshakes_refused);
+            increment(&shared.counters.handshakes_refused);
             incoming.refuse();
             continue;
         };
@@ -47,35 +48,35 @@ pub(crate) async fn accept_connections(shared: Arc<Shared>) {
     }
 }
 
-async fn handle_incoming(shared: &Arc<Shared>, incoming: quinn::Incoming) {
+async fn handle_incoming(shared: &Arc<SharedNetState>, incoming: quinn::Incoming) {
     let remote = incoming.remote_address();
     let connection = match timeout(HELLO_DEADLINE, incoming.into_future()).await {
         Ok(Ok(connection)) => connection,
         Ok(Err(error)) => return debug!(%remote, %error, "a handshake failed"),
         Err(_) => return debug!(%remote, "a handshake timed out"),
     };
-    let Some(peer) = tls::connection_peer(&connection) else {
-        connection.close(close::PROTOCOL.into(), b"no key");
+    let Some(peer) = tls::connection_peer_id(&connection) else {
+        connection.close(close::PROTOCOL_VIOLATION.into(), b"no key");
         return;
     };
-    if peer == shared.id {
-        connection.close(close::PROTOCOL.into(), b"connection to self");
+    if peer == shared.node_id {
+        connection.close(close::PROTOCOL_VIOLATION.into(), b"connection to self");
         return;
     }
-    if let Some(links) = &shared.options.emulated {
-        links.know(peer, None, udp_address(&connection).as_slice());
+    if let Some(links) = &shared.options.emulated_links {
+        links.know(peer, None, peer_udp_address(&connection).as_slice());
     }
     handle_handshake(shared, peer, &connection);
-    match hello::accept(&connection, peer, shared.local_info, &*shared.gate).await {
-        Ok(AcceptOutcome::Link(admitted, verdict)) => {
+    match hello::run_as_acceptor(&connection, peer, shared.local_info, &*shared.authorizer).await {
+        Ok(AcceptOutcome::PeerAdmitted(admitted, verdict)) => {
             // Discard datagrams that were sent before admission.
             while let Some(Ok(_)) = connection.read_datagram().now_or_never() {}
             establish_link(shared, connection, admitted, peer, Some(verdict)).await;
         }
-        Ok(AcceptOutcome::Joined) => debug!(peer = %peer.short(), "responded to a join request"),
-        Ok(AcceptOutcome::Introduction(request, verdict, recv)) => {
-            let result = introduction::relay(shared, &connection, request, (verdict, recv)).await;
-            debug!(peer = %peer.short(), ?result, "a joining node requested an introduction");
+        Ok(AcceptOutcome::JoinHandled) => debug!(peer = %peer.short(), "responded to a join request"),
+        Ok(AcceptOutcome::IntroductionRequested(request, verdict, recv)) => {
+            let result = introduction::relay_join(shared, &connection, request, (verdict, recv)).await;
+            debug!(peer = %peer.short(), ?result, "a joining node requested a relay to its ticket's issuer");
         }
         Err(error) => report_link_failure(shared, peer, error).await,
     }
@@ -83,12 +84,12 @@ async fn handle_incoming(shared: &Arc<Shared>, incoming: quinn::Incoming) {
 
 /// Notifies path selection of a completed handshake. The peer has proven its key and its address, but is not
 /// admitted yet.
-pub(crate) fn handle_handshake(shared: &Shared, peer: NodeId, connection: &quinn::Connection) {
-    let home = canonical(connection.remote_address());
+pub(crate) fn handle_handshake(shared: &SharedNetState, peer: NodeId, connection: &quinn::Connection) {
+    let home = canonical_address(connection.remote_address());
     shared.socket.with_paths(|paths, now| paths.handle_handshake(now, peer, home));
 }
 
-pub(crate) async fn report_link_failure(shared: &Shared, peer: NodeId, error: NetError) {
+pub(crate) async fn report_link_failure(shared: &SharedNetState, peer: NodeId, error: NetError) {
     debug!(peer = %peer.short(), %error, "cannot establish a link");
     if let NetError::Refused(reason) = error {
         let _ = shared.events.send(NetEvent::Refused { peer: Some(peer), reason }).await;
@@ -98,41 +99,42 @@ pub(crate) async fn report_link_failure(shared: &Shared, peer: NodeId, error: Ne
 /// Establishes a link after both sides have admitted each other: adds it to the table, notifies the node and
 /// starts its tasks.
 pub(crate) async fn establish_link(
-    shared: &Arc<Shared>,
+    shared: &Arc<SharedNetState>,
     connection: quinn::Connection,
-    admitted: Admitted,
+    admitted: AdmittedPeerInfo,
     dialler: NodeId,
     verdict: Option<PendingVerdict>,
 ) {
     let link = Arc::new(Link::new(connection, admitted, dialler));
     {
-        let _changes_guard = shared.links.changes.lock().await;
+        let _changes_guard = shared.links.change_lock.lock().await;
         let peer = link.peer;
         let installed = shared.links.install(&link);
-        register_with_paths(shared, &link, admitted.boot, &installed);
+        register_with_paths(shared, &link, admitted.boot_id, &installed);
         if installed == InstallOutcome::Refused {
             return;
         }
         link.raise_limits();
-        shared.tcp_only.forget(&peer);
+        shared.tcp_only_peers.remove_peer(&peer);
         match installed {
             InstallOutcome::Refused => {}
-            InstallOutcome::Swapped | InstallOutcome::Spare => {
+            InstallOutcome::ConnectionSwapped | InstallOutcome::KeptAsSpare => {
                 tokio::spawn(close_superseded_later(Arc::clone(shared), peer));
             }
-            InstallOutcome::Up | InstallOutcome::Replaced => {
-                if installed == InstallOutcome::Replaced {
+            InstallOutcome::NewLink | InstallOutcome::LinkReplaced => {
+                if installed == InstallOutcome::LinkReplaced {
                     let _ = shared.events.send(NetEvent::LinkDown { peer }).await;
                 }
-                let remote = link.address.unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
+                let remote = link.listen_address.unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
                 let up = NetEvent::LinkUp { peer, remote, rtt: link::rtt(&link) };
                 let _ = shared.events.send(up).await;
             }
         }
-        if installed != InstallOutcome::Spare && shared.options.emulated.is_none() {
-            let zone = shared.local_info.features.map(|own| own.zone);
-            let accepts_pushes = link.features.is_some_and(|peer| peer.gossips && Some(peer.zone) == zone);
-            shared.discovery.admit(Arc::clone(&link), accepts_pushes).await;
+        if installed != InstallOutcome::KeptAsSpare && shared.options.emulated_links.is_none() {
+            let zone = shared.local_info.features.map(|own| own.zone_hash);
+            let accepts_pushes =
+                link.features.is_some_and(|peer| peer.accepts_gossip && Some(peer.zone_hash) == zone);
+            shared.discovery.admit_peer(Arc::clone(&link), accepts_pushes).await;
         }
     }
     tokio::spawn(receive_datagrams(Arc::clone(shared), Arc::clone(&link)));
@@ -145,22 +147,34 @@ pub(crate) async fn establish_link(
     }
 }
 
-/// Registers the link with path selection. If another connection won the tie-break, registers only this one's
-/// session keys.
-fn register_with_paths(shared: &Shared, link: &Link, boot: u64, installed: &InstallOutcome) {
-    let (peer, home) = (link.peer, link.home);
+/// Registers a link with the path state machine. If another connection to the same peer won the tie-break,
+/// registers only the session keys of `link`'s connection.
+fn register_with_paths(shared: &SharedNetState, link: &Link, boot: u64, installed: &InstallOutcome) {
+    let (peer, home) = (link.peer, link.initial_remote_address);
     let session = link.features.and_then(|features| {
         let mut secret = [0; 32];
-        link.connection.export_keying_material(&mut secret, SESSION_LABEL, b"").ok()?;
-        let is_remote = shared.local_info.features.is_some_and(|own| own.zone != features.zone);
-        Some(SessionInfo { secret, relays: features.relays, is_remote, observed: features.observed })
+        link.connection.export_keying_material(&mut secret, PATH_SESSION_EXPORTER_LABEL, b"").ok()?;
+        let is_remote = shared.local_info.features.is_some_and(|own| own.zone_hash != features.zone_hash);
+        Some(SessionInfo {
+            secret,
+            is_relay: features.is_relay,
+            is_in_other_zone: is_remote,
+            observed_address: features.observed_address,
+        })
     });
-    let info = LinkInfo { peer, boot, home, rtt: link::rtt(link), accepted: !link.dialled_here(), session };
+    let info = LinkInfo {
+        peer,
+        boot_id: boot,
+        home_address: home,
+        rtt: link::rtt(link),
+        is_incoming: !link.is_dialled_locally(),
+        session,
+    };
     let known = shared.peer_addresses(peer);
     shared.socket.set_local_ip(home, link.connection.local_ip());
     shared.socket.with_paths(|paths, now| match (installed, &info.session) {
-        (InstallOutcome::Spare, Some(session)) => paths.handle_spare_session(peer, &session.secret),
-        (InstallOutcome::Spare | InstallOutcome::Refused, _) => {}
+        (InstallOutcome::KeptAsSpare, Some(session)) => paths.add_spare_session(peer, &session.secret),
+        (InstallOutcome::KeptAsSpare | InstallOutcome::Refused, _) => {}
         _ => {
             paths.handle_link_up(now, info.clone());
             known.iter().for_each(|addresses| paths.set_peer_addresses(now, peer, addresses));
@@ -168,18 +182,19 @@ fn register_with_paths(shared: &Shared, link: &Link, boot: u64, installed: &Inst
     });
 }
 
-/// Closes a superseded connection after its open streams have had time to finish. The dialler of the winning
-/// connection closes first, because only it can be sure that both sides use that connection.
-async fn close_superseded_later(shared: Arc<Shared>, peer: NodeId) {
+/// Closes a superseded connection after its open streams have had time to finish. The node that dialled the
+/// winning connection closes first, because only that node can be sure that both sides use the winning
+/// connection.
+async fn close_superseded_later(shared: Arc<SharedNetState>, peer: NodeId) {
     let Some(link) = shared.links.get(&peer) else { return };
-    let Some(old) = link.superseded().clone() else { return };
-    let linger = if link.dialled_here() { SUPERSEDED_LINGER } else { 2 * SUPERSEDED_LINGER };
+    let Some(old) = link.lock_superseded_link().clone() else { return };
+    let linger = if link.is_dialled_locally() { SUPERSEDED_LINGER } else { 2 * SUPERSEDED_LINGER };
     let _ = timeout(linger, old.connection.closed()).await;
     shared.links.close_superseded(&link);
 }
 
 /// Forwards a link's datagrams to the node, and removes the link when its connection closes.
-async fn receive_datagrams(shared: Arc<Shared>, link: Arc<Link>) {
+async fn receive_datagrams(shared: Arc<SharedNetState>, link: Arc<Link>) {
     let peer = link.peer;
     let error = loop {
         match link.connection.read_datagram().await {
@@ -187,10 +202,10 @@ async fn receive_datagrams(shared: Arc<Shared>, link: Arc<Link>) {
             Ok(bytes) if bytes.is_empty() => {}
             Ok(bytes) if bytes.len() <= DATAGRAM_BYTES_MAX => {
                 if shared.events.try_send(NetEvent::Datagram { peer, bytes }).is_err() {
-                    increment(&shared.counts.datagrams_dropped);
+                    increment(&shared.counters.datagrams_dropped);
                 }
             }
-            Ok(_) => increment(&shared.counts.datagrams_dropped),
+            Ok(_) => increment(&shared.counters.datagrams_dropped),
             Err(error) => break error,
         }
     };
@@ -199,17 +214,18 @@ async fn receive_datagrams(shared: Arc<Shared>, link: Arc<Link>) {
         // Wait for the replacement connection, to avoid reporting the link as down.
         tokio::time::sleep(SUPERSEDED_GRACE).await;
     } else if error == ConnectionError::LocallyClosed && link.features.is_some() {
-        tokio::time::sleep(CLOSE_GRACE).await;
+        tokio::time::sleep(CLOSED_LINK_PATH_GRACE).await;
     }
-    let _changes_guard = shared.links.changes.lock().await;
+    let _changes_guard = shared.links.change_lock.lock().await;
     if shared.links.remove(&link) {
-        let is_final = error == ConnectionError::LocallyClosed || was_closed_with(&error, close::EVICTED);
-        let local = shared.addresses.local();
+        let is_final =
+            error == ConnectionError::LocallyClosed || was_closed_with(&error, close::PEER_EVICTED);
+        let local = shared.own_addresses.interface_socket_addresses();
         shared.socket.with_paths(|paths, now| match is_final {
             true => paths.handle_link_down(now, peer),
             false => paths.handle_link_lost(now, peer, &local),
         });
-        shared.discovery.withdraw(peer).await;
+        shared.discovery.remove_peer(peer).await;
         let _ = shared.events.send(NetEvent::LinkDown { peer }).await;
     }
 }

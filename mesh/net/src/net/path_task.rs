@@ -1,10 +1,10 @@
 //! The task that executes the outputs of the path state machine. It never blocks on anything else.
 
-use super::Shared;
+use super::SharedNetState;
 use super::addresses;
 use super::dial::{self, DialPaths};
 use crate::hello::close;
-use crate::ip::canonical;
+use crate::ip::canonical_address;
 use crate::limit::TUNNEL_DIALS_MAX;
 use crate::{PeerAddress, congestion};
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use tracing::info;
 
 const MIGRATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run_path_task(shared: Arc<SharedNetState>) {
     let tunnel_dials = Arc::new(Semaphore::new(TUNNEL_DIALS_MAX));
     loop {
         let mut addresses_changed = false;
@@ -26,66 +26,71 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 Output::Dial(peer) => redial(&shared, peer),
                 Output::OpenTunnel(peer) => open_tunnel(&shared, &tunnel_dials, peer),
                 Output::PathChanged(peer) => handle_path_change(&shared, peer),
-                Output::Close(peer) => {
+                Output::CloseLink(peer) => {
                     if let Some(link) = shared.links.get(&peer) {
                         link.connection.close(close::OUT_OF_CONTACT.into(), b"address taken by another node");
                     }
                 }
-                Output::AliveWithoutPath { peer } => shared.gate.handle_alive_without_link(peer),
+                Output::AliveWithoutPath { peer } => shared.authorizer.handle_alive_without_link(peer),
                 Output::ObservedAddressesChanged => addresses_changed = true,
                 // The socket has already sent these.
                 Output::Send { .. } => {}
             }
         }
         if addresses_changed {
-            addresses::refresh(&shared);
+            addresses::refresh_own_addresses(&shared);
         }
     }
 }
 
 /// Polls for peers that QUIC migrated to a new address, and reports them to the path state machine. quinn has
 /// no event for migration.
-pub(crate) async fn watch_migrations(shared: Arc<Shared>) {
+pub(crate) async fn watch_migrations(shared: Arc<SharedNetState>) {
     loop {
         tokio::time::sleep(MIGRATION_CHECK_INTERVAL).await;
-        for link in shared.links.all().iter().filter(|link| link.features.is_some() && !link.dialled_here()) {
-            let address = canonical(link.connection.remote_address());
-            if address != link.home {
+        for link in shared
+            .links
+            .all_links()
+            .iter()
+            .filter(|link| link.features.is_some() && !link.is_dialled_locally())
+        {
+            let address = canonical_address(link.connection.remote_address());
+            if address != link.initial_remote_address {
                 shared.socket.with_paths(|paths, now| paths.handle_migration(now, link.peer, address));
             }
         }
     }
 }
 
-fn dial_target(shared: &Shared, node: NodeId) -> PeerAddress {
+fn dial_target(shared: &SharedNetState, node: NodeId) -> PeerAddress {
     PeerAddress { node, addresses: shared.socket.with_paths(|paths, _| paths.addresses_of(node)) }
 }
 
-fn redial(shared: &Arc<Shared>, peer: NodeId) {
-    shared.route_found.notify_waiters();
-    // Scheduled links are expected to be unresponsive. Peers on them have neither path support nor known
-    // addresses.
+fn redial(shared: &Arc<SharedNetState>, peer: NodeId) {
+    shared.relay_route_found.notify_waiters();
+    // Do not redial scheduled links, because they are expected to be unresponsive. Peers on them have neither
+    // path support nor known addresses.
     let may_be_scheduled = shared.links.get(&peer).is_some_and(|link| link.features.is_none())
         && shared.peer_addresses(peer).is_none();
-    if !may_be_scheduled && !shared.options.is_scheduled {
-        dial::start(shared, dial_target(shared, peer), DialPaths::AnyPath);
+    if !may_be_scheduled && !shared.options.is_on_scheduled_links {
+        dial::start_dial(shared, dial_target(shared, peer), DialPaths::AnyPath);
     }
 }
 
-fn open_tunnel(shared: &Arc<Shared>, dials: &Arc<Semaphore>, peer: NodeId) {
+fn open_tunnel(shared: &Arc<SharedNetState>, dials: &Arc<Semaphore>, peer: NodeId) {
     // Without a permit, skip the attempt: the path state machine requests the tunnel again.
     let Ok(permit) = Arc::clone(dials).try_acquire_owned() else { return };
     let task = Arc::clone(shared);
     shared.spawn(async move {
         if let Some(tunnel) = dial::open_first_tunnel(&task, &dial_target(&task, peer)).await {
-            let tunnel = tunnel.keep();
+            let tunnel = tunnel.keep_open();
             task.socket.with_paths(|paths, now| paths.handle_tunnel_open(now, peer, tunnel));
         }
         drop(permit);
     });
 }
 
-fn handle_path_change(shared: &Shared, peer: NodeId) {
+fn handle_path_change(shared: &SharedNetState, peer: NodeId) {
     let Some(link) = shared.links.get(&peer) else { return };
     congestion::on_path_change(&link.connection);
     if link.features.is_some() {

@@ -1,10 +1,11 @@
-//! Incoming tunnels. Until its peer is linked, each counts against a limit for its source address.
+//! Accepts incoming TCP tunnels. Until its peer is linked, each tunnel counts against a limit for its source
+//! address.
 
-use super::Shared;
+use super::SharedNetState;
 use crate::counters::increment;
 use crate::limit::{HELLO_DEADLINE, UNLINKED_TUNNELS_MAX, UNLINKED_TUNNELS_PER_SOURCE_MAX};
 use crate::tls;
-use crate::tunnel::{Permit, spawn_tunnel, websocket_limits};
+use crate::tunnel::{UnlinkedTunnelPermit, spawn_tunnel, websocket_limits};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Weak};
@@ -19,7 +20,7 @@ use tracing::debug;
 struct TunnelLimiter(Vec<Weak<IpAddr>>);
 
 impl TunnelLimiter {
-    fn try_acquire(&mut self, ip: IpAddr) -> Option<Permit> {
+    fn try_acquire(&mut self, ip: IpAddr) -> Option<UnlinkedTunnelPermit> {
         let source = match ip.to_canonical() {
             IpAddr::V6(ip) => Ipv6Addr::from(u128::from(ip) >> 64 << 64).into(),
             ip => ip,
@@ -36,8 +37,8 @@ impl TunnelLimiter {
 }
 
 /// Accepts the tunnels that libp2p hands over from the mesh port, and those on the fallback port.
-pub(crate) async fn accept_all(
-    shared: Arc<Shared>,
+pub(crate) async fn accept_tunnels(
+    shared: Arc<SharedNetState>,
     mut from_mesh_port: mpsc::Receiver<TcpStream>,
     fallback: Option<TcpListener>,
 ) {
@@ -55,17 +56,17 @@ pub(crate) async fn accept_all(
             continue;
         };
         match stream.peer_addr().ok().and_then(|source| limiter.try_acquire(source.ip())) {
-            Some(permit) => shared.spawn(accept(Arc::clone(&shared), stream, permit)),
-            None => increment(&shared.counts.handshakes_refused),
+            Some(permit) => shared.spawn(accept_tunnel(Arc::clone(&shared), stream, permit)),
+            None => increment(&shared.counters.handshakes_refused),
         }
     }
 }
 
-async fn accept(shared: Arc<Shared>, stream: TcpStream, permit: Permit) {
+async fn accept_tunnel(shared: Arc<SharedNetState>, stream: TcpStream, permit: UnlinkedTunnelPermit) {
     let handshake = async {
         stream.set_nodelay(true)?;
         let stream = shared.tls.accept(stream).await?;
-        let peer = tls::stream_peer(stream.get_ref().1).ok_or(io::ErrorKind::InvalidData)?;
+        let peer = tls::stream_peer_id(stream.get_ref().1).ok_or(io::ErrorKind::InvalidData)?;
         let server = ServerBuilder::new().limits(websocket_limits());
         let (_, websocket) = server.accept(stream).await.map_err(io::Error::other)?;
         Ok::<_, io::Error>((peer, websocket))

@@ -10,28 +10,29 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 
-/// The open tunnels. Removing one closes it.
+/// The table of open TCP tunnels. Removing a tunnel from the table closes it.
 #[derive(Default)]
-pub(crate) struct Tunnels {
-    open: Mutex<BTreeMap<SocketAddr, (NodeId, mpsc::Sender<Bytes>)>>,
-    next_number: AtomicU64,
+pub(crate) struct TunnelTable {
+    open_tunnels: Mutex<BTreeMap<SocketAddr, (NodeId, mpsc::Sender<Bytes>)>>,
+    next_tunnel_number: AtomicU64,
 }
 
-impl Tunnels {
-    /// Queues datagrams. A full queue drops them, so that QUIC's congestion control sees the loss.
+impl TunnelTable {
+    /// Queues datagrams to be sent through `tunnel`. A full queue drops them, so that QUIC's congestion
+    /// control sees the loss.
     pub(crate) fn send<'a>(&self, tunnel: SocketAddr, datagrams: impl Iterator<Item = &'a [u8]>) {
-        if let Some((_, queue)) = self.lock_open().get(&tunnel) {
+        if let Some((_, queue)) = self.lock_open_tunnels().get(&tunnel) {
             datagrams.for_each(|datagram| drop(queue.try_send(Bytes::copy_from_slice(datagram))));
         }
     }
 
     pub(crate) fn close_all(&self) {
-        self.lock_open().clear();
+        self.lock_open_tunnels().clear();
     }
 
     pub(crate) fn insert(&self, peer: NodeId, queue: mpsc::Sender<Bytes>) -> SocketAddr {
-        let address = tunnel_address(self.next_number.fetch_add(1, Ordering::Relaxed));
-        let mut open = self.lock_open();
+        let address = tunnel_address(self.next_tunnel_number.fetch_add(1, Ordering::Relaxed));
+        let mut open = self.lock_open_tunnels();
         let peer_tunnels: Vec<_> =
             open.iter().filter(|(_, (node, _))| *node == peer).map(|(at, _)| *at).collect();
         if peer_tunnels.len() >= TUNNELS_PER_PEER_MAX {
@@ -41,7 +42,9 @@ impl Tunnels {
         address
     }
 
-    pub(crate) fn lock_open(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, (NodeId, mpsc::Sender<Bytes>)>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn lock_open_tunnels(
+        &self,
+    ) -> MutexGuard<'_, BTreeMap<SocketAddr, (NodeId, mpsc::Sender<Bytes>)>> {
+        self.open_tunnels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -19,7 +19,7 @@ use tower_service::Service;
 
 /// The proxy settings from `HTTPS_PROXY`, `ALL_PROXY` and `NO_PROXY`.
 static PROXIES: LazyLock<Matcher> = LazyLock::new(Matcher::from_env);
-const BACKLOG: i32 = 128;
+const LISTEN_BACKLOG: i32 = 128;
 
 /// Listens for tunnels. `::` also accepts IPv4.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
@@ -30,7 +30,7 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
+    socket.listen(LISTEN_BACKLOG)?;
     TcpListener::from_std(socket.into())
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn connect(address: SocketAddr) -> Result<TcpStream, Failure> {
 }
 
 /// Returns the URL of the proxy used for connections to the internet, without its credentials.
-pub fn proxy() -> Option<String> {
+pub fn configured_proxy_url() -> Option<String> {
     proxy_for(([192, 0, 2, 1], 443).into()).map(|(proxy, _)| proxy.uri().to_string())
 }
 
@@ -87,7 +87,7 @@ async fn connect_via_proxy(proxy: Intercept, target: Uri) -> Result<TcpStream, F
 
 fn classify_io_error(error: io::Error) -> Failure {
     match error.kind() {
-        ErrorKind::ConnectionRefused => Failure::Refused,
+        ErrorKind::ConnectionRefused => Failure::ConnectionRefused,
         ErrorKind::TimedOut => Failure::Timeout,
         ErrorKind::NetworkUnreachable | ErrorKind::HostUnreachable | ErrorKind::AddrNotAvailable => {
             Failure::NoRoute

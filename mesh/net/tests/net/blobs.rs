@@ -143,14 +143,14 @@ async fn a_blob_is_deleted_only_after_it_was_neither_live_nor_used_for_the_grace
     let orphan = file(Hash([9; 32]));
     std::fs::write(&orphan, "not in the index").expect("written");
     let live = BTreeSet::from([hashes[0]]);
-    assert_eq!(node.net.collect_blobs(&BTreeSet::new(), 60 * grace).await.expect("collected"), 0);
+    assert_eq!(node.net.collect_unused_blobs(&BTreeSet::new(), 60 * grace).await.expect("collected"), 0);
     assert!(orphan.exists());
 
     tokio::time::sleep(grace).await;
     assert!(node.net.has_blob(hashes[1]).await.expect("checked"));
-    assert_eq!(node.net.collect_blobs(&live, grace).await.expect("collected"), 2);
+    assert_eq!(node.net.collect_unused_blobs(&live, grace).await.expect("collected"), 2);
     // The first blob was live in the previous call, so its grace period has not expired.
-    assert_eq!(node.net.collect_blobs(&BTreeSet::new(), grace).await.expect("collected"), 0);
+    assert_eq!(node.net.collect_unused_blobs(&BTreeSet::new(), grace).await.expect("collected"), 0);
     for (hash, is_kept) in hashes.iter().zip([true, true, false, false]) {
         assert_eq!(node.net.has_blob(*hash).await.expect("checked"), is_kept);
         assert_eq!(file(*hash).exists(), is_kept);
@@ -175,7 +175,7 @@ async fn a_provider_notices_its_damaged_blob_and_can_fetch_it_again() {
         let (bytes, size) = (content(seed), SIZE as u64);
         let hash = b.net.add_blob(bytes.clone()).await.expect("added");
         // The store keeps the files of a blob open until it is idle.
-        b.net.collect_blobs(&BTreeSet::new(), Duration::MAX).await.expect("collected");
+        b.net.collect_unused_blobs(&BTreeSet::new(), Duration::MAX).await.expect("collected");
         let data = b.dir.path().join(format!("data/{hash}.data"));
         damage(&data, &data.with_extension("obao4"));
         a.net.fetch_blob(hash, size, &[b.id]).await.expect_err("damaged");

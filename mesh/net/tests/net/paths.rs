@@ -3,7 +3,7 @@
 use crate::common::{DEADLINE, Node, link, secret, start, start_emulated, wait_until};
 use orbweave_links::{LinkLine, Member, Plan};
 use orbweave_model::{Hash, NodeId, Wall};
-use orbweave_net::traversal::{self, Failure, JoinError, Joined, PathKind};
+use orbweave_net::traversal::{self, Failure, JoinError, JoinOutcome, PathKind};
 use orbweave_net::{EmulatedLinks, NetEvent, PeerAddress, StreamKind};
 use std::net::SocketAddr;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -37,7 +37,7 @@ async fn start_four_nodes(cuts: &[(u8, u8)]) -> ([Node; 4], impl Fn(&[(u8, u8)])
 }
 
 fn path(from: &Node, to: NodeId) -> Option<PathKind> {
-    from.net.paths().peers.iter().find(|path| path.peer == to).map(|path| path.path)
+    from.net.path_report().peer_paths.iter().find(|path| path.peer == to).map(|path| path.path)
 }
 
 /// Returns a TCP address that forwards to `to`. Nothing listens on its UDP port.
@@ -59,7 +59,7 @@ async fn join(
     address: SocketAddr,
     token: &[u8],
     request: &[u8],
-) -> Result<Joined, JoinError> {
+) -> Result<JoinOutcome, JoinError> {
     traversal::join(&secret(9), issuer, &[address], Hash::of(token), |_| Ok(()), request.to_vec()).await
 }
 
@@ -81,10 +81,10 @@ async fn a_stream_survives_switches_between_two_relays_and_a_direct_path() {
 
     let payload: Vec<u8> = (0..1_000_000_u32).map(|n| (n % 251) as u8).collect();
     let stages: [(&[(u8, u8)], PathKind); 4] = [
-        (&[(1, 4), (1, 3)], PathKind::Relayed { via: b.id, hops: 1 }),
-        (&[(1, 4), (2, 4)], PathKind::Relayed { via: c.id, hops: 1 }),
+        (&[(1, 4), (1, 3)], PathKind::Relayed { via: b.id, relay_count: 1 }),
+        (&[(1, 4), (2, 4)], PathKind::Relayed { via: c.id, relay_count: 1 }),
         (&[], PathKind::Direct(d.address)),
-        (&[(1, 4), (3, 4)], PathKind::Relayed { via: b.id, hops: 1 }),
+        (&[(1, 4), (3, 4)], PathKind::Relayed { via: b.id, relay_count: 1 }),
     ];
     for (cuts, expected) in stages {
         set_cuts(cuts);
@@ -94,7 +94,7 @@ async fn a_stream_survives_switches_between_two_relays_and_a_direct_path() {
         assert!(received == payload);
         wait_until("the best path is in use", || path(&a, d.id) == Some(expected)).await;
     }
-    assert!(b.net.paths().relayed_bytes > 2_000_000);
+    assert!(b.net.path_report().relayed_bytes > 2_000_000);
     assert_eq!(a.net.address(d.id), None, "a placeholder address is never exposed outside the crate");
 }
 
@@ -172,8 +172,8 @@ async fn a_tunnel_is_pinned_to_the_expected_key() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_introduces_only_joining_nodes_whose_ticket_the_issuer_recognises() {
     let (mut issuer, mut member) = (start(1).await, start(2).await);
-    let other_node = |result: Result<Joined, JoinError>| match result {
-        Err(JoinError::Unreachable(mut attempts)) => attempts.remove(0).udp,
+    let other_node = |result: Result<JoinOutcome, JoinError>| match result {
+        Err(JoinError::Unreachable(mut attempts)) => attempts.remove(0).udp_failure,
         other => panic!("{other:?}"),
     };
     let unlinked = other_node(join(issuer.id, member.address, b"token", b"token").await);

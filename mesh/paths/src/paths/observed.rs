@@ -1,28 +1,28 @@
 //! Infers this node's public addresses and NAT type from the addresses that peers observe.
 
 use super::Paths;
-use crate::peer::{Health, Link};
+use crate::peer::{Link, PathHealth};
 use orbweave_model::limit::ADDRESSES_MAX;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// Maximum number of observed addresses that are published or offered for hole punching.
-const OBSERVED_MAX: usize = 3;
+const OBSERVED_ADDRESSES_MAX: usize = 3;
 
 /// The type of NAT that translates this node's UDP address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Nat {
-    /// No peer has reported an address.
+pub enum NatType {
+    /// The NAT type is unknown, because no peer has reported the address at which it observes this node.
     Unknown,
     /// There is no NAT: peers observe this node's own addresses.
     None,
-    /// Peers observe the same translated address.
+    /// A NAT with a consistent mapping: all peers observe the same translated address.
     Consistent,
-    /// Only one peer reports a translated address, and its port differs from the local one. Determining the
-    /// type takes two peers.
+    /// There is a NAT, but its type cannot be determined yet. Only one peer reports a translated address,
+    /// with a port that differs from the local port, and determining the type takes two peers.
     Undetermined,
-    /// Each peer observes a different port.
+    /// A symmetric NAT: each peer observes a different port.
     Symmetric,
 }
 
@@ -31,7 +31,7 @@ impl Paths {
     /// first.
     pub fn observed_addresses(&self, local: &[SocketAddr]) -> Vec<(SocketAddr, usize)> {
         let mut counts = BTreeMap::new();
-        for (address, _) in self.translated_observations(local) {
+        for (address, _) in self.nat_translated_observations(local) {
             *counts.entry(address).or_default() += 1;
         }
         let mut counts: Vec<(SocketAddr, usize)> = counts.into_iter().collect();
@@ -45,43 +45,54 @@ impl Paths {
         let is_stable = |(address, count): &(SocketAddr, usize)| {
             *count > 1
                 || has_local_port(local, *address)
-                || self.translated_observations(local).any(|(seen, link)| seen == *address && link.accepted)
+                || self
+                    .nat_translated_observations(local)
+                    .any(|(seen, link)| seen == *address && link.is_incoming)
         };
         let stable = self.observed_addresses(local).into_iter().filter(is_stable);
-        stable.map(|(address, _)| address).take(OBSERVED_MAX).collect()
+        stable.map(|(address, _)| address).take(OBSERVED_ADDRESSES_MAX).collect()
     }
 
     /// Returns the detected type of NAT.
-    pub fn nat(&self, local: &[SocketAddr]) -> Nat {
+    pub fn nat_type(&self, local: &[SocketAddr]) -> NatType {
         // Ignore accepted links: a forwarded port does not show how outgoing packets are mapped.
-        let outgoing = self.translated_observations(local).filter(|(_, link)| !link.accepted);
+        let outgoing = self.nat_translated_observations(local).filter(|(_, link)| !link.is_incoming);
         let mut outgoing: Vec<_> = outgoing.map(|(address, _)| address).collect();
         outgoing.sort_unstable();
         match &outgoing[..] {
-            all if all.windows(2).any(|two| two[0].ip() == two[1].ip() && two[0] != two[1]) => Nat::Symmetric,
-            [only] if !has_local_port(local, *only) => Nat::Undetermined,
-            _ if self.translated_observations(local).next().is_some() => Nat::Consistent,
-            _ if self.observations().next().is_some() => Nat::None,
-            _ => Nat::Unknown,
+            all if all.windows(2).any(|two| two[0].ip() == two[1].ip() && two[0] != two[1]) => {
+                NatType::Symmetric
+            }
+            [only] if !has_local_port(local, *only) => NatType::Undetermined,
+            _ if self.nat_translated_observations(local).next().is_some() => NatType::Consistent,
+            _ if self.address_observations().next().is_some() => NatType::None,
+            _ => NatType::Unknown,
         }
     }
 
     /// Returns the addresses of this node that a relayed peer should probe for hole punching.
-    pub(crate) fn punch_addresses(&self) -> Vec<SocketAddr> {
+    pub(crate) fn hole_punching_addresses(&self) -> Vec<SocketAddr> {
         let observed = self.observed_addresses(&self.own_addresses).into_iter().map(|(address, _)| address);
-        observed.take(OBSERVED_MAX).chain(self.own_addresses.iter().copied()).take(ADDRESSES_MAX).collect()
+        observed
+            .take(OBSERVED_ADDRESSES_MAX)
+            .chain(self.own_addresses.iter().copied())
+            .take(ADDRESSES_MAX)
+            .collect()
     }
 
-    fn observations(&self) -> impl Iterator<Item = (SocketAddr, &Link)> {
+    fn address_observations(&self) -> impl Iterator<Item = (SocketAddr, &Link)> {
         let links = self.peers.values().filter_map(|peer| peer.link.as_ref());
-        links.filter(|link| link.health != Health::Lost).filter_map(|link| Some((link.observed?, link)))
+        links
+            .filter(|link| link.health != PathHealth::Lost)
+            .filter_map(|link| Some((link.observed_address?, link)))
     }
 
-    fn translated_observations<'a>(
+    fn nat_translated_observations<'a>(
         &'a self,
         local: &'a [SocketAddr],
     ) -> impl Iterator<Item = (SocketAddr, &'a Link)> {
-        self.observations().filter(|(address, _)| !local.contains(address) && !address.ip().is_loopback())
+        self.address_observations()
+            .filter(|(address, _)| !local.contains(address) && !address.ip().is_loopback())
     }
 }
 

@@ -8,7 +8,7 @@ use super::{Hop, Output, Paths};
 use crate::address::{ShortId, is_tunnel};
 use crate::frame::Kind;
 use crate::message::{Message, Ping};
-use crate::peer::{Health, Link, Path, Peer, Probe, ProbeRound, RetryState};
+use crate::peer::{Link, Path, PathHealth, Peer, Probe, ProbeRound, RetryState};
 use orbweave_model::limit::MEMBERS_MAX;
 use orbweave_model::{Backoff, Mono};
 use rand::RngExt;
@@ -18,26 +18,27 @@ use std::time::Duration;
 
 /// Number of relays tried in each burst of a round while no path responds.
 const RELAYS_BY_BURST: [usize; 4] = [3, 3, 6, 12];
-const LIKELY_RELAYS: usize = 2;
-/// Number of rounds after a path change that send every burst. Later rounds send one burst, unless the path
-/// in use fails.
-const EAGER_ROUNDS: u32 = 2;
-const BURST_INTERVAL_MIN: Duration = Duration::from_millis(200);
-const BURST_INTERVAL_MAX: Duration = Duration::from_secs(2);
+const ALWAYS_PROBED_RELAY_COUNT: usize = 2;
+/// Number of probe rounds after a path change in which all bursts of probes are sent. Later rounds send only
+/// one burst, unless the path in use fails.
+const FULL_PROBE_ROUNDS: u32 = 2;
+const PROBE_BURST_INTERVAL_MIN: Duration = Duration::from_millis(200);
+const PROBE_BURST_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// Minimum time between two probe rounds that a peer can trigger.
-const ROUND_SPACING: Duration = Duration::from_secs(1);
+const PROBE_ROUND_SPACING_MIN: Duration = Duration::from_secs(1);
 /// Minimum pause between periodic probe rounds. The pause grows with the number of peers that either end is
 /// probing, which limits a node's probe traffic.
-const ROUND_PAUSE_MIN: Duration = Duration::from_secs(4);
-const ROUND_PAUSE_PER_PEER: Duration = Duration::from_millis(500);
-/// Pause between rounds while a peer responds only on a path that carries no data. The node treats each
-/// response as valid for five seconds.
+const PROBE_ROUND_PAUSE_MIN: Duration = Duration::from_secs(4);
+const PROBE_ROUND_PAUSE_PER_PEER: Duration = Duration::from_millis(500);
+/// Pause between probe rounds while a peer responds only on a path that forwards probes but not data. It is
+/// short because each response proves the peer alive for only five seconds.
 const PROBE_ONLY_ROUND_PAUSE: Duration = Duration::from_millis(1_500);
 pub(crate) const PROBE_ONLY_RESPONSE_TTL: Duration = Duration::from_secs(5);
 const PROBE_TTL: Duration = Duration::from_secs(6);
-const PROBES_MAX: usize = 192;
-const REDIAL: Backoff = Backoff { initial: Duration::from_secs(2), max: Duration::from_secs(30) };
-const TUNNEL: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(300) };
+const PENDING_PROBES_PER_PEER_MAX: usize = 192;
+const REDIAL_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(2), max: Duration::from_secs(30) };
+const TUNNEL_OPEN_BACKOFF: Backoff =
+    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(300) };
 
 impl Paths {
     /// Runs all timers that are due at `now`.
@@ -51,10 +52,10 @@ impl Paths {
             if peer.next_timeout().is_some_and(|due| due <= now) {
                 let is_silent =
                     peer.link.as_ref().and_then(|link| link.silence_deadline).is_some_and(|at| at <= now);
-                match &peer.round {
-                    Some(_) => self.continue_round(now, id),
-                    None if is_silent => self.mark_suspect(now, id),
-                    None => self.start_round(now, id, false),
+                match &peer.current_probe_round {
+                    Some(_) => self.continue_probe_round(now, id),
+                    None if is_silent => self.mark_path_suspect(now, id),
+                    None => self.start_probe_round(now, id, false),
                 }
             }
             self.update_timer(id);
@@ -62,25 +63,29 @@ impl Paths {
     }
 
     /// Marks the peer's current path as possibly failed, and starts a probe round.
-    pub(crate) fn mark_suspect(&mut self, now: Mono, id: ShortId) {
-        let Some(Peer { link: Some(link), round, rounds, .. }) = self.peers.get_mut(&id) else { return };
+    pub(crate) fn mark_path_suspect(&mut self, now: Mono, id: ShortId) {
+        let Some(Peer { link: Some(link), current_probe_round: round, probe_round_count: rounds, .. }) =
+            self.peers.get_mut(&id)
+        else {
+            return;
+        };
         link.reset_silence_timer();
-        if link.health == Health::Working {
-            (link.health, *rounds, *round) = (Health::Suspect, 0, None);
-            self.start_round(now, id, false);
+        if link.health == PathHealth::Working {
+            (link.health, *rounds, *round) = (PathHealth::Suspect, 0, None);
+            self.start_probe_round(now, id, false);
         }
     }
 
-    /// Marks every path through `relay` as suspect, because the relay has stopped being a neighbour.
+    /// Marks every path through `relay` as suspect. Called when this node loses its direct link to `relay`.
     pub(crate) fn reroute_peers_using(&mut self, now: Mono, relay: ShortId) {
         let uses = |peer: &Peer| peer.link.as_ref().is_some_and(|link| link.path == Path::Relay(relay));
         let users: Vec<_> = self.peers.iter().filter(|(_, peer)| uses(peer)).map(|(id, _)| *id).collect();
-        users.into_iter().for_each(|id| self.mark_suspect(now, id));
+        users.into_iter().for_each(|id| self.mark_path_suspect(now, id));
     }
 
     /// Schedules probes through a new or recovered neighbour to the peers that have no path.
     pub(crate) fn try_new_relay(&mut self, now: Mono, relay: ShortId) {
-        let is_cut_off = |peer: &Peer| peer.link.as_ref().is_none_or(|link| link.health == Health::Lost);
+        let is_cut_off = |peer: &Peer| peer.link.as_ref().is_none_or(|link| link.health == PathHealth::Lost);
         let cut_off: Vec<_> = self.peers.iter().filter(|(_, p)| is_cut_off(p)).map(|(id, _)| *id).collect();
         for id in cut_off {
             if let Some(peer) = self.peers.get_mut(&id) {
@@ -90,91 +95,96 @@ impl Paths {
         }
     }
 
-    /// Schedules a probe round as early as [`ROUND_SPACING`] allows.
+    /// Schedules a probe round for the peer as early as [`PROBE_ROUND_SPACING_MIN`] allows.
     pub(crate) fn probe_soon(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        let at = peer.last_round.map_or(now, |last| now.max(last + ROUND_SPACING));
-        peer.next_round = Some(peer.next_round.map_or(at, |next| next.min(at)));
+        let at = peer.last_round_started_at.map_or(now, |last| now.max(last + PROBE_ROUND_SPACING_MIN));
+        peer.next_round_at = Some(peer.next_round_at.map_or(at, |next| next.min(at)));
         self.update_timer(id);
     }
 
     /// Starts a probe round that a peer triggered, unless a round started recently.
-    pub(crate) fn start_reactive_round(&mut self, now: Mono, id: ShortId) {
+    pub(crate) fn start_peer_triggered_round(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get(&id).filter(|peer| peer.link.is_some()) else { return };
-        if peer.last_round.is_none_or(|last| now.since(last) >= ROUND_SPACING) {
-            self.start_round(now, id, true);
+        if peer.last_round_started_at.is_none_or(|last| now.since(last) >= PROBE_ROUND_SPACING_MIN) {
+            self.start_probe_round(now, id, true);
         }
     }
 
-    pub(crate) fn start_round(&mut self, now: Mono, id: ShortId, is_reactive: bool) {
-        let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.round.is_none()) else { return };
-        (peer.last_round, peer.next_round) = (Some(now), None);
-        peer.round = Some(ProbeRound {
+    pub(crate) fn start_probe_round(&mut self, now: Mono, id: ShortId, is_reactive: bool) {
+        let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.current_probe_round.is_none()) else {
+            return;
+        };
+        (peer.last_round_started_at, peer.next_round_at) = (Some(now), None);
+        peer.current_probe_round = Some(ProbeRound {
             bursts_sent: 0,
-            next_burst: now,
-            is_reactive,
-            is_confirmed: false,
+            next_burst_at: now,
+            is_peer_triggered: is_reactive,
+            is_path_confirmed: false,
             has_probe_only_response: false,
             has_traffic: false,
         });
-        self.send_burst(now, id);
+        self.send_probe_burst(now, id);
         self.update_timer(id);
     }
 
-    fn continue_round(&mut self, now: Mono, id: ShortId) {
+    fn continue_probe_round(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        let Some(round) = &peer.round else { return };
-        let is_eager = peer.rounds < EAGER_ROUNDS;
+        let Some(round) = &peer.current_probe_round else { return };
+        let is_eager = peer.probe_round_count < FULL_PROBE_ROUNDS;
         let wants_more = match &mut peer.link {
             // A node of an older release does not respond to probes, so only its traffic shows that the path
             // works.
-            Some(link) if !link.has_session() => link.health == Health::Suspect,
-            Some(link) if round.is_confirmed => is_eager && !link.path.is_udp(),
-            Some(link) if link.health != Health::Lost => {
-                link.health = Health::Suspect;
+            Some(link) if !link.has_session() => link.health == PathHealth::Suspect,
+            Some(link) if round.is_path_confirmed => is_eager && !link.path.is_udp(),
+            Some(link) if link.health != PathHealth::Lost => {
+                link.health = PathHealth::Suspect;
                 true
             }
             _ => {
-                let responded_recently =
-                    peer.probe_only_response.is_some_and(|(_, at)| now.since(at) < PROBE_ONLY_RESPONSE_TTL);
-                !round.is_confirmed
-                    && (peer.rounds == 0 || (responded_recently && !round.has_probe_only_response))
+                let responded_recently = peer
+                    .last_probe_only_response
+                    .is_some_and(|(_, at)| now.since(at) < PROBE_ONLY_RESPONSE_TTL);
+                !round.is_path_confirmed
+                    && (peer.probe_round_count == 0 || (responded_recently && !round.has_probe_only_response))
             }
         };
         if wants_more && usize::from(round.bursts_sent) < RELAYS_BY_BURST.len() {
-            self.send_burst(now, id);
+            self.send_probe_burst(now, id);
         } else {
-            self.finish_round(now, id);
+            self.finish_probe_round(now, id);
         }
     }
 
-    fn send_burst(&mut self, now: Mono, id: ShortId) {
+    fn send_probe_burst(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        let Some(round) = &mut peer.round else { return };
-        let rtt = peer.link.as_ref().map_or(BURST_INTERVAL_MIN, |link| link.rtt);
-        let (burst, is_confirmed, wants_probes) = (round.bursts_sent, round.is_confirmed, !round.is_reactive);
+        let Some(round) = &mut peer.current_probe_round else { return };
+        let rtt = peer.link.as_ref().map_or(PROBE_BURST_INTERVAL_MIN, |link| link.rtt);
+        let (burst, is_confirmed, wants_probes) =
+            (round.bursts_sent, round.is_path_confirmed, !round.is_peer_triggered);
         round.bursts_sent += 1;
-        round.next_burst = now + rtt.saturating_add(rtt / 2).clamp(BURST_INTERVAL_MIN, BURST_INTERVAL_MAX);
+        round.next_burst_at =
+            now + rtt.saturating_add(rtt / 2).clamp(PROBE_BURST_INTERVAL_MIN, PROBE_BURST_INTERVAL_MAX);
         let (mut paths, mut should_search, mut current) = (Vec::new(), !is_confirmed, None);
         if let Some(link) = &peer.link {
             if !link.has_session() {
                 return;
             }
-            let is_first_check = burst == 0 && link.health == Health::Working && link.path.is_udp();
+            let is_first_check = burst == 0 && link.health == PathHealth::Working && link.path.is_udp();
             if !is_first_check {
-                paths.extend(peer.addresses().into_iter().chain(peer.tunnel).map(Path::Direct));
+                paths.extend(peer.addresses().into_iter().chain(peer.tunnel_address).map(Path::Direct));
             }
             paths.retain(|path| *path != link.path);
             paths.insert(0, link.path);
             // Probe a direct path alone for one burst before trying relays.
-            let is_relay_suspect = link.health == Health::Suspect && matches!(link.path, Path::Relay(_));
-            should_search &= burst > 0 || link.health == Health::Lost || is_relay_suspect;
-            should_search |= link.hops > 1 && burst == 0;
+            let is_relay_suspect = link.health == PathHealth::Suspect && matches!(link.path, Path::Relay(_));
+            should_search &= burst > 0 || link.health == PathHealth::Lost || is_relay_suspect;
+            should_search |= link.relay_count > 1 && burst == 0;
             current = Some(link.path);
             let is_on_tunnel = matches!(link.path, Path::Direct(address) if is_tunnel(address));
-            if !is_confirmed && link.health == Health::Suspect && (burst >= 2 || is_on_tunnel) {
+            if !is_confirmed && link.health == PathHealth::Suspect && (burst >= 2 || is_on_tunnel) {
                 // A tunnel that does not respond is replaced.
-                peer.tunnel.take_if(|_| burst >= 2 && is_on_tunnel);
+                peer.tunnel_address.take_if(|_| burst >= 2 && is_on_tunnel);
                 Self::request_tunnel(now, peer, &mut self.outputs);
             }
         }
@@ -183,7 +193,7 @@ impl Paths {
             for (index, relay) in self.select_relays(id, current, count).into_iter().enumerate() {
                 // Always probe the most likely relays, so that no peer starves when many searches run
                 // concurrently.
-                if index < LIKELY_RELAYS || self.search_budget.take(now, 1, 0) {
+                if index < ALWAYS_PROBED_RELAY_COUNT || self.relay_search_budget.try_take(now, 1, 0) {
                     paths.push(Path::Relay(relay));
                 }
             }
@@ -191,19 +201,20 @@ impl Paths {
         paths.into_iter().for_each(|path| self.send_ping(now, id, path, wants_probes));
     }
 
-    /// Returns the relays to probe for a peer: its relay hint, one relay that serves another peer, then
-    /// random neighbours. Neighbours that do not relay data come last, but one of them is always included.
+    /// Selects the relays through which to probe a peer: first the relay suggested for that peer, then one
+    /// relay that already serves another peer, then random neighbours. Neighbours that do not relay data come
+    /// last, but one of them is always included.
     fn select_relays(&mut self, id: ShortId, current: Option<Path>, count: usize) -> Vec<ShortId> {
         let hint = self.peers.get(&id).and_then(|peer| peer.relay_hint);
         let links = || self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.link.as_ref()?)));
         let in_use = links()
-            .filter(|(_, link)| link.health == Health::Working)
+            .filter(|(_, link)| link.health == PathHealth::Working)
             .filter_map(|(_, link)| if let Path::Relay(relay) = link.path { Some(relay) } else { None });
         let in_use: BTreeSet<ShortId> = in_use.collect();
         let usable = links().filter(|(relay, link)| {
             *relay != id && current != Some(Path::Relay(*relay)) && link.neighbour_address().is_some()
         });
-        let mut usable: Vec<_> = usable.map(|(relay, link)| (relay, link.relays)).collect();
+        let mut usable: Vec<_> = usable.map(|(relay, link)| (relay, link.is_relay)).collect();
         usable.shuffle(&mut self.rng);
         let proven = usable.iter().map(|(relay, _)| *relay).find(|relay| in_use.contains(relay));
         usable.sort_by_key(|(relay, relays)| (Some(*relay) != hint, Some(*relay) != proven, !relays));
@@ -211,68 +222,71 @@ impl Paths {
         usable.iter().take(count).chain(opted_out).map(|(relay, _)| *relay).collect()
     }
 
-    fn finish_round(&mut self, now: Mono, id: ShortId) {
-        let is_settled = |link: &Link| link.health == Health::Working && link.path.is_udp();
+    fn finish_probe_round(&mut self, now: Mono, id: ShortId) {
+        let is_settled = |link: &Link| link.health == PathHealth::Working && link.path.is_udp();
         let probed = self.peers.values().filter(|peer| !peer.link.as_ref().is_some_and(is_settled)).count();
-        self.probed_peers = u16::try_from(probed).unwrap_or(u16::MAX);
-        let probed_by_peer = self.peers.get(&id).map_or(0, |peer| peer.probed_peers.min(MEMBERS_MAX as u16));
-        let pause = ROUND_PAUSE_MIN.max(ROUND_PAUSE_PER_PEER * self.probed_peers.max(probed_by_peer).into());
+        self.probed_peer_count = u16::try_from(probed).unwrap_or(u16::MAX);
+        let probed_by_peer =
+            self.peers.get(&id).map_or(0, |peer| peer.probed_peer_count.min(MEMBERS_MAX as u16));
+        let pause = PROBE_ROUND_PAUSE_MIN
+            .max(PROBE_ROUND_PAUSE_PER_PEER * self.probed_peer_count.max(probed_by_peer).into());
         let jitter = pause / 8 * self.rng.random_range(0..=100) / 100;
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        let Some(round) = peer.round.take() else { return };
-        peer.rounds = peer.rounds.saturating_add(1);
-        let pause = if peer.probe_only_response.is_some_and(|(_, at)| now.since(at) < PROBE_ONLY_RESPONSE_TTL)
-        {
-            PROBE_ONLY_ROUND_PAUSE
-        } else if peer.rounds <= EAGER_ROUNDS {
-            ROUND_SPACING * peer.rounds
-        } else {
-            pause - jitter
-        };
-        let requested = peer.next_round;
+        let Some(round) = peer.current_probe_round.take() else { return };
+        peer.probe_round_count = peer.probe_round_count.saturating_add(1);
+        let pause =
+            if peer.last_probe_only_response.is_some_and(|(_, at)| now.since(at) < PROBE_ONLY_RESPONSE_TTL) {
+                PROBE_ONLY_ROUND_PAUSE
+            } else if peer.probe_round_count <= FULL_PROBE_ROUNDS {
+                PROBE_ROUND_SPACING_MIN * peer.probe_round_count
+            } else {
+                pause - jitter
+            };
+        let requested = peer.next_round_at;
         let next = requested.map_or(now + pause, |soon| soon.min(now + pause));
-        peer.next_round = Some(next);
+        peer.next_round_at = Some(next);
         let Some(link) = &mut peer.link else {
-            if now >= peer.search_until.max(peer.rejoin_until) {
-                self.remove(id);
+            if now >= peer.relay_search_until.max(peer.redial_until) {
+                self.remove_peer(id);
             }
             return self.redial_lost_neighbour(now, id);
         };
         link.reset_silence_timer();
-        let works = if link.has_session() { round.is_confirmed } else { link.health == Health::Working };
+        let works =
+            if link.has_session() { round.is_path_confirmed } else { link.health == PathHealth::Working };
         if works && (link.path.is_udp() || !link.has_session()) {
-            peer.next_round = requested;
+            peer.next_round_at = requested;
         } else if works {
             if matches!(link.path, Path::Relay(_)) {
-                peer.tunnel = None;
+                peer.tunnel_address = None;
                 Self::request_tunnel(now, peer, &mut self.outputs);
             }
-        } else if link.health != Health::Lost {
-            (link.health, peer.probed_peers) = (Health::Lost, 0);
-            peer.redial = RetryState::not_before(now + ROUND_SPACING);
+        } else if link.health != PathHealth::Lost {
+            (link.health, peer.probed_peer_count) = (PathHealth::Lost, 0);
+            peer.redial_retry = RetryState::not_before(now + PROBE_ROUND_SPACING_MIN);
             self.reroute_peers_using(now, id);
         } else {
             if link.has_session() {
-                peer.tunnel = None;
+                peer.tunnel_address = None;
                 Self::request_tunnel(now, peer, &mut self.outputs);
             }
             if !round.has_traffic {
-                self.redial(now, id);
+                self.request_redial(now, id);
             }
         }
     }
 
-    /// Requests a dial, with backoff. A peer that has lost the session can only be reached by a new
-    /// handshake.
-    pub(crate) fn redial(&mut self, now: Mono, id: ShortId) {
+    /// Requests that the driver dial the peer again, subject to back-off. A dial is needed because a peer
+    /// that has lost its session keys can only be reached by a new handshake.
+    pub(crate) fn request_redial(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if peer.redial.try_attempt(now, REDIAL) {
+        if peer.redial_retry.try_attempt(now, REDIAL_BACKOFF) {
             self.outputs.push_back(Output::Dial(peer.id));
         }
     }
 
     fn request_tunnel(now: Mono, peer: &mut Peer, outputs: &mut std::collections::VecDeque<Output>) {
-        if peer.tunnel.is_none() && peer.tunnel_retry.try_attempt(now, TUNNEL) {
+        if peer.tunnel_address.is_none() && peer.tunnel_retry.try_attempt(now, TUNNEL_OPEN_BACKOFF) {
             outputs.push_back(Output::OpenTunnel(peer.id));
         }
     }
@@ -281,11 +295,11 @@ impl Paths {
         let Some(hop) = self.first_hop(Kind::Control, id, path) else { return };
         let nonce = self.rng.random();
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        peer.probes.retain(|probe| now.since(probe.sent) < PROBE_TTL);
-        if peer.probes.len() >= PROBES_MAX {
-            peer.probes.remove(0);
+        peer.pending_probes.retain(|probe| now.since(probe.sent_at) < PROBE_TTL);
+        if peer.pending_probes.len() >= PENDING_PROBES_PER_PEER_MAX {
+            peer.pending_probes.remove(0);
         }
-        peer.probes.push(Probe { nonce, path, sent: now });
+        peer.pending_probes.push(Probe { nonce, path, sent_at: now });
         self.send_frame(
             &hop,
             &Message { ping: Some(Ping { nonce, wants_probes }), ..Message::default() }.encode(),
@@ -294,7 +308,7 @@ impl Paths {
 
     pub(crate) fn send_frame(&mut self, hop: &Hop, payload: &[u8]) {
         let mut frame = Vec::new();
-        self.seal(hop, payload, &mut frame);
+        self.seal_frame(hop, payload, &mut frame);
         if !frame.is_empty() {
             self.outputs.push_back(Output::Send { to: hop.to, frame });
         }

@@ -11,31 +11,39 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Maximum number of lost neighbours that are redialled concurrently.
-const REJOINS_MAX: usize = 8;
-const REJOIN_DURATION: Duration = Duration::from_secs(15 * 60);
-const REJOIN: Backoff = Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(15) };
+const LOST_NEIGHBOUR_REDIALS_MAX: usize = 8;
+const LOST_NEIGHBOUR_REDIAL_DURATION: Duration = Duration::from_secs(15 * 60);
+const LOST_NEIGHBOUR_REDIAL_BACKOFF: Backoff =
+    Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(15) };
 
 impl Paths {
     /// Handles the loss of the link to a peer that closed it, restarted or timed out, but is still a member.
     /// Like [`Paths::handle_link_down`], but redials the peer if it may be unable to reach this node. `local`
     /// holds the addresses of this node's interfaces.
     pub fn handle_link_lost(&mut self, now: Mono, peer: NodeId, local: &[SocketAddr]) {
-        let rejoining = self.peers.values().filter(|other| other.link.is_none() && now < other.rejoin_until);
-        let has_capacity = rejoining.count() < REJOINS_MAX;
+        let rejoining = self.peers.values().filter(|other| other.link.is_none() && now < other.redial_until);
+        let has_capacity = rejoining.count() < LOST_NEIGHBOUR_REDIALS_MAX;
         let entry = self.peer(peer).filter(|entry| {
-            has_capacity && entry.link.as_ref().is_some_and(|link| self.may_be_unreachable_on(link, local))
+            has_capacity
+                && entry.link.as_ref().is_some_and(|link| self.peer_may_be_unable_to_dial_back(link, local))
         });
         let addresses = entry.map(Peer::addresses);
         self.handle_link_down(now, peer);
         let Some(published) = addresses else { return };
-        let (id, until) = (ShortId::from(peer), now + REJOIN_DURATION);
-        let next_round = Some(now + REJOIN.initial);
-        let entry = Peer { published, rejoin_until: until, next_round, ..Peer::new(peer) };
+        let (id, until) = (ShortId::from(peer), now + LOST_NEIGHBOUR_REDIAL_DURATION);
+        let next_round = Some(now + LOST_NEIGHBOUR_REDIAL_BACKOFF.initial);
+        let entry = Peer {
+            published_addresses: published,
+            redial_until: until,
+            next_round_at: next_round,
+            ..Peer::new(peer)
+        };
         self.peers.insert(id, entry);
         self.update_timer(id);
     }
 
-    /// Records an address at which a tunnel reached the peer. The peer might not publish that address.
+    /// Records the TCP address at which a tunnel reached the peer, because the peer might not publish that
+    /// address.
     pub fn record_tunnel_endpoint(&mut self, peer: NodeId, address: SocketAddr) {
         if let Some(entry) = self.peers.get_mut(&peer.into()).filter(|_| is_unicast(address)) {
             entry.add_address(address);
@@ -45,18 +53,18 @@ impl Paths {
     /// Redials a lost neighbour if an attempt is due. Called after each probe round for a peer without a
     /// link.
     pub(crate) fn redial_lost_neighbour(&mut self, now: Mono, id: ShortId) {
-        let Some(peer) = self.peers.get_mut(&id).filter(|peer| now < peer.rejoin_until) else { return };
-        if peer.redial.try_attempt(now, REJOIN) {
+        let Some(peer) = self.peers.get_mut(&id).filter(|peer| now < peer.redial_until) else { return };
+        if peer.redial_retry.try_attempt(now, LOST_NEIGHBOUR_REDIAL_BACKOFF) {
             self.outputs.push_back(Output::Dial(peer.id));
         }
     }
 
-    fn may_be_unreachable_on(&self, link: &Link, local: &[SocketAddr]) -> bool {
+    fn peer_may_be_unable_to_dial_back(&self, link: &Link, local: &[SocketAddr]) -> bool {
         let Path::Direct(address) = link.path else { return false };
         let is_translated =
-            link.observed.is_some_and(|seen| !local.contains(&seen) && !seen.ip().is_loopback());
+            link.observed_address.is_some_and(|seen| !local.contains(&seen) && !seen.ip().is_loopback());
         let mut links = self.peers.values().filter_map(|peer| peer.link.as_ref());
         link.has_session()
-            && (is_tunnel(address) || is_translated || links.any(|other| is_placeholder(other.home)))
+            && (is_tunnel(address) || is_translated || links.any(|other| is_placeholder(other.home_address)))
     }
 }

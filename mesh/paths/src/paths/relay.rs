@@ -5,7 +5,7 @@ use crate::address::ShortId;
 use crate::bucket::TokenBucket;
 use crate::frame::{HOPS_MAX, Header, Kind};
 use crate::message::Message;
-use crate::peer::{Health, Link, Path};
+use crate::peer::{Link, Path, PathHealth};
 use orbweave_model::Mono;
 use orbweave_model::limit::MEMBERS_MAX;
 use rand::seq::SliceRandom;
@@ -14,25 +14,26 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Maximum number of source addresses remembered for one neighbour.
-const SOURCES_MAX: usize = 4;
-const ROUTES_MAX: usize = 4 * MEMBERS_MAX;
+const SOURCE_ADDRESSES_MAX: usize = 4;
+const LEARNED_ROUTES_MAX: usize = 4 * MEMBERS_MAX;
 /// Lifetime of a learned route: three of QUIC's keep-alive intervals.
 const ROUTE_TTL: Duration = Duration::from_secs(45);
 const RECENT_ROUTE_AGE_MAX: Duration = Duration::from_secs(3);
-/// Packets up to this size (heartbeats, acknowledgements, small calls) may use the reserve of a data budget.
-const SMALL_PACKET_BYTES: usize = 400;
-const RESERVE_BYTES: usize = 16 * 1024;
-const BURST_BYTES_MIN: u64 = 64 * 1024;
+/// Maximum size of a relayed packet that may use the reserved part of a neighbour's relay rate limit.
+/// Heartbeats, acknowledgements and small calls are this small.
+const SMALL_PACKET_BYTES_MAX: usize = 400;
+const SMALL_PACKET_RESERVE_BYTES: usize = 16 * 1024;
+const RELAY_BURST_BYTES_MIN: u64 = 64 * 1024;
 /// Rate limit for probes and probe responses accepted from one neighbour.
 const CONTROL_BYTES_PER_S: u64 = 128 * 1024;
-/// Number of neighbours in other zones to which a probe for an unknown node is forwarded during its first
-/// hops.
-const FAN_OUT: usize = 4;
-const FAN_OUT_HOPS: u8 = 2;
+/// Number of neighbours in other zones to which a relay forwards a probe whose destination it does not know.
+/// This applies only during the probe's first hops.
+const PROBE_FAN_OUT: usize = 4;
+const PROBE_FAN_OUT_HOPS_MAX: u8 = 2;
 
 /// The action that the driver must take for a received frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Received<'a> {
+pub enum FrameAction<'a> {
     /// No action: the frame failed authentication.
     Rejected,
     /// No action: the frame was a probe, or it was dropped.
@@ -44,7 +45,7 @@ pub enum Received<'a> {
         /// The QUIC packet.
         packet: &'a [u8],
     },
-    /// [Seal](Paths::seal) the packet for the next hop, and send it.
+    /// Wrap the packet in a frame for the next hop with [`Paths::seal_frame`], and send it.
     Forward {
         /// The next hop.
         hop: Hop,
@@ -60,11 +61,11 @@ pub(crate) struct LearnedRoute {
     pub via: ShortId,
     pub is_probe_only: bool,
     /// Whether a signed probe response arrived on this route.
-    is_proven: bool,
+    is_verified: bool,
     updated_at: Mono,
     /// The neighbour that delivered the most recent frame, even on a probe-only route, and the time of
     /// delivery.
-    last_frame: (ShortId, Mono),
+    last_frame_via: (ShortId, Mono),
 }
 
 impl LearnedRoute {
@@ -74,144 +75,174 @@ impl LearnedRoute {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Routes(BTreeMap<ShortId, LearnedRoute>);
+pub(crate) struct LearnedRoutes(BTreeMap<ShortId, LearnedRoute>);
 
-impl Routes {
+impl LearnedRoutes {
     pub fn get(&self, now: Mono, node: ShortId) -> Option<LearnedRoute> {
         self.0.get(&node).copied().filter(|route| now.since(route.updated_at) < ROUTE_TTL)
     }
 
-    /// Records a route to `node`. Any member can claim to forward a node's frames, so a recent route is only
-    /// replaced by one that is at least as good.
+    /// Records a route to `node` through the neighbour `via`. Any member can falsely claim to forward a
+    /// node's frames, so a recent route is replaced only by a route that is at least as good.
     pub fn learn(&mut self, now: Mono, node: ShortId, via: ShortId, is_probe_only: bool, is_proven: bool) {
         if let Some(route) = self.0.get_mut(&node) {
-            if route.is_recent(now) && (!is_probe_only, is_proven) < (!route.is_probe_only, route.is_proven) {
-                route.last_frame = (via, now);
+            if route.is_recent(now) && (!is_probe_only, is_proven) < (!route.is_probe_only, route.is_verified)
+            {
+                route.last_frame_via = (via, now);
                 return;
             }
-        } else if self.0.len() >= ROUTES_MAX {
-            // Routes in use are restored by the next frame. Proven routes lead to peers, of which there are
+        } else if self.0.len() >= LEARNED_ROUTES_MAX {
+            // Routes in use are restored by the next frame. Verified routes lead to peers, of which there are
             // fewer than the limit.
-            self.0.retain(|_, route| route.is_proven && route.is_recent(now));
+            self.0.retain(|_, route| route.is_verified && route.is_recent(now));
         }
         self.0.insert(
             node,
-            LearnedRoute { via, is_probe_only, is_proven, updated_at: now, last_frame: (via, now) },
+            LearnedRoute {
+                via,
+                is_probe_only,
+                is_verified: is_proven,
+                updated_at: now,
+                last_frame_via: (via, now),
+            },
         );
     }
 }
 
-pub(crate) fn data_budget(bytes_per_s: Option<u64>) -> TokenBucket {
+pub(crate) fn new_relay_rate_limiter(bytes_per_s: Option<u64>) -> TokenBucket {
     let rate = bytes_per_s.unwrap_or(0);
-    TokenBucket::new(rate, (rate / 8).max(BURST_BYTES_MIN))
+    TokenBucket::new(rate, (rate / 8).max(RELAY_BURST_BYTES_MIN))
 }
 
-pub(crate) fn control_budget() -> TokenBucket {
+pub(crate) fn new_probe_rate_limiter() -> TokenBucket {
     TokenBucket::new(CONTROL_BYTES_PER_S, CONTROL_BYTES_PER_S)
 }
 
 impl Paths {
-    /// Handles a frame from a UDP address or a tunnel. Only frames sealed by a linked peer have any effect.
-    pub fn handle_frame<'a>(&mut self, now: Mono, from: SocketAddr, frame: &'a [u8]) -> Received<'a> {
-        let Some((header, payload)) = Header::parse(frame) else { return Received::Rejected };
-        let sender = if header.hops == 0 { Some(header.source) } else { self.sources.get(&from).copied() };
-        let Some((sender, link)) = sender.and_then(|id| Some((id, self.link_mut(id)?))) else {
-            return Received::Rejected;
+    /// Handles a frame from a UDP address or a tunnel. A frame has no effect unless a linked peer
+    /// authenticated it.
+    pub fn handle_frame<'a>(&mut self, now: Mono, from: SocketAddr, frame: &'a [u8]) -> FrameAction<'a> {
+        let Some((header, payload)) = Header::parse(frame) else { return FrameAction::Rejected };
+        let sender = if header.relay_count == 0 {
+            Some(header.source)
+        } else {
+            self.neighbour_by_source_address.get(&from).copied()
         };
-        if !link.sessions.iter_mut().any(|session| session.accept(frame)) {
-            return Received::Rejected;
+        let Some((sender, link)) = sender.and_then(|id| Some((id, self.link_mut(id)?))) else {
+            return FrameAction::Rejected;
+        };
+        if !link.sessions.iter_mut().any(|session| session.accept_frame(frame)) {
+            return FrameAction::Rejected;
         }
         let is_control = header.kind == Kind::Control;
-        if (is_control && !link.control_budget.take(now, frame.len(), 0)) || header.source == self.short_id {
-            return Received::Consumed;
+        if (is_control && !link.probe_rate_limiter.try_take(now, frame.len(), 0))
+            || header.source == self.short_id
+        {
+            return FrameAction::Consumed;
         }
-        if self.add_source(sender, from) {
-            self.handle_new_source(now, sender, from);
+        if self.add_source_address(sender, from) {
+            self.handle_new_source_address(now, sender, from);
         }
-        if header.hops > 0 {
-            self.routes.learn(now, header.source, sender, header.is_probe_only, false);
+        if header.relay_count > 0 {
+            self.relay_routes.learn(now, header.source, sender, header.is_probe_only, false);
         }
         if is_control {
             match Message::decode(payload) {
                 Some(message) if header.destination == self.short_id => {
-                    self.handle_message(now, (sender, from), &header, message);
+                    self.handle_control_message(now, (sender, from), &header, message);
                 }
-                Some(message) => self.forward_control(now, sender, header, payload, message.ping.is_some()),
+                Some(message) => {
+                    self.forward_control_frame(now, sender, header, payload, message.ping.is_some())
+                }
                 None => {}
             }
-            return Received::Consumed;
+            return FrameAction::Consumed;
         }
-        self.count_received(now, sender);
+        self.record_received_traffic(now, sender);
         if header.destination == self.short_id {
-            return self.deliver(now, &header, payload);
+            return self.deliver_locally(now, &header, payload);
         }
         match self.forward_data(now, sender, header, frame.len()) {
-            Some(hop) => Received::Forward { hop, packet: payload },
-            None => Received::Consumed,
+            Some(hop) => FrameAction::Forward { hop, packet: payload },
+            None => FrameAction::Consumed,
         }
     }
 
-    fn deliver<'a>(&mut self, now: Mono, header: &Header, packet: &'a [u8]) -> Received<'a> {
-        let home = self.link(header.source).map(|link| link.home);
-        let from = if header.kind == Kind::Virtual { Some(header.source.address()) } else { home };
+    fn deliver_locally<'a>(&mut self, now: Mono, header: &Header, packet: &'a [u8]) -> FrameAction<'a> {
+        let home = self.link(header.source).map(|link| link.home_address);
+        let from = if header.kind == Kind::RelayedQuic {
+            Some(header.source.to_placeholder_address())
+        } else {
+            home
+        };
         // A relayed frame does not show that a direct path works, and its source is not authenticated.
-        let is_direct = |link: &Link| matches!(link.path, Path::Direct(_)) && link.health == Health::Working;
-        if header.hops > 0 && from == home && !self.link(header.source).is_some_and(is_direct) {
-            self.count_received(now, header.source);
+        let is_direct =
+            |link: &Link| matches!(link.path, Path::Direct(_)) && link.health == PathHealth::Working;
+        if header.relay_count > 0 && from == home && !self.link(header.source).is_some_and(is_direct) {
+            self.record_received_traffic(now, header.source);
         }
-        from.map_or(Received::Consumed, |from| Received::Deliver { from, packet })
+        from.map_or(FrameAction::Consumed, |from| FrameAction::Deliver { from, packet })
     }
 
     fn forward_data(&mut self, now: Mono, sender: ShortId, header: Header, bytes: usize) -> Option<Hop> {
         self.config.relay_bytes_per_s?;
         let hop = self.next_hop(now, sender, header).filter(|hop| !hop.header.is_probe_only)?;
-        let reserve = if bytes <= SMALL_PACKET_BYTES { 0 } else { RESERVE_BYTES };
-        if !self.link_mut(sender)?.data_budget.take(now, bytes, reserve) {
+        let reserve = if bytes <= SMALL_PACKET_BYTES_MAX { 0 } else { SMALL_PACKET_RESERVE_BYTES };
+        if !self.link_mut(sender)?.relay_rate_limiter.try_take(now, bytes, reserve) {
             self.totals.relay_dropped_packets += 1;
             return None;
         }
         self.totals.relayed_bytes += bytes as u64;
-        self.count_sent(now, hop.neighbour, 1);
+        self.record_sent_packets(now, hop.neighbour, 1);
         Some(hop)
     }
 
     /// Forwards a probe or a probe response. A node that does not relay data still forwards probes, and marks
-    /// them. The responses show the prober that the peer is alive, so that the peer's work is not duplicated.
-    fn forward_control(&mut self, now: Mono, sender: ShortId, header: Header, payload: &[u8], is_ping: bool) {
+    /// them as probe-only. The responses show the prober that the peer is alive, so that the peer's work is
+    /// not duplicated.
+    fn forward_control_frame(
+        &mut self,
+        now: Mono,
+        sender: ShortId,
+        header: Header,
+        payload: &[u8],
+        is_ping: bool,
+    ) {
         let is_probe_only = header.is_probe_only || self.config.relay_bytes_per_s.is_none();
         let header = Header { is_probe_only, ..header };
-        let next =
-            self.reverse_hop(now, sender, header, is_ping).or_else(|| self.next_hop(now, sender, header));
+        let next = self
+            .reverse_path_hop(now, sender, header, is_ping)
+            .or_else(|| self.next_hop(now, sender, header));
         if let Some(hop) = &next {
             self.send_frame(hop, payload);
         }
         // Count the probe as sent. Otherwise this node would never detect that its own path to the
         // destination has failed.
         if is_ping && next.is_some_and(|hop| hop.neighbour == header.destination) {
-            self.count_sent(now, header.destination, 1);
-        } else if header.hops == 0 && !is_ping {
-            self.count_received(now, sender);
+            self.record_sent_packets(now, header.destination, 1);
+        } else if header.relay_count == 0 && !is_ping {
+            self.record_received_traffic(now, sender);
         }
         // If this node's own relayed path is idle, its failure would go unnoticed while the prober depends on it.
         if is_ping && self.link(header.destination).is_some_and(|link| matches!(link.path, Path::Relay(_))) {
-            self.start_reactive_round(now, header.destination);
+            self.start_peer_triggered_round(now, header.destination);
         }
         // Gateways of two zones may have no neighbour in common.
         let is_known = self.peers.get(&header.destination).is_some_and(|peer| peer.link.is_some())
-            || self.routes.get(now, header.destination).is_some_and(|route| route.is_recent(now));
-        if !is_ping || is_known || header.hops >= FAN_OUT_HOPS {
+            || self.relay_routes.get(now, header.destination).is_some_and(|route| route.is_recent(now));
+        if !is_ping || is_known || header.relay_count >= PROBE_FAN_OUT_HOPS_MAX {
             return;
         }
         let skipped = [Some(sender), Some(header.source), next.map(|hop| hop.neighbour)];
         let others = self.peers.iter().filter(|(id, _)| !skipped.contains(&Some(**id)));
         let remote = others.filter_map(|(id, peer)| {
-            Some((*id, peer.link.as_ref().filter(|link| link.is_remote)?.neighbour_address()?))
+            Some((*id, peer.link.as_ref().filter(|link| link.is_in_other_zone)?.neighbour_address()?))
         });
         let mut remote: Vec<_> = remote.collect();
         remote.shuffle(&mut self.rng);
-        for (neighbour, to) in remote.into_iter().take(FAN_OUT) {
+        for (neighbour, to) in remote.into_iter().take(PROBE_FAN_OUT) {
             self.send_frame(
-                &Hop { to, neighbour, header: Header { hops: header.hops + 1, ..header } },
+                &Hop { to, neighbour, header: Header { relay_count: header.relay_count + 1, ..header } },
                 payload,
             );
         }
@@ -220,27 +251,32 @@ impl Paths {
     /// Returns the hop to the neighbour that delivered the destination's last frame. This node's own path may
     /// still lead through a relay that has just failed, so responses retrace the route of their probe. Probes
     /// use this hop only if this node's own path is not working.
-    fn reverse_hop(&self, now: Mono, sender: ShortId, header: Header, is_ping: bool) -> Option<Hop> {
-        let own = self.link(header.destination).filter(|link| link.health == Health::Working);
-        if header.hops >= HOPS_MAX || own.is_some_and(|link| is_ping || matches!(link.path, Path::Direct(_)))
+    fn reverse_path_hop(&self, now: Mono, sender: ShortId, header: Header, is_ping: bool) -> Option<Hop> {
+        let own = self.link(header.destination).filter(|link| link.health == PathHealth::Working);
+        if header.relay_count >= HOPS_MAX
+            || own.is_some_and(|link| is_ping || matches!(link.path, Path::Direct(_)))
         {
             return None;
         }
-        let route = self.routes.get(now, header.destination)?;
-        let (neighbour, at) = route.last_frame;
+        let route = self.relay_routes.get(now, header.destination)?;
+        let (neighbour, at) = route.last_frame_via;
         // A probe must not advertise a route that data cannot take.
         let is_probe_only =
             header.is_probe_only || (is_ping && (route.is_probe_only || route.via != neighbour));
         let is_usable =
             now.since(at) < RECENT_ROUTE_AGE_MAX && neighbour != sender && neighbour != header.source;
         let to = self.neighbour_address(neighbour).filter(|_| is_usable)?;
-        Some(Hop { to, neighbour, header: Header { hops: header.hops + 1, is_probe_only, ..header } })
+        Some(Hop {
+            to,
+            neighbour,
+            header: Header { relay_count: header.relay_count + 1, is_probe_only, ..header },
+        })
     }
 
     /// Returns the next hop on this node's own path to the destination, or else on a learned route. In both
     /// cases the next hop is a linked peer, at a verified address.
     fn next_hop(&self, now: Mono, sender: ShortId, header: Header) -> Option<Hop> {
-        if header.hops >= HOPS_MAX {
+        if header.relay_count >= HOPS_MAX {
             return None;
         }
         let through = |neighbour: ShortId, is_probe_only: bool| {
@@ -248,37 +284,47 @@ impl Paths {
                 .neighbour_address(neighbour)
                 .filter(|_| neighbour != sender && neighbour != header.source)?;
             let is_probe_only = is_probe_only || header.is_probe_only;
-            Some(Hop { to, neighbour, header: Header { hops: header.hops + 1, is_probe_only, ..header } })
+            Some(Hop {
+                to,
+                neighbour,
+                header: Header { relay_count: header.relay_count + 1, is_probe_only, ..header },
+            })
         };
-        let link = self.link(header.destination).filter(|link| link.health != Health::Lost);
+        let link = self.link(header.destination).filter(|link| link.health != PathHealth::Lost);
         let own = link.and_then(|link| match link.path {
             Path::Direct(_) => through(header.destination, false),
             Path::Relay(relay) => through(relay, false),
         });
-        own.or_else(|| self.routes.get(now, header.destination).and_then(|r| through(r.via, r.is_probe_only)))
+        own.or_else(|| {
+            self.relay_routes.get(now, header.destination).and_then(|r| through(r.via, r.is_probe_only))
+        })
     }
 
     /// Records a source address of a neighbour's frames. Returns whether the address is new.
-    pub(crate) fn add_source(&mut self, id: ShortId, address: SocketAddr) -> bool {
-        if self.sources.insert(address, id) == Some(id) {
+    pub(crate) fn add_source_address(&mut self, id: ShortId, address: SocketAddr) -> bool {
+        if self.neighbour_by_source_address.insert(address, id) == Some(id) {
             return false;
         }
         let Some(link) = self.link_mut(id) else { return false };
-        link.sources.retain(|known| *known != address);
-        link.sources.insert(0, address);
-        if link.sources.len() > SOURCES_MAX {
+        link.source_addresses.retain(|known| *known != address);
+        link.source_addresses.insert(0, address);
+        if link.source_addresses.len() > SOURCE_ADDRESSES_MAX {
             // Never evict the address in use.
             let in_use = |address: &SocketAddr| link.path == Path::Direct(*address);
-            let oldest = link.sources.iter().rposition(|address| !in_use(address)).unwrap_or(SOURCES_MAX);
-            let oldest = link.sources.remove(oldest);
-            self.remove_source(id, oldest);
+            let oldest = link
+                .source_addresses
+                .iter()
+                .rposition(|address| !in_use(address))
+                .unwrap_or(SOURCE_ADDRESSES_MAX);
+            let oldest = link.source_addresses.remove(oldest);
+            self.remove_source_address(id, oldest);
         }
         true
     }
 
-    pub(crate) fn remove_source(&mut self, id: ShortId, address: SocketAddr) {
-        if self.sources.get(&address) == Some(&id) {
-            self.sources.remove(&address);
+    pub(crate) fn remove_source_address(&mut self, id: ShortId, address: SocketAddr) {
+        if self.neighbour_by_source_address.get(&address) == Some(&id) {
+            self.neighbour_by_source_address.remove(&address);
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::Paths;
 use super::probing::PROBE_ONLY_RESPONSE_TTL;
 use crate::address::is_tunnel;
-use crate::peer::{Health, Path, Peer};
+use crate::peer::{Path, PathHealth, Peer};
 use orbweave_model::{Mono, NodeId};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The path to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PeerPath {
-    /// The peer.
+    /// The peer to which the path leads.
     pub peer: NodeId,
     /// The path in use.
     pub path: PathKind,
@@ -21,19 +21,19 @@ pub struct PeerPath {
     pub rtt: Option<Duration>,
 }
 
-/// A kind of path.
+/// The kind of network path to a peer: direct UDP, a TCP tunnel, relayed, or none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathKind {
-    /// UDP to this address.
+    /// A direct UDP path to the given address.
     Direct(SocketAddr),
-    /// TLS and WebSocket over TCP.
+    /// A TCP tunnel, which uses WebSocket over TLS.
     Tcp,
     /// Relayed through other members.
     Relayed {
-        /// The first relay.
+        /// The first relaying member on the path.
         via: NodeId,
         /// The number of relays.
-        hops: u8,
+        relay_count: u8,
     },
     /// No path carries data.
     None,
@@ -43,63 +43,72 @@ pub enum PathKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
     /// UDP worked when the peer was dialled.
-    Direct,
-    /// Probing found this direct path: a hole was punched, or an address changed.
-    Upgraded,
+    UdpDialSucceeded,
+    /// Probing found this direct path after the link was established, through NAT hole punching or because an
+    /// address changed.
+    FoundByProbing,
     /// The peer responds over TCP but not over UDP.
     UdpFailed,
     /// Direct probes get no response.
     NoDirectPath,
     /// The peer is alive, but a member on the only path does not relay.
     RelayRefused {
-        /// The first member on that path.
-        by: NodeId,
+        /// The first relaying member on the path that forwards only probes.
+        first_relay: NodeId,
     },
-    /// No path responds.
-    Silent,
+    /// The peer does not respond to probes on any path.
+    NoResponse,
 }
 
-/// Cumulative counters since the state machine was created.
+/// Cumulative relay and path-change counters since the path state machine was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Totals {
+pub struct PathCounters {
     /// Bytes forwarded for other members.
     pub relayed_bytes: u64,
     /// Packets dropped at the relay rate limit.
     pub relay_dropped_packets: u64,
     /// Number of times that a link switched to another path.
-    pub path_changes: u64,
+    pub path_change_count: u64,
 }
 
 impl Paths {
-    /// Returns the path of every peer that is linked or has recently responded on a probe-only path.
-    pub fn report(&self, now: Mono) -> Vec<PeerPath> {
-        self.peers.values().filter_map(|peer| self.describe(now, peer)).collect()
+    /// Returns the path of every peer that is linked, or that recently responded on a path that forwards
+    /// probes but not data.
+    pub fn peer_paths(&self, now: Mono) -> Vec<PeerPath> {
+        self.peers.values().filter_map(|peer| self.describe_path(now, peer)).collect()
     }
 
-    /// Returns the path of one peer, if it is linked or has recently responded on a probe-only path.
+    /// Returns the path of one peer, if the peer is linked or recently responded on a path that forwards
+    /// probes but not data.
     pub fn path_of(&self, now: Mono, peer: NodeId) -> Option<PeerPath> {
-        self.describe(now, self.peer(peer)?)
+        self.describe_path(now, self.peer(peer)?)
     }
 
     /// Returns the cumulative counters.
-    pub fn totals(&self) -> Totals {
+    pub fn counters(&self) -> PathCounters {
         self.totals
     }
 
-    fn describe(&self, now: Mono, peer: &Peer) -> Option<PeerPath> {
-        let refused = peer.probe_only_response.filter(|(_, at)| now.since(*at) < PROBE_ONLY_RESPONSE_TTL);
+    fn describe_path(&self, now: Mono, peer: &Peer) -> Option<PeerPath> {
+        let refused =
+            peer.last_probe_only_response.filter(|(_, at)| now.since(*at) < PROBE_ONLY_RESPONSE_TTL);
         let (path, reason) = match (&peer.link, refused) {
-            (Some(link), _) if link.health != Health::Lost => match link.path {
+            (Some(link), _) if link.health != PathHealth::Lost => match link.path {
                 Path::Direct(address) if is_tunnel(address) => (PathKind::Tcp, Reason::UdpFailed),
-                Path::Direct(address) if address == link.home => (PathKind::Direct(address), Reason::Direct),
-                Path::Direct(address) => (PathKind::Direct(address), Reason::Upgraded),
+                Path::Direct(address) if address == link.home_address => {
+                    (PathKind::Direct(address), Reason::UdpDialSucceeded)
+                }
+                Path::Direct(address) => (PathKind::Direct(address), Reason::FoundByProbing),
                 Path::Relay(relay) => match self.peers.get(&relay) {
-                    Some(via) => (PathKind::Relayed { via: via.id, hops: link.hops }, Reason::NoDirectPath),
-                    None => (PathKind::None, Reason::Silent),
+                    Some(via) => (
+                        PathKind::Relayed { via: via.id, relay_count: link.relay_count },
+                        Reason::NoDirectPath,
+                    ),
+                    None => (PathKind::None, Reason::NoResponse),
                 },
             },
-            (_, Some((by, _))) => (PathKind::None, Reason::RelayRefused { by }),
-            (Some(_), None) => (PathKind::None, Reason::Silent),
+            (_, Some((by, _))) => (PathKind::None, Reason::RelayRefused { first_relay: by }),
+            (Some(_), None) => (PathKind::None, Reason::NoResponse),
             (None, None) => return None,
         };
         let rtt = peer.link.as_ref().filter(|_| path != PathKind::None).map(|link| link.rtt);

@@ -1,28 +1,28 @@
 //! Responds to peers' probes, and selects a path from the responses to this node's probes.
 
 use super::probing::PROBE_ONLY_RESPONSE_TTL;
-use super::{Output, Paths, SEARCH_DURATION};
+use super::{Output, Paths, RELAY_SEARCH_DURATION};
 use crate::address::{ShortId, is_tunnel, is_unicast};
 use crate::frame::{Header, Kind};
 use crate::message::{Message, Ping, Pong, RelayedPong, SignedPong};
-use crate::peer::{Health, Path, Peer, Probe, RetryState};
+use crate::peer::{Path, PathHealth, Peer, Probe, RetryState};
 use orbweave_model::Mono;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Time after a link is established during which a probe response of "not linked" is ignored, because one
-/// side registers a new link before the other.
+/// Time after a link is established during which this node ignores probe responses in which the peer reports
+/// having no such link. The grace period is needed because one side registers a new link before the other.
 const NEW_LINK_GRACE: Duration = Duration::from_secs(2);
 
 impl Paths {
-    pub(crate) fn handle_message(
+    pub(crate) fn handle_control_message(
         &mut self,
         now: Mono,
         (sender, from): (ShortId, SocketAddr),
         header: &Header,
         message: Message,
     ) {
-        match (header.hops, message) {
+        match (header.relay_count, message) {
             (0, Message { ping: Some(ping), .. }) => self.handle_direct_ping(now, sender, from, ping),
             (_, Message { ping: Some(ping), .. }) => self.handle_relayed_ping(now, sender, header, ping),
             (0, Message { pong: Some(pong), .. }) => self.handle_pong(now, sender, pong),
@@ -34,7 +34,7 @@ impl Paths {
     }
 
     /// Handles frames from a new address of a neighbour, which has moved or has opened a hole in its NAT.
-    pub(crate) fn handle_new_source(&mut self, now: Mono, id: ShortId, from: SocketAddr) {
+    pub(crate) fn handle_new_source_address(&mut self, now: Mono, id: ShortId, from: SocketAddr) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let is_new = peer.add_address(from);
         if peer.link.as_ref().is_none_or(|link| link.path == Path::Direct(from)) {
@@ -42,9 +42,9 @@ impl Paths {
         }
         // The neighbour's frames keep the silence timer from firing, so only a new round can detect that the
         // old address has failed.
-        if is_new && self.search_budget.take(now, 1, 0) {
-            peer.round = None;
-            self.start_round(now, id, true);
+        if is_new && self.relay_search_budget.try_take(now, 1, 0) {
+            peer.current_probe_round = None;
+            self.start_probe_round(now, id, true);
         } else {
             self.probe_soon(now, id);
         }
@@ -55,10 +55,14 @@ impl Paths {
         peer.add_address(from);
         let Some(link) = &peer.link else { return };
         let observed = Some(from).filter(|from| !is_tunnel(*from));
-        let pong =
-            Pong { nonce: ping.nonce, observed, is_home: from == link.home, probed_peers: self.probed_peers };
-        let is_better =
-            link.health != Health::Working || Path::Direct(from).rank(0) < link.path.rank(link.hops);
+        let pong = Pong {
+            nonce: ping.nonce,
+            observed_address: observed,
+            accepts_unframed_packets: from == link.home_address,
+            probed_peer_count: self.probed_peer_count,
+        };
+        let is_better = link.health != PathHealth::Working
+            || Path::Direct(from).rank(0) < link.path.rank(link.relay_count);
         if let Some(hop) = self.first_hop(Kind::Control, id, Path::Direct(from)) {
             self.send_frame(&hop, &Message { pong: Some(pong), ..Message::default() }.encode());
         }
@@ -66,7 +70,7 @@ impl Paths {
             if is_better {
                 self.send_ping(now, id, Path::Direct(from), false);
             }
-            self.start_reactive_round(now, id);
+            self.start_peer_triggered_round(now, id);
         }
     }
 
@@ -74,14 +78,14 @@ impl Paths {
         let is_linked = self.link(header.source).is_some();
         let pong = RelayedPong {
             nonce: ping.nonce,
-            boot: is_linked.then_some(self.config.boot),
-            hops: header.hops,
+            boot_id: is_linked.then_some(self.config.boot_id),
+            relay_count: header.relay_count,
             is_probe_only: header.is_probe_only,
-            last_relay: relay.0,
+            last_relay_short_id: relay.0,
             // Addresses are useless without a link, and this node may not have admitted the prober.
-            addresses: if is_linked { self.punch_addresses() } else { Vec::new() },
-            prober: header.source.0,
-            probed_peers: self.probed_peers,
+            addresses: if is_linked { self.hole_punching_addresses() } else { Vec::new() },
+            prober_short_id: header.source.0,
+            probed_peer_count: self.probed_peer_count,
         };
         if let Some(hop) = self.first_hop(Kind::Control, header.source, Path::Relay(relay)) {
             let signed_pong = Some(pong.sign(&self.config.key));
@@ -91,7 +95,7 @@ impl Paths {
             if !header.is_probe_only || peer.relay_hint.is_none() {
                 peer.relay_hint = Some(relay);
             }
-            self.start_reactive_round(now, header.source);
+            self.start_peer_triggered_round(now, header.source);
         }
     }
 
@@ -100,22 +104,23 @@ impl Paths {
         let Some(probe @ Probe { path: Path::Direct(address), .. }) = take_probe(peer, pong.nonce) else {
             return;
         };
-        peer.probed_peers = pong.probed_peers;
-        let is_plain = pong.is_home && peer.link.as_ref().is_some_and(|link| link.home == address);
+        peer.probed_peer_count = pong.probed_peer_count;
+        let is_plain = pong.accepts_unframed_packets
+            && peer.link.as_ref().is_some_and(|link| link.home_address == address);
         self.handle_path_response(now, id, probe, 0, is_plain);
-        let observed = pong.observed.filter(|address| is_unicast(*address));
+        let observed = pong.observed_address.filter(|address| is_unicast(*address));
         if let Some(link) =
-            self.link_mut(id).filter(|link| link.path == probe.path && link.observed != observed)
+            self.link_mut(id).filter(|link| link.path == probe.path && link.observed_address != observed)
         {
-            (link.observed, link.accepted) = (observed, false);
+            (link.observed_address, link.is_incoming) = (observed, false);
             self.outputs.push_back(Output::ObservedAddressesChanged);
         }
     }
 
     fn handle_signed_pong(&mut self, now: Mono, id: ShortId, signed: &SignedPong) {
         let Some((peer, pong)) = self.peers.get_mut(&id).zip(signed.decode_unverified()) else { return };
-        let is_awaited =
-            pong.prober == self.short_id.0 && peer.probes.iter().any(|probe| probe.nonce == pong.nonce);
+        let is_awaited = pong.prober_short_id == self.short_id.0
+            && peer.pending_probes.iter().any(|probe| probe.nonce == pong.nonce);
         if !is_awaited || !signed.is_signed_by(peer.id) {
             return;
         }
@@ -124,14 +129,14 @@ impl Paths {
         };
         let addresses = pong.addresses.iter().rev().copied().filter(|address| is_unicast(*address));
         let new: Vec<_> = addresses.filter(|address| peer.add_address(*address)).collect();
-        peer.probed_peers = pong.probed_peers;
-        self.routes.learn(now, id, relay, pong.is_probe_only, true);
+        peer.probed_peer_count = pong.probed_peer_count;
+        self.relay_routes.learn(now, id, relay, pong.is_probe_only, true);
         if pong.is_probe_only {
             self.handle_probe_only_response(now, id, relay);
         } else {
             self.handle_usable_route(now, id, probe, &pong);
         }
-        if self.link(id).is_some_and(|link| !link.path.is_udp() || link.health != Health::Working) {
+        if self.link(id).is_some_and(|link| !link.path.is_udp() || link.health != PathHealth::Working) {
             new.into_iter().for_each(|address| self.send_ping(now, id, Path::Direct(address), true));
         }
     }
@@ -139,90 +144,96 @@ impl Paths {
     /// Handles a response which shows that the peer is alive, but behind a member that does not relay data.
     fn handle_probe_only_response(&mut self, now: Mono, id: ShortId, relay: ShortId) {
         let Some(by) = self.peers.get(&relay).map(|relay| relay.id) else { return };
-        let has_route = self.routes.get(now, id).is_some_and(|route| !route.is_probe_only);
+        let has_route = self.relay_routes.get(now, id).is_some_and(|route| !route.is_probe_only);
         let Some(peer) = self.peers.get_mut(&id) else { return };
         // Other paths get two bursts to respond before the peer counts as unreachable.
-        let is_early = peer.round.as_ref().is_some_and(|round| round.bursts_sent <= 2);
+        let is_early = peer.current_probe_round.as_ref().is_some_and(|round| round.bursts_sent <= 2);
         let may_be_reached = match &peer.link {
-            Some(link) => link.health == Health::Working || (link.health == Health::Suspect && is_early),
-            None => has_route || (peer.rounds == 0 && is_early),
+            Some(link) => {
+                link.health == PathHealth::Working || (link.health == PathHealth::Suspect && is_early)
+            }
+            None => has_route || (peer.probe_round_count == 0 && is_early),
         };
         if may_be_reached {
             return;
         }
         // A peer that was unresponsive may have restarted, in which case only a dial reaches it.
-        if peer.probe_only_response.is_none_or(|(_, at)| now.since(at) >= PROBE_ONLY_RESPONSE_TTL) {
-            peer.redial = RetryState::default();
+        if peer.last_probe_only_response.is_none_or(|(_, at)| now.since(at) >= PROBE_ONLY_RESPONSE_TTL) {
+            peer.redial_retry = RetryState::default();
         }
-        (peer.probe_only_response, peer.relay_hint, peer.search_until) =
-            (Some((by, now)), Some(relay), now + SEARCH_DURATION);
-        if let Some(round) = &mut peer.round {
+        (peer.last_probe_only_response, peer.relay_hint, peer.relay_search_until) =
+            (Some((by, now)), Some(relay), now + RELAY_SEARCH_DURATION);
+        if let Some(round) = &mut peer.current_probe_round {
             round.has_probe_only_response = true;
         }
         self.outputs.push_back(Output::AliveWithoutPath { peer: peer.id });
     }
 
     fn handle_usable_route(&mut self, now: Mono, id: ShortId, probe: Probe, pong: &RelayedPong) {
-        let shortcut = Some(ShortId(pong.last_relay))
-            .filter(|relay| pong.hops > 1 && self.neighbour_address(*relay).is_some());
+        let shortcut = Some(ShortId(pong.last_relay_short_id))
+            .filter(|relay| pong.relay_count > 1 && self.neighbour_address(*relay).is_some());
         let Some(peer) = self.peers.get_mut(&id) else { return };
         peer.relay_hint = shortcut.or(peer.relay_hint);
         match &mut peer.link {
-            Some(link) if pong.boot == Some(link.boot) => {
-                self.handle_path_response(now, id, probe, pong.hops, false)
+            Some(link) if pong.boot_id == Some(link.peer_boot_id) => {
+                self.handle_path_response(now, id, probe, pong.relay_count, false)
             }
             Some(link) if now.since(link.established_at) < NEW_LINK_GRACE => {
-                peer.round.iter_mut().for_each(|round| round.is_confirmed |= link.path == probe.path);
+                peer.current_probe_round
+                    .iter_mut()
+                    .for_each(|round| round.is_path_confirmed |= link.path == probe.path);
             }
             // The peer restarted or dropped the link.
             Some(link) => {
-                if std::mem::replace(&mut link.health, Health::Lost) != Health::Lost {
-                    peer.redial = RetryState::default();
+                if std::mem::replace(&mut link.health, PathHealth::Lost) != PathHealth::Lost {
+                    peer.redial_retry = RetryState::default();
                 }
-                self.redial(now, id);
+                self.request_redial(now, id);
                 self.reroute_peers_using(now, id);
             }
             None => {
-                peer.round.iter_mut().for_each(|round| round.is_confirmed = true);
+                peer.current_probe_round.iter_mut().for_each(|round| round.is_path_confirmed = true);
                 // The driver may be waiting for this route, so skip the backoff while its dial is recent.
-                if now + SEARCH_DURATION < peer.search_until + NEW_LINK_GRACE {
-                    peer.redial = RetryState::default();
+                if now + RELAY_SEARCH_DURATION < peer.relay_search_until + NEW_LINK_GRACE {
+                    peer.redial_retry = RetryState::default();
                 }
-                self.redial(now, id);
+                self.request_redial(now, id);
             }
         }
     }
 
-    /// Handles a probe response on a path. A working path is only replaced by a better one.
+    /// Handles a probe response, and switches the link to the probed path if that path is better than the
+    /// current path or the current path is not working.
     fn handle_path_response(&mut self, now: Mono, id: ShortId, probe: Probe, hops: u8, is_plain: bool) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let Some(link) = &mut peer.link else { return };
         let is_current = link.path == probe.path;
-        let is_better = probe.path.rank(hops) < link.path.rank(link.hops);
-        if !is_current && !is_better && link.health == Health::Working {
+        let is_better = probe.path.rank(hops) < link.path.rank(link.relay_count);
+        if !is_current && !is_better && link.health == PathHealth::Working {
             return;
         }
-        let (was_neighbour, was_lost) = (link.neighbour_address().is_some(), link.health == Health::Lost);
-        let has_changed = !is_current || link.is_plain != is_plain;
-        let rtt = now.since(probe.sent);
+        let (was_neighbour, was_lost) = (link.neighbour_address().is_some(), link.health == PathHealth::Lost);
+        let has_changed = !is_current || link.is_unframed != is_plain;
+        let rtt = now.since(probe.sent_at);
         link.rtt = if is_current { (link.rtt + rtt) / 2 } else { rtt };
-        (link.path, link.hops, link.is_plain, link.health) = (probe.path, hops, is_plain, Health::Working);
+        (link.path, link.relay_count, link.is_unframed, link.health) =
+            (probe.path, hops, is_plain, PathHealth::Working);
         link.reset_silence_timer();
-        peer.probe_only_response = None;
-        peer.round.iter_mut().for_each(|round| round.is_confirmed = true);
+        peer.last_probe_only_response = None;
+        peer.current_probe_round.iter_mut().for_each(|round| round.is_path_confirmed = true);
         if matches!(probe.path, Path::Direct(_)) {
             peer.tunnel_retry = RetryState::not_before(now + Duration::from_millis(250));
         }
         if !has_changed && !was_lost {
             return;
         }
-        peer.rounds = 0;
-        if !probe.path.is_udp() && link.observed.take().is_some() {
+        peer.probe_round_count = 0;
+        if !probe.path.is_udp() && link.observed_address.take().is_some() {
             self.outputs.push_back(Output::ObservedAddressesChanged);
         }
-        self.totals.path_changes += u64::from(!is_current);
+        self.totals.path_change_count += u64::from(!is_current);
         self.outputs.push_back(Output::PathChanged(peer.id));
-        if peer.round.is_none() && !probe.path.is_udp() {
+        if peer.current_probe_round.is_none() && !probe.path.is_udp() {
             self.probe_soon(now, id);
         }
         match (was_neighbour, self.neighbour_address(id).is_some()) {
@@ -234,6 +245,6 @@ impl Paths {
 }
 
 fn take_probe(peer: &mut Peer, nonce: u64) -> Option<Probe> {
-    let index = peer.probes.iter().position(|probe| probe.nonce == nonce)?;
-    Some(peer.probes.remove(index))
+    let index = peer.pending_probes.iter().position(|probe| probe.nonce == nonce)?;
+    Some(peer.pending_probes.remove(index))
 }

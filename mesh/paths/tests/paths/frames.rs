@@ -5,7 +5,7 @@ use orbweave_golden::pinned;
 use orbweave_model::Mono;
 use orbweave_paths::frame::{Header, OVERHEAD_BYTES};
 use orbweave_paths::message::{Message, Ping, Pong, RelayedPong};
-use orbweave_paths::{LinkInfo, Output, Paths, Received, Route, SessionInfo, peer_address};
+use orbweave_paths::{FrameAction, LinkInfo, Output, Paths, Route, SessionInfo, peer_address};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::RngSeed;
@@ -20,11 +20,23 @@ fn address(index: usize) -> SocketAddr {
 }
 
 fn link(paths: &mut Paths, peer: usize, secret: u8) {
-    let session = Some(SessionInfo { secret: [secret; 32], relays: true, is_remote: false, observed: None });
+    let session = Some(SessionInfo {
+        secret: [secret; 32],
+        is_relay: true,
+        is_in_other_zone: false,
+        observed_address: None,
+    });
     let (home, rtt) = (address(peer), Duration::from_millis(10));
     paths.handle_link_up(
         NOW,
-        LinkInfo { peer: key(peer).node_id(), boot: 1, home, rtt, accepted: false, session },
+        LinkInfo {
+            peer: key(peer).node_id(),
+            boot_id: 1,
+            home_address: home,
+            rtt,
+            is_incoming: false,
+            session,
+        },
     );
 }
 
@@ -42,14 +54,14 @@ fn three_node_chain() -> ([Paths; 3], Vec<Vec<u8>>) {
     for (me, peer, secret) in [(0, 1, 1), (1, 0, 1), (1, 2, 2), (2, 1, 2)] {
         link(&mut nodes[me], peer, secret);
     }
-    nodes[0].find_relay(NOW, key(2).node_id());
+    nodes[0].start_relay_search(NOW, key(2).node_id());
     let deliver = |(from, to): (usize, usize)| {
         let (_, frame) = take_sent_frames(&mut nodes[from]).pop().expect("a frame");
         nodes[to].handle_frame(NOW, address(from), &frame);
         frame
     };
     let frames = [(0, 1), (1, 2), (2, 1), (1, 0)].map(deliver).to_vec();
-    assert!(nodes[0].has_route(NOW, key(2).node_id()));
+    assert!(nodes[0].has_relay_route(NOW, key(2).node_id()));
     (nodes, frames)
 }
 
@@ -58,21 +70,26 @@ fn frame_for_node_2(sender: &mut Paths, packet: &[u8]) -> Vec<u8> {
         panic!("no route")
     };
     let mut frame = Vec::new();
-    sender.seal(&hop, packet, &mut frame);
+    sender.seal_frame(&hop, packet, &mut frame);
     frame
 }
 
 fn messages() -> [Message; 3] {
-    let pong = Pong { nonce: 7, observed: Some(address(1)), is_home: true, probed_peers: 3 };
+    let pong = Pong {
+        nonce: 7,
+        observed_address: Some(address(1)),
+        accepts_unframed_packets: true,
+        probed_peer_count: 3,
+    };
     let addresses = vec![address(2), "[2001:db8::1]:443".parse().unwrap()];
     let relayed = RelayedPong {
         nonce: 7,
-        boot: Some(9),
-        hops: 2,
+        boot_id: Some(9),
+        relay_count: 2,
         is_probe_only: false,
-        last_relay: 5,
-        prober: 6,
-        probed_peers: 3,
+        last_relay_short_id: 5,
+        prober_short_id: 6,
+        probed_peer_count: 3,
         addresses,
     };
     [
@@ -97,11 +114,11 @@ fn a_relay_forwards_once_and_only_while_both_ends_are_linked() {
         let ([mut sender, mut relay, _], _) = three_node_chain();
         let frame = frame_for_node_2(&mut sender, b"packet");
         let received = relay.handle_frame(NOW, address(0), &frame);
-        assert!(matches!(received, Received::Forward { hop, packet: b"packet" } if hop.to == address(2)));
-        assert_eq!(relay.handle_frame(NOW, address(0), &frame), Received::Rejected, "a replay");
+        assert!(matches!(received, FrameAction::Forward { hop, packet: b"packet" } if hop.to == address(2)));
+        assert_eq!(relay.handle_frame(NOW, address(0), &frame), FrameAction::Rejected, "a replay");
         relay.handle_link_down(NOW, key(gone).node_id());
         let frame = frame_for_node_2(&mut sender, b"packet");
-        assert!(!matches!(relay.handle_frame(NOW, address(0), &frame), Received::Forward { .. }));
+        assert!(!matches!(relay.handle_frame(NOW, address(0), &frame), FrameAction::Forward { .. }));
     }
 }
 
@@ -112,11 +129,11 @@ fn an_unauthenticated_peer_gets_no_relaying_and_no_response() {
     for index in [0, 7] {
         let mut outsider = new_paths(index, 1, None);
         link(&mut outsider, 1, 99);
-        outsider.find_relay(NOW, key(2).node_id());
+        outsider.start_relay_search(NOW, key(2).node_id());
         let probes = take_sent_frames(&mut outsider).into_iter().map(|(_, frame)| frame);
         for frame in probes.chain(captured.clone()) {
             for from in [address(0), address(7)] {
-                assert_eq!(relay.handle_frame(NOW, from, &frame), Received::Rejected);
+                assert_eq!(relay.handle_frame(NOW, from, &frame), FrameAction::Rejected);
             }
         }
     }
@@ -135,7 +152,7 @@ fn a_relay_cannot_respond_on_behalf_of_another_node() {
     let mut absent = key(2).node_id();
     absent.0[8..].copy_from_slice(&key(3).node_id().0[8..]);
     let later = NOW + Duration::from_secs(60);
-    prober.find_relay(later, absent);
+    prober.start_relay_search(later, absent);
     relay.handle_frame(later, address(0), &take_sent_frames(&mut prober).pop().unwrap().1);
     other.handle_frame(later, address(1), &take_sent_frames(&mut relay).pop().unwrap().1);
     relay.handle_frame(later, address(2), &take_sent_frames(&mut other).pop().unwrap().1);
@@ -148,7 +165,7 @@ fn the_rate_limit_drops_bulk_before_small_packets() {
     let ([mut sender, mut relay, _], _) = three_node_chain();
     let mut forwards = |at: Mono, bytes: usize| {
         let frame = frame_for_node_2(&mut sender, &vec![0x40; bytes - OVERHEAD_BYTES]);
-        matches!(relay.handle_frame(at, address(0), &frame), Received::Forward { .. })
+        matches!(relay.handle_frame(at, address(0), &frame), FrameAction::Forward { .. })
     };
     let mut passed = 0;
     for step in 0..10_000 {
@@ -157,7 +174,7 @@ fn the_rate_limit_drops_bulk_before_small_packets() {
         assert!(step % 100 != 0 || forwards(at, 100));
     }
     assert!((2 * RATE..2 * RATE + RATE / 8).contains(&passed), "{passed} bytes in two seconds");
-    assert!(relay.totals().relay_dropped_packets > 7_000);
+    assert!(relay.counters().relay_dropped_packets > 7_000);
 }
 
 proptest! {
@@ -168,7 +185,7 @@ proptest! {
         let ([_, mut relay, _], _) = three_node_chain();
         bytes[0] = kind;
         prop_assert_eq!(Header::parse(&bytes).is_some(), (1..=3).contains(&kind) && bytes.len() >= OVERHEAD_BYTES);
-        prop_assert_eq!(relay.handle_frame(NOW, address(0), &bytes), Received::Rejected);
+        prop_assert_eq!(relay.handle_frame(NOW, address(0), &bytes), FrameAction::Rejected);
         prop_assert_eq!(take_sent_frames(&mut relay), []);
     }
 
@@ -180,10 +197,10 @@ proptest! {
         let frame = frame_for_node_2(&mut sender, &packet);
         let mut flipped = frame.clone();
         *at.get_mut(&mut flipped) ^= 1_u8 << bit;
-        prop_assert_eq!(relay.handle_frame(NOW, address(0), &flipped), Received::Rejected);
-        prop_assert_eq!(relay.handle_frame(NOW, address(0), &frame[..at.index(frame.len())]), Received::Rejected);
+        prop_assert_eq!(relay.handle_frame(NOW, address(0), &flipped), FrameAction::Rejected);
+        prop_assert_eq!(relay.handle_frame(NOW, address(0), &frame[..at.index(frame.len())]), FrameAction::Rejected);
         let received = relay.handle_frame(NOW, address(0), &frame);
-        let is_whole = matches!(received, Received::Forward { packet: forwarded, .. } if forwarded == packet);
+        let is_whole = matches!(received, FrameAction::Forward { packet: forwarded, .. } if forwarded == packet);
         prop_assert!(is_whole);
     }
 

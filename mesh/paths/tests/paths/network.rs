@@ -5,7 +5,7 @@ use orbweave_model::{Mono, NodeId};
 use orbweave_paths::frame::Header;
 use orbweave_paths::message::Message;
 use orbweave_paths::{
-    Config, LinkInfo, Output, PathKind, Paths, Received, Route, SessionInfo, is_frame, peer_address,
+    Config, FrameAction, LinkInfo, Output, PathKind, Paths, Route, SessionInfo, is_frame, peer_address,
     tunnel_address,
 };
 use orbweave_trust::SecretKey;
@@ -68,7 +68,12 @@ pub fn key(index: usize) -> SecretKey {
 }
 
 pub fn new_paths(index: usize, boot: u64, relay_bytes_per_s: Option<u64>) -> Paths {
-    Paths::new(Config { key: key(index), boot, seed: [index as u8 ^ boot as u8; 32], relay_bytes_per_s })
+    Paths::new(Config {
+        key: key(index),
+        boot_id: boot,
+        seed: [index as u8 ^ boot as u8; 32],
+        relay_bytes_per_s,
+    })
 }
 
 impl Network {
@@ -123,7 +128,7 @@ impl Network {
         }
         let (id, address) = (self.nodes[b].id, self.nodes[b].address);
         if self.nodes[b].kind != Connectivity::Public || self.cut.contains(&(a, b)) {
-            self.nodes[a].paths.find_relay(self.now, id);
+            self.nodes[a].paths.start_relay_search(self.now, id);
         } else if self.nodes[a].kind == Connectivity::TcpOnly {
             let tunnel = self.open_tunnel(a, b);
             self.link([(a, tunnel), (b, tunnel)]);
@@ -144,10 +149,24 @@ impl Network {
         for (accepted, (me, home), (other, seen)) in [(false, ends[0], ends[1]), (true, ends[1], ends[0])] {
             let Node { id: peer, relays, zone, address, .. } = self.nodes[other];
             let is_remote = zone != self.nodes[me].zone;
-            let session = Some(SessionInfo { secret, relays, is_remote, observed: Some(seen) });
+            let session = Some(SessionInfo {
+                secret,
+                is_relay: relays,
+                is_in_other_zone: is_remote,
+                observed_address: Some(seen),
+            });
             let node = &mut self.nodes[me];
-            node.paths
-                .handle_link_up(self.now, LinkInfo { peer, boot: 1, home, rtt: 2 * STEP, accepted, session });
+            node.paths.handle_link_up(
+                self.now,
+                LinkInfo {
+                    peer,
+                    boot_id: 1,
+                    home_address: home,
+                    rtt: 2 * STEP,
+                    is_incoming: accepted,
+                    session,
+                },
+            );
             node.paths.set_peer_addresses(self.now, peer, &[address]);
             node.homes.insert(other, home);
         }
@@ -194,10 +213,10 @@ impl Network {
     fn send_packet(&mut self, from: usize, to: usize, kind: u8) {
         let (home, packet) = (self.nodes[from].homes[&to], [kind, from as u8]);
         match self.nodes[from].paths.route(self.now, home, 1, false) {
-            Route::Plain => self.transmit(from, home, packet.to_vec()),
+            Route::Unframed => self.transmit(from, home, packet.to_vec()),
             Route::Framed(hop) => {
                 let mut frame = Vec::new();
-                self.nodes[from].paths.seal(&hop, &packet, &mut frame);
+                self.nodes[from].paths.seal_frame(&hop, &packet, &mut frame);
                 self.transmit(from, hop.to, frame);
             }
             Route::Drop => {}
@@ -206,7 +225,7 @@ impl Network {
 
     fn receive(&mut self, me: usize, source: SocketAddr, bytes: &[u8]) {
         if let Some((header, payload)) = Header::parse(bytes)
-            && header.hops > 0
+            && header.relay_count > 0
             && header.destination == self.nodes[me].id.into()
         {
             self.pings_received += usize::from(Message::decode(payload).is_some_and(|m| m.ping.is_some()));
@@ -214,16 +233,16 @@ impl Network {
         let paths = &mut self.nodes[me].paths;
         let (from, packet) = if is_frame(bytes) {
             match paths.handle_frame(self.now, source, bytes) {
-                Received::Deliver { from, packet } => (from, packet),
-                Received::Forward { hop, packet } => {
+                FrameAction::Deliver { from, packet } => (from, packet),
+                FrameAction::Forward { hop, packet } => {
                     let mut frame = Vec::new();
-                    paths.seal(&hop, packet, &mut frame);
+                    paths.seal_frame(&hop, packet, &mut frame);
                     return self.transmit(me, hop.to, frame);
                 }
-                Received::Rejected | Received::Consumed => return,
+                FrameAction::Rejected | FrameAction::Consumed => return,
             }
         } else {
-            paths.handle_plain(self.now, source);
+            paths.handle_unframed_packets(self.now, source);
             (source, bytes)
         };
         // Like a QUIC client, drop packets that do not come from the home address.
@@ -244,7 +263,7 @@ impl Network {
                     let peer = self.index_of(id);
                     self.nodes[me].dials.push(id);
                     if !self.nodes[me].homes.contains_key(&peer)
-                        && self.nodes[me].paths.has_route(self.now, id)
+                        && self.nodes[me].paths.has_relay_route(self.now, id)
                     {
                         self.link([(me, peer_address(id)), (peer, peer_address(self.nodes[me].id))]);
                     }
@@ -259,7 +278,7 @@ impl Network {
                 Output::AliveWithoutPath { peer } => {
                     self.nodes[me].alive_without_path.insert(peer, self.now);
                 }
-                Output::PathChanged(_) | Output::Close(_) | Output::ObservedAddressesChanged => {}
+                Output::PathChanged(_) | Output::CloseLink(_) | Output::ObservedAddressesChanged => {}
             }
         }
     }

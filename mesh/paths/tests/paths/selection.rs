@@ -2,7 +2,7 @@
 
 use crate::network::Connectivity::{Home, Public, Symmetric, TcpOnly};
 use crate::network::{Connectivity, Network, new_paths};
-use orbweave_paths::{Nat, PathKind, Reason};
+use orbweave_paths::{NatType, PathKind, Reason};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
@@ -34,7 +34,7 @@ fn hole_punching_connects_nodes_behind_two_home_routers() {
     assert!(net.run_until(2, |net| net.is_direct(1, 2)));
     net.nodes[0].is_up = false;
     assert!(net.exchange_heartbeats_within(1, &[(1, 2)]));
-    assert_eq!(net.nodes[1].paths.path_of(net.now, net.nodes[2].id).unwrap().reason, Reason::Upgraded);
+    assert_eq!(net.nodes[1].paths.path_of(net.now, net.nodes[2].id).unwrap().reason, Reason::FoundByProbing);
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn gateways_without_a_common_neighbour_find_the_link_between_their_zones() {
     assert!(net.exchange_heartbeats_within(3, &[(0, 3)]));
     net.run(Duration::from_secs(120));
     assert!(net.exchange_heartbeats_within(1, &[(0, 3)]));
-    assert_eq!(net.path(0, 3), PathKind::Relayed { via: net.nodes[1].id, hops: 2 });
+    assert_eq!(net.path(0, 3), PathKind::Relayed { via: net.nodes[1].id, relay_count: 2 });
 }
 
 #[test]
@@ -120,9 +120,9 @@ fn a_member_that_opted_out_relays_liveness_proofs_but_no_data() {
         |net: &Network| net.now.since(net.nodes[1].alive_without_path[&peer]) > Duration::from_secs(3);
     assert!(!net.run_until(200, is_silent));
     let reason = net.nodes[1].paths.path_of(net.now, peer).unwrap().reason;
-    assert_eq!(reason, Reason::RelayRefused { by: net.nodes[0].id });
+    assert_eq!(reason, Reason::RelayRefused { first_relay: net.nodes[0].id });
     assert!(!net.nodes[1].homes.contains_key(&2));
-    assert_eq!(net.nodes[0].paths.totals().relayed_bytes, 0);
+    assert_eq!(net.nodes[0].paths.counters().relayed_bytes, 0);
     net.nodes[2].is_up = false;
     assert!(net.run_until(4, is_silent));
 }
@@ -192,14 +192,14 @@ fn the_nat_type_and_public_address_are_learned_from_peers() {
     let net = linked_network(&[Public, Public, Home, Symmetric]);
     let private = ["192.168.1.2:8081".parse().unwrap()];
     let [public, _, home, symmetric] = &net.nodes[..] else { unreachable!() };
-    assert_eq!(public.paths.nat(&[public.address]), Nat::None);
+    assert_eq!(public.paths.nat_type(&[public.address]), NatType::None);
     assert_eq!(
-        (home.paths.nat(&private), home.paths.public_addresses(&private)),
-        (Nat::Consistent, vec![home.address])
+        (home.paths.nat_type(&private), home.paths.public_addresses(&private)),
+        (NatType::Consistent, vec![home.address])
     );
     assert_eq!(
-        (symmetric.paths.nat(&private), symmetric.paths.public_addresses(&private)),
-        (Nat::Symmetric, vec![])
+        (symmetric.paths.nat_type(&private), symmetric.paths.public_addresses(&private)),
+        (NatType::Symmetric, vec![])
     );
 }
 

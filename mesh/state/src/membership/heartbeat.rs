@@ -9,7 +9,8 @@ use super::probe::LATE_TIMER_THRESHOLD;
 use super::wire::Frame;
 use orbweave_model::Mono;
 
-/// Nonce of a heartbeat. It does not refer to any probe, since probe nonces start at a random number.
+/// The nonce that marks a probe response as a heartbeat. It is not expected to match any probe, because probe
+/// nonces start at a random number.
 const HEARTBEAT_NONCE: u32 = 0;
 
 impl Membership {
@@ -22,7 +23,8 @@ impl Membership {
     pub(super) fn update_watchers(&mut self) {
         let before = std::mem::take(&mut self.watchers);
         let due = |node| before.iter().find(|(known, _)| *known == node).map_or(self.now, |(_, due)| *due);
-        self.watchers = self.ring.watchers_of(self.me).into_iter().map(|node| (node, due(node))).collect();
+        self.watchers =
+            self.watcher_ring.watchers_of(self.local_id).into_iter().map(|node| (node, due(node))).collect();
     }
 
     /// Sends the heartbeats that are due or nearly due, so that one wake-up serves all watchers.
@@ -36,7 +38,7 @@ impl Membership {
         for at in 0..self.watchers.len() {
             let (node, due) = self.watchers[at];
             let rtt = self.peers.get(&node).and_then(|peer| peer.rtt);
-            let period = self.timing.watch_timing(rtt).heartbeat;
+            let period = self.timing.watch_timing_for_rtt(rtt).heartbeat;
             if due <= self.now + period / 4 {
                 self.watchers[at].1 = self.now + period;
                 let heartbeat = self.build_probe(node, HEARTBEAT_NONCE);
@@ -56,7 +58,7 @@ mod tests {
     fn deliver(from: &mut Membership, to: &mut Membership) {
         while let Some(output) = from.poll_output() {
             if let Output::Send { bytes, .. } = output {
-                to.handle_datagram(Mono(0), from.me, &bytes).expect("a valid datagram");
+                to.handle_datagram(Mono(0), from.local_id, &bytes).expect("a valid datagram");
             }
         }
     }
@@ -67,7 +69,7 @@ mod tests {
             Membership::new(MembershipConfig { me, generation: 1, seed: [n; 32], timing }, Mono(0))
         };
         let (mut a, mut b) = (node(1), node(2));
-        a.announce(Mono(0), b.me);
+        a.announce(Mono(0), b.local_id);
         deliver(&mut a, &mut b);
         deliver(&mut b, &mut a);
         (a, b)
@@ -77,14 +79,17 @@ mod tests {
     fn the_health_penalty_returns_to_zero_once_timers_fire_on_time() {
         let (mut a, b) = connected_pair();
         a.health_penalty = 4;
-        let heartbeat =
-            Frame::Ack(super::super::wire::Probe { generation: 1, nonce: HEARTBEAT_NONCE, load: None })
-                .encode();
+        let heartbeat = Frame::Ack(super::super::wire::Probe {
+            generation: 1,
+            nonce: HEARTBEAT_NONCE,
+            load_report: None,
+        })
+        .encode();
         for ms in (0..6_000).step_by(10) {
             let now = Mono(0) + Duration::from_millis(ms);
             a.handle_timeout(now);
             if ms % 500 == 0 {
-                a.handle_datagram(now, b.me, &heartbeat).expect("a heartbeat");
+                a.handle_datagram(now, b.local_id, &heartbeat).expect("a heartbeat");
             }
         }
         assert_eq!(a.health_penalty, 0);
@@ -94,9 +99,9 @@ mod tests {
     fn a_process_freeze_counts_once_however_many_datagrams_are_queued() {
         let (mut a, mut b) = connected_pair();
         let thawed = Mono(0) + Duration::from_secs(30);
-        let heartbeat = Frame::Ack(b.build_probe(a.me, HEARTBEAT_NONCE)).encode();
+        let heartbeat = Frame::Ack(b.build_probe(a.local_id, HEARTBEAT_NONCE)).encode();
         for _ in 0..5 {
-            a.handle_datagram(thawed, b.me, &heartbeat).expect("a heartbeat");
+            a.handle_datagram(thawed, b.local_id, &heartbeat).expect("a heartbeat");
         }
         let last = a.swim_timers.keys().map(|(at, _)| *at).max().expect("SWIM runs");
         assert!(last <= thawed + a.timing.swim_period, "SWIM resumes too late, at {last:?}");

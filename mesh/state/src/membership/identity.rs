@@ -5,8 +5,8 @@ use foca::{Header, Member, Message, State};
 use minicbor::{Decode, Encode};
 use orbweave_model::NodeId;
 
-/// A node in one generation. Down is final for an identity; the node's next generation is a different
-/// identity, which replaces the old one.
+/// A member's identity in SWIM: its node ID and one generation. Being declared down is final for an identity;
+/// the node's next generation is a different identity, which replaces the old one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(array)]
 pub(super) struct Identity {
@@ -39,24 +39,24 @@ pub(super) struct MemberUpdate {
 }
 
 /// CBOR codec for SWIM messages.
-pub(super) struct Codec;
+pub(super) struct SwimCodec;
 
 /// An error in encoding or decoding the SWIM part of a datagram.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CodecError {
+pub(super) enum SwimCodecError {
     #[error("{0}")]
     Malformed(#[from] minicbor::decode::Error),
     #[error("SWIM message kind {0} is not known to this version")]
     UnknownKind(u8),
-    #[error("no space left in the datagram")]
+    #[error("no space left in the datagram for the SWIM message")]
     DatagramFull,
-    #[error("trailing bytes after the message")]
+    #[error("unexpected trailing bytes after the SWIM message")]
     TrailingBytes,
 }
 
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct WireHeader {
+struct SwimWireHeader {
     #[n(0)]
     src: Identity,
     #[n(1)]
@@ -64,25 +64,25 @@ struct WireHeader {
     #[n(2)]
     dst: Identity,
     #[n(3)]
-    kind: u8,
+    message_kind: u8,
     #[n(4)]
-    probe: Option<u8>,
+    probe_number: Option<u8>,
     #[n(5)]
-    subject: Option<Identity>,
+    indirect_probe_peer: Option<Identity>,
 }
 
 #[derive(Encode, Decode)]
 #[cbor(array)]
-struct WireMember {
+struct SwimWireMember {
     #[n(0)]
     id: Identity,
     #[n(1)]
     incarnation: u16,
     #[n(2)]
-    state: u8,
+    state_code: u8,
 }
 
-impl WireHeader {
+impl SwimWireHeader {
     fn from_header(header: &Header<Identity>) -> Self {
         let (kind, probe, subject) = match &header.message {
             Message::Ping(n) => (0, Some(*n), None),
@@ -98,11 +98,18 @@ impl WireHeader {
             Message::TurnUndead => (10, None, None),
         };
         let (src, dst) = (header.src, header.dst);
-        Self { src, src_incarnation: header.src_incarnation, dst, kind, probe, subject }
+        Self {
+            src,
+            src_incarnation: header.src_incarnation,
+            dst,
+            message_kind: kind,
+            probe_number: probe,
+            indirect_probe_peer: subject,
+        }
     }
 
-    fn into_header(self) -> Result<Header<Identity>, CodecError> {
-        let message = match (self.kind, self.probe, self.subject) {
+    fn into_header(self) -> Result<Header<Identity>, SwimCodecError> {
+        let message = match (self.message_kind, self.probe_number, self.indirect_probe_peer) {
             (0, Some(n), None) => Message::Ping(n),
             (1, Some(n), None) => Message::Ack(n),
             (2, Some(probe_number), Some(target)) => Message::PingReq { target, probe_number },
@@ -113,89 +120,94 @@ impl WireHeader {
             (7, None, None) => Message::Feed,
             (8, None, None) => Message::Gossip,
             (10, None, None) => Message::TurnUndead,
-            (kind, _, _) => return Err(CodecError::UnknownKind(kind)),
+            (kind, _, _) => return Err(SwimCodecError::UnknownKind(kind)),
         };
         Ok(Header { src: self.src, src_incarnation: self.src_incarnation, dst: self.dst, message })
     }
 }
 
-fn write_item<T: Encode<()>>(value: &T, mut buf: impl BufMut) -> Result<(), CodecError> {
+fn write_cbor_item<T: Encode<()>>(value: &T, mut buf: impl BufMut) -> Result<(), SwimCodecError> {
     let bytes = orbweave_model::wire::encode(value);
     if buf.remaining_mut() < bytes.len() {
-        return Err(CodecError::DatagramFull);
+        return Err(SwimCodecError::DatagramFull);
     }
     buf.put_slice(&bytes);
     Ok(())
 }
 
 /// Decodes one item from the front of `bytes`, and advances the slice past it.
-fn read_item<'b, T: Decode<'b, ()>>(bytes: &mut &'b [u8]) -> Result<T, CodecError> {
+fn read_cbor_item<'b, T: Decode<'b, ()>>(bytes: &mut &'b [u8]) -> Result<T, SwimCodecError> {
     let mut decoder = minicbor::Decoder::new(bytes);
     let value = decoder.decode()?;
     *bytes = bytes.get(decoder.position()..).unwrap_or_default();
     Ok(value)
 }
 
-fn member_from_wire(wire: &WireMember) -> Result<Member<Identity>, CodecError> {
-    let state = match wire.state {
+fn member_from_wire(wire: &SwimWireMember) -> Result<Member<Identity>, SwimCodecError> {
+    let state = match wire.state_code {
         0 => State::Alive,
         1 => State::Suspect,
         2 => State::Down,
-        other => return Err(CodecError::UnknownKind(other)),
+        other => return Err(SwimCodecError::UnknownKind(other)),
     };
     Ok(Member::new(wire.id, wire.incarnation, state))
 }
 
 /// Decodes a complete SWIM datagram into its header and its updates about other members.
-pub(super) fn decode_datagram(mut bytes: &[u8]) -> Result<(Header<Identity>, Vec<MemberUpdate>), CodecError> {
-    let header = read_item::<WireHeader>(&mut bytes)?.into_header()?;
+pub(super) fn decode_datagram(
+    mut bytes: &[u8],
+) -> Result<(Header<Identity>, Vec<MemberUpdate>), SwimCodecError> {
+    let header = read_cbor_item::<SwimWireHeader>(&mut bytes)?.into_header()?;
     let mut updates = Vec::new();
     if let Some((count, rest)) = bytes.split_at_checked(2) {
         bytes = rest;
         // The count is untrusted, but each update consumes bytes of a size-limited datagram, so an inflated
         // count ends in an error.
         for _ in 0..u16::from_be_bytes([count[0], count[1]]) {
-            let member = member_from_wire(&read_item(&mut bytes)?)?;
+            let member = member_from_wire(&read_cbor_item(&mut bytes)?)?;
             updates.push(MemberUpdate { subject: *member.id(), state: member.state() });
         }
     }
-    if bytes.is_empty() { Ok((header, updates)) } else { Err(CodecError::TrailingBytes) }
+    if bytes.is_empty() { Ok((header, updates)) } else { Err(SwimCodecError::TrailingBytes) }
 }
 
 /// Encodes a datagram that has only the header and no member updates.
 pub(super) fn encode_header_only(header: &Header<Identity>) -> Vec<u8> {
-    orbweave_model::wire::encode(&WireHeader::from_header(header))
+    orbweave_model::wire::encode(&SwimWireHeader::from_header(header))
 }
 
-impl foca::Codec<Identity> for Codec {
-    type Error = CodecError;
+impl foca::Codec<Identity> for SwimCodec {
+    type Error = SwimCodecError;
 
-    fn encode_header(&mut self, header: &Header<Identity>, buf: impl BufMut) -> Result<(), CodecError> {
-        write_item(&WireHeader::from_header(header), buf)
+    fn encode_header(&mut self, header: &Header<Identity>, buf: impl BufMut) -> Result<(), SwimCodecError> {
+        write_cbor_item(&SwimWireHeader::from_header(header), buf)
     }
 
-    fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<Identity>, CodecError> {
+    fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<Identity>, SwimCodecError> {
         let mut bytes = buf.chunk();
         let before = bytes.len();
-        let header = read_item::<WireHeader>(&mut bytes)?.into_header()?;
+        let header = read_cbor_item::<SwimWireHeader>(&mut bytes)?.into_header()?;
         let consumed = before - bytes.len();
         buf.advance(consumed);
         Ok(header)
     }
 
-    fn encode_member(&mut self, member: &Member<Identity>, buf: impl BufMut) -> Result<(), CodecError> {
+    fn encode_member(&mut self, member: &Member<Identity>, buf: impl BufMut) -> Result<(), SwimCodecError> {
         let state = match member.state() {
             State::Alive => 0,
             State::Suspect => 1,
             State::Down => 2,
         };
-        write_item(&WireMember { id: *member.id(), incarnation: member.incarnation(), state }, buf)
+        write_cbor_item(
+            &SwimWireMember { id: *member.id(), incarnation: member.incarnation(), state_code: state },
+            buf,
+        )
     }
 
-    fn decode_member(&mut self, mut buf: impl Buf) -> Result<Member<Identity>, CodecError> {
+    fn decode_member(&mut self, mut buf: impl Buf) -> Result<Member<Identity>, SwimCodecError> {
         let mut bytes = buf.chunk();
         let before = bytes.len();
-        let member = member_from_wire(&read_item(&mut bytes)?)?;
+        let member = member_from_wire(&read_cbor_item(&mut bytes)?)?;
         let consumed = before - bytes.len();
         buf.advance(consumed);
         Ok(member)

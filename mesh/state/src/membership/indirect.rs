@@ -5,35 +5,35 @@
 //! alive, regardless of its status. Only peers that were seen directly are on the ring of watchers.
 
 use super::identity::Identity;
-use super::peer::Status;
+use super::peer::PeerStatus;
 use super::{DownCause, Event, Membership};
 use orbweave_model::{Mono, NodeId};
 use std::time::Duration;
 
 /// Validity period of a liveness proof. Proofs arrive every two seconds, so one may be lost.
-const PROOF_TTL: Duration = Duration::from_secs(5);
+const LIVENESS_PROOF_TTL: Duration = Duration::from_secs(5);
 
 impl Membership {
     /// Records a proof that a peer without a usable link is alive. For five seconds the peer counts as alive
     /// and cannot be declared down. Unknown peers and peers that left are ignored.
     #[doc(hidden)]
     pub fn mark_seen_indirectly(&mut self, now: Mono, node: NodeId) {
-        if self.has_left || self.peers.get(&node).is_none_or(|peer| peer.status == Status::Left) {
+        if self.has_left || self.peers.get(&node).is_none_or(|peer| peer.status == PeerStatus::Left) {
             return;
         }
         self.advance_time(now);
-        let (now, me, window) = (self.now, self.me, self.timing.verdict_window);
-        let before = self.indirect_proofs.insert(node, Some(now + PROOF_TTL));
-        self.needs_evaluation |= before.flatten().is_none();
+        let (now, me, window) = (self.now, self.local_id, self.timing.verdict_window);
+        let before = self.liveness_proof_expiries.insert(node, Some(now + LIVENESS_PROOF_TTL));
+        self.needs_suspect_evaluation |= before.flatten().is_none();
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let (generation, is_member) = (peer.generation, peer.is_alive());
-        let had_sent_verdict = peer.verdicts.has_recent_from(me, now, window);
-        let is_reported = is_member && std::mem::replace(&mut peer.suspect_reported, true);
+        let had_sent_verdict = peer.unresponsive_reports.has_recent_from(me, now, window);
+        let is_reported = is_member && std::mem::replace(&mut peer.is_suspect_event_emitted, true);
         // Verdicts older than the proof are wrong.
-        peer.verdicts.clear();
+        peer.unresponsive_reports.clear();
         peer.down_reports.clear();
         if had_sent_verdict {
-            self.retract_verdict(Identity { node, generation });
+            self.retract_unresponsive_report(Identity { node, generation });
         }
         if before.is_none() {
             if is_member {
@@ -53,13 +53,13 @@ impl Membership {
     /// [`mark_seen_indirectly`](Self::mark_seen_indirectly).
     #[doc(hidden)]
     pub fn is_seen_indirectly(&self, node: NodeId) -> bool {
-        self.indirect_proofs.contains_key(&node)
+        self.liveness_proof_expiries.contains_key(&node)
     }
 
-    /// Returns whether any peer is [seen indirectly](Self::is_seen_indirectly).
+    /// Returns whether any peer counts as alive through a [relayed liveness proof](Self::is_seen_indirectly).
     #[doc(hidden)]
     pub fn is_any_seen_indirectly(&self) -> bool {
-        !self.indirect_proofs.is_empty()
+        !self.liveness_proof_expiries.is_empty()
     }
 
     /// Returns whether a peer counts as alive only because of a liveness proof. No traffic should be routed
@@ -70,37 +70,37 @@ impl Membership {
             && self.peers.get(&node).is_some_and(|peer| !peer.is_alive() || peer.missing_since.is_some())
     }
 
-    pub(super) fn has_valid_proof(&self, node: NodeId) -> bool {
-        self.indirect_proofs.get(&node).is_some_and(Option::is_some)
+    pub(super) fn has_valid_liveness_proof(&self, node: NodeId) -> bool {
+        self.liveness_proof_expiries.get(&node).is_some_and(Option::is_some)
     }
 
     /// Returns whether the proof of a peer that was only seen indirectly has expired, and the peer has yet to
     /// be declared down.
-    pub(super) fn has_expired_proof(&self, node: NodeId) -> bool {
-        self.indirect_proofs.get(&node).is_some_and(Option::is_none)
+    pub(super) fn has_expired_liveness_proof(&self, node: NodeId) -> bool {
+        self.liveness_proof_expiries.get(&node).is_some_and(Option::is_none)
     }
 
     pub(super) fn next_proof_expiry(&self) -> Option<Mono> {
-        self.indirect_proofs.values().flatten().min().copied()
+        self.liveness_proof_expiries.values().flatten().min().copied()
     }
 
-    /// Expires liveness proofs. A live member returns to normal failure detection; any other peer counts as
-    /// lost.
-    pub(super) fn expire_proofs(&mut self) {
+    /// Expires the liveness proofs that are due. A peer that is also a live member returns to normal failure
+    /// detection. Any other peer counts as lost, and is declared down at the next evaluation.
+    pub(super) fn expire_liveness_proofs(&mut self) {
         let now = self.now;
         // Evaluation may have been paused when an earlier proof expired.
-        self.needs_evaluation |= self.indirect_proofs.values().any(Option::is_none);
+        self.needs_suspect_evaluation |= self.liveness_proof_expiries.values().any(Option::is_none);
         let expired =
-            self.indirect_proofs.iter().filter(|(_, until)| until.is_some_and(|until| until <= now));
+            self.liveness_proof_expiries.iter().filter(|(_, until)| until.is_some_and(|until| until <= now));
         for node in expired.map(|(node, _)| *node).collect::<Vec<_>>() {
-            self.needs_evaluation = true;
+            self.needs_suspect_evaluation = true;
             let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.is_alive()) else {
-                self.indirect_proofs.insert(node, None);
+                self.liveness_proof_expiries.insert(node, None);
                 continue;
             };
-            self.indirect_proofs.remove(&node);
+            self.liveness_proof_expiries.remove(&node);
             if !peer.is_suspect() {
-                peer.suspect_reported = false;
+                peer.is_suspect_event_emitted = false;
                 let generation = peer.generation;
                 self.emit_event(Event::Up { node, generation, came: false });
             }
@@ -108,14 +108,16 @@ impl Membership {
     }
 
     /// Declares down all peers whose liveness proofs have expired.
-    pub(super) fn declare_expired_down(&mut self) {
-        let expired: Vec<_> = self.indirect_proofs.extract_if(.., |_, until| until.is_none()).collect();
+    pub(super) fn declare_down_peers_with_expired_proofs(&mut self) {
+        let expired: Vec<_> =
+            self.liveness_proof_expiries.extract_if(.., |_, until| until.is_none()).collect();
         for (node, _) in expired {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
             peer.clear_suspicion();
-            (peer.status, peer.next_probe, peer.down_at) = (Status::Down, None, Some(self.now));
+            (peer.status, peer.next_probe_at, peer.down_at) = (PeerStatus::Down, None, Some(self.now));
             let generation = peer.generation;
-            self.next_down_probe = self.next_down_probe.max(self.now + self.timing.announce_min);
+            self.next_down_peer_probe_at =
+                self.next_down_peer_probe_at.max(self.now + self.timing.announce_min);
             self.dirty_peers.push(node);
             self.emit_event(Event::Down { node, generation, cause: DownCause::Swim });
         }

@@ -1,9 +1,11 @@
-//! Zone membership and failure detection, using SWIM, watchers and self-doubt.
+//! Zone membership and failure detection, using SWIM and heartbeats. A node that loses contact with most of
+//! its peers suspects that it is itself isolated, and delays declaring them down.
 //!
 //! The failure detector combines three sources of evidence:
 //!
 //! - **Watchers.** The next three live nodes on a hash ring receive a node's heartbeats, and probe the node
-//!   when the heartbeats stop. Verdicts from two watchers mark it down. This is the fast path.
+//!   when the heartbeats stop. Reports (*verdicts*) from two watchers that it is unresponsive mark it down.
+//!   This is the fast path.
 //! - **SWIM** (`foca`): random probes, indirect probes and gossip. SWIM covers the case in which the watchers
 //!   fail together with the node that they watch.
 //! - **Direct contact.** Any datagram from a peer proves that the peer is alive, and clears all local
@@ -56,20 +58,20 @@ pub use wire::{DatagramError, LOAD_BYTES_MAX};
 
 use identity::Identity;
 use orbweave_model::{Mono, NodeId, Wall, limit};
-use peer::{Peer, Status};
+use peer::{Peer, PeerStatus};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
-use ring::Ring;
+use ring::WatcherRing;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use swim::Swim;
-use verdict::SelfDoubtState;
-use wire::{Frame, Leave};
+use verdict::IsolationState;
+use wire::{Frame, LeaveNotice};
 
 /// Bytes reserved for the framing that the caller adds to each message.
-const FRAMING_BYTES: usize = 16;
+const CALLER_FRAMING_BYTES: usize = 16;
 /// Maximum size of a message in [`Output::Send`], chosen so that the framed message fits in a datagram.
-pub const MESSAGE_BYTES_MAX: usize = limit::DATAGRAM_BYTES_MAX - FRAMING_BYTES;
+pub const MESSAGE_BYTES_MAX: usize = limit::DATAGRAM_BYTES_MAX - CALLER_FRAMING_BYTES;
 
 /// Initial configuration of a [`Membership`].
 #[derive(Debug, Clone)]
@@ -102,7 +104,7 @@ pub enum MemberState {
     Down,
     /// The member left deliberately.
     Left,
-    /// The node has never been seen, or has been forgotten.
+    /// The node has never been seen, or has been removed from the member table.
     Unknown,
 }
 
@@ -111,9 +113,9 @@ pub enum MemberState {
 pub enum DownCause {
     /// The node responded neither to SWIM's probes nor to this node's own.
     Swim,
-    /// Enough of the node's watchers reported it as unresponsive.
+    /// Enough of the members that monitor the node's heartbeats (its watchers) reported it as unresponsive.
     Watchers {
-        /// The watchers that sent a verdict.
+        /// The watchers that reported the node as unresponsive.
         verdicts: Vec<NodeId>,
     },
 }
@@ -121,15 +123,15 @@ pub enum DownCause {
 /// A change in membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A node is alive. It is new, has returned with a higher generation (which ends the old one without a
-    /// `Down` event), or has been cleared of suspicion in the same generation.
+    /// A node is alive. Emitted when the node is new, when it returns with a higher generation (which ends
+    /// the old generation without a `Down` event), or when it is cleared of suspicion in the same generation.
     Up {
         /// The node that is alive.
         node: NodeId,
         /// The node's current generation.
         generation: u64,
-        /// Whether the node did not count as alive before this event. False if a suspicion ended, or if one
-        /// generation replaced another without a `Down` event.
+        /// Whether the node became alive with this event, having not counted as alive before. False if a
+        /// suspicion ended, or if one generation replaced another without a `Down` event.
         came: bool,
     },
     /// A node does not respond to this node. It still counts as alive.
@@ -157,10 +159,11 @@ pub enum Event {
         /// The new generation of this node.
         generation: u64,
     },
-    /// Self-doubt started or ended. A node enters self-doubt when it loses contact with more than half of its
-    /// peers at about the same time, and declares no member down while in that state.
+    /// This node started or stopped suspecting that it is itself isolated. It suspects isolation when it
+    /// loses contact with more than half of its peers at about the same time, and declares no member down
+    /// while in that state.
     SelfDoubt {
-        /// True if self-doubt started, false if it ended.
+        /// True if this node started to suspect that it is isolated, false if the suspicion ended.
         on: bool,
     },
 }
@@ -184,21 +187,21 @@ pub enum Output {
 pub struct Membership {
     timing: Timing,
     now: Mono,
-    me: NodeId,
+    local_id: NodeId,
     has_left: bool,
     swim: Swim,
     peers: BTreeMap<NodeId, Peer>,
     /// Peers that have been declared down.
-    down: BTreeSet<NodeId>,
-    /// Peers that are only [seen indirectly](indirect), each with the expiry time of its liveness proof, or
-    /// `None` once the proof has expired.
-    indirect_proofs: BTreeMap<NodeId, Option<Mono>>,
-    ring: Ring,
-    /// Peers that this node watches.
+    down_peers: BTreeSet<NodeId>,
+    /// Peers without a usable link that are [known to be alive](indirect) from a signed response relayed by
+    /// other members. Each has the expiry time of that liveness proof, or `None` once the proof has expired.
+    liveness_proof_expiries: BTreeMap<NodeId, Option<Mono>>,
+    watcher_ring: WatcherRing,
+    /// Peers whose heartbeats this node monitors.
     watched_peers: BTreeSet<NodeId>,
-    /// Watchers of this node, each with the time of its next heartbeat.
+    /// The peers that monitor this node's heartbeats, each with the time at which its next heartbeat is due.
     watchers: Vec<(NodeId, Mono)>,
-    forgotten: BTreeSet<NodeId>,
+    removed_nodes: BTreeSet<NodeId>,
     rng: Xoshiro256PlusPlus,
     outputs: VecDeque<Output>,
     peer_timers: BTreeSet<(Mono, NodeId)>,
@@ -207,18 +210,18 @@ pub struct Membership {
     swim_timers: BTreeMap<(Mono, u64), foca::Timer<Identity>>,
     swim_timer_count: u64,
     /// SWIM's gossip timer, parked here while there are no updates to gossip.
-    gossip_timer: Option<foca::Timer<Identity>>,
+    parked_gossip_timer: Option<foca::Timer<Identity>>,
     indirect_probe_delay: Duration,
-    load: Vec<u8>,
-    load_version: u64,
-    /// Penalty for late timers and late responses. 0 is healthy; each point lengthens this node's timeouts by
-    /// 50 %.
+    load_report: Vec<u8>,
+    load_report_version: u64,
+    /// A measure of how overloaded this node is, which rises with late timers and late responses. 0 is
+    /// healthy; each point lengthens this node's timeouts by 50 %.
     health_penalty: u32,
-    doubt: SelfDoubtState,
-    needs_evaluation: bool,
+    isolation: IsolationState,
+    needs_suspect_evaluation: bool,
     down_notice_senders: BTreeSet<NodeId>,
-    renewed_at: Option<Mono>,
-    next_down_probe: Mono,
+    generation_renewed_at: Option<Mono>,
+    next_down_peer_probe_at: Mono,
     last_probed_down_peer: Option<NodeId>,
 }
 
@@ -228,36 +231,36 @@ impl Membership {
         let MembershipConfig { me, generation, seed, timing } = config;
         let derive_rng =
             |purpose: &[u8]| Xoshiro256PlusPlus::from_seed(*blake3::keyed_hash(&seed, purpose).as_bytes());
-        let mut ring = Ring::default();
+        let mut ring = WatcherRing::default();
         ring.insert(me);
         Self {
             now,
-            me,
+            local_id: me,
             has_left: false,
             swim: Swim::new(Identity { node: me, generation }, &timing, derive_rng(b"swim")),
             peers: BTreeMap::new(),
-            down: BTreeSet::new(),
-            indirect_proofs: BTreeMap::new(),
-            ring,
+            down_peers: BTreeSet::new(),
+            liveness_proof_expiries: BTreeMap::new(),
+            watcher_ring: ring,
             watched_peers: BTreeSet::new(),
             watchers: Vec::new(),
-            forgotten: BTreeSet::new(),
+            removed_nodes: BTreeSet::new(),
             rng: derive_rng(b"membership"),
             outputs: VecDeque::new(),
             peer_timers: BTreeSet::new(),
             dirty_peers: Vec::new(),
             swim_timers: BTreeMap::new(),
             swim_timer_count: 0,
-            gossip_timer: None,
+            parked_gossip_timer: None,
             indirect_probe_delay: timing.swim_timeout_min,
-            load: Vec::new(),
-            load_version: 0,
+            load_report: Vec::new(),
+            load_report_version: 0,
             health_penalty: 0,
-            doubt: SelfDoubtState::default(),
-            needs_evaluation: false,
+            isolation: IsolationState::default(),
+            needs_suspect_evaluation: false,
             down_notice_senders: BTreeSet::new(),
-            renewed_at: None,
-            next_down_probe: now + timing.down_probe_period,
+            generation_renewed_at: None,
+            next_down_peer_probe_at: now + timing.down_probe_period,
             last_probed_down_peer: None,
             timing,
         }
@@ -265,7 +268,7 @@ impl Membership {
 
     /// Returns whether `node` counts as alive. Suspects count as alive.
     pub fn is_alive(&self, node: NodeId) -> bool {
-        if node == self.me {
+        if node == self.local_id {
             return !self.has_left;
         }
         self.peers.get(&node).is_some_and(Peer::is_alive) || self.is_seen_indirectly(node)
@@ -276,54 +279,56 @@ impl Membership {
         let live = |(node, peer): (&NodeId, &Peer)| {
             (peer.is_alive() || self.is_seen_indirectly(*node)).then_some(*node)
         };
-        let me = (!self.has_left).then_some(self.me);
+        let me = (!self.has_left).then_some(self.local_id);
         self.peers
-            .range(..self.me)
+            .range(..self.local_id)
             .filter_map(live)
             .chain(me)
-            .chain(self.peers.range(self.me..).filter_map(live))
+            .chain(self.peers.range(self.local_id..).filter_map(live))
     }
 
     /// Returns the state of `node`, as seen from this node.
     pub fn state(&self, node: NodeId) -> MemberState {
-        if node == self.me {
+        if node == self.local_id {
             return if self.has_left { MemberState::Left } else { MemberState::Alive };
         }
         match self.peers.get(&node) {
             None => MemberState::Unknown,
             Some(_) if self.is_seen_indirectly(node) => MemberState::Suspect,
             Some(peer) => match peer.status {
-                Status::Candidate => MemberState::Unknown,
-                Status::Alive if peer.is_suspect() => MemberState::Suspect,
-                Status::Alive => MemberState::Alive,
-                Status::Down => MemberState::Down,
-                Status::Left => MemberState::Left,
+                PeerStatus::Candidate => MemberState::Unknown,
+                PeerStatus::Alive if peer.is_suspect() => MemberState::Suspect,
+                PeerStatus::Alive => MemberState::Alive,
+                PeerStatus::Down => MemberState::Down,
+                PeerStatus::Left => MemberState::Left,
             },
         }
     }
 
     /// Returns the generation of this node.
     pub fn generation(&self) -> u64 {
-        self.swim.me().generation
+        self.swim.local_identity().generation
     }
 
     /// Returns the latest known generation of `node`.
     pub fn generation_of(&self, node: NodeId) -> Option<u64> {
-        if node == self.me {
+        if node == self.local_id {
             Some(self.generation())
         } else {
             self.peers.get(&node).map(|peer| peer.generation)
         }
     }
 
-    /// Returns whether this node is in self-doubt, during which it declares no member down.
+    /// Returns whether this node suspects that it is itself isolated, because it lost contact with most of
+    /// its peers. It declares no member down while in that state.
     pub fn in_self_doubt(&self) -> bool {
-        self.doubt.is_active()
+        self.isolation.is_suspected()
     }
 
-    /// Returns the watchers of `node`, according to this node's view of the ring.
+    /// Returns the nodes that monitor the heartbeats of `node`, according to this node's view of the hash
+    /// ring.
     pub fn watchers_of(&self, node: NodeId) -> Vec<NodeId> {
-        self.ring.watchers_of(node)
+        self.watcher_ring.watchers_of(node)
     }
 
     /// Returns when `node` was last seen.
@@ -334,14 +339,14 @@ impl Membership {
     /// Returns the latest load report from `node` and the time of its arrival. Load reports are piggybacked
     /// on heartbeats.
     pub fn load_of(&self, node: NodeId) -> Option<(&[u8], Mono)> {
-        self.peers.get(&node)?.load.as_deref().map(|(load, at)| (load.as_slice(), *at))
+        self.peers.get(&node)?.load_report.as_deref().map(|(load, at)| (load.as_slice(), *at))
     }
 
     /// Sets this node's load report. A report longer than [`LOAD_BYTES_MAX`] bytes is ignored.
     pub fn set_load(&mut self, load: Vec<u8>) {
-        if load.len() <= LOAD_BYTES_MAX && load != self.load {
-            self.load = load;
-            self.load_version += 1;
+        if load.len() <= LOAD_BYTES_MAX && load != self.load_report {
+            self.load_report = load;
+            self.load_report_version += 1;
         }
     }
 
@@ -352,53 +357,55 @@ impl Membership {
         }
     }
 
-    /// Announces this node to `to`, and retries until `to` becomes a member or is forgotten.
+    /// Announces this node to the node `to`, and retries until that node becomes a member or is removed with
+    /// [`forget`](Self::forget).
     pub fn announce(&mut self, now: Mono, to: NodeId) {
         self.set_now(now);
-        if to == self.me || self.has_left {
+        if to == self.local_id || self.has_left {
             return;
         }
-        self.forgotten.remove(&to);
+        self.removed_nodes.remove(&to);
         if !self.ensure_capacity_for(to) {
             return;
         }
         let backoff = self.timing.announce_min;
-        let peer = self.peers.entry(to).or_insert_with(|| Peer::candidate(0, backoff));
+        let peer = self.peers.entry(to).or_insert_with(|| Peer::new_candidate(0, backoff));
         match peer.status {
-            Status::Candidate => {
-                (peer.should_announce, peer.backoff, peer.round) = (true, backoff, None);
+            PeerStatus::Candidate => {
+                (peer.should_announce, peer.announce_backoff, peer.probe_round) = (true, backoff, None);
                 self.probe_candidate(to);
             }
-            Status::Down => self.send_probe(to),
-            Status::Alive | Status::Left => {}
+            PeerStatus::Down => self.send_probe(to),
+            PeerStatus::Alive | PeerStatus::Left => {}
         }
         self.process_pending();
     }
 
-    /// Records the generation in the signed record of `node`. This ends any older generation, and no other
-    /// node can forge a newer one. If `node` is not yet a member, starts probing it.
+    /// Records `generation`, taken from the signed record of `node`. This ends any older generation of
+    /// `node`; the signature ensures that no other node can forge a newer generation. If `node` is not yet a
+    /// member, starts probing it.
     pub fn set_known_generation(&mut self, node: NodeId, generation: u64) {
-        if node == self.me || self.has_left {
+        if node == self.local_id || self.has_left {
             return;
         }
-        self.forgotten.remove(&node);
+        self.removed_nodes.remove(&node);
         if !self.ensure_capacity_for(node) {
             return;
         }
         let backoff = self.timing.announce_min;
         // Many nodes learn of a new node at the same time, so stagger their probes.
-        let soon = self.now + self.jitter(backoff) + backoff / 4;
-        let peer = self.peers.entry(node).or_insert_with(|| Peer::candidate(0, backoff));
+        let soon = self.now + self.random_jitter(backoff) + backoff / 4;
+        let peer = self.peers.entry(node).or_insert_with(|| Peer::new_candidate(0, backoff));
         let is_update = generation > peer.signed_generation
-            || (peer.status == Status::Candidate && peer.next_deadline().is_none());
+            || (peer.status == PeerStatus::Candidate && peer.next_deadline().is_none());
         peer.signed_generation = peer.signed_generation.max(generation);
-        if is_update && peer.status != Status::Alive && peer.signed_generation >= peer.generation {
+        if is_update && peer.status != PeerStatus::Alive && peer.signed_generation >= peer.generation {
             if peer.signed_generation > peer.generation {
-                (peer.status, peer.generation) = (Status::Candidate, peer.signed_generation);
+                (peer.status, peer.generation) = (PeerStatus::Candidate, peer.signed_generation);
             }
-            if peer.status == Status::Candidate {
-                let soon = peer.next_probe.map_or(soon, |at| at.min(soon));
-                (peer.backoff, peer.round, peer.next_probe) = (backoff, None, Some(soon));
+            if peer.status == PeerStatus::Candidate {
+                let soon = peer.next_probe_at.map_or(soon, |at| at.min(soon));
+                (peer.announce_backoff, peer.probe_round, peer.next_probe_at) = (backoff, None, Some(soon));
             }
         } else if peer.is_alive() && peer.signed_generation > peer.generation {
             self.start_probe_round(node);
@@ -411,16 +418,16 @@ impl Membership {
     /// [`announce`](Self::announce) or [`set_known_generation`](Self::set_known_generation) again.
     pub fn forget(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.remove(&node) {
-            self.down.remove(&node);
-            self.indirect_proofs.remove(&node);
+            self.down_peers.remove(&node);
+            self.liveness_proof_expiries.remove(&node);
             self.peer_timers.retain(|(_, other)| *other != node);
-            self.ring.remove(node);
-            self.swim.remove(Identity { node, generation: peer.generation });
-            self.doubt.forget(node);
+            self.watcher_ring.remove(node);
+            self.swim.remove_member(Identity { node, generation: peer.generation });
+            self.isolation.remove_peer(node);
             self.update_watch_sets();
         }
-        if node != self.me && self.forgotten.len() < limit::MEMBERS_MAX {
-            self.forgotten.insert(node);
+        if node != self.local_id && self.removed_nodes.len() < limit::MEMBERS_MAX {
+            self.removed_nodes.insert(node);
         }
         self.process_pending();
     }
@@ -428,7 +435,7 @@ impl Membership {
     /// Notifies all live peers that this node is leaving, and stops all further activity.
     pub fn leave(&mut self, now: Mono) {
         self.set_now(now);
-        let frame = Frame::Leave(Leave { generation: self.generation() }).encode();
+        let frame = Frame::Leave(LeaveNotice { generation: self.generation() }).encode();
         for to in self.live_peers() {
             self.send(to, frame.clone());
         }
@@ -449,8 +456,9 @@ impl Membership {
         }
         let wake = self.peer_timers.first().map(|(at, _)| *at);
         let swim = self.swim_timers.first_key_value().map(|((at, _), _)| *at);
-        let down = (!self.down.is_empty()).then_some(self.next_down_probe);
-        let parts = [wake, swim, down, self.next_heartbeat(), self.doubt.deadline(&self.timing)];
+        let down = (!self.down_peers.is_empty()).then_some(self.next_down_peer_probe_at);
+        let parts =
+            [wake, swim, down, self.next_heartbeat(), self.isolation.suspicion_deadline(&self.timing)];
         parts.into_iter().flatten().chain(self.next_proof_expiry()).min()
     }
 
@@ -471,7 +479,7 @@ impl Membership {
     }
 
     /// Returns a random duration shorter than `span`.
-    fn jitter(&mut self, span: Duration) -> Duration {
+    fn random_jitter(&mut self, span: Duration) -> Duration {
         let nanos = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX).max(1);
         Duration::from_nanos(self.rng.random_range(0..nanos))
     }
@@ -482,15 +490,15 @@ impl Membership {
         if self.peers.len() < limit::MEMBERS_MAX || self.peers.contains_key(&node) {
             return true;
         }
-        let is_evictable = |peer: &Peer| matches!(peer.status, Status::Down | Status::Left);
+        let is_evictable = |peer: &Peer| matches!(peer.status, PeerStatus::Down | PeerStatus::Left);
         let oldest =
             self.peers.iter().filter(|(_, peer)| is_evictable(peer)).min_by_key(|(_, peer)| peer.down_at);
         let Some(oldest) = oldest.map(|(node, _)| *node) else { return false };
         if let Some(peer) = self.peers.remove(&oldest) {
-            self.down.remove(&oldest);
-            self.indirect_proofs.remove(&oldest);
+            self.down_peers.remove(&oldest);
+            self.liveness_proof_expiries.remove(&oldest);
             self.peer_timers.retain(|(_, other)| *other != oldest);
-            self.swim.remove(Identity { node: oldest, generation: peer.generation });
+            self.swim.remove_member(Identity { node: oldest, generation: peer.generation });
         }
         true
     }
@@ -498,29 +506,30 @@ impl Membership {
     /// Recomputes this node's watchers and watched peers after the ring has changed.
     fn update_watch_sets(&mut self) {
         self.update_watchers();
-        let targets: BTreeSet<NodeId> = self.ring.watched_by(self.me).into_iter().collect();
+        let targets: BTreeSet<NodeId> =
+            self.watcher_ring.nodes_watched_by(self.local_id).into_iter().collect();
         let heartbeat_timeout = self.timing.lan.patience;
         let before = std::mem::take(&mut self.watched_peers);
         for &node in before.symmetric_difference(&targets) {
-            let first = self.now + self.jitter(heartbeat_timeout);
+            let first = self.now + self.random_jitter(heartbeat_timeout);
             let Some(peer) = self.peers.get_mut(&node) else { continue };
             peer.is_watched = targets.contains(&node);
             if peer.is_watched {
-                peer.next_probe = Some(first);
+                peer.next_probe_at = Some(first);
             } else if peer.is_alive() && peer.missing_since.is_none() {
-                peer.next_probe = None;
+                peer.next_probe_at = None;
             }
             self.dirty_peers.push(node);
         }
         self.watched_peers = targets;
     }
 
-    /// Runs at the end of every public call: drains SWIM's outputs, re-evaluates suspects if needed, and
-    /// reschedules the timers of all affected peers.
+    /// Completes the work left pending by a public call: drains SWIM's outputs, re-evaluates suspects if
+    /// needed, and reschedules the timers of all affected peers.
     fn process_pending(&mut self) {
         loop {
-            self.drain_swim();
-            if !std::mem::take(&mut self.needs_evaluation) {
+            self.process_swim_actions();
+            if !std::mem::take(&mut self.needs_suspect_evaluation) {
                 break;
             }
             self.evaluate_suspects();
@@ -529,14 +538,14 @@ impl Membership {
         self.dirty_peers.dedup();
         for node in self.dirty_peers.drain(..) {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
-            if peer.status == Status::Down {
-                self.down.insert(node);
+            if peer.status == PeerStatus::Down {
+                self.down_peers.insert(node);
             } else {
-                self.down.remove(&node);
+                self.down_peers.remove(&node);
             }
             let due = peer.next_deadline();
-            if due != peer.timer_at {
-                if let Some(wake) = std::mem::replace(&mut peer.timer_at, due) {
+            if due != peer.timer_due_at {
+                if let Some(wake) = std::mem::replace(&mut peer.timer_due_at, due) {
                     self.peer_timers.remove(&(wake, node));
                 }
                 if let Some(due) = due {

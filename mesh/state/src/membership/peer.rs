@@ -4,11 +4,11 @@ use orbweave_model::{Mono, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Maximum number of verdicts, and of down reports, stored per peer.
-const REPORTS_MAX: usize = 8;
+/// Maximum number of reports of each kind (unresponsive, and down) that are stored about one peer.
+const REPORTS_PER_PEER_MAX: usize = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Status {
+pub(super) enum PeerStatus {
     /// Known from a record or an announcement, but not yet seen in this generation.
     Candidate,
     Alive,
@@ -16,11 +16,11 @@ pub(super) enum Status {
     Left,
 }
 
-/// A probe and its retries.
+/// A probe round: one probe of a peer, and its retries.
 #[derive(Debug, Clone)]
 pub(super) struct ProbeRound {
     /// Nonce of the first probe. Each retry increments it.
-    pub nonce: u32,
+    pub first_nonce: u32,
     /// Send time of each probe.
     pub sent_at: Vec<Mono>,
     pub deadline: Mono,
@@ -29,7 +29,7 @@ pub(super) struct ProbeRound {
 impl ProbeRound {
     /// Returns when the probe with this nonce was sent, and whether it was the latest one.
     pub(super) fn find_probe(&self, nonce: u32) -> Option<(Mono, bool)> {
-        let index = usize::try_from(nonce.wrapping_sub(self.nonce)).ok()?;
+        let index = usize::try_from(nonce.wrapping_sub(self.first_nonce)).ok()?;
         Some((*self.sent_at.get(index)?, index + 1 == self.sent_at.len()))
     }
 }
@@ -46,7 +46,7 @@ pub(super) struct PeerReports(Option<Box<BTreeMap<NodeId, Mono>>>);
 impl PeerReports {
     pub(super) fn record(&mut self, from: NodeId, now: Mono) {
         let reports = self.0.get_or_insert_default();
-        if reports.len() >= REPORTS_MAX
+        if reports.len() >= REPORTS_PER_PEER_MAX
             && !reports.contains_key(&from)
             && let Some(oldest) = reports.iter().min_by_key(|(_, at)| **at).map(|(node, _)| *node)
         {
@@ -64,7 +64,7 @@ impl PeerReports {
         reports.filter(move |(_, at)| now.since(**at) <= window).map(|(node, _)| *node)
     }
 
-    pub(super) fn keep_only(&mut self, sender: NodeId) {
+    pub(super) fn retain_only_from(&mut self, sender: NodeId) {
         if let Some(reports) = &mut self.0 {
             reports.retain(|from, _| *from == sender);
         }
@@ -87,90 +87,91 @@ impl PeerReports {
 
 #[derive(Debug, Clone)]
 pub(super) struct Peer {
-    pub status: Status,
+    pub status: PeerStatus,
     /// The generation in which the peer was seen or is expected.
     pub generation: u64,
     /// The highest generation in the peer's signed record.
     pub signed_generation: u64,
     /// Whether to keep sending announcements until the peer becomes a member.
     pub should_announce: bool,
-    pub backoff: Duration,
+    pub announce_backoff: Duration,
     pub is_watched: bool,
     pub last_seen: Option<Mono>,
     pub rtt: Option<Duration>,
-    pub next_probe: Option<Mono>,
-    /// The probe round in progress. Boxed, like the other fields that are empty for most peers.
-    pub round: Option<Box<ProbeRound>>,
+    pub next_probe_at: Option<Mono>,
+    /// The probe round in progress. It is boxed to save memory, like the other fields that are empty for most
+    /// peers.
+    pub probe_round: Option<Box<ProbeRound>>,
     /// When the peer first failed to respond to a whole probe round.
     pub missing_since: Option<Mono>,
     /// Whether `Event::Suspect` has been emitted for the peer.
-    pub suspect_reported: bool,
-    /// The incarnation at which SWIM suspects the peer, if it does.
+    pub is_suspect_event_emitted: bool,
+    /// The SWIM incarnation number at which SWIM suspects the peer, or `None` if SWIM does not suspect it.
     pub suspected_incarnation: Option<u16>,
-    pub verdicts: PeerReports,
+    pub unresponsive_reports: PeerReports,
     /// Members that report the peer as down.
     pub down_reports: PeerReports,
     pub down_at: Option<Mono>,
     pub down_notice_sent_at: Option<Mono>,
-    /// When a down notice from this peer last made this node renew its generation.
+    /// The last time that this node moved to a new generation because this peer reported it as down.
     pub caused_renewal_at: Option<Mono>,
-    pub load: Option<Box<(Vec<u8>, Mono)>>,
+    pub load_report: Option<Box<(Vec<u8>, Mono)>>,
     /// Version and send time of the last load report sent to the peer.
     pub last_load_sent: Option<Box<(u64, Mono)>>,
-    pub timer_at: Option<Mono>,
+    pub timer_due_at: Option<Mono>,
 }
 
 impl Peer {
-    pub(super) fn candidate(generation: u64, backoff: Duration) -> Self {
+    pub(super) fn new_candidate(generation: u64, backoff: Duration) -> Self {
         Self {
-            status: Status::Candidate,
+            status: PeerStatus::Candidate,
             generation,
             signed_generation: generation,
             should_announce: false,
-            backoff,
+            announce_backoff: backoff,
             is_watched: false,
             last_seen: None,
             rtt: None,
-            next_probe: None,
-            round: None,
+            next_probe_at: None,
+            probe_round: None,
             missing_since: None,
-            suspect_reported: false,
+            is_suspect_event_emitted: false,
             suspected_incarnation: None,
-            verdicts: PeerReports::default(),
+            unresponsive_reports: PeerReports::default(),
             down_reports: PeerReports::default(),
             down_at: None,
             down_notice_sent_at: None,
             caused_renewal_at: None,
-            load: None,
+            load_report: None,
             last_load_sent: None,
-            timer_at: None,
+            timer_due_at: None,
         }
     }
 
     pub(super) fn is_alive(&self) -> bool {
-        self.status == Status::Alive
+        self.status == PeerStatus::Alive
     }
 
     pub(super) fn is_suspect(&self) -> bool {
         self.missing_since.is_some() || self.suspected_incarnation.is_some()
     }
 
-    /// Clears the probe round and all suspicion, verdicts and reports, once the peer is known to be alive or
-    /// gone.
+    /// Clears the peer's probe round, all suspicion of it, and all reports about it. Called once the peer is
+    /// known to be alive or gone.
     pub(super) fn clear_suspicion(&mut self) {
-        self.round = None;
+        self.probe_round = None;
         self.missing_since = None;
-        self.suspect_reported = false;
+        self.is_suspect_event_emitted = false;
         self.suspected_incarnation = None;
-        self.verdicts.clear();
+        self.unresponsive_reports.clear();
         self.down_reports.clear();
     }
 
     /// Returns when the peer's next probe or probe timeout is due.
     pub(super) fn next_deadline(&self) -> Option<Mono> {
-        match &self.round {
+        match &self.probe_round {
             Some(round) => Some(round.deadline),
-            None => self.next_probe,
+            None => self.next_probe_at,
         }
     }
 }

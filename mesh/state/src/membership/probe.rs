@@ -1,7 +1,7 @@
 //! Timer handling and probing.
 
 use super::identity::Identity;
-use super::peer::{ProbeRound, Status};
+use super::peer::{PeerStatus, ProbeRound};
 use super::wire::{DownNotice, Frame, Probe};
 use super::{Event, Membership};
 use foca::{State, Timer};
@@ -10,11 +10,12 @@ use rand::RngExt;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-/// A timer that fires later than this indicates that the process is overloaded.
+/// The delay after which a timer counts as having fired late, which indicates that the process is overloaded.
 pub(super) const LATE_TIMER_THRESHOLD: Duration = Duration::from_millis(100);
-/// Maximum health penalty, which limits how far timeouts are stretched.
+/// Maximum value of the penalty that this node accumulates while it is overloaded. It limits how far probe
+/// timeouts are lengthened.
 const HEALTH_PENALTY_MAX: u32 = 4;
-/// Minimum interval between down notices to the same node.
+/// Minimum interval between two notices to the same node that it is considered down.
 const DOWN_NOTICE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Membership {
@@ -28,13 +29,13 @@ impl Membership {
         if self.next_timeout().is_some_and(|due| now.since(due) > LATE_TIMER_THRESHOLD) {
             self.health_penalty = (self.health_penalty + 1).min(HEALTH_PENALTY_MAX);
         }
-        self.expire_proofs();
+        self.expire_liveness_proofs();
         while let Some(&(at, node)) = self.peer_timers.first()
             && at <= self.now
         {
             self.peer_timers.remove(&(at, node));
             if let Some(peer) = self.peers.get_mut(&node) {
-                peer.timer_at = None;
+                peer.timer_due_at = None;
             }
             self.dirty_peers.push(node);
             self.handle_peer_timer(node);
@@ -48,28 +49,28 @@ impl Membership {
             self.handle_swim_timer(timer);
             self.process_pending();
         }
-        if self.next_down_probe <= self.now {
-            self.next_down_probe = self.now + self.timing.down_probe_period;
-            self.probe_next_down();
+        if self.next_down_peer_probe_at <= self.now {
+            self.next_down_peer_probe_at = self.now + self.timing.down_probe_period;
+            self.probe_next_down_peer();
         }
-        self.expire_self_doubt();
+        self.expire_isolation_suspicion();
         self.process_pending();
     }
 
-    /// Advances the clock. If `now` is far past the next timer, the process was frozen, and the gap does not
-    /// count against any peer.
+    /// Advances the clock to `now`. If `now` is far past the next timer, the process is assumed to have been
+    /// frozen, and the gap is not counted as any peer being unresponsive.
     pub(super) fn advance_time(&mut self, now: Mono) {
         let gap = self.next_timeout().map(|due| now.since(due)).unwrap_or_default();
         self.set_now(now);
         if gap <= self.timing.late_wake {
             return;
         }
-        self.doubt.pause_until(now + self.timing.thaw_grace, gap);
-        self.next_down_probe = now + self.timing.down_probe_period;
+        self.isolation.pause_until(now + self.timing.thaw_grace, gap);
+        self.next_down_peer_probe_at = now + self.timing.down_probe_period;
         // Move overdue timers forward, so that a datagram handled before they fire does not count the gap
         // again.
         self.watchers.iter_mut().for_each(|(_, due)| *due = now.max(*due));
-        self.indirect_proofs.values_mut().flatten().for_each(|until| *until = *until + gap);
+        self.liveness_proof_expiries.values_mut().flatten().for_each(|until| *until = *until + gap);
         self.swim_timers = std::mem::take(&mut self.swim_timers)
             .into_iter()
             .map(|((at, n), timer)| ((at + gap, n), timer))
@@ -77,11 +78,11 @@ impl Membership {
         let nodes: Vec<NodeId> = self.peers.keys().copied().collect();
         for node in nodes {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
-            peer.round = None;
+            peer.probe_round = None;
             // Keep this node's own verdict: it was broadcast, and must be retracted once the peer is seen.
-            peer.verdicts.keep_only(self.me);
+            peer.unresponsive_reports.retain_only_from(self.local_id);
             peer.down_reports.clear();
-            peer.next_probe = peer.next_probe.map(|at| at.max(now));
+            peer.next_probe_at = peer.next_probe_at.map(|at| at.max(now));
             self.dirty_peers.push(node);
             if peer.is_alive() {
                 peer.missing_since = None;
@@ -94,10 +95,10 @@ impl Membership {
     fn handle_peer_timer(&mut self, node: NodeId) {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        match (&peer.round, peer.next_probe) {
+        match (&peer.probe_round, peer.next_probe_at) {
             (Some(round), _) if round.deadline <= now => {
                 let attempts = if peer.is_alive() && peer.missing_since.is_none() {
-                    usize::from(self.timing.watch_timing(peer.rtt).attempts)
+                    usize::from(self.timing.watch_timing_for_rtt(peer.rtt).attempts)
                 } else {
                     1
                 };
@@ -111,9 +112,9 @@ impl Membership {
                 }
             }
             (None, Some(at)) if at <= now => match peer.status {
-                Status::Candidate => self.probe_candidate(node),
-                Status::Alive => self.start_probe_round(node),
-                Status::Down | Status::Left => peer.next_probe = None,
+                PeerStatus::Candidate => self.probe_candidate(node),
+                PeerStatus::Alive => self.start_probe_round(node),
+                PeerStatus::Down | PeerStatus::Left => peer.next_probe_at = None,
             },
             _ => {}
         }
@@ -122,20 +123,20 @@ impl Membership {
     /// Probes a node that is not yet a member, and schedules the next attempt with backoff.
     pub(super) fn probe_candidate(&mut self, node: NodeId) {
         let Some(peer) = self.peers.get(&node) else { return };
-        let (backoff, announce, generation) = (peer.backoff, peer.should_announce, peer.generation);
-        let retry_at = self.now + backoff + self.jitter(backoff / 4);
+        let (backoff, announce, generation) = (peer.announce_backoff, peer.should_announce, peer.generation);
+        let retry_at = self.now + backoff + self.random_jitter(backoff / 4);
         if announce {
             self.swim.announce(Identity { node, generation });
         }
         self.start_probe_round(node);
         let delays = Backoff { initial: self.timing.announce_min, max: self.timing.announce_max };
         if let Some(peer) = self.peers.get_mut(&node) {
-            peer.backoff = delays.next(backoff);
+            peer.announce_backoff = delays.next_delay(backoff);
             // A response ends the round. A timeout is not treated as a failure.
-            if let Some(round) = &mut peer.round {
+            if let Some(round) = &mut peer.probe_round {
                 round.deadline = retry_at;
             }
-            peer.next_probe = Some(retry_at);
+            peer.next_probe_at = Some(retry_at);
         }
         self.dirty_peers.push(node);
     }
@@ -144,11 +145,12 @@ impl Membership {
     pub(super) fn start_probe_round(&mut self, node: NodeId) {
         let nonce = self.rng.random::<u32>();
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        if peer.round.is_some() {
+        if peer.probe_round.is_some() {
             return;
         }
-        peer.next_probe = None;
-        peer.round = Some(Box::new(ProbeRound { nonce, sent_at: Vec::new(), deadline: self.now }));
+        peer.next_probe_at = None;
+        peer.probe_round =
+            Some(Box::new(ProbeRound { first_nonce: nonce, sent_at: Vec::new(), deadline: self.now }));
         self.send_round_probe(node);
     }
 
@@ -156,8 +158,8 @@ impl Membership {
         let (now, health_penalty) = (self.now, self.health_penalty);
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let timeout = self.timing.probe_timeout(peer.rtt);
-        let Some(round) = &mut peer.round else { return };
-        let nonce = round.nonce.wrapping_add(u32::try_from(round.sent_at.len()).unwrap_or_default());
+        let Some(round) = &mut peer.probe_round else { return };
+        let nonce = round.first_nonce.wrapping_add(u32::try_from(round.sent_at.len()).unwrap_or_default());
         round.sent_at.push(now);
         round.deadline = now + timeout * (2 + health_penalty) / 2;
         self.dirty_peers.push(node);
@@ -174,9 +176,9 @@ impl Membership {
 
     /// Builds a probe or a response. Includes this node's load report if one is due for `to`.
     pub(super) fn build_probe(&mut self, to: NodeId, nonce: u32) -> Probe {
-        let (now, version) = (self.now, self.load_version);
+        let (now, version) = (self.now, self.load_report_version);
         let mut load = None;
-        if !self.load.is_empty()
+        if !self.load_report.is_empty()
             && let Some(peer) = self.peers.get_mut(&to)
         {
             let due = peer.last_load_sent.as_deref().is_none_or(|&(sent_version, at)| {
@@ -186,31 +188,32 @@ impl Membership {
             });
             if due {
                 peer.last_load_sent = Some(Box::new((version, now)));
-                load = Some(self.load.clone());
+                load = Some(self.load_report.clone());
             }
         }
-        Probe { generation: self.generation(), nonce, load }
+        Probe { generation: self.generation(), nonce, load_report: load }
     }
 
     fn handle_round_failure(&mut self, node: NodeId) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        let started_at = peer.round.take().and_then(|round| round.sent_at.first().copied());
+        let started_at = peer.probe_round.take().and_then(|round| round.sent_at.first().copied());
         if !peer.is_alive() {
             return;
         }
-        peer.next_probe = Some(self.now + self.timing.watch_timing(peer.rtt).patience);
+        peer.next_probe_at = Some(self.now + self.timing.watch_timing_for_rtt(peer.rtt).patience);
         if peer.last_seen < started_at {
             self.mark_missing(node);
         } else if !peer.is_watched {
-            peer.next_probe = None;
+            peer.next_probe_at = None;
         }
     }
 
     /// Probes the next down peer in round-robin order, in case a partition has healed.
-    fn probe_next_down(&mut self) {
-        let after =
-            self.last_probed_down_peer.and_then(|last| self.down.range((Excluded(last), Unbounded)).next());
-        self.last_probed_down_peer = after.or_else(|| self.down.first()).copied();
+    fn probe_next_down_peer(&mut self) {
+        let after = self
+            .last_probed_down_peer
+            .and_then(|last| self.down_peers.range((Excluded(last), Unbounded)).next());
+        self.last_probed_down_peer = after.or_else(|| self.down_peers.first()).copied();
         if let Some(node) = self.last_probed_down_peer {
             self.send_probe(node);
         }
@@ -237,7 +240,7 @@ impl Membership {
     pub(super) fn record_rtt_sample(&mut self, node: NodeId, nonce: u32) -> bool {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&node) else { return false };
-        let pending_probe = peer.round.as_ref().and_then(|round| round.find_probe(nonce));
+        let pending_probe = peer.probe_round.as_ref().and_then(|round| round.find_probe(nonce));
         let Some((sent, is_latest)) = pending_probe else { return false };
         let sample = now.since(sent);
         peer.rtt = Some(peer.rtt.map_or(sample, |rtt| (rtt * 7 + sample) / 8));
@@ -250,18 +253,21 @@ impl Membership {
     }
 
     /// Processes foca's outputs, replacing its timer durations with ones based on measured round-trip times.
-    pub(super) fn drain_swim(&mut self) {
+    pub(super) fn process_swim_actions(&mut self) {
         if self.swim.has_pending_updates()
-            && let Some(timer) = self.gossip_timer.take()
+            && let Some(timer) = self.parked_gossip_timer.take()
         {
             self.set_swim_timer(self.timing.gossip_period, timer);
         }
         loop {
             let actions = self.swim.take_actions();
-            if actions.sends.is_empty() && actions.timers.is_empty() && actions.down_members.is_empty() {
+            if actions.outgoing_packets.is_empty()
+                && actions.timers.is_empty()
+                && actions.down_members.is_empty()
+            {
                 return;
             }
-            for (to, bytes) in actions.sends {
+            for (to, bytes) in actions.outgoing_packets {
                 if self.peers.contains_key(&to.node) {
                     self.send(to.node, Frame::Swim(&bytes).encode());
                 }
@@ -285,7 +291,7 @@ impl Membership {
                     }
                     // Park the timer instead of waking up twice a second with nothing to gossip.
                     Timer::PeriodicGossip(_) if !self.swim.has_pending_updates() => {
-                        self.gossip_timer = Some(timer);
+                        self.parked_gossip_timer = Some(timer);
                         continue;
                     }
                     _ => after,
@@ -306,7 +312,7 @@ impl Membership {
     fn handle_swim_suspicion(&mut self, id: Identity, incarnation: u16) {
         let Some(peer) = self.peers.get_mut(&id.node) else { return };
         if peer.is_alive() && peer.generation == id.generation {
-            let is_new_suspect = !std::mem::replace(&mut peer.suspect_reported, true);
+            let is_new_suspect = !std::mem::replace(&mut peer.is_suspect_event_emitted, true);
             peer.suspected_incarnation = Some(incarnation);
             if is_new_suspect {
                 self.emit_event(Event::Suspect { node: id.node });
@@ -325,7 +331,8 @@ impl Membership {
                 || self.is_evaluation_paused()
                 || self.is_seen_indirectly(member_id.node)
             {
-                // Wait until this node's own probes have failed too, and until self-doubt has ended.
+                // Wait until this node's own probes have failed too, and until it stops suspecting that it is
+                // isolated.
                 self.start_probe_round(member_id.node);
                 self.set_swim_timer(self.timing.swim_timeout_min * 2, timer);
                 return;

@@ -1,18 +1,19 @@
 //! Handling of incoming membership datagrams.
 
 use super::identity::{Identity, MemberUpdate, decode_datagram};
-use super::peer::{Peer, Status};
-use super::wire::{Frame, Verdict};
+use super::peer::{Peer, PeerStatus};
+use super::wire::{Frame, UnresponsiveReport};
 use super::{DatagramError, Event, Membership};
 use foca::{Message, State};
 use orbweave_model::wire::WireError;
 use orbweave_model::{Mono, NodeId};
 use std::time::Duration;
 
-/// Maximum amount by which one down notice can raise this node's generation. Generations increase by one per
-/// start, and malicious members must not be able to exhaust them.
-const GENERATIONS_AHEAD_MAX: u64 = 1_024;
-/// Time within which datagrams sent before a node left are assumed to arrive.
+/// Maximum amount by which one notice that this node is down can raise this node's generation. Generations
+/// normally increase by one per start. The limit keeps a malicious member from exhausting the generation
+/// counter.
+const GENERATION_JUMP_MAX: u64 = 1_024;
+/// Time after a node leaves during which its datagrams are assumed to have been sent before it left.
 const LEAVE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The status of a datagram's sender, based on its generation.
@@ -32,10 +33,10 @@ impl Membership {
             return Ok(());
         }
         self.advance_time(now);
-        if from == self.me {
+        if from == self.local_id {
             return Err(DatagramError::Forged { from });
         }
-        if self.forgotten.contains(&from) {
+        if self.removed_nodes.contains(&from) {
             return Err(DatagramError::Forgotten { from });
         }
         let result = Frame::decode(bytes).and_then(|frame| self.handle_frame(from, frame));
@@ -49,7 +50,7 @@ impl Membership {
             Frame::Probe(probe) => {
                 if self.register_sender(from, probe.generation)? == SenderStatus::Live {
                     self.mark_seen(from, false);
-                    self.store_load_report(from, probe.load);
+                    self.store_load_report(from, probe.load_report);
                     let response = self.build_probe(from, probe.nonce);
                     self.send(from, Frame::Ack(response).encode());
                 }
@@ -58,20 +59,20 @@ impl Membership {
                 if self.register_sender(from, response.generation)? == SenderStatus::Live {
                     let measured = self.record_rtt_sample(from, response.nonce);
                     self.mark_seen(from, measured);
-                    self.store_load_report(from, response.load);
+                    self.store_load_report(from, response.load_report);
                 }
             }
-            Frame::Verdict(Verdict { generation, subject }) => {
+            Frame::UnresponsiveReport(UnresponsiveReport { generation, subject }) => {
                 if self.register_sender(from, generation)? == SenderStatus::Live {
                     self.mark_seen(from, false);
-                    self.handle_verdict(from, subject);
+                    self.handle_unresponsive_report(from, subject);
                 }
             }
-            Frame::Retraction(Verdict { generation, subject }) => {
+            Frame::Retraction(UnresponsiveReport { generation, subject }) => {
                 if self.register_sender(from, generation)? == SenderStatus::Live {
                     self.mark_seen(from, false);
                     if let Some(peer) = self.peers.get_mut(&subject.node) {
-                        peer.verdicts.withdraw(from);
+                        peer.unresponsive_reports.withdraw(from);
                         peer.down_reports.withdraw(from);
                     }
                 }
@@ -97,7 +98,7 @@ impl Membership {
     fn handle_swim_datagram(&mut self, from: NodeId, body: &[u8]) -> Result<(), DatagramError> {
         let (header, updates) = decode_datagram(body)
             .map_err(|e| WireError::Malformed { what: "a SWIM datagram", why: e.to_string() })?;
-        if header.src.node != from || header.dst.node != self.me {
+        if header.src.node != from || header.dst.node != self.local_id {
             return Err(DatagramError::Forged { from });
         }
         let sender_status = self.register_sender(from, header.src.generation)?;
@@ -116,7 +117,9 @@ impl Membership {
             _ => None,
         };
         if third_party.is_none_or(|id| self.peers.get(&id.node).is_some_and(Peer::is_alive)) {
-            self.swim.receive(&header).map_err(|e| DatagramError::Swim { from, why: e.to_string() })?;
+            self.swim
+                .handle_message(&header)
+                .map_err(|e| DatagramError::Swim { from, why: e.to_string() })?;
         }
         for update in updates {
             self.handle_member_update(from, &update);
@@ -127,7 +130,7 @@ impl Membership {
     /// Handles gossip about a member. The report is not trusted alone, but triggers a probe.
     fn handle_member_update(&mut self, from: NodeId, update: &MemberUpdate) {
         let Identity { node, generation } = update.subject;
-        if node == self.me {
+        if node == self.local_id {
             if update.state == State::Down {
                 self.handle_down_notice(from, generation, None);
             }
@@ -136,24 +139,24 @@ impl Membership {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&node) else { return };
         match (peer.status, update.state) {
-            (Status::Candidate, State::Alive | State::Suspect) => {
+            (PeerStatus::Candidate, State::Alive | State::Suspect) => {
                 // The node is known from its record, so probe it now unless it was just probed.
-                let last = peer.round.as_ref().and_then(|round| round.sent_at.last());
+                let last = peer.probe_round.as_ref().and_then(|round| round.sent_at.last());
                 if last.is_none_or(|at| now.since(*at) >= self.timing.announce_min) {
-                    (peer.round, peer.next_probe) = (None, Some(now));
+                    (peer.probe_round, peer.next_probe_at) = (None, Some(now));
                     self.dirty_peers.push(node);
                 }
             }
-            (Status::Alive, State::Suspect | State::Down)
+            (PeerStatus::Alive, State::Suspect | State::Down)
                 if generation == peer.generation && from != node =>
             {
-                let recent = self.timing.veto_window(peer.rtt);
+                let recent = self.timing.report_contradiction_window(peer.rtt);
                 if peer.last_seen.is_some_and(|at| now.since(at) < recent) {
                     return;
                 }
                 if update.state == State::Down {
                     peer.down_reports.record(from, now);
-                    self.needs_evaluation = true;
+                    self.needs_suspect_evaluation = true;
                 }
                 self.start_probe_round(node);
             }
@@ -167,46 +170,46 @@ impl Membership {
             return Err(DatagramError::Full { from });
         }
         let (backoff, now) = (self.timing.announce_min, self.now);
-        let peer = self.peers.entry(from).or_insert_with(|| Peer::candidate(generation, backoff));
+        let peer = self.peers.entry(from).or_insert_with(|| Peer::new_candidate(generation, backoff));
         if generation < peer.generation.max(peer.signed_generation) {
             self.send_down_notice(from, generation);
             return Ok(SenderStatus::Stale);
         }
         if generation == peer.generation {
             match peer.status {
-                Status::Alive => return Ok(SenderStatus::Live),
-                Status::Down => {
+                PeerStatus::Alive => return Ok(SenderStatus::Live),
+                PeerStatus::Down => {
                     self.send_down_notice(from, generation);
                     return Ok(SenderStatus::Stale);
                 }
                 // Datagrams sent before the peer left may still arrive. Later ones come from a restarted
                 // process that reused the generation because it could not be persisted.
-                Status::Left => {
+                PeerStatus::Left => {
                     if peer.down_at.is_some_and(|at| now.since(at) > LEAVE_GRACE_PERIOD) {
                         self.send_down_notice(from, generation);
                     }
                     return Ok(SenderStatus::Stale);
                 }
-                Status::Candidate => {}
+                PeerStatus::Candidate => {}
             }
         }
         let old = std::mem::replace(&mut peer.generation, generation);
         let came = !peer.is_alive();
         let is_restart = !came && old != generation;
         // Keep the round, so that a response to its probe still yields a round-trip sample.
-        let mut round = peer.round.take();
+        let mut round = peer.probe_round.take();
         if let Some(round) = &mut round {
             round.deadline = round.deadline.min(self.now + self.timing.timeout_unmeasured);
         }
         peer.clear_suspicion();
-        peer.round = round;
-        (peer.status, peer.down_at, peer.should_announce) = (Status::Alive, None, false);
-        (peer.next_probe, peer.load, peer.last_load_sent) = (None, None, None);
+        peer.probe_round = round;
+        (peer.status, peer.down_at, peer.should_announce) = (PeerStatus::Alive, None, false);
+        (peer.next_probe_at, peer.load_report, peer.last_load_sent) = (None, None, None);
         if peer.is_watched || is_restart {
-            peer.next_probe = Some(self.now);
+            peer.next_probe_at = Some(self.now);
         }
-        self.indirect_proofs.remove(&from);
-        self.ring.insert(from);
+        self.liveness_proof_expiries.remove(&from);
+        self.watcher_ring.insert(from);
         self.swim.set_member_state(Identity { node: from, generation }, 0, State::Alive);
         self.emit_event(Event::Up { node: from, generation, came });
         self.dirty_peers.push(from);
@@ -219,20 +222,22 @@ impl Membership {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let (was_suspect, suspected, generation) =
-            (peer.suspect_reported, peer.suspected_incarnation, peer.generation);
-        let had_sent_verdict = peer.verdicts.has_recent_from(self.me, now, self.timing.verdict_window);
+            (peer.is_suspect_event_emitted, peer.suspected_incarnation, peer.generation);
+        let had_sent_verdict =
+            peer.unresponsive_reports.has_recent_from(self.local_id, now, self.timing.verdict_window);
         // Only a response to a probe shows that the link works in both directions.
-        let was_indirect = is_probe_response && self.indirect_proofs.remove(&node).is_some();
-        let is_indirect = self.indirect_proofs.contains_key(&node);
+        let was_indirect = is_probe_response && self.liveness_proof_expiries.remove(&node).is_some();
+        let is_indirect = self.liveness_proof_expiries.contains_key(&node);
         // Until the round-trip time is known, only a response ends the round, because timeouts depend on that
         // sample.
         if is_probe_response || (peer.rtt.is_some() && !is_indirect) {
-            peer.next_probe = peer.is_watched.then_some(now + self.timing.watch_timing(peer.rtt).patience);
+            peer.next_probe_at =
+                peer.is_watched.then_some(now + self.timing.watch_timing_for_rtt(peer.rtt).patience);
             peer.clear_suspicion();
         } else {
-            let round = peer.round.take();
+            let round = peer.probe_round.take();
             peer.clear_suspicion();
-            peer.round = round;
+            peer.probe_round = round;
         }
         peer.last_seen = Some(now);
         self.dirty_peers.push(node);
@@ -245,45 +250,46 @@ impl Membership {
             self.emit_event(Event::Up { node, generation, came: false });
         }
         if had_sent_verdict {
-            self.retract_verdict(Identity { node, generation });
+            self.retract_unresponsive_report(Identity { node, generation });
         }
-        self.update_doubt_on_contact(node);
+        self.update_isolation_on_contact(node);
     }
 
     fn store_load_report(&mut self, from: NodeId, load: Option<Vec<u8>>) {
         if let Some(load) = load
             && let Some(peer) = self.peers.get_mut(&from)
         {
-            peer.load = Some(Box::new((load, self.now)));
+            peer.load_report = Some(Box::new((load, self.now)));
         }
     }
 
-    /// Handles a verdict. Verdicts come directly from a watcher and are never relayed.
-    fn handle_verdict(&mut self, from: NodeId, subject: Identity) {
+    /// Handles a watcher's report that `subject` is unresponsive. Such reports come directly from the watcher
+    /// and are never relayed.
+    fn handle_unresponsive_report(&mut self, from: NodeId, subject: Identity) {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&subject.node) else { return };
         if !peer.is_alive() || peer.generation != subject.generation || from == subject.node {
             return;
         }
-        let veto = self.timing.veto_window(peer.rtt);
+        let veto = self.timing.report_contradiction_window(peer.rtt);
         if peer.last_seen.is_some_and(|at| now.since(at) < veto) {
             // This node saw the peer while the watcher did not. Record the report and probe the peer.
             peer.down_reports.record(from, now);
             self.start_probe_round(subject.node);
         } else {
-            peer.verdicts.record(from, now);
-            self.needs_evaluation = true;
+            peer.unresponsive_reports.record(from, now);
+            self.needs_suspect_evaluation = true;
         }
     }
 
     fn handle_leave(&mut self, node: NodeId) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         peer.clear_suspicion();
-        (peer.status, peer.next_probe, peer.down_at) = (Status::Left, None, Some(self.now));
+        (peer.status, peer.next_probe_at, peer.down_at) = (PeerStatus::Left, None, Some(self.now));
         let generation = peer.generation;
-        self.doubt.forget(node);
-        self.indirect_proofs.remove(&node);
-        self.ring.remove(node);
+        self.isolation.remove_peer(node);
+        self.liveness_proof_expiries.remove(&node);
+        self.watcher_ring.remove(node);
         self.swim.set_member_state(Identity { node, generation }, 0, State::Down);
         self.dirty_peers.push(node);
         self.emit_event(Event::Left { node });
@@ -301,7 +307,7 @@ impl Membership {
         let (now, timing) = (self.now, &self.timing);
         let Some(peer) = self.peers.get_mut(&from) else { return };
         self.down_notice_senders.insert(from);
-        let may_renew = self.renewed_at.is_none_or(|at| now.since(at) >= timing.renewal_spacing);
+        let may_renew = self.generation_renewed_at.is_none_or(|at| now.since(at) >= timing.renewal_spacing);
         let cooldown_elapsed =
             peer.caused_renewal_at.is_none_or(|at| now.since(at) >= timing.accuser_cooldown);
         if !may_renew || !(cooldown_elapsed || self.down_notice_senders.len() > 1) {
@@ -309,12 +315,12 @@ impl Membership {
         }
         peer.caused_renewal_at = Some(now);
         self.renew_generation(
-            known.unwrap_or(generation).clamp(generation, generation.saturating_add(GENERATIONS_AHEAD_MAX)),
+            known.unwrap_or(generation).clamp(generation, generation.saturating_add(GENERATION_JUMP_MAX)),
         );
     }
 
-    /// Moves this node past `generation`, which another run of this node has signed. Does nothing if the
-    /// current generation is already higher.
+    /// Moves this node to a generation higher than `generation`, which another run of this node has used in a
+    /// signed record. Does nothing if the current generation is already higher.
     pub fn outgrow(&mut self, now: Mono, generation: u64) {
         self.set_now(now);
         if !self.has_left && generation >= self.generation() {
@@ -323,18 +329,18 @@ impl Membership {
         }
     }
 
-    /// Moves to `generation + 1`, and notifies all peers.
+    /// Moves this node to generation `generation + 1`, and notifies all peers.
     fn renew_generation(&mut self, generation: u64) {
         // The generation counter is exhausted.
         let Some(next) = generation.checked_add(1) else { return };
-        self.swim.renew(next);
+        self.swim.set_generation(next);
         self.down_notice_senders.clear();
-        self.renewed_at = Some(self.now);
+        self.generation_renewed_at = Some(self.now);
         self.emit_event(Event::Renewed { generation: self.generation() });
         let others: Vec<NodeId> = self
             .peers
             .iter()
-            .filter(|(_, peer)| peer.status != Status::Left)
+            .filter(|(_, peer)| peer.status != PeerStatus::Left)
             .map(|(node, _)| *node)
             .collect();
         for node in others {

@@ -4,19 +4,19 @@ use orbweave_model::{Hash, NodeId};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// Number of watchers per node.
+/// Number of nodes that monitor each node's heartbeats.
 pub const WATCHERS: usize = 3;
 
 /// The live nodes, ordered by the BLAKE3 hash of their IDs, so that ring neighbours are independent of any
 /// order chosen by an operator or an attacker.
 #[derive(Debug, Default)]
-pub(super) struct Ring(BTreeMap<[u8; 32], NodeId>);
+pub(super) struct WatcherRing(BTreeMap<[u8; 32], NodeId>);
 
 fn ring_position(node: NodeId) -> [u8; 32] {
     Hash::of(node.as_bytes()).0
 }
 
-impl Ring {
+impl WatcherRing {
     pub(super) fn insert(&mut self, node: NodeId) {
         self.0.insert(ring_position(node), node);
     }
@@ -25,7 +25,8 @@ impl Ring {
         self.0.remove(&ring_position(node));
     }
 
-    /// Returns the three nodes that follow `node`, whether or not `node` is on the ring.
+    /// Returns the watchers of `node`: the three nodes that follow it on the ring, whether or not `node`
+    /// itself is on the ring.
     pub(super) fn watchers_of(&self, node: NodeId) -> Vec<NodeId> {
         let at = ring_position(node);
         let following = self.0.range((Excluded(at), Unbounded)).map(|(_, node)| *node);
@@ -33,7 +34,7 @@ impl Ring {
     }
 
     /// Returns the three nodes that precede `node`, which `node` watches.
-    pub(super) fn watched_by(&self, node: NodeId) -> Vec<NodeId> {
+    pub(super) fn nodes_watched_by(&self, node: NodeId) -> Vec<NodeId> {
         let at = ring_position(node);
         let before = self.0.range(..at).rev().map(|(_, node)| *node);
         before

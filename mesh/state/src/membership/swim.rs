@@ -4,28 +4,30 @@
 //! Received gossip about other members is never passed to foca: the parent module decides from its own
 //! evidence, and then updates foca.
 //!
-//! The wrapper works around three limitations of foca. Its durations cannot change at run time, so our timers
-//! replace them. One lost announcement isolates a node, so announcements are repeated. "Down" overrides every
-//! incarnation, so generations come from signed records.
+//! The wrapper works around three limitations of foca:
+//!
+//! - Its durations cannot change at run time, so our timers replace them.
+//! - One lost announcement isolates a node, so announcements are repeated.
+//! - "Down" overrides every incarnation, so generations come from signed records.
 
 use super::Timing;
-use super::identity::{Codec, Identity, encode_header_only};
+use super::identity::{Identity, SwimCodec, encode_header_only};
 use foca::{Config, Foca, Header, Member, NoCustomBroadcast, Notification, PeriodicParams, State, Timer};
 use rand::rngs::Xoshiro256PlusPlus;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
-/// Number of times that each update is gossiped.
-const TRANSMISSIONS: NonZeroU8 = NonZeroU8::new(6).unwrap();
+/// Number of times that SWIM gossips each membership update.
+const GOSSIP_TRANSMISSIONS_PER_UPDATE: NonZeroU8 = NonZeroU8::new(6).unwrap();
 /// Number of members used for each indirect probe and each gossip round.
-const FANOUT: NonZeroUsize = NonZeroUsize::new(3).unwrap();
+const SWIM_FANOUT: NonZeroUsize = NonZeroUsize::new(3).unwrap();
 /// Maximum size of a SWIM packet: a membership message minus its one-byte kind tag.
-const PACKET_BYTES_MAX: NonZeroUsize = NonZeroUsize::new(super::MESSAGE_BYTES_MAX - 1).unwrap();
+const SWIM_PACKET_BYTES_MAX: NonZeroUsize = NonZeroUsize::new(super::MESSAGE_BYTES_MAX - 1).unwrap();
 
 /// Actions requested by foca. Drained after each call.
 #[derive(Default)]
 pub(super) struct SwimActions {
-    pub sends: Vec<(Identity, Vec<u8>)>,
+    pub outgoing_packets: Vec<(Identity, Vec<u8>)>,
     pub timers: Vec<(Duration, Timer<Identity>)>,
     pub down_members: Vec<Identity>,
 }
@@ -38,7 +40,7 @@ impl foca::Runtime<Identity> for SwimActions {
     }
 
     fn send_to(&mut self, to: Identity, data: &[u8]) {
-        self.sends.push((to, data.to_vec()));
+        self.outgoing_packets.push((to, data.to_vec()));
     }
 
     fn submit_after(&mut self, event: Timer<Identity>, after: Duration) {
@@ -47,7 +49,7 @@ impl foca::Runtime<Identity> for SwimActions {
 }
 
 pub(super) struct Swim {
-    foca: Foca<Identity, Codec, Xoshiro256PlusPlus, NoCustomBroadcast>,
+    foca: Foca<Identity, SwimCodec, Xoshiro256PlusPlus, NoCustomBroadcast>,
     actions: SwimActions,
 }
 
@@ -56,22 +58,25 @@ impl Swim {
         let config = Config {
             probe_period: timing.swim_period,
             probe_rtt: timing.swim_timeout_min,
-            num_indirect_probes: FANOUT,
-            max_transmissions: TRANSMISSIONS,
+            num_indirect_probes: SWIM_FANOUT,
+            max_transmissions: GOSSIP_TRANSMISSIONS_PER_UPDATE,
             suspect_to_down_after: timing.swim_suspicion,
             // Members are removed explicitly: see `remove`.
             remove_down_after: None,
-            max_packet_size: PACKET_BYTES_MAX,
+            max_packet_size: SWIM_PACKET_BYTES_MAX,
             // The parent module sends down notices, announcements and their retries.
             notify_down_members: false,
             periodic_announce: None,
             periodic_announce_to_down_members: None,
-            periodic_gossip: Some(PeriodicParams { frequency: timing.gossip_period, num_members: FANOUT }),
+            periodic_gossip: Some(PeriodicParams {
+                frequency: timing.gossip_period,
+                num_members: SWIM_FANOUT,
+            }),
         };
-        Self { foca: Foca::new(me, config, rng, Codec), actions: SwimActions::default() }
+        Self { foca: Foca::new(me, config, rng, SwimCodec), actions: SwimActions::default() }
     }
 
-    pub(super) fn me(&self) -> Identity {
+    pub(super) fn local_identity(&self) -> Identity {
         *self.foca.identity()
     }
 
@@ -86,13 +91,14 @@ impl Swim {
     }
 
     /// Changes this node's identity to a later generation.
-    pub(super) fn renew(&mut self, generation: u64) {
+    pub(super) fn set_generation(&mut self, generation: u64) {
         // foca can only fail here with an encoding error, and one member always fits in a packet.
-        let _ = self.foca.change_identity(Identity { generation, ..self.me() }, &mut self.actions);
+        let _ =
+            self.foca.change_identity(Identity { generation, ..self.local_identity() }, &mut self.actions);
     }
 
     /// Removes a member from foca's list.
-    pub(super) fn remove(&mut self, id: Identity) {
+    pub(super) fn remove_member(&mut self, id: Identity) {
         let _ = self.foca.apply_many(std::iter::once(Member::down(id)), false, &mut self.actions);
         let _ = self.foca.handle_timer(Timer::RemoveDown(id), &mut self.actions);
     }
@@ -102,7 +108,7 @@ impl Swim {
     }
 
     /// Passes a live member's message to foca, without its gossip about other members.
-    pub(super) fn receive(&mut self, header: &Header<Identity>) -> Result<(), foca::Error> {
+    pub(super) fn handle_message(&mut self, header: &Header<Identity>) -> Result<(), foca::Error> {
         self.foca.handle_data(&encode_header_only(header), &mut self.actions)
     }
 

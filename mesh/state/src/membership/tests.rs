@@ -1,7 +1,7 @@
 //! Golden tests of the wire format. Other versions send and expect exactly these bytes.
 
-use super::identity::{Codec, Identity, decode_datagram};
-use super::wire::{DownNotice, Frame, Leave, Probe, Verdict};
+use super::identity::{Identity, SwimCodec, decode_datagram};
+use super::wire::{DownNotice, Frame, LeaveNotice, Probe, UnresponsiveReport};
 use super::{DatagramError, LOAD_BYTES_MAX};
 use foca::{Codec as _, Header, Member, Message, State};
 use orbweave_model::NodeId;
@@ -26,18 +26,18 @@ fn assert_golden(name: &str, golden: &str, frame: &Frame<'_>) {
 
 fn encode_swim(message: Message<Identity>, updates: &[Member<Identity>]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    Codec.encode_header(&Header { src: A, src_incarnation: 3, dst: B, message }, &mut bytes).unwrap();
+    SwimCodec.encode_header(&Header { src: A, src_incarnation: 3, dst: B, message }, &mut bytes).unwrap();
     if !updates.is_empty() {
         bytes.extend_from_slice(&(updates.len() as u16).to_be_bytes());
     }
-    updates.iter().for_each(|member| Codec.encode_member(member, &mut bytes).unwrap());
+    updates.iter().for_each(|member| SwimCodec.encode_member(member, &mut bytes).unwrap());
     bytes
 }
 
 #[test]
 fn every_kind_of_datagram_keeps_its_bytes() {
-    let probe = Probe { generation: A.generation, nonce: 0xdead_beef, load: None };
-    let loaded = Probe { load: Some(vec![1, 2, 3]), ..probe.clone() };
+    let probe = Probe { generation: A.generation, nonce: 0xdead_beef, load_report: None };
+    let loaded = Probe { load_report: Some(vec![1, 2, 3]), ..probe.clone() };
     let (ping, gossip) = (
         encode_swim(Message::Ping(9), &[]),
         encode_swim(Message::Gossip, &[Member::new(B, 2, State::Suspect), Member::new(A, 0, State::Down)]),
@@ -51,18 +51,22 @@ fn every_kind_of_datagram_keeps_its_bytes() {
     assert_golden("probe", golden!("probe"), &Frame::Probe(probe.clone()));
     assert_golden("probe with load", golden!("probe-load"), &Frame::Probe(loaded));
     assert_golden("ack", golden!("ack"), &Frame::Ack(probe));
-    assert_golden("verdict", golden!("verdict"), &Frame::Verdict(Verdict { generation: 7, subject: A }));
+    assert_golden(
+        "verdict",
+        golden!("verdict"),
+        &Frame::UnresponsiveReport(UnresponsiveReport { generation: 7, subject: A }),
+    );
     assert_golden(
         "retraction",
         golden!("retraction"),
-        &Frame::Retraction(Verdict { generation: 7, subject: A }),
+        &Frame::Retraction(UnresponsiveReport { generation: 7, subject: A }),
     );
     assert_golden(
         "buried",
         golden!("buried"),
         &Frame::DownNotice(DownNotice { generation: 7, down_generation: 6, highest_generation: None }),
     );
-    assert_golden("leave", golden!("leave"), &Frame::Leave(Leave { generation: 7 }));
+    assert_golden("leave", golden!("leave"), &Frame::Leave(LeaveNotice { generation: 7 }));
     assert_golden("ping", golden!("swim-ping"), &Frame::Swim(&ping));
     assert_golden("ping request", golden!("swim-ping-request"), &Frame::Swim(&request));
     assert_golden("gossip", golden!("swim-gossip"), &Frame::Swim(&gossip));
@@ -93,14 +97,14 @@ fn swim_messages_survive_the_round_trip() {
 fn unknown_cbor_keys_are_skipped() {
     // {0: 7, 9: "new"}
     let leave = [&[5u8][..], &[0xa2, 0x00, 0x07, 0x09, 0x63, b'n', b'e', b'w']].concat();
-    assert_eq!(Frame::decode(&leave), Ok(Frame::Leave(Leave { generation: 7 })));
+    assert_eq!(Frame::decode(&leave), Ok(Frame::Leave(LeaveNotice { generation: 7 })));
 }
 
 #[test]
 fn invalid_datagrams_yield_specific_errors() {
     assert_eq!(Frame::decode(&[]), Err(DatagramError::Empty));
     assert_eq!(Frame::decode(&[77, 1]), Err(DatagramError::UnknownKind(77)));
-    let oversized = Probe { generation: 1, nonce: 1, load: Some(vec![0; LOAD_BYTES_MAX + 1]) };
+    let oversized = Probe { generation: 1, nonce: 1, load_report: Some(vec![0; LOAD_BYTES_MAX + 1]) };
     assert!(matches!(
         Frame::decode(&Frame::Probe(oversized).encode()),
         Err(DatagramError::Wire(WireError::TooLong { .. }))

@@ -7,7 +7,8 @@ use std::time::Duration;
 pub struct WatchTiming {
     /// Interval at which a node sends heartbeats to its watchers.
     pub heartbeat: Duration,
-    /// Time from the last contact until a watcher probes: the heartbeat interval plus a margin for delivery.
+    /// Time without contact after which a watcher probes the node that it monitors: the heartbeat interval
+    /// plus a margin for delivery.
     pub patience: Duration,
     /// Number of consecutive probes that must fail before the node counts as missing.
     pub attempts: u8,
@@ -27,9 +28,10 @@ pub struct Timing {
     pub wan_from: Duration,
     /// Probe timeout while no round-trip time has been measured.
     pub timeout_unmeasured: Duration,
-    /// Time for which a watcher's verdict stays valid.
+    /// Time for which a watcher's report that a node is unresponsive stays valid.
     pub verdict_window: Duration,
-    /// Time after which a missing watcher's verdict is not waited for.
+    /// Time for which a watcher may itself be unresponsive before this node stops waiting for that watcher's
+    /// report about another member.
     pub unreachable_grace: Duration,
     /// SWIM's probe period.
     pub swim_period: Duration,
@@ -39,13 +41,15 @@ pub struct Timing {
     pub swim_suspicion: Duration,
     /// SWIM's gossip period. Nothing is sent while there are no updates.
     pub gossip_period: Duration,
-    /// Timer delay above which the process is assumed to have been frozen.
+    /// Minimum lateness of a timer from which this node concludes that its process was frozen.
     pub late_wake: Duration,
     /// Time after a process freeze during which no member is declared down.
     pub thaw_grace: Duration,
-    /// Window within which lost peers are counted together towards self-doubt.
+    /// Time window within which peers that were declared down are counted together when this node decides
+    /// whether it is itself isolated.
     pub doubt_window: Duration,
-    /// Maximum duration of self-doubt if contact is not regained.
+    /// Maximum time for which this node, suspecting that it is itself isolated, postpones declaring members
+    /// down.
     pub doubt_max: Duration,
     /// Interval at which one down peer is probed, in case a partition has healed.
     pub down_probe_period: Duration,
@@ -53,9 +57,11 @@ pub struct Timing {
     pub announce_min: Duration,
     /// Maximum backoff between announcements.
     pub announce_max: Duration,
-    /// Minimum interval between renewals of this node's generation.
+    /// Minimum interval between two increases of this node's generation in response to being reported as
+    /// down.
     pub renewal_spacing: Duration,
-    /// Minimum interval between renewals caused by down notices from a single peer.
+    /// Minimum interval between two increases of this node's generation that are caused by the same peer
+    /// reporting it as down.
     pub accuser_cooldown: Duration,
     /// Minimum interval at which a changed load report is sent to one peer.
     pub load_spacing: Duration,
@@ -95,7 +101,7 @@ impl Default for Timing {
 }
 
 impl Timing {
-    pub(super) fn watch_timing(&self, rtt: Option<Duration>) -> WatchTiming {
+    pub(super) fn watch_timing_for_rtt(&self, rtt: Option<Duration>) -> WatchTiming {
         match rtt {
             None => WatchTiming { timeout_min: self.timeout_unmeasured, ..self.lan },
             Some(rtt) if rtt >= self.wan_from => self.wan,
@@ -105,15 +111,16 @@ impl Timing {
 
     /// Returns the timeout of one probe to a watched node.
     pub(super) fn probe_timeout(&self, rtt: Option<Duration>) -> Duration {
-        self.watch_timing(rtt).timeout_min.max(rtt.unwrap_or_default().saturating_mul(2))
+        self.watch_timing_for_rtt(rtt).timeout_min.max(rtt.unwrap_or_default().saturating_mul(2))
     }
 
-    /// Returns roughly how long a node must have been unresponsive for a verdict. If this node saw it within
-    /// that time, the verdict is contradicted.
-    pub(super) fn veto_window(&self, rtt: Option<Duration>) -> Duration {
+    /// Returns roughly how long a node must be unresponsive before a watcher reports it. If this node saw the
+    /// reported node within that time, the report is contradicted.
+    pub(super) fn report_contradiction_window(&self, rtt: Option<Duration>) -> Duration {
         let rtt = rtt.unwrap_or_default();
-        let silence =
-            self.probe_timeout(Some(rtt)).saturating_mul(u32::from(self.watch_timing(Some(rtt)).attempts));
+        let silence = self
+            .probe_timeout(Some(rtt))
+            .saturating_mul(u32::from(self.watch_timing_for_rtt(Some(rtt)).attempts));
         silence / 4 * 3
     }
 

@@ -1,8 +1,9 @@
-//! Decides when a member is down, based on watcher verdicts, and tracks self-doubt.
+//! Decides when a member is down, based on its watchers' reports that it is unresponsive (verdicts). Also
+//! tracks whether this node suspects that it is itself isolated.
 
 use super::identity::Identity;
-use super::peer::{Peer, Status};
-use super::wire::{Frame, Verdict};
+use super::peer::{Peer, PeerStatus};
+use super::wire::{Frame, UnresponsiveReport};
 use super::{DownCause, Event, Membership, Timing};
 use foca::State;
 use orbweave_model::plant::{self, Plant};
@@ -11,71 +12,75 @@ use rand::RngExt;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Minimum number of members for self-doubt to apply. Of three nodes, two may really have failed.
-const DOUBT_MEMBERS_MIN: usize = 4;
+/// Minimum number of members in a zone for this node to suspect that it is itself isolated. With only three
+/// members, the other two may really have failed.
+const ISOLATION_SUSPICION_MEMBERS_MIN: usize = 4;
 /// Minimum interval between connectivity checks, in which this node probes other peers after one has gone
 /// missing.
 const CONNECTIVITY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Number of peers that are probed when one peer is missing. If several are missing, all peers are probed.
+/// Number of other peers that this node probes to check its own connectivity when one peer is missing. If
+/// several are missing, all peers are probed.
 const CONNECTIVITY_CHECK_PEERS: usize = 16;
-/// A connectivity check skips peers that were seen within this time.
+/// Time for which a peer counts as recently seen. A connectivity check does not probe such peers.
 const RECENTLY_SEEN_WINDOW: Duration = Duration::from_millis(500);
-/// Minimum interval at which a watcher repeats its verdict. It does so after each probe that gets no
-/// response.
-const VERDICT_INTERVAL: Duration = Duration::from_millis(900);
-/// Number of watcher verdicts needed to declare a member down.
-const VERDICTS_REQUIRED: usize = 2;
+/// Minimum interval at which a watcher repeats its report that a node is unresponsive. The watcher repeats
+/// the report after each probe that gets no response.
+const UNRESPONSIVE_REPORT_INTERVAL: Duration = Duration::from_millis(900);
+/// Number of watchers that must report a member as unresponsive for it to be declared down.
+const UNRESPONSIVE_REPORTS_REQUIRED: usize = 2;
 
-/// Self-doubt state: tracks whether this node, rather than its peers, may have lost connectivity.
+/// The state that tracks suspected isolation: whether this node, rather than its peers, may have lost
+/// connectivity.
 #[derive(Debug, Default)]
-pub(super) struct SelfDoubtState {
-    active_since: Option<Mono>,
-    /// Peers lost up to this time have been evaluated, and do not count towards self-doubt again.
+pub(super) struct IsolationState {
+    suspected_since: Option<Mono>,
+    /// The time at which the last period of suspected isolation timed out. Peers lost up to this time have
+    /// been evaluated, and do not count as evidence of isolation again.
     evaluated_until: Mono,
-    /// No member is declared down before this time.
-    paused_until: Mono,
+    /// The end of the pause that follows a process freeze. No member is declared down before this time.
+    evaluation_paused_until: Mono,
     /// Peers that have not yet responded to the current connectivity check.
     awaiting_response: BTreeSet<NodeId>,
-    last_check: Option<(Mono, usize)>,
+    last_connectivity_check: Option<(Mono, usize)>,
 }
 
-impl SelfDoubtState {
-    pub(super) fn is_active(&self) -> bool {
-        self.active_since.is_some()
+impl IsolationState {
+    pub(super) fn is_suspected(&self) -> bool {
+        self.suspected_since.is_some()
     }
 
-    pub(super) fn deadline(&self, timing: &Timing) -> Option<Mono> {
-        self.active_since.map(|since| since + timing.doubt_max)
+    pub(super) fn suspicion_deadline(&self, timing: &Timing) -> Option<Mono> {
+        self.suspected_since.map(|since| since + timing.doubt_max)
     }
 
-    pub(super) fn forget(&mut self, node: NodeId) {
+    pub(super) fn remove_peer(&mut self, node: NodeId) {
         self.awaiting_response.remove(&node);
     }
 
-    /// Pauses evaluation until `resume_at`, after the process was frozen for `gap`.
+    /// Postpones decisions to declare members down until `resume_at`, after the process was frozen for `gap`.
     pub(super) fn pause_until(&mut self, resume_at: Mono, gap: Duration) {
-        self.paused_until = resume_at;
+        self.evaluation_paused_until = resume_at;
         self.awaiting_response.clear();
-        self.active_since = self.active_since.map(|since| since + gap);
+        self.suspected_since = self.suspected_since.map(|since| since + gap);
     }
 }
 
 impl Membership {
     /// Returns whether decisions to declare members down must be postponed.
     pub(super) fn is_evaluation_paused(&self) -> bool {
-        self.doubt.is_active()
-            || !self.doubt.awaiting_response.is_empty()
-            || self.now < self.doubt.paused_until
+        self.isolation.is_suspected()
+            || !self.isolation.awaiting_response.is_empty()
+            || self.now < self.isolation.evaluation_paused_until
     }
 
     /// Marks a peer as missing after a whole round of probes got no response.
     pub(super) fn mark_missing(&mut self, node: NodeId) {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        let is_new_suspect = !std::mem::replace(&mut peer.suspect_reported, true);
+        let is_new_suspect = !std::mem::replace(&mut peer.is_suspect_event_emitted, true);
         let first = peer.missing_since.is_none();
         peer.missing_since.get_or_insert(now);
-        self.doubt.awaiting_response.remove(&node);
+        self.isolation.awaiting_response.remove(&node);
         if is_new_suspect {
             self.emit_event(Event::Suspect { node });
         }
@@ -84,18 +89,18 @@ impl Membership {
                 self.peers.values().filter(|peer| peer.is_alive() && peer.missing_since.is_some()).count();
             self.check_connectivity(if missing > 1 { usize::MAX } else { CONNECTIVITY_CHECK_PEERS });
         }
-        self.update_self_doubt();
+        self.update_isolation_suspicion();
         self.probe_other_watchers(node);
-        self.needs_evaluation = true;
+        self.needs_suspect_evaluation = true;
     }
 
-    /// Updates the self-doubt state after contact with a peer that may have been missing.
-    pub(super) fn update_doubt_on_contact(&mut self, node: NodeId) {
-        if self.doubt.awaiting_response.remove(&node) && self.doubt.awaiting_response.is_empty() {
-            self.needs_evaluation = true;
+    /// Re-evaluates whether this node is isolated, after contact with a peer that may have been missing.
+    pub(super) fn update_isolation_on_contact(&mut self, node: NodeId) {
+        if self.isolation.awaiting_response.remove(&node) && self.isolation.awaiting_response.is_empty() {
+            self.needs_suspect_evaluation = true;
         }
-        if self.doubt.is_active() {
-            self.update_self_doubt();
+        if self.isolation.is_suspected() {
+            self.update_isolation_suspicion();
         }
     }
 
@@ -104,13 +109,13 @@ impl Membership {
     fn check_connectivity(&mut self, peer_limit: usize) {
         let now = self.now;
         if self
-            .doubt
-            .last_check
+            .isolation
+            .last_connectivity_check
             .is_some_and(|(at, last)| now.since(at) < CONNECTIVITY_CHECK_INTERVAL && last >= peer_limit)
         {
             return;
         }
-        self.doubt.last_check = Some((now, peer_limit));
+        self.isolation.last_connectivity_check = Some((now, peer_limit));
         let mut live = self.live_peers();
         if !live.is_empty() {
             let first = self.rng.random_range(0..live.len());
@@ -120,17 +125,17 @@ impl Membership {
             let Some(peer) = self.peers.get(&node) else { continue };
             let recently_seen = peer.last_seen.is_some_and(|at| now.since(at) < RECENTLY_SEEN_WINDOW);
             if peer.missing_since.is_none() && !recently_seen {
-                self.doubt.awaiting_response.insert(node);
+                self.isolation.awaiting_response.insert(node);
                 self.start_probe_round(node);
             }
         }
     }
 
-    /// Probes the other watchers of `node`. One verdict is not enough, so this node must find out if they
-    /// have failed too.
+    /// Probes the other watchers of `node`. One watcher's report is not enough to declare `node` down, so
+    /// this node must find out whether the other watchers have failed too.
     fn probe_other_watchers(&mut self, node: NodeId) {
-        let watchers = self.ring.watchers_of(node);
-        if !watchers.contains(&self.me) {
+        let watchers = self.watcher_ring.watchers_of(node);
+        if !watchers.contains(&self.local_id) {
             return;
         }
         for watcher in watchers {
@@ -143,32 +148,34 @@ impl Membership {
         }
     }
 
-    /// Returns the watchers of `node` that recently reported it as unresponsive. Verdicts from other members
+    /// Returns the watchers of `node` that recently reported it as unresponsive. Reports from other members
     /// are ignored; otherwise two malicious members could have every node declared down.
-    fn watchers_with_verdict(&self, node: NodeId, peer: &Peer) -> Vec<NodeId> {
-        if peer.verdicts.is_empty() {
+    fn watchers_reporting_unresponsive(&self, node: NodeId, peer: &Peer) -> Vec<NodeId> {
+        if peer.unresponsive_reports.is_empty() {
             return Vec::new();
         }
-        let has_verdict =
-            |watcher: &NodeId| peer.verdicts.has_recent_from(*watcher, self.now, self.timing.verdict_window);
-        self.ring.watchers_of(node).into_iter().filter(has_verdict).collect()
+        let has_verdict = |watcher: &NodeId| {
+            peer.unresponsive_reports.has_recent_from(*watcher, self.now, self.timing.verdict_window)
+        };
+        self.watcher_ring.watchers_of(node).into_iter().filter(has_verdict).collect()
     }
 
-    /// Returns whether a member is unresponsive to this node or to two of its watchers. Verdicts count as
-    /// much as local observations; otherwise half the mesh could be declared down on verdicts alone before
-    /// this node found any peer missing.
-    fn is_lost(&self, node: NodeId, peer: &Peer) -> bool {
+    /// Returns whether a member is unresponsive to this node or to two of its watchers. The watchers' reports
+    /// count as much as this node's own probes. Otherwise half the mesh could be declared down on those
+    /// reports alone, before this node began to suspect that it is isolated.
+    fn is_peer_lost(&self, node: NodeId, peer: &Peer) -> bool {
         peer.is_alive()
             && (peer.missing_since.is_some()
-                || self.watchers_with_verdict(node, peer).len() >= VERDICTS_REQUIRED)
+                || self.watchers_reporting_unresponsive(node, peer).len() >= UNRESPONSIVE_REPORTS_REQUIRED)
             && !self.is_seen_indirectly(node)
     }
 
-    /// Enters or leaves self-doubt, depending on the share of peers that are lost.
-    fn update_self_doubt(&mut self) {
-        let (now, evaluated_until, window) = (self.now, self.doubt.evaluated_until, self.timing.doubt_window);
+    /// Starts or stops suspecting that this node is isolated, depending on the share of peers that are lost.
+    fn update_isolation_suspicion(&mut self) {
+        let (now, evaluated_until, window) =
+            (self.now, self.isolation.evaluated_until, self.timing.doubt_window);
         let just_lost = |peer: &Peer| {
-            peer.status == Status::Down
+            peer.status == PeerStatus::Down
                 && peer.down_at.is_some_and(|at| at > evaluated_until && now.since(at) <= window)
         };
         let is_counted = |(node, peer): &(&NodeId, &Peer)| {
@@ -176,66 +183,73 @@ impl Membership {
         };
         let others = self.peers.iter().filter(is_counted).count();
         let is_lost = |(node, peer): &(&NodeId, &Peer)| {
-            self.is_lost(**node, peer)
-                || self.has_expired_proof(**node)
-                || (just_lost(peer) && !self.has_valid_proof(**node))
+            self.is_peer_lost(**node, peer)
+                || self.has_expired_liveness_proof(**node)
+                || (just_lost(peer) && !self.has_valid_liveness_proof(**node))
         };
         let lost = self.peers.iter().filter(is_lost).count();
-        let doubtful =
-            others + 1 >= DOUBT_MEMBERS_MIN && lost * 2 > others && !plant::on(Plant::SelfDoubtOff);
-        match (self.doubt.active_since, doubtful) {
+        let doubtful = others + 1 >= ISOLATION_SUSPICION_MEMBERS_MIN
+            && lost * 2 > others
+            && !plant::on(Plant::SelfDoubtOff);
+        match (self.isolation.suspected_since, doubtful) {
             (None, true) => {
-                self.doubt.active_since = Some(now);
+                self.isolation.suspected_since = Some(now);
                 self.emit_event(Event::SelfDoubt { on: true });
             }
             (Some(_), false) => {
-                self.doubt.active_since = None;
-                self.needs_evaluation = true;
+                self.isolation.suspected_since = None;
+                self.needs_suspect_evaluation = true;
                 self.emit_event(Event::SelfDoubt { on: false });
             }
             _ => {}
         }
     }
 
-    /// Ends self-doubt at its deadline, and declares down all members that are still lost.
-    pub(super) fn expire_self_doubt(&mut self) {
-        if self.doubt.deadline(&self.timing).is_none_or(|end| self.now < end) {
+    /// Ends the period of suspected isolation if it has reached its deadline, and declares down all members
+    /// that are still lost.
+    pub(super) fn expire_isolation_suspicion(&mut self) {
+        if self.isolation.suspicion_deadline(&self.timing).is_none_or(|end| self.now < end) {
             return;
         }
-        (self.doubt.active_since, self.doubt.evaluated_until) = (None, self.now);
+        (self.isolation.suspected_since, self.isolation.evaluated_until) = (None, self.now);
         self.emit_event(Event::SelfDoubt { on: false });
-        let lost = self.peers.iter().filter(|(node, peer)| self.is_lost(**node, peer));
+        let lost = self.peers.iter().filter(|(node, peer)| self.is_peer_lost(**node, peer));
         let lost: Vec<(NodeId, DownCause)> = lost
             .map(|(node, peer)| match peer.missing_since {
                 Some(_) => (*node, DownCause::Swim),
-                None => (*node, DownCause::Watchers { verdicts: self.watchers_with_verdict(*node, peer) }),
+                None => (
+                    *node,
+                    DownCause::Watchers { verdicts: self.watchers_reporting_unresponsive(*node, peer) },
+                ),
             })
             .collect();
         for (node, cause) in lost {
             self.declare_down(node, cause);
         }
-        self.declare_expired_down();
-        self.doubt.evaluated_until = self.now;
+        self.declare_down_peers_with_expired_proofs();
+        self.isolation.evaluated_until = self.now;
     }
 
-    /// Updates self-doubt, then evaluates every member that is missing or has a verdict against it.
+    /// Re-evaluates whether this node is isolated, then decides for each member that is missing or reported
+    /// as unresponsive whether it is down.
     pub(super) fn evaluate_suspects(&mut self) {
-        self.update_self_doubt();
+        self.update_isolation_suspicion();
         if !self.is_evaluation_paused() {
-            self.declare_expired_down();
+            self.declare_down_peers_with_expired_proofs();
         }
         let suspects: Vec<NodeId> = self
             .peers
             .iter()
             .filter(|(_, peer)| {
-                peer.is_alive() && (peer.missing_since.is_some() || !peer.verdicts.is_empty())
+                peer.is_alive() && (peer.missing_since.is_some() || !peer.unresponsive_reports.is_empty())
             })
             .map(|(node, _)| *node)
             .collect();
         for node in suspects {
             self.evaluate_peer(node);
-            if self.needs_evaluation {
-                // Each failure changes the ring, so update self-doubt before evaluating the next suspect.
+            if self.needs_suspect_evaluation {
+                // Each failure changes the ring, so check for isolation again before evaluating the next
+                // suspect.
                 return;
             }
         }
@@ -248,25 +262,27 @@ impl Membership {
             return;
         }
         let now = self.now;
-        let watchers = self.ring.watchers_of(node);
+        let watchers = self.watcher_ring.watchers_of(node);
         let Some(peer) = self.peers.get(&node) else { return };
         if !peer.is_alive() {
             return;
         }
         let missing = peer.missing_since.is_some();
         if missing
-            && watchers.contains(&self.me)
-            && !peer.verdicts.has_recent_from(self.me, now, VERDICT_INTERVAL)
+            && watchers.contains(&self.local_id)
+            && !peer.unresponsive_reports.has_recent_from(self.local_id, now, UNRESPONSIVE_REPORT_INTERVAL)
         {
-            self.broadcast_verdict(node);
+            self.broadcast_unresponsive_report(node);
         }
         let Some(peer) = self.peers.get(&node) else { return };
-        let verdicts = self.watchers_with_verdict(node, peer);
+        let verdicts = self.watchers_reporting_unresponsive(node, peer);
         let reachable_watchers =
             watchers.iter().filter(|watcher| self.is_watcher_reachable(**watcher)).count();
         // Two verdicts are required. This node's own suffices if no other watcher is reachable.
-        let required = if plant::on(Plant::OneVerdictSuffices) { 1 } else { VERDICTS_REQUIRED };
-        if verdicts.len() >= required || (reachable_watchers == 1 && missing && verdicts.contains(&self.me)) {
+        let required = if plant::on(Plant::OneVerdictSuffices) { 1 } else { UNRESPONSIVE_REPORTS_REQUIRED };
+        if verdicts.len() >= required
+            || (reachable_watchers == 1 && missing && verdicts.contains(&self.local_id))
+        {
             self.declare_down(node, DownCause::Watchers { verdicts });
         } else if missing {
             // This node's failed probes suffice if a live member also reports the peer as down.
@@ -288,12 +304,12 @@ impl Membership {
         missing.is_none_or(|since| self.now.since(since) < grace)
     }
 
-    fn broadcast_verdict(&mut self, node: NodeId) {
-        let (now, me, generation) = (self.now, self.me, self.generation());
+    fn broadcast_unresponsive_report(&mut self, node: NodeId) {
+        let (now, me, generation) = (self.now, self.local_id, self.generation());
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        peer.verdicts.record(me, now);
+        peer.unresponsive_reports.record(me, now);
         let subject = Identity { node, generation: peer.generation };
-        let frame = Frame::Verdict(Verdict { generation, subject }).encode();
+        let frame = Frame::UnresponsiveReport(UnresponsiveReport { generation, subject }).encode();
         for to in self.live_peers() {
             if to != node {
                 self.send(to, frame.clone());
@@ -301,11 +317,12 @@ impl Membership {
         }
     }
 
-    /// Retracts this node's verdict, so that two watchers that lose contact with a node at different times do
-    /// not together declare it down. As a result, a node that is unresponsive to one watcher at a time is
-    /// never declared down, and each such outage costs that watcher two messages to every member.
-    pub(super) fn retract_verdict(&mut self, subject: Identity) {
-        let frame = Frame::Retraction(Verdict { generation: self.generation(), subject }).encode();
+    /// Retracts this node's report that `subject` is unresponsive, so that two watchers that lose contact
+    /// with a node at different times do not together declare it down. As a result, a node that is
+    /// unresponsive to one watcher at a time is never declared down, and each such outage costs that watcher
+    /// two messages to every member.
+    pub(super) fn retract_unresponsive_report(&mut self, subject: Identity) {
+        let frame = Frame::Retraction(UnresponsiveReport { generation: self.generation(), subject }).encode();
         for to in self.live_peers() {
             if to != subject.node {
                 self.send(to, frame.clone());
@@ -319,11 +336,11 @@ impl Membership {
             return;
         }
         peer.clear_suspicion();
-        (peer.status, peer.next_probe, peer.down_at) = (Status::Down, None, Some(self.now));
+        (peer.status, peer.next_probe_at, peer.down_at) = (PeerStatus::Down, None, Some(self.now));
         let generation = peer.generation;
-        self.next_down_probe = self.next_down_probe.max(self.now + self.timing.announce_min);
-        self.ring.remove(node);
-        self.doubt.awaiting_response.remove(&node);
+        self.next_down_peer_probe_at = self.next_down_peer_probe_at.max(self.now + self.timing.announce_min);
+        self.watcher_ring.remove(node);
+        self.isolation.awaiting_response.remove(&node);
         self.swim.set_member_state(Identity { node, generation }, 0, State::Down);
         self.dirty_peers.push(node);
         self.emit_event(Event::Down { node, generation, cause });
@@ -331,7 +348,7 @@ impl Membership {
         self.send_down_notice(node, generation);
         self.update_watch_sets();
         // The node may have been a watcher whose missing verdict blocked the decision on another member.
-        self.needs_evaluation = true;
+        self.needs_suspect_evaluation = true;
     }
 
     /// Declares a member down after SWIM's suspicion timer has expired.

@@ -9,19 +9,19 @@ use orbweave_model::{NodeId, limit};
 /// Maximum size of the load report that is piggybacked on heartbeats, probes and responses.
 pub const LOAD_BYTES_MAX: usize = 64;
 
-const SWIM: u8 = 0;
-const PROBE: u8 = 1;
-const ACK: u8 = 2;
-const VERDICT: u8 = 3;
-const DOWN_NOTICE: u8 = 4;
-const LEAVE: u8 = 5;
-const RETRACTION: u8 = 6;
+const SWIM_FRAME_TAG: u8 = 0;
+const PROBE_FRAME_TAG: u8 = 1;
+const ACK_FRAME_TAG: u8 = 2;
+const UNRESPONSIVE_REPORT_FRAME_TAG: u8 = 3;
+const DOWN_NOTICE_FRAME_TAG: u8 = 4;
+const LEAVE_FRAME_TAG: u8 = 5;
+const RETRACTION_FRAME_TAG: u8 = 6;
 
 /// The reason why a peer's datagram was rejected. No state was changed, unless the variant notes otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DatagramError {
     /// The datagram is empty.
-    #[error("an empty membership datagram")]
+    #[error("the membership datagram is empty")]
     Empty,
     /// The datagram's kind belongs to a newer version. The caller should ignore it.
     #[error("membership datagrams of kind {0} are not known to this version")]
@@ -36,7 +36,7 @@ pub enum DatagramError {
         from: NodeId,
     },
     /// The sender was revoked or evicted.
-    #[error("a membership datagram from {from}, which was removed from this mesh")]
+    #[error("rejected a membership datagram from node {from}, which was removed from this mesh")]
     Forgotten {
         /// The sender, as authenticated by the link.
         from: NodeId,
@@ -64,18 +64,18 @@ pub(super) struct Probe {
     /// The sender's own generation.
     #[n(0)]
     pub generation: u64,
-    /// Identifies the probe. The response echoes it.
+    /// The number that identifies the probe. The response echoes it.
     #[n(1)]
     pub nonce: u32,
     /// The sender's load report, if one is due.
     #[cbor(n(2), with = "minicbor::bytes")]
-    pub load: Option<Vec<u8>>,
+    pub load_report: Option<Vec<u8>>,
 }
 
 /// A watcher's report that a node is unresponsive, based only on the sender's own probes.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(super) struct Verdict {
+pub(super) struct UnresponsiveReport {
     /// The sender's own generation.
     #[n(0)]
     pub generation: u64,
@@ -103,7 +103,7 @@ pub(super) struct DownNotice {
 /// A notice that the sender is leaving deliberately.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(super) struct Leave {
+pub(super) struct LeaveNotice {
     /// The sender's own generation.
     #[n(0)]
     pub generation: u64,
@@ -114,11 +114,11 @@ pub(super) enum Frame<'a> {
     Swim(&'a [u8]),
     Probe(Probe),
     Ack(Probe),
-    Verdict(Verdict),
+    UnresponsiveReport(UnresponsiveReport),
     DownNotice(DownNotice),
-    Leave(Leave),
-    /// Withdraws the sender's verdict, because the node is responding again.
-    Retraction(Verdict),
+    Leave(LeaveNotice),
+    /// A retraction of the sender's report that a node is unresponsive, because the node is responding again.
+    Retraction(UnresponsiveReport),
 }
 
 impl<'a> Frame<'a> {
@@ -129,26 +129,26 @@ impl<'a> Frame<'a> {
         }
         let Some((kind, body)) = bytes.split_first() else { return Err(DatagramError::Empty) };
         Ok(match *kind {
-            SWIM => Self::Swim(body),
-            PROBE => Self::Probe(decode_probe("a probe", body)?),
-            ACK => Self::Ack(decode_probe("a probe response", body)?),
-            VERDICT => Self::Verdict(decode_open("a verdict", body, max)?),
-            DOWN_NOTICE => Self::DownNotice(decode_open("a down notice", body, max)?),
-            LEAVE => Self::Leave(decode_open("a leave notice", body, max)?),
-            RETRACTION => Self::Retraction(decode_open("a retraction", body, max)?),
+            SWIM_FRAME_TAG => Self::Swim(body),
+            PROBE_FRAME_TAG => Self::Probe(decode_probe("a probe", body)?),
+            ACK_FRAME_TAG => Self::Ack(decode_probe("a probe response", body)?),
+            UNRESPONSIVE_REPORT_FRAME_TAG => Self::UnresponsiveReport(decode_open("a verdict", body, max)?),
+            DOWN_NOTICE_FRAME_TAG => Self::DownNotice(decode_open("a down notice", body, max)?),
+            LEAVE_FRAME_TAG => Self::Leave(decode_open("a leave notice", body, max)?),
+            RETRACTION_FRAME_TAG => Self::Retraction(decode_open("a retraction", body, max)?),
             other => return Err(DatagramError::UnknownKind(other)),
         })
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
         let (kind, body) = match self {
-            Self::Swim(body) => (SWIM, body.to_vec()),
-            Self::Probe(probe) => (PROBE, encode(probe)),
-            Self::Ack(probe) => (ACK, encode(probe)),
-            Self::Verdict(verdict) => (VERDICT, encode(verdict)),
-            Self::DownNotice(notice) => (DOWN_NOTICE, encode(notice)),
-            Self::Leave(leave) => (LEAVE, encode(leave)),
-            Self::Retraction(verdict) => (RETRACTION, encode(verdict)),
+            Self::Swim(body) => (SWIM_FRAME_TAG, body.to_vec()),
+            Self::Probe(probe) => (PROBE_FRAME_TAG, encode(probe)),
+            Self::Ack(probe) => (ACK_FRAME_TAG, encode(probe)),
+            Self::UnresponsiveReport(verdict) => (UNRESPONSIVE_REPORT_FRAME_TAG, encode(verdict)),
+            Self::DownNotice(notice) => (DOWN_NOTICE_FRAME_TAG, encode(notice)),
+            Self::Leave(leave) => (LEAVE_FRAME_TAG, encode(leave)),
+            Self::Retraction(verdict) => (RETRACTION_FRAME_TAG, encode(verdict)),
         };
         let mut bytes = Vec::with_capacity(1 + body.len());
         bytes.push(kind);
@@ -159,7 +159,7 @@ impl<'a> Frame<'a> {
 
 fn decode_probe(what: &'static str, body: &[u8]) -> Result<Probe, WireError> {
     let probe: Probe = decode_open(what, body, limit::DATAGRAM_BYTES_MAX)?;
-    match &probe.load {
+    match &probe.load_report {
         Some(load) if load.len() > LOAD_BYTES_MAX => {
             Err(WireError::TooLong { what: "a load report", len: load.len(), max: LOAD_BYTES_MAX })
         }

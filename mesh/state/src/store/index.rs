@@ -7,12 +7,12 @@ use orbweave_model::{Hash, Wall};
 use std::cmp::Ordering;
 
 /// Maximum number of entries in a leaf, or branches in an inner node, before it is split.
-const FANOUT: usize = 32;
+const BTREE_FANOUT: usize = 32;
 
 /// The sort key of a record: its author's wall time, then its digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
-    /// The wall part of the record's HLC.
+    /// The wall-clock part of the record's hybrid logical clock (HLC) timestamp.
     pub wall: Wall,
     /// The record's digest.
     pub digest: Hash,
@@ -28,7 +28,7 @@ impl Key {
 #[derive(Debug, Clone)]
 pub struct Entry {
     wall: Wall,
-    /// The record.
+    /// The indexed record.
     pub record: Record,
 }
 
@@ -47,7 +47,7 @@ impl Entry {
         self.wall.cmp(&key.wall).then_with(|| self.record.digest().cmp(&key.digest))
     }
 
-    fn total(&self) -> Total {
+    fn count_and_digest_sum(&self) -> Total {
         Total::of(&self.record.digest())
     }
 }
@@ -57,24 +57,24 @@ impl Entry {
 pub struct Total {
     /// Number of entries.
     pub count: u64,
-    limbs: [u64; 4],
+    digest_sum_limbs: [u64; 4],
 }
 
 impl Total {
-    /// Returns the total of a single digest.
+    /// Returns the count and digest sum of a set that contains only `digest`.
     pub fn of(digest: &Hash) -> Self {
         let mut limbs = [0; 4];
         for (limb, bytes) in limbs.iter_mut().zip(digest.0.as_chunks::<8>().0) {
             *limb = u64::from_le_bytes(*bytes);
         }
-        Self { count: 1, limbs }
+        Self { count: 1, digest_sum_limbs: limbs }
     }
 
     /// Adds the entries of `other` to this total.
     pub fn plus(mut self, other: &Self) -> Self {
         self.count += other.count;
         let mut carry = false;
-        for (limb, add) in self.limbs.iter_mut().zip(other.limbs) {
+        for (limb, add) in self.digest_sum_limbs.iter_mut().zip(other.digest_sum_limbs) {
             let (sum, over) = limb.overflowing_add(add);
             let (sum, over_again) = sum.overflowing_add(u64::from(carry));
             (*limb, carry) = (sum, over | over_again);
@@ -86,7 +86,7 @@ impl Total {
     pub fn minus(mut self, other: &Self) -> Self {
         self.count -= other.count;
         let mut borrow = false;
-        for (limb, sub) in self.limbs.iter_mut().zip(other.limbs) {
+        for (limb, sub) in self.digest_sum_limbs.iter_mut().zip(other.digest_sum_limbs) {
             let (rest, under) = limb.overflowing_sub(sub);
             let (rest, under_again) = rest.overflowing_sub(u64::from(borrow));
             (*limb, borrow) = (rest, under | under_again);
@@ -97,7 +97,7 @@ impl Total {
     /// Returns the digest sum as 32 little-endian bytes.
     pub fn sum(&self) -> [u8; 32] {
         let mut bytes = [0; 32];
-        for (chunk, limb) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(self.limbs) {
+        for (chunk, limb) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(self.digest_sum_limbs) {
             *chunk = limb.to_le_bytes();
         }
         bytes
@@ -105,47 +105,47 @@ impl Total {
 }
 
 #[derive(Debug, Clone)]
-enum Node {
+enum TreeNode {
     Leaf(Vec<Entry>),
     Inner(Vec<Branch>),
 }
 
 #[derive(Debug, Clone)]
 struct Branch {
-    first: Key,
+    first_key: Key,
     total: Total,
-    node: Node,
+    node: TreeNode,
 }
 
 /// An ordered index of a store's records.
 #[derive(Debug, Clone)]
 pub struct Index {
-    root: Node,
+    root: TreeNode,
     total: Total,
 }
 
 impl Default for Index {
     fn default() -> Self {
-        Self { root: Node::Leaf(Vec::new()), total: Total::default() }
+        Self { root: TreeNode::Leaf(Vec::new()), total: Total::default() }
     }
 }
 
 impl Index {
-    /// Returns the total of all entries.
+    /// Returns the count and digest sum of all entries.
     pub fn total(&self) -> Total {
         self.total
     }
 
-    /// Returns the total of the entries before `key`.
+    /// Returns the count and digest sum of the entries before `key`.
     pub fn before(&self, key: &Key) -> Total {
         let (mut node, mut total) = (&self.root, Total::default());
         loop {
             match node {
-                Node::Leaf(entries) => {
+                TreeNode::Leaf(entries) => {
                     let earlier = entries.iter().take_while(|e| e.cmp_key(key).is_lt());
-                    return earlier.fold(total, |sum, e| sum.plus(&e.total()));
+                    return earlier.fold(total, |sum, e| sum.plus(&e.count_and_digest_sum()));
                 }
-                Node::Inner(branches) => {
+                TreeNode::Inner(branches) => {
                     let at = branch_index(branches, key);
                     total = branches.iter().take(at).fold(total, |sum, b| sum.plus(&b.total));
                     let Some(branch) = branches.get(at) else { return total };
@@ -160,8 +160,8 @@ impl Index {
         let (mut node, mut remaining) = (&self.root, rank);
         loop {
             match node {
-                Node::Leaf(entries) => return entries.get(usize::try_from(remaining).ok()?),
-                Node::Inner(branches) => {
+                TreeNode::Leaf(entries) => return entries.get(usize::try_from(remaining).ok()?),
+                TreeNode::Inner(branches) => {
                     let mut at = branches.iter();
                     node = loop {
                         let branch = at.next()?;
@@ -192,11 +192,12 @@ impl Index {
 
     /// Inserts an entry, unless it is already present.
     pub fn insert(&mut self, entry: Entry) {
-        let added = entry.total();
+        let added = entry.count_and_digest_sum();
         let (inserted, split) = insert(&mut self.root, entry);
         if let Some(right) = split {
-            let left = std::mem::replace(&mut self.root, Node::Inner(Vec::new()));
-            self.root = Node::Inner([Some(Branch::new(left)), Some(right)].into_iter().flatten().collect());
+            let left = std::mem::replace(&mut self.root, TreeNode::Inner(Vec::new()));
+            self.root =
+                TreeNode::Inner([Some(Branch::new(left)), Some(right)].into_iter().flatten().collect());
         }
         if inserted {
             self.total = self.total.plus(&added);
@@ -208,9 +209,9 @@ impl Index {
         if remove(&mut self.root, key) {
             self.total = self.total.minus(&Total::of(&key.digest));
         }
-        while let Node::Inner(branches) = &mut self.root {
+        while let TreeNode::Inner(branches) = &mut self.root {
             match branches.len() {
-                0 => self.root = Node::Leaf(Vec::new()),
+                0 => self.root = TreeNode::Leaf(Vec::new()),
                 1 => match branches.pop() {
                     Some(only) => self.root = only.node,
                     None => return,
@@ -222,33 +223,33 @@ impl Index {
 }
 
 impl Branch {
-    fn new(node: Node) -> Self {
+    fn new(node: TreeNode) -> Self {
         let (first, total) = match &node {
-            Node::Leaf(entries) => (
+            TreeNode::Leaf(entries) => (
                 entries.first().map(Entry::key),
-                entries.iter().fold(Total::default(), |sum, e| sum.plus(&e.total())),
+                entries.iter().fold(Total::default(), |sum, e| sum.plus(&e.count_and_digest_sum())),
             ),
-            Node::Inner(branches) => (
-                branches.first().map(|b| b.first),
+            TreeNode::Inner(branches) => (
+                branches.first().map(|b| b.first_key),
                 branches.iter().fold(Total::default(), |sum, b| sum.plus(&b.total)),
             ),
         };
-        Self { first: first.unwrap_or(Key::FIRST), total, node }
+        Self { first_key: first.unwrap_or(Key::FIRST), total, node }
     }
 }
 
 /// Returns the index of the branch that would contain `key`.
 fn branch_index(branches: &[Branch], key: &Key) -> usize {
-    branches.partition_point(|b| b.first <= *key).saturating_sub(1)
+    branches.partition_point(|b| b.first_key <= *key).saturating_sub(1)
 }
 
-fn walk<'a>(node: &'a Node, from: &Key, visit: &mut dyn FnMut(&'a Entry) -> bool) -> bool {
+fn walk<'a>(node: &'a TreeNode, from: &Key, visit: &mut dyn FnMut(&'a Entry) -> bool) -> bool {
     match node {
-        Node::Leaf(entries) => {
+        TreeNode::Leaf(entries) => {
             let at = entries.partition_point(|e| e.cmp_key(from).is_lt());
             entries.iter().skip(at).all(visit)
         }
-        Node::Inner(branches) => {
+        TreeNode::Inner(branches) => {
             let at = branch_index(branches, from);
             branches.iter().skip(at).all(|b| walk(&b.node, from, visit))
         }
@@ -257,23 +258,24 @@ fn walk<'a>(node: &'a Node, from: &Key, visit: &mut dyn FnMut(&'a Entry) -> bool
 
 /// Inserts an entry into a subtree. Returns whether the entry is new, and the new right sibling if the node
 /// was split.
-fn insert(node: &mut Node, entry: Entry) -> (bool, Option<Branch>) {
+fn insert(node: &mut TreeNode, entry: Entry) -> (bool, Option<Branch>) {
     match node {
-        Node::Leaf(entries) => {
+        TreeNode::Leaf(entries) => {
             let key = entry.key();
             let Err(at) = entries.binary_search_by(|e| e.cmp_key(&key)) else { return (false, None) };
             grow_if_full(entries);
             entries.insert(at, entry);
-            let right = (entries.len() > FANOUT).then(|| entries.split_off(split_point(at, entries.len())));
-            (true, right.map(|entries| Branch::new(Node::Leaf(entries))))
+            let right =
+                (entries.len() > BTREE_FANOUT).then(|| entries.split_off(split_point(at, entries.len())));
+            (true, right.map(|entries| Branch::new(TreeNode::Leaf(entries))))
         }
-        Node::Inner(branches) => {
-            let (key, added) = (entry.key(), entry.total());
+        TreeNode::Inner(branches) => {
+            let (key, added) = (entry.key(), entry.count_and_digest_sum());
             let at = branch_index(branches, &key);
             let Some(branch) = branches.get_mut(at) else { return (false, None) };
             let (inserted, split) = insert(&mut branch.node, entry);
             if inserted {
-                branch.first = branch.first.min(key);
+                branch.first_key = branch.first_key.min(key);
                 branch.total = branch.total.plus(&added);
             }
             if let Some(right) = split {
@@ -282,35 +284,35 @@ fn insert(node: &mut Node, entry: Entry) -> (bool, Option<Branch>) {
                 branches.insert(at + 1, right);
             }
             let right =
-                (branches.len() > FANOUT).then(|| branches.split_off(split_point(at, branches.len())));
-            (inserted, right.map(|branches| Branch::new(Node::Inner(branches))))
+                (branches.len() > BTREE_FANOUT).then(|| branches.split_off(split_point(at, branches.len())));
+            (inserted, right.map(|branches| Branch::new(TreeNode::Inner(branches))))
         }
     }
 }
 
-/// Grows a full vector by half, but not beyond the size at which it is split. These vectors account for most
-/// of a node's memory use.
+/// Grows the capacity of a full vector by half, but not beyond the size at which a tree node is split. Growth
+/// is limited because these vectors account for most of a mesh node's memory use.
 fn grow_if_full<T>(items: &mut Vec<T>) {
     if items.len() == items.capacity() {
-        items.reserve_exact((items.len() / 2 + 1).min((FANOUT + 1).saturating_sub(items.len()).max(1)));
+        items.reserve_exact((items.len() / 2 + 1).min((BTREE_FANOUT + 1).saturating_sub(items.len()).max(1)));
     }
 }
 
-/// Returns where to split an overfull node. Records arrive mostly in time order, so an insertion near the end
-/// leaves the left part full.
+/// Returns the index at which to split an overfull tree node. After an insertion near the end, the left part
+/// is kept nearly full, because records arrive mostly in time order.
 fn split_point(at: usize, len: usize) -> usize {
     if at + 2 >= len { len - 2 } else { len / 2 }
 }
 
 /// Removes a key from a subtree, and returns whether it was present. Empty branches are dropped, but
 /// underfull ones are not rebalanced.
-fn remove(node: &mut Node, key: &Key) -> bool {
+fn remove(node: &mut TreeNode, key: &Key) -> bool {
     match node {
-        Node::Leaf(entries) => {
+        TreeNode::Leaf(entries) => {
             let found = entries.binary_search_by(|e| e.cmp_key(key));
             found.map(|at| entries.remove(at)).is_ok()
         }
-        Node::Inner(branches) => {
+        TreeNode::Inner(branches) => {
             let at = branch_index(branches, key);
             let Some(branch) = branches.get_mut(at) else { return false };
             let removed = remove(&mut branch.node, key);

@@ -11,7 +11,7 @@ pub struct View<'a> {
     index: &'a Index,
     /// Keys of expired records that are still stored. There are few, because expired records are removed
     /// every second.
-    expired: Vec<Key>,
+    expired_keys: Vec<Key>,
 }
 
 impl<'a> View<'a> {
@@ -21,19 +21,20 @@ impl<'a> View<'a> {
         let mut expired: Vec<Key> =
             store.expired_records(cutoff).map(super::index_key).filter(is_indexed).collect();
         expired.sort_unstable();
-        Self { store, index, expired }
+        Self { store, index, expired_keys: expired }
     }
 
-    /// Returns the total of all records in the view.
+    /// Returns the count and digest sum of all records in the view.
     pub fn total(&self) -> Total {
-        self.expired.iter().fold(self.index.total(), |sum, key| sum.minus(&Total::of(&key.digest)))
+        self.expired_keys.iter().fold(self.index.total(), |sum, key| sum.minus(&Total::of(&key.digest)))
     }
 
-    /// Returns the total of the records in `low..high`. The range is unbounded if `high` is `None`.
+    /// Returns the count and digest sum of the records in `low..high`. The range is unbounded if `high` is
+    /// `None`.
     pub fn between(&self, low: &Key, high: Option<&Key>) -> Total {
         let index = self.index;
         let upto = high.map_or_else(|| index.total(), |high| index.before(high));
-        let expired = self.expired_between(low, high);
+        let expired = self.expired_keys_between(low, high);
         let all = if high.is_some_and(|high| high < low) {
             Total::default()
         } else {
@@ -80,16 +81,20 @@ impl<'a> View<'a> {
     /// Returns the records that arrived after this sequence number, in arrival order.
     pub fn arrived_after(&self, number: u64) -> impl Iterator<Item = &'a Entry> {
         let from = (std::ops::Bound::Excluded(number), std::ops::Bound::Unbounded);
-        self.store.arrivals.range(from).filter_map(|(_, record)| self.get(&super::index_key(record)))
+        self.store
+            .records_by_sequence
+            .range(from)
+            .filter_map(|(_, record)| self.get(&super::index_key(record)))
     }
 
-    fn expired_between(&self, low: &Key, high: Option<&Key>) -> &[Key] {
-        let from = self.expired.partition_point(|key| key < low);
-        let upto = high.map_or(self.expired.len(), |high| self.expired.partition_point(|key| key < high));
-        self.expired.get(from..upto).unwrap_or_default()
+    fn expired_keys_between(&self, low: &Key, high: Option<&Key>) -> &[Key] {
+        let from = self.expired_keys.partition_point(|key| key < low);
+        let upto =
+            high.map_or(self.expired_keys.len(), |high| self.expired_keys.partition_point(|key| key < high));
+        self.expired_keys.get(from..upto).unwrap_or_default()
     }
 
     fn is_expired(&self, key: &Key) -> bool {
-        self.expired.binary_search(key).is_ok()
+        self.expired_keys.binary_search(key).is_ok()
     }
 }

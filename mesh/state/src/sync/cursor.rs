@@ -1,4 +1,4 @@
-//! Reconciliation cursors: how far this node has received each peer's arrivals.
+//! Reconciliation cursors, which track how many of each peer's records this node has already received.
 
 use crate::store::Mark;
 use orbweave_model::{NodeId, limit};

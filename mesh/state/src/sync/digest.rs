@@ -5,16 +5,16 @@ use crate::store::index::{Entry, Key, Total};
 use negentropy::{Bound, Item, NegentropyStorageBase};
 use orbweave_model::{Hash, Wall};
 
-/// Length of a short digest, in bytes. If two collide, a fingerprint still differs, and the next session uses
-/// a different salt.
+/// Length of a short digest, in bytes. A collision is harmless, because the fingerprints still differ and the
+/// next session uses a different salt.
 pub(super) const SHORT_DIGEST_BYTES: usize = 6;
 /// Length of a range fingerprint, in bytes.
 pub(super) const RANGE_FINGERPRINT_BYTES: usize = 8;
-/// Length of an identity tag, in bytes.
-pub(super) const TAG_BYTES: usize = 4;
+/// Length of an identity tag (a short, salted hash of a record's identity), in bytes.
+pub(super) const IDENTITY_TAG_BYTES: usize = 4;
 
 /// Returns the first bytes of a digest.
-pub(super) fn prefix(digest: &Hash) -> [u8; SHORT_DIGEST_BYTES] {
+pub(super) fn digest_prefix(digest: &Hash) -> [u8; SHORT_DIGEST_BYTES] {
     leading_bytes(&digest.0)
 }
 
@@ -33,7 +33,7 @@ pub(super) fn range_fingerprint(salt: u64, total: &Total) -> [u8; RANGE_FINGERPR
 }
 
 /// Returns a short hash of a record's identity, salted for one session.
-pub(super) fn identity_tag(salt: u64, entry: &Entry) -> [u8; TAG_BYTES] {
+pub(super) fn identity_tag(salt: u64, entry: &Entry) -> [u8; IDENTITY_TAG_BYTES] {
     salted_hash(salt, &entry.record.identity_hash().to_le_bytes())
 }
 
@@ -58,10 +58,10 @@ fn leading_bytes<const N: usize>(bytes: &[u8; 32]) -> [u8; N] {
 
 /// Returns the fingerprint of all records, as version 1 computes it.
 pub(super) fn total_fingerprint(total: &Total) -> Result<[u8; 16], SyncError> {
-    /// A negentropy storage that represents all records by one item, their sum.
-    struct Sum(Total);
+    /// A negentropy storage that represents all records by a single item: the sum of their digests.
+    struct DigestSumStorage(Total);
 
-    impl NegentropyStorageBase for Sum {
+    impl NegentropyStorageBase for DigestSumStorage {
         fn size(&self) -> Result<usize, negentropy::Error> {
             Ok(self.0.count as usize)
         }
@@ -82,18 +82,19 @@ pub(super) fn total_fingerprint(total: &Total) -> Result<[u8; 16], SyncError> {
         }
     }
 
-    let fingerprint = Sum(*total).fingerprint(0, total.count as usize).map_err(super::ranges_error)?;
+    let fingerprint =
+        DigestSumStorage(*total).fingerprint(0, total.count as usize).map_err(super::map_negentropy_error)?;
     Ok(fingerprint.to_bytes())
 }
 
-/// A digest that a peer offers.
+/// The short digest and wall time of a record that a peer offers to send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Offered {
     /// The wall time of the offered record.
     pub wall: Wall,
     /// The first bytes of the record's digest.
     pub prefix: [u8; SHORT_DIGEST_BYTES],
-    pub(super) tag: Option<[u8; TAG_BYTES]>,
+    pub(super) identity_tag: Option<[u8; IDENTITY_TAG_BYTES]>,
 }
 
 /// Encodes an offer of records. Includes their identity tags if `salt` is given.
@@ -113,7 +114,7 @@ pub(super) fn write_offer(entries: &[&Entry], salt: Option<u64>) -> Vec<u8> {
 }
 
 /// Re-encodes a decoded offer, without identity tags.
-pub(super) fn repeat_offer(offers: &[Offered]) -> Vec<u8> {
+pub(super) fn reencode_offer(offers: &[Offered]) -> Vec<u8> {
     let (mut out, mut last) = (vec![0], 0);
     for Offered { wall, prefix, .. } in offers {
         write_varint(&mut out, zigzag(wall.0.wrapping_sub(last)));
@@ -128,7 +129,7 @@ pub(super) fn read_offer(mut bytes: &[u8], max: usize) -> Result<Vec<Offered>, S
     let tagged = match read_array::<1>(&mut bytes)? {
         [0] => false,
         [1] => true,
-        [other] => return Err(SyncError::Ranges(format!("unknown offer format {other}"))),
+        [other] => return Err(SyncError::Ranges(format!("unknown format {other} in a record offer"))),
     };
     let (mut offers, mut last) = (Vec::new(), 0_u64);
     while !bytes.is_empty() {
@@ -138,13 +139,13 @@ pub(super) fn read_offer(mut bytes: &[u8], max: usize) -> Result<Vec<Offered>, S
         last = last.wrapping_add(unzigzag(read_varint(&mut bytes)?));
         let prefix = read_array(&mut bytes)?;
         let tag = if tagged { Some(read_array(&mut bytes)?) } else { None };
-        offers.push(Offered { wall: Wall(last), prefix, tag });
+        offers.push(Offered { wall: Wall(last), prefix, identity_tag: tag });
     }
     Ok(offers)
 }
 
 /// Packs booleans into a bitmap.
-pub(super) fn write_bits(bits: &[bool]) -> Vec<u8> {
+pub(super) fn encode_bitmap(bits: &[bool]) -> Vec<u8> {
     let byte = |bits: &[bool]| bits.iter().rev().fold(0, |byte, bit| byte << 1 | u8::from(*bit));
     bits.chunks(8).map(byte).collect()
 }

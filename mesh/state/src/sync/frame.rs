@@ -8,7 +8,7 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_model::{Hash, Wall};
 
-/// One message of a session.
+/// One message of a reconciliation session.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Frame {
     #[n(0)]
@@ -19,14 +19,15 @@ pub(super) enum Frame {
         #[n(1)]
         now: Wall,
         #[n(2)]
-        cutoff: Wall,
-        /// In version 2, a single range over all records, with its fingerprint.
+        expiry_cutoff: Wall,
+        /// The encoded key ranges to compare. In version 2, a single range over all records, with its
+        /// fingerprint.
         #[n(3)]
         ranges: ByteVec,
-        /// The current position of the sender's arrival sequence.
+        /// The position of the newest record in the sender's store.
         #[n(4)]
-        mark: Option<Mark>,
-        /// The sender's cursor into the receiver's arrivals.
+        store_position: Option<Mark>,
+        /// The position up to which the sender has already merged the receiver's records.
         #[n(5)]
         cursor: Option<Mark>,
         /// Salt for short digests, which prevents precomputed collisions.
@@ -50,13 +51,14 @@ pub(super) enum Frame {
         #[n(0)]
         records: Vec<ByteVec>,
         #[n(1)]
-        want: Vec<Hash>,
+        wanted_digests: Vec<Hash>,
         #[n(2)]
-        last: bool,
+        is_last: bool,
     },
     #[n(3)]
     Turn(#[n(0)] Turn),
-    /// A host's request that a node on scheduled links list its records.
+    /// A request that a node on scheduled links list its records, sent by the peer that is in contact with
+    /// it.
     #[n(4)]
     #[cbor(map)]
     ListRequest {
@@ -70,13 +72,14 @@ pub(super) enum Frame {
         #[n(0)]
         now: Wall,
         #[n(1)]
-        offer: ByteVec,
+        offered_digests: ByteVec,
     },
     #[n(6)]
     Transfer(#[n(0)] ScopedTransfer),
 }
 
-/// The records that either side of a scoped session sends, and the host's request for records.
+/// The payload of a transfer in a session with a node on scheduled links: the sender's records and, from the
+/// host, a request for the records that the host lacks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub(super) struct ScopedTransfer {
@@ -88,7 +91,7 @@ pub(super) struct ScopedTransfer {
     pub records: Vec<ByteVec>,
     /// Bitmap over the received list, marking the records that the host lacks.
     #[n(2)]
-    pub want: Option<ByteVec>,
+    pub wanted_bitmap: Option<ByteVec>,
 }
 
 /// One side's turn in a session: responses to the other side's last turn, and new requests. A turn without
@@ -99,37 +102,39 @@ pub(super) struct Turn {
     /// The responder's corrected wall clock. Only in its first turn.
     #[n(0)]
     pub now: Option<Wall>,
-    /// The current position of the responder's arrival sequence. Only in its first turn.
+    /// The position of the newest record in the responder's store. Only in the responder's first turn.
     #[n(1)]
-    pub mark: Option<Mark>,
-    /// The responder's cursor into the initiator's arrivals. Only in its first turn, and only if it starts
-    /// with updates.
+    pub store_position: Option<Mark>,
+    /// The position up to which the responder has already merged the initiator's records. Only in the
+    /// responder's first turn, and only if the session starts with cursor-based updates.
     #[n(2)]
     pub cursor: Option<Mark>,
     /// Set if the total fingerprints match, which ends the session.
     #[n(3)]
-    pub equal: Option<bool>,
-    /// Request to compare this fingerprint of all the sender's current records.
+    pub fingerprints_match: Option<bool>,
+    /// The fingerprint of all the sender's current records, which the receiver is asked to compare with its
+    /// own.
     #[n(4)]
     pub fingerprint: Option<ByteVec>,
-    /// Request to compare the fingerprints or digests of these ranges.
+    /// Encoded key ranges with their fingerprints or digests, which the receiver is asked to compare with its
+    /// own.
     #[n(5)]
     pub ranges: Option<ByteVec>,
     /// Digests of records that the receiver may lack. Requires a response.
     #[n(6)]
-    pub offer: Option<ByteVec>,
+    pub offered_digests: Option<ByteVec>,
     /// Bitmap over the receiver's last offer, marking the records to send.
     #[n(7)]
-    pub want: Option<ByteVec>,
+    pub wanted_offered_bitmap: Option<ByteVec>,
     /// Bitmap over the digests listed in the receiver's last ranges, marking the records to send.
     #[n(8)]
-    pub want_listed: Option<ByteVec>,
+    pub wanted_listed_bitmap: Option<ByteVec>,
     /// Envelopes of the requested records.
     #[n(9)]
     pub records: Option<Vec<ByteVec>>,
     /// Set if the turn continues in the next frame.
     #[n(10)]
-    pub more: Option<bool>,
+    pub has_more_frames: Option<bool>,
 }
 
 impl Turn {
@@ -138,8 +143,8 @@ impl Turn {
         let any = |bits: &Option<ByteVec>| bits.as_ref().is_some_and(|bits| bits.iter().any(|b| *b != 0));
         self.fingerprint.is_some()
             || self.ranges.is_some()
-            || self.offer.is_some()
-            || any(&self.want)
-            || any(&self.want_listed)
+            || self.offered_digests.is_some()
+            || any(&self.wanted_offered_bitmap)
+            || any(&self.wanted_listed_bitmap)
     }
 }

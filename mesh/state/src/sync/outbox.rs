@@ -1,7 +1,7 @@
 //! Splits a turn into frames of limited size, within the session's byte budget.
 
 use super::frame::{Frame, Turn};
-use super::{RECORDS_FRAME_BYTES, SESSION_BYTES_MAX};
+use super::{FRAME_RECORD_BYTES_MAX, SESSION_BYTES_MAX};
 use minicbor::bytes::ByteVec;
 use orbweave_model::wire;
 use std::sync::Arc;
@@ -22,9 +22,9 @@ impl Outbox {
                 break;
             }
             self.bytes_sent += bytes.len();
-            if size + bytes.len() > RECORDS_FRAME_BYTES && !records.is_empty() {
+            if size + bytes.len() > FRAME_RECORD_BYTES_MAX && !records.is_empty() {
                 let records = Some(std::mem::take(&mut records));
-                let part = Turn { records, more: Some(true), ..Turn::default() };
+                let part = Turn { records, has_more_frames: Some(true), ..Turn::default() };
                 frames.push(wire::encode(&Frame::Turn(part)));
                 size = 0;
             }

@@ -19,54 +19,59 @@ use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Hash, Wall};
 use std::collections::BTreeMap;
 
-/// Ranges with at most this many records are listed instead of split.
-const LIST_MAX: u64 = 24;
+/// Maximum number of records in a range that is sent as a list of digests. Larger ranges are split.
+const LISTED_RECORDS_MAX: u64 = 24;
 /// Target number of records per subrange when a range is split.
-const SUBRANGE_RECORDS: u64 = 8;
+const RECORDS_PER_SUBRANGE: u64 = 8;
 /// Maximum number of subranges per split.
 const SUBRANGES_MAX: u64 = 16;
 /// Minimum and maximum number of subranges in the first split. A wider first split saves a round trip in
 /// large stores.
-const FIRST_SPLIT_SUBRANGES: (u64, u64) = (16, 256);
-const FIRST_SUBRANGE_RECORDS: u64 = 64;
+const FIRST_SPLIT_SUBRANGE_LIMITS: (u64, u64) = (16, 256);
+const FIRST_SPLIT_RECORDS_PER_SUBRANGE: u64 = 64;
 /// Maximum size of one message. Ranges that do not fit are left to the next session.
 const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-const SKIP: u8 = 0;
-const FINGERPRINT: u8 = 1;
-const LIST: u8 = 2;
+const RANGE_KIND_SKIP: u8 = 0;
+const RANGE_KIND_FINGERPRINT: u8 = 1;
+const RANGE_KIND_LIST: u8 = 2;
 /// Value of the digest length field for a range without an upper bound.
-const UNBOUNDED: u8 = 63;
+const UNBOUNDED_RANGE_MARKER: u8 = 63;
 
 /// The result of comparing the ranges in a message.
 #[derive(Debug, Default)]
 pub(super) struct RangeComparison {
     /// The response message. Empty if no range is left to compare.
-    pub ranges: Vec<u8>,
+    pub encoded_response: Vec<u8>,
     /// Keys of the records that the response lists, in order.
-    pub listed: Vec<Key>,
+    pub listed_keys: Vec<Key>,
     /// Keys of local records that the peer lacks.
-    pub peer_lacks: Vec<Key>,
+    pub keys_missing_on_peer: Vec<Key>,
     /// For each digest that the peer listed, whether this store lacks it.
-    pub we_lack: Vec<bool>,
+    pub is_missing_locally: Vec<bool>,
     /// Whether some ranges did not fit in the message.
-    pub truncated: bool,
+    pub is_truncated: bool,
 }
 
 /// Returns the first message of a comparison, which splits the whole key space.
 pub(super) fn initial_split(view: &View, salt: u64) -> RangeComparison {
     let mut writer = RangeWriter::new(view, salt);
     let count = view.total().count;
-    writer.split(
+    writer.write_subranges(
         &Key::FIRST,
         None,
-        (count / FIRST_SUBRANGE_RECORDS).clamp(FIRST_SPLIT_SUBRANGES.0, FIRST_SPLIT_SUBRANGES.1),
+        (count / FIRST_SPLIT_RECORDS_PER_SUBRANGE)
+            .clamp(FIRST_SPLIT_SUBRANGE_LIMITS.0, FIRST_SPLIT_SUBRANGE_LIMITS.1),
     );
     writer.comparison
 }
 
 /// Compares the ranges in a peer's message with this store.
-pub(super) fn compare(view: &View, salt: u64, mut message: &[u8]) -> Result<RangeComparison, SyncError> {
+pub(super) fn compare_ranges(
+    view: &View,
+    salt: u64,
+    mut message: &[u8],
+) -> Result<RangeComparison, SyncError> {
     let mut writer = RangeWriter::new(view, salt);
     let (mut low, mut ended) = (Key::FIRST, false);
     while !message.is_empty() {
@@ -77,15 +82,19 @@ pub(super) fn compare(view: &View, salt: u64, mut message: &[u8]) -> Result<Rang
         let high = read_bound(&mut message, head >> 2, low)?;
         ended = high.is_none();
         match head & 3 {
-            SKIP => {}
-            FINGERPRINT => {
+            RANGE_KIND_SKIP => {}
+            RANGE_KIND_FINGERPRINT => {
                 let peer_fingerprint = read_array::<RANGE_FINGERPRINT_BYTES>(&mut message)?;
                 let total = view.between(&low, high.as_ref());
                 if peer_fingerprint != digest::range_fingerprint(salt, &total) {
-                    writer.split(&low, high, (total.count / SUBRANGE_RECORDS).clamp(2, SUBRANGES_MAX));
+                    writer.write_subranges(
+                        &low,
+                        high,
+                        (total.count / RECORDS_PER_SUBRANGE).clamp(2, SUBRANGES_MAX),
+                    );
                 }
             }
-            LIST => {
+            RANGE_KIND_LIST => {
                 let count = read_varint(&mut message)?;
                 let bytes =
                     usize::try_from(count).ok().and_then(|count| count.checked_mul(SHORT_DIGEST_BYTES));
@@ -105,7 +114,7 @@ pub(super) fn compare(view: &View, salt: u64, mut message: &[u8]) -> Result<Rang
 }
 
 fn read_bound(message: &mut &[u8], digest_bytes: u8, low: Key) -> Result<Option<Key>, SyncError> {
-    if digest_bytes == UNBOUNDED {
+    if digest_bytes == UNBOUNDED_RANGE_MARKER {
         return Ok(None);
     }
     let wall = low.wall.0.checked_add(read_varint(message)?);
@@ -130,46 +139,46 @@ struct RangeWriter<'a> {
     view: &'a View<'a>,
     salt: u64,
     /// Upper bound of the last range written.
-    end: Key,
+    last_upper_bound: Key,
     comparison: RangeComparison,
 }
 
 impl<'a> RangeWriter<'a> {
     fn new(view: &'a View<'a>, salt: u64) -> Self {
-        Self { view, salt, end: Key::FIRST, comparison: RangeComparison::default() }
+        Self { view, salt, last_upper_bound: Key::FIRST, comparison: RangeComparison::default() }
     }
 
     /// Writes the header for a payload that covers `low..high`. A gap after the previous range is written as
     /// skipped.
     fn write_header(&mut self, kind: u8, low: &Key, high: Option<&Key>) {
-        if self.end != *low {
-            self.write_bound(SKIP, Some(low));
+        if self.last_upper_bound != *low {
+            self.write_bound(RANGE_KIND_SKIP, Some(low));
         }
         self.write_bound(kind, high);
     }
 
     fn write_bound(&mut self, kind: u8, high: Option<&Key>) {
-        let out = &mut self.comparison.ranges;
-        let Some(high) = high else { return out.push(kind | UNBOUNDED << 2) };
+        let out = &mut self.comparison.encoded_response;
+        let Some(high) = high else { return out.push(kind | UNBOUNDED_RANGE_MARKER << 2) };
         // Trailing zero bytes of the bound are omitted.
         let bytes = high.digest.0.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         out.push(kind | (bytes as u8) << 2);
-        write_varint(out, high.wall.0.saturating_sub(self.end.wall.0));
+        write_varint(out, high.wall.0.saturating_sub(self.last_upper_bound.wall.0));
         out.extend(high.digest.0.iter().take(bytes));
-        self.end = *high;
+        self.last_upper_bound = *high;
     }
 
-    fn check_full(&mut self) -> bool {
-        let full = self.comparison.ranges.len() > MESSAGE_BYTES_MAX;
-        self.comparison.truncated |= full;
+    fn mark_truncated_if_full(&mut self) -> bool {
+        let full = self.comparison.encoded_response.len() > MESSAGE_BYTES_MAX;
+        self.comparison.is_truncated |= full;
         full
     }
 
-    fn split(&mut self, low: &Key, high: Option<Key>, subranges: u64) {
-        if self.check_full() {
+    fn write_subranges(&mut self, low: &Key, high: Option<Key>, subranges: u64) {
+        if self.mark_truncated_if_full() {
             return;
         }
-        if self.view.between(low, high.as_ref()).count <= LIST_MAX {
+        if self.view.between(low, high.as_ref()).count <= LISTED_RECORDS_MAX {
             return self.write_list(low, high.as_ref());
         }
         let mut from = *low;
@@ -177,8 +186,8 @@ impl<'a> RangeWriter<'a> {
         let cuts = self.view.cuts(low, high.as_ref(), subranges);
         for upto in cuts.iter().map(|(before, at)| Some(shortest_separator(before, at))).chain(last) {
             let total = self.view.between(&from, upto.as_ref());
-            self.write_header(FINGERPRINT, &from, upto.as_ref());
-            self.comparison.ranges.extend(digest::range_fingerprint(self.salt, &total));
+            self.write_header(RANGE_KIND_FINGERPRINT, &from, upto.as_ref());
+            self.comparison.encoded_response.extend(digest::range_fingerprint(self.salt, &total));
             if let Some(upto) = upto {
                 from = upto;
             }
@@ -186,13 +195,17 @@ impl<'a> RangeWriter<'a> {
     }
 
     fn write_list(&mut self, low: &Key, high: Option<&Key>) {
-        let before = self.comparison.listed.len();
+        let before = self.comparison.listed_keys.len();
         self.view.walk(low, high, &mut |entry| {
-            self.comparison.listed.push(entry.key());
+            self.comparison.listed_keys.push(entry.key());
             true
         });
-        self.write_header(LIST, low, high);
-        let Self { salt, comparison: RangeComparison { ranges, listed, .. }, .. } = self;
+        self.write_header(RANGE_KIND_LIST, low, high);
+        let Self {
+            salt,
+            comparison: RangeComparison { encoded_response: ranges, listed_keys: listed, .. },
+            ..
+        } = self;
         write_varint(ranges, (listed.len() - before) as u64);
         for key in listed.iter().skip(before) {
             ranges.extend(digest::short_digest(*salt, &key.digest));
@@ -200,20 +213,20 @@ impl<'a> RangeWriter<'a> {
     }
 
     fn compare_list(&mut self, low: &Key, high: Option<&Key>, list: &[u8]) {
-        let from = self.comparison.we_lack.len();
+        let from = self.comparison.is_missing_locally.len();
         let peer_digests = list.as_chunks::<SHORT_DIGEST_BYTES>().0;
         let positions: BTreeMap<[u8; SHORT_DIGEST_BYTES], usize> =
             peer_digests.iter().copied().zip(from..).collect();
-        self.comparison.we_lack.resize(from + peer_digests.len(), true);
+        self.comparison.is_missing_locally.resize(from + peer_digests.len(), true);
         let Self { salt, view, comparison, .. } = self;
         view.walk(low, high, &mut |entry| {
             match positions.get(&digest::short_digest(*salt, &entry.record.digest())) {
                 Some(position) => {
-                    if let Some(lack) = comparison.we_lack.get_mut(*position) {
+                    if let Some(lack) = comparison.is_missing_locally.get_mut(*position) {
                         *lack = false;
                     }
                 }
-                None => comparison.peer_lacks.push(entry.key()),
+                None => comparison.keys_missing_on_peer.push(entry.key()),
             }
             true
         });

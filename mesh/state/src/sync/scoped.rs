@@ -13,7 +13,7 @@
 //! to a node, so the fingerprints would never converge.
 
 use super::frame::{Frame, ScopedTransfer};
-use super::{Begins, SESSION_BYTES_MAX, Session, Step, SyncError, digest, into_bytes};
+use super::{Begins, SESSION_BYTES_MAX, Session, Step, SyncError, digest, into_byte_vecs};
 use crate::store::Store;
 use crate::store::index::{Entry, Key};
 use minicbor::bytes::ByteVec;
@@ -23,17 +23,18 @@ use std::collections::BTreeSet;
 /// Maximum number of records that a node on scheduled links lists. The newest are listed.
 pub const CARRIED_MAX: usize = 1_024;
 /// Maximum record bytes that one side sends in a scoped session, so that they fit in one frame.
-const TRANSFER_BYTES_MAX: usize = limit::SYNC_FRAME_BYTES_MAX / 4;
+const SCOPED_TRANSFER_BYTES_MAX: usize = limit::SYNC_FRAME_BYTES_MAX / 4;
 
 /// The state of a scoped session.
 pub(super) enum Phase {
-    /// The host has requested the list and is waiting for it.
+    /// The host has requested the record list of the node on scheduled links and is waiting for it.
     AwaitList,
-    /// The list of these keys has been sent to the host.
+    /// The node on scheduled links has sent the host a list of the records with these keys.
     ListSent(Vec<Key>),
-    /// The host has received the list. The caller must supply the records that are relevant to its sender.
+    /// The host has received the peer's record list. The caller must next supply the records that are
+    /// relevant to the peer.
     ListReceived(BTreeSet<(Wall, [u8; digest::SHORT_DIGEST_BYTES])>, Vec<bool>),
-    /// The host has requested this many records.
+    /// The host is waiting for this many requested records.
     AwaitRecords(usize),
 }
 
@@ -41,8 +42,10 @@ impl Session {
     /// Starts a scoped session on the host, and returns a frame that requests the record list of a node on
     /// scheduled links.
     pub fn call(now: Wall) -> (Self, Vec<u8>) {
-        let session =
-            Self { phase: super::Phase::Scoped(Phase::AwaitList), ..Self::respond(Default::default()) };
+        let session = Self {
+            phase: super::SessionPhase::Scoped(Phase::AwaitList),
+            ..Self::respond(Default::default())
+        };
         (session, wire::encode(&Frame::ListRequest { now }))
     }
 
@@ -65,25 +68,26 @@ impl Session {
         });
         let entries = entries.split_off(entries.len().saturating_sub(CARRIED_MAX));
         let offer = digest::write_offer(&entries, None).into();
-        self.phase = super::Phase::Scoped(Phase::ListSent(entries.iter().map(|entry| entry.key()).collect()));
-        wire::encode(&Frame::RecordList { now: self.reported_time(now), offer })
+        self.phase =
+            super::SessionPhase::Scoped(Phase::ListSent(entries.iter().map(|entry| entry.key()).collect()));
+        wire::encode(&Frame::RecordList { now: self.reported_time(now), offered_digests: offer })
     }
 
     /// Responds to a record list. `concerns` holds the keys of the records that are relevant to the peer,
     /// most urgent first.
     pub fn give(&mut self, store: &Store, now: Wall, concerns: &[Key]) -> Result<Step, SyncError> {
-        let super::Phase::Scoped(Phase::ListReceived(peer_has, wants)) = &self.phase else {
+        let super::SessionPhase::Scoped(Phase::ListReceived(peer_has, wants)) = &self.phase else {
             return Err(SyncError::OutOfTurn);
         };
         let requested = wants.iter().filter(|want| **want).count();
-        let want = digest::write_bits(wants);
+        let want = digest::encode_bitmap(wants);
         let view = store.live(now);
         let missing =
-            concerns.iter().filter(|key| !peer_has.contains(&(key.wall, digest::prefix(&key.digest))));
+            concerns.iter().filter(|key| !peer_has.contains(&(key.wall, digest::digest_prefix(&key.digest))));
         let records = take_within_budget(missing.filter_map(|key| view.get(key)));
         let transfer =
-            ScopedTransfer { now: Some(self.reported_time(now)), records, want: Some(want.into()) };
-        self.phase = super::Phase::Scoped(Phase::AwaitRecords(requested));
+            ScopedTransfer { now: Some(self.reported_time(now)), records, wanted_bitmap: Some(want.into()) };
+        self.phase = super::SessionPhase::Scoped(Phase::AwaitRecords(requested));
         let step = Step { send: vec![wire::encode(&Frame::Transfer(transfer))], ..Step::default() };
         Ok(if requested == 0 { self.finish_scoped(step) } else { step })
     }
@@ -92,11 +96,15 @@ impl Session {
     pub(super) fn is_scoped_frame(&self, frame: &Frame) -> bool {
         match (&self.phase, frame) {
             (
-                super::Phase::Scoped(_),
+                super::SessionPhase::Scoped(_),
                 Frame::ListRequest { .. } | Frame::RecordList { .. } | Frame::Transfer(_),
             ) => true,
-            (super::Phase::AwaitHello, Frame::ListRequest { .. }) => self.allowed_start == Begins::Called,
-            (super::Phase::AwaitHello, Frame::RecordList { .. }) => self.allowed_start == Begins::Listed,
+            (super::SessionPhase::AwaitHello, Frame::ListRequest { .. }) => {
+                self.allowed_session_kinds == Begins::Called
+            }
+            (super::SessionPhase::AwaitHello, Frame::RecordList { .. }) => {
+                self.allowed_session_kinds == Begins::Listed
+            }
             _ => false,
         }
     }
@@ -107,13 +115,16 @@ impl Session {
         now: Wall,
         frame: Frame,
     ) -> Result<Step, SyncError> {
-        use super::Phase::{AwaitHello, Scoped};
+        use super::SessionPhase::{AwaitHello, Scoped};
         match (&mut self.phase, frame) {
             (AwaitHello, Frame::ListRequest { now: peer_time }) => {
                 let send = vec![self.send_list(store, now)];
                 Ok(Step { send, peer_now: Some(peer_time), ..Step::default() })
             }
-            (AwaitHello | Scoped(Phase::AwaitList), Frame::RecordList { now: peer_time, offer }) => {
+            (
+                AwaitHello | Scoped(Phase::AwaitList),
+                Frame::RecordList { now: peer_time, offered_digests: offer },
+            ) => {
                 let offers = digest::read_offer(&offer, CARRIED_MAX)?;
                 let wants = offers.iter().map(|o| store.find(o.wall, &o.prefix).is_none()).collect();
                 let peer_has = offers.iter().map(|o| (o.wall, o.prefix)).collect();
@@ -121,14 +132,16 @@ impl Session {
                 Ok(Step { scope_due: true, peer_now: Some(peer_time), ..Step::default() })
             }
             (Scoped(Phase::ListSent(listed)), Frame::Transfer(transfer)) => {
-                let keys =
-                    transfer.want.as_deref().map_or(Vec::new(), |bits| digest::select_by_bits(listed, bits));
+                let keys = transfer
+                    .wanted_bitmap
+                    .as_deref()
+                    .map_or(Vec::new(), |bits| digest::select_by_bits(listed, bits));
                 let received = check_session_budget(transfer.records)?;
                 let mut step = Step { received, peer_now: transfer.now, ..Step::default() };
                 if !keys.is_empty() {
                     let view = store.live(now);
                     let records = take_within_budget(keys.iter().filter_map(|key| view.get(key)));
-                    let response = ScopedTransfer { now: None, records, want: None };
+                    let response = ScopedTransfer { now: None, records, wanted_bitmap: None };
                     step.send.push(wire::encode(&Frame::Transfer(response)));
                 }
                 Ok(self.finish_scoped(step))
@@ -153,12 +166,12 @@ fn take_within_budget<'a>(entries: impl Iterator<Item = &'a Entry>) -> Vec<ByteV
     let mut size = 0;
     let fits = |entry: &&Entry| {
         size += entry.record.bytes().len();
-        size <= TRANSFER_BYTES_MAX
+        size <= SCOPED_TRANSFER_BYTES_MAX
     };
     entries.take_while(fits).map(|entry| ByteVec::from(entry.record.bytes().to_vec())).collect()
 }
 
 fn check_session_budget(records: Vec<ByteVec>) -> Result<Vec<Vec<u8>>, SyncError> {
     let size: usize = records.iter().map(|record| record.len()).sum();
-    if size > SESSION_BYTES_MAX { Err(SyncError::TooMuch) } else { Ok(into_bytes(records)) }
+    if size > SESSION_BYTES_MAX { Err(SyncError::TooMuch) } else { Ok(into_byte_vecs(records)) }
 }

@@ -1,10 +1,12 @@
-//! The turn-based exchange of version 2: each turn responds to the peer's requests and makes new ones.
+//! The turn-based exchange of version 2 of the reconciliation protocol. Each turn responds to the peer's
+//! requests and makes new requests.
 
 use super::digest::{self, Offered};
 use super::frame::Turn;
 use super::ranges::{self, RangeComparison};
 use super::{
-    NEWS_MAX, OFFERS_MAX, RANGES_BYTES_MAX, SESSION_BYTES_MAX, Session, Step, SyncError, into_bytes,
+    NEWS_MAX, OFFERED_DIGESTS_MAX, SESSION_BYTES_MAX, SESSION_RANGE_BYTES_MAX, Session, Step, SyncError,
+    into_byte_vecs,
 };
 use crate::store::index::Entry;
 use crate::store::view::View;
@@ -13,15 +15,18 @@ use orbweave_model::Wall;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// If cursor-based updates did not make the stores equal, one in this many sessions ignores identity tags, so
-/// that a tag collision cannot hide a record forever; peers that reconcile repeatedly always start with
-/// updates. Other sessions always use the tags: ignoring them would also transfer every superseded record,
-/// and a collision hides a record only while just one side has the newer one.
-const IGNORE_TAGS_ONE_IN: u64 = 8;
+/// Inverse of the fraction of sessions that ignore identity tags when cursor-based updates did not make the
+/// stores equal.
+///
+/// Ignoring the tags occasionally keeps a tag collision from hiding a record forever, because peers that
+/// reconcile repeatedly always start with updates. Other sessions always use the tags: ignoring them would
+/// also transfer every superseded record, and a collision hides a record only while just one side has the
+/// newer one.
+const IGNORE_TAGS_ONE_IN_N_SESSIONS: u64 = 8;
 
 impl Session {
-    /// Sends the responder's first turn, which reports equality, offers updates, or starts a range
-    /// comparison.
+    /// Sends the responder's first turn, which reports that the stores are equal, offers the records added
+    /// since the peer's cursor, or starts a range comparison.
     pub(super) fn send_first_turn(
         &mut self,
         store: &Store,
@@ -29,13 +34,16 @@ impl Session {
         peer_fingerprint: Option<[u8; 16]>,
         peer_cursor: Option<Mark>,
     ) -> Result<Step, SyncError> {
-        let view = store.live_in(self.scope, self.cutoff);
-        let mut reply =
-            Turn { now: Some(self.reported_time(now)), mark: Some(store.mark()), ..Turn::default() };
+        let view = store.live_in(self.scope, self.expiry_cutoff);
+        let mut reply = Turn {
+            now: Some(self.reported_time(now)),
+            store_position: Some(store.mark()),
+            ..Turn::default()
+        };
         let mut comparison = RangeComparison::default();
         let has_cursor = self.has_valid_cursor();
         if peer_fingerprint == Some(digest::total_fingerprint(&view.total())?) {
-            reply.equal = Some(true);
+            reply.fingerprints_match = Some(true);
         } else if let Some(updates) = updates_since(store, &view, peer_cursor).filter(|_| has_cursor) {
             self.needs_fingerprint_check = true;
             reply.cursor = self.cursor;
@@ -48,68 +56,73 @@ impl Session {
 
     /// Returns whether this side's cursor refers to the peer's current store instance.
     fn has_valid_cursor(&self) -> bool {
-        matches!((self.cursor, self.peer_mark), (Some(seen), Some(mark)) if seen.store == mark.store && seen.upto <= mark.upto)
+        matches!((self.cursor, self.peer_start_position), (Some(seen), Some(mark)) if seen.store == mark.store && seen.upto <= mark.upto)
     }
 
     /// Handles one frame of the peer's turn. After the last frame, the caller merges the records and then
     /// requests the response.
     pub(super) fn handle_turn_frame(&mut self, mut turn: Turn) -> Result<Step, SyncError> {
-        let received = into_bytes(turn.records.take().unwrap_or_default());
-        self.received_count += received.len();
+        let received = into_byte_vecs(turn.records.take().unwrap_or_default());
+        self.received_record_count += received.len();
         self.record_bytes_received += received.iter().map(Vec::len).sum::<usize>();
-        if self.record_bytes_received > SESSION_BYTES_MAX || self.received_count > self.requested_count {
+        if self.record_bytes_received > SESSION_BYTES_MAX
+            || self.received_record_count > self.requested_record_count
+        {
             return Err(SyncError::TooMuch);
         }
-        if turn.more == Some(true) {
+        if turn.has_more_frames == Some(true) {
             if received.is_empty() {
                 return Err(SyncError::OutOfTurn);
             }
             return Ok(Step { received, ..Step::default() });
         }
-        self.phase = super::Phase::Turns;
+        self.phase = super::SessionPhase::ExchangingTurns;
         let peer_now = turn.now;
         self.pending_turn = Some(turn);
         Ok(Step { received, answer_due: true, peer_now, ..Step::default() })
     }
 
     pub(super) fn respond_to_turn(&mut self, store: &Store, turn: Turn) -> Result<Step, SyncError> {
-        self.turns += 1;
-        if self.turns > super::TURNS_MAX {
+        self.turn_count += 1;
+        if self.turn_count > super::TURNS_MAX {
             return Err(SyncError::Endless);
         }
         // If fewer records arrived than were requested, the rest is left to the next session.
-        self.is_complete &= self.received_count == self.requested_count;
-        (self.received_count, self.requested_count) = (0, 0);
-        self.is_complete |= turn.equal == Some(true);
-        self.peer_mark = self.peer_mark.or(turn.mark);
+        self.is_transfer_complete &= self.received_record_count == self.requested_record_count;
+        (self.received_record_count, self.requested_record_count) = (0, 0);
+        self.is_transfer_complete |= turn.fingerprints_match == Some(true);
+        self.peer_start_position = self.peer_start_position.or(turn.store_position);
         if !turn.expects_response() {
             return Ok(self.finish(Step::default()));
         }
-        let view = store.live_in(self.scope, self.cutoff);
-        let (offered, listed) = (std::mem::take(&mut self.offered), std::mem::take(&mut self.listed));
+        let view = store.live_in(self.scope, self.expiry_cutoff);
+        let (offered, listed) =
+            (std::mem::take(&mut self.offered_keys), std::mem::take(&mut self.listed_keys));
         let mut reply = Turn::default();
 
         let offers = self.read_offer(&turn)?;
         let mut wants: Vec<bool> = offers.iter().map(|o| store.find(o.wall, &o.prefix).is_none()).collect();
-        let requested_keys =
-            turn.want_listed.as_deref().map_or(Vec::new(), |bits| digest::select_by_bits(&listed, bits));
+        let requested_keys = turn
+            .wanted_listed_bitmap
+            .as_deref()
+            .map_or(Vec::new(), |bits| digest::select_by_bits(&listed, bits));
         let mut to_send: Vec<&Entry> = requested_keys.iter().filter_map(|key| view.get(key)).collect();
         self.skip_superseded(&offers, &mut wants, &mut to_send);
-        if let Some(bits) = &turn.want {
+        if let Some(bits) = &turn.wanted_offered_bitmap {
             to_send.extend(digest::select_by_bits(&offered, bits).iter().filter_map(|key| view.get(key)));
         }
-        if turn.offer.is_some() {
-            self.requested_count += wants.iter().filter(|want| **want).count();
-            reply.want = Some(digest::write_bits(&wants).into());
+        if turn.offered_digests.is_some() {
+            self.requested_record_count += wants.iter().filter(|want| **want).count();
+            reply.wanted_offered_bitmap = Some(digest::encode_bitmap(&wants).into());
         }
 
         let mut comparison = RangeComparison::default();
         if let Some(bytes) = &turn.ranges {
             self.range_bytes_received += bytes.len();
-            if self.range_bytes_received > RANGES_BYTES_MAX {
+            if self.range_bytes_received > SESSION_RANGE_BYTES_MAX {
                 return Err(SyncError::TooMuch);
             }
-            comparison = ranges::compare(&view, self.salt, bytes)?;
+            comparison = ranges::compare_ranges(&view, self.salt, bytes)?;
         }
         if turn.cursor.is_some() {
             // The peer started with its updates, so offer ours.
@@ -122,7 +135,7 @@ impl Session {
         if let Some(peer_fingerprint) = &turn.fingerprint {
             (self.needs_fingerprint_check, self.updates_exchanged) = (false, true);
             if peer_fingerprint[..] == digest::total_fingerprint(&view.total())? {
-                (self.is_complete, reply.equal) = (true, Some(true));
+                (self.is_transfer_complete, reply.fingerprints_match) = (true, Some(true));
             } else {
                 comparison = ranges::initial_split(&view, self.salt);
             }
@@ -139,22 +152,28 @@ impl Session {
         comparison: RangeComparison,
         to_send: Vec<Arc<[u8]>>,
     ) -> Step {
-        let RangeComparison { ranges, listed, peer_lacks, we_lack, truncated } = comparison;
-        self.is_complete &= !truncated;
+        let RangeComparison {
+            encoded_response: ranges,
+            listed_keys: listed,
+            keys_missing_on_peer: peer_lacks,
+            is_missing_locally: we_lack,
+            is_truncated: truncated,
+        } = comparison;
+        self.is_transfer_complete &= !truncated;
         let has_open_ranges = !ranges.is_empty();
         if has_open_ranges {
             self.needs_fingerprint_check = false;
             reply.ranges = Some(ranges.into());
         }
-        self.listed = listed;
+        self.listed_keys = listed;
         if we_lack.contains(&true) {
-            self.requested_count += we_lack.iter().filter(|we_lack| **we_lack).count();
-            reply.want_listed = Some(digest::write_bits(&we_lack).into());
+            self.requested_record_count += we_lack.iter().filter(|we_lack| **we_lack).count();
+            reply.wanted_listed_bitmap = Some(digest::encode_bitmap(&we_lack).into());
         }
         if !peer_lacks.is_empty() {
-            self.is_complete &= peer_lacks.len() <= OFFERS_MAX;
+            self.is_transfer_complete &= peer_lacks.len() <= OFFERED_DIGESTS_MAX;
             let peer_lacks: Vec<&Entry> =
-                peer_lacks.iter().take(OFFERS_MAX).filter_map(|key| view.get(key)).collect();
+                peer_lacks.iter().take(OFFERED_DIGESTS_MAX).filter_map(|key| view.get(key)).collect();
             self.add_offer(&mut reply, &peer_lacks, Some(self.salt));
         }
         // All updates have been exchanged, so compare total fingerprints to check for other differences.
@@ -176,29 +195,29 @@ impl Session {
 
     /// Marks the session as successfully finished, and returns the new cursor if no record was left out.
     fn finish(&self, step: Step) -> Step {
-        Step { finished: true, seen: self.peer_mark.filter(|_| self.is_complete), ..step }
+        Step { finished: true, seen: self.peer_start_position.filter(|_| self.is_transfer_complete), ..step }
     }
 
     fn add_offer(&mut self, reply: &mut Turn, entries: &[&Entry], salt: Option<u64>) {
-        reply.offer = Some(digest::write_offer(entries, salt).into());
-        self.offered = entries.iter().map(|entry| entry.key()).collect();
+        reply.offered_digests = Some(digest::write_offer(entries, salt).into());
+        self.offered_keys = entries.iter().map(|entry| entry.key()).collect();
     }
 
     fn read_offer(&mut self, turn: &Turn) -> Result<Vec<Offered>, SyncError> {
-        let Some(bytes) = &turn.offer else { return Ok(Vec::new()) };
-        let offers = digest::read_offer(bytes, OFFERS_MAX - self.offers_received)?;
-        self.offers_received += offers.len();
+        let Some(bytes) = &turn.offered_digests else { return Ok(Vec::new()) };
+        let offers = digest::read_offer(bytes, OFFERED_DIGESTS_MAX - self.offered_digest_count)?;
+        self.offered_digest_count += offers.len();
         Ok(offers)
     }
 
-    /// Filters both directions so that, if each side has a record with the same identity, only the newer one
-    /// is transferred.
+    /// Removes superseded records from both `wants` and `to_send`, so that if each side has a record with the
+    /// same identity, only the newer record is transferred.
     fn skip_superseded(&self, offers: &[Offered], wants: &mut [bool], to_send: &mut Vec<&Entry>) {
-        if self.updates_exchanged && self.salt.is_multiple_of(IGNORE_TAGS_ONE_IN) {
+        if self.updates_exchanged && self.salt.is_multiple_of(IGNORE_TAGS_ONE_IN_N_SESSIONS) {
             return;
         }
         let peer_tags: BTreeMap<_, (Wall, usize)> =
-            offers.iter().zip(0..).filter_map(|(o, at)| Some((o.tag?, (o.wall, at)))).collect();
+            offers.iter().zip(0..).filter_map(|(o, at)| Some((o.identity_tag?, (o.wall, at)))).collect();
         if peer_tags.is_empty() {
             return;
         }

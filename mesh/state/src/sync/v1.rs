@@ -1,11 +1,13 @@
-//! How version 1 reconciles: negentropy over a copy of the live records, taken when
-//! the session begins. Spoken with peers of that version only.
+//! Version 1 of the reconciliation protocol: negentropy over a snapshot of the unexpired records, taken when
+//! the session starts. Used only with peers of that version.
 //!
 //! No released node uses it: see [`WireVersion`](super::WireVersion) for why it remains. Version 2 needs only
-//! [`one_range`] and [`fingerprint_of`], because its hello has the same format.
+//! [`encode_full_range`] and [`decode_full_range_fingerprint`], because its hello has the same format.
 
 use super::frame::Frame;
-use super::{RECORDS_FRAME_BYTES, SESSION_BYTES_MAX, Step, SyncError, into_bytes, ranges_error};
+use super::{
+    FRAME_RECORD_BYTES_MAX, SESSION_BYTES_MAX, Step, SyncError, into_byte_vecs, map_negentropy_error,
+};
 use crate::store::Store;
 use crate::store::index::Key;
 use minicbor::bytes::ByteVec;
@@ -17,23 +19,23 @@ use std::sync::Arc;
 /// The maximum number of round trips in a session.
 pub(super) const ROUNDS_MAX: u32 = 64;
 /// Maximum number of digests that one frame may request.
-const WANT_MAX: usize = limit::RECORDS_MAX;
+const REQUESTED_DIGESTS_MAX: usize = limit::RECORDS_MAX;
 
 /// A message with no ranges left to compare. It contains only negentropy's protocol version.
-pub(super) const NO_OPEN_RANGES: &[u8] = &[0x61];
+pub(super) const EMPTY_RANGES_MESSAGE: &[u8] = &[0x61];
 
 /// One side of a version 1 session, after the hello.
 pub(super) struct Session {
-    initiator: bool,
+    is_initiator: bool,
     /// Whether the comparison is complete and only the records remain to be exchanged.
-    awaiting_records: bool,
-    rounds: u32,
+    is_awaiting_records: bool,
+    round_trip_count: u32,
     negentropy: Negentropy<'static, NegentropyStorageVector>,
     /// The store's records at the start of the session, ordered by digest.
     snapshot: Vec<(Hash, Arc<[u8]>)>,
     /// Digests of the records that the peer lacks.
-    peer_lacks: Vec<Hash>,
-    we_lack: Vec<Hash>,
+    digests_missing_on_peer: Vec<Hash>,
+    digests_missing_locally: Vec<Hash>,
 }
 
 impl Session {
@@ -48,30 +50,38 @@ impl Session {
             failed.is_none()
         });
         if let Some(error) = failed {
-            return Err(ranges_error(error));
+            return Err(map_negentropy_error(error));
         }
-        storage.seal().map_err(ranges_error)?;
+        storage.seal().map_err(map_negentropy_error)?;
         snapshot.sort_unstable_by_key(|(digest, _)| *digest);
         // No frame limit: one of 16 KiB turns 3 round trips into 57.
-        let mut negentropy = Negentropy::owned(storage, 0).map_err(ranges_error)?;
+        let mut negentropy = Negentropy::owned(storage, 0).map_err(map_negentropy_error)?;
         if initiator {
             negentropy.set_initiator();
         }
         let (peer_lacks, we_lack) = (Vec::new(), Vec::new());
-        Ok(Self { initiator, awaiting_records: false, rounds: 0, negentropy, snapshot, peer_lacks, we_lack })
+        Ok(Self {
+            is_initiator: initiator,
+            is_awaiting_records: false,
+            round_trip_count: 0,
+            negentropy,
+            snapshot,
+            digests_missing_on_peer: peer_lacks,
+            digests_missing_locally: we_lack,
+        })
     }
 
     /// Starts a version 1 session, and returns it with its hello.
     pub fn initiate(store: &Store, now: Wall) -> Result<(Self, Frame), SyncError> {
         let mut session = Self::new(store, now, false)?;
-        session.initiator = true;
-        let ranges = session.negentropy.initiate().map_err(ranges_error)?.into();
+        session.is_initiator = true;
+        let ranges = session.negentropy.initiate().map_err(map_negentropy_error)?.into();
         let hello = Frame::Hello {
             version: 1,
             now,
-            cutoff: now,
+            expiry_cutoff: now,
             ranges,
-            mark: None,
+            store_position: None,
             cursor: None,
             salt: None,
             scope: None,
@@ -81,17 +91,19 @@ impl Session {
 
     /// Handles any frame from the peer other than the hello.
     pub fn handle_frame(&mut self, now: Wall, frame: Frame) -> Result<Step, SyncError> {
-        match (self.initiator, self.awaiting_records, frame) {
-            (true, false, Frame::Ranges { now: peer_now, ranges }) => self.compare(now, &ranges, peer_now),
+        match (self.is_initiator, self.is_awaiting_records, frame) {
+            (true, false, Frame::Ranges { now: peer_now, ranges }) => {
+                self.handle_ranges_response(now, &ranges, peer_now)
+            }
             (false, false, Frame::Ranges { now: peer_now, ranges }) => {
                 self.respond_to_ranges(now, &ranges, peer_now)
             }
-            (false, false, Frame::Records { records, want, last }) => {
-                let send = if last { self.record_frames(&want, Vec::new()) } else { Vec::new() };
-                Ok(Step { send, received: into_bytes(records), finished: last, ..Step::default() })
+            (false, false, Frame::Records { records, wanted_digests: want, is_last: last }) => {
+                let send = if last { self.encode_record_frames(&want, Vec::new()) } else { Vec::new() };
+                Ok(Step { send, received: into_byte_vecs(records), finished: last, ..Step::default() })
             }
-            (true, true, Frame::Records { records, last, .. }) => {
-                Ok(Step { received: into_bytes(records), finished: last, ..Step::default() })
+            (true, true, Frame::Records { records, is_last: last, .. }) => {
+                Ok(Step { received: into_byte_vecs(records), finished: last, ..Step::default() })
             }
             _ => Err(SyncError::OutOfTurn),
         }
@@ -99,27 +111,36 @@ impl Session {
 
     /// Responds, as the responder, to the ranges in a hello or a later frame.
     pub fn respond_to_ranges(&mut self, now: Wall, query: &[u8], peer_now: Wall) -> Result<Step, SyncError> {
-        self.count_round()?;
-        let ranges = self.negentropy.reconcile(query).map_err(ranges_error)?;
+        self.count_round_trip()?;
+        let ranges = self.negentropy.reconcile(query).map_err(map_negentropy_error)?;
         let send = vec![wire::encode(&Frame::Ranges { now, ranges: ranges.into() })];
         Ok(Step { send, peer_now: Some(peer_now), ..Step::default() })
     }
 
-    fn compare(&mut self, now: Wall, response: &[u8], peer_now: Wall) -> Result<Step, SyncError> {
-        self.count_round()?;
+    fn handle_ranges_response(
+        &mut self,
+        now: Wall,
+        response: &[u8],
+        peer_now: Wall,
+    ) -> Result<Step, SyncError> {
+        self.count_round_trip()?;
         let (mut have, mut need) = (Vec::new(), Vec::new());
-        let open =
-            self.negentropy.reconcile_with_ids(response, &mut have, &mut need).map_err(ranges_error)?;
-        self.peer_lacks.extend(have.into_iter().map(|id| Hash(id.to_bytes())));
-        self.we_lack.extend(need.into_iter().map(|id| Hash(id.to_bytes())));
-        self.we_lack.truncate(WANT_MAX);
+        let open = self
+            .negentropy
+            .reconcile_with_ids(response, &mut have, &mut need)
+            .map_err(map_negentropy_error)?;
+        self.digests_missing_on_peer.extend(have.into_iter().map(|id| Hash(id.to_bytes())));
+        self.digests_missing_locally.extend(need.into_iter().map(|id| Hash(id.to_bytes())));
+        self.digests_missing_locally.truncate(REQUESTED_DIGESTS_MAX);
         let send = match open {
             Some(ranges) => vec![wire::encode(&Frame::Ranges { now, ranges: ranges.into() })],
             None => {
-                self.awaiting_records = true;
-                let (to_send, want) =
-                    (std::mem::take(&mut self.peer_lacks), std::mem::take(&mut self.we_lack));
-                self.record_frames(&to_send, want)
+                self.is_awaiting_records = true;
+                let (to_send, want) = (
+                    std::mem::take(&mut self.digests_missing_on_peer),
+                    std::mem::take(&mut self.digests_missing_locally),
+                );
+                self.encode_record_frames(&to_send, want)
             }
         };
         Ok(Step { send, peer_now: Some(peer_now), ..Step::default() })
@@ -127,10 +148,10 @@ impl Session {
 
     /// Encodes the records with the digests `to_send` as frames of limited size. The last frame requests
     /// `want`.
-    fn record_frames(&self, to_send: &[Hash], want: Vec<Hash>) -> Vec<Vec<u8>> {
+    fn encode_record_frames(&self, to_send: &[Hash], want: Vec<Hash>) -> Vec<Vec<u8>> {
         let (mut frames, mut records, mut size, mut total) = (Vec::new(), Vec::new(), 0, 0);
         // Send each record once, even if it was requested repeatedly.
-        let to_send: BTreeSet<&Hash> = to_send.iter().take(WANT_MAX).collect();
+        let to_send: BTreeSet<&Hash> = to_send.iter().take(REQUESTED_DIGESTS_MAX).collect();
         let held = to_send.into_iter().filter_map(|digest| {
             let at = self.snapshot.binary_search_by_key(digest, |(d, _)| *d).ok()?;
             Some(&self.snapshot[at].1)
@@ -140,32 +161,36 @@ impl Session {
             if total > SESSION_BYTES_MAX {
                 break;
             }
-            if size + bytes.len() > RECORDS_FRAME_BYTES && !records.is_empty() {
+            if size + bytes.len() > FRAME_RECORD_BYTES_MAX && !records.is_empty() {
                 let records = std::mem::take(&mut records);
-                frames.push(wire::encode(&Frame::Records { records, want: Vec::new(), last: false }));
+                frames.push(wire::encode(&Frame::Records {
+                    records,
+                    wanted_digests: Vec::new(),
+                    is_last: false,
+                }));
                 size = 0;
             }
             size += bytes.len();
             records.push(ByteVec::from(bytes.to_vec()));
         }
-        frames.push(wire::encode(&Frame::Records { records, want, last: true }));
+        frames.push(wire::encode(&Frame::Records { records, wanted_digests: want, is_last: true }));
         frames
     }
 
-    fn count_round(&mut self) -> Result<(), SyncError> {
-        self.rounds += 1;
-        if self.rounds > ROUNDS_MAX { Err(SyncError::Endless) } else { Ok(()) }
+    fn count_round_trip(&mut self) -> Result<(), SyncError> {
+        self.round_trip_count += 1;
+        if self.round_trip_count > ROUNDS_MAX { Err(SyncError::Endless) } else { Ok(()) }
     }
 }
 
 /// Encodes a single range over all records. The version 2 hello contains it, so that version 1 peers
 /// understand the hello too.
-pub(super) fn one_range(fingerprint: [u8; 16]) -> Vec<u8> {
+pub(super) fn encode_full_range(fingerprint: [u8; 16]) -> Vec<u8> {
     // Protocol version; no upper bound; empty ID prefix; fingerprint mode.
     [&[0x61, 0, 0, 1][..], &fingerprint].concat()
 }
 
-/// Extracts the fingerprint from a message encoded by [`one_range`].
-pub(super) fn fingerprint_of(ranges: &[u8]) -> Option<[u8; 16]> {
+/// Extracts the fingerprint from a message encoded by [`encode_full_range`].
+pub(super) fn decode_full_range_fingerprint(ranges: &[u8]) -> Option<[u8; 16]> {
     ranges.strip_prefix(&[0x61, 0, 0, 1])?.try_into().ok()
 }

@@ -2,7 +2,7 @@
 //! canonical CBOR form used within a mesh, and the JSON form used by other tools.
 
 use super::ReleaseStatement;
-use crate::envelope::{EnvelopeError, SignedBy};
+use crate::envelope::{EnvelopeError, KeyedSignature};
 use data_encoding::{BASE64, BASE64URL};
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// Maximum size of an envelope in JSON, which allows for base64 and whitespace.
 pub const DSSE_JSON_BYTES_MAX: usize = 4 * limit::RELEASE_BYTES_MAX;
 
-const ERROR_SUBJECT: &str = "the release";
+const DOCUMENT_NAME_IN_ERRORS: &str = "the release";
 
 /// An error in converting an envelope between CBOR and JSON.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -36,27 +36,31 @@ pub enum DsseError {
 /// A DSSE envelope in the CBOR form used within a mesh.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
-pub(crate) struct Envelope {
+pub(crate) struct DsseEnvelope {
     #[n(0)]
     pub payload_type: String,
     #[n(1)]
     #[cbor(with = "minicbor::bytes")]
     pub payload: Vec<u8>,
     #[n(2)]
-    pub signatures: Vec<SignedBy>,
+    pub signatures: Vec<KeyedSignature>,
 }
 
-impl Envelope {
+impl DsseEnvelope {
     /// Decodes a release's envelope, which must have exactly one signature. The signature is not verified.
-    pub fn read(bytes: &[u8]) -> Result<(Self, SignedBy), EnvelopeError> {
-        let envelope: Self = wire::decode_exact(ERROR_SUBJECT, bytes, limit::RELEASE_BYTES_MAX)?;
+    pub fn decode(bytes: &[u8]) -> Result<(Self, KeyedSignature), EnvelopeError> {
+        let envelope: Self = wire::decode_exact(DOCUMENT_NAME_IN_ERRORS, bytes, limit::RELEASE_BYTES_MAX)?;
         match envelope.signatures.as_slice() {
-            [] => Err(EnvelopeError::Unsigned { what: ERROR_SUBJECT }),
+            [] => Err(EnvelopeError::Unsigned { what: DOCUMENT_NAME_IN_ERRORS }),
             [signed_by] => {
                 let signed_by = signed_by.clone();
                 Ok((envelope, signed_by))
             }
-            more => Err(EnvelopeError::TooManySignatures { what: ERROR_SUBJECT, count: more.len(), max: 1 }),
+            more => Err(EnvelopeError::TooManySignatures {
+                what: DOCUMENT_NAME_IN_ERRORS,
+                count: more.len(),
+                max: 1,
+            }),
         }
     }
 }
@@ -71,14 +75,15 @@ struct JsonEnvelope {
 
 #[derive(Serialize, Deserialize)]
 struct JsonSignature {
-    /// Optional key hint. Orbweave writes the public key in hexadecimal.
+    /// Optional hint that identifies the signing key. Orbweave writes the public key in hexadecimal.
     keyid: Option<String>,
     sig: String,
 }
 
 /// Converts an envelope to DSSE's JSON form, for other tools. The signature is not verified.
 pub fn to_dsse_json(envelope: &[u8]) -> Result<String, DsseError> {
-    let envelope: Envelope = wire::decode_exact(ERROR_SUBJECT, envelope, limit::RELEASE_BYTES_MAX)?;
+    let envelope: DsseEnvelope =
+        wire::decode_exact(DOCUMENT_NAME_IN_ERRORS, envelope, limit::RELEASE_BYTES_MAX)?;
     let json = JsonEnvelope {
         payload_type: envelope.payload_type,
         payload: BASE64.encode(&envelope.payload),
@@ -98,14 +103,18 @@ pub fn to_dsse_json(envelope: &[u8]) -> Result<String, DsseError> {
 /// verified; use [`Release::verify`](crate::Release::verify) for that.
 pub fn from_dsse_json(json: &str) -> Result<Vec<u8>, DsseError> {
     if json.len() > DSSE_JSON_BYTES_MAX {
-        return Err(
-            WireError::TooLong { what: ERROR_SUBJECT, len: json.len(), max: DSSE_JSON_BYTES_MAX }.into()
-        );
+        return Err(WireError::TooLong {
+            what: DOCUMENT_NAME_IN_ERRORS,
+            len: json.len(),
+            max: DSSE_JSON_BYTES_MAX,
+        }
+        .into());
     }
     let json: JsonEnvelope = serde_json::from_str(json).map_err(|e| DsseError::Json(e.to_string()))?;
     let payload = decode_base64("payload", &json.payload)?;
     // Only the publisher named in the statement can sign it, so the key hint is optional.
-    let statement = wire::decode_open::<ReleaseStatement>(ERROR_SUBJECT, &payload, limit::RELEASE_BYTES_MAX);
+    let statement =
+        wire::decode_open::<ReleaseStatement>(DOCUMENT_NAME_IN_ERRORS, &payload, limit::RELEASE_BYTES_MAX);
     let publisher = statement.ok().map(|statement| statement.publisher);
     let signatures = json
         .signatures
@@ -119,13 +128,13 @@ pub fn from_dsse_json(json: &str) -> Result<Vec<u8>, DsseError> {
             let signature = decode_base64("sig", &signed_by.sig)?.try_into().map_err(|_| {
                 DsseError::Field { field: "sig", expected: "an Ed25519 signature of 64 bytes" }
             })?;
-            Ok(SignedBy { key, signature: Signature(signature) })
+            Ok(KeyedSignature { key, signature: Signature(signature) })
         })
         .collect::<Result<Vec<_>, DsseError>>()?;
-    let bytes = wire::encode(&Envelope { payload_type: json.payload_type, payload, signatures });
+    let bytes = wire::encode(&DsseEnvelope { payload_type: json.payload_type, payload, signatures });
     if bytes.len() > limit::RELEASE_BYTES_MAX {
         return Err(WireError::TooLong {
-            what: ERROR_SUBJECT,
+            what: DOCUMENT_NAME_IN_ERRORS,
             len: bytes.len(),
             max: limit::RELEASE_BYTES_MAX,
         }

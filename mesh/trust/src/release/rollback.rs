@@ -6,18 +6,19 @@ use orbweave_model::PublicKey;
 use orbweave_model::wire::{self, WireError};
 use std::collections::BTreeMap;
 
-/// Maximum number of (publisher, name) pairs that a node tracks.
+/// Maximum number of (publisher, release name) pairs for which a node's rollback guard tracks a sequence
+/// number.
 pub const GUARD_ENTRIES_MAX: usize = 16_384;
 /// Maximum size of an encoded [`RollbackGuard`].
 pub const GUARD_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Why a sequence number was refused.
+/// The reason why the rollback guard rejected a release's sequence number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RollbackError {
     /// A release with a higher sequence number was already admitted.
     #[error(
         "sequence {given} is rolled back: this node has already admitted sequence {have} (to roll back \
-         deliberately, sign it again with a higher sequence)"
+         deliberately, sign the release again with a higher sequence)"
     )]
     RolledBack {
         /// The highest sequence number admitted so far.
@@ -25,7 +26,8 @@ pub enum RollbackError {
         /// The rejected sequence number.
         given: u64,
     },
-    /// The guard is full, so it could not detect a later rollback of a new name.
+    /// The rollback guard is full. A new release name is rejected because its sequence number could not be
+    /// tracked.
     #[error(
         "this node already tracks the maximum of {GUARD_ENTRIES_MAX} release names and cannot accept a new \
          one"
@@ -39,7 +41,7 @@ pub struct RollbackGuard(BTreeMap<(PublicKey, String), u64>);
 
 #[derive(Encode, Decode)]
 #[cbor(array)]
-struct StoredEntry {
+struct StoredRollbackEntry {
     #[n(0)]
     publisher: PublicKey,
     #[n(1)]
@@ -51,16 +53,17 @@ struct StoredEntry {
 /// One entry of a [`RollbackGuard`], encoded as a key-value pair for persistence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Noted {
-    /// Identifies the publisher and the release name. An entry replaces an earlier one with the same key.
+    /// The storage key, which encodes the publisher and the release name. An entry replaces an earlier one
+    /// with the same key.
     pub key: Vec<u8>,
     /// The encoded entry, to be passed to [`RollbackGuard::restore`].
     pub value: Vec<u8>,
 }
 
-/// A borrowed form of [`StoredEntry`], for encoding.
+/// A borrowed form of [`StoredRollbackEntry`], for encoding.
 #[derive(Encode)]
 #[cbor(array)]
-struct StoredEntryRef<'a> {
+struct StoredRollbackEntryRef<'a> {
     #[n(0)]
     publisher: &'a PublicKey,
     #[n(1)]
@@ -110,7 +113,7 @@ impl RollbackGuard {
     /// Restores a persisted entry. Entries may be restored in any order, and never lower a known sequence
     /// number.
     pub fn restore(&mut self, value: &[u8]) -> Result<(), WireError> {
-        let StoredEntry { publisher, name, sequence } =
+        let StoredRollbackEntry { publisher, name, sequence } =
             wire::decode_exact("an entry of the rollback guard", value, GUARD_BYTES_MAX)?;
         let highest = self.0.entry((publisher, name)).or_default();
         *highest = sequence.max(*highest);
@@ -119,15 +122,18 @@ impl RollbackGuard {
 
     /// Encodes the whole guard.
     pub fn encode(&self) -> Vec<u8> {
-        let entries =
-            self.0.iter().map(|((publisher, name), &sequence)| StoredEntryRef { publisher, name, sequence });
+        let entries = self.0.iter().map(|((publisher, name), &sequence)| StoredRollbackEntryRef {
+            publisher,
+            name,
+            sequence,
+        });
         wire::encode(&entries.collect::<Vec<_>>())
     }
 
     /// Decodes the output of [`RollbackGuard::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let what = "the rollback guard";
-        let stored: Vec<StoredEntry> = wire::decode_exact(what, bytes, GUARD_BYTES_MAX)?;
+        let stored: Vec<StoredRollbackEntry> = wire::decode_exact(what, bytes, GUARD_BYTES_MAX)?;
         let guard = Self(stored.into_iter().map(|s| ((s.publisher, s.name), s.sequence)).collect());
         // Unordered or duplicate entries cannot have come from `encode`.
         let is_canonical = guard.0.len() <= GUARD_ENTRIES_MAX && guard.encode() == bytes;
@@ -136,6 +142,6 @@ impl RollbackGuard {
 }
 
 fn encode_entry(publisher: &PublicKey, name: &str, sequence: u64) -> Noted {
-    let value = wire::encode(&StoredEntryRef { publisher, name, sequence });
+    let value = wire::encode(&StoredRollbackEntryRef { publisher, name, sequence });
     Noted { key: wire::encode(&(publisher, name)), value }
 }

@@ -1,12 +1,12 @@
-//! Instructions for restoring a group's missing copies.
+//! Instructions that tell an operator how to restore the missing copies of a voter group's data.
 
 use super::{GroupKind, GroupView, Obstacle, VoterState, VoterView};
 use crate::finding::format_names;
 
-/// Returns advice on how to remove an obstacle.
-pub fn advice(group: &GroupView, obstacle: Obstacle) -> String {
+/// Returns instructions for removing an obstacle that prevents a change of the group's voters.
+pub fn advice_for_obstacle(group: &GroupView, obstacle: Obstacle) -> String {
     let name = &group.name;
-    let unreachable = names(&group.voters, |voter| voter.state == VoterState::Unreachable);
+    let unreachable = matching_voter_names(&group.voters, |voter| voter.state == VoterState::Unreachable);
     let start = (!unreachable.is_empty())
         .then(|| format!("start {} again (`orbweave up -d` there)", format_names(&unreachable)));
     let start_or = start.as_ref().map(|start| format!("{start}, or ")).unwrap_or_default();
@@ -24,14 +24,17 @@ pub fn advice(group: &GroupView, obstacle: Obstacle) -> String {
             )
         }
         Obstacle::Maintenance => {
-            let drained = names(&group.voters, |voter| voter.drained);
+            let drained = matching_voter_names(&group.voters, |voter| voter.drained);
             let node = drained.first().map_or("NODE", String::as_str);
             format!(
                 "finish the maintenance and run `orbweave uncordon {node}`, or move the data: orbweave drain {node}"
             )
         }
         Obstacle::VotersTooOld => {
-            format!("{start_or}{}", upgrade(&names(&group.voters, |voter| voter.too_old)))
+            format!(
+                "{start_or}{}",
+                upgrade_instructions(&matching_voter_names(&group.voters, |voter| voter.too_old))
+            )
         }
         Obstacle::NoQuorum => {
             let lost = match group.copies {
@@ -50,13 +53,13 @@ pub fn advice(group: &GroupView, obstacle: Obstacle) -> String {
     }
 }
 
-/// How to upgrade the given voters.
-pub fn upgrade(nodes: &[String]) -> String {
+/// Returns instructions for upgrading Orbweave on the named voters.
+pub fn upgrade_instructions(nodes: &[String]) -> String {
     let nodes = if nodes.is_empty() { "the voters".to_owned() } else { format_names(nodes) };
     format!("install this version on {nodes}, then run `orbweave down` there and `orbweave up -d` there")
 }
 
 /// Returns the names of the voters that match the predicate.
-pub fn names(voters: &[VoterView], test: impl Fn(&VoterView) -> bool) -> Vec<String> {
-    voters.iter().filter(|voter| test(voter)).map(|voter| voter.name.clone()).collect()
+pub fn matching_voter_names(voters: &[VoterView], predicate: impl Fn(&VoterView) -> bool) -> Vec<String> {
+    voters.iter().filter(|voter| predicate(voter)).map(|voter| voter.name.clone()).collect()
 }

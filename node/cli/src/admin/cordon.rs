@@ -3,8 +3,8 @@
 use super::drain;
 use crate::args::{CordonArgs, DrainArgs, DrainFlags};
 use crate::client::get_optional;
-use crate::client::interrupt::unless_interrupted;
-use crate::client::nodes::find_in_any_zone;
+use crate::client::interrupt::run_until_interrupted;
+use crate::client::nodes::find_node_in_any_zone;
 use crate::{output, signing};
 use orbweave_api::Client;
 use orbweave_api::drain::CordonView;
@@ -18,8 +18,14 @@ use std::path::Path;
 
 /// Stops placing new work on a node.
 pub async fn cordon(client: &Client, dir: &StateDir, args: CordonArgs) -> Result<(), Failure> {
-    let (node, changed) =
-        submit(client, dir, &args.node, args.operator_key.as_deref(), (Service::Cordoned, false)).await?;
+    let (node, changed) = submit_cordon_record(
+        client,
+        dir,
+        &args.node,
+        args.operator_key.as_deref(),
+        (Service::Cordoned, false),
+    )
+    .await?;
     let name = &node.name;
     output::print(&match changed {
         true => format!("Cordoned {name}: no new work will be placed on it\n"),
@@ -30,7 +36,8 @@ pub async fn cordon(client: &Client, dir: &StateDir, args: CordonArgs) -> Result
 /// Returns a node to service.
 pub async fn uncordon(client: &Client, dir: &StateDir, args: CordonArgs) -> Result<(), Failure> {
     let (node, changed) =
-        submit(client, dir, &args.node, args.operator_key.as_deref(), (Service::Open, false)).await?;
+        submit_cordon_record(client, dir, &args.node, args.operator_key.as_deref(), (Service::Open, false))
+            .await?;
     let name = &node.name;
     output::print(&match changed {
         true => format!("Uncordoned {name}: it accepts new work again\n"),
@@ -46,7 +53,8 @@ pub async fn drain(
     flags: DrainFlags,
 ) -> Result<(), Failure> {
     let wanted = (Service::Drained, flags.keep_data);
-    let (node, changed) = submit(client, dir, &args.node, args.operator_key.as_deref(), wanted).await?;
+    let (node, changed) =
+        submit_cordon_record(client, dir, &args.node, args.operator_key.as_deref(), wanted).await?;
     let name = &node.name;
     output::print(&match changed {
         true if flags.keep_data => {
@@ -59,20 +67,20 @@ pub async fn drain(
         return Ok(());
     }
     let hint = || format!("the drain of {name} continues; to cancel it: orbweave uncordon {name}");
-    unless_interrupted(drain::wait_until_safe(client, &node, args.timeout.0), hint).await
+    run_until_interrupted(drain::wait_until_safe(client, &node, args.timeout.0), hint).await
 }
 
 /// Submits a cordon record unless the node already has the requested state. Returns the node and whether a
 /// record was submitted.
-async fn submit(
+async fn submit_cordon_record(
     client: &Client,
     dir: &StateDir,
     node: &str,
     key: Option<&Path>,
     (service, keeps_data): (Service, bool),
 ) -> Result<(NodeView, bool), Failure> {
-    let operator = signing::operator_key(dir, key)?;
-    let node = find_in_any_zone(client, node).await?;
+    let operator = signing::load_operator_key(dir, key)?;
+    let node = find_node_in_any_zone(client, node).await?;
     let current =
         get_optional(client, &format!("/v1/nodes/{}/cordon", node.id)).await?.unwrap_or(CordonView {
             service: node.service,

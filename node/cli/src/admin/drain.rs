@@ -14,14 +14,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// A blocker that needs the operator fails the command after this time. A node that has just joined may clear it.
-const STUCK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time allowed for the mesh to start using a node that has just joined.
-const SPARE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time for which `drain --wait` tolerates a blocker that needs operator action before the command fails. The
+/// delay exists because a node that has just joined may still clear the blocker.
+const OPERATOR_BLOCKER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time that `drain --wait` waits for the mesh to start copying data to a node that has just joined.
+const SPARE_NODE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of replicas, and of blockers, that an error lists.
-const LISTED_MAX: usize = 20;
+const LISTED_ITEMS_MAX: usize = 20;
 
-/// Returns once the node can safely be stopped. Otherwise, the error lists the data and replicas at risk.
+/// Waits until the node can safely be stopped. On timeout, or if the operator must act, returns an error that
+/// lists the data and replicas at risk.
 pub async fn wait_until_safe(client: &Client, node: &NodeView, timeout: Duration) -> Result<(), Failure> {
     let (name, started) = (&node.name, Instant::now());
     let (mut progress, mut stuck_since) = (Progress::new(), None);
@@ -31,13 +33,13 @@ pub async fn wait_until_safe(client: &Client, node: &NodeView, timeout: Duration
         replicas.retain(|replica| replica.node == Some(node.id));
         let mut view = match get_optional(client, &format!("/v1/nodes/{}/drain", node.id)).await? {
             Some(view) => view,
-            None => check_older_node(client, node).await?,
+            None => check_drain_on_older_node(client, node).await?,
         };
         if view.blockers.is_empty() && !replicas.is_empty() {
-            view.blockers.push(Blocker::replicas(name, replicas.len()));
+            view.blockers.push(Blocker::for_held_replicas(name, replicas.len()));
         }
-        if view.may_improve && started.elapsed() < SPARE_TIMEOUT.min(timeout / 2) {
-            view.blockers.push(Blocker::pending(
+        if view.may_improve && started.elapsed() < SPARE_NODE_TIMEOUT.min(timeout / 2) {
+            view.blockers.push(Blocker::self_resolving(
                 "waiting for other nodes to take over the remaining copies".to_owned(),
             ));
         }
@@ -55,7 +57,7 @@ pub async fn wait_until_safe(client: &Client, node: &NodeView, timeout: Duration
         });
         let needs_operator = view.blockers.iter().any(|blocker| blocker.fix.is_some());
         stuck_since = needs_operator.then(|| stuck_since.unwrap_or_else(Instant::now));
-        let is_stuck = stuck_since.is_some_and(|since: Instant| since.elapsed() >= STUCK_TIMEOUT);
+        let is_stuck = stuck_since.is_some_and(|since: Instant| since.elapsed() >= OPERATOR_BLOCKER_TIMEOUT);
         if is_stuck || started.elapsed() >= timeout {
             let after = if is_stuck { String::new() } else { format!("after {}, ", Span(timeout)) };
             return Err(unsafe_to_stop_error(client, name, &after, &view, &replicas).await?);
@@ -72,13 +74,13 @@ async fn unsafe_to_stop_error(
     replicas: &[InstanceView],
 ) -> Result<Failure, Failure> {
     let mut text = format!("{after}it is not safe to stop {name}");
-    for blocker in view.blockers.iter().take(LISTED_MAX) {
+    for blocker in view.blockers.iter().take(LISTED_ITEMS_MAX) {
         text.push_str(&format!("\n  {}", blocker.text));
     }
-    if view.blockers.len() > LISTED_MAX {
-        text.push_str(&format!("\n  and {} more", view.blockers.len() - LISTED_MAX));
+    if view.blockers.len() > LISTED_ITEMS_MAX {
+        text.push_str(&format!("\n  and {} more", view.blockers.len() - LISTED_ITEMS_MAX));
     }
-    for replica in replicas.iter().take(LISTED_MAX) {
+    for replica in replicas.iter().take(LISTED_ITEMS_MAX) {
         let (workload, slot) = (&replica.workload, replica.slot);
         let why: Why = client.get(&format!("/v1/workloads/{workload}/why?slot={slot}")).await?;
         let reasons = why.reasons.iter().map(|r| format!("{} of {}: {}", r.nodes, why.places.len(), r.text));
@@ -94,9 +96,9 @@ async fn unsafe_to_stop_error(
     Ok(Failure::new(text).fix(format!("{fix}. To cancel the drain: `orbweave uncordon {name}`")))
 }
 
-/// Runs the drain checks that are possible with the routes of an earlier release. This applies while the
-/// node's executable has been upgraded on disk but the node has not been restarted.
-async fn check_older_node(client: &Client, node: &NodeView) -> Result<DrainView, Failure> {
+/// Runs the drain checks that are possible with the admin API of an earlier version. Used when the node's
+/// executable has been upgraded on disk, but the node has not been restarted.
+async fn check_drain_on_older_node(client: &Client, node: &NodeView) -> Result<DrainView, Failure> {
     let (mut view, name) = (DrainView::default(), &node.name);
     let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
     let workloads: Vec<WorkloadView> = client.get("/v1/workloads").await?;
@@ -123,8 +125,9 @@ async fn check_older_node(client: &Client, node: &NodeView) -> Result<DrainView,
         if node.this { get_optional(client, "/v1/messages").await? } else { None };
     let messages: u64 = queues.iter().flatten().map(|queue| queue.messages).sum();
     if messages > 0 {
-        view.blockers
-            .push(Blocker::pending(format!("messages still queued on the disk of {name}: {messages}")));
+        view.blockers.push(Blocker::self_resolving(format!(
+            "messages still queued on the disk of {name}: {messages}"
+        )));
     }
     view.notes.push(format!(
         "the node that was queried is too old to check secrets, jobs and other nodes' messages: keep the disk of {name}"

@@ -1,7 +1,7 @@
 //! `quota`: limits the total resources of the workloads in a namespace.
 
 use crate::args::{QuotaCommand, QuotaListArgs, QuotaRemoveArgs, QuotaSetArgs};
-use crate::output::{self, Format, Paint, cell, table};
+use crate::output::{self, Format, TextColour, cell, format_table};
 use crate::signing;
 use comfy_table::Cell;
 use orbweave_api::Client;
@@ -18,13 +18,13 @@ use std::path::Path;
 /// Runs a `quota` subcommand.
 pub async fn run(client: &Client, dir: &StateDir, command: QuotaCommand) -> Result<(), Failure> {
     match command {
-        QuotaCommand::Ls(args) => list(client, args).await,
-        QuotaCommand::Set(args) => set(client, dir, args).await,
-        QuotaCommand::Rm(args) => remove(client, dir, args).await,
+        QuotaCommand::Ls(args) => list_quotas(client, args).await,
+        QuotaCommand::Set(args) => set_quota(client, dir, args).await,
+        QuotaCommand::Rm(args) => remove_quota(client, dir, args).await,
     }
 }
 
-async fn list(client: &Client, args: QuotaListArgs) -> Result<(), Failure> {
+async fn list_quotas(client: &Client, args: QuotaListArgs) -> Result<(), Failure> {
     let quotas: Vec<QuotaView> = client.get("/v1/quotas").await?;
     match args.output.format {
         Format::Json => output::print_json(&quotas),
@@ -38,17 +38,17 @@ async fn list(client: &Client, args: QuotaListArgs) -> Result<(), Failure> {
 
 fn format_quotas(quotas: &[QuotaView]) -> String {
     let header = ["NAMESPACE", "REPLICAS", "CPU", "MEMORY", "ACCELERATORS", "NOT COVERED"];
-    table(&header, quotas.iter().map(row).collect())
+    format_table(&header, quotas.iter().map(format_quota_row).collect())
 }
 
-fn row(quota: &QuotaView) -> Vec<Cell> {
+fn format_quota_row(quota: &QuotaView) -> Vec<Cell> {
     let (used, bounds) = (&quota.used, &quota.bounds);
     let usage_cell = |used: String, limit: Option<String>| {
         cell(format!("{used}/{}", limit.as_deref().unwrap_or("-")), None)
     };
     let thousandths = |milli: u64| Thousandths(milli).to_string();
     let memory = |bytes: u64| Memory(bytes).to_string();
-    let uncovered = (quota.uncovered > 0).then_some(Paint::Yellow);
+    let uncovered = (quota.uncovered > 0).then_some(TextColour::Yellow);
     vec![
         cell(quota.namespace.as_str(), None),
         usage_cell(used.instances.to_string(), bounds.instances.map(|n| n.to_string())),
@@ -59,7 +59,7 @@ fn row(quota: &QuotaView) -> Vec<Cell> {
     ]
 }
 
-async fn set(client: &Client, dir: &StateDir, args: QuotaSetArgs) -> Result<(), Failure> {
+async fn set_quota(client: &Client, dir: &StateDir, args: QuotaSetArgs) -> Result<(), Failure> {
     let bounds = Bounds {
         cpu_milli: args.bounds.cpu.map(|cpu| cpu.0),
         memory_bytes: args.bounds.memory.map(|memory| memory.0),
@@ -80,7 +80,7 @@ async fn set(client: &Client, dir: &StateDir, args: QuotaSetArgs) -> Result<(), 
     Ok(())
 }
 
-async fn remove(client: &Client, dir: &StateDir, args: QuotaRemoveArgs) -> Result<(), Failure> {
+async fn remove_quota(client: &Client, dir: &StateDir, args: QuotaRemoveArgs) -> Result<(), Failure> {
     let namespace = &args.namespace;
     let quotas: Vec<QuotaView> = client.get("/v1/quotas").await?;
     if !quotas.iter().any(|quota| quota.namespace == *namespace && quota.bounds != Bounds::default()) {
@@ -98,7 +98,7 @@ async fn submit_quota(
     key: Option<&Path>,
     bounds: Bounds,
 ) -> Result<(), Failure> {
-    let admission = signing::admission_key(dir, key)?;
+    let admission = signing::load_admission_key(dir, key)?;
     let status: Status = client.get("/v1/status").await?;
     let quotas: Vec<QuotaView> = client.get("/v1/quotas").await?;
     let before = quotas.iter().find(|quota| quota.namespace == *namespace);

@@ -1,8 +1,8 @@
-//! `ticket create`.
+//! The `ticket create` command, which creates a join ticket.
 
 use crate::args::{TicketCommand, TicketCreateArgs};
 use crate::inspect::paths;
-use crate::output::{self, Format, printable};
+use crate::output::{self, Format, sanitise_for_terminal};
 use orbweave_api::Client;
 use orbweave_api::types::{TicketRequest, TicketResponse};
 use orbweave_failure::Failure;
@@ -23,13 +23,13 @@ pub async fn run(client: &Client, command: TicketCommand) -> Result<(), Failure>
             ));
             let ticket = response.ticket.parse::<Ticket>();
             // The ticket has been created, so a failure here must not prevent it from being printed.
-            let paths = paths::get(client).await.ok().flatten();
+            let paths = paths::fetch_paths(client).await.ok().flatten();
             let unresolved = paths.map(|paths| paths.network.unresolved).unwrap_or_default();
             if !unresolved.is_empty() {
                 output::note(&format!(
                     "The ticket omits {} (from --advertise), which does not resolve: correct the name or \
                      its DNS record, then create a new ticket",
-                    printable(&unresolved.join(", "))
+                    sanitise_for_terminal(&unresolved.join(", "))
                 ));
             } else if ticket
                 .is_ok_and(|ticket| ticket.addresses.iter().all(|address| is_private(address.ip())))

@@ -17,7 +17,7 @@ use orbweave_trust::{SecretKey, TrustStatement};
 
 /// Grants roles in this mesh to a key for a limited time.
 pub async fn grant(client: &Client, dir: &StateDir, args: GrantArgs) -> Result<(), Failure> {
-    let roots = signing::root_keys(dir, &args.root_keys)?;
+    let roots = signing::load_root_keys(dir, &args.root_keys)?;
     let key = match (args.key, &args.key_file) {
         (Some(key), _) => key,
         (None, Some(file)) if dir.has(file)? => read_key_file(file)?.public(),
@@ -39,11 +39,16 @@ pub async fn grant(client: &Client, dir: &StateDir, args: GrantArgs) -> Result<(
     }
     let not_after = Wall(output::now_ms()) + args.lasts.0;
     let roots: Vec<&SecretKey> = roots.iter().collect();
-    submit(client, &roots, &TrustStatement::Delegate { key, roles: args.roles, not_after }).await?;
+    submit_trust_statement(client, &roots, &TrustStatement::Delegate { key, roles: args.roles, not_after })
+        .await?;
     output::print(&format!("{key} may {} until {not_after} UTC\n", args.roles))
 }
 
-async fn submit(client: &Client, roots: &[&SecretKey], statement: &TrustStatement) -> Result<(), Failure> {
+async fn submit_trust_statement(
+    client: &Client,
+    roots: &[&SecretKey],
+    statement: &TrustStatement,
+) -> Result<(), Failure> {
     let status: Status = client.get("/v1/status").await?;
     let document = statement.sign(status.mesh, roots);
     let name = Hash::of(&document).to_string();

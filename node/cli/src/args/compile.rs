@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The minimum CPU time. The kernel enforces the limit in whole seconds.
-const TIME_MIN: Duration = Duration::from_secs(1);
-const TIME_MAX: Duration = Duration::from_secs(24 * 3_600);
-/// The minimum memory. The compiler cannot start with less.
-const MEMORY_BYTES_MIN: u64 = 64 << 20;
-const MEMORY_BYTES_MAX: u64 = 1 << 40;
+/// Lowest allowed value of `--compile-time`. The kernel enforces the CPU time limit in whole seconds.
+const COMPILE_TIME_MIN: Duration = Duration::from_secs(1);
+const COMPILE_TIME_MAX: Duration = Duration::from_secs(24 * 3_600);
+/// Lowest allowed value of `--compile-memory`, in bytes. The compiler cannot start with less.
+const COMPILE_MEMORY_BYTES_MIN: u64 = 64 << 20;
+const COMPILE_MEMORY_BYTES_MAX: u64 = 1 << 40;
 
 /// The compilation flags of `up` and `join`.
 #[derive(Debug, Clone, PartialEq, Args)]
@@ -53,7 +53,7 @@ impl FromStr for CompileTime {
     type Err = QuantityError;
 
     fn from_str(text: &str) -> Result<Self, QuantityError> {
-        text.parse::<Span>()?.bounded(TIME_MIN, TIME_MAX).map(Self)
+        text.parse::<Span>()?.bounded(COMPILE_TIME_MIN, COMPILE_TIME_MAX).map(Self)
     }
 }
 
@@ -72,10 +72,11 @@ impl FromStr for CompileMemory {
 
     fn from_str(text: &str) -> Result<Self, QuantityError> {
         let memory = Memory::any(text)?;
-        if (MEMORY_BYTES_MIN..=MEMORY_BYTES_MAX).contains(&memory.0) {
+        if (COMPILE_MEMORY_BYTES_MIN..=COMPILE_MEMORY_BYTES_MAX).contains(&memory.0) {
             return Ok(Self(memory));
         }
-        let [min, max] = [MEMORY_BYTES_MIN, MEMORY_BYTES_MAX].map(|bytes| Memory(bytes).to_string());
+        let [min, max] =
+            [COMPILE_MEMORY_BYTES_MIN, COMPILE_MEMORY_BYTES_MAX].map(|bytes| Memory(bytes).to_string());
         Err(QuantityError::Bounds { given: memory.to_string(), min, max })
     }
 }

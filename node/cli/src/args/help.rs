@@ -3,7 +3,7 @@
 use clap::Command;
 use std::fmt::Write;
 
-pub(super) const GROUPS: &[(&str, &[&str])] = &[
+pub(super) const COMMAND_GROUPS: &[(&str, &[&str])] = &[
     ("Set up a mesh", &["init", "up", "ticket", "join", "down", "demo"]),
     ("Run workloads", &["deploy", "plan", "scale", "rollout", "delete", "job", "call", "sign", "push"]),
     ("Inspect workloads", &["get", "ps", "describe", "why", "logs", "events", "messages", "ui"]),
@@ -14,11 +14,12 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Set up editors and shells", &["schema", "completion"]),
 ];
 
-/// Replaces clap's flat list of subcommands, which has no headings.
-pub(super) fn with_groups(command: Command) -> Command {
+/// Returns `command` with a help template that lists the subcommands in groups under headings, instead of in
+/// clap's flat list.
+pub(super) fn with_grouped_help(command: Command) -> Command {
     let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
-    for (title, names) in GROUPS {
+    for (title, names) in COMMAND_GROUPS {
         let _ = writeln!(template, "\n{header}{title}:{header:#}");
         for subcommand in names.iter().filter_map(|name| command.find_subcommand(name)) {
             let (name, about) = (subcommand.get_name(), subcommand.get_about().cloned().unwrap_or_default());
@@ -33,7 +34,7 @@ pub(super) fn with_groups(command: Command) -> Command {
 mod tests {
     #[test]
     fn every_command_is_listed_once_and_fits_a_line() {
-        let command = crate::args::line::command();
+        let command = crate::args::line::build_command();
         let help = command.clone().render_help().to_string();
         for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
             let start = format!("  {} ", subcommand.get_name());

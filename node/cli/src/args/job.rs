@@ -9,7 +9,7 @@ use orbweave_input::manifest::quantity::{Cpu, Memory, Span};
 use orbweave_model::{Selector, WorkloadName};
 use std::path::PathBuf;
 
-/// `job`
+/// Subcommands of `orbweave job`.
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
     /// Run a component to completion, once or once per input, and print its output
@@ -24,7 +24,7 @@ pub enum JobCommand {
     Cancel(JobCancelArgs),
 }
 
-/// `job run`
+/// Arguments of `orbweave job run`.
 #[derive(Debug, Args)]
 pub struct JobRunArgs {
     /// Program to run: a `.wasm` file, or a registry image such as registry.example/team/app:1.2
@@ -126,7 +126,7 @@ impl JobRunArgs {
     }
 }
 
-/// `job get`
+/// Arguments of `orbweave job get`.
 #[derive(Debug, Args)]
 pub struct JobGetArgs {
     /// Job name
@@ -136,7 +136,7 @@ pub struct JobGetArgs {
     pub output: OutputArg,
 }
 
-/// `job logs`
+/// Arguments of `orbweave job logs`.
 #[derive(Debug, Args)]
 pub struct JobLogsArgs {
     /// Job name
@@ -149,7 +149,7 @@ pub struct JobLogsArgs {
     pub output: OutputArg,
 }
 
-/// `job cancel`
+/// Arguments of `orbweave job cancel`.
 #[derive(Debug, Args)]
 pub struct JobCancelArgs {
     /// Job name

@@ -1,7 +1,9 @@
-//! The whole command line: the released [`Cli`], and the subcommands and flags that were added since.
+//! The whole command line: the [`Cli`] of the released API, plus the subcommands and flags that were added
+//! later.
 //!
-//! Callers can match [`Command`] and fill in its argument structs, so these cannot grow. Add a subcommand to
-//! [`AddedCommand`]. For flags of a released subcommand, add a struct in [`command`] and read it with [`Flags::read`].
+//! Callers can match on [`Command`] and construct its argument structs, so extending those types would break
+//! the API. Add a new subcommand to [`AddedCommand`] instead. To add flags to a released subcommand, register
+//! a struct in [`build_command`] and read it with [`AddedFlags::parse`].
 
 use super::node_flags::{self, NodeFlags};
 use super::store::StoreCommand;
@@ -9,7 +11,7 @@ use super::{Cli, Command, GlobalArgs, JoinArgs, UpArgs};
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Subcommand};
 
-/// Subcommands that the released [`Command`] lacks.
+/// Subcommands that were added after the public [`Command`] enum was released.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AddedCommand {
     /// List, read, back up, restore or recover stored data
@@ -18,14 +20,14 @@ pub(crate) enum AddedCommand {
 }
 
 /// Builds the clap definition used for parsing, help and completion.
-pub(crate) fn command() -> clap::Command {
+pub(crate) fn build_command() -> clap::Command {
     let released = Cli::command()
-        .mut_subcommand("up", node_flags::add_to)
-        .mut_subcommand("join", node_flags::add_to)
+        .mut_subcommand("up", node_flags::add_node_flags)
+        .mut_subcommand("join", node_flags::add_node_flags)
         .mut_subcommand("drain", with_flags::<super::DrainFlags>)
         .mut_subcommand("revoke", with_flags::<crate::args::trust::RevokeFlags>)
         .mut_subcommand("voters", with_flags::<super::VotersFlags>);
-    super::help::with_groups(augment_keeping_about(released, AddedCommand::augment_subcommands))
+    super::help::with_grouped_help(augment_keeping_about(released, AddedCommand::augment_subcommands))
 }
 
 /// Adds the flags `F` to a subcommand.
@@ -44,50 +46,56 @@ fn augment_keeping_about(
 
 /// A parsed command line.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct CommandLine {
     pub global: GlobalArgs,
-    pub action: Action,
+    pub subcommand: ParsedSubcommand,
 }
 
-/// The subcommand of a [`Line`].
+/// The subcommand of a [`CommandLine`]: either one from the released [`Command`] enum, or one that was added
+/// later.
 #[derive(Debug)]
-pub(crate) enum Action {
-    Released(Box<Command>, Flags),
+pub(crate) enum ParsedSubcommand {
+    Released(Box<Command>, AddedFlags),
     Added(AddedCommand),
 }
 
-/// The flags that were added to a released subcommand.
+/// The flags that were added to a subcommand after its public argument struct was released.
 #[derive(Debug)]
-pub(crate) struct Flags {
+pub(crate) struct AddedFlags {
     matches: ArgMatches,
     /// The added flags of `up` and `join`. Other subcommands get the default value.
-    pub node: Box<NodeFlags>,
+    pub node_flags: Box<NodeFlags>,
 }
 
-impl Flags {
-    /// Parses the added flags. `F` must be the struct that [`command`] adds to this subcommand.
-    pub fn read<F: FromArgMatches>(&self) -> Result<F, orbweave_failure::Failure> {
+impl AddedFlags {
+    /// Parses the added flags. `F` must be the struct that [`build_command`] adds to this subcommand.
+    pub fn parse<F: FromArgMatches>(&self) -> Result<F, orbweave_failure::Failure> {
         F::from_arg_matches(&self.matches).map_err(orbweave_failure::Failure::new)
     }
 }
 
-impl Line {
-    /// Converts the matches of [`command`].
+impl CommandLine {
+    /// Builds the parsed command line from the matches that clap produced for [`build_command`].
     pub fn from_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let global = GlobalArgs::from_arg_matches(matches)?;
         let (name, subcommand_matches) =
             matches.subcommand().ok_or_else(|| clap::Error::new(ErrorKind::MissingSubcommand))?;
         if AddedCommand::has_subcommand(name) {
-            return Ok(Self { global, action: Action::Added(AddedCommand::from_arg_matches(matches)?) });
+            return Ok(Self {
+                global,
+                subcommand: ParsedSubcommand::Added(AddedCommand::from_arg_matches(matches)?),
+            });
         }
         let (command, node) = match name {
-            "up" => node_flags::read(subcommand_matches, |up: &mut UpArgs| &mut up.node)
+            "up" => node_flags::parse_with_node_flags(subcommand_matches, |up: &mut UpArgs| &mut up.node)
                 .map(|(args, flags)| (Command::Up(args), flags))?,
-            "join" => node_flags::read(subcommand_matches, |join: &mut JoinArgs| &mut join.up.node)
-                .map(|(args, flags)| (Command::Join(args), flags))?,
+            "join" => {
+                node_flags::parse_with_node_flags(subcommand_matches, |join: &mut JoinArgs| &mut join.up.node)
+                    .map(|(args, flags)| (Command::Join(args), flags))?
+            }
             _ => (Command::from_arg_matches(matches)?, NodeFlags::default()),
         };
-        let flags = Flags { matches: subcommand_matches.clone(), node: Box::new(node) };
-        Ok(Self { global, action: Action::Released(Box::new(command), flags) })
+        let flags = AddedFlags { matches: subcommand_matches.clone(), node_flags: Box::new(node) };
+        Ok(Self { global, subcommand: ParsedSubcommand::Released(Box::new(command), flags) })
     }
 }

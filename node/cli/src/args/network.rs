@@ -1,12 +1,13 @@
 //! The flags for networks with NAT and firewalls.
 
 use clap::Args;
-use orbweave_input::address::Advertised;
+use orbweave_input::address::AdvertisedAddress;
 use orbweave_input::manifest::quantity::Memory;
 use std::fmt;
 use std::str::FromStr;
 
-/// Below this rate, heartbeats and handshakes would be dropped.
+/// Lowest allowed value of `--relay-limit`, in bytes per second. Below this rate, heartbeats and handshakes
+/// would be dropped.
 const RELAY_LIMIT_MIN: Memory = Memory(16 << 10);
 
 /// Flags that control how peers reach a node, and whether it relays their traffic.
@@ -15,7 +16,7 @@ pub struct NetworkArgs {
     /// IP address or DNS name at which other nodes can reach this node, such as a cloud VM's public address; may be
     /// repeated [default port: the mesh port]
     #[arg(long, value_name = "HOST[:PORT]")]
-    pub advertise: Vec<Advertised>,
+    pub advertise: Vec<AdvertisedAddress>,
     /// Do not relay traffic between other nodes, for example on a metered link
     #[arg(long, conflicts_with = "relay_limit")]
     pub no_relay: bool,

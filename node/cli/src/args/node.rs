@@ -25,7 +25,7 @@ pub struct NodeArgs {
     pub zone: Option<ZoneArg>,
     /// First of four consecutive ports: HTTP ingress (TCP), mesh (UDP and TCP), dashboard and admin API (TCP on
     /// loopback), HTTPS ingress (TCP, with --tls-cert) [default: 8080]
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(PORT_MAX)))]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(FIRST_PORT_MAX)))]
     pub port: Option<u16>,
     /// IP address to listen on [default: all IPv4 and IPv6 addresses]
     #[arg(long, value_name = "IP")]
@@ -99,7 +99,7 @@ pub struct NodeArgs {
     pub forget: Vec<Forget>,
 }
 
-/// A saved flag, named as on the command line.
+/// A value of `--forget`: the saved node flag to reset to its default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Forget {
     /// Node labels
@@ -192,14 +192,14 @@ impl NodeArgs {
         args.extend(files.chain(folders).map(|(flag, path)| {
             // The background process has a different working directory.
             let mut arg = OsString::from(flag);
-            arg.push(absolute(path));
+            arg.push(to_absolute_path(path));
             arg
         }));
         args
     }
 }
 
-/// The name of a zone.
+/// A validated zone name, as given to `--zone`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZoneArg(pub String);
 
@@ -223,7 +223,7 @@ impl fmt::Display for ZoneArg {
     }
 }
 
-/// A component model interface or package.
+/// The name of a component model interface or package, as given to `--deny`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InterfaceArg(pub String);
 
@@ -267,13 +267,13 @@ impl FromStr for PeerArg {
     }
 }
 
-/// Highest allowed first port. A node uses four consecutive ports.
-pub const PORT_MAX: u32 = 65_532;
+/// Highest allowed value of `--port`, which is the first of the four consecutive ports that a node uses.
+pub const FIRST_PORT_MAX: u32 = 65_532;
 
-/// Highest allowed limit on the replicas of one node.
+/// Highest allowed value of `--instances`, the maximum number of replicas on one node.
 pub const INSTANCES_MAX: u32 = 65_536;
 
 /// Makes a path absolute, so that it is independent of the working directory.
-pub fn absolute(path: &Path) -> PathBuf {
+pub fn to_absolute_path(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }

@@ -1,4 +1,4 @@
-//! Flags of `up` and `join` that the released [`NodeArgs`] lacks.
+//! Flags of `up` and `join` that were added after the public [`NodeArgs`] struct was released.
 
 use super::line::with_flags;
 use super::network::NetworkArgs;
@@ -12,10 +12,11 @@ use std::str::FromStr;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-const DELAY_MIN: Duration = Duration::from_secs(1);
-const DELAY_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
+const DELAY_FLAG_MIN: Duration = Duration::from_secs(1);
+const DELAY_FLAG_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
-/// The added flags of `up` and `join`. They are saved in node.yaml, like [`NodeArgs`].
+/// The flags of `up` and `join` that were added after [`NodeArgs`] was released. They are saved in node.yaml,
+/// like [`NodeArgs`].
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct NodeFlags {
     #[command(flatten)]
@@ -44,7 +45,7 @@ impl NodeFlags {
     }
 }
 
-/// A flag of [`NodeFlags`], as a value of `--forget`.
+/// A value of `--forget` that resets one of the flags in [`NodeFlags`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ForgetFlag {
     /// Advertised addresses
@@ -63,20 +64,21 @@ pub(crate) enum ForgetFlag {
     ReclaimAfter,
 }
 
-/// Any value of `--forget`.
+/// A value of `--forget`, which names either a flag of the released [`NodeArgs`] or a flag that was added
+/// later.
 #[derive(Debug, Clone, Copy)]
-enum AnyForget {
+enum ForgetValue {
     Released(Forget),
     Added(ForgetFlag),
 }
 
-impl ValueEnum for AnyForget {
+impl ValueEnum for ForgetValue {
     fn value_variants<'a>() -> &'a [Self] {
-        static ALL: LazyLock<Vec<AnyForget>> = LazyLock::new(|| {
+        static ALL: LazyLock<Vec<ForgetValue>> = LazyLock::new(|| {
             let released = Forget::value_variants().iter().filter(|flag| **flag != Forget::All);
-            let added = ForgetFlag::value_variants().iter().copied().map(AnyForget::Added);
-            let all = AnyForget::Released(Forget::All);
-            released.copied().map(AnyForget::Released).chain(added).chain([all]).collect()
+            let added = ForgetFlag::value_variants().iter().copied().map(ForgetValue::Added);
+            let all = ForgetValue::Released(Forget::All);
+            released.copied().map(ForgetValue::Released).chain(added).chain([all]).collect()
         });
         &ALL
     }
@@ -89,28 +91,29 @@ impl ValueEnum for AnyForget {
     }
 }
 
-/// Adds the flags to `up` or `join`. Help lists `--forget` last.
-pub(super) fn add_to(command: clap::Command) -> clap::Command {
+/// Adds the flags in [`NodeFlags`] to the `up` or `join` subcommand, and moves `--forget` to the end of its
+/// help.
+pub(super) fn add_node_flags(command: clap::Command) -> clap::Command {
     with_flags::<NodeFlags>(command).mut_arg("forget", |forget| {
-        forget.value_parser(EnumValueParser::<AnyForget>::new()).display_order(900)
+        forget.value_parser(EnumValueParser::<ForgetValue>::new()).display_order(900)
     })
 }
 
 /// Parses the released arguments `A` and the added flags. `node` selects the [`NodeArgs`] inside `A`.
-pub(super) fn read<A: FromArgMatches>(
+pub(super) fn parse_with_node_flags<A: FromArgMatches>(
     matches: &ArgMatches,
     node: impl FnOnce(&mut A) -> &mut NodeArgs,
 ) -> Result<(A, NodeFlags), clap::Error> {
     let mut matches = matches.clone();
     // Removed first, because `A` expects values of the released type.
-    let forget = matches.try_remove_many::<AnyForget>("forget");
+    let forget = matches.try_remove_many::<ForgetValue>("forget");
     let forget = forget.map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, error))?;
     let (mut args, mut flags) = (A::from_arg_matches(&matches)?, NodeFlags::from_arg_matches(&matches)?);
     let node = node(&mut args);
     for flag in forget.into_iter().flatten() {
         match flag {
-            AnyForget::Released(flag) => node.forget.push(flag),
-            AnyForget::Added(flag) => flags.forgotten.push(flag),
+            ForgetValue::Released(flag) => node.forget.push(flag),
+            ForgetValue::Added(flag) => flags.forgotten.push(flag),
         }
     }
     Ok((args, flags))
@@ -124,7 +127,7 @@ impl FromStr for Delay {
     type Err = QuantityError;
 
     fn from_str(text: &str) -> Result<Self, QuantityError> {
-        text.parse::<Span>()?.bounded(DELAY_MIN, DELAY_MAX).map(Self)
+        text.parse::<Span>()?.bounded(DELAY_FLAG_MIN, DELAY_FLAG_MAX).map(Self)
     }
 }
 

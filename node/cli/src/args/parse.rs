@@ -1,11 +1,11 @@
 //! Parses the command line, and suggests the right command for input that it does not recognise.
 
-use super::line::{self, Line};
+use super::line::{self, CommandLine};
 use clap::builder::{OsStr as Name, Resettable, StyledStr};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::ffi::{OsStr, OsString};
 
-/// Commands of other platforms, and their equivalents here.
+/// Command names that users know from other platforms, each paired with the equivalent `orbweave` commands.
 const COMMAND_SYNONYMS: &[(&[&str], &[&str])] = &[
     (&["apply", "create", "install", "upgrade"], &["deploy"]),
     (&["run"], &["job run", "deploy"]),
@@ -36,7 +36,7 @@ const COMMAND_SYNONYMS: &[(&[&str], &[&str])] = &[
 ];
 
 /// Names of resource kinds, and the command that lists each kind.
-const LIST_COMMANDS: &[(&[&str], &str)] = &[
+const LIST_COMMAND_BY_RESOURCE_KIND: &[(&[&str], &str)] = &[
     (&["workload", "workloads", "service", "services", "svc", "deployment", "deployments", "all"], "get"),
     (&["pod", "pods", "po", "replica", "replicas", "instance", "instances", "allocs"], "ps"),
     (&["node", "nodes", "no", "member", "members"], "nodes"),
@@ -50,11 +50,11 @@ const LIST_COMMANDS: &[(&[&str], &str)] = &[
 
 /// Returns the command that lists the resource kind `word`, as in `get nodes`.
 pub fn list_command_for(word: &str) -> Option<&'static str> {
-    LIST_COMMANDS.iter().find(|(words, _)| words.contains(&word)).map(|(_, command)| *command)
+    LIST_COMMAND_BY_RESOURCE_KIND.iter().find(|(words, _)| words.contains(&word)).map(|(_, command)| *command)
 }
 
 /// Parses the arguments and the environment. An empty environment variable counts as unset.
-pub fn parse_args(argv: &[OsString]) -> Result<Line, clap::Error> {
+pub fn parse_args(argv: &[OsString]) -> Result<CommandLine, clap::Error> {
     let is_set = |name: &OsStr| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     parse_with_env(argv, is_set).map_err(|error| {
         if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
@@ -73,17 +73,20 @@ pub fn parse_args(argv: &[OsString]) -> Result<Line, clap::Error> {
     })
 }
 
-fn parse_with_env(argv: &[OsString], use_env_var: impl Fn(&OsStr) -> bool) -> Result<Line, clap::Error> {
-    let mut command = line::command().mut_args(|arg| {
+fn parse_with_env(
+    argv: &[OsString],
+    use_env_var: impl Fn(&OsStr) -> bool,
+) -> Result<CommandLine, clap::Error> {
+    let mut command = line::build_command().mut_args(|arg| {
         let keep_env = arg.get_env().is_none_or(&use_env_var);
         if keep_env { arg } else { arg.env(Resettable::<Name>::Reset) }
     });
     let matches = command.try_get_matches_from_mut(argv)?;
-    Line::from_matches(&matches).map_err(|error| error.format(&mut command))
+    CommandLine::from_matches(&matches).map_err(|error| error.format(&mut command))
 }
 
 /// Returns a tip if `deploy` or `plan` was given a file or an image without a flag.
-fn manifest_tip(error: &clap::Error) -> Option<String> {
+fn suggest_manifest_flag(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg) else { return None };
     let within = parent_commands(error);
     let command = within.split(' ').next().filter(|command| matches!(*command, "deploy" | "plan"))?;
@@ -93,13 +96,16 @@ fn manifest_tip(error: &clap::Error) -> Option<String> {
     Some(if word.ends_with(".yaml") || word.ends_with(".yml") {
         format!("specify the manifest with -f: `orbweave {command} -f {word}`")
     } else {
-        format!("write `orbweave {command} -f MANIFEST`, and name the component in its `spec.component`")
+        format!(
+            "write `orbweave {command} -f MANIFEST`, and name the component in the manifest's \
+             `spec.component`"
+        )
     })
 }
 
 /// Adds a tip with the equivalent command if the user typed another platform's command.
 fn add_suggestion(mut error: clap::Error) -> clap::Error {
-    if let Some(tip) = manifest_tip(&error) {
+    if let Some(tip) = suggest_manifest_flag(&error) {
         return with_tip(error, &tip);
     }
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else { return error };
@@ -122,7 +128,7 @@ fn with_tip(mut error: clap::Error, tip: &str) -> clap::Error {
 fn env_var_for_error(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg) else { return None };
     let flag = flag.split(' ').next()?.strip_prefix("--")?;
-    let command = line::command();
+    let command = line::build_command();
     let arg = command.get_arguments().find(|arg| arg.get_long() == Some(flag))?;
     Some(arg.get_env()?.to_string_lossy().into_owned())
 }
@@ -164,7 +170,7 @@ mod tests {
 
     #[test]
     fn every_suggested_command_exists_and_no_synonym_is_a_command() {
-        let root = line::command();
+        let root = line::build_command();
         let find = |phrase: &str| {
             let mut words = phrase.split(' ');
             words.try_fold(&root, |command, word| command.find_subcommand(word)).is_some()
@@ -172,7 +178,7 @@ mod tests {
         let suggested = COMMAND_SYNONYMS
             .iter()
             .flat_map(|(_, equivalent)| equivalent.iter().filter(|equivalent| !equivalent.starts_with('-')));
-        for command in suggested.chain(LIST_COMMANDS.iter().map(|(_, command)| command)) {
+        for command in suggested.chain(LIST_COMMAND_BY_RESOURCE_KIND.iter().map(|(_, command)| command)) {
             assert!(find(command), "{command}");
         }
         for word in COMMAND_SYNONYMS.iter().flat_map(|(words, _)| words.iter()) {

@@ -6,12 +6,13 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-/// `NAME=PATH`: a local directory and its name in manifests.
+/// A value of `--allow-folder`, written `NAME=PATH`: a local directory, and the name by which manifests refer
+/// to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FolderArg {
-    /// The name that manifests use.
+    /// The name by which manifests refer to the directory.
     pub name: String,
-    /// The path on this machine.
+    /// The path of the directory on this machine.
     pub path: PathBuf,
 }
 
@@ -47,12 +48,13 @@ impl fmt::Display for FolderArg {
     }
 }
 
-/// `PATH=FILE`: a guest path, and the local file or directory that appears there.
+/// A value of `sign --file`, written `PATH=FILE`: a path in the guest, and the local file or directory that
+/// appears at that path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AssetArg {
     /// The path in the guest's file system.
     pub path: String,
-    /// The path on this machine.
+    /// The path of the file or directory on this machine.
     pub from: PathBuf,
 }
 

@@ -6,7 +6,7 @@ use orbweave_input::manifest::quantity::{self, Memory, QuantityError, Thousandth
 use orbweave_model::Namespace;
 use std::path::PathBuf;
 
-/// `quota`
+/// Subcommands of `orbweave quota`.
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
     /// List namespaces with their resource usage and quotas
@@ -17,7 +17,7 @@ pub enum QuotaCommand {
     Rm(QuotaRemoveArgs),
 }
 
-/// `quota ls`
+/// Arguments of `orbweave quota ls`.
 #[derive(Debug, Args)]
 pub struct QuotaListArgs {
     /// Output format
@@ -25,7 +25,7 @@ pub struct QuotaListArgs {
     pub output: OutputArg,
 }
 
-/// `quota set`
+/// Arguments of `orbweave quota set`.
 #[derive(Debug, Args)]
 pub struct QuotaSetArgs {
     /// Namespace, as in a manifest's `metadata.namespace`
@@ -56,7 +56,7 @@ pub struct BoundsArgs {
     pub accelerators: Option<Thousandths>,
 }
 
-/// `quota rm`
+/// Arguments of `orbweave quota rm`.
 #[derive(Debug, Args)]
 pub struct QuotaRemoveArgs {
     /// Namespace whose quota to remove

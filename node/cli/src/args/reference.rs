@@ -14,12 +14,12 @@ the state directory.
 These options apply to all commands:
 ";
 
-fn render() -> String {
-    let mut root = super::line::command();
+fn render_command_reference() -> String {
+    let mut root = super::line::build_command();
     root.build();
     let mut page = INTRODUCTION.to_owned();
     write_arguments(&mut page, root.get_arguments().filter(|argument| argument.is_global_set()));
-    for (title, names) in super::help::GROUPS {
+    for (title, names) in super::help::COMMAND_GROUPS {
         writeln!(page, "\n## {title}").unwrap();
         for name in *names {
             write_command(&mut page, &root, root.find_subcommand(name).unwrap());
@@ -31,7 +31,7 @@ fn render() -> String {
 fn write_command(page: &mut String, root: &Command, command: &Command) {
     let name = command.get_bin_name().unwrap();
     let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
-    writeln!(page, "\n### {name}\n\n{}.", escape(about.trim_end_matches('.'))).unwrap();
+    writeln!(page, "\n### {name}\n\n{}.", escape_markdown(about.trim_end_matches('.'))).unwrap();
     let usage = command.clone().render_usage().to_string().replace("Usage: ", "").replace("\n       ", "\n");
     writeln!(page, "\n```text\n{usage}\n```").unwrap();
 
@@ -49,13 +49,13 @@ fn write_command(page: &mut String, root: &Command, command: &Command) {
 
 fn write_arguments<'a>(page: &mut String, arguments: impl Iterator<Item = &'a Arg>) {
     let rows: String =
-        arguments.filter(|a| !a.is_hide_set() && a.get_id() != "help").map(table_row).collect();
+        arguments.filter(|a| !a.is_hide_set() && a.get_id() != "help").map(format_argument_row).collect();
     if !rows.is_empty() {
         write!(page, "\n| argument | description |\n|---|---|\n{rows}").unwrap();
     }
 }
 
-fn table_row(argument: &Arg) -> String {
+fn format_argument_row(argument: &Arg) -> String {
     let short = argument.get_short().filter(|_| argument.get_long().is_some());
     let short = short.map(|short| format!("-{short}, ")).unwrap_or_default();
     let mut text = argument.get_long_help().or(argument.get_help()).unwrap().to_string();
@@ -72,12 +72,12 @@ fn table_row(argument: &Arg) -> String {
     if let Some(variable) = argument.get_env() {
         write!(text, " [env: {}]", variable.display()).unwrap();
     }
-    let row = [format!("`{short}{argument}`"), escape(&text).replace('\n', " ")];
+    let row = [format!("`{short}{argument}`"), escape_markdown(&text).replace('\n', " ")];
     format!("| {} |\n", row.map(|cell| cell.replace('|', "\\|")).join(" | "))
 }
 
 /// Escapes the characters that Markdown would interpret, except in code spans.
-fn escape(text: &str) -> String {
+fn escape_markdown(text: &str) -> String {
     let escape_span = |(index, span): (usize, &str)| match index % 2 {
         0 => span.replace('<', "\\<").replace('*', "\\*"),
         _ => span.to_owned(),
@@ -87,5 +87,5 @@ fn escape(text: &str) -> String {
 
 #[test]
 fn the_command_reference_is_up_to_date() {
-    orbweave_golden::assert_generated("docs/COMMANDS.md", &render());
+    orbweave_golden::assert_generated("docs/COMMANDS.md", &render_command_reference());
 }

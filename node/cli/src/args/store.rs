@@ -4,7 +4,7 @@ use super::OutputArg;
 use clap::{Args, Subcommand};
 use orbweave_input::manifest::quantity::Span;
 use orbweave_model::WorkloadName;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -50,9 +50,9 @@ pub enum DataCommand {
     Import(ImportArgs),
 }
 
-/// Selects one store.
+/// Arguments that select one store or container.
 #[derive(Debug, Clone, Args)]
-pub struct OneStore {
+pub struct StoreSelectionArgs {
     /// Store or container: WORKLOAD/STORE, WORKLOAD if the workload has only one, or shared:NAME
     pub name: StoreName,
     /// Select the container when a key-value store has the same name
@@ -64,7 +64,7 @@ pub struct OneStore {
 #[derive(Debug, Clone, Args)]
 pub struct KeysArgs {
     #[command(flatten)]
-    pub store: OneStore,
+    pub store: StoreSelectionArgs,
     /// List only keys that start with this text
     #[arg(long, value_name = "TEXT")]
     pub prefix: Option<String>,
@@ -76,7 +76,7 @@ pub struct KeysArgs {
 #[derive(Debug, Clone, Args)]
 pub struct GetArgs {
     #[command(flatten)]
-    pub store: OneStore,
+    pub store: StoreSelectionArgs,
     /// Key or object name
     pub key: String,
 }
@@ -109,7 +109,8 @@ pub struct ImportArgs {
     pub output: OutputArg,
 }
 
-/// `OWNER` or `OWNER/STORE`. The owner is a workload or a shared store.
+/// A store name on the command line, written `OWNER` or `OWNER/STORE`. The owner is a workload or a shared
+/// store.
 #[derive(Debug, Clone)]
 pub struct StoreName {
     pub owner: WorkloadName,
@@ -121,18 +122,18 @@ impl FromStr for StoreName {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (owner, store) = text.split_once('/').map_or((text, None), |(owner, store)| (owner, Some(store)));
-        Ok(Self { owner: SharedName::parse_owner(owner)?, store: store.map(str::to_owned) })
+        Ok(Self { owner: SharedStoreName::parse_owner(owner)?, store: store.map(str::to_owned) })
     }
 }
 
 impl fmt::Display for StoreName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&SharedName::display_owner(&self.owner))?;
+        f.write_str(&SharedStoreName::display_owner(&self.owner))?;
         self.store.iter().try_for_each(|store| write!(f, "/{store}"))
     }
 }
 
-/// `store ls`
+/// Arguments of `orbweave store ls`.
 #[derive(Debug, clap::Args)]
 pub struct ListArgs {
     /// Output format
@@ -143,7 +144,7 @@ pub struct ListArgs {
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
     /// Workload name, or shared:NAME[.NAMESPACE] for a shared store
-    #[arg(value_parser = SharedName::parse_owner)]
+    #[arg(value_parser = SharedStoreName::parse_owner)]
     pub name: WorkloadName,
     /// Name or ID prefix of the voter whose copy to use [default: the only ready voter]
     #[arg(long, value_name = "NODE")]

@@ -7,7 +7,7 @@ use orbweave_model::PublicKey;
 use orbweave_trust::Roles;
 use std::path::PathBuf;
 
-/// `revoke`
+/// Arguments of `orbweave revoke`.
 #[derive(Debug, Args)]
 pub struct RevokeArgs {
     /// Node name or ID, or the public key of a publisher, operator or node
@@ -18,7 +18,7 @@ pub struct RevokeArgs {
     pub root_keys: Vec<PathBuf>,
 }
 
-/// `grant`
+/// Arguments of `orbweave grant`.
 #[derive(Debug, Args)]
 pub struct GrantArgs {
     /// Public key that receives the roles

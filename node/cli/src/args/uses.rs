@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use orbweave_model::WorkloadName;
 use std::path::PathBuf;
 
-/// `secret`
+/// Subcommands of `orbweave secret`.
 #[derive(Debug, Subcommand)]
 pub enum SecretCommand {
     /// Set a secret from standard input or a file; running workloads get the new value
@@ -18,7 +18,7 @@ pub enum SecretCommand {
     Rm(SecretRemoveArgs),
 }
 
-/// `secret set`
+/// Arguments of `orbweave secret set`.
 #[derive(Debug, Args)]
 pub struct SecretSetArgs {
     /// Secret name, as in a manifest's `uses.secrets`
@@ -34,7 +34,7 @@ pub struct SecretSetArgs {
     pub operator_key: Option<PathBuf>,
 }
 
-/// `secret rm`
+/// Arguments of `orbweave secret rm`.
 #[derive(Debug, Args)]
 pub struct SecretRemoveArgs {
     /// Secret name
@@ -47,7 +47,7 @@ pub struct SecretRemoveArgs {
     pub operator_key: Option<PathBuf>,
 }
 
-/// `provider`
+/// Subcommands of `orbweave provider`.
 #[derive(Debug, Subcommand)]
 pub enum ProviderCommand {
     /// List a workload's stores and containers with their providers
@@ -61,7 +61,7 @@ pub enum ProviderCommand {
     Cancel(ProviderArgs),
 }
 
-/// `provider ls`
+/// Arguments of `orbweave provider ls`.
 #[derive(Debug, Args)]
 pub struct ProviderListArgs {
     /// Workload name
@@ -84,7 +84,7 @@ pub struct ProviderArgs {
     pub output: OutputArg,
 }
 
-/// `provider set`
+/// Arguments of `orbweave provider set`.
 #[derive(Debug, Args)]
 pub struct ProviderSetArgs {
     /// Workload name

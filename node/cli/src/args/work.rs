@@ -3,12 +3,12 @@
 use super::{OutputArg, RegistryArgs};
 use clap::{Args, Subcommand};
 use orbweave_input::manifest::quantity::{self, Span};
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{WorkloadName, limit};
 use std::path::PathBuf;
 use std::str::FromStr;
 
-/// `deploy`
+/// Arguments of `orbweave deploy`.
 #[derive(Debug, Args)]
 pub struct DeployArgs {
     /// Manifest and release to deploy
@@ -48,7 +48,7 @@ pub struct SourceArgs {
     pub registries: RegistryArgs,
 }
 
-/// `plan`
+/// Arguments of `orbweave plan`.
 #[derive(Debug, Args)]
 pub struct PlanArgs {
     /// Manifest and release to compare with the current deployment
@@ -59,7 +59,7 @@ pub struct PlanArgs {
     pub output: OutputArg,
 }
 
-/// `why`
+/// Arguments of `orbweave why`.
 #[derive(Debug, Args)]
 pub struct WhyArgs {
     /// Workload name and optional slot number; the default slot is the first one without a running replica
@@ -96,7 +96,7 @@ impl FromStr for SlotArg {
     }
 }
 
-/// `rollout`
+/// Subcommands of `orbweave rollout`.
 #[derive(Debug, Subcommand)]
 pub enum RolloutCommand {
     /// Show the progress of a workload's latest rollout
@@ -109,7 +109,7 @@ pub enum RolloutCommand {
     Undo(RolloutChangeArgs),
 }
 
-/// `rollout status`
+/// Arguments of `orbweave rollout status`.
 #[derive(Debug, Args)]
 pub struct RolloutArgs {
     /// Workload name
@@ -125,7 +125,7 @@ pub struct RolloutArgs {
     pub output: OutputArg,
 }
 
-/// `rollout pause`, `resume` and `undo`
+/// Arguments of `orbweave rollout pause`, `resume` and `undo`.
 #[derive(Debug, Args)]
 pub struct RolloutChangeArgs {
     /// Workload name
@@ -139,7 +139,7 @@ pub struct RolloutChangeArgs {
     pub key: Option<PathBuf>,
 }
 
-/// `cordon` and `uncordon`
+/// Arguments of `orbweave cordon` and `orbweave uncordon`.
 #[derive(Debug, Args)]
 pub struct CordonArgs {
     /// Node name or ID prefix
@@ -149,7 +149,7 @@ pub struct CordonArgs {
     pub operator_key: Option<PathBuf>,
 }
 
-/// `drain`
+/// Arguments of `orbweave drain`.
 #[derive(Debug, Args)]
 pub struct DrainArgs {
     /// Node name or ID prefix
@@ -165,7 +165,7 @@ pub struct DrainArgs {
     pub operator_key: Option<PathBuf>,
 }
 
-/// The flags of `drain` that [`DrainArgs`] lacks.
+/// The flags of `drain` that were added after the public [`DrainArgs`] struct was released.
 #[derive(Debug, Args)]
 pub(crate) struct DrainFlags {
     /// Keep the node's copies of data in place for short maintenance; they are replaced if it is down for an hour
@@ -173,7 +173,7 @@ pub(crate) struct DrainFlags {
     pub keep_data: bool,
 }
 
-/// `scale`
+/// Arguments of `orbweave scale`.
 #[derive(Debug, Args)]
 pub struct ScaleArgs {
     /// Workload name
@@ -202,11 +202,11 @@ fn parse_replicas(text: &str) -> Result<u32, String> {
     })
 }
 
-/// `voters`
+/// Arguments of `orbweave voters`.
 #[derive(Debug, Args)]
 pub struct VotersArgs {
     /// Workload name, or shared:NAME[.NAMESPACE] for a shared store
-    #[arg(value_parser = SharedName::parse_owner)]
+    #[arg(value_parser = SharedStoreName::parse_owner)]
     pub name: WorkloadName,
     /// Immediately replace voters that are down or out of service, without the usual delay
     #[arg(long, conflicts_with = "to")]
@@ -223,7 +223,7 @@ pub struct VotersArgs {
     pub output: OutputArg,
 }
 
-/// The flags of `voters` that [`VotersArgs`] lacks.
+/// The flags of `voters` that were added after the public [`VotersArgs`] struct was released.
 #[derive(Debug, Args)]
 pub(crate) struct VotersFlags {
     /// Wait until the new voters have copied all data

@@ -11,11 +11,12 @@ use orbweave_input::nearest;
 use orbweave_model::WorkloadName;
 use std::collections::BTreeSet;
 
-/// Minimum length of an ID prefix that selects a node, so that a typo does not match one.
-const ID_DIGITS_MIN: usize = 4;
+/// Minimum number of digits in an ID prefix that selects a node. The minimum keeps a mistyped name from
+/// matching a node by accident.
+const NODE_ID_PREFIX_DIGITS_MIN: usize = 4;
 
-/// Returns the workloads of an application that are not deleted.
-pub async fn application_workloads(
+/// Returns the names of an application's workloads, excluding deleted workloads.
+pub async fn fetch_application_workloads(
     client: &Client,
     application: &WorkloadName,
 ) -> Result<Vec<WorkloadName>, Failure> {
@@ -26,7 +27,9 @@ pub async fn application_workloads(
 /// Fetches a workload's details. A deleted workload is ignored if an application has the same name.
 pub async fn find_workload(client: &Client, name: &WorkloadName) -> Result<Option<Describe>, Failure> {
     match crate::client::workloads::describe(client, name).await? {
-        Some(known) if known.workload.deleted && !application_workloads(client, name).await?.is_empty() => {
+        Some(known)
+            if known.workload.deleted && !fetch_application_workloads(client, name).await?.is_empty() =>
+        {
             Ok(None)
         }
         known => Ok(known),
@@ -40,7 +43,7 @@ pub fn is_in_application(workload: &WorkloadView, application: &WorkloadName) ->
 
 /// Builds the error for a workload that does not exist, checking whether an application, node or job has the
 /// name.
-pub async fn workload_not_found(client: &Client, name: &WorkloadName) -> Failure {
+pub async fn workload_not_found_error(client: &Client, name: &WorkloadName) -> Failure {
     let workloads: Vec<WorkloadView> = client.get("/v1/workloads").await.unwrap_or_default();
     if let Some(failure) = wrong_kind_error(client, &workloads, name).await {
         return failure;
@@ -48,16 +51,16 @@ pub async fn workload_not_found(client: &Client, name: &WorkloadName) -> Failure
     let failure = Failure::new(format!("no workload is called {name}"));
     match list_command_for(name.as_str()) {
         // The name is a resource kind, as in `get nodes`.
-        Some(command) => failure.fix(format!("to list them, run `orbweave {command}`")),
+        Some(command) => failure.fix(format!("to list all resources of this kind, run `orbweave {command}`")),
         None => {
             failure.fix(suggest_name(name.as_str(), candidate_names(&workloads), "see `orbweave get --all`"))
         }
     }
 }
 
-/// Returns a message, with a suggested name, for each workload in `wanted` that is not deployed. Each message
-/// is paired with the text given for that name.
-pub async fn describe_missing<'a>(
+/// Returns a "no such workload" message, with a suggested name, for each workload in `wanted` that is not
+/// deployed. Each message is paired with the string that accompanies the workload's name in `wanted`.
+pub async fn describe_missing_workloads<'a>(
     client: &Client,
     wanted: BTreeSet<(&WorkloadName, &'a str)>,
 ) -> Vec<(String, &'a str)> {
@@ -103,7 +106,7 @@ async fn wrong_kind_error(
 }
 
 /// Builds the error for a job that does not exist, checking whether a workload has the name.
-pub async fn job_not_found(client: &Client, name: &WorkloadName) -> Failure {
+pub async fn job_not_found_error(client: &Client, name: &WorkloadName) -> Failure {
     let workloads: Vec<WorkloadView> = client.get("/v1/workloads").await.unwrap_or_default();
     if workloads.iter().any(|w| w.name == *name && !w.deleted) {
         return Failure::new(format!("no job is called {name}, but a workload is"))
@@ -121,11 +124,11 @@ pub async fn job_not_found(client: &Client, name: &WorkloadName) -> Failure {
 /// Finds the node with this name or ID prefix.
 pub async fn find_node(client: &Client, name: &str) -> Result<NodeView, Failure> {
     let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
-    match_node(&nodes, name)?.cloned().ok_or_else(|| node_not_found(&nodes, name))
+    match_node(&nodes, name)?.cloned().ok_or_else(|| node_not_found_error(&nodes, name))
 }
 
 /// Builds the error for a name that matches none of `nodes`.
-pub fn node_not_found(nodes: &[NodeView], name: &str) -> Failure {
+pub fn node_not_found_error(nodes: &[NodeView], name: &str) -> Failure {
     Failure::new(format!("no node is called {name:?}")).fix(suggest_name(
         name,
         nodes.iter().map(|node| &*node.name),
@@ -134,7 +137,7 @@ pub fn node_not_found(nodes: &[NodeView], name: &str) -> Failure {
 }
 
 /// Builds the error for a name that matches neither a workload nor any of `nodes`.
-pub async fn name_not_found(client: &Client, nodes: &[NodeView], name: &str) -> Failure {
+pub async fn name_not_found_error(client: &Client, nodes: &[NodeView], name: &str) -> Failure {
     let workloads: Vec<WorkloadView> = client.get("/v1/workloads").await.unwrap_or_default();
     if let Ok(name) = name.parse()
         && let Some(failure) = wrong_kind_error(client, &workloads, &name).await
@@ -154,7 +157,9 @@ pub fn match_node<'a>(nodes: &'a [NodeView], name: &str) -> Result<Option<&'a No
     let by_name = nodes.iter().any(|n| n.name == name);
     let matches = |n: &&NodeView| match by_name {
         true => n.name == name,
-        false => name.len() >= ID_DIGITS_MIN && n.id.to_string().starts_with(&name.to_lowercase()),
+        false => {
+            name.len() >= NODE_ID_PREFIX_DIGITS_MIN && n.id.to_string().starts_with(&name.to_lowercase())
+        }
     };
     let mut found = nodes.iter().filter(matches);
     match (found.next(), found.count()) {
@@ -164,8 +169,8 @@ pub fn match_node<'a>(nodes: &'a [NodeView], name: &str) -> Result<Option<&'a No
     }
 }
 
-/// Returns the names to suggest for a workload argument. Applications are included, because naming one lists
-/// its workloads.
+/// Returns the names that may be suggested for a mistyped workload name. Application names are included,
+/// because passing one makes the command list the application's workloads.
 fn candidate_names(workloads: &[WorkloadView]) -> impl Iterator<Item = &str> {
     let deployed = workloads.iter().filter(|workload| !workload.deleted);
     deployed
@@ -190,7 +195,7 @@ pub async fn fetch_deployed_spec(client: &Client, name: &WorkloadName) -> Result
     let known = fetch_spec(client, name).await?.filter(|spec| !spec.deleted);
     match known {
         Some(known) => Ok(known),
-        None => Err(workload_not_found(client, name).await),
+        None => Err(workload_not_found_error(client, name).await),
     }
 }
 

@@ -33,7 +33,7 @@ async fn fetch_description(client: &Client, path: &str) -> Result<Option<Describ
 /// Fetches a workload's current specification, which may be a deletion. Returns `None` if it was never
 /// deployed.
 pub async fn fetch_spec(client: &Client, name: &WorkloadName) -> Result<Option<WorkloadSpec>, Failure> {
-    read_spec(client, name, WorkloadSpec::decode).await
+    fetch_and_decode_spec(client, name, WorkloadSpec::decode).await
 }
 
 /// Like [`fetch_spec`], but also returns `None` if the client has read-only access.
@@ -49,10 +49,10 @@ pub async fn fetch_spec_if_allowed(
 
 /// Fetches the options stored next to a workload's specification. Returns the defaults if there is no record.
 pub async fn fetch_options(client: &Client, name: &WorkloadName) -> Result<WorkloadOptions, Failure> {
-    Ok(read_spec(client, name, WorkloadOptions::decode).await?.unwrap_or_default())
+    Ok(fetch_and_decode_spec(client, name, WorkloadOptions::decode).await?.unwrap_or_default())
 }
 
-async fn read_spec<T, E: Display>(
+async fn fetch_and_decode_spec<T, E: Display>(
     client: &Client,
     name: &WorkloadName,
     decode: fn(&[u8]) -> Result<T, E>,

@@ -1,14 +1,14 @@
 //! `describe`: shows the details of a workload, shared store or node, including placement reasons.
 
-use super::list::{generation_text, instance_cells, route_text, state_text, stop_reasons};
+use super::list::{fetch_stop_reasons, format_generation, format_node_state, format_route, instance_cells};
 use super::paths::{self, NodeWithPath};
 use super::preferences::{self, SpecSummary};
 use crate::args::DescribeArgs;
-use crate::client::naming::{match_node, name_not_found, node_not_found};
+use crate::client::naming::{match_node, name_not_found_error, node_not_found_error};
 use crate::client::workloads::{describe_everywhere, fetch_spec_if_allowed};
 use crate::logs::follow::{NodeNames, fetch_node_names, format_event};
-use crate::output::{self, Format, Paint, cell, name_or, printable, table};
-use crate::store::listing::{self, belongs_to};
+use crate::output::{self, Format, TextColour, cell, format_table, name_or_fallback, sanitise_for_terminal};
+use crate::store::listing::{self, is_used_by_workload};
 use crate::workload::{provider, rollout, uses};
 use orbweave_api::Client;
 use orbweave_api::paths::PathView;
@@ -19,7 +19,7 @@ use orbweave_core::workload::WorkloadSpec;
 use orbweave_failure::Failure;
 use orbweave_host::doctor::mesh::conflict_text;
 use orbweave_input::manifest::quantity::{Cpu, Memory, Power, Span};
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{NodeId, Resources};
 use orbweave_scheduler::contract::Replace;
 use serde::Serialize;
@@ -28,13 +28,15 @@ use std::time::Duration;
 /// Describes the shared store or workload with the given name, or else the node.
 pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
     if !args.node
-        && let Ok(shared) = args.name.parse::<SharedName>()
+        && let Ok(shared) = args.name.parse::<SharedStoreName>()
     {
         let missing = || Failure::new(format!("no store is called {shared}")).fix("see `orbweave store ls`");
-        let group = GroupView::fetch(client, shared.owner()).await?.ok_or_else(missing)?;
+        let group = GroupView::fetch(client, shared.owner_workload()).await?.ok_or_else(missing)?;
         return match args.output.format {
             Format::Json => output::print_json(&group),
-            Format::Text => output::print(&format!("Store {shared}: {}", listing::details(&group))),
+            Format::Text => {
+                output::print(&format!("Store {shared}: {}", listing::format_group_details(&group)))
+            }
         };
     }
     let mut data = GroupView::fetch_all(client).await?;
@@ -44,10 +46,10 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
         && let Some(details) = describe_everywhere(client, &name).await?
     {
         let spec = fetch_spec_if_allowed(client, &name).await?;
-        let stopped = stop_reasons(client).await?.remove(&name);
-        data.retain(|group| belongs_to(group, &name));
+        let stopped = fetch_stop_reasons(client).await?.remove(&name);
+        data.retain(|group| is_used_by_workload(group, &name));
         let (wishes, failing) =
-            (spec.as_ref().map(SpecSummary::from_spec), provider::outages(client, &name).await?);
+            (spec.as_ref().map(SpecSummary::from_spec), provider::fetch_outages(client, &name).await?);
         let described = DescribedWorkload { known: &details, wishes, data, stopped, failing };
         return match args.output.format {
             Format::Json => output::print_json(&described),
@@ -59,8 +61,8 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
     let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
     let node = match match_node(&nodes, &args.name)? {
         Some(node) => node,
-        None if args.node => return Err(node_not_found(&nodes, &args.name)),
-        None => return Err(name_not_found(client, &nodes, &args.name).await),
+        None if args.node => return Err(node_not_found_error(&nodes, &args.name)),
+        None => return Err(name_not_found_error(client, &nodes, &args.name).await),
     };
     let instances: Vec<InstanceView> = client.get("/v1/instances?everywhere=true").await?;
     let held: Vec<_> = instances.into_iter().filter(|i| i.node == Some(node.id)).collect();
@@ -68,7 +70,7 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
         group.change.iter().flat_map(|change| &change.to).any(|voter| voter.id == node.id)
     };
     data.retain(|group| group.voters.iter().any(|voter| voter.id == node.id) || next(group));
-    let paths = paths::get(client).await?;
+    let paths = paths::fetch_paths(client).await?;
     let with_path = NodeWithPath::new(node, paths.as_ref());
     match args.output.format {
         Format::Json => output::print_json(&DescribedNode { node: with_path, instances: &held, data }),
@@ -80,13 +82,14 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
 struct DescribedWorkload<'a> {
     #[serde(flatten)]
     known: &'a Describe,
-    /// Omitted for clients with read-only access.
+    /// The placement preferences and other settings from the workload's specification. Omitted for clients
+    /// with read-only access.
     #[serde(flatten)]
     wishes: Option<SpecSummary<'a>>,
     /// The stored data that the workload owns or uses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     data: Vec<GroupView>,
-    /// The reason, if a revocation stopped the workload.
+    /// The reason why the workload is stopped, if a revocation stopped it.
     #[serde(skip_serializing_if = "Option::is_none")]
     stopped: Option<String>,
     /// The workload's external providers that are failing.
@@ -106,11 +109,11 @@ struct DescribedNode<'a> {
 struct TextReport(String);
 
 impl TextReport {
-    fn line(&mut self, label: &str, value: impl std::fmt::Display) {
+    fn push_line(&mut self, label: &str, value: impl std::fmt::Display) {
         self.0.push_str(&format!("{label:<13}{value}\n"));
     }
 
-    fn section(&mut self, title: &str, body: &str) {
+    fn push_section(&mut self, title: &str, body: &str) {
         self.0.push_str(&format!("\n{title}\n"));
         for line in body.lines() {
             self.0.push_str(&format!("  {line}\n"));
@@ -137,96 +140,106 @@ fn format_workload(
     let DescribedWorkload { known: d, data, stopped, .. } = described;
     let w = &d.workload;
     let mut page = TextReport(String::new());
-    page.line("Workload", w.name.as_str());
-    page.line(
+    page.push_line("Workload", w.name.as_str());
+    page.push_line(
         "State",
         match stopped {
             _ if w.deleted => "deleted".to_owned(),
-            Some(reason) => printable(reason),
+            Some(reason) => sanitise_for_terminal(reason),
             None => format!("{} of {} replicas running", w.running, w.replicas),
         },
     );
-    page.line("Generation", format!("{}, created {} UTC", generation_text(w), output::moment(w.created_ms)));
+    page.push_line(
+        "Generation",
+        format!("{}, created {} UTC", format_generation(w), output::moment(w.created_ms)),
+    );
     if let Some(runs) = spec.and_then(|spec| rollout::describe_rollback(w, spec)) {
-        page.line("Runs", format!("{runs}. The fields below show the desired state"));
+        page.push_line("Runs", format!("{runs}. The fields below show the desired state"));
     }
-    page.line("Namespace", w.namespace.as_str());
-    page.line("Component", w.component);
-    page.line("Requires", if d.requires.is_empty() { "nothing".to_owned() } else { d.requires.to_string() });
-    page.line("Needs", format!("{} per replica", format_resources(&d.need)));
+    page.push_line("Namespace", w.namespace.as_str());
+    page.push_line("Component", w.component);
+    page.push_line(
+        "Requires",
+        if d.requires.is_empty() { "nothing".to_owned() } else { d.requires.to_string() },
+    );
+    page.push_line("Needs", format!("{} per replica", format_resources(&d.need)));
     let call_time = Span(Duration::from_millis(d.call_time_ms));
-    page.line("Limits", format!("{call_time} per call, {} concurrent calls per replica", d.concurrency));
+    page.push_line("Limits", format!("{call_time} per call, {} concurrent calls per replica", d.concurrency));
     if let Some(route) = &w.route {
         let retry_note = if route.idempotent { ", retried on another replica if one fails" } else { "" };
         let deadline = Span(Duration::from_millis(route.deadline_ms));
-        page.line("Route", format!("{} within {deadline}{retry_note}", route_text(Some(route))));
+        page.push_line("Route", format!("{} within {deadline}{retry_note}", format_route(Some(route))));
     }
     for (what, text) in spec.map(preferences::format_rows).unwrap_or_default() {
-        page.line(what, text);
+        page.push_line(what, text);
     }
     let topics = d.messages.clone().unwrap_or_default();
     for (what, topics) in [("Publishes", topics.publish), ("Subscribes", topics.subscribe)] {
         if !topics.is_empty() {
-            page.line(what, topics.join(", "));
+            page.push_line(what, topics.join(", "));
         }
     }
     for line in d.uses.iter().flat_map(uses::format_lines) {
-        page.line("May use", line);
+        page.push_line("May use", line);
     }
     let mut failing = described.failing.clone();
     failing.sort_by(|one, other| one.name.cmp(&other.name));
     for outages in failing.chunk_by(|one, other| one.name == other.name) {
-        let text = provider::failure_text(outages).unwrap_or_default();
-        page.line("Provider", format!("{} is {text}", outages[0].name));
+        let text = provider::format_outages(outages).unwrap_or_default();
+        page.push_line("Provider", format!("{} is {text}", outages[0].name));
     }
-    if let Some(partition) = partition_text(d, names) {
-        page.line("Partition", partition);
+    if let Some(partition) = format_partition_behaviour(d, names) {
+        page.push_line("Partition", partition);
     }
     if !w.rivals.is_empty() {
         let mut names: Vec<_> = w.rivals.iter().chain([&w.name]).cloned().collect();
         names.sort();
-        page.line("Conflict", conflict_text(&route_text(w.route.as_ref()), &names));
+        page.push_line("Conflict", conflict_text(&format_route(w.route.as_ref()), &names));
     }
     for (name, value) in &d.env {
-        page.line("Environment", format!("{name}={value}"));
+        page.push_line("Environment", format!("{name}={value}"));
     }
     if let Some(release) = &d.release {
-        page.section("Release", &release_text(release));
+        page.push_section("Release", &format_release(release));
     }
     let rows: Vec<_> = d.instances.iter().map(instance_cells).collect();
     if !rows.is_empty() {
-        page.section("Replicas", &table(&["SLOT", "PHASE", "NODE", "EPOCH", "SINCE", "NOTE"], rows));
+        page.push_section(
+            "Replicas",
+            &format_table(&["SLOT", "PHASE", "NODE", "EPOCH", "SINCE", "NOTE"], rows),
+        );
     }
     for group in data {
-        page.section(&format!("Data of {}", group.name), &listing::details(group));
+        page.push_section(&format!("Data of {}", group.name), &listing::format_group_details(group));
     }
     if !d.functions.is_empty() {
-        let functions: Vec<String> = d.functions.iter().map(|function| printable(function)).collect();
-        page.section("Functions", &functions.join("\n"));
+        let functions: Vec<String> =
+            d.functions.iter().map(|function| sanitise_for_terminal(function)).collect();
+        page.push_section("Functions", &functions.join("\n"));
     }
     let rows = d.verdicts.iter().map(|v| {
-        let paint = if v.eligible { Paint::Green } else { Paint::Yellow };
+        let paint = if v.eligible { TextColour::Green } else { TextColour::Yellow };
         let slot = v.slot.map_or("any".to_owned(), |slot| slot.to_string());
         vec![
-            cell(name_or(&v.node_name, &v.node.short()), None),
+            cell(name_or_fallback(&v.node_name, &v.node.short()), None),
             cell(slot, None),
             cell(&*v.text, Some(paint)),
         ]
     });
     let rows: Vec<_> = rows.collect();
     if !rows.is_empty() {
-        page.section("Why", &table(&["NODE", "SLOT", "VERDICT"], rows));
+        page.push_section("Why", &format_table(&["NODE", "SLOT", "VERDICT"], rows));
     }
     if !d.events.is_empty() {
         let colour = output::colour_on_stdout();
         let lines: Vec<_> = d.events.iter().map(|e| format_event(e, names, colour)).collect();
-        page.section("Events on this node", &lines.join("\n"));
+        page.push_section("Events on this node", &lines.join("\n"));
     }
     page.0
 }
 
 /// Describes how the workload's replicas behave during a partition. Returns `None` for the default behaviour.
-fn partition_text(d: &Describe, names: &NodeNames) -> Option<String> {
+fn format_partition_behaviour(d: &Describe, names: &NodeNames) -> Option<String> {
     let span = |ms| Span(Duration::from_millis(ms));
     if let Some(exclusive) = &d.exclusive {
         let name = |node: &NodeId| names.get(node).cloned().unwrap_or_else(|| node.short());
@@ -252,7 +265,7 @@ fn partition_text(d: &Describe, names: &NodeNames) -> Option<String> {
     Some(format!("{replacement}{}", stops.unwrap_or_default()))
 }
 
-fn release_text(r: &ReleaseView) -> String {
+fn format_release(r: &ReleaseView) -> String {
     let list = |names: &[String]| if names.is_empty() { "nothing".to_owned() } else { names.join(", ") };
     format!(
         "{} {} ({}), sequence {}\npublisher {}\nvalid from {} to {} UTC\nimports {}\nexports {}",
@@ -275,28 +288,34 @@ fn format_node(
     data: &[GroupView],
 ) -> String {
     let mut page = TextReport(String::new());
-    page.line("Node", &node.name);
-    page.line("Id", node.id);
-    page.line("State", format!("{}{}", state_text(node), if node.this { ", this node" } else { "" }));
-    page.line("Generation", node.generation);
-    page.line("Zone", &node.zone);
-    page.line("Labels", if node.labels.is_empty() { "none".to_owned() } else { node.labels.to_string() });
+    page.push_line("Node", &node.name);
+    page.push_line("Id", node.id);
+    page.push_line(
+        "State",
+        format!("{}{}", format_node_state(node), if node.this { ", this node" } else { "" }),
+    );
+    page.push_line("Generation", node.generation);
+    page.push_line("Zone", &node.zone);
+    page.push_line(
+        "Labels",
+        if node.labels.is_empty() { "none".to_owned() } else { node.labels.to_string() },
+    );
     for address in &node.addresses {
-        page.line("Address", address);
+        page.push_line("Address", address);
     }
-    page.line(
+    page.push_line(
         "Capacity",
         format!("{}, {} replicas", format_resources(&node.capacity), node.capacity.instances),
     );
-    page.line("Free", format!("{}, {} replicas", format_resources(&node.free), node.free.instances));
+    page.push_line("Free", format!("{}, {} replicas", format_resources(&node.free), node.free.instances));
     if let Some(path) = path {
-        page.line("Path", printable(&path.text()));
+        page.push_line("Path", sanitise_for_terminal(&path.format_details()));
     }
     if let Some(rtt) = node.rtt_us {
-        page.line("Round trip", output::round_trip(rtt));
+        page.push_line("Round trip", output::round_trip(rtt));
     }
     if let Some(last_seen_ms) = node.last_heard_ms {
-        page.line("Last seen", format!("{} ago", output::age(last_seen_ms)));
+        page.push_line("Last seen", format!("{} ago", output::age(last_seen_ms)));
     }
     let rows = held.iter().map(|i| {
         let mut row = vec![cell(i.workload.as_str(), None)];
@@ -305,16 +324,19 @@ fn format_node(
     });
     let rows: Vec<_> = rows.collect();
     if !rows.is_empty() {
-        page.section(
+        page.push_section(
             "Replicas",
-            &table(&["WORKLOAD", "SLOT", "PHASE", "NODE", "EPOCH", "SINCE", "NOTE"], rows),
+            &format_table(&["WORKLOAD", "SLOT", "PHASE", "NODE", "EPOCH", "SINCE", "NOTE"], rows),
         );
     }
     if !data.is_empty() {
         let row = |group: &GroupView| {
-            vec![cell(&*group.name, None), cell(listing::state(group), Some(listing::paint(group.health)))]
+            vec![
+                cell(&*group.name, None),
+                cell(listing::format_group_state(group), Some(listing::health_colour(group.health))),
+            ]
         };
-        page.section("Stored data", &table(&["OWNER", "STATE"], data.iter().map(row).collect()));
+        page.push_section("Stored data", &format_table(&["OWNER", "STATE"], data.iter().map(row).collect()));
     }
     page.0
 }

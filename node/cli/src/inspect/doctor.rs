@@ -3,7 +3,7 @@
 use crate::args::{Cli, Command, ListArgs, UpArgs};
 use crate::node::settings::Settings;
 use crate::node::up;
-use crate::output::{self, Format, Paint, hints, is_failure, paint, printable};
+use crate::output::{self, Format, TextColour, colourise, hints, is_failing_finding, sanitise_for_terminal};
 use clap::Parser;
 use http::StatusCode;
 use orbweave_api::finding::{Finding, Level};
@@ -20,7 +20,7 @@ pub async fn run(client: &Client, dir: &StateDir, with_files: bool, args: ListAr
         Format::Json => output::print_json(&found)?,
         Format::Text => output::print(&format_findings(&found, output::colour_on_stdout()))?,
     }
-    if found.iter().any(is_failure) { Err(Failure::only_code(1)) } else { Ok(()) }
+    if found.iter().any(is_failing_finding) { Err(Failure::only_code(1)) } else { Ok(()) }
 }
 
 /// Collects the findings for a node, whether or not it is running. With `with_files`, also checks the state
@@ -28,7 +28,7 @@ pub async fn run(client: &Client, dir: &StateDir, with_files: bool, args: ListAr
 pub async fn findings(client: &Client, dir: &StateDir, with_files: bool) -> Result<Vec<Finding>, Failure> {
     let mut found = match client.get::<Vec<Finding>>("/v1/doctor").await {
         Ok(found) => found,
-        Err(ClientError::NotRunning(_)) => return Ok(offline_findings(dir)),
+        Err(ClientError::NotRunning(_)) => return Ok(diagnose_stopped_node(dir)),
         Err(ClientError::Refused(refused)) if refused.status == StatusCode::NOT_FOUND => {
             let what = "the node runs an earlier version, which has no self-diagnosis";
             vec![Finding::warning("version", what, "orbweave down && orbweave up -d")]
@@ -42,7 +42,7 @@ pub async fn findings(client: &Client, dir: &StateDir, with_files: bool) -> Resu
     Ok(sorted(found))
 }
 
-fn offline_findings(dir: &StateDir) -> Vec<Finding> {
+fn diagnose_stopped_node(dir: &StateDir) -> Vec<Finding> {
     let mut found = files::while_down(dir, Wall(output::now_ms()));
     if dir.is_member() {
         let settings = check_settings(dir);
@@ -62,7 +62,7 @@ fn finding_from_failure(code: &str, failure: &Failure, default_fix: &str) -> Fin
     Finding::error(code, failure.message(), failure.way_out().unwrap_or(default_fix))
 }
 
-/// Checks the saved settings, which the next start reads.
+/// Checks the saved node settings (node.yaml), which the node reads at its next start.
 fn check_settings(dir: &StateDir) -> Option<Finding> {
     let path = dir.settings();
     let at = path.display();
@@ -79,13 +79,13 @@ fn check_settings(dir: &StateDir) -> Option<Finding> {
     Some(finding_from_failure(
         "settings",
         &failure,
-        &format!("correct {at}, or delete it and pass the flags again"),
+        &format!("correct {at}, or delete that file and pass the flags again"),
     ))
 }
 
 /// Checks that the node could listen on its configured ports. The ports are opened only for the check.
 fn check_ports(dir: &StateDir) -> Option<Finding> {
-    Some(match up::can_start(dir, &up_without_flags()?, true) {
+    Some(match up::can_start(dir, &default_up_args()?, true) {
         Ok(()) => Finding::ok("ports", "the node's ports are free"),
         Err(failure) => finding_from_failure(
             "ports",
@@ -95,7 +95,7 @@ fn check_ports(dir: &StateDir) -> Option<Finding> {
     })
 }
 
-fn up_without_flags() -> Option<UpArgs> {
+fn default_up_args() -> Option<UpArgs> {
     match Cli::try_parse_from(["orbweave", "up"]).ok()?.command {
         Command::Up(args) => Some(args),
         _ => None,
@@ -106,14 +106,14 @@ fn up_without_flags() -> Option<UpArgs> {
 pub fn format_findings(found: &[Finding], colour: bool) -> String {
     let line = |finding: &Finding| {
         let level = match finding.level {
-            Level::Ok => Paint::Green,
-            Level::Warning => Paint::Yellow,
-            Level::Error => Paint::Red,
+            Level::Ok => TextColour::Green,
+            Level::Warning => TextColour::Yellow,
+            Level::Error => TextColour::Red,
         };
-        let level = paint(colour, level, &format!("{:<8}", finding.level));
+        let level = colourise(colour, level, &format!("{:<8}", finding.level));
         let fix = finding.fix.as_deref().map(hints::with_dir_flag);
-        let fix = fix.map(|fix| format!("  {} {fix}", paint(colour, Paint::Cyan, "fix:")));
-        format!("{level} {}{}\n", printable(&finding.what), fix.unwrap_or_default())
+        let fix = fix.map(|fix| format!("  {} {fix}", colourise(colour, TextColour::Cyan, "fix:")));
+        format!("{level} {}{}\n", sanitise_for_terminal(&finding.what), fix.unwrap_or_default())
     };
     found.iter().map(line).collect()
 }
@@ -158,6 +158,6 @@ mod tests {
                 None => assert!(expected.is_empty(), "{text}"),
             }
         }
-        assert!(up_without_flags().is_some());
+        assert!(default_up_args().is_some());
     }
 }

@@ -1,11 +1,16 @@
-//! `ps`, `get` and `nodes`.
+//! The listing commands `ps`, `get` and `nodes`, which list replicas, workloads and nodes.
 
 use super::paths::{self, NodeWithPath};
 use crate::args::{GetArgs, ListArgs, PsArgs};
-use crate::client::naming::{application_workloads, find_workload, is_in_application, workload_not_found};
+use crate::client::naming::{
+    fetch_application_workloads, find_workload, is_in_application, workload_not_found_error,
+};
 use crate::client::workloads::fetch_spec;
-use crate::output::{self, Format, Paint, cell, hints, name_or, phase_paint, printable, state_paint, table};
-use crate::store::listing::{self, belongs_to};
+use crate::output::{
+    self, Format, TextColour, cell, format_table, hints, name_or_fallback, node_state_colour, phase_colour,
+    sanitise_for_terminal,
+};
+use crate::store::listing::{self, is_used_by_workload};
 use crate::workload::rollout::describe_rollback;
 use comfy_table::Cell;
 use orbweave_api::backend::StopReasons;
@@ -15,19 +20,19 @@ use orbweave_api::{Client, ClientError};
 use orbweave_failure::Failure;
 use orbweave_input::manifest::quantity::Cpu;
 use orbweave_model::WorkloadName;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use serde::Serialize;
 
 /// Lists the slots and their holders, for all workloads, one workload, or one application.
-pub async fn ps(client: &Client, args: PsArgs) -> Result<(), Failure> {
+pub async fn list_replicas(client: &Client, args: PsArgs) -> Result<(), Failure> {
     let mut instances: Vec<InstanceView> = client.get("/v1/instances?everywhere=true").await?;
     if let Some(name) = &args.name {
         let names = match find_workload(client, name).await? {
             Some(details) => vec![details.workload.name],
-            None => application_workloads(client, name).await?,
+            None => fetch_application_workloads(client, name).await?,
         };
         if names.is_empty() {
-            return Err(workload_not_found(client, name).await);
+            return Err(workload_not_found_error(client, name).await);
         }
         instances.retain(|instance| names.contains(&instance.workload));
     }
@@ -50,12 +55,15 @@ pub async fn ps(client: &Client, args: PsArgs) -> Result<(), Failure> {
         row.extend(instance_cells(i));
         row
     });
-    output::print(&table(&["WORKLOAD", "SLOT", "PHASE", "NODE", "EPOCH", "SINCE", "NOTE"], rows.collect()))
+    output::print(&format_table(
+        &["WORKLOAD", "SLOT", "PHASE", "NODE", "EPOCH", "SINCE", "NOTE"],
+        rows.collect(),
+    ))
 }
 
 /// Returns a replica's table cells: slot, phase, node, epoch, age and note.
 pub fn instance_cells(i: &InstanceView) -> Vec<Cell> {
-    let node = name_or(&i.node_name, &i.node.map_or_else(|| "-".to_owned(), |id| id.short()));
+    let node = name_or_fallback(&i.node_name, &i.node.map_or_else(|| "-".to_owned(), |id| id.short()));
     let (epoch, since) = match i.node {
         // The replica's node did not report the age.
         Some(_) if i.since_ms == 0 => (i.epoch.to_string(), "unknown".to_owned()),
@@ -64,11 +72,11 @@ pub fn instance_cells(i: &InstanceView) -> Vec<Cell> {
     };
     vec![
         cell(i.slot.to_string(), None),
-        cell(format!("{:?}", i.phase), Some(phase_paint(i.phase))),
+        cell(format!("{:?}", i.phase), Some(phase_colour(i.phase))),
         cell(node, None),
         cell(epoch, None),
         cell(since, None),
-        cell(printable(&i.note), Some(Paint::Dim)),
+        cell(sanitise_for_terminal(&i.note), Some(TextColour::Dim)),
     ]
 }
 
@@ -79,21 +87,21 @@ struct WorkloadRow<'a> {
     workload: &'a WorkloadView,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     data: Vec<&'a GroupView>,
-    /// The reason, if a revocation stopped the workload.
+    /// The reason why the workload is stopped, if a revocation stopped it.
     #[serde(skip_serializing_if = "Option::is_none")]
     stopped: Option<&'a String>,
 }
 
 impl<'a> WorkloadRow<'a> {
     fn new(workload: &'a WorkloadView, groups: &'a [GroupView], stopped: &'a StopReasons) -> Self {
-        let data = groups.iter().filter(|group| belongs_to(group, &workload.name)).collect();
+        let data = groups.iter().filter(|group| is_used_by_workload(group, &workload.name)).collect();
         Self { workload, data, stopped: stopped.get(&workload.name) }
     }
 }
 
 /// Fetches the workloads that a revocation stopped, with the reasons. A node of an earlier release reports
 /// none.
-pub async fn stop_reasons(client: &Client) -> Result<StopReasons, Failure> {
+pub async fn fetch_stop_reasons(client: &Client) -> Result<StopReasons, Failure> {
     match client.get("/v1/stopped").await {
         Err(ClientError::Refused(error)) if error.status == http::StatusCode::NOT_FOUND => {
             Ok(StopReasons::new())
@@ -103,10 +111,10 @@ pub async fn stop_reasons(client: &Client) -> Result<StopReasons, Failure> {
 }
 
 /// Lists all workloads, one workload, or those of one application.
-pub async fn get(client: &Client, args: GetArgs) -> Result<(), Failure> {
+pub async fn list_workloads(client: &Client, args: GetArgs) -> Result<(), Failure> {
     let mut workloads: Vec<WorkloadView> = client.get("/v1/workloads").await?;
     // `store ls` lists the records that own shared stores.
-    workloads.retain(|w| !w.deleted || SharedName::from_owner(&w.name).is_none());
+    workloads.retain(|w| !w.deleted || SharedStoreName::from_owner(&w.name).is_none());
     workloads.sort_by(|a, b| a.name.cmp(&b.name));
     let is_application = |name: &WorkloadName| workloads.iter().any(|w| is_in_application(w, name));
     let is_one =
@@ -118,12 +126,12 @@ pub async fn get(client: &Client, args: GetArgs) -> Result<(), Failure> {
         (None, None) => workloads.retain(|w| args.all || !w.deleted),
     }
     let mut groups = GroupView::fetch_all(client).await?;
-    groups.retain(|group| workloads.iter().any(|w| belongs_to(group, &w.name)));
-    let stopped = stop_reasons(client).await?;
+    groups.retain(|group| workloads.iter().any(|w| is_used_by_workload(group, &w.name)));
+    let stopped = fetch_stop_reasons(client).await?;
     let listed: Vec<WorkloadRow<'_>> =
         workloads.iter().map(|workload| WorkloadRow::new(workload, &groups, &stopped)).collect();
     match (&args.name, listed.first()) {
-        (Some(name), None) => Err(workload_not_found(client, name).await),
+        (Some(name), None) => Err(workload_not_found_error(client, name).await),
         (Some(_), Some(workload)) if one.is_some() && args.output.format == Format::Json => {
             output::print_json(workload)
         }
@@ -133,19 +141,19 @@ pub async fn get(client: &Client, args: GetArgs) -> Result<(), Failure> {
             Ok(())
         }
         _ => {
-            output::print(&workload_table(&listed))?;
+            output::print(&format_workload_table(&listed))?;
             for (name, reason) in listed.iter().filter_map(|l| Some((&l.workload.name, l.stopped?))) {
-                output::warn(&format!("{name} is {}", printable(reason)));
+                output::warn(&format!("{name} is {}", sanitise_for_terminal(reason)));
             }
-            listing::warn(&groups);
-            note_rollbacks(client, &workloads).await
+            listing::print_group_warnings(&groups);
+            print_rollback_notes(client, &workloads).await
         }
     }
 }
 
 /// Prints a note for each rolled-back workload, because the table shows the desired generation even if it
 /// failed to start.
-async fn note_rollbacks(client: &Client, workloads: &[WorkloadView]) -> Result<(), Failure> {
+async fn print_rollback_notes(client: &Client, workloads: &[WorkloadView]) -> Result<(), Failure> {
     for workload in workloads.iter().filter(|workload| workload.rolled_back_to.is_some()) {
         let (name, spec) = (&workload.name, fetch_spec(client, &workload.name).await?);
         if let Some(runs) = spec.and_then(|spec| describe_rollback(workload, &spec)) {
@@ -156,28 +164,30 @@ async fn note_rollbacks(client: &Client, workloads: &[WorkloadView]) -> Result<(
     Ok(())
 }
 
-fn workload_table(listed: &[WorkloadRow<'_>]) -> String {
+fn format_workload_table(listed: &[WorkloadRow<'_>]) -> String {
     let now = output::now_ms();
     let has_data = listed.iter().any(|listed| !listed.data.is_empty());
     let rows = listed.iter().map(|&WorkloadRow { workload: w, ref data, stopped }| {
         let (running, paint) = match w {
-            _ if w.deleted => ("deleted".to_owned(), Paint::Dim),
-            _ if stopped.is_some() => ("stopped".to_owned(), Paint::Red),
-            _ if w.running >= w.replicas => (format!("{}/{}", w.running, w.replicas), Paint::Green),
-            _ => (format!("{}/{}", w.running, w.replicas), Paint::Yellow),
+            _ if w.deleted => ("deleted".to_owned(), TextColour::Dim),
+            _ if stopped.is_some() => ("stopped".to_owned(), TextColour::Red),
+            _ if w.running >= w.replicas => (format!("{}/{}", w.running, w.replicas), TextColour::Green),
+            _ => (format!("{}/{}", w.running, w.replicas), TextColour::Yellow),
         };
         let mut row = vec![
             cell(w.name.as_str(), None),
             cell(running, Some(paint)),
             cell(&*w.version, None),
-            cell(generation_text(w), None),
-            cell(route_text(w.route.as_ref()), None),
+            cell(format_generation(w), None),
+            cell(format_route(w.route.as_ref()), None),
             cell(if w.deleted { "-".to_owned() } else { w.component.short() }, None),
             cell(output::age(now.saturating_sub(w.created_ms)), None),
         ];
         row.extend(has_data.then(|| {
             match data.iter().max_by_key(|group| (group.health, group.change.is_some())) {
-                Some(worst) => cell(listing::state(worst), Some(listing::paint(worst.health))),
+                Some(worst) => {
+                    cell(listing::format_group_state(worst), Some(listing::health_colour(worst.health)))
+                }
                 None => cell("-", None),
             }
         }));
@@ -185,11 +195,11 @@ fn workload_table(listed: &[WorkloadRow<'_>]) -> String {
     });
     let mut header = vec!["NAME", "RUNNING", "VERSION", "GENERATION", "ROUTE", "COMPONENT", "CHANGED"];
     header.extend(has_data.then_some("DATA"));
-    table(&header, rows.collect())
+    format_table(&header, rows.collect())
 }
 
-/// Formats the desired generation, and the running one after a rollback.
-pub fn generation_text(workload: &WorkloadView) -> String {
+/// Formats a workload's desired generation and, after a rollback, the generation that is actually running.
+pub fn format_generation(workload: &WorkloadView) -> String {
     match workload.rolled_back_to {
         Some(runs) => format!("{}, rolled back to {runs}", workload.generation),
         None => workload.generation.to_string(),
@@ -197,15 +207,15 @@ pub fn generation_text(workload: &WorkloadView) -> String {
 }
 
 /// Formats a route as host and path, such as `hello.mesh/api`.
-pub fn route_text(route: Option<&RouteView>) -> String {
+pub fn format_route(route: Option<&RouteView>) -> String {
     let Some(route) = route else { return "-".to_owned() };
     let host = route.host.as_deref().unwrap_or("*");
     format!("{host}{}", route.path.as_deref().unwrap_or("/"))
 }
 
-/// Formats a node's state, and whether it accepts new work. It does not if it is out of service, its disk is
-/// full, or its capacity is used up.
-pub fn state_text(node: &NodeView) -> String {
+/// Formats a node's state, with a note if the node accepts no new work: because it is cordoned or drained,
+/// its disk is full, or its capacity is used up.
+pub fn format_node_state(node: &NodeView) -> String {
     let service = match node.service {
         Service::Open if node.state == NodeState::Alive && node.free.instances == 0 => {
             ", not accepting new work"
@@ -217,11 +227,11 @@ pub fn state_text(node: &NodeView) -> String {
     format!("{:?}{service}", node.state)
 }
 
-/// Lists the nodes.
-pub async fn nodes(client: &Client, args: ListArgs) -> Result<(), Failure> {
+/// Lists the nodes of the mesh with their state, path and free capacity.
+pub async fn list_nodes(client: &Client, args: ListArgs) -> Result<(), Failure> {
     let mut nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
     nodes.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
-    let paths = paths::get(client).await?;
+    let paths = paths::fetch_paths(client).await?;
     let with_path = |node| NodeWithPath::new(node, paths.as_ref());
     if args.output.format == Format::Json {
         return output::print_json(&nodes.iter().map(with_path).collect::<Vec<_>>());
@@ -233,9 +243,9 @@ pub async fn nodes(client: &Client, args: ListArgs) -> Result<(), Failure> {
         vec![
             cell(&*n.name, None),
             cell(n.id.short(), None),
-            cell(state_text(n), Some(state_paint(n.state))),
+            cell(format_node_state(n), Some(node_state_colour(n.state))),
             cell(rtt, None),
-            paths::cell(with_path(n).path),
+            paths::path_cell(with_path(n).path),
             cell(format!("{}/{}", Cpu(n.free.cpu_milli), Cpu(n.capacity.cpu_milli)), None),
             cell(
                 format!("{}/{}", output::bytes(n.free.memory_bytes), output::bytes(n.capacity.memory_bytes)),
@@ -258,7 +268,7 @@ pub async fn nodes(client: &Client, args: ListArgs) -> Result<(), Failure> {
         "LABELS",
         "ADDRESS",
     ];
-    output::print(&table(&header, rows.collect()))?;
+    output::print(&format_table(&header, rows.collect()))?;
     if nodes.iter().any(|n| n.state == NodeState::Down) {
         output::note(
             "Some nodes are down as seen from this node: `orbweave doctor` shows the addresses that were \

@@ -1,7 +1,7 @@
 //! `messages`: lists the messages queued on this node, with their recipients and next hops.
 
 use crate::args::ListArgs;
-use crate::output::{self, Format, Paint, cell, table};
+use crate::output::{self, Format, TextColour, cell, format_table};
 use comfy_table::Cell;
 use orbweave_api::Client;
 use orbweave_api::message::{QueueView, WayView};
@@ -20,10 +20,13 @@ fn format_queues(queues: &[QueueView]) -> String {
     if queues.is_empty() {
         return "No messages are queued on this node\n".to_owned();
     }
-    table(&["FOR", "TOPICS", "MESSAGES", "SIZE", "OLDEST", "GOES"], queues.iter().map(row).collect())
+    format_table(
+        &["FOR", "TOPICS", "MESSAGES", "SIZE", "OLDEST", "GOES"],
+        queues.iter().map(format_queue_row).collect(),
+    )
 }
 
-fn row(queue: &QueueView) -> Vec<Cell> {
+fn format_queue_row(queue: &QueueView) -> Vec<Cell> {
     let next = queue.next.as_ref().map_or("a station", |node| &node.name);
     let (next_hop, paint) = match (queue.way, &queue.workload) {
         (WayView::Here, _) => ("to a local replica".to_owned(), None),
@@ -34,8 +37,8 @@ fn row(queue: &QueueView) -> Vec<Cell> {
                 .map_or("its next contact".to_owned(), |ms| format!("{} UTC", output::moment(ms)));
             (format!("to {next} at {begins}"), None)
         }
-        (WayView::Nowhere, None) => ("no subscribers yet".to_owned(), Some(Paint::Yellow)),
-        (WayView::Nowhere, Some(_)) => ("no replica is reachable".to_owned(), Some(Paint::Yellow)),
+        (WayView::Nowhere, None) => ("no subscribers yet".to_owned(), Some(TextColour::Yellow)),
+        (WayView::Nowhere, Some(_)) => ("no replica is reachable".to_owned(), Some(TextColour::Yellow)),
     };
     vec![
         cell(queue.workload.as_ref().map_or("any subscriber", |name| name.as_str()), None),

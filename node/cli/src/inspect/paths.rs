@@ -1,6 +1,7 @@
-//! The paths of a node's links, for `nodes`, `describe` and `status`.
+//! Fetches and formats the network paths of a node's links, for the `nodes`, `describe` and `status`
+//! commands.
 
-use crate::output::{self, Paint, printable};
+use crate::output::{self, TextColour, sanitise_for_terminal};
 use http::StatusCode;
 use orbweave_api::paths::{PathKind, PathView, Paths};
 use orbweave_api::types::NodeView;
@@ -10,7 +11,7 @@ use serde::Serialize;
 use std::fmt::Write;
 
 /// Maximum number of links that `status` lists. `nodes` lists all.
-const LINKS_SHOWN: usize = 20;
+const STATUS_LINKS_MAX: usize = 20;
 
 /// A node with the path to it, for `-o json`.
 #[derive(Serialize)]
@@ -22,14 +23,14 @@ pub struct NodeWithPath<'a> {
 }
 
 impl<'a> NodeWithPath<'a> {
-    /// Looks the node up in `paths`.
+    /// Pairs a node with the path to it, which is looked up in `paths`.
     pub fn new(node: &'a NodeView, paths: Option<&'a Paths>) -> Self {
         Self { node, path: paths.and_then(|paths| paths.path_to(node.id)) }
     }
 }
 
 /// Fetches the paths of the node's links. Returns `None` if the node's version does not report them.
-pub async fn get(client: &Client) -> Result<Option<Paths>, Failure> {
+pub async fn fetch_paths(client: &Client) -> Result<Option<Paths>, Failure> {
     match client.get("/v1/paths").await {
         Ok(paths) => Ok(Some(paths)),
         Err(ClientError::Refused(refused)) if refused.status == StatusCode::NOT_FOUND => Ok(None),
@@ -37,20 +38,23 @@ pub async fn get(client: &Client) -> Result<Option<Paths>, Failure> {
     }
 }
 
-/// Returns the cell for the PATH column.
-pub fn cell(path: Option<&PathView>) -> comfy_table::Cell {
-    let paint = path.filter(|path| path.kind == PathKind::None).map(|_| Paint::Yellow);
-    output::cell(path.map_or_else(|| "-".to_owned(), |path| printable(&path.summary())), paint)
+/// Formats a path as a cell in the PATH column of the node table.
+pub fn path_cell(path: Option<&PathView>) -> comfy_table::Cell {
+    let paint = path.filter(|path| path.kind == PathKind::None).map(|_| TextColour::Yellow);
+    output::cell(
+        path.map_or_else(|| "-".to_owned(), |path| sanitise_for_terminal(&path.format_summary())),
+        paint,
+    )
 }
 
 /// Formats the network section of `status`.
-pub fn status_lines(Paths { network, peers, .. }: &Paths) -> String {
+pub fn format_network_status(Paths { network, peers, .. }: &Paths) -> String {
     let mut text = String::new();
     let mut line = |label: &str, value: &str| {
-        let _ = writeln!(text, "  {label:<14}{}", printable(value));
+        let _ = writeln!(text, "  {label:<14}{}", sanitise_for_terminal(value));
     };
     line("addresses", &network.addresses.join(", "));
-    line("NAT", &network.nat_text());
+    line("NAT", &network.describe_nat());
     if let Some(mapped) = &network.mapped {
         let mapped: Vec<String> = mapped.iter().map(ToString::to_string).collect();
         line("port mapping", &if mapped.is_empty() { "none".to_owned() } else { mapped.join(", ") });
@@ -68,11 +72,14 @@ pub fn status_lines(Paths { network, peers, .. }: &Paths) -> String {
     );
     let mut shown: Vec<_> = peers.iter().collect();
     shown.sort_by_key(|peer| peer.path.kind == PathKind::Direct);
-    for (index, peer) in shown.iter().take(LINKS_SHOWN).enumerate() {
-        line(if index == 0 { "paths" } else { "" }, &format!("{}: {}", peer.name, peer.path.text()));
+    for (index, peer) in shown.iter().take(STATUS_LINKS_MAX).enumerate() {
+        line(
+            if index == 0 { "paths" } else { "" },
+            &format!("{}: {}", peer.name, peer.path.format_details()),
+        );
     }
-    if shown.len() > LINKS_SHOWN {
-        line("", &format!("and {} more: see `orbweave nodes`", shown.len() - LINKS_SHOWN));
+    if shown.len() > STATUS_LINKS_MAX {
+        line("", &format!("and {} more: see `orbweave nodes`", shown.len() - STATUS_LINKS_MAX));
     }
     text
 }
@@ -95,7 +102,7 @@ mod tests {
                 { "peer": id, "name": "c", "kind": "laser", "reason": "line-of-sight", "why": "z" },
             ],
         });
-        let text = status_lines(&serde_json::from_value(paths).unwrap());
+        let text = format_network_status(&serde_json::from_value(paths).unwrap());
         let expected = [
             "  addresses     seed.example:8081, 10.0.0.1:8081",
             "  NAT           symmetric: each peer sees a different port of 203.0.113.2",

@@ -10,22 +10,23 @@ use std::time::Duration;
 /// The links, placement policy and health check of a workload, for JSON output.
 #[derive(Serialize)]
 pub struct SpecSummary<'a> {
-    links: Vec<LinkView<'a>>,
+    links: Vec<WorkloadLinkView<'a>>,
     placement: &'a Policy,
     #[serde(skip_serializing_if = "Option::is_none")]
     health: Option<&'a str>,
 }
 
 #[derive(Serialize)]
-struct LinkView<'a> {
+struct WorkloadLinkView<'a> {
     import: &'a str,
     workload: &'a str,
 }
 
 impl<'a> SpecSummary<'a> {
-    /// Extracts the summary from a specification.
+    /// Extracts the links, placement policy and health check from a workload's specification.
     pub fn from_spec(spec: &'a WorkloadSpec) -> Self {
-        let link = |link: &'a Link| LinkView { import: &link.import, workload: link.workload.as_str() };
+        let link =
+            |link: &'a Link| WorkloadLinkView { import: &link.import, workload: link.workload.as_str() };
         Self {
             links: spec.links.iter().flatten().map(link).collect(),
             placement: spec.policy(),

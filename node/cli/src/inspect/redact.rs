@@ -5,10 +5,12 @@ use orbweave_api::types::{Describe, WorkloadView};
 use orbweave_dir::{KeyFile, StateDir};
 
 /// The placeholder for a redacted secret.
-const HIDDEN: &str = "[hidden]";
-/// Minimum length of a value to redact. A shorter one, such as `1`, matches everywhere and reveals nothing.
-const VALUE_BYTES_MIN: usize = 4;
-/// Minimum length after `ow1` for a word to count as a ticket. Real tickets have a few hundred characters.
+const REDACTED_PLACEHOLDER: &str = "[hidden]";
+/// Minimum length of a secret value that is redacted, in bytes. Shorter values, such as `1`, are left alone
+/// because they would match everywhere and reveal nothing.
+const REDACTED_VALUE_BYTES_MIN: usize = 4;
+/// Minimum number of characters after the prefix `ow1` for a word to be redacted as a join ticket. Real
+/// tickets have a few hundred characters.
 const TICKET_BYTES_MIN: usize = 40;
 /// Keywords whose following value is a secret.
 const SECRET_KEYWORDS: [&str; 8] =
@@ -26,23 +28,24 @@ impl Redactor {
         let keys = [KeyFile::Node, KeyFile::Root, KeyFile::Admission, KeyFile::Publisher, KeyFile::Operator];
         for file in keys.map(|key| dir.key(key)).into_iter().chain([dir.token()]) {
             let bytes = dir.read(&file).unwrap_or_default();
-            secrets.add(&String::from_utf8_lossy(&bytes));
+            secrets.add_secret(&String::from_utf8_lossy(&bytes));
         }
-        secrets.add(&std::env::var("ORBWEAVE_TOKEN").unwrap_or_default());
+        secrets.add_secret(&std::env::var("ORBWEAVE_TOKEN").unwrap_or_default());
         let workloads: Vec<WorkloadView> = client.get("/v1/workloads").await.unwrap_or_default();
         for WorkloadView { name, .. } in workloads {
             let Ok(described) = client.get::<Describe>(&format!("/v1/workloads/{name}")).await else {
                 continue;
             };
             let values = described.env.values().filter(|value| !has_word(public, value));
-            values.for_each(|value| secrets.add(value));
+            values.for_each(|value| secrets.add_secret(value));
         }
         secrets
     }
 
-    /// Adds each line of a secret separately, because a log may split them, both verbatim and JSON-escaped.
-    fn add(&mut self, secret: &str) {
-        for line in secret.lines().map(str::trim).filter(|line| line.len() >= VALUE_BYTES_MIN) {
+    /// Adds a secret to the list of values to redact. Each line is added separately, because a log may split
+    /// the lines, and is added both verbatim and JSON-escaped.
+    fn add_secret(&mut self, secret: &str) {
+        for line in secret.lines().map(str::trim).filter(|line| line.len() >= REDACTED_VALUE_BYTES_MIN) {
             let json = serde_json::to_string(line).unwrap_or_default();
             self.0.extend([line.to_owned(), json.trim_matches('"').to_owned()]);
         }
@@ -53,7 +56,8 @@ impl Redactor {
 
     /// Returns `text` with all secrets redacted.
     pub fn redact(&self, text: &str) -> String {
-        let known = self.0.iter().fold(text.to_owned(), |text, secret| text.replace(secret, HIDDEN));
+        let known =
+            self.0.iter().fold(text.to_owned(), |text, secret| text.replace(secret, REDACTED_PLACEHOLDER));
         let mut in_key = false;
         let mut hidden = String::with_capacity(known.len());
         for line in known.lines() {
@@ -63,7 +67,7 @@ impl Redactor {
                 hidden.push_str(&redact_tickets_and_urls(&redact_keyword_values(line)));
                 hidden.push('\n');
             } else if starts_key {
-                hidden.push_str(HIDDEN);
+                hidden.push_str(REDACTED_PLACEHOLDER);
                 hidden.push('\n');
             }
             in_key &= !line.contains("-----END");
@@ -105,7 +109,7 @@ fn redact_keyword_values(line: &str) -> String {
             Some(quote @ ('"' | '\'')) => value.find(quote),
             _ => value.find(|c: char| c.is_whitespace() || c == '"'),
         };
-        out.push_str(HIDDEN);
+        out.push_str(REDACTED_PLACEHOLDER);
         at += length.unwrap_or(value.len());
     }
     out + &line[at..]
@@ -119,9 +123,11 @@ fn redact_tickets_and_urls(line: &str) -> String {
             letters.count() >= TICKET_BYTES_MIN
         });
         match (ticket, word.split_once("://")) {
-            (Some(at), _) => format!("{}{HIDDEN}", &word[..at]),
+            (Some(at), _) => format!("{}{REDACTED_PLACEHOLDER}", &word[..at]),
             (None, Some((scheme, rest))) => match rest.split_once('@') {
-                Some((user, host)) if !user.contains('/') => format!("{scheme}://{HIDDEN}@{host}"),
+                Some((user, host)) if !user.contains('/') => {
+                    format!("{scheme}://{REDACTED_PLACEHOLDER}@{host}")
+                }
                 _ => word.to_owned(),
             },
             _ => word.to_owned(),
@@ -144,9 +150,9 @@ mod tests {
     #[test]
     fn only_known_and_likely_secrets_are_redacted() {
         let mut secrets = Redactor::default();
-        secrets.add("hunter\"2\n");
-        secrets.add("one line\nanother line");
-        secrets.add("1");
+        secrets.add_secret("hunter\"2\n");
+        secrets.add_secret("one line\nanother line");
+        secrets.add_secret("1");
         let hidden = |text: &str| secrets.redact(text).trim_end().to_owned();
         for (text, expected) in [
             ("it said hunter\"2, 1 time", "it said [hidden], 1 time"),

@@ -1,9 +1,9 @@
-//! `status` and `down`.
+//! The `status` command, which prints the node's status, and the `down` command, which stops the node.
 
 use super::describe::format_resources;
 use super::paths;
 use crate::args::ListArgs;
-use crate::output::{self, Format, Paint, printable};
+use crate::output::{self, Format, TextColour, sanitise_for_terminal};
 use crate::store::listing;
 use bytes::Bytes;
 use orbweave_api::finding::{Finding, Level};
@@ -18,13 +18,13 @@ use orbweave_host::doctor;
 use serde::Serialize;
 use std::time::Duration;
 
-/// How long a node may take to stop.
+/// Maximum time that `orbweave down` waits for the node's process to exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Prints the node's status.
 pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
     let status: Status = client.get("/v1/status").await?;
-    let network = paths::get(client).await?;
+    let network = paths::fetch_paths(client).await?;
     let stores = GroupView::fetch_all(client).await?;
     match args.output.format {
         Format::Json => output::print_json(&StatusWithNetwork { status, network, stores }),
@@ -49,9 +49,12 @@ fn format_status(s: &Status, network: Option<&Paths>, stores: &[GroupView]) -> S
             0 => String::new(),
             others => format!(" (and {others} more)"),
         };
-        let paint = if *level == Level::Error { Paint::Red } else { Paint::Yellow };
-        let level = output::paint(output::colour_on_stdout(), paint, &format!("{level:<14}"));
-        text.push_str(&format!("  {level}{}{more}; see `orbweave doctor` for the fix\n", printable(what)));
+        let paint = if *level == Level::Error { TextColour::Red } else { TextColour::Yellow };
+        let level = output::colourise(output::colour_on_stdout(), paint, &format!("{level:<14}"));
+        text.push_str(&format!(
+            "  {level}{}{more}; see `orbweave doctor` for the fix\n",
+            sanitise_for_terminal(what)
+        ));
     }
     text.push_str(&format!(
         "  members       {} alive, {} suspected, {} down; linked to {} of them\n  \
@@ -67,7 +70,7 @@ fn format_status(s: &Status, network: Option<&Paths>, stores: &[GroupView]) -> S
         output::age(s.uptime_ms),
         output::bytes(s.memory_bytes),
     ));
-    text.push_str(&listing::status_lines(stores));
+    text.push_str(&listing::format_storage_status(stores));
     if let Some(settings) = &s.settings {
         let labels = if settings.labels.is_empty() { "none".to_owned() } else { settings.labels.to_string() };
         let on = |on: bool| if on { "on" } else { "off" };
@@ -91,7 +94,7 @@ fn format_status(s: &Status, network: Option<&Paths>, stores: &[GroupView]) -> S
             text.push_str(&format!("  proxies       {} are trusted\n", settings.trusted_proxies.join(", ")));
         }
     }
-    text.extend(network.map(paths::status_lines));
+    text.extend(network.map(paths::format_network_status));
     for conflict in &s.conflicts {
         text.push_str(&format!(
             "  conflict      {}\n",
@@ -128,7 +131,7 @@ pub async fn down(client: &Client, dir: &StateDir) -> Result<(), Failure> {
         Ok(Ok(unlocked)) => unlocked?,
         Ok(Err(e)) => return Err(Failure::new(e)),
         Err(_) => {
-            let process = pid.map_or_else(|| "its process".to_owned(), |pid| format!("process {pid}"));
+            let process = pid.map_or_else(|| "the node's process".to_owned(), |pid| format!("process {pid}"));
             return Err(Failure::new(format!(
                 "the node has not stopped within {} s",
                 STOP_TIMEOUT.as_secs()
@@ -139,7 +142,9 @@ pub async fn down(client: &Client, dir: &StateDir) -> Result<(), Failure> {
     output::print("The node is down\n")?;
     let waiting: u64 = queues.iter().map(|queue| queue.messages).sum();
     if waiting > 0 {
-        output::note(&format!("{waiting} messages remain queued on its disk until it starts again"));
+        output::note(&format!(
+            "{waiting} messages remain queued on the node's disk until the node starts again"
+        ));
     }
     Ok(())
 }

@@ -17,17 +17,17 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-/// Maximum number of bytes included from the end of the log.
-const LOG_BYTES_MAX: u64 = 512 * 1024;
-/// Maximum number of recent events included.
-const EVENTS_MAX: usize = 2_000;
+/// Maximum number of bytes from the end of the node's log that the diagnostic report includes.
+const LOG_TAIL_BYTES_MAX: u64 = 512 * 1024;
+/// Maximum number of recent events that the diagnostic report includes.
+const REPORT_EVENTS_MAX: usize = 2_000;
 
 /// The admin API endpoints included in the report. None contains a workload's environment, unless a guest
 /// printed it when it failed.
-const ENDPOINTS: [&str; 8] =
+const REPORT_ENDPOINTS: [&str; 8] =
     ["status", "nodes", "paths", "zones", "workloads", "quotas", "instances", "jobs"];
-/// Number of leading `ENDPOINTS` whose responses contain no text from guests.
-const GUEST_FREE_ENDPOINTS: usize = 5;
+/// Number of entries at the start of `REPORT_ENDPOINTS` whose responses contain no text written by guests.
+const GUEST_FREE_ENDPOINT_COUNT: usize = 5;
 
 const REPORT_HEADER: &str = "This is a diagnostic report on an orbweave node. Keys, tokens, tickets and the environments \
      of\nworkloads are omitted, and anything that looks like a secret is redacted. The report contains \
@@ -62,7 +62,7 @@ async fn build_report(client: &Client, dir: &StateDir) -> String {
     let section = |text: &mut String, name: &str, content: &str| {
         let _ = write!(text, "\n===== {name}\n{}\n", content.trim_end());
     };
-    section(&mut text, "machine", &machine_info());
+    section(&mut text, "machine", &format_machine_info());
     section(
         &mut text,
         "doctor",
@@ -72,8 +72,8 @@ async fn build_report(client: &Client, dir: &StateDir) -> String {
         },
     );
     let mut public = String::new();
-    for (i, endpoint) in ENDPOINTS.into_iter().enumerate() {
-        if i == GUEST_FREE_ENDPOINTS {
+    for (i, endpoint) in REPORT_ENDPOINTS.into_iter().enumerate() {
+        if i == GUEST_FREE_ENDPOINT_COUNT {
             public.clone_from(&text);
         }
         section(&mut text, endpoint, &fetch_section(client, endpoint).await);
@@ -82,14 +82,14 @@ async fn build_report(client: &Client, dir: &StateDir) -> String {
         &mut text,
         "events",
         &match client.get_bytes("/v1/events?follow=false").await {
-            Ok(lines) => last_lines(&String::from_utf8_lossy(&lines), EVENTS_MAX),
+            Ok(lines) => last_lines(&String::from_utf8_lossy(&lines), REPORT_EVENTS_MAX),
             Err(error) => error.to_string(),
         },
     );
     section(
         &mut text,
         "node.yaml",
-        &without_comments(&fs::read_to_string(dir.settings()).unwrap_or_default()),
+        &strip_yaml_comments(&fs::read_to_string(dir.settings()).unwrap_or_default()),
     );
     section(&mut text, "files", &list_directory(dir.path()));
     section(&mut text, "ended", &fs::read_to_string(dir.path().join("ended")).unwrap_or_default());
@@ -104,7 +104,7 @@ async fn fetch_section(client: &Client, endpoint: &str) -> String {
     }
 }
 
-fn machine_info() -> String {
+fn format_machine_info() -> String {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let lines = |text: String, names: &[&str]| -> String {
         text.lines()
@@ -124,7 +124,7 @@ fn machine_info() -> String {
 }
 
 /// Removes the comments from YAML, because they may contain secrets.
-fn without_comments(yaml: &str) -> String {
+fn strip_yaml_comments(yaml: &str) -> String {
     let content = yaml.lines().map(|line| line.split_once(" #").map_or(line, |(content, _)| content));
     content.filter(|line| !line.trim_start().starts_with('#')).map(|line| format!("{line}\n")).collect()
 }
@@ -137,12 +137,13 @@ fn last_lines(text: &str, max: usize) -> String {
 fn read_log_tail(path: &Path) -> io::Result<String> {
     let mut file = File::open(path)?;
     let end = file.seek(SeekFrom::End(0))?;
-    file.seek(SeekFrom::Start(end.saturating_sub(LOG_BYTES_MAX)))?;
+    file.seek(SeekFrom::Start(end.saturating_sub(LOG_TAIL_BYTES_MAX)))?;
     let mut bytes = Vec::new();
-    file.take(LOG_BYTES_MAX).read_to_end(&mut bytes)?;
+    file.take(LOG_TAIL_BYTES_MAX).read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes).into_owned();
     // Drop the first line of an excerpt: it may start inside a secret, which redaction would then miss.
-    let whole = if end > LOG_BYTES_MAX { text.split_once('\n').map_or("", |(_, rest)| rest) } else { &text };
+    let whole =
+        if end > LOG_TAIL_BYTES_MAX { text.split_once('\n').map_or("", |(_, rest)| rest) } else { &text };
     Ok(whole.to_owned())
 }
 

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 
 /// The output of `ui -o json`.
 #[derive(Serialize)]
-struct Dashboard {
+struct DashboardUrlOutput {
     url: String,
 }
 
@@ -24,7 +24,7 @@ pub async fn run(client: &Client, forwarded: Option<SocketAddr>, args: UiArgs) -
     // Browsers do not send the URL fragment to the server.
     let url = format!("{page}#token={}", opened.token);
     if args.output.format == Format::Json {
-        return print_json(&Dashboard { url });
+        return print_json(&DashboardUrlOutput { url });
     }
     print(&format!("{url}\n"))?;
     if !args.no_open {

@@ -1,9 +1,9 @@
 //! The `why` command: explains why a replica is on its node, or why it is not placed.
 
 use crate::args::WhyArgs;
-use crate::client::naming::{find_workload, workload_not_found};
+use crate::client::naming::{find_workload, workload_not_found_error};
 use crate::logs::follow::{NodeNames, fetch_failure_events, fetch_node_names, format_event};
-use crate::output::{self, Format, Paint, cell, name_or, table};
+use crate::output::{self, Format, TextColour, cell, format_table, name_or_fallback};
 use orbweave_api::Client;
 use orbweave_api::types::{InstanceView, NodeRef, Phase, PlaceView, Why};
 use orbweave_failure::Failure;
@@ -12,7 +12,7 @@ use orbweave_failure::Failure;
 pub async fn run(client: &Client, args: WhyArgs) -> Result<(), Failure> {
     let name = &args.what.workload;
     let Some(known) = find_workload(client, name).await?.map(|known| known.workload) else {
-        return Err(workload_not_found(client, name).await);
+        return Err(workload_not_found_error(client, name).await);
     };
     let slot = match args.what.slot {
         Some(slot) => slot,
@@ -53,7 +53,9 @@ fn format_explanation(why: &Why, names: &NodeNames) -> String {
     }
     if why.keeper.is_none() {
         let placers: Vec<&str> = why.placers.iter().map(|node| &*node.name).collect();
-        let acts = why.acts_in_ms.map(|ms| format!("; the queried node acts in {}", output::age(ms)));
+        let acts = why
+            .acts_in_ms
+            .map(|ms| format!("; the queried node tries to place the slot in {}", output::age(ms)));
         let acts = acts.unwrap_or_default();
         if !placers.is_empty() {
             text.push_str(&format!("Placed by the first available of {}{acts}\n", placers.join(", ")));
@@ -63,18 +65,18 @@ fn format_explanation(why: &Why, names: &NodeNames) -> String {
         if why.keeper.is_some() {
             text.push_str("Scores apply only when the slot is placed again or handed over\n");
         }
-        let rows = why.places.iter().map(|place| row(place, why.keeper.as_ref())).collect();
+        let rows = why.places.iter().map(|place| format_candidate_row(place, why.keeper.as_ref())).collect();
         text.push('\n');
-        text.push_str(&table(&["NODE", "FITS", "SCORE", "OTHERS", "WHY"], rows));
+        text.push_str(&format_table(&["NODE", "FITS", "SCORE", "OTHERS", "WHY"], rows));
     }
     text
 }
 
-fn row(place: &PlaceView, holder: Option<&NodeRef>) -> Vec<comfy_table::Cell> {
+fn format_candidate_row(place: &PlaceView, holder: Option<&NodeRef>) -> Vec<comfy_table::Cell> {
     let is_holder = holder.is_some_and(|holder| holder.id == place.node.id);
     let (fits, paint) = match place.fits {
-        true => ("yes", Paint::Green),
-        false => ("no", Paint::Yellow),
+        true => ("yes", TextColour::Green),
+        false => ("no", TextColour::Yellow),
     };
     let shares: Vec<String> = place.shares.iter().map(|(term, value)| format!("{term} {value:+}")).collect();
     let why = match (is_holder || place.fits, shares.is_empty()) {
@@ -82,7 +84,10 @@ fn row(place: &PlaceView, holder: Option<&NodeRef>) -> Vec<comfy_table::Cell> {
         _ => place.text.clone(),
     };
     vec![
-        cell(name_or(&place.node.name, &place.node.id.short()), is_holder.then_some(Paint::Green)),
+        cell(
+            name_or_fallback(&place.node.name, &place.node.id.short()),
+            is_holder.then_some(TextColour::Green),
+        ),
         cell(fits, Some(paint)),
         cell(place.score.map_or("-".to_owned(), |score| score.to_string()), None),
         cell(place.held.to_string(), None),

@@ -1,7 +1,7 @@
 //! The `zones` command: lists the zones of the mesh.
 
 use crate::args::ListArgs;
-use crate::output::{self, Format, cell, table, zone_paint};
+use crate::output::{self, Format, cell, format_table, zone_state_colour};
 use comfy_table::Cell;
 use orbweave_api::Client;
 use orbweave_api::types::ZoneView;
@@ -12,22 +12,22 @@ pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
     let zones: Vec<ZoneView> = client.get("/v1/zones").await?;
     match args.output.format {
         Format::Json => output::print_json(&zones),
-        Format::Text => output::print(&format_table(&zones)),
+        Format::Text => output::print(&format_zone_table(&zones)),
     }
 }
 
-fn format_table(zones: &[ZoneView]) -> String {
+fn format_zone_table(zones: &[ZoneView]) -> String {
     let header = ["NAME", "STATE", "MEMBERS", "GATEWAYS", "RUNNING", "LEADER"];
-    table(&header, zones.iter().map(row).collect())
+    format_table(&header, zones.iter().map(format_zone_row).collect())
 }
 
-fn row(zone: &ZoneView) -> Vec<Cell> {
+fn format_zone_row(zone: &ZoneView) -> Vec<Cell> {
     let own = if zone.own { " (own)" } else { "" };
     let leaders: Vec<&str> = zone.leaders.iter().map(|node| &*node.name).collect();
     let leaders = if leaders.is_empty() { "-".to_owned() } else { leaders.join(", ") };
     vec![
         cell(format!("{}{own}", zone.name), None),
-        cell(format!("{:?}", zone.state), Some(zone_paint(zone.state))),
+        cell(format!("{:?}", zone.state), Some(zone_state_colour(zone.state))),
         cell(zone.members.to_string(), None),
         cell(zone.gateways.len().to_string(), None),
         cell(format!("{}/{}", zone.running, zone.replicas), None),
@@ -61,6 +61,6 @@ mod tests {
             "south        Split  5        2         2/3      b, c",
             "west         Lost   5        0         2/3      -",
         ];
-        assert_eq!(format_table(&zones), lines.join("\n") + "\n");
+        assert_eq!(format_zone_table(&zones), lines.join("\n") + "\n");
     }
 }

@@ -1,4 +1,5 @@
-//! Reads the standard input of tasks from files or lines, and uploads it as one pack per batch.
+//! Reads the standard input of a job's tasks from files or lines, and uploads it as one blob (a pack) per
+//! batch of tasks.
 
 use crate::client::upload_blob;
 use crate::output;
@@ -15,16 +16,17 @@ use std::path::{Path, PathBuf};
 /// Target number of batches per node, so that no node idles for long while the last batches finish.
 const BATCHES_PER_NODE: usize = 16;
 
-/// Preferred maximum size of the inputs of one batch.
-const PACK_BYTES: u64 = 32 << 20;
+/// Preferred maximum total size of the inputs of one batch, in bytes. Batches with larger inputs are split if
+/// possible.
+const BATCH_INPUT_BYTES_TARGET: u64 = 32 << 20;
 
 /// The source of the tasks' input.
 pub enum InputSource {
-    /// One task per file.
+    /// The job runs one task per file, with the file as its standard input.
     Files(Vec<PathBuf>),
-    /// One task per line.
+    /// The job runs one task per line, with the line as its standard input.
     Lines(Vec<Vec<u8>>),
-    /// This many tasks without input.
+    /// The job runs this many tasks, none of which has input.
     NoInput(u32),
 }
 
@@ -32,15 +34,17 @@ pub enum InputSource {
 pub struct UploadedInputs {
     /// Number of tasks per batch.
     pub batch_size: u32,
-    /// The input pack of each batch.
-    pub inputs: Vec<Pack>,
+    /// The hash and size of the blob that holds each batch's inputs, in batch order.
+    pub batch_inputs: Vec<Pack>,
 }
 
 /// Determines the input source from `--input`, `--lines` and `--tasks`.
 pub fn read(files: &[PathBuf], lines: Option<&Path>, tasks: u32) -> Result<InputSource, Failure> {
     if files.iter().filter(|path| is_standard_input(path)).count() > 1 {
-        return Err(Failure::new("--input names - more than once, and standard input can be read only once")
-            .fix("specify it once, or save the input to a file and name that file"));
+        return Err(Failure::new(
+            "--input specifies '-' more than once, but standard input can be read only once",
+        )
+        .fix("specify '-' only once, or save the input to a file and name that file"));
     }
     if !files.is_empty() {
         let files = files.iter().map(|path| expand_input_path(path)).collect::<Result<Vec<_>, _>>()?.concat();
@@ -129,7 +133,7 @@ fn read_piped_input(input: impl Read) -> Result<Vec<u8>, Failure> {
     if bytes.len() as u64 > max {
         let max = output::bytes(max);
         return Err(Failure::new(format!("standard input exceeds the limit of {max} per task"))
-            .fix("split it into files, and pass those as inputs"));
+            .fix("split the input into files, and pass those files as inputs"));
     }
     Ok(bytes)
 }
@@ -150,7 +154,7 @@ impl InputSource {
     }
 
     /// Returns the size of each input. `piped` is the content of the input `-`.
-    fn sizes(&self, piped: &[u8]) -> Result<Vec<u64>, Failure> {
+    fn input_sizes(&self, piped: &[u8]) -> Result<Vec<u64>, Failure> {
         match self {
             Self::Files(files) => {
                 let size = |path: &PathBuf| {
@@ -175,9 +179,11 @@ impl InputSource {
         let batch_count = (BATCHES_PER_NODE * nodes.max(1)).min(LOTS_MAX as usize) as u32;
         let mut batch_size = tasks.div_ceil(batch_count).clamp(1, LOT_MAX);
         // Use smaller batches for large inputs, as long as the number of batches stays within its limit.
-        let sizes = self.sizes(&piped)?;
+        let sizes = self.input_sizes(&piped)?;
         let is_large = |batch_size: u32| {
-            sizes.chunks(batch_size as usize).any(|sizes| sizes.iter().sum::<u64>() > PACK_BYTES)
+            sizes
+                .chunks(batch_size as usize)
+                .any(|sizes| sizes.iter().sum::<u64>() > BATCH_INPUT_BYTES_TARGET)
         };
         while batch_size > 1 && is_large(batch_size) && tasks.div_ceil(batch_size / 2) <= LOTS_MAX {
             batch_size /= 2;
@@ -189,12 +195,12 @@ impl InputSource {
             return Err(Failure::new(format!(
                 "the inputs of a batch of {batch_size} tasks total {size}, which exceeds the limit of {max}"
             ))
-            .fix("split them into several jobs, or use smaller inputs"));
+            .fix("split the inputs into several jobs, or use smaller inputs"));
         }
         if tasks.div_ceil(batch_size) > LOTS_MAX {
             let max = u64::from(LOT_MAX) * u64::from(LOTS_MAX);
             return Err(Failure::new(format!("{tasks} tasks exceed the limit of {max} per job"))
-                .fix("split them into several jobs"));
+                .fix("split the tasks into several jobs"));
         }
         let mut inputs = Vec::new();
         let size = batch_size as usize;
@@ -217,7 +223,7 @@ impl InputSource {
                 }
             }
         }
-        Ok(UploadedInputs { batch_size, inputs })
+        Ok(UploadedInputs { batch_size, batch_inputs: inputs })
     }
 }
 
@@ -274,7 +280,7 @@ mod tests {
     #[test]
     fn standard_input_is_the_input_of_one_task() {
         let piped = read_piped_input(b"a\nb\n".as_slice()).unwrap();
-        assert_eq!(read(&["-".into()], None, 1).unwrap().sizes(&piped).unwrap(), [4]);
+        assert_eq!(read(&["-".into()], None, 1).unwrap().input_sizes(&piped).unwrap(), [4]);
         let twice = read(&["-".into(), "-".into()], None, 1);
         assert!(twice.is_err_and(|failure| failure.message().contains("only once")));
     }

@@ -10,9 +10,9 @@ use orbweave_core::job::pack::pieces::{Part, Stream};
 use orbweave_failure::Failure;
 use serde::Serialize;
 
-/// Maximum size of one output stream in the JSON. For a longer one, only the length is included;
-/// `job logs --task N` prints it.
-const OUTPUT_BYTES_MAX: usize = 1 << 20;
+/// Maximum size of one task's standard output or standard error that is included in the JSON, in bytes. For a
+/// longer stream, only the length is included; `job logs --task N` prints the contents.
+const STREAM_OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// Maximum total size of all outputs that are printed together.
 const TOTAL_OUTPUT_BYTES_MAX: usize = 64 << 20;
 
@@ -55,14 +55,14 @@ struct TaskResult {
 }
 
 /// Prints a job's result with its tasks' output.
-pub async fn print(client: &Client, job: &JobView) -> Result<(), Failure> {
+pub async fn print_job_json(client: &Client, job: &JobView) -> Result<(), Failure> {
     let (outputs, read) = collect_outputs(client, job).await;
     output::print_json(&FinishedJob { job, outputs: Some(outputs) })?;
     read
 }
 
 /// Prints the results of several jobs. Includes task output only for the jobs that `includes_output` selects.
-pub async fn print_several(
+pub async fn print_jobs_json(
     client: &Client,
     jobs: &[JobView],
     includes_output: impl Fn(&JobView) -> bool,
@@ -81,8 +81,8 @@ pub async fn print_several(
     all_read
 }
 
-/// Collects the results of a job's tasks. Batches that cannot be read are omitted, and the second value is
-/// the last such error.
+/// Collects the results of a job's tasks, skipping batches whose output cannot be read. Returns the results,
+/// and the last read error if there was one.
 async fn collect_outputs(client: &Client, job: &JobView) -> (Vec<TaskResult>, Result<(), Failure>) {
     let (mut outputs, mut budget, mut all_read) = (Vec::new(), TOTAL_OUTPUT_BYTES_MAX, Ok(()));
     for batch in finished_batches(job, None) {
@@ -95,7 +95,7 @@ async fn collect_outputs(client: &Client, job: &JobView) -> (Vec<TaskResult>, Re
 }
 
 /// Prints the tasks' results as one JSON object per line.
-pub async fn print_lines(client: &Client, job: &JobView, only: Option<u32>) -> Result<(), Failure> {
+pub async fn print_task_json_lines(client: &Client, job: &JobView, only: Option<u32>) -> Result<(), Failure> {
     for batch in finished_batches(job, only) {
         let mut budget = TOTAL_OUTPUT_BYTES_MAX;
         let results = read_batch_results(client, job, batch, &mut budget).await?;
@@ -119,7 +119,7 @@ async fn read_batch_results(
             Part::Output(Stream::Stdout, bytes) => stdout.append(bytes, budget),
             Part::Output(Stream::Stderr, bytes) => stderr.append(bytes, budget),
             Part::End(end) => {
-                results.push(task_result(
+                results.push(build_task_result(
                     task,
                     end,
                     std::mem::take(&mut stdout),
@@ -137,15 +137,15 @@ async fn read_batch_results(
 #[derive(Default)]
 struct CapturedOutput {
     buffer: Vec<u8>,
-    length: u64,
+    total_bytes: u64,
     is_omitted: bool,
 }
 
 impl CapturedOutput {
     /// Appends bytes to the stream. `budget` is the remaining capacity shared by all outputs.
     fn append(&mut self, bytes: &[u8], budget: &mut usize) {
-        self.length += bytes.len() as u64;
-        self.is_omitted |= self.buffer.len() + bytes.len() > OUTPUT_BYTES_MAX || bytes.len() > *budget;
+        self.total_bytes += bytes.len() as u64;
+        self.is_omitted |= self.buffer.len() + bytes.len() > STREAM_OUTPUT_BYTES_MAX || bytes.len() > *budget;
         if self.is_omitted {
             *budget += std::mem::take(&mut self.buffer).len();
         } else {
@@ -157,7 +157,7 @@ impl CapturedOutput {
     /// Returns the output as text, as base64, or as only its length. Exactly one is `Some`.
     fn into_json_fields(self) -> (Option<String>, Option<String>, Option<u64>) {
         if self.is_omitted {
-            return (None, None, Some(self.length));
+            return (None, None, Some(self.total_bytes));
         }
         match String::from_utf8(self.buffer) {
             Ok(text) => (Some(text), None, None),
@@ -166,7 +166,12 @@ impl CapturedOutput {
     }
 }
 
-fn task_result(task: u32, end: TaskOutput, stdout: CapturedOutput, stderr: CapturedOutput) -> TaskResult {
+fn build_task_result(
+    task: u32,
+    end: TaskOutput,
+    stdout: CapturedOutput,
+    stderr: CapturedOutput,
+) -> TaskResult {
     let TaskOutput { status, failure, runs, .. } = end;
     let (stdout, stdout_base64, stdout_bytes) = stdout.into_json_fields();
     let (stderr, stderr_base64, stderr_bytes) = stderr.into_json_fields();
@@ -195,9 +200,10 @@ mod tests {
             chunks.iter().for_each(|chunk| written.append(chunk, budget));
             written
         };
-        let (mut budget, long) = (TOTAL_OUTPUT_BYTES_MAX, vec![b'x'; OUTPUT_BYTES_MAX]);
+        let (mut budget, long) = (TOTAL_OUTPUT_BYTES_MAX, vec![b'x'; STREAM_OUTPUT_BYTES_MAX]);
         let end = || TaskOutput { status: Some(3), runs: 2, ..TaskOutput::default() };
-        let to_json = |stdout, stderr| serde_json::to_string(&task_result(7, end(), stdout, stderr)).unwrap();
+        let to_json =
+            |stdout, stderr| serde_json::to_string(&build_task_result(7, end(), stdout, stderr)).unwrap();
         let json = to_json(written(&[b"a", b"b\n"], &mut budget), written(&[b"\xff"], &mut budget));
         assert_eq!(json, r#"{"task":7,"status":3,"runs":2,"stdout":"ab\n","stderrBase64":"/w=="}"#);
         let json = to_json(written(&[&long, b"x", b"y"], &mut budget), CapturedOutput::default());

@@ -1,9 +1,9 @@
 //! `job run`: submits the jobs described by flags or by a manifest.
 
 use super::input::{self, UploadedInputs};
-use super::task_output::print_all;
+use super::task_output::print_task_outputs;
 use super::{
-    check_outcome, fetch_job, fetch_ticket, find, json, require_coordinator_quorum, submit_ticket,
+    check_outcome, fetch_job, fetch_ticket, find_job, json, require_coordinator_quorum, submit_ticket,
     unreachable_coordinators, wait_and_print, wait_until_finished,
 };
 use crate::args::JobRunArgs;
@@ -29,23 +29,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Number of random hexadecimal digits appended to the component's name to form a job name.
-const SUFFIX_DIGITS: usize = 6;
+const JOB_NAME_SUFFIX_DIGITS: usize = 6;
 /// Exit code for a usage error.
 const EXIT_USAGE: u8 = 2;
-/// Version in the release of a job's component, which has no version of its own.
-const VERSION: &str = "0";
+/// The placeholder version that is written into the release of a job's component, because jobs are not
+/// versioned.
+const JOB_RELEASE_VERSION: &str = "0";
 
 /// The client, keys and mesh state needed to submit jobs.
 struct JobSubmitter<'a> {
     client: &'a Client,
-    operator: SecretKey,
-    publisher: SecretKey,
-    status: Status,
+    operator_key: SecretKey,
+    publisher_key: SecretKey,
+    node_status: Status,
     nodes: Vec<NodeView>,
-    /// Whether to treat a job name as unused when the nodes that would have the job are unreachable
-    /// (`--force`).
+    /// Whether `--force` was given: submit the job even if unreachable nodes may already have a job with the
+    /// same name.
     is_forced: bool,
-    registries: PlainHttp,
+    plain_http_registries: PlainHttp,
 }
 
 /// Submits the jobs that the flags or a manifest describe, and waits for them unless `--detach` is set.
@@ -57,14 +58,14 @@ pub async fn run(client: &Client, dir: &StateDir, args: JobRunArgs) -> Result<()
     }
     let submitter = JobSubmitter {
         client,
-        operator: signing::operator_key(dir, args.operator_key.as_deref())?,
-        publisher: signing::publisher_key(dir, args.key.as_deref())?,
-        status: client.get("/v1/status").await?,
+        operator_key: signing::load_operator_key(dir, args.operator_key.as_deref())?,
+        publisher_key: signing::load_publisher_key(dir, args.key.as_deref())?,
+        node_status: client.get("/v1/status").await?,
         nodes: client.get("/v1/nodes").await?,
         is_forced: args.force,
-        registries: args.registries.plain(),
+        plain_http_registries: args.registries.plain(),
     };
-    unmet::other_version(&submitter.status.version).iter().for_each(|text| output::note(text));
+    unmet::other_version(&submitter.node_status.version).iter().for_each(|text| output::note(text));
     let format = args.output.format;
     if let Some(job) = args.job() {
         let program = match args.component {
@@ -121,10 +122,10 @@ pub async fn run(client: &Client, dir: &StateDir, args: JobRunArgs) -> Result<()
     let consumed: BTreeSet<&WorkloadName> = jobs.iter().filter_map(|(_, job)| job.from.as_ref()).collect();
     let is_final = |job: &JobView| !consumed.contains(&job.name);
     match format {
-        Format::Json => json::print_several(client, &views, is_final).await?,
+        Format::Json => json::print_jobs_json(client, &views, is_final).await?,
         Format::Text => {
             for job in views.iter().filter(|job| is_final(job)) {
-                print_all(client, job, None).await?;
+                print_task_outputs(client, job, None).await?;
             }
         }
     }
@@ -132,19 +133,20 @@ pub async fn run(client: &Client, dir: &StateDir, args: JobRunArgs) -> Result<()
 }
 
 impl JobSubmitter<'_> {
-    /// Returns a job's component, after checking that it can run as a job. Reads it unless `cached` is given.
+    /// Returns a job's component, after checking that it can run as a job. The component is read from its
+    /// file or registry unless `cached` is given.
     async fn load_program(&self, job: &Job, cached: Option<&Component>) -> Result<Component, Failure> {
         let path = &job.component;
         let component = match cached {
             Some(cached) => cached.clone(),
-            None => Component::read(path, &self.registries).await?,
+            None => Component::read(path, &self.plain_http_registries).await?,
         };
         if !component.interfaces.is_command() {
             let path = path.display();
             return Err(Failure::new(format!(
                 "{path} does not export wasi:cli/run (version 0.2 or 0.3), which a job needs"
             ))
-            .fix("build it as a command, or deploy it as a service with `orbweave deploy`"));
+            .fix("build the component as a command, or deploy it as a service with `orbweave deploy`"));
         }
         unmet::check_granted(&component, Role::Job, &fit::granted(&job.uses))
             .and_then(|()| fit::idle_uses(&component.interfaces, &job.uses))
@@ -155,14 +157,15 @@ impl JobSubmitter<'_> {
         Ok(component)
     }
 
-    /// Submits a job unless one with this name exists. Loads its component unless `program` is given.
+    /// Submits a job, unless a job with this name already exists, and returns the job's name. Loads the job's
+    /// component unless `program` is given.
     async fn submit(
         &self,
         name: Option<WorkloadName>,
         job: &Job,
         program: Option<Component>,
     ) -> Result<WorkloadName, Failure> {
-        let (client, status, has_explicit_name) = (self.client, &self.status, name.is_some());
+        let (client, status, has_explicit_name) = (self.client, &self.node_status, name.is_some());
         if let Some(name) = &name
             && self.job_exists(name).await?
         {
@@ -173,28 +176,28 @@ impl JobSubmitter<'_> {
             None => self.load_program(job, None).await?,
         };
         let component = job_name_prefix(&program.name);
-        let name = name.map_or_else(|| with_random_suffix(&component), Ok)?;
+        let name = name.map_or_else(|| generate_job_name(&component), Ok)?;
         let source = match &job.from {
-            Some(from) => Some(self.resolve_source(from).await?),
+            Some(from) => Some(self.resolve_source_job(from).await?),
             None => None,
         };
-        let (tasks, UploadedInputs { batch_size, inputs }) = match &source {
-            Some((source, spec)) => split_like_source(&source.job, spec, job.tasks)?,
+        let (tasks, UploadedInputs { batch_size, batch_inputs: inputs }) = match &source {
+            Some((source, spec)) => derive_tasks_from_source(&source.job, spec, job.tasks)?,
             None => {
                 let inputs = input::read(&job.input, job.lines.as_deref(), job.tasks.unwrap_or(1))?;
                 (inputs.task_count(), inputs.upload(client, self.nodes.len()).await?)
             }
         };
         upload_blob(client, program.bytes.clone()).await?;
-        let (validity, mesh) = (signing::DEPLOY_VALIDITY, Some(status.mesh));
+        let (validity, mesh) = (signing::DEPLOY_RELEASE_VALIDITY, Some(status.mesh));
         // No workload can have this name. Otherwise, a workload deployed later could count as a newer release
         // of the component and stop the job.
         let signed_as = format!("job/{component}");
-        let signed = signing::sign(
-            &self.publisher,
+        let signed = signing::sign_release(
+            &self.publisher_key,
             &program.bytes,
             &signed_as,
-            VERSION,
+            JOB_RELEASE_VERSION,
             validity,
             mesh,
             &job.component,
@@ -227,11 +230,11 @@ impl JobSubmitter<'_> {
         let mut options = JobOptions::default();
         options.output_bytes_max = job.max_output.map(|max| max.0);
         options.uses = job.uses.as_agreed();
-        submit_ticket(client, &self.operator, status, &name, (&spec, &options)).await?;
+        submit_ticket(client, &self.operator_key, status, &name, (&spec, &options)).await?;
         // Another client may have submitted the same name concurrently. Its deadline would differ from ours.
-        let accepted = if has_explicit_name { find(client, &name).await.ok().flatten() } else { None };
+        let accepted = if has_explicit_name { find_job(client, &name).await.ok().flatten() } else { None };
         if accepted.is_some_and(|job| job.deadline_ms != spec.deadline.0) {
-            note_job_exists(&name);
+            print_job_exists_note(&name);
             return Ok(name);
         }
         output::note(&format!(
@@ -252,7 +255,7 @@ impl JobSubmitter<'_> {
     /// Returns whether a job with this name was already submitted. Jobs are identified by name only.
     async fn job_exists(&self, name: &WorkloadName) -> Result<bool, Failure> {
         let client = self.client;
-        if let Some(existing) = find(client, name).await? {
+        if let Some(existing) = find_job(client, name).await? {
             if existing.answering as usize <= existing.stewards.len() / 2 {
                 // The job may not have been accepted yet, which requires a majority of its coordinators to
                 // store it.
@@ -260,50 +263,53 @@ impl JobSubmitter<'_> {
                 let ticket = client.get_bytes(&format!("/v1/jobs/{name}/ticket")).await?;
                 client.post_bytes("/v1/records", ticket).await?;
             }
-            note_job_exists(name);
+            print_job_exists_note(name);
             return Ok(true);
         }
         let unreachable = unreachable_possible_coordinators(name, &self.nodes);
         if !unreachable.is_empty() && !self.is_forced {
             return Err(Failure::new(format!(
-                "cannot determine whether {name} has already run: {} would have the job, and cannot be \
-                 reached",
+                "cannot determine whether {name} has already run: the nodes that would store the job ({}) \
+                 cannot be reached",
                 unreachable.join(" and ")
             ))
-            .fix("wait until they are back, or pass --force and accept that the job may run twice"));
+            .fix(
+                "wait until those nodes are reachable again, or pass --force and accept that the job may \
+                 run twice",
+            ));
         }
         Ok(false)
     }
 
     /// Looks up the job whose output another job will read.
-    async fn resolve_source(&self, name: &WorkloadName) -> Result<(Source, Arc<JobSpec>), Failure> {
+    async fn resolve_source_job(&self, name: &WorkloadName) -> Result<(Source, Arc<JobSpec>), Failure> {
         fetch_job(self.client, name).await?;
-        let (ticket, spec) = fetch_ticket(self.client, &self.status, name).await?;
+        let (ticket, spec) = fetch_ticket(self.client, &self.node_status, name).await?;
         let identity = spec.identity(&ticket.id().author);
         Ok((Source { job: name.clone(), identity, stewards: spec.stewards.clone() }, spec))
     }
 }
 
-fn note_job_exists(name: &WorkloadName) {
+fn print_job_exists_note(name: &WorkloadName) {
     output::note(&format!("{name} already exists and is not run again, even if its settings have changed"));
 }
 
-/// Returns the task count and batch size of a job that reads the output of `source`: the same as the
-/// source's, or one task that reads everything.
-fn split_like_source(
+/// Returns the task count and batch size of a job that reads the output of the job `source`. The new job
+/// either has the same tasks and batches as `source`, or has a single task that reads all of the output.
+fn derive_tasks_from_source(
     source: &WorkloadName,
     source_spec: &JobSpec,
     tasks: Option<u32>,
 ) -> Result<(u32, UploadedInputs), Failure> {
     let inputs = Vec::new();
     match tasks {
-        Some(1) => Ok((1, UploadedInputs { batch_size: 1, inputs })),
+        Some(1) => Ok((1, UploadedInputs { batch_size: 1, batch_inputs: inputs })),
         Some(other) if other != source_spec.tasks => Err(Failure::new(format!(
             "{source} has {} tasks, and their output cannot be divided among {other} tasks",
             source_spec.tasks
         ))
         .fix("omit --tasks, or pass --tasks 1 for one task that reads all of the output")),
-        _ => Ok((source_spec.tasks, UploadedInputs { batch_size: source_spec.lot, inputs })),
+        _ => Ok((source_spec.tasks, UploadedInputs { batch_size: source_spec.lot, batch_inputs: inputs })),
     }
 }
 
@@ -313,9 +319,11 @@ fn can_coordinate(node: &NodeView) -> bool {
     !is_gone && node.service == Service::Open && !node.scheduled
 }
 
-/// Selects a job's coordinators. For an explicit job name, they are ranked by the name alone, so that
-/// concurrent submissions on other nodes select the same ones. Otherwise `this` node comes first, and is the
-/// first to work. The simulator does not test this selection.
+/// Selects a job's coordinators.
+///
+/// For a job with an explicit name, `this` is `None` and the nodes are ranked by the name alone, so that
+/// concurrent submissions on other nodes select the same coordinators. Otherwise the local node, `this`,
+/// comes first and is the first to act. The simulator does not test this selection.
 fn select_coordinators(name: &WorkloadName, this: Option<NodeId>, nodes: &[NodeView]) -> Vec<NodeId> {
     let others = nodes.iter().filter(|node| can_coordinate(node) && Some(node.id) != this);
     let (alive, unreachable): (Vec<&NodeView>, Vec<&NodeView>) =
@@ -336,9 +344,11 @@ fn select_coordinators(name: &WorkloadName, this: Option<NodeId>, nodes: &[NodeV
     coordinators
 }
 
-/// Returns the unreachable nodes that would coordinate an existing job with this name, if there are too many
-/// of them to determine whether the job exists. After a partition of more than 45 minutes their records have
-/// expired, so they are not found and the job runs again.
+/// Returns the names of the unreachable nodes that would coordinate a job with this name, if so many are
+/// unreachable that it is unknown whether the job exists. Otherwise returns an empty list.
+///
+/// After a partition of more than 45 minutes, the records of those nodes have expired, so they are not found
+/// and the job runs again.
 fn unreachable_possible_coordinators(name: &WorkloadName, nodes: &[NodeView]) -> Vec<String> {
     // A node that has left or is cordoned may also be a coordinator.
     let all = nodes.iter().filter(|node| !node.scheduled).map(|node| node.id);
@@ -355,12 +365,12 @@ fn job_name_prefix(component: &str) -> String {
     let name: String =
         component.to_lowercase().chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
     let name = name.trim_matches('-');
-    let name: String = name.chars().take(limit::NAME_BYTES_MAX - SUFFIX_DIGITS - 1).collect();
+    let name: String = name.chars().take(limit::NAME_BYTES_MAX - JOB_NAME_SUFFIX_DIGITS - 1).collect();
     if name.parse::<WorkloadName>().is_ok() { name } else { "job".to_owned() }
 }
 
-fn with_random_suffix(component: &str) -> Result<WorkloadName, Failure> {
-    let random: [u8; SUFFIX_DIGITS / 2] = random_bytes().map_err(Failure::new)?;
+fn generate_job_name(component: &str) -> Result<WorkloadName, Failure> {
+    let random: [u8; JOB_NAME_SUFFIX_DIGITS / 2] = random_bytes().map_err(Failure::new)?;
     format!("{component}-{}", data_encoding::HEXLOWER.encode(&random)).parse().map_err(Failure::new)
 }
 
@@ -409,6 +419,6 @@ mod tests {
         for (component, name) in [("hash-input", "hash-input"), ("My Tool_2", "my-tool-2"), ("..", "job")] {
             assert_eq!(job_name_prefix(component), name);
         }
-        assert!(with_random_suffix(&job_name_prefix(&"x".repeat(200))).is_ok());
+        assert!(generate_job_name(&job_name_prefix(&"x".repeat(200))).is_ok());
     }
 }

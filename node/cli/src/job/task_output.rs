@@ -11,16 +11,16 @@ use std::io::Write;
 
 /// Maximum amount of a task's standard output that is buffered until its standard error has been printed.
 /// Longer output is printed as it arrives.
-const BUFFERED_BYTES_MAX: usize = 1 << 20;
+const BUFFERED_STDOUT_BYTES_MAX: usize = 1 << 20;
 
 /// Prints the tasks' output in task order. Their standard output goes to standard output, and everything else
 /// to standard error.
-pub async fn print_all(client: &Client, job: &JobView, only: Option<u32>) -> Result<(), Failure> {
+pub async fn print_task_outputs(client: &Client, job: &JobView, only: Option<u32>) -> Result<(), Failure> {
     for batch in finished_batches(job, only) {
         if let Some(why) = &batch.why {
             output::note(&format!("{}: {why}", format_task_range(batch.tasks)));
         } else if let Some(receipt) = &batch.receipt {
-            let mut printer = Printer { only, buffered_stdout: Some(Vec::new()) };
+            let mut printer = TaskOutputPrinter { selected_task: only, buffered_stdout: Some(Vec::new()) };
             read_batch_output(client, job, batch, receipt, |task, part| printer.print_part(task, part))
                 .await?;
         }
@@ -81,16 +81,16 @@ fn format_task_range((first, end): (u32, u32)) -> String {
 }
 
 /// Prints the parts of a batch's output.
-struct Printer {
-    only: Option<u32>,
-    /// The current task's buffered standard output, or `None` once it has outgrown the buffer and been
-    /// printed.
+struct TaskOutputPrinter {
+    selected_task: Option<u32>,
+    /// The buffered standard output of the current task, or `None` once that output has exceeded the buffer's
+    /// limit and is printed directly.
     buffered_stdout: Option<Vec<u8>>,
 }
 
-impl Printer {
+impl TaskOutputPrinter {
     fn print_part(&mut self, task: u32, part: Part<'_>) -> Result<(), Failure> {
-        let is_wanted = self.only.is_none_or(|only| only == task);
+        let is_wanted = self.selected_task.is_none_or(|only| only == task);
         match part {
             Part::End(end) => {
                 let buffered = self.buffered_stdout.replace(Vec::new()).unwrap_or_default();
@@ -103,7 +103,7 @@ impl Printer {
             // Ignore write errors: standard error may be closed while standard output is still being read.
             Part::Output(Stream::Stderr, bytes) => drop(std::io::stderr().lock().write_all(bytes)),
             Part::Output(Stream::Stdout, bytes) => match &mut self.buffered_stdout {
-                Some(buffered) if buffered.len() + bytes.len() <= BUFFERED_BYTES_MAX => {
+                Some(buffered) if buffered.len() + bytes.len() <= BUFFERED_STDOUT_BYTES_MAX => {
                     buffered.extend_from_slice(bytes)
                 }
                 buffered => {

@@ -1,13 +1,13 @@
 //! Explains empty output of `logs` and `events`: either nothing was written, or no replica is running.
 
 use crate::args::{EventsArgs, GuestStream, LogsArgs};
-use crate::output::name_or;
+use crate::output::name_or_fallback;
 use orbweave_api::types::{Describe, InstanceView, Phase};
 use orbweave_model::WorkloadName;
 use std::collections::BTreeSet;
 
-/// Maximum number of nodes that are listed by name.
-const NAMED_MAX: usize = 5;
+/// Maximum number of nodes or zones that an explanation lists by name.
+const LISTED_NAMES_MAX: usize = 5;
 
 /// Explains why a log is empty, and how to see more. `details` is the selected workload, or `None` for all
 /// workloads of the queried node.
@@ -46,11 +46,13 @@ fn explain_empty_workload_log(
         }
         (true, false) => {
             format!(
-                "{name} runs in zone {zone_list}, and only nodes in that zone have its logs: query one of them"
+                "{name} runs in zone {zone_list}, and only nodes in that zone have its logs: query one of \
+                 those nodes"
             )
         }
         _ if only_here => format!(
-            "{name} wrote {what} on this node {when}; it runs on {node_list}: omit `--here` to query all of them"
+            "{name} wrote {what} on this node {when}; it runs on {node_list}: omit `--here` to query all of \
+             those nodes"
         ),
         _ => format!(
             "{name} wrote {what} {when}; it runs on {node_list}, and `orbweave logs {name} --follow` waits for new \
@@ -75,19 +77,20 @@ pub fn explain_empty_events(EventsArgs { workload, here, since, .. }: &EventsArg
     }
 }
 
-/// Returns the nodes that run the given replicas, and the other zones that do.
+/// Returns the names of the nodes in this zone that run the given replicas, and the names of the other zones
+/// that run some of them.
 fn running_locations(instances: &[InstanceView]) -> (BTreeSet<String>, BTreeSet<String>) {
     let here = instances.iter().filter(|instance| instance.phase == Phase::Running);
-    let node = |i: &InstanceView| Some(name_or(&i.node_name, &i.node?.short()));
+    let node = |i: &InstanceView| Some(name_or_fallback(&i.node_name, &i.node?.short()));
     let elsewhere = instances.iter().filter(|instance| instance.elsewhere_runs);
     (here.filter_map(node).collect(), elsewhere.map(|instance| instance.node_name.clone()).collect())
 }
 
 /// Formats names as `a`, `a and b` or `a, b and c`, or as the first few and the number of others.
 fn format_name_list(names: &BTreeSet<String>) -> String {
-    let mut shown: Vec<String> = names.iter().take(NAMED_MAX).cloned().collect();
-    if names.len() > NAMED_MAX {
-        shown.push(format!("{} more", names.len() - NAMED_MAX));
+    let mut shown: Vec<String> = names.iter().take(LISTED_NAMES_MAX).cloned().collect();
+    if names.len() > LISTED_NAMES_MAX {
+        shown.push(format!("{} more", names.len() - LISTED_NAMES_MAX));
     }
     match shown.split_last() {
         Some((last, before)) if !before.is_empty() => format!("{} and {last}", before.join(", ")),

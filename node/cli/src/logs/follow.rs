@@ -1,11 +1,11 @@
 //! `logs` and `events`: print the stored entries, and optionally follow new ones.
 
 use super::empty;
-use super::lines::{self, Line};
+use super::lines::{self, AssembledLine};
 use super::tail::Tail;
 use crate::args::{EventsArgs, GuestStream, LogsArgs};
-use crate::client::naming::workload_not_found;
-use crate::output::{self, Format, Paint, format_host_text, hints, paint, printable};
+use crate::client::naming::workload_not_found_error;
+use crate::output::{self, Format, TextColour, colourise, format_host_text, hints, sanitise_for_terminal};
 use orbweave_api::Client;
 use orbweave_api::client::{Item, Lines};
 use orbweave_api::event::{Event, EventKind};
@@ -13,18 +13,19 @@ use orbweave_api::log::LogEntry;
 use orbweave_api::types::{Describe, LogLine, LogStream, NodeView};
 use orbweave_failure::Failure;
 use orbweave_input::manifest::quantity::Span;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{NodeId, WorkloadName};
 use std::collections::BTreeMap;
 use std::io::Write;
 
-/// A skip count of zero, which the node sends on request to mark the end of the stored entries.
-const END_OF_HISTORY: u64 = 0;
+/// The skip count (zero) that marks the end of the stored entries in a stream. The node sends this marker
+/// only on request.
+const END_OF_HISTORY_SKIP_COUNT: u64 = 0;
 
-/// Prints the output of workloads.
-pub async fn logs(client: &Client, args: LogsArgs) -> Result<(), Failure> {
+/// Runs the `logs` command, which prints the log output of workloads.
+pub async fn print_logs(client: &Client, args: LogsArgs) -> Result<(), Failure> {
     let details = require_workload(client, args.workload.as_ref()).await?;
-    let path = stream_path("logs", args.workload.as_ref(), args.follow, args.here)
+    let path = build_stream_url_path("logs", args.workload.as_ref(), args.follow, args.here)
         + end_marker_param(args.follow, args.tail);
     let (mut items, since) = (client.lines(&path).await?, cutoff_ms(args.since));
     // Host lines are always shown, because they may report dropped output.
@@ -35,31 +36,33 @@ pub async fn logs(client: &Client, args: LogsArgs) -> Result<(), Failure> {
         Some(GuestStream::Stderr) => line.stream != LogStream::Stdout,
     };
     let colour = output::colour_on_stdout();
-    let show = |entry: Entry| match entry {
-        Entry::Json(entry) => output::print_json_line(&entry),
-        Entry::Line(line) if args.raw => print_raw(&line, args.stream),
-        Entry::Line(line) => print_line(&line, colour),
+    let show = |entry: LogOutputItem| match entry {
+        LogOutputItem::Json(entry) => output::print_json_line(&entry),
+        LogOutputItem::Line(line) if args.raw => print_raw(&line, args.stream),
+        LogOutputItem::Line(line) => print_line(&line, colour),
     };
     let (mut lines, mut tail, mut is_empty) = (lines::LineAssembler::default(), Tail::new(args.tail), true);
     while let Some(item) = items.next::<LogEntry>().await? {
         match item {
             Item::Value(entry) if !is_wanted(&entry.line) => continue,
             Item::Value(entry) if args.output.format == Format::Json => {
-                tail.push(Entry::Json(Box::new(entry))).map_or(Ok(()), show)?;
+                tail.push(LogOutputItem::Json(Box::new(entry))).map_or(Ok(()), show)?;
             }
-            Item::Value(entry) => push_lines(&mut tail, lines.push(entry)).into_iter().try_for_each(show)?,
-            Item::Skipped(END_OF_HISTORY) => {
+            Item::Value(entry) => {
+                push_lines_to_tail(&mut tail, lines.push(entry)).into_iter().try_for_each(show)?
+            }
+            Item::Skipped(END_OF_HISTORY_SKIP_COUNT) => {
                 tail.flush().into_iter().try_for_each(show)?;
                 continue;
             }
             missing => {
-                push_lines(&mut tail, lines.flush()).into_iter().try_for_each(show)?;
-                note_missing(&missing);
+                push_lines_to_tail(&mut tail, lines.flush()).into_iter().try_for_each(show)?;
+                print_gap_note(&missing);
             }
         }
         is_empty = false;
     }
-    push_lines(&mut tail, lines.flush()).into_iter().chain(tail.flush()).try_for_each(show)?;
+    push_lines_to_tail(&mut tail, lines.flush()).into_iter().chain(tail.flush()).try_for_each(show)?;
     // With `--raw`, standard error must contain only the guest's own output.
     if is_empty && !args.follow && (!args.raw || args.stream.is_some()) {
         output::note(&hints::with_dir_flag(&empty::explain_empty_log(details.as_ref(), &args)));
@@ -68,16 +71,16 @@ pub async fn logs(client: &Client, args: LogsArgs) -> Result<(), Failure> {
 }
 
 /// A unit of log output: a reassembled line, or a JSON entry.
-enum Entry {
-    Line(Line),
+enum LogOutputItem {
+    Line(AssembledLine),
     Json(Box<LogEntry>),
 }
 
-fn push_lines(tail: &mut Tail<Entry>, lines: Vec<Line>) -> Vec<Entry> {
-    lines.into_iter().filter_map(|line| tail.push(Entry::Line(line))).collect()
+fn push_lines_to_tail(tail: &mut Tail<LogOutputItem>, lines: Vec<AssembledLine>) -> Vec<LogOutputItem> {
+    lines.into_iter().filter_map(|line| tail.push(LogOutputItem::Line(line))).collect()
 }
 
-fn print_line(Line { line, is_truncated, .. }: &Line, colour: bool) -> Result<(), Failure> {
+fn print_line(AssembledLine { line, is_truncated, .. }: &AssembledLine, colour: bool) -> Result<(), Failure> {
     output::print(&format!(
         "{}{}\n",
         format_log_line(line, colour),
@@ -86,7 +89,10 @@ fn print_line(Line { line, is_truncated, .. }: &Line, colour: bool) -> Result<()
 }
 
 /// Prints a line's raw bytes. Notes about the line go to standard error.
-fn print_raw(Line { line, bytes, is_truncated }: &Line, only: Option<GuestStream>) -> Result<(), Failure> {
+fn print_raw(
+    AssembledLine { line, bytes, is_truncated }: &AssembledLine,
+    only: Option<GuestStream>,
+) -> Result<(), Failure> {
     match line.stream {
         LogStream::Host => output::note(&format_host_text(&line.text)),
         LogStream::Stderr if only.is_none() => drop(std::io::stderr().lock().write_all(bytes)),
@@ -98,7 +104,7 @@ fn print_raw(Line { line, bytes, is_truncated }: &Line, only: Option<GuestStream
     Ok(())
 }
 
-fn note_missing<T>(item: &Item<T>) {
+fn print_gap_note<T>(item: &Item<T>) {
     match item {
         Item::Value(_) => {}
         Item::Skipped(count) => {
@@ -108,10 +114,10 @@ fn note_missing<T>(item: &Item<T>) {
     }
 }
 
-/// Prints events.
-pub async fn events(client: &Client, args: EventsArgs) -> Result<(), Failure> {
+/// Runs the `events` command, which prints the events of a workload or of this node.
+pub async fn run_events_command(client: &Client, args: EventsArgs) -> Result<(), Failure> {
     require_workload(client, args.workload.as_ref()).await?;
-    let path = stream_path("events", args.workload.as_ref(), args.follow, args.here)
+    let path = build_stream_url_path("events", args.workload.as_ref(), args.follow, args.here)
         + end_marker_param(args.follow, args.tail);
     let lines = client.lines(&path).await?;
     let (names, colour, since) =
@@ -146,8 +152,8 @@ pub async fn fetch_node_names(client: &Client) -> Result<NodeNames, Failure> {
     Ok(nodes.into_iter().map(|node| (node.id, node.name)).collect())
 }
 
-/// Fetches the details of the named workload, if any. Fails if it was never deployed, because empty output
-/// would suggest that nothing happened.
+/// Fetches the details of the named workload, or returns `None` if no name is given. Fails if the workload
+/// was never deployed, because empty output would wrongly suggest that it exists and has been silent.
 async fn require_workload(
     client: &Client,
     workload: Option<&WorkloadName>,
@@ -155,13 +161,13 @@ async fn require_workload(
     let Some(name) = workload else { return Ok(None) };
     match crate::client::naming::find_workload(client, name).await? {
         Some(known) => Ok(Some(known)),
-        None => Err(workload_not_found(client, name).await),
+        None => Err(workload_not_found_error(client, name).await),
     }
 }
 
 /// Fetches a workload's failure events from all nodes, oldest first.
 pub async fn fetch_failure_events(client: &Client, workload: &WorkloadName) -> Result<Vec<Event>, Failure> {
-    let mut lines = client.lines(&stream_path("events", Some(workload), false, false)).await?;
+    let mut lines = client.lines(&build_stream_url_path("events", Some(workload), false, false)).await?;
     let mut failures = Vec::new();
     while let Some(item) = lines.next::<Event>().await? {
         if let Item::Value(event) = item
@@ -185,7 +191,12 @@ fn is_failure_event(event: &Event) -> bool {
     )
 }
 
-fn stream_path(endpoint: &str, workload: Option<&WorkloadName>, follow: bool, here: bool) -> String {
+fn build_stream_url_path(
+    endpoint: &str,
+    workload: Option<&WorkloadName>,
+    follow: bool,
+    here: bool,
+) -> String {
     // Names need no escaping: letters, digits and '-'.
     let workload = workload.map(|name| format!("&workload={name}&everywhere={}", !here)).unwrap_or_default();
     format!("/v1/{endpoint}?follow={follow}{workload}")
@@ -203,11 +214,11 @@ async fn print_events(
         match item {
             Item::Value(event) if event.at_ms < since => continue,
             Item::Value(event) => tail.push(event).map_or(Ok(()), &show)?,
-            Item::Skipped(END_OF_HISTORY) => {
+            Item::Skipped(END_OF_HISTORY_SKIP_COUNT) => {
                 tail.flush().into_iter().try_for_each(&show)?;
                 continue;
             }
-            missing => note_missing(&missing),
+            missing => print_gap_note(&missing),
         }
         is_empty = false;
     }
@@ -217,26 +228,26 @@ async fn print_events(
 
 /// Formats a guest's log line for display.
 fn format_log_line(line: &LogLine, colour: bool) -> String {
-    let time = paint(colour, Paint::Dim, &output::time_of_day(line.at_ms));
+    let time = colourise(colour, TextColour::Dim, &output::time_of_day(line.at_ms));
     let stream = match line.stream {
         LogStream::Stdout => String::new(),
-        LogStream::Stderr => paint(colour, Paint::Yellow, " stderr"),
-        LogStream::Host => paint(colour, Paint::Cyan, " host"),
+        LogStream::Stderr => colourise(colour, TextColour::Yellow, " stderr"),
+        LogStream::Host => colourise(colour, TextColour::Cyan, " host"),
     };
     let text = match line.stream {
         LogStream::Host => format_host_text(&line.text),
-        LogStream::Stdout | LogStream::Stderr => printable(&line.text),
+        LogStream::Stdout | LogStream::Stderr => sanitise_for_terminal(&line.text),
     };
     format!("{time} {}/{}{stream} {text}", line.workload, line.instance)
 }
 
 /// Formats an event for display.
 pub fn format_event(event: &Event, names: &NodeNames, colour: bool) -> String {
-    let time = paint(colour, Paint::Dim, &output::time_of_day(event.at_ms));
-    let kind = paint(colour, kind_paint(event.kind), &format!("{:<22}", event.kind));
+    let time = colourise(colour, TextColour::Dim, &output::time_of_day(event.at_ms));
+    let kind = colourise(colour, event_kind_colour(event.kind), &format!("{:<22}", event.kind));
     // Omit the workload's name if the text already contains it.
     let unmentioned =
-        event.workload.as_ref().map(SharedName::display_owner).filter(|name| !event.text.contains(name));
+        event.workload.as_ref().map(SharedStoreName::display_owner).filter(|name| !event.text.contains(name));
     let workload = unmentioned.map(|name| match event.slot {
         Some(slot) => format!("{name}[{slot}] "),
         None => format!("{name} "),
@@ -245,20 +256,24 @@ pub fn format_event(event: &Event, names: &NodeNames, colour: bool) -> String {
     let cause =
         event.cause.as_ref().map(|cause| format!(": {}", format_host_text(cause))).unwrap_or_default();
     let node = names.get(&event.node).cloned().unwrap_or_else(|| event.node.short());
-    let node = paint(colour, Paint::Dim, &format!("{node:<10}"));
-    format!("{time} {node} {kind} {}{}{took}{cause}", workload.unwrap_or_default(), printable(&event.text))
+    let node = colourise(colour, TextColour::Dim, &format!("{node:<10}"));
+    format!(
+        "{time} {node} {kind} {}{}{took}{cause}",
+        workload.unwrap_or_default(),
+        sanitise_for_terminal(&event.text)
+    )
 }
 
-fn kind_paint(kind: EventKind) -> Paint {
+fn event_kind_colour(kind: EventKind) -> TextColour {
     use EventKind::{
         AnsweredFirstRequest, Failed, FetchFailed, LinkDown, MemberDown, MemberSuspect, MemberUp, NodeReady,
         OfferRefused, PeerRefused, RecordRefused, ReleaseRefused, SelfDoubt, Started,
     };
     match kind {
-        Started | AnsweredFirstRequest | MemberUp | NodeReady => Paint::Green,
-        Failed | FetchFailed | MemberDown | ReleaseRefused | RecordRefused | SelfDoubt => Paint::Red,
-        MemberSuspect | LinkDown | OfferRefused | PeerRefused => Paint::Yellow,
-        _ => Paint::Cyan,
+        Started | AnsweredFirstRequest | MemberUp | NodeReady => TextColour::Green,
+        Failed | FetchFailed | MemberDown | ReleaseRefused | RecordRefused | SelfDoubt => TextColour::Red,
+        MemberSuspect | LinkDown | OfferRefused | PeerRefused => TextColour::Yellow,
+        _ => TextColour::Cyan,
     }
 }
 

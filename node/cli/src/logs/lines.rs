@@ -5,15 +5,16 @@ use orbweave_api::types::{LogLine, LogStream};
 use orbweave_model::{InstanceId, NodeId};
 use std::collections::BTreeMap;
 
-/// Maximum total size of incomplete lines. Above it, the longest one is emitted truncated.
-const PENDING_BYTES_MAX: usize = 64 << 20;
+/// Maximum total size of the incomplete log lines that are buffered, in bytes. Above this limit, the longest
+/// line is emitted truncated.
+const PENDING_LINE_BYTES_MAX: usize = 64 << 20;
 
-/// Identifies the line that a chunk belongs to.
+/// The key that identifies the log line to which a chunk belongs: the node, the instance and the line's id.
 type LineKey = (NodeId, InstanceId, u64);
 
 /// A reassembled log line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Line {
+pub struct AssembledLine {
     /// The line's time, source and text.
     pub line: LogLine,
     /// The raw bytes that the guest wrote.
@@ -25,13 +26,13 @@ pub struct Line {
 /// Buffers incomplete lines until their remaining chunks arrive.
 #[derive(Debug, Default)]
 pub struct LineAssembler {
-    pending: BTreeMap<LineKey, Line>,
+    pending_lines: BTreeMap<LineKey, AssembledLine>,
     pending_bytes: usize,
 }
 
 impl LineAssembler {
     /// Adds the next entry, and returns the lines that are ready to print.
-    pub fn push(&mut self, entry: LogEntry) -> Vec<Line> {
+    pub fn push(&mut self, entry: LogEntry) -> Vec<AssembledLine> {
         let (node, instance, bytes) = (entry.line.node, entry.line.instance, entry.bytes());
         let Some(number) = entry.piece_of else {
             // A host line about an instance may report that the rest of its output was dropped.
@@ -39,20 +40,23 @@ impl LineAssembler {
             if entry.line.stream == LogStream::Host {
                 lines = self.flush_matching(|key| (key.0, key.1) == (node, instance));
             }
-            lines.push(Line { line: entry.line, bytes, is_truncated: false });
+            lines.push(AssembledLine { line: entry.line, bytes, is_truncated: false });
             return lines;
         };
         let (key, is_last_chunk) = ((node, instance, number), !entry.continues);
         self.pending_bytes += bytes.len();
-        match self.pending.get_mut(&key) {
+        match self.pending_lines.get_mut(&key) {
             Some(line) => line.bytes.extend_from_slice(&bytes),
-            None => drop(self.pending.insert(key, Line { line: entry.line, bytes, is_truncated: false })),
+            None => drop(
+                self.pending_lines
+                    .insert(key, AssembledLine { line: entry.line, bytes, is_truncated: false }),
+            ),
         }
         if is_last_chunk {
             return self.remove(&key).into_iter().collect();
         }
-        let longest = self.pending.iter().max_by_key(|(_, line)| line.bytes.len()).map(|(key, _)| *key);
-        let is_over_limit = self.pending_bytes > PENDING_BYTES_MAX;
+        let longest = self.pending_lines.iter().max_by_key(|(_, line)| line.bytes.len()).map(|(key, _)| *key);
+        let is_over_limit = self.pending_bytes > PENDING_LINE_BYTES_MAX;
         longest
             .filter(|_| is_over_limit)
             .map(|longest| self.flush_matching(|key| *key == longest))
@@ -60,18 +64,18 @@ impl LineAssembler {
     }
 
     /// Returns all incomplete lines as truncated. Called when no more chunks will arrive.
-    pub fn flush(&mut self) -> Vec<Line> {
+    pub fn flush(&mut self) -> Vec<AssembledLine> {
         self.flush_matching(|_| true)
     }
 
-    fn flush_matching(&mut self, predicate: impl Fn(&LineKey) -> bool) -> Vec<Line> {
-        let keys: Vec<LineKey> = self.pending.keys().filter(|key| predicate(key)).copied().collect();
+    fn flush_matching(&mut self, predicate: impl Fn(&LineKey) -> bool) -> Vec<AssembledLine> {
+        let keys: Vec<LineKey> = self.pending_lines.keys().filter(|key| predicate(key)).copied().collect();
         let cut = keys.iter().filter_map(|key| self.remove(key));
-        cut.map(|line| Line { is_truncated: true, ..line }).collect()
+        cut.map(|line| AssembledLine { is_truncated: true, ..line }).collect()
     }
 
-    fn remove(&mut self, key: &LineKey) -> Option<Line> {
-        let mut line = self.pending.remove(key)?;
+    fn remove(&mut self, key: &LineKey) -> Option<AssembledLine> {
+        let mut line = self.pending_lines.remove(key)?;
         self.pending_bytes -= line.bytes.len();
         let text = line.bytes.strip_suffix(b"\n").unwrap_or(&line.bytes);
         line.line.text = String::from_utf8_lossy(text).trim_end_matches('\r').to_owned();
@@ -96,7 +100,7 @@ mod tests {
         LogEntry::new(line, format!("{text}{end}").as_bytes(), line_id, continues)
     }
 
-    fn texts(lines: Vec<Line>) -> Vec<(String, bool)> {
+    fn texts(lines: Vec<AssembledLine>) -> Vec<(String, bool)> {
         lines.into_iter().map(|line| (String::from_utf8(line.bytes).unwrap(), line.is_truncated)).collect()
     }
 
@@ -131,7 +135,7 @@ mod tests {
         for n in 0..200 {
             let cut = lines.push(entry(LogStream::Stdout, &chunk, Some(n % 3), true));
             shown += cut.iter().map(|line| line.bytes.len()).sum::<usize>();
-            assert!(lines.pending_bytes <= PENDING_BYTES_MAX);
+            assert!(lines.pending_bytes <= PENDING_LINE_BYTES_MAX);
         }
         assert_eq!(shown + lines.pending_bytes, 200 << 20);
     }

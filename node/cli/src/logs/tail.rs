@@ -5,20 +5,20 @@ use std::collections::VecDeque;
 /// Buffers the last values of a stream until all stored entries have arrived.
 #[derive(Debug)]
 pub struct Tail<T> {
-    /// Number of values to keep, or `None` to pass values through as they arrive.
-    keep: Option<usize>,
+    /// Number of most recent values to keep, or `None` to pass values through as they arrive.
+    keep_count: Option<usize>,
     buffer: VecDeque<T>,
 }
 
 impl<T> Tail<T> {
     /// Creates a buffer that keeps the last `keep` values, or passes all values through for `None`.
     pub fn new(keep: Option<usize>) -> Self {
-        Self { keep, buffer: VecDeque::new() }
+        Self { keep_count: keep, buffer: VecDeque::new() }
     }
 
     /// Adds a value. Returns it if it can be shown immediately.
     pub fn push(&mut self, value: T) -> Option<T> {
-        let Some(keep) = self.keep else { return Some(value) };
+        let Some(keep) = self.keep_count else { return Some(value) };
         self.buffer.push_back(value);
         if self.buffer.len() > keep {
             self.buffer.pop_front();
@@ -28,7 +28,7 @@ impl<T> Tail<T> {
 
     /// Marks the end of the stored entries, and returns the buffered values.
     pub fn flush(&mut self) -> VecDeque<T> {
-        self.keep = None;
+        self.keep_count = None;
         std::mem::take(&mut self.buffer)
     }
 }

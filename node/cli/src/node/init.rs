@@ -23,14 +23,14 @@ struct CreatedMesh {
 /// Creates a mesh in an empty state directory, and prints a summary.
 pub fn run(dir: &StateDir, args: InitArgs) -> Result<(), Failure> {
     let format = args.output.format;
-    let (created, keys) = prepare(dir, args)?;
+    let (created, keys) = create_mesh(dir, args)?;
     match format {
         Format::Json => output::print_json(&created),
         Format::Text => output::print(&format_summary(&created, &keys)),
     }
 }
 
-fn prepare(dir: &StateDir, args: InitArgs) -> Result<(CreatedMesh, PrincipalKeys), Failure> {
+fn create_mesh(dir: &StateDir, args: InitArgs) -> Result<(CreatedMesh, PrincipalKeys), Failure> {
     dir.create()?;
     // Check first without the lock, which a running node would hold. Check again with it, in case a mesh was
     // created in between.
@@ -57,7 +57,7 @@ fn ensure_not_member(dir: &StateDir) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::new(format!("{} already belongs to a mesh", dir.path().display()))
-        .fix("start its node with `orbweave up`, or pass another --dir"))
+        .fix("start the existing node with `orbweave up`, or pass another --dir"))
 }
 
 struct PrincipalKeys {
@@ -143,7 +143,7 @@ mod tests {
             partition: "7d".parse().unwrap(),
             output,
         };
-        prepare(&dir, args("fleet")).unwrap();
+        create_mesh(&dir, args("fleet")).unwrap();
         assert!(dir.is_member());
         let (mesh, genesis) = Genesis::verify(&dir.read(&dir.genesis()).unwrap(), None, &Strict).unwrap();
         assert_eq!(genesis.name, "fleet");

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use orbweave_api::handshake::{JoinRequest, JoinResponse, mesh_of_hello};
 use orbweave_dir::{KeyFile, StateDir};
 use orbweave_failure::Failure;
-use orbweave_host::driver::network::resolve;
+use orbweave_host::driver::network::resolve_host_port;
 use orbweave_host::state_dir::membership::{self, Lack};
 use orbweave_input::manifest::contacts;
 use orbweave_model::{Hash, MeshId, NodeId, Wall};
@@ -40,7 +40,7 @@ pub async fn run(dir: StateDir, args: JoinArgs, flags: &NodeFlags) -> Result<(),
         // Check that the node can start before using the ticket, which would be spent and would fix the
         // node's name.
         let needs_new_key = new_key || is_key_lost(&dir, missing.as_ref())?;
-        up::can_start_with(&dir, &up, flags, needs_new_key)?;
+        up::check_can_start_with_flags(&dir, &up, flags, needs_new_key)?;
         // Persist the key before sending it, so that a retry with the same key uses the ticket only once.
         let node = dir.key_or_new(if needs_new_key { KeyFile::NextNode } else { KeyFile::Node })?;
         let name = name.unwrap_or_else(|| membership::node_name(node.node_id()));
@@ -51,8 +51,8 @@ pub async fn run(dir: StateDir, args: JoinArgs, flags: &NodeFlags) -> Result<(),
         let peers = Settings::load(&dir)?.with_overrides(&up.node, flags).peers.unwrap_or_default();
         let addresses = resolve_addresses(&ticket, &peers).await;
         let response = request_admission(&node, &ticket, &addresses, old_certificate, name.as_str()).await;
-        let response = response.map_err(|error| join_failure::explain(&ticket, &error))?;
-        let joined = verify(&ticket, node.node_id(), &response.response)?;
+        let response = response.map_err(|error| join_failure::explain_join_error(&ticket, &error))?;
+        let joined = verify_join_response(&ticket, node.node_id(), &response.response)?;
         if needs_new_key {
             if let Some(archive_dir) = rekey::archive_identity(&dir)? {
                 output::note(&format!("the former node's state was moved to {}", archive_dir.display()));
@@ -63,7 +63,11 @@ pub async fn run(dir: StateDir, args: JoinArgs, flags: &NodeFlags) -> Result<(),
     }
     // The process that runs the node acquires the lock itself.
     drop(lock);
-    if up.detach { daemon::run(&dir, &up, flags).await } else { up::foreground_with(dir, up, flags).await }
+    if up.detach {
+        daemon::run(&dir, &up, flags).await
+    } else {
+        up::run_foreground_with_flags(dir, up, flags).await
+    }
 }
 
 /// Returns whether the node's key is permanently lost, or its replacement was interrupted by a power failure.
@@ -75,9 +79,10 @@ fn is_key_lost(dir: &StateDir, missing: Option<&Lack>) -> Result<bool, Failure> 
     }
 }
 
-/// Returns the addresses to try. A name that does not resolve is reported and skipped.
+/// Returns the addresses to which the join request is sent, from the ticket and from `--peer`. A host name
+/// that does not resolve is reported and skipped.
 async fn resolve_addresses(ticket: &Ticket, peers: &[PeerArg]) -> Vec<SocketAddr> {
-    let results = join_all(peers.iter().map(|peer| resolve(&peer.address))).await;
+    let results = join_all(peers.iter().map(|peer| resolve_host_port(&peer.address))).await;
     let mut resolved = Vec::new();
     for (peer, result) in peers.iter().zip(results) {
         match result {
@@ -88,8 +93,8 @@ async fn resolve_addresses(ticket: &Ticket, peers: &[PeerArg]) -> Vec<SocketAddr
     order_addresses(ticket, &resolved)
 }
 
-/// Orders the addresses: the issuer's from `--peer`, then the ticket's, then those of other peers, which may
-/// relay the request.
+/// Orders the addresses for a join attempt: first the ticket issuer's addresses from `--peer`, then those in
+/// the ticket, then those of other peers, which may relay the request.
 fn order_addresses(ticket: &Ticket, peers: &[(NodeId, SocketAddr)]) -> Vec<SocketAddr> {
     let peer_addresses = |is_issuer: bool| {
         peers.iter().filter(move |(node, _)| (*node == ticket.issuer) == is_issuer).map(|(_, at)| *at)
@@ -111,7 +116,7 @@ async fn request_admission(
     addresses: &[SocketAddr],
     old_certificate: Option<Vec<u8>>,
     name: &str,
-) -> Result<traversal::Joined, JoinError> {
+) -> Result<traversal::JoinOutcome, JoinError> {
     if let Some(old_certificate) = old_certificate {
         match send_join_request(node, ticket, addresses, JoinRequest::renewal(old_certificate)).await {
             Err(JoinError::Failed(_)) => {}
@@ -121,15 +126,15 @@ async fn request_admission(
     send_join_request(node, ticket, addresses, JoinRequest::with_token(ticket.token, name)).await
 }
 
-/// Rejects a join with scheduled links. Such a node waits to be dialled by members that have its record, so
-/// it must first join without a contact plan.
+/// Fails if the joining node is configured with scheduled links. Such a node waits to be dialled by members
+/// that already have its record, so it must first join without a contact plan.
 fn ensure_not_scheduled(dir: &StateDir, up: &UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
     let settings = Settings::load(dir)?.with_overrides(&up.node, flags);
     let plan = settings.contacts.as_deref().map(contacts::read).transpose().map_err(Failure::new)?;
     if plan.is_some_and(|plan| plan.is_scheduled()) {
         return Err(Failure::new(
-            "cannot join with an orbit or passes: such a node is dialled by the members that know it, and \
-             none does yet",
+            "cannot join with an orbit or passes configured: such a node waits to be dialled by members \
+             that know it, and no member knows this node yet",
         )
         .fix(
             "join without --contacts (and with --forget contacts, if an earlier start saved that flag); \
@@ -159,7 +164,7 @@ fn ensure_not_expired(ticket: &Ticket) -> Result<(), Failure> {
     }
     let expiry = output::moment(ticket.expires.0);
     Err(Failure::new(format!("the ticket expired at {expiry} UTC"))
-        .fix("create a new one with `orbweave ticket create` on a member"))
+        .fix("create a new ticket with `orbweave ticket create` on a member"))
 }
 
 async fn send_join_request(
@@ -167,13 +172,13 @@ async fn send_join_request(
     ticket: &Ticket,
     addresses: &[SocketAddr],
     request: JoinRequest,
-) -> Result<traversal::Joined, JoinError> {
+) -> Result<traversal::JoinOutcome, JoinError> {
     let mesh = ticket.mesh;
     // The link has already authenticated the ticket's issuer. Its hello identifies its mesh.
     let check = move |hello: &[u8]| match mesh_of_hello(hello) {
         Ok(found) if found == mesh => Ok(()),
         Ok(found) => Err(format!(
-            "it belongs to the mesh {}, not to the ticket's mesh ({})",
+            "the node belongs to the mesh {}, not to the ticket's mesh ({})",
             found.short(),
             mesh.short()
         )),
@@ -186,11 +191,11 @@ async fn send_join_request(
 struct Credentials {
     genesis: Vec<u8>,
     certificate: Vec<u8>,
-    name: String,
+    node_name: String,
 }
 
 /// Verifies the join response, treating it as untrusted.
-fn verify(ticket: &Ticket, node: NodeId, response: &[u8]) -> Result<Credentials, Failure> {
+fn verify_join_response(ticket: &Ticket, node: NodeId, response: &[u8]) -> Result<Credentials, Failure> {
     let invalid = |e: String| {
         Failure::new(format!("node {} sent an invalid join response: {e}", ticket.issuer.short()))
     };
@@ -207,7 +212,7 @@ fn verify(ticket: &Ticket, node: NodeId, response: &[u8]) -> Result<Credentials,
     if certified.node != node {
         return Err(invalid("the certificate is for another node".to_owned()));
     }
-    Ok(Credentials { genesis, certificate, name: certified.name })
+    Ok(Credentials { genesis, certificate, node_name: certified.name })
 }
 
 fn save_credentials(
@@ -228,7 +233,7 @@ fn save_credentials(
     dir.write(&dir.certificate(), &joined.certificate)?;
     // Write the genesis document last, because it marks the directory as a member's.
     dir.write(&dir.genesis(), &joined.genesis)?;
-    output::note(&format!("joined as {}", joined.name));
+    output::note(&format!("joined as {}", joined.node_name));
     Ok(())
 }
 

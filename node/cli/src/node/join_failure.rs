@@ -1,48 +1,50 @@
 //! Explains a failed `join`: each address that was tried, the likely cause, and the fix.
 
-use crate::output::printable;
+use crate::output::sanitise_for_terminal;
 use orbweave_failure::Failure;
 use orbweave_input::address::is_private;
-use orbweave_net::traversal::{self, Attempt, JoinError, ProxyError};
+use orbweave_net::traversal::{self, FailedJoinAttempt, JoinError, ProxyError};
 use orbweave_trust::Ticket;
 
-/// The port that restrictive firewalls and proxies usually allow.
+/// The standard HTTPS port, which restrictive firewalls and proxies usually allow.
 const HTTPS_PORT: u16 = 443;
 
 /// Converts a join error into a message and a fix for the user.
-pub fn explain(ticket: &Ticket, error: &JoinError) -> Failure {
+pub fn explain_join_error(ticket: &Ticket, error: &JoinError) -> Failure {
     let issuer = ticket.issuer.short();
     let attempts = match error {
         JoinError::Unreachable(attempts) => attempts,
         JoinError::Failed(error) => {
             return Failure::new(format!(
                 "cannot join through node {issuer}: {}",
-                printable(&error.to_string())
+                sanitise_for_terminal(&error.to_string())
             ))
             .fix("if the ticket is used up or has expired, create a new one with `orbweave ticket create`");
         }
     };
     let mut text = format!("cannot join: node {issuer}, which made the ticket, was not reached");
     let width = attempts.iter().map(|attempt| attempt.address.to_string().len()).max().unwrap_or(0);
-    for Attempt { address, udp, tcp } in attempts {
-        let outcome = printable(&format!("UDP: {udp}; TCP: {tcp}"));
+    for FailedJoinAttempt { address, udp_failure: udp, tcp_failure: tcp } in attempts {
+        let outcome = sanitise_for_terminal(&format!("UDP: {udp}; TCP: {tcp}"));
         text.push_str(&format!("\n  {:<width$}  {outcome}", address.to_string()));
     }
-    let (cause, fix) = diagnose(ticket, attempts);
+    let (cause, fix) = diagnose_join_failure(ticket, attempts);
     Failure::new(format!("{text}\n  likely cause: {cause}")).fix(fix)
 }
 
-/// Returns the most specific cause that fits the attempts, and its fix.
-fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
-    use traversal::Failure::{NoRoute, OtherNode, Refused};
+/// Returns the most likely cause of a failed join, chosen as the most specific one that fits the connection
+/// attempts, and the fix for that cause.
+fn diagnose_join_failure(ticket: &Ticket, attempts: &[FailedJoinAttempt]) -> (String, String) {
+    use traversal::Failure::{ConnectionRefused, NoRoute, OtherNode};
     let peer = format!("--peer {}@HOST:PORT", ticket.issuer);
     let public_address = format!(
-        "if that node has a public address or a forwarded port, add {peer} here, or restart it with \
+        "if that node has a public address or a forwarded port, add {peer} here, or restart that node with \
          --advertise HOST[:PORT] and make a new ticket"
     );
     let is_running = "check with `orbweave status` there that the node runs";
     // Every ticket has a loopback address, so it is relevant only if there is no other.
-    let mut relevant: Vec<&Attempt> = attempts.iter().filter(|a| !a.address.ip().is_loopback()).collect();
+    let mut relevant: Vec<&FailedJoinAttempt> =
+        attempts.iter().filter(|a| !a.address.ip().is_loopback()).collect();
     let is_loopback_only = relevant.is_empty();
     if is_loopback_only {
         relevant = attempts.iter().collect();
@@ -51,7 +53,9 @@ fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
     if !is_private_only {
         relevant.retain(|a| !is_private(a.address.ip()));
     }
-    let any = |test: fn(&traversal::Failure) -> bool| relevant.iter().any(|a| test(&a.udp) || test(&a.tcp));
+    let any = |test: fn(&traversal::Failure) -> bool| {
+        relevant.iter().any(|a| test(&a.udp_failure) || test(&a.tcp_failure))
+    };
     if relevant.is_empty() {
         return ("the ticket has no address".to_owned(), public_address);
     }
@@ -64,11 +68,11 @@ fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
         let cause = "the ticket has only loopback addresses, and the node does not run on this machine";
         return (
             cause.to_owned(),
-            format!("{is_running}; to join from another machine, restart it with --forget listen"),
+            format!("{is_running}; to join from another machine, restart that node with --forget listen"),
         );
     }
     // On a shared private network, a refused connection shows that the address is reachable.
-    if is_private_only && !any(|failure| matches!(failure, Refused)) {
+    if is_private_only && !any(|failure| matches!(failure, ConnectionRefused)) {
         let cause =
             "only private addresses are known, and this machine is on another network or the node is down";
         return (cause.to_owned(), public_address);
@@ -76,7 +80,7 @@ fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
     if let Some((cause, fix)) = diagnose_proxy(&relevant, &peer) {
         return (format!("UDP gets no response, and the HTTP proxy {cause}"), fix);
     }
-    if relevant.iter().all(|a| matches!(a.tcp, NoRoute)) {
+    if relevant.iter().all(|a| matches!(a.tcp_failure, NoRoute)) {
         let family = match relevant.iter().filter(|a| a.address.is_ipv4()).count() {
             0 => "IPv6 addresses",
             all if all == relevant.len() => "IPv4 addresses",
@@ -88,11 +92,11 @@ fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
         );
         return (format!("this machine has no route to these {family}"), fix);
     }
-    if any(|failure| matches!(failure, Refused)) {
+    if any(|failure| matches!(failure, ConnectionRefused)) {
         let cause = "the node is down, or a firewall or router rejects connections to its mesh port";
         return (
             cause.to_owned(),
-            format!("{is_running}; if its address or port is another one, add {peer}"),
+            format!("{is_running}; if that node uses a different address or port, add {peer}"),
         );
     }
     let mut fix = format!(
@@ -110,8 +114,8 @@ fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
 }
 
 /// Returns the proxy failure and its fix, if an attempt failed at the proxy.
-fn diagnose_proxy(attempts: &[&Attempt], peer: &str) -> Option<(&'static str, String)> {
-    let errors = attempts.iter().filter_map(|attempt| match &attempt.tcp {
+fn diagnose_proxy(attempts: &[&FailedJoinAttempt], peer: &str) -> Option<(&'static str, String)> {
+    let errors = attempts.iter().filter_map(|attempt| match &attempt.tcp_failure {
         traversal::Failure::Proxy { cause, .. } => Some((attempt.address.port(), cause)),
         _ => None,
     });
@@ -154,7 +158,7 @@ fn diagnose_proxy(attempts: &[&Attempt], peer: &str) -> Option<(&'static str, St
 mod tests {
     use super::*;
     use orbweave_model::{MeshId, NodeId, Wall};
-    use traversal::Failure::{NoRoute, OtherNode, Proxy, Refused, Timeout};
+    use traversal::Failure::{ConnectionRefused, NoRoute, OtherNode, Proxy, Timeout};
 
     fn proxy(cause: ProxyError) -> traversal::Failure {
         Proxy { proxy: "http://proxy.example/".to_owned(), cause }
@@ -162,19 +166,23 @@ mod tests {
 
     /// Returns the message and fix for attempts in which UDP timed out and TCP failed as given.
     fn explained(tcp: Vec<(&str, traversal::Failure)>) -> String {
-        let attempt =
-            |(address, tcp): (&str, _)| Attempt { address: address.parse().unwrap(), udp: Timeout, tcp };
+        let attempt = |(address, tcp): (&str, _)| FailedJoinAttempt {
+            address: address.parse().unwrap(),
+            udp_failure: Timeout,
+            tcp_failure: tcp,
+        };
         let (mesh, issuer) = (MeshId([1; 32]), NodeId([2; 32]));
         let ticket =
             Ticket { mesh, issuer, addresses: Vec::new(), token: [3; 32], expires: Wall(0), uses: 1 };
-        explain(&ticket, &JoinError::Unreachable(tcp.into_iter().map(attempt).collect())).to_string()
+        explain_join_error(&ticket, &JoinError::Unreachable(tcp.into_iter().map(attempt).collect()))
+            .to_string()
     }
 
     #[test]
     fn every_address_is_listed_with_both_transports() {
-        let text = explained(vec![("192.0.2.1:8081", Refused), ("[2001:db8::1]:8081", NoRoute)]);
+        let text = explained(vec![("192.0.2.1:8081", ConnectionRefused), ("[2001:db8::1]:8081", NoRoute)]);
         assert!(
-            text.contains(&format!("\n  192.0.2.1:8081      UDP: {Timeout}; TCP: {Refused}\n")),
+            text.contains(&format!("\n  192.0.2.1:8081      UDP: {Timeout}; TCP: {ConnectionRefused}\n")),
             "{text}"
         );
         assert!(
@@ -206,17 +214,21 @@ mod tests {
 
     #[test]
     fn the_likely_cause_follows_from_the_outcomes() {
-        let loopback = || ("127.0.0.1:8081", Refused);
+        let loopback = || ("127.0.0.1:8081", ConnectionRefused);
         let public = |tcp| vec![("192.0.2.1:8081", tcp), ("10.0.0.1:8081", Timeout), loopback()];
         for (attempts, cause, fix) in [
             (vec![("10.0.0.1:8081", Timeout), loopback()], "only private addresses", "--advertise HOST"),
             (vec![("10.0.0.1:8081", proxy(ProxyError::Timeout))], "only private addresses", "--peer 0202"),
-            (vec![("10.0.0.1:8081", Refused), loopback()], "the node is down, or", "orbweave status"),
+            (
+                vec![("10.0.0.1:8081", ConnectionRefused), loopback()],
+                "the node is down, or",
+                "orbweave status",
+            ),
             (vec![loopback()], "only loopback addresses", "--forget listen"),
             (public(Timeout), "a firewall drops", "--fallback-port 443"),
             (vec![("192.0.2.1:443", Timeout)], "a firewall drops", "set HTTPS_PROXY"),
             (public(Timeout), "the address is wrong", "--peer 0202"),
-            (public(Refused), "the node is down, or", "orbweave status"),
+            (public(ConnectionRefused), "the node is down, or", "orbweave status"),
             (public(proxy(ProxyError::Timeout)), "the HTTP proxy", "NO_PROXY"),
             (public(OtherNode("no route".into())), "another node responded", "new ticket"),
             (vec![("[2001:db8::1]:8081", NoRoute), loopback()], "no route to these IPv6", "--peer NODEID"),

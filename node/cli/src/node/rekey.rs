@@ -34,7 +34,7 @@ pub fn archive_identity(dir: &StateDir) -> Result<Option<PathBuf>, StateDirError
     Ok(Some(archive_dir))
 }
 
-/// Makes the newly admitted key the node's key.
+/// Replaces the node's key file with the new key that the mesh has just admitted.
 pub fn promote_next_key(dir: &StateDir) -> Result<(), StateDirError> {
     let next = dir.key(KeyFile::NextNode);
     fs::rename(&next, dir.key(KeyFile::Node)).map_err(io_error("move", &next))

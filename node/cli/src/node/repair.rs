@@ -1,4 +1,5 @@
-//! Adds fixes to the errors of a node that failed to start, especially for damage to the state directory.
+//! Adds suggested fixes to the errors of a node that failed to start, especially if its state directory is
+//! damaged.
 
 use crate::output;
 use orbweave_core::StartError;
@@ -25,7 +26,7 @@ pub fn explain_driver_error(dir: &StateDir, error: DriverError) -> Failure {
         DriverError::Start(StartError::Certificate(CertificateError::Revoked { .. })) => failure.fix(
             "join as a new node with the same settings: `orbweave join TICKET --new-key --name NAME -d`",
         ),
-        DriverError::Net(NetError::Blobs(_)) if is_damaged(&dir.blobs().join("blobs.db")) => {
+        DriverError::Net(NetError::Blobs(_)) if is_database_file_damaged(&dir.blobs().join("blobs.db")) => {
             let blobs = dir.blobs().display().to_string();
             failure.fix(format!(
                 "move the directory aside: mv {blobs} {blobs}.damaged; the node then fetches components \
@@ -42,13 +43,13 @@ pub fn explain_storage_error(dir: &StateDir, error: &StorageError) -> Failure {
     match OpenOptions::new().read(true).write(true).open(&path) {
         Err(e) if e.kind() == std::io::ErrorKind::PermissionDenied => io_error("open", &path)(e).into(),
         Err(_) => failure,
-        Ok(_) if is_open_elsewhere(&path) => failure.fix(STILL_OPEN_HINT),
-        Ok(_) if is_damaged(&path) || is_corrupted(error) => failure.fix(FRESH_STORE),
+        Ok(_) if is_open_in_other_process(&path) => failure.fix(DATABASE_IN_USE_HINT),
+        Ok(_) if is_database_file_damaged(&path) || is_corruption_error(error) => failure.fix(FRESH_STORE),
         Ok(_) => failure,
     }
 }
 
-const STILL_OPEN_HINT: &str = "another node is still running in this directory, although its lock file was deleted: stop that process \
+const DATABASE_IN_USE_HINT: &str = "another node is still running in this directory, although its lock file was deleted: stop that process \
      first";
 
 /// Renames the node's database, so that the node starts with an empty one. The caller must hold the lock.
@@ -57,26 +58,26 @@ pub fn move_database_aside(dir: &StateDir) -> Result<(), Failure> {
     if !dir.has(&path)? {
         return Ok(());
     }
-    if is_open_elsewhere(&path) {
-        return Err(Failure::new(format!("{} is in use", path.display())).fix(STILL_OPEN_HINT));
+    if is_open_in_other_process(&path) {
+        return Err(Failure::new(format!("{} is in use", path.display())).fix(DATABASE_IN_USE_HINT));
     }
     let now = output::moment(output::now_ms()).replace(' ', "T").replace(':', "");
     let aside = dir.path().join(format!("state.redb.damaged-{now}"));
     fs::rename(&path, &aside).map_err(io_error("move", &path))?;
     output::note(&format!(
-        "The database was moved to {}; delete it once you are sure that no data is missing",
+        "The database was moved to {}; delete that file once you are sure that no data is missing",
         aside.display()
     ));
     Ok(())
 }
 
-fn is_open_elsewhere(path: &Path) -> bool {
+fn is_open_in_other_process(path: &Path) -> bool {
     matches!(Database::open(path), Err(DatabaseError::DatabaseAlreadyOpen))
 }
 
 /// Returns whether the database file itself is damaged. Operating system errors, such as a full disk or a
 /// denied permission, do not count.
-fn is_damaged(path: &Path) -> bool {
+fn is_database_file_damaged(path: &Path) -> bool {
     match Database::open(path) {
         Err(DatabaseError::Storage(redb::StorageError::Corrupted(_))) => true,
         Err(DatabaseError::Storage(redb::StorageError::Io(error))) => error.raw_os_error().is_none(),
@@ -84,7 +85,7 @@ fn is_damaged(path: &Path) -> bool {
     }
 }
 
-fn is_corrupted(error: &StorageError) -> bool {
+fn is_corruption_error(error: &StorageError) -> bool {
     matches!(error, StorageError::Redb(error) if matches!(**error, redb::Error::Corrupted(_)))
 }
 

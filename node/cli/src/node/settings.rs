@@ -1,7 +1,7 @@
 //! The flags of `up` and `join`, saved in `node.yaml` in the state directory, so that a restart without flags
 //! has the same configuration. A flag overrides the saved value, and replaces it once the node has started.
 
-use crate::args::node::{INSTANCES_MAX, PORT_MAX, absolute};
+use crate::args::node::{FIRST_PORT_MAX, INSTANCES_MAX, to_absolute_path};
 use crate::args::{
     CompileMemory, CompileTime, Delay, FolderArg, Forget, ForgetFlag, InterfaceArg, NodeArgs, NodeFlags,
     PeerArg, RelayLimit, ZoneArg,
@@ -10,7 +10,7 @@ use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_host::driver::CompileOptions;
 use orbweave_ingress::proxies::IpRange;
-use orbweave_input::address::Advertised;
+use orbweave_input::address::AdvertisedAddress;
 use orbweave_input::manifest::quantity::{Cpu, Memory, Power};
 use orbweave_input::manifest::{ManifestError, decode, field, parse_yaml};
 use orbweave_model::Label;
@@ -19,7 +19,7 @@ use std::fmt::Write;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-const FILE_HEADER: &str = "# The saved flags of `orbweave up` and `orbweave join`, which the next start uses again.\n# A flag on \
+const SETTINGS_FILE_HEADER: &str = "# The saved flags of `orbweave up` and `orbweave join`, which the next start uses again.\n# A flag on \
      the command line overrides its value here, and is saved. Edit this file only\n# while the node is down, \
      or remove a setting with `orbweave up --forget NAME`.\n";
 
@@ -33,8 +33,8 @@ pub(crate) struct Settings {
     /// The zone of this node.
     #[serde(deserialize_with = "field::parsed_option")]
     pub zone: Option<ZoneArg>,
-    /// The first of the four ports.
-    #[serde(deserialize_with = "port")]
+    /// The first of the node's four consecutive ports.
+    #[serde(deserialize_with = "deserialize_port")]
     pub port: Option<u16>,
     /// The address to listen on.
     #[serde(deserialize_with = "field::parsed_option")]
@@ -44,14 +44,14 @@ pub(crate) struct Settings {
     pub peers: Option<Vec<PeerArg>>,
     /// Addresses at which other nodes reach this one.
     #[serde(deserialize_with = "field::parsed_list")]
-    pub advertise: Option<Vec<Advertised>>,
-    /// Whether to relay for other members.
+    pub advertise: Option<Vec<AdvertisedAddress>>,
+    /// Whether this node relays traffic between other members.
     pub relay: Option<bool>,
     /// Maximum relay rate per peer, in bytes per second.
     #[serde(deserialize_with = "field::parsed_option")]
     pub relay_limit: Option<RelayLimit>,
     /// An additional TCP port for peers that cannot use UDP.
-    #[serde(deserialize_with = "fallback_port")]
+    #[serde(deserialize_with = "deserialize_fallback_port")]
     pub fallback_port: Option<u16>,
     /// Whether to request a port mapping from the router.
     pub port_mapping: Option<bool>,
@@ -63,10 +63,10 @@ pub(crate) struct Settings {
     #[serde(deserialize_with = "field::parsed_option")]
     pub cpu: Option<Cpu>,
     /// Memory available to workloads.
-    #[serde(deserialize_with = "memory")]
+    #[serde(deserialize_with = "deserialize_memory")]
     pub memory: Option<Memory>,
     /// Maximum number of replicas on this node.
-    #[serde(deserialize_with = "instances")]
+    #[serde(deserialize_with = "deserialize_instances")]
     pub instances: Option<u32>,
     /// Accelerators available to workloads.
     #[serde(deserialize_with = "field::parsed_option")]
@@ -108,7 +108,7 @@ pub(crate) struct Settings {
     #[serde(deserialize_with = "field::parsed_list")]
     pub allowed_folders: Option<Vec<FolderArg>>,
     /// Total size limit for the scratch directories of workloads.
-    #[serde(deserialize_with = "memory")]
+    #[serde(deserialize_with = "deserialize_memory")]
     pub scratch: Option<Memory>,
     /// Whether the admin API listens on loopback too.
     pub admin_tcp: Option<bool>,
@@ -120,21 +120,21 @@ pub(crate) struct Settings {
     pub reclaim_after: Option<Delay>,
 }
 
-fn port<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u16>, D::Error> {
-    let port = field::number(d, 1, PORT_MAX)?;
+fn deserialize_port<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u16>, D::Error> {
+    let port = field::number(d, 1, FIRST_PORT_MAX)?;
     u16::try_from(port).map(Some).map_err(serde::de::Error::custom)
 }
 
-fn fallback_port<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u16>, D::Error> {
+fn deserialize_fallback_port<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u16>, D::Error> {
     let port = field::number(d, 1, u16::MAX.into())?;
     u16::try_from(port).map(Some).map_err(serde::de::Error::custom)
 }
 
-fn instances<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u32>, D::Error> {
+fn deserialize_instances<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u32>, D::Error> {
     field::number(d, 0, INSTANCES_MAX).map(Some)
 }
 
-fn memory<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Memory>, D::Error> {
+fn deserialize_memory<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Memory>, D::Error> {
     Memory::any(&String::deserialize(d)?).map(Some).map_err(serde::de::Error::custom)
 }
 
@@ -212,7 +212,7 @@ impl Settings {
     }
 
     fn with_args(mut self, args: &NodeArgs) -> Self {
-        args.forget.iter().for_each(|flag_to_reset| self.forget(*flag_to_reset));
+        args.forget.iter().for_each(|flag_to_reset| self.reset_to_default(*flag_to_reset));
         let some = |flag: bool, value: bool| flag.then_some(value);
         let list = |given: bool| given.then_some(());
         Self {
@@ -229,13 +229,13 @@ impl Settings {
             accelerators: args.accelerators.or(self.accelerators),
             power: args.power.or(self.power),
             denies: list(!args.denies.is_empty()).map(|()| args.denies.clone()).or(self.denies),
-            contacts: args.contacts.as_deref().map(absolute).or(self.contacts),
-            links: args.links.as_deref().map(absolute).or(self.links),
+            contacts: args.contacts.as_deref().map(to_absolute_path).or(self.contacts),
+            links: args.links.as_deref().map(to_absolute_path).or(self.links),
             compile_time: args.compile.compile_time.or(self.compile_time),
             compile_memory: args.compile.compile_memory.or(self.compile_memory),
-            cache: args.compile.cache.as_deref().map(absolute).or(self.cache),
-            tls_cert: args.tls_cert.as_deref().map(absolute).or(self.tls_cert),
-            tls_key: args.tls_key.as_deref().map(absolute).or(self.tls_key),
+            cache: args.compile.cache.as_deref().map(to_absolute_path).or(self.cache),
+            tls_cert: args.tls_cert.as_deref().map(to_absolute_path).or(self.tls_cert),
+            tls_key: args.tls_key.as_deref().map(to_absolute_path).or(self.tls_key),
             trusted_proxies: list(!args.trusted_proxies.is_empty())
                 .map(|()| args.trusted_proxies.clone())
                 .or(self.trusted_proxies),
@@ -243,7 +243,7 @@ impl Settings {
                 .map(|()| args.allowed_networks.clone())
                 .or(self.allowed_networks),
             allowed_folders: list(!args.allowed_folders.is_empty())
-                .map(|()| args.allowed_folders.iter().map(|folder| folder.at(absolute)).collect())
+                .map(|()| args.allowed_folders.iter().map(|folder| folder.at(to_absolute_path)).collect())
                 .or(self.allowed_folders),
             scratch: args.scratch.or(self.scratch),
             admin_tcp: some(args.admin_tcp, true).or(self.admin_tcp),
@@ -251,7 +251,7 @@ impl Settings {
         }
     }
 
-    fn forget(&mut self, flag: Forget) {
+    fn reset_to_default(&mut self, flag: Forget) {
         match flag {
             Forget::Label => self.labels = None,
             Forget::Zone => self.zone = None,
@@ -296,7 +296,7 @@ impl Settings {
     }
 
     fn to_yaml(&self) -> String {
-        let mut text = FILE_HEADER.to_owned();
+        let mut text = SETTINGS_FILE_HEADER.to_owned();
         let mut line = |name: &str, value: Option<String>| {
             if let Some(value) = value {
                 let _ = writeln!(text, "{name}: {value}");
@@ -304,53 +304,53 @@ impl Settings {
         };
         let list = |items: Vec<String>| format!("[{}]", items.join(", "));
         let labels = |labels: &Vec<Label>| {
-            list(labels.iter().map(|l| quoted(format!("{}={}", l.key, l.value))).collect())
+            list(labels.iter().map(|l| quote_value(format!("{}={}", l.key, l.value))).collect())
         };
         let peers = |peers: &Vec<PeerArg>| {
-            list(peers.iter().map(|p| quoted(format!("{}@{}", p.node, p.address))).collect())
+            list(peers.iter().map(|p| quote_value(format!("{}@{}", p.node, p.address))).collect())
         };
         line("labels", self.labels.as_ref().map(labels));
-        line("zone", self.zone.as_ref().map(quoted));
+        line("zone", self.zone.as_ref().map(quote_value));
         line("port", self.port.map(|port| port.to_string()));
-        line("listen", self.listen.map(quoted));
+        line("listen", self.listen.map(quote_value));
         line("peers", self.peers.as_ref().map(peers));
-        line("advertise", self.advertise.as_ref().map(|all| list(all.iter().map(quoted).collect())));
+        line("advertise", self.advertise.as_ref().map(|all| list(all.iter().map(quote_value).collect())));
         line("relay", self.relay.map(|on| on.to_string()));
-        line("relayLimit", self.relay_limit.map(quoted));
+        line("relayLimit", self.relay_limit.map(quote_value));
         line("fallbackPort", self.fallback_port.map(|port| port.to_string()));
         line("portMapping", self.port_mapping.map(|on| on.to_string()));
         line("mdns", self.mdns.map(|on| on.to_string()));
         line("gossip", self.gossip.map(|on| on.to_string()));
-        line("cpu", self.cpu.map(quoted));
-        line("memory", self.memory.map(quoted));
+        line("cpu", self.cpu.map(quote_value));
+        line("memory", self.memory.map(quote_value));
         line("instances", self.instances.map(|n| n.to_string()));
-        line("accelerators", self.accelerators.map(quoted));
-        line("power", self.power.map(quoted));
-        line("denies", self.denies.as_ref().map(|denies| list(denies.iter().map(quoted).collect())));
+        line("accelerators", self.accelerators.map(quote_value));
+        line("power", self.power.map(quote_value));
+        line("denies", self.denies.as_ref().map(|denies| list(denies.iter().map(quote_value).collect())));
         line("contacts", self.contacts.as_ref().map(|path| quote_path(path)));
         line("links", self.links.as_ref().map(|path| quote_path(path)));
-        line("compileTime", self.compile_time.map(quoted));
-        line("compileMemory", self.compile_memory.map(quoted));
+        line("compileTime", self.compile_time.map(quote_value));
+        line("compileMemory", self.compile_memory.map(quote_value));
         line("cache", self.cache.as_ref().map(|path| quote_path(path)));
         line("tlsCert", self.tls_cert.as_ref().map(|path| quote_path(path)));
         line("tlsKey", self.tls_key.as_ref().map(|path| quote_path(path)));
-        let ranges = |all: &Vec<IpRange>| list(all.iter().map(quoted).collect());
+        let ranges = |all: &Vec<IpRange>| list(all.iter().map(quote_value).collect());
         line("trustedProxies", self.trusted_proxies.as_ref().map(ranges));
         line("allowedNetworks", self.allowed_networks.as_ref().map(ranges));
         let folders = |all: &Vec<FolderArg>| {
             list(all.iter().map(|folder| quote_path(Path::new(&folder.to_string()))).collect())
         };
         line("allowedFolders", self.allowed_folders.as_ref().map(folders));
-        line("scratch", self.scratch.map(quoted));
+        line("scratch", self.scratch.map(quote_value));
         line("adminTcp", self.admin_tcp.map(|on| on.to_string()));
-        line("replaceVotersAfter", self.replace_voters_after.map(quoted));
-        line("reclaimAfter", self.reclaim_after.map(quoted));
+        line("replaceVotersAfter", self.replace_voters_after.map(quote_value));
+        line("reclaimAfter", self.reclaim_after.map(quote_value));
         text
     }
 }
 
-/// Returns whether a file contains only zeros and whitespace. A file written by `save` always starts with a
-/// comment.
+/// Returns whether a file's contents are only zero bytes and whitespace. Such a settings file has lost its
+/// contents, because `save` always writes a header comment.
 fn is_blank(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| *byte == 0 || byte.is_ascii_whitespace())
 }
@@ -361,7 +361,7 @@ fn quote_path(path: &Path) -> String {
 }
 
 /// Wraps a value in double quotes for YAML. The value must not contain a quote.
-fn quoted(value: impl std::fmt::Display) -> String {
+fn quote_value(value: impl std::fmt::Display) -> String {
     format!("\"{value}\"")
 }
 

@@ -10,7 +10,7 @@ use orbweave_api::types::{Status, ZONE_DEFAULT};
 use orbweave_core::node_info::DENIES_MAX;
 use orbweave_failure::Failure;
 use orbweave_host::api::AdminServer;
-use orbweave_host::driver::network::{listen_tcp, wildcard};
+use orbweave_host::driver::network::{listen_tcp, wildcard_address};
 use orbweave_host::driver::{self, LinksFile, NodeHandle, Setup, Storage};
 use orbweave_host::state_dir::{StateDir, last_words, membership};
 use orbweave_ingress::certificate::CertificateFiles;
@@ -30,19 +30,19 @@ use tokio_util::sync::CancellationToken;
 pub use orbweave_host::driver::UpOptions;
 
 /// Time that in-flight requests have to finish after the node has stopped.
-const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(3);
 /// Maximum number of peers read from the `peers` file.
-const PEERS_MAX: usize = 64;
-/// Desired limit on the number of open files of this process.
-const OPEN_FILES_WANTED: u64 = 16_384;
+const SAVED_PEERS_MAX: usize = 64;
+/// The value to which the node tries to raise its limit on open files.
+const OPEN_FILE_LIMIT_TARGET: u64 = 16_384;
 
-/// Default for the first of the node's ports.
+/// Default value of `--port`, the first of the node's four consecutive ports.
 const DEFAULT_PORT: u16 = 8080;
 /// Default for the maximum number of replicas on a node.
-const DEFAULT_INSTANCES: u32 = 256;
+const DEFAULT_REPLICAS_MAX: u32 = 256;
 
 /// Builds the driver's options from the settings, with defaults for unset values.
-fn driver_options(dir: &StateDir, settings: &Settings) -> Result<UpOptions, Failure> {
+fn build_driver_options(dir: &StateDir, settings: &Settings) -> Result<UpOptions, Failure> {
     let labels = settings.labels.clone().unwrap_or_default();
     if labels.len() > limit::LABELS_MAX {
         let (given, max) = (labels.len(), limit::LABELS_MAX);
@@ -61,17 +61,17 @@ fn driver_options(dir: &StateDir, settings: &Settings) -> Result<UpOptions, Fail
         ))
         .fix("use address ranges instead, such as 10.0.0.0/8"));
     }
-    let listen = settings.listen.unwrap_or_else(wildcard);
+    let listen = settings.listen.unwrap_or_else(wildcard_address);
     let port = settings.port.unwrap_or(DEFAULT_PORT);
     let loopback = match listen {
         IpAddr::V6(ip) if ip.is_loopback() => listen,
         _ => IpAddr::V4(Ipv4Addr::LOCALHOST),
     };
     let mut peers: Vec<PeerAddress> = Vec::new();
-    let configured = settings.peers.iter().flatten().cloned().chain(saved_peers(dir));
+    let configured = settings.peers.iter().flatten().cloned().chain(load_saved_peers(dir));
     for peer in configured {
         // Host names are resolved by the driver.
-        let address = peer.address.socket();
+        let address = peer.address.socket_addr();
         match peers.iter_mut().find(|p| p.node == peer.node) {
             Some(known) => known.addresses.extend(address.filter(|at| !known.addresses.contains(at))),
             None => peers.push(PeerAddress { node: peer.node, addresses: Vec::from_iter(address) }),
@@ -87,14 +87,14 @@ fn driver_options(dir: &StateDir, settings: &Settings) -> Result<UpOptions, Fail
         gossip: settings.gossip.unwrap_or(true),
         capacity: Resources {
             cpu_milli: settings.cpu.map_or_else(total_cpu_milli, |cpu| cpu.0),
-            memory_bytes: settings.memory.map_or_else(half_of_memory, |memory| memory.0),
-            instances: settings.instances.unwrap_or(DEFAULT_INSTANCES),
+            memory_bytes: settings.memory.map_or_else(half_of_total_memory_bytes, |memory| memory.0),
+            instances: settings.instances.unwrap_or(DEFAULT_REPLICAS_MAX),
             accelerator_milli: settings.accelerators.map_or(0, |n| n.0),
             power_milliwatt: settings.power.map(|power| power.0),
         },
         denies: settings.denies.iter().flatten().map(ToString::to_string).collect(),
         plan: settings.contacts.as_deref().map(contacts::read).transpose().map_err(|error| {
-            Failure::new(error).fix("correct the file, or: orbweave up -d --forget contacts")
+            Failure::new(error).fix("correct the contact file, or: orbweave up -d --forget contacts")
         })?,
         admin: settings.admin_tcp.unwrap_or(false).then(|| SocketAddr::new(loopback, port + 2)),
         certificate: certificate_files(settings)?,
@@ -136,12 +136,12 @@ pub fn warn_of_files(dir: &StateDir, args: &NodeArgs) {
 }
 
 /// Returns the peers saved from the join ticket, which let a restarted node find the mesh again.
-fn saved_peers(dir: &StateDir) -> Vec<crate::args::PeerArg> {
+fn load_saved_peers(dir: &StateDir) -> Vec<crate::args::PeerArg> {
     let text = dir.read(&dir.peers()).unwrap_or_default();
     String::from_utf8_lossy(&text)
         .lines()
         .filter_map(|line| line.trim().parse().ok())
-        .take(PEERS_MAX)
+        .take(SAVED_PEERS_MAX)
         .collect()
 }
 
@@ -150,19 +150,25 @@ fn total_cpu_milli() -> u32 {
     u32::try_from(cores).unwrap_or(u32::MAX).saturating_mul(1_000)
 }
 
-fn half_of_memory() -> u64 {
-    const FALLBACK: u64 = 1 << 30;
+fn half_of_total_memory_bytes() -> u64 {
+    const FALLBACK_MEMORY_BYTES: u64 = 1 << 30;
     let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix("kB"));
-    total.and_then(|kib| kib.trim().parse::<u64>().ok()).map_or(FALLBACK, |kib| kib.saturating_mul(1024) / 2)
+    total
+        .and_then(|kib| kib.trim().parse::<u64>().ok())
+        .map_or(FALLBACK_MEMORY_BYTES, |kib| kib.saturating_mul(1024) / 2)
 }
 
 /// Runs the node until it is stopped.
 pub async fn foreground(dir: StateDir, args: UpArgs) -> Result<(), Failure> {
-    foreground_with(dir, args, &NodeFlags::default()).await
+    run_foreground_with_flags(dir, args, &NodeFlags::default()).await
 }
 
-pub(crate) async fn foreground_with(dir: StateDir, args: UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
+pub(crate) async fn run_foreground_with_flags(
+    dir: StateDir,
+    args: UpArgs,
+    flags: &NodeFlags,
+) -> Result<(), Failure> {
     if args.detached {
         // Start a new session, so that the node survives when its terminal closes.
         rustix::process::setsid()
@@ -175,14 +181,14 @@ pub(crate) async fn foreground_with(dir: StateDir, args: UpArgs, flags: &NodeFla
     let _watch = last_words::Watch::over(&dir);
     start_tracing();
     raise_open_file_limit();
-    serve(&dir, &args, flags).await.inspect_err(|failure| last_words::keep(&dir, failure))
+    run_node(&dir, &args, flags).await.inspect_err(|failure| last_words::keep(&dir, failure))
 }
 
 /// Raises the open file limit as far as the system allows. Each connection and each file of a guest uses one
 /// descriptor.
 fn raise_open_file_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let wanted = maximum.unwrap_or(u64::MAX).min(OPEN_FILES_WANTED);
+    let wanted = maximum.unwrap_or(u64::MAX).min(OPEN_FILE_LIMIT_TARGET);
     if current.is_some_and(|current| current < wanted) {
         // Failure is not fatal: the node also runs with a lower limit.
         let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
@@ -190,7 +196,8 @@ fn raise_open_file_limit() {
 }
 
 /// Repairs the state directory before startup: restores a lost certificate and, with `--fresh-store`, moves
-/// the node database aside. An error needs manual intervention. The caller must hold the directory's lock.
+/// the node database aside. Returns an error if the directory needs manual repair. The caller must hold the
+/// directory's lock.
 pub fn put_in_order(dir: &StateDir, args: &UpArgs) -> Result<(), Failure> {
     if let Some(lack) = membership::mend(dir)? {
         return Err(lack.failure(dir));
@@ -203,20 +210,20 @@ pub fn put_in_order(dir: &StateDir, args: &UpArgs) -> Result<(), Failure> {
     if args.fresh_store { repair::move_database_aside(dir) } else { Ok(()) }
 }
 
-async fn serve(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
+async fn run_node(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
     put_in_order(dir, args)?;
     warn_of_files(dir, &args.node);
     let settings = Settings::load(dir)?.with_overrides(&args.node, flags);
-    let options = driver_options(dir, &settings)?;
+    let options = build_driver_options(dir, &settings)?;
     let mut setup = Setup::default();
     (setup.links, setup.compile) = (load_emulated_links(&settings)?, settings.compile_options());
     setup.policy.allowed = settings.allowed_networks.clone().unwrap_or_default();
     let folders = settings.allowed_folders.iter().flatten();
     setup.folders = folders.map(|folder| (folder.name.clone(), folder.path.clone())).collect();
     setup.scratch_bytes = settings.scratch.map(|size| size.0);
-    setup.replace_after = settings.replace_voters_after.map(|delay| delay.0.0);
-    setup.reclaim_after = settings.reclaim_after.map(|delay| delay.0.0);
-    setup.network = network::options(&settings, &options)?;
+    setup.voter_replacement_delay = settings.replace_voters_after.map(|delay| delay.0.0);
+    setup.reclaim_delay = settings.reclaim_after.map(|delay| delay.0.0);
+    setup.network = network::build_network_options(&settings, &options)?;
     let admin = AdminServer::bind(dir, options.admin).await?;
     let stop = CancellationToken::new();
     let (ready, started) = oneshot::channel();
@@ -227,26 +234,28 @@ async fn serve(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<(), F
             settings.save(&dir)
         }
     };
-    let supervisor = tokio::spawn(supervise(started, admin, remember, stop.clone(), args.detached));
+    let supervisor = tokio::spawn(supervise_node(started, admin, remember, stop.clone(), args.detached));
     let result = driver::run_as(setup, dir.clone(), options, ready).await;
     stop.cancel();
-    let _ = tokio::time::timeout(SHUTDOWN_GRACE, supervisor).await;
+    let _ = tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, supervisor).await;
     result.map_err(|error| repair::explain_driver_error(dir, error))
 }
 
 /// Loads the emulated links file, if the settings specify one.
 fn load_emulated_links(settings: &Settings) -> Result<Option<LinksFile>, Failure> {
     let read = settings.links.as_deref().map(LinksFile::read).transpose();
-    read.map_err(|error| Failure::new(error).fix("correct the file, or: orbweave up -d --forget links"))
+    read.map_err(|error| {
+        Failure::new(error).fix("correct the link emulation file, or: orbweave up -d --forget links")
+    })
 }
 
 /// Checks that the node could start with these arguments. The existing node database is checked too, unless
 /// `fresh_store` is set.
 pub fn can_start(dir: &StateDir, args: &UpArgs, fresh_store: bool) -> Result<(), Failure> {
-    can_start_with(dir, args, &NodeFlags::default(), fresh_store)
+    check_can_start_with_flags(dir, args, &NodeFlags::default(), fresh_store)
 }
 
-pub(crate) fn can_start_with(
+pub(crate) fn check_can_start_with_flags(
     dir: &StateDir,
     args: &UpArgs,
     flags: &NodeFlags,
@@ -255,8 +264,8 @@ pub(crate) fn can_start_with(
     dir.socket_checked()?;
     let settings = Settings::load(dir)?.with_overrides(&args.node, flags);
     load_emulated_links(&settings)?;
-    let options = driver_options(dir, &settings)?;
-    network::options(&settings, &options)?;
+    let options = build_driver_options(dir, &settings)?;
+    network::build_network_options(&settings, &options)?;
     let listen_error = |address| move |e| Failure::new(driver::DriverError::Listen(address, e));
     let (http, mesh) = (options.http(), options.mesh());
     listen_tcp(http).map_err(listen_error(http))?;
@@ -277,27 +286,27 @@ pub(crate) fn can_start_with(
 }
 
 /// Announces the node once it is up, serves its admin API, and stops it on a signal.
-async fn supervise(
+async fn supervise_node(
     started: oneshot::Receiver<NodeHandle>,
     admin: AdminServer,
-    remember: impl FnOnce() -> Result<(), Failure> + Send,
+    save_settings: impl FnOnce() -> Result<(), Failure> + Send,
     stop: CancellationToken,
     detached: bool,
 ) {
     // If the driver fails during startup it drops the sender, and the command reports the driver's error.
     let Ok(node) = started.await else { return };
     // Save the flags only after a successful start, so that unusable flags are not persisted.
-    if let Err(error) = remember() {
-        tracing::warn!(%error, "cannot save the flags");
+    if let Err(error) = save_settings() {
+        tracing::warn!(%error, "cannot save the node's flags to node.yaml");
     }
     let status = node.status().await;
     let serving = tokio::spawn(driver::serve_admin(admin, node.clone(), stop.clone()));
-    announce(&status, detached);
+    announce_ready(&status, detached);
     tokio::select! {
-        () = shutdown_signal() => {
+        () = wait_for_shutdown_signal() => {
             tracing::info!("stopping");
             tokio::spawn(async {
-                shutdown_signal().await;
+                wait_for_shutdown_signal().await;
                 std::process::exit(130);
             });
             Backend::shutdown(&node).await;
@@ -311,7 +320,7 @@ async fn supervise(
     }
 }
 
-async fn shutdown_signal() {
+async fn wait_for_shutdown_signal() {
     let (Ok(mut interrupt), Ok(mut terminate)) =
         (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
     else {
@@ -324,7 +333,7 @@ async fn shutdown_signal() {
     }
 }
 
-fn announce(status: &Status, detached: bool) {
+fn announce_ready(status: &Status, detached: bool) {
     if detached {
         super::daemon::notify_parent(status);
     } else {

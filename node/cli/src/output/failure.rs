@@ -6,17 +6,17 @@ use orbweave_failure::Failure;
 use std::process::ExitCode;
 
 /// Prints the error and its fix to standard error, and returns the exit code.
-pub fn report(failure: &Failure) -> ExitCode {
+pub fn report_failure(failure: &Failure) -> ExitCode {
     if !failure.is_silent() {
         let colour = output::colour_on_stderr();
         output::note(&format!(
             "{} {}",
-            output::paint(colour, output::Paint::Red, "error:"),
+            output::colourise(colour, output::TextColour::Red, "error:"),
             failure.message()
         ));
         if let Some(fix) = failure.way_out() {
             let fix = hints::with_dir_flag(fix);
-            output::note(&format!("  {} {fix}", output::paint(colour, output::Paint::Cyan, "fix:")));
+            output::note(&format!("  {} {fix}", output::colourise(colour, output::TextColour::Cyan, "fix:")));
         }
     }
     ExitCode::from(failure.exit_code())

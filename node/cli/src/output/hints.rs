@@ -4,9 +4,10 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
-static DIR: OnceLock<String> = OnceLock::new();
+static DIR_FLAG_VALUE: OnceLock<String> = OnceLock::new();
 
-/// Subcommands that start, stop or query the node of a state directory.
+/// Subcommands that start, stop or query the node of a state directory. Suggested commands get the user's
+/// `--dir` flag only if they are in this list.
 const NODE_COMMANDS: [&str; 22] = [
     "init",
     "up",
@@ -36,26 +37,26 @@ const NODE_COMMANDS: [&str; 22] = [
 pub fn set_dir(dir: &Path) {
     let word = dir.display().to_string();
     let is_plain = word.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
-    let _ = DIR.set(if is_plain { word } else { format!("'{}'", word.replace('\'', "'\\''")) });
+    let _ = DIR_FLAG_VALUE.set(if is_plain { word } else { format!("'{}'", word.replace('\'', "'\\''")) });
 }
 
 /// Returns `text` with the recorded `--dir` flag, if any, added to the `orbweave` commands in it.
 pub fn with_dir_flag(text: &str) -> String {
-    DIR.get().map_or_else(|| text.to_owned(), |dir| with_dir(text, dir))
+    DIR_FLAG_VALUE.get().map_or_else(|| text.to_owned(), |dir| insert_dir_flag(text, dir))
 }
 
-fn with_dir(text: &str, dir: &str) -> String {
-    const PROGRAM: &str = "orbweave ";
+fn insert_dir_flag(text: &str, dir: &str) -> String {
+    const PROGRAM_PREFIX: &str = "orbweave ";
     // A command to be run on another machine uses a different directory.
     if text.starts_with("on ") {
         return text.to_owned();
     }
-    let mut parts = text.split(PROGRAM);
+    let mut parts = text.split(PROGRAM_PREFIX);
     let mut out = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let command = part.split(|c: char| !c.is_alphanumeric() && c != '-').next().unwrap_or_default();
         let is_remote = part.split_once('`').is_some_and(|(_, rest)| rest.starts_with(" there"));
-        out.push_str(PROGRAM);
+        out.push_str(PROGRAM_PREFIX);
         if NODE_COMMANDS.contains(&command) && !is_remote {
             out.push_str(&format!("--dir {dir} "));
         }
@@ -70,7 +71,7 @@ mod tests {
 
     #[test]
     fn dir_flag_is_added_only_to_commands_for_this_node() {
-        let typed = |text| with_dir(text, "/b");
+        let typed = |text| insert_dir_flag(text, "/b");
         assert_eq!(
             typed("orbweave down && orbweave up -d"),
             "orbweave --dir /b down && orbweave --dir /b up -d"

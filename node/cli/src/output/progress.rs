@@ -1,11 +1,12 @@
-//! Progress of a long wait: a spinner on a terminal, occasional lines elsewhere.
+//! Shows progress during a long wait: a spinner if standard error is a terminal, and occasional lines of text
+//! otherwise.
 
 use crate::output;
 use indicatif::ProgressBar;
 use std::time::{Duration, Instant};
 
 /// Minimum time between two progress lines, and before the first, when standard error is not a terminal.
-const LINE_INTERVAL: Duration = Duration::from_secs(2);
+const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A progress indicator. Dropping it clears the spinner.
 pub struct Progress {
@@ -21,7 +22,7 @@ impl Progress {
     pub fn show(&mut self, text: &str) {
         if !self.spinner.is_hidden() {
             self.spinner.set_message(text.to_owned());
-        } else if self.last_line.0.elapsed() >= LINE_INTERVAL && self.last_line.1 != text {
+        } else if self.last_line.0.elapsed() >= PROGRESS_LINE_INTERVAL && self.last_line.1 != text {
             output::note(text);
             self.last_line = (Instant::now(), text.to_owned());
         }

@@ -4,7 +4,7 @@ mod export;
 mod import;
 mod remote;
 
-use crate::args::store::{DataCommand, GetArgs, KeysArgs, OneStore};
+use crate::args::store::{DataCommand, GetArgs, KeysArgs, StoreSelectionArgs};
 use crate::output::{self, Format};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use orbweave_api::Client;
@@ -17,38 +17,38 @@ use std::path::Path;
 /// Runs `store keys`, `get`, `export` or `import`.
 pub async fn run(client: &Client, _dir: &StateDir, command: DataCommand) -> Result<(), Failure> {
     match command {
-        DataCommand::Keys(args) => keys(client, args).await,
-        DataCommand::Get(args) => get(client, args).await,
+        DataCommand::Keys(args) => list_keys(client, args).await,
+        DataCommand::Get(args) => print_value(client, args).await,
         DataCommand::Export(args) => export::run(client, args).await,
         DataCommand::Import(args) => import::run(client, args).await,
     }
 }
 
-impl OneStore {
+impl StoreSelectionArgs {
     async fn open<'a>(&self, client: &'a Client) -> Result<StoreClient<'a>, Failure> {
         let mut stores = self.name.resolve(client).await?;
         stores.retain(|store| store.info.container || !self.container);
         if stores.windows(2).any(|pair| pair[0].info.name != pair[1].info.name) {
             return Err(Failure::new(format!("{} has several stores", self.name))
-                .fix(format!("name one of them: {}", remote::format_names(&stores))));
+                .fix(format!("name one of these stores: {}", remote::format_store_names(&stores))));
         }
         let store = stores.into_iter().min_by_key(|store| store.info.container);
         store.ok_or_else(|| Failure::new(format!("{} has no container", self.name)).fix("omit --container"))
     }
 }
 
-async fn keys(client: &Client, args: KeysArgs) -> Result<(), Failure> {
+async fn list_keys(client: &Client, args: KeysArgs) -> Result<(), Failure> {
     let (store, prefix) = (args.store.open(client).await?, args.prefix.unwrap_or_default());
     let is_json = args.output.format == Format::Json;
     let (mut after, mut is_first) = (cursor_before(&prefix), true);
     loop {
-        let (page, mut text) = (store.keys(after.as_deref()).await?, String::new());
+        let (page, mut text) = (store.fetch_keys(after.as_deref()).await?, String::new());
         for key in page.keys.iter().filter(|key| key.key.starts_with(&prefix)) {
             if is_json {
                 text += if std::mem::take(&mut is_first) { "[\n  " } else { ",\n  " };
                 text += &serde_json::to_string(key).map_err(Failure::new)?;
             } else {
-                text += &printable(&key.key);
+                text += &escape_key(&key.key);
                 text.push('\n');
             }
         }
@@ -69,31 +69,32 @@ fn cursor_before(prefix: &str) -> Option<String> {
 }
 
 /// Escapes control characters, because keys come from untrusted guests.
-fn printable(key: &str) -> String {
+fn escape_key(key: &str) -> String {
     if key.contains(char::is_control) { key.escape_debug().to_string() } else { key.to_owned() }
 }
 
-async fn get(client: &Client, args: GetArgs) -> Result<(), Failure> {
+async fn print_value(client: &Client, args: GetArgs) -> Result<(), Failure> {
     let store = args.store.open(client).await?;
     let Some(mut value) =
-        store.value(&args.key, remote::RETRY_TIMEOUT).await.map_err(|e| store.failure(e))?
+        store.fetch_value(&args.key, remote::RETRY_TIMEOUT).await.map_err(|e| store.to_failure(e))?
     else {
         let flag = if args.store.container { " --container" } else { "" };
         return Err(Failure::new(format!("{store} has no key {:?}", args.key))
             .fix(format!("see `orbweave store keys {store}{flag}`")));
     };
-    while let Some(chunk) = value.next().await.map_err(|e| store.failure(e))? {
+    while let Some(chunk) = value.next().await.map_err(|e| store.to_failure(e))? {
         output::print_bytes(&chunk)?;
     }
     Ok(())
 }
 
-fn is_standard_stream(file: &Path) -> bool {
+fn is_stdio_path(file: &Path) -> bool {
     file == Path::new("-")
 }
 
-/// Creates a progress bar on standard error. It is hidden unless that is a terminal.
-fn progress(step: &'static str, bytes: u64) -> ProgressBar {
+/// Creates a progress bar for a transfer of `bytes` bytes. The bar is drawn on standard error, and is hidden
+/// unless standard error is a terminal.
+fn new_progress_bar(step: &'static str, bytes: u64) -> ProgressBar {
     let bar = ProgressBar::new(bytes).with_prefix(step).with_finish(ProgressFinish::AndClear);
     let template = "{prefix} {bar:30} {bytes}/{total_bytes} {msg} ({elapsed}, {eta} left)";
     if let Ok(style) = ProgressStyle::with_template(template) {
@@ -105,7 +106,7 @@ fn progress(step: &'static str, bytes: u64) -> ProgressBar {
 
 /// The amount of data exported from or imported into one store.
 #[derive(Serialize)]
-struct Transferred {
+struct TransferTotals {
     store: String,
     container: bool,
     keys: u64,
@@ -115,12 +116,12 @@ struct Transferred {
     skipped: Option<u64>,
 }
 
-impl Transferred {
+impl TransferTotals {
     fn new(store: &StoreClient, keys: u64, bytes: u64) -> Self {
         Self { store: store.to_string(), container: store.info.container, keys, bytes, skipped: None }
     }
 
-    fn line(&self, verb: &str) -> String {
+    fn format_line(&self, verb: &str) -> String {
         let unit = if self.container { "object" } else { "key" };
         let plural = if self.keys == 1 { "" } else { "s" };
         let skipped = self.skipped.map(|count| format!(", {count} skipped")).unwrap_or_default();
@@ -133,9 +134,9 @@ impl Transferred {
     }
 }
 
-fn summary(verb: &str, stores: &[Transferred], format: Format) -> Result<String, Failure> {
+fn format_transfer_summary(verb: &str, stores: &[TransferTotals], format: Format) -> Result<String, Failure> {
     match format {
-        Format::Text => Ok(stores.iter().map(|store| store.line(verb)).collect()),
+        Format::Text => Ok(stores.iter().map(|store| store.format_line(verb)).collect()),
         Format::Json => Ok(serde_json::to_string_pretty(stores).map_err(Failure::new)? + "\n"),
     }
 }

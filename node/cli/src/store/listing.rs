@@ -1,7 +1,8 @@
-//! `store ls`, and the state of stored data as `status`, `get` and `describe` show it.
+//! The `store ls` command, and the formatting of stored data's state for the `status`, `get` and `describe`
+//! commands.
 
 use crate::args::store::ListArgs;
-use crate::output::{self, Format, Paint, cell, hints, printable, table};
+use crate::output::{self, Format, TextColour, cell, format_table, hints, sanitise_for_terminal};
 use comfy_table::Cell;
 use orbweave_api::finding::Finding;
 use orbweave_api::voters::{GroupKind, GroupView, Health, UsageView, VoterState, VoterView};
@@ -15,7 +16,7 @@ pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
     let mut groups: Vec<GroupView> = match client.get("/v1/stores").await {
         Err(ClientError::Refused(error)) if error.status == http::StatusCode::NOT_FOUND => {
             return Err(Failure::new("the node runs an earlier version, which cannot list its stores")
-                .fix("restart it with this version: orbweave down && orbweave up -d"));
+                .fix("restart the node with this version: orbweave down && orbweave up -d"));
         }
         groups => groups?,
     };
@@ -30,16 +31,17 @@ pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
         return Ok(());
     }
     let header = ["OWNER", "STORE", "KIND", "KEYS", "SIZE", "FILL", "COPIES", "HEALTH", "VOTERS", "NOTE"];
-    output::print(&table(&header, groups.iter().flat_map(rows).collect()))?;
-    warn(&groups);
+    output::print(&format_table(&header, groups.iter().flat_map(format_group_rows).collect()))?;
+    print_group_warnings(&groups);
     Ok(())
 }
 
-/// Returns one row per store. A group without stores still has voters, so it gets one row.
-fn rows(group: &GroupView) -> Vec<Vec<Cell>> {
+/// Returns the table rows for a voter group, one per store. A group without stores still gets one row, which
+/// shows its voters.
+fn format_group_rows(group: &GroupView) -> Vec<Vec<Cell>> {
     let voter = |voter: &VoterView| match voter.state {
         VoterState::Ready if !voter.drained => voter.name.clone(),
-        _ => format!("{} ({})", voter.name, voter.state_text()),
+        _ => format!("{} ({})", voter.name, voter.format_state()),
     };
     let voters = |voters: &[VoterView]| voters.iter().map(voter).collect::<Vec<_>>().join(", ");
     let users: Vec<&str> = group.users.iter().map(WorkloadName::as_str).collect();
@@ -57,9 +59,9 @@ fn rows(group: &GroupView) -> Vec<Vec<Cell>> {
         row.extend(usage_cells(group, store));
         row.extend([
             cell(format!("{}/{}", group.copies, group.wanted), None),
-            cell(group.health.to_string(), Some(paint(group.health))),
-            cell(printable(&voters(&group.voters)), None),
-            cell(printable(&note), Some(Paint::Dim)),
+            cell(group.health.to_string(), Some(health_colour(group.health))),
+            cell(sanitise_for_terminal(&voters(&group.voters)), None),
+            cell(sanitise_for_terminal(&note), Some(TextColour::Dim)),
         ]);
         row
     };
@@ -80,48 +82,51 @@ fn usage_cells(group: &GroupView, store: Option<&UsageView>) -> [Cell; 5] {
         Some(format!("{} % of {}", store.fill_percent()?, output::bytes(store.bytes_max?)))
     };
     [
-        cell(or_dash(store.map(|store| printable(&store.name))), None),
+        cell(or_dash(store.map(|store| sanitise_for_terminal(&store.name))), None),
         cell(kind, None),
         cell(or_dash(store.map(|store| store.keys.to_string())), None),
         cell(or_dash(store.map(|store| output::bytes(store.bytes))), None),
         cell(
             or_dash(store.and_then(fill)),
-            store.filter(|store| store.is_nearly_full()).map(|_| Paint::Yellow),
+            store.filter(|store| store.is_nearly_full()).map(|_| TextColour::Yellow),
         ),
     ]
 }
 
 /// Returns the colour of a health status.
-pub fn paint(health: Health) -> Paint {
+pub fn health_colour(health: Health) -> TextColour {
     match health {
-        Health::Healthy => Paint::Green,
-        Health::Unreplicated | Health::Degraded => Paint::Yellow,
-        Health::Unavailable => Paint::Red,
+        Health::Healthy => TextColour::Green,
+        Health::Unreplicated | Health::Degraded => TextColour::Yellow,
+        Health::Unavailable => TextColour::Red,
     }
 }
 
-fn problem_text(finding: &Finding) -> String {
-    let fix = finding.fix.as_deref().map(|fix| format!("\n  fix: {}", printable(&hints::with_dir_flag(fix))));
-    format!("{}{}", printable(&finding.what), fix.unwrap_or_default())
+fn format_problem(finding: &Finding) -> String {
+    let fix = finding
+        .fix
+        .as_deref()
+        .map(|fix| format!("\n  fix: {}", sanitise_for_terminal(&hints::with_dir_flag(fix))));
+    format!("{}{}", sanitise_for_terminal(&finding.what), fix.unwrap_or_default())
 }
 
-/// Prints the problems of these groups to standard error. A single copy in a small mesh causes no warning, and appears
-/// only in tables.
-pub fn warn(groups: &[GroupView]) {
+/// Prints the problems of the given voter groups to standard error. Having only a single copy in a small mesh
+/// causes no warning, and is shown only in tables.
+pub fn print_group_warnings(groups: &[GroupView]) {
     let found = orbweave_host::doctor::sorted(stores::findings(groups));
-    for finding in found.iter().filter(|finding| crate::output::is_failure(finding)) {
-        output::warn(&problem_text(finding));
+    for finding in found.iter().filter(|finding| crate::output::is_failing_finding(finding)) {
+        output::warn(&format_problem(finding));
     }
 }
 
 /// Returns whether a workload owns or uses the group's data.
-pub fn belongs_to(group: &GroupView, workload: &WorkloadName) -> bool {
+pub fn is_used_by_workload(group: &GroupView, workload: &WorkloadName) -> bool {
     group.workload == *workload || group.users.contains(workload)
 }
 
 /// Formats the voters, stores and problems of one group for `describe`.
-pub fn details(group: &GroupView) -> String {
-    let mut text = format!("{}\n", group.summary());
+pub fn format_group_details(group: &GroupView) -> String {
+    let mut text = format!("{}\n", group.format_summary());
     if !group.users.is_empty() {
         let users: Vec<&str> = group.users.iter().map(WorkloadName::as_str).collect();
         text.push_str(&format!("used by {}\n", users.join(", ")));
@@ -132,25 +137,27 @@ pub fn details(group: &GroupView) -> String {
     let voters = group.voters.iter().map(|voter| (voter, if has(next, voter) { "" } else { ", leaving" }));
     let voters = voters.chain(joining.map(|voter| (voter, ", joining"))).map(|(voter, role)| {
         let zone = voter.zone.as_deref().unwrap_or("-");
-        [&voter.name, zone, &format!("{}{role}", voter.state_text())]
-            .map(|text| cell(printable(text), None))
+        [&voter.name, zone, &format!("{}{role}", voter.format_state())]
+            .map(|text| cell(sanitise_for_terminal(text), None))
             .into()
     });
-    text.push_str(&table(&["VOTER", "ZONE", "STATE"], voters.collect()));
+    text.push_str(&format_table(&["VOTER", "ZONE", "STATE"], voters.collect()));
     if !group.stores.is_empty() {
         let rows = group.stores.iter().map(|store| usage_cells(group, Some(store)).into());
-        text.push_str(&table(&["STORE", "KIND", "KEYS", "SIZE", "FILL"], rows.collect()));
+        text.push_str(&format_table(&["STORE", "KIND", "KEYS", "SIZE", "FILL"], rows.collect()));
     }
-    for finding in stores::problems(group).into_iter().chain(stores::old_voters(std::slice::from_ref(group)))
+    for finding in stores::group_problems(group)
+        .into_iter()
+        .chain(stores::outdated_voters_finding(std::slice::from_ref(group)))
     {
-        text.push_str(&format!("{}: {}\n", finding.level, problem_text(&finding)));
+        text.push_str(&format!("{}: {}\n", finding.level, format_problem(&finding)));
     }
     text
 }
 
 /// Formats the storage section of `status`: counts by health, then the groups that need attention, worst first.
-pub fn status_lines(groups: &[GroupView]) -> String {
-    const LISTED_MAX: usize = 5;
+pub fn format_storage_status(groups: &[GroupView]) -> String {
+    const LISTED_GROUPS_MAX: usize = 5;
     if groups.is_empty() {
         return String::new();
     }
@@ -161,16 +168,17 @@ pub fn status_lines(groups: &[GroupView]) -> String {
     let counts = [Health::Unavailable, Health::Degraded, Health::Unreplicated, Health::Healthy].map(count);
     let counts: Vec<String> = counts.into_iter().flatten().collect();
     let mut text = format!("  stored data   {} (`orbweave store ls`)\n", counts.join(", "));
-    let mut notable: Vec<&GroupView> = groups.iter().filter(|group| state(group) != "healthy").collect();
+    let mut notable: Vec<&GroupView> =
+        groups.iter().filter(|group| format_group_state(group) != "healthy").collect();
     notable.sort_by_key(|group| std::cmp::Reverse(group.health));
-    for group in notable.into_iter().take(LISTED_MAX) {
-        text.push_str(&format!("{:16}{}: {}\n", "", group.name, state(group)));
+    for group in notable.into_iter().take(LISTED_GROUPS_MAX) {
+        text.push_str(&format!("{:16}{}: {}\n", "", group.name, format_group_state(group)));
     }
     text
 }
 
 /// Formats a short summary of a group's state.
-pub fn state(group: &GroupView) -> String {
+pub fn format_group_state(group: &GroupView) -> String {
     let health = match group.health {
         Health::Healthy => group.health.to_string(),
         health => format!("{health} {}/{}", group.copies, group.wanted),
@@ -179,7 +187,7 @@ pub fn state(group: &GroupView) -> String {
         group.stores.iter().filter(|store| store.is_nearly_full()).filter_map(UsageView::fill_percent).max();
     let parts = [
         Some(health),
-        group.change.as_ref().map(|change| format!("moving {} %", change.percent())),
+        group.change.as_ref().map(|change| format!("moving {} %", change.progress_percent())),
         fill.map(|fill| format!("{fill} % full")),
         (group.lost_objects > 0).then(|| format!("{} objects lost", group.lost_objects)),
     ];

@@ -1,10 +1,11 @@
-//! `store recover`: rebuilds a voter set that has lost its quorum from one surviving copy.
+//! The `store recover` command, which uses one surviving copy to rebuild a voter set that has lost its
+//! quorum.
 
 use super::voters::voter_from_nodes;
 use crate::args::store::RecoverArgs;
-use crate::client::interrupt::unless_interrupted;
-use crate::client::naming::workload_not_found;
-use crate::client::nodes::nodes_of_all_zones;
+use crate::client::interrupt::run_until_interrupted;
+use crate::client::naming::workload_not_found_error;
+use crate::client::nodes::fetch_nodes_of_all_zones;
 use crate::client::workloads::{fetch_options, fetch_spec, submit_with_options};
 use crate::output::progress::Progress;
 use crate::{output, signing};
@@ -17,7 +18,7 @@ use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_input::manifest::quantity::Span;
 use orbweave_model::WorkloadName;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use std::io::IsTerminal;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -26,13 +27,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(client: &Client, dir: &StateDir, args: RecoverArgs) -> Result<(), Failure> {
     let name = &args.name;
-    let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
+    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let group = require_lost_quorum(client, name).await?;
     let previous = live_previous_voters(client, &group).await?;
     let survivor = select_survivor(&group, &previous, args.from.as_deref())?;
-    output::warn(&warning(&group, survivor));
+    output::warn(&format_recovery_warning(&group, survivor));
     if !args.yes {
-        confirm(&group.name)?;
+        prompt_for_confirmation(&group.name)?;
         // The voters may have returned while the prompt was waiting for input.
         if require_lost_quorum(client, name).await?.set != group.set {
             return Err(Failure::new("the voters changed while waiting for the confirmation")
@@ -40,18 +41,18 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RecoverArgs) -> R
         }
     }
     let Some(current) = fetch_spec(client, name).await? else {
-        return Err(workload_not_found(client, name).await);
+        return Err(workload_not_found_error(client, name).await);
     };
     let mut options = fetch_options(client, name).await?;
     let mut spec = WorkloadSpec { generation: current.generation + 1, ..current };
     let voters = spec.exclusive.as_mut().or(options.stores.as_mut().map(|stores| &mut stores.voters));
     let voters = voters.ok_or_else(|| no_voters_error(&group.name))?;
-    *voters = voters.restarted_with(vec![survivor.id]);
+    *voters = voters.with_forced_voters(vec![survivor.id]);
     let restart = voters.change();
     let status: Status = client.get("/v1/status").await?;
     submit_with_options(client, &operator, status.mesh, name, (&spec, &options)).await?;
     let hint = || format!("the recovery continues: see `orbweave voters {}`", group.name);
-    unless_interrupted(wait_until_available(client, &group, restart, args.timeout), hint).await?;
+    run_until_interrupted(wait_until_available(client, &group, restart, args.timeout), hint).await?;
     output::print(&format!("Recovered {} from the copy on {}\n", group.name, survivor.name))?;
     output::note("the number of copies returns to three automatically once three nodes are in service");
     Ok(())
@@ -65,12 +66,12 @@ fn no_voters_error(name: &str) -> Failure {
 async fn require_lost_quorum(client: &Client, name: &WorkloadName) -> Result<GroupView, Failure> {
     let group = GroupView::fetch(client, name)
         .await?
-        .ok_or_else(|| no_voters_error(&SharedName::display_owner(name)))?;
+        .ok_or_else(|| no_voters_error(&SharedStoreName::display_owner(name)))?;
     if group.health != Health::Unavailable {
         let shown = &group.name;
         return Err(Failure::new(format!(
             "{shown} has a quorum ({}), and recovery could lose writes",
-            group.summary()
+            group.format_summary()
         ))
         .fix(format!(
             "a lost voter is replaced automatically; to do it now: orbweave voters {shown} --replace"
@@ -85,7 +86,7 @@ async fn live_previous_voters(client: &Client, group: &GroupView) -> Result<Vec<
     let exclusive = fetch_spec(client, &group.workload).await?.and_then(|spec| spec.exclusive);
     let stores = fetch_options(client, &group.workload).await?.stores;
     let Some(voters) = exclusive.or(stores.map(|stores| stores.voters)) else { return Ok(Vec::new()) };
-    let nodes = nodes_of_all_zones(client).await?;
+    let nodes = fetch_nodes_of_all_zones(client).await?;
     let mut previous = Vec::new();
     for node in voters.voters.iter().filter(|node| !voters.lenders().contains(node)) {
         let needed_by: Vec<WorkloadName> = client.get(&format!("/v1/nodes/{node}/needed-by")).await?;
@@ -120,22 +121,25 @@ fn select_survivor<'a>(
         (_, None) if only_previous => Err(Failure::new(format!(
             "no current voter of {shown} with a complete copy is reachable, but previous voters are: {names}"
         ))
-        .fix("start a current voter if you can. If they were lost before they had copied the data, name a previous \
-              voter with --from")),
+        .fix(
+            "start a current voter if you can. If the current voters were lost before they had copied the \
+             data, name a previous voter with --from",
+        )),
         ([survivor], _) => Ok(survivor),
-        _ if ready.is_empty() => Err(Failure::new(format!("no voter of {shown} with a complete copy is reachable"))
-            .fix(format!(
-                "start one (see `orbweave voters {shown}`). If all are lost: orbweave delete {shown} --data, deploy \
-                 again, and restore a backup with `orbweave store import`"
-            ))),
+        _ if ready.is_empty() => {
+            Err(Failure::new(format!("no voter of {shown} with a complete copy is reachable")).fix(format!(
+                "start a voter (see `orbweave voters {shown}`). If all are lost: orbweave delete {shown} \
+                 --data, deploy again, and restore a backup with `orbweave store import`"
+            )))
+        }
         ([], Some(from)) => Err(Failure::new(format!("{from:?} is not a ready voter of {shown}"))
             .fix(format!("use --from with one of: {names}"))),
         _ => Err(Failure::new(format!("several voters of {shown} have a copy"))
-            .fix(format!("choose one with --from: {names}"))),
+            .fix(format!("choose one of these voters with --from: {names}"))),
     }
 }
 
-fn warning(group: &GroupView, survivor: &VoterView) -> String {
+fn format_recovery_warning(group: &GroupView, survivor: &VoterView) -> String {
     let others = group.voters.iter().filter(|voter| voter.id != survivor.id);
     let others = others.map(|voter| &*voter.name).collect::<Vec<_>>().join(", ");
     let (shown, survivor) = (&group.name, &survivor.name);
@@ -144,14 +148,14 @@ fn warning(group: &GroupView, survivor: &VoterView) -> String {
         GroupKind::Stores | GroupKind::Shared => "they would accept writes that are discarded later",
     };
     format!(
-        "this makes the copy on {survivor} the only copy of {shown}.\n  \
-         Acknowledged writes that {survivor} missed are lost, even if the other voters ({others}) return.\n  \
-         Continue only if they are gone for good, and not merely cut off from this node.\n  \
-         Never start their disks where they cannot reach this mesh: {split}."
+        "recovery makes the copy on {survivor} the only copy of {shown}.\n  Acknowledged writes that \
+         {survivor} missed are lost, even if the other voters ({others}) return.\n  Continue only if those \
+         voters are gone for good, and not merely cut off from this node.\n  Never start nodes from their \
+         disks where they cannot reach this mesh: {split}."
     )
 }
 
-fn confirm(name: &str) -> Result<(), Failure> {
+fn prompt_for_confirmation(name: &str) -> Result<(), Failure> {
     if !std::io::stdin().is_terminal() {
         return Err(Failure::new("recovery needs a confirmation").fix("run the command again with --yes"));
     }

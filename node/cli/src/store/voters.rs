@@ -5,19 +5,19 @@ mod change;
 
 use crate::args::{VotersArgs, VotersFlags};
 use crate::client::get_optional;
-use crate::client::naming::workload_not_found;
+use crate::client::naming::workload_not_found_error;
 use crate::client::workloads::describe;
-use crate::output::{self, Format, Paint, cell, table};
+use crate::output::{self, Format, TextColour, cell, format_table};
 use orbweave_api::Client;
 use orbweave_api::types::{ExclusiveView, NodeState, NodeView, Service};
 use orbweave_api::voters::{GroupView, VoterState, VoterView};
-use orbweave_core::durability::COPIES;
+use orbweave_core::durability::TARGET_COPY_COUNT;
 use orbweave_core::exclusive::{Exclusive, LEASE};
 use orbweave_core::register::StoreVoters;
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
-use orbweave_model::uses::{SharedName, Uses};
+use orbweave_model::uses::{SharedStoreName, Uses};
 use orbweave_model::{NodeId, Wall, WorkloadName};
 use orbweave_scheduler::rank;
 use serde::Serialize;
@@ -42,12 +42,12 @@ pub async fn choose_exclusive_voters(
         return Err(Failure::new(why).fix("choose another name"));
     }
     let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
-    let all: Vec<NodeId> = nodes.iter().filter(|node| may_vote(node)).map(|node| node.id).collect();
-    let count = if all.len() < COPIES { 1 } else { COPIES };
-    if count < COPIES {
+    let all: Vec<NodeId> = nodes.iter().filter(|node| is_eligible_voter(node)).map(|node| node.id).collect();
+    let count = if all.len() < TARGET_COPY_COUNT { 1 } else { TARGET_COPY_COUNT };
+    if count < TARGET_COPY_COUNT {
         output::note(&format!(
-            "{name} has one voter, and stops if that node is lost. It gets {COPIES} voters once this zone \
-             has {COPIES} nodes"
+            "{name} has one voter, and stops if that node is lost. It gets {TARGET_COPY_COUNT} voters once this zone \
+             has {TARGET_COPY_COUNT} nodes"
         ));
     }
     let voters = rank::placers(name.as_str(), 0, all.into_iter(), count);
@@ -82,20 +82,20 @@ pub async fn choose_store_voters(
     let across_zones = wanted.across_zones == Some(true);
     let chosen: Vec<NodeId> =
         client.get(&format!("/v1/workloads/{name}/store-voters?acrossZones={across_zones}")).await?;
-    let shown = SharedName::display_owner(name);
+    let shown = SharedStoreName::display_owner(name);
     if chosen.is_empty() {
         return Err(Failure::new(format!("no node in service can hold the stores of {shown}"))
-            .fix("see `orbweave nodes`, and uncordon or join one"));
+            .fix("see `orbweave nodes`, and uncordon a node or join a new one"));
     }
-    if needs_voters && chosen.len() < COPIES {
+    if needs_voters && chosen.len() < TARGET_COPY_COUNT {
         output::note(&format!(
-            "the stores of {shown} are on a single node: if it is lost, so is their data. They get {COPIES} \
-             copies once the mesh has {COPIES} nodes"
+            "the stores of {shown} are on a single node: if that node is lost, so is their data. They get \
+             {TARGET_COPY_COUNT} copies once the mesh has {TARGET_COPY_COUNT} nodes"
         ));
     }
     Ok(Some(match dropped {
         Some(dropped) => StoreVoters {
-            voters: dropped.voters.restarted_with(chosen),
+            voters: dropped.voters.with_forced_voters(chosen),
             since: since.max(Wall(dropped.since.0 + 1)),
         },
         None => {
@@ -105,14 +105,15 @@ pub async fn choose_store_voters(
     }))
 }
 
-fn may_vote(node: &NodeView) -> bool {
+fn is_eligible_voter(node: &NodeView) -> bool {
     node.state == NodeState::Alive && node.service == Service::Open && !node.scheduled
 }
 
 /// The output of `voters -o json`.
 #[derive(Serialize)]
-struct Voters {
-    /// Fields that earlier releases also output. During a change, `voters` lists the new voters.
+struct VotersReport {
+    /// The voter sets and the lease duration, in the format that earlier releases also print. During a change
+    /// of voters, `voters` lists the new voters.
     #[serde(flatten)]
     sets: ExclusiveView,
     /// The state of the voter group. `None` if the node runs a release without `/v1/stores`.
@@ -120,10 +121,10 @@ struct Voters {
     group: Option<GroupView>,
     /// The voters currently in effect, with their states.
     #[serde(skip)]
-    current: Vec<VoterView>,
+    current_voters: Vec<VoterView>,
 }
 
-impl Voters {
+impl VotersReport {
     async fn fetch(client: &Client, name: &WorkloadName) -> Result<Self, Failure> {
         let known = describe(client, name).await?;
         if let Some(group) = GroupView::fetch(client, name).await? {
@@ -132,23 +133,25 @@ impl Voters {
                 Some(change) => (&change.to, change.from.clone()),
                 None => (&group.voters, Vec::new()),
             };
-            let sets = ExclusiveView { voters: ids(voters), lease_ms, before };
-            return Ok(Self { sets, current: group.voters.clone(), group: Some(group) });
+            let sets = ExclusiveView { voters: voter_ids(voters), lease_ms, before };
+            return Ok(Self { sets, current_voters: group.voters.clone(), group: Some(group) });
         }
         let Some(known) = known.filter(|known| !known.workload.deleted) else {
-            return Err(workload_not_found(client, name).await);
+            return Err(workload_not_found_error(client, name).await);
         };
         let stores =
             known.stores.map(|of| ExclusiveView { voters: of.voters, lease_ms: 0, before: of.before });
-        let sets = known.exclusive.or(stores).ok_or_else(|| {
-            Failure::new(format!(
+        let sets =
+            known.exclusive.or(stores).ok_or_else(|| {
+                Failure::new(format!(
                 "{name} has no voters: it is not exclusive, and has no store of its own in the mesh"
             ))
-            .fix("if it uses a shared store, specify the store as shared:NAME; see `orbweave store ls`")
-        })?;
+            .fix("if the workload uses a shared store, specify the store as shared:NAME; see `orbweave store \
+                 ls`")
+            })?;
         let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
         let current = sets.voters.iter().map(|id| voter_from_nodes(*id, &nodes)).collect();
-        Ok(Self { sets, group: None, current })
+        Ok(Self { sets, group: None, current_voters: current })
     }
 
     fn print(&self, nodes: &[NodeView], format: Format) -> Result<(), Failure> {
@@ -158,7 +161,7 @@ impl Voters {
         let joining = self.group.iter().flat_map(|group| &group.change).flat_map(|change| &change.to);
         let mut all: Vec<VoterView> = Vec::new();
         let previous = self.sets.before.iter().map(|id| voter_from_nodes(*id, nodes));
-        for voter in joining.chain(&self.current).cloned().chain(previous) {
+        for voter in joining.chain(&self.current_voters).cloned().chain(previous) {
             if all.iter().all(|listed| listed.id != voter.id) {
                 all.push(voter);
             }
@@ -170,25 +173,28 @@ impl Voters {
                 (true, _) => "voter",
             };
             let paint = match voter.state {
-                VoterState::Ready => Paint::Green,
-                VoterState::Copying => Paint::Yellow,
-                VoterState::Unreachable | VoterState::Revoked => Paint::Red,
+                VoterState::Ready => TextColour::Green,
+                VoterState::Copying => TextColour::Yellow,
+                VoterState::Unreachable | VoterState::Revoked => TextColour::Red,
             };
             let texts = [&*voter.name, &voter.id.short(), voter.zone.as_deref().unwrap_or("-"), role];
             texts
                 .into_iter()
                 .map(|text| cell(text, None))
-                .chain([cell(voter.state_text(), Some(paint))])
+                .chain([cell(voter.format_state(), Some(paint))])
                 .collect()
         };
-        output::print(&table(&["NODE", "ID", "ZONE", "ROLE", "STATE"], all.iter().map(row).collect()))?;
+        output::print(&format_table(
+            &["NODE", "ID", "ZONE", "ROLE", "STATE"],
+            all.iter().map(row).collect(),
+        ))?;
         if let Some(group) = &self.group {
             let deleted = if group.deleted { " (deleted, data kept)" } else { "" };
-            output::note(&format!("{}{deleted}: {}", group.name, group.summary()));
+            output::note(&format!("{}{deleted}: {}", group.name, group.format_summary()));
             if let Some(obstacle) = group.obstacle {
                 output::note(&format!(
                     "the voters cannot be changed, because {obstacle}: {}",
-                    group.advice(obstacle)
+                    group.advice_for_obstacle(obstacle)
                 ));
             }
         }
@@ -196,7 +202,7 @@ impl Voters {
     }
 }
 
-fn ids(voters: &[VoterView]) -> Vec<NodeId> {
+fn voter_ids(voters: &[VoterView]) -> Vec<NodeId> {
     voters.iter().map(|voter| voter.id).collect()
 }
 
@@ -204,7 +210,8 @@ fn is_live(voter: &VoterView) -> bool {
     matches!(voter.state, VoterState::Ready | VoterState::Copying)
 }
 
-/// Builds a voter's view from the node list alone.
+/// Builds the view of a voter from the node list alone, without its voter group's report. A node that is
+/// alive is assumed to be ready.
 pub fn voter_from_nodes(id: NodeId, nodes: &[NodeView]) -> VoterView {
     let node = nodes.iter().find(|node| node.id == id);
     let is_alive = node.is_some_and(|node| node.state == NodeState::Alive);
@@ -226,8 +233,8 @@ pub async fn run(
     args: VotersArgs,
     flags: VotersFlags,
 ) -> Result<(), Failure> {
-    let mut voters = Voters::fetch(client, &args.name).await?;
-    let nodes = crate::client::nodes::nodes_of_all_zones(client).await?;
+    let mut voters = VotersReport::fetch(client, &args.name).await?;
+    let nodes = crate::client::nodes::fetch_nodes_of_all_zones(client).await?;
     if args.replace || !args.to.is_empty() || flags.wait {
         voters = change::run(client, dir, (&args, &flags), voters, &nodes).await?;
     }

@@ -10,8 +10,8 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Prefix of the fields that hold environment variables.
-const ENV_PREFIX: &str = "spec.env.";
+/// Prefix of the manifest field paths that hold environment variables.
+const ENV_FIELD_PREFIX: &str = "spec.env.";
 
 /// A manifest field whose value would change.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -35,7 +35,7 @@ pub fn between(current: Option<&WorkloadSpec>, desired: &WorkloadSpec) -> Vec<Ch
     let differs = names.into_iter().filter(|field| current.get(*field) != desired.get(*field));
     let change = |field: &String| {
         let (from, to) = (current.get(field).cloned(), desired.get(field).cloned());
-        if !field.starts_with(ENV_PREFIX) {
+        if !field.starts_with(ENV_FIELD_PREFIX) {
             return Change { field: field.clone(), from, to };
         }
         // Plans end up in logs, and a variable may hold a secret.
@@ -119,8 +119,8 @@ fn manifest_fields(spec: &WorkloadSpec) -> BTreeMap<String, String> {
         insert("spec.partition.stopAfter", span(ms));
     }
     let rules = [
-        ("replace", manifest_name(&contract.replace)),
-        ("reconcile", manifest_name(&spec.reconcile.unwrap_or_default())),
+        ("replace", manifest_rule_name(&contract.replace)),
+        ("reconcile", manifest_rule_name(&spec.reconcile.unwrap_or_default())),
     ];
     rules.into_iter().for_each(|(name, rule)| insert(&format!("spec.partition.{name}"), rule));
     if let Some(rollout) = &spec.rollout {
@@ -135,12 +135,12 @@ fn manifest_fields(spec: &WorkloadSpec) -> BTreeMap<String, String> {
         insert("spec.route.idempotent", route.idempotent.to_string());
         insert("spec.route.deadline", span(route.deadline_ms));
     }
-    spec.env.iter().for_each(|(name, value)| insert(&format!("{ENV_PREFIX}{name}"), value.clone()));
+    spec.env.iter().for_each(|(name, value)| insert(&format!("{ENV_FIELD_PREFIX}{name}"), value.clone()));
     all
 }
 
-/// Returns the name that manifests use for a rule.
-fn manifest_name(rule: &impl Serialize) -> String {
+/// Returns the name under which a partition rule (`replace` or `reconcile`) is written in manifests.
+fn manifest_rule_name(rule: &impl Serialize) -> String {
     serde_json::to_value(rule).ok().and_then(|rule| Some(rule.as_str()?.to_owned())).unwrap_or_default()
 }
 

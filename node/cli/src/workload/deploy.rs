@@ -9,7 +9,7 @@ pub use delete::delete;
 
 use super::{manifests, plan, provider, rollout, secret, uses, wait};
 use crate::args::{DeployArgs, SourceArgs};
-use crate::client::naming::application_workloads;
+use crate::client::naming::fetch_application_workloads;
 use crate::client::upload_blob;
 use crate::client::workloads::{describe, fetch_options, fetch_spec, submit_with_options};
 use crate::output::{self, Format};
@@ -24,10 +24,10 @@ use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_input::component::{Component, fit, unmet};
 use orbweave_input::manifest::ManifestFile;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{Hash, PublicKey, WorkloadName};
 use orbweave_trust::SecretKey;
-use releases::{check_release_matches, read_release, reusable_release};
+use releases::{check_release_matches, find_reusable_release, read_release};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -50,16 +50,16 @@ pub struct PreparedWorkload {
     /// The workload's manifest.
     pub file: ManifestFile,
     /// The component's bytes.
-    pub bytes: Bytes,
-    /// The status of the node that the command talks to.
-    pub status: Status,
+    pub component_bytes: Bytes,
+    /// The status of the node to which the command is connected.
+    pub node_status: Status,
     /// The current specification, if the workload has one.
     pub current_spec: Option<WorkloadSpec>,
-    /// The desired specification.
+    /// The workload's desired specification.
     pub spec: WorkloadSpec,
-    /// The current options, which the record stores next to the specification.
+    /// The workload's current options, which its record stores next to the specification.
     pub current_options: WorkloadOptions,
-    /// The desired options.
+    /// The workload's desired options.
     pub options: WorkloadOptions,
     /// The state of the latest rollout, if the workload uses rolling updates.
     pub rollout_state: Option<RolloutState>,
@@ -105,12 +105,15 @@ pub struct PreparedManifest {
     /// The workloads in the manifest.
     pub workloads: Vec<PreparedWorkload>,
     /// Deployed workloads of the application that are missing from the manifest.
-    pub dropped: Vec<WorkloadName>,
+    pub removed_workloads: Vec<WorkloadName>,
 }
 
-/// Reads the manifest and its components, and signs a release for each component that has no reusable one.
-/// Submits nothing. A workload that belongs to no application joins the application whose manifest names it.
-pub async fn prepare(
+/// Prepares a manifest for deployment: reads it and its components, and signs a release for each component
+/// that has no reusable release. Submits nothing.
+///
+/// If the manifest describes an application, an existing workload that it names and that belongs to no
+/// application becomes part of that application.
+pub async fn prepare_manifest(
     client: &Client,
     dir: &StateDir,
     args: &SourceArgs,
@@ -125,7 +128,7 @@ pub async fn prepare(
     }
     let mut workloads = Vec::new();
     for file in files {
-        workloads.push(prepare_one(client, dir, args, file).await?);
+        workloads.push(prepare_workload(client, dir, args, file).await?);
     }
     for prepared in &workloads {
         let current = prepared.current_spec.as_ref().filter(|current| !current.deleted);
@@ -133,14 +136,14 @@ pub async fn prepare(
         if let Some(other) = owner.filter(|owner| Some(*owner) != application.as_ref()) {
             let name = prepared.name();
             return Err(Failure::new(format!("{name} is part of the application {other}"))
-                .fix("choose another name, or delete it first"));
+                .fix("choose another name, or delete that workload first"));
         }
     }
     let mut dropped = Vec::new();
     if let Some(application) = &application {
         // All workloads that this deploy changes share one application generation.
         let mut generation = 0;
-        for name in application_workloads(client, application).await? {
+        for name in fetch_application_workloads(client, application).await? {
             let current = fetch_spec(client, &name).await?;
             // Otherwise, the other namespace's workloads would be deleted as missing from the manifest.
             if let (Some(current), Some(wanted)) = (&current, workloads.first())
@@ -172,10 +175,10 @@ pub async fn prepare(
             }
         }
     }
-    Ok(PreparedManifest { application, workloads, dropped })
+    Ok(PreparedManifest { application, workloads, removed_workloads: dropped })
 }
 
-async fn prepare_one(
+async fn prepare_workload(
     client: &Client,
     dir: &StateDir,
     args: &SourceArgs,
@@ -186,7 +189,7 @@ async fn prepare_one(
     let component = Component::read(&path, &args.registries.plain()).await?;
     let (current, current_options) = (fetch_spec(client, name).await?, fetch_options(client, name).await?);
     if let Some(store) =
-        SharedName::from_owner(name).filter(|_| current.as_ref().is_none_or(|current| current.deleted))
+        SharedStoreName::from_owner(name).filter(|_| current.as_ref().is_none_or(|current| current.deleted))
     {
         return Err(Failure::new(format!("the name {name} is reserved for the store {store}"))
             .fix("choose another name"));
@@ -213,13 +216,23 @@ async fn prepare_one(
             (release, None)
         }
         None => {
-            let key = signing::publisher_key(dir, args.key.as_deref())?;
+            let key = signing::load_publisher_key(dir, args.key.as_deref())?;
             let version = &file.manifest.spec.version.0;
             let sign = || {
-                let validity = signing::DEPLOY_VALIDITY;
-                signing::sign(&key, &bytes, name.as_str(), version, validity, Some(status.mesh), &path)
+                let validity = signing::DEPLOY_RELEASE_VALIDITY;
+                signing::sign_release(
+                    &key,
+                    &bytes,
+                    name.as_str(),
+                    version,
+                    validity,
+                    Some(status.mesh),
+                    &path,
+                )
             };
-            match current.as_ref().and_then(|current| reusable_release(current, &key.public(), &file, &bytes))
+            match current
+                .as_ref()
+                .and_then(|current| find_reusable_release(current, &key.public(), &file, &bytes))
             {
                 Some(release) => (release, None),
                 None => (sign()?, Some(key.public())),
@@ -239,13 +252,13 @@ async fn prepare_one(
         rollout::inherit_state(rollout, run_key, current, before.as_ref());
     }
     let mut options = file.options();
-    shared::warn_of_private_data(name, &current_options, &options);
+    shared::warn_of_uncopied_private_data(name, &current_options, &options);
     secret::check(client, &file.manifest.spec.uses).await?;
     provider::preserve_overrides(name, &current_options, &mut options)?;
     options.stores = voters::choose_store_voters(client, name, &spec, (&current_options, &options)).await?;
     Ok(PreparedWorkload {
-        bytes,
-        status,
+        component_bytes: bytes,
+        node_status: status,
         current_spec: current,
         spec,
         current_options,
@@ -268,35 +281,35 @@ struct DeployedApplication<'a> {
 /// Signs the releases, uploads the components, and submits the workloads.
 pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<(), Failure> {
     // Load the key first, because nothing can be submitted without it.
-    let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
-    let source = prepare(client, dir, &args.source).await?;
-    let owners = shared::prepare(client, &source.workloads, &source.dropped).await?;
+    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
+    let source = prepare_manifest(client, dir, &args.source).await?;
+    let owners = shared::prepare_shared_stores(client, &source.workloads, &source.removed_workloads).await?;
     // Upload all components before any workload of an application changes.
     for prepared in &source.workloads {
         if let Some(key) = prepared.publisher {
             let (name, version) = (prepared.name(), &prepared.file.manifest.spec.version.0);
             output::note(&format!("Signed {name} {version} with the publisher key {}", key.short()));
         }
-        upload_blob(client, prepared.bytes.clone()).await?;
+        upload_blob(client, prepared.component_bytes.clone()).await?;
     }
-    references::warn_of_missing(client, &source.workloads).await;
+    references::warn_of_missing_workloads(client, &source.workloads).await;
     for owner in owners.iter().filter(|owner| !owner.is_unchanged) {
         let status: Status = client.get("/v1/status").await?;
         submit_with_options(
             client,
             &operator,
             status.mesh,
-            owner.name.owner(),
+            owner.name.owner_workload(),
             (&owner.spec, &owner.options),
         )
         .await?;
-        if let (Format::Text, Some(summary)) = (args.output.format, owner.summary()) {
+        if let (Format::Text, Some(summary)) = (args.output.format, owner.format_summary()) {
             output::print(&summary)?;
         }
     }
     let mut deployed = Vec::new();
     for prepared in &source.workloads {
-        let outcome = deploy_one(client, &operator, prepared, &args).await;
+        let outcome = deploy_workload(client, &operator, prepared, &args).await;
         deployed.push(outcome.map_err(|failure| {
             if deployed.is_empty() {
                 return failure;
@@ -314,8 +327,8 @@ pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<()
         }
     }
     // Delete these last, because the previous revisions may call them until they are replaced.
-    for name in &source.dropped {
-        delete::delete_one(client, &operator, name, false).await?;
+    for name in &source.removed_workloads {
+        delete::delete_workload(client, &operator, name, false).await?;
         if args.output.format == Format::Text {
             output::print(&format!("Deleted {name}, which is no longer in the manifest\n"))?;
         }
@@ -324,13 +337,13 @@ pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<()
         (Format::Text, _) => Ok(()),
         (Format::Json, None) => output::print_json(&deployed.first()),
         (Format::Json, Some(application)) => {
-            let deleted = &source.dropped;
+            let deleted = &source.removed_workloads;
             output::print_json(&DeployedApplication { application, workloads: deployed, deleted })
         }
     }
 }
 
-async fn deploy_one<'a>(
+async fn deploy_workload<'a>(
     client: &Client,
     operator: &SecretKey,
     prepared: &'a PreparedWorkload,
@@ -343,7 +356,8 @@ async fn deploy_one<'a>(
         prepared.current_spec.as_ref().filter(|_| prepared.is_unchanged()).map(|current| current.generation);
     let generation = unchanged.unwrap_or(spec.generation);
     if unchanged.is_none() {
-        submit_with_options(client, operator, prepared.status.mesh, name, (spec, &prepared.options)).await?;
+        submit_with_options(client, operator, prepared.node_status.mesh, name, (spec, &prepared.options))
+            .await?;
     }
     if args.output.format == Format::Text {
         output::print(&match unchanged {
@@ -361,11 +375,11 @@ async fn deploy_one<'a>(
     Ok(DeployResult {
         workload: name,
         generation,
-        component: Hash::of(&prepared.bytes),
+        component: Hash::of(&prepared.component_bytes),
         publisher: prepared.publisher,
         operator: operator.public(),
         unchanged: unchanged.is_some(),
-        shared_stores: prepared.file.shared().iter().map(|used| used.name.to_string()).collect(),
+        shared_stores: prepared.file.shared_stores().iter().map(|used| used.name.to_string()).collect(),
     })
 }
 

@@ -9,22 +9,22 @@ use std::path::{Path, PathBuf};
 
 /// Reads the workloads of a manifest.
 pub fn read_workloads(path: &Path, expand_env: bool) -> Result<Vec<ManifestFile>, Failure> {
-    let (files, warnings) = ManifestFile::read_with(path, environment(expand_env))?;
-    warn(&warnings);
+    let (files, warnings) = ManifestFile::read_with(path, env_var_lookup(expand_env))?;
+    print_warnings(&warnings);
     Ok(files)
 }
 
 /// Reads the jobs of a manifest, and returns them with the directory that their paths are relative to.
 pub fn read_jobs(path: &Path, expand_env: bool) -> Result<(Jobs, PathBuf), Failure> {
-    let (jobs, base_dir, warnings) = manifest::read_jobs_with(path, environment(expand_env))?;
-    warn(&warnings);
+    let (jobs, base_dir, warnings) = manifest::read_jobs_with(path, env_var_lookup(expand_env))?;
+    print_warnings(&warnings);
     Ok((jobs, base_dir))
 }
 
-fn environment(expand_env: bool) -> Option<&'static Environment<'static>> {
+fn env_var_lookup(expand_env: bool) -> Option<&'static Environment<'static>> {
     expand_env.then_some(&|name: &str| std::env::var_os(name))
 }
 
-fn warn(warnings: &[ManifestError]) {
+fn print_warnings(warnings: &[ManifestError]) {
     warnings.iter().for_each(|warning| output::warn(&warning.to_string()));
 }

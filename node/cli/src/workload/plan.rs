@@ -2,10 +2,10 @@
 //! would not fit. It changes nothing. Exit codes: 0 for no changes, 1 for changes, 255 on error.
 
 use super::changes::{self, Change};
-use super::deploy::{PreparedManifest, prepare, references, shared};
+use super::deploy::{PreparedManifest, prepare_manifest, references, shared};
 use super::{rollout, uses};
 use crate::args::PlanArgs;
-use crate::output::{self, Format, Paint, cell, table};
+use crate::output::{self, Format, TextColour, cell, format_table};
 use comfy_table::Cell;
 use orbweave_api::types::{Fate, NodeRef, Plan, PlannedView};
 use orbweave_api::{Client, ClientError};
@@ -13,12 +13,13 @@ use orbweave_core::workload::WorkloadSpec;
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_model::WorkloadName;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use serde::Serialize;
 
-/// Exit code if the deploy would change something.
+/// Exit code of `plan` if deploying the manifest would change something.
 const EXIT_CHANGES: u8 = 1;
-/// Exit code for an error, which must be distinguishable from a change.
+/// Exit code of `plan` on error. It differs from `EXIT_CHANGES` so that scripts can tell an error from a
+/// change.
 const EXIT_ERROR: u8 = 255;
 
 /// The node's plan for one workload, and the manifest fields that would change.
@@ -68,7 +69,7 @@ async fn fetch_plan(client: &Client, name: &WorkloadName, spec: &WorkloadSpec) -
 pub async fn placement_warning(client: &Client, name: &WorkloadName, spec: &WorkloadSpec) -> Option<String> {
     let plan = fetch_plan(client, name, spec).await.ok()?;
     let unplaced: Vec<_> = plan.slots.iter().filter(|slot| slot.fate == Fate::Nowhere).collect();
-    let why = unplaced.first()?.why.as_deref().unwrap_or("no node can take it");
+    let why = unplaced.first()?.why.as_deref().unwrap_or("no node is eligible");
     if spec.is_on_each_node() {
         return Some(format!("some nodes cannot run a replica yet: {why}"));
     }
@@ -77,9 +78,10 @@ pub async fn placement_warning(client: &Client, name: &WorkloadName, spec: &Work
 }
 
 async fn plan_manifest(client: &Client, dir: &StateDir, args: &PlanArgs) -> Result<ManifestPlan, Failure> {
-    let PreparedManifest { application, workloads, dropped } = prepare(client, dir, &args.source).await?;
-    let mut owners = shared::prepare(client, &workloads, &dropped).await?;
-    references::warn_of_missing(client, &workloads).await;
+    let PreparedManifest { application, workloads, removed_workloads: dropped } =
+        prepare_manifest(client, dir, &args.source).await?;
+    let mut owners = shared::prepare_shared_stores(client, &workloads, &dropped).await?;
+    references::warn_of_missing_workloads(client, &workloads).await;
     let mut plans = Vec::new();
     for prepared in &workloads {
         let mut plan = fetch_plan(client, prepared.name(), &prepared.spec).await?;
@@ -94,9 +96,10 @@ async fn plan_manifest(client: &Client, dir: &StateDir, args: &PlanArgs) -> Resu
             fields.extend(changes::of_topics(&prepared.current_options, &prepared.options));
         }
         // Granted resources are listed for a new workload too.
-        fields.extend(uses::changes(&prepared.current_options, &prepared.options));
+        fields.extend(uses::changed_fields(&prepared.current_options, &prepared.options));
         // A shared store is shown once, with its first user.
-        let is_used = |name: &SharedName| prepared.file.shared().iter().any(|used| used.name == *name);
+        let is_used =
+            |name: &SharedStoreName| prepared.file.shared_stores().iter().any(|used| used.name == *name);
         for owner in owners.extract_if(.., |owner| is_used(&owner.name)) {
             plan.changes |= !owner.is_unchanged;
             fields.extend(owner.changes());
@@ -112,24 +115,27 @@ fn format_plan(WorkloadPlan { plan, fields }: &WorkloadPlan) -> String {
         return format!("{name}: nothing would change\n");
     }
     let moving: Vec<&PlannedView> = plan.slots.iter().filter(|slot| slot.fate != Fate::Stays).collect();
-    let mut text = format!("{name}: {}\n", summary(plan));
+    let mut text = format!("{name}: {}\n", format_summary(plan));
     if let Some(why) = &plan.refused {
         text.push_str(&format!("The deployment would be rejected: {why}\n"));
     }
     if !moving.is_empty() {
         text.push('\n');
-        text.push_str(&table(&["SLOT", "WHAT", "FROM", "TO", "WHY"], moving.into_iter().map(row).collect()));
+        text.push_str(&format_table(
+            &["SLOT", "WHAT", "FROM", "TO", "WHY"],
+            moving.into_iter().map(slot_row).collect(),
+        ));
     }
     if !fields.is_empty() {
         let value_cell = |text: &Option<String>| cell(text.as_deref().unwrap_or("-"), None);
         let rows = fields.iter().map(|c| vec![cell(&*c.field, None), value_cell(&c.from), value_cell(&c.to)]);
         text.push('\n');
-        text.push_str(&table(&["FIELD", "NOW", "THEN"], rows.collect()));
+        text.push_str(&format_table(&["FIELD", "NOW", "THEN"], rows.collect()));
     }
     text
 }
 
-fn summary(plan: &Plan) -> String {
+fn format_summary(plan: &Plan) -> String {
     let count = |fate| plan.slots.iter().filter(|slot| slot.fate == fate).count();
     let parts = [
         (count(Fate::Starts), "would start"),
@@ -145,14 +151,14 @@ fn summary(plan: &Plan) -> String {
     if phrases.is_empty() { "no replica would change".to_owned() } else { phrases }
 }
 
-fn row(slot: &PlannedView) -> Vec<Cell> {
+fn slot_row(slot: &PlannedView) -> Vec<Cell> {
     let (what, paint) = match slot.fate {
-        Fate::Stays => ("stays", Paint::Dim),
-        Fate::Starts => ("starts", Paint::Green),
-        Fate::BeginsAnew => ("restarts", Paint::Yellow),
-        Fate::Moves => ("moves", Paint::Yellow),
-        Fate::Ends => ("stops", Paint::Yellow),
-        Fate::Nowhere => ("no node", Paint::Red),
+        Fate::Stays => ("stays", TextColour::Dim),
+        Fate::Starts => ("starts", TextColour::Green),
+        Fate::BeginsAnew => ("restarts", TextColour::Yellow),
+        Fate::Moves => ("moves", TextColour::Yellow),
+        Fate::Ends => ("stops", TextColour::Yellow),
+        Fate::Nowhere => ("no node", TextColour::Red),
     };
     let node = |node: &Option<NodeRef>| node.as_ref().map_or("-".to_owned(), |node| node.name.clone());
     let from = if slot.fate == Fate::BeginsAnew { "-".to_owned() } else { node(&slot.from) };

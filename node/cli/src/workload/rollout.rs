@@ -1,7 +1,7 @@
 //! `rollout`: shows the progress of an update, and pauses, resumes or undoes it.
 
 use crate::args::{RolloutArgs, RolloutChangeArgs, RolloutCommand};
-use crate::client::naming::{fetch_deployed_spec, workload_not_found};
+use crate::client::naming::{fetch_deployed_spec, workload_not_found_error};
 use crate::client::workloads::{describe, submit};
 use crate::output::{self, Format};
 use crate::signing;
@@ -22,10 +22,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Runs a `rollout` subcommand.
 pub async fn run(client: &Client, dir: &StateDir, command: RolloutCommand) -> Result<(), Failure> {
     match command {
-        RolloutCommand::Status(args) => status(client, args).await,
+        RolloutCommand::Status(args) => show_status(client, args).await,
         RolloutCommand::Pause(args) => set_paused(client, dir, args, true).await,
         RolloutCommand::Resume(args) => set_paused(client, dir, args, false).await,
-        RolloutCommand::Undo(args) => undo(client, dir, args).await,
+        RolloutCommand::Undo(args) => undo_rollout(client, dir, args).await,
     }
 }
 
@@ -55,7 +55,8 @@ pub fn inherit_state(
 }
 
 /// Returns `Some(true)` if the running revision has settled in all replicas, either in this generation or
-/// before an earlier unrelated change. Additional replicas then start with that revision.
+/// before an earlier change that kept the revision. Replicas that are added later start directly with such a
+/// proven revision.
 pub fn is_proven(before: Option<&Rollout>, view: Option<&RolloutView>) -> Option<bool> {
     let view = view.filter(|view| view.state != RolloutState::RolledBack)?;
     let settled = view.state == RolloutState::Complete && view.settled > 0;
@@ -65,12 +66,12 @@ pub fn is_proven(before: Option<&Rollout>, view: Option<&RolloutView>) -> Option
 /// Gives a workload its own application generation, so that its change is rolled back independently of the
 /// application's other workloads.
 fn with_own_generation(part: Option<PartOf>) -> Option<PartOf> {
-    // Use a number that no other change has.
+    // The current time gives a generation number that no other change uses.
     part.map(|part| PartOf { generation: output::now_ms().max(part.generation + 1), ..part })
 }
 
-/// Returns the revision to which the next one can roll back: the current revision if its rollout completed,
-/// and otherwise the one before it.
+/// Returns the revision to restore if the next rollout fails: the current revision if its own rollout
+/// completed, and otherwise the revision before it.
 fn rollback_target(current: &WorkloadSpec, state: Option<RolloutState>) -> Option<Revision> {
     match state {
         _ if current.deleted => None,
@@ -79,8 +80,8 @@ fn rollback_target(current: &WorkloadSpec, state: Option<RolloutState>) -> Optio
     }
 }
 
-/// Returns the specification that the replicas actually run. After a rollback, it has the previous revision's
-/// settings.
+/// Returns the specification that the replicas actually run. After a rollback, this is `current` with the
+/// settings of the previous revision.
 pub fn running_spec(current: &WorkloadSpec, state: Option<RolloutState>) -> WorkloadSpec {
     let previous = current.rollout.as_ref().and_then(|rollout| rollout.previous.clone());
     match previous.filter(|_| state == Some(RolloutState::RolledBack)) {
@@ -89,7 +90,8 @@ pub fn running_spec(current: &WorkloadSpec, state: Option<RolloutState>) -> Work
     }
 }
 
-/// Describes the revision that runs instead of a generation that was rolled back.
+/// Describes the earlier revision that the workload runs because its latest generation was rolled back.
+/// Returns `None` if there was no rollback.
 pub fn describe_rollback(workload: &WorkloadView, spec: &WorkloadSpec) -> Option<String> {
     let previous = spec.rollout.as_ref()?.previous.as_ref();
     let previous = previous.filter(|previous| Some(previous.generation) == workload.rolled_back_to)?;
@@ -104,11 +106,11 @@ fn with_revision(spec: WorkloadSpec, revision: Revision) -> WorkloadSpec {
     WorkloadSpec { release, need, env, call_time_ms, concurrency, health, links, ..spec }
 }
 
-async fn status(client: &Client, args: RolloutArgs) -> Result<(), Failure> {
+async fn show_status(client: &Client, args: RolloutArgs) -> Result<(), Failure> {
     let deadline = Instant::now() + args.timeout.0;
     loop {
         let details = describe(client, &args.name).await?.filter(|d| !d.workload.deleted);
-        let Some(details) = details else { return Err(workload_not_found(client, &args.name).await) };
+        let Some(details) = details else { return Err(workload_not_found_error(client, &args.name).await) };
         let state = details.rollout.as_ref().map(|rollout| rollout.state);
         let is_finished = match state {
             // The first generation replaces nothing, so it is finished once all replicas run.
@@ -126,7 +128,9 @@ async fn status(client: &Client, args: RolloutArgs) -> Result<(), Failure> {
         if Instant::now() >= deadline {
             let name = &args.name;
             let fix = match state {
-                Some(RolloutState::Paused) => format!("resume it with `orbweave rollout resume {name}`"),
+                Some(RolloutState::Paused) => {
+                    format!("resume the rollout with `orbweave rollout resume {name}`")
+                }
                 None => format!("the rollout continues: see `orbweave why {name}`"),
                 _ => format!(
                     "the rollout continues: see `orbweave why {name}`, or undo it with `orbweave rollout \
@@ -184,7 +188,7 @@ async fn set_paused(
     args: RolloutChangeArgs,
     paused: bool,
 ) -> Result<(), Failure> {
-    let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
+    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let status: Status = client.get("/v1/status").await?;
     let name = &args.name;
     let current = fetch_deployed_spec(client, name).await?;
@@ -217,9 +221,9 @@ async fn set_paused(
     output::print(&format!("{verb} {name}\n"))
 }
 
-async fn undo(client: &Client, dir: &StateDir, args: RolloutChangeArgs) -> Result<(), Failure> {
-    let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
-    let publisher = signing::publisher_key(dir, args.key.as_deref())?;
+async fn undo_rollout(client: &Client, dir: &StateDir, args: RolloutChangeArgs) -> Result<(), Failure> {
+    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
+    let publisher = signing::load_publisher_key(dir, args.key.as_deref())?;
     let status: Status = client.get("/v1/status").await?;
     let name = &args.name;
     let current = fetch_deployed_spec(client, name).await?;
@@ -249,7 +253,7 @@ async fn undo(client: &Client, dir: &StateDir, args: RolloutChangeArgs) -> Resul
     let statement = ReleaseStatement {
         publisher: publisher.public(),
         sequence: now.0,
-        expires: now + signing::DEPLOY_VALIDITY,
+        expires: now + signing::DEPLOY_RELEASE_VALIDITY,
         ..previous_release
     };
     let previous = rollback_target(&current, state);

@@ -28,7 +28,7 @@ struct ScaleResult<'a> {
 
 /// Sets the number of replicas, and reports why any of them cannot be placed.
 pub async fn run(client: &Client, dir: &StateDir, args: ScaleArgs) -> Result<(), Failure> {
-    let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
+    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let status: Status = client.get("/v1/status").await?;
     let name = &args.name;
     let current = fetch_deployed_spec(client, name).await?;

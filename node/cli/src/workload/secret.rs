@@ -1,8 +1,8 @@
-//! `secret`: manages confidential values. A node receives a secret only if it may run a workload that names
-//! it.
+//! `secret`: manages confidential values. A node receives a secret only if the node is eligible to run a
+//! workload whose manifest names that secret.
 
 use crate::args::{SecretCommand, SecretRemoveArgs, SecretSetArgs};
-use crate::output::{self, Format, Paint, cell, table};
+use crate::output::{self, Format, TextColour, cell, format_table};
 use crate::signing;
 use http::StatusCode;
 use orbweave_api::secret::{SecretCopies, SecretView, SetSecret};
@@ -24,8 +24,8 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const ROUTE: &str = "/v1/secrets";
-/// How long `secret set` waits for copies on other nodes.
+const SECRETS_API_PATH: &str = "/v1/secrets";
+/// Maximum time that `secret set` waits for the new value to be copied to other nodes.
 const COPY_TIMEOUT: Duration = Duration::from_secs(10);
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -38,16 +38,16 @@ struct SecretRow {
     copies: Option<u32>,
     copies_wanted: Option<u32>,
     nodes: Vec<String>,
-    /// The revoked key that causes the value to be withheld from workloads.
+    /// The key whose revocation causes this secret to be withheld from workloads, if any.
     revoked: Option<PublicKey>,
 }
 
 /// Runs a `secret` subcommand.
 pub async fn run(client: &Client, dir: &StateDir, command: SecretCommand) -> Result<(), Failure> {
     match command {
-        SecretCommand::Set(args) => set(client, dir, args).await,
-        SecretCommand::Ls(output) => list(client, output.format).await,
-        SecretCommand::Rm(args) => remove(client, dir, args).await,
+        SecretCommand::Set(args) => set_secret(client, dir, args).await,
+        SecretCommand::Ls(output) => list_secrets(client, output.format).await,
+        SecretCommand::Rm(args) => remove_secret(client, dir, args).await,
     }
 }
 
@@ -64,10 +64,10 @@ pub async fn check(client: &Client, uses: &Uses) -> Result<(), Failure> {
 
 /// Returns whether a secret with this name has a value.
 pub async fn is_set(client: &Client, name: &str) -> Result<bool, Failure> {
-    Ok(find(client, name).await?.is_some_and(|secret| !secret.deleted))
+    Ok(find_secret(client, name).await?.is_some_and(|secret| !secret.deleted))
 }
 
-async fn set(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Result<(), Failure> {
+async fn set_secret(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Result<(), Failure> {
     let name = &args.name;
     if !is_plain_name(name) {
         return Err(Failure::new(NO_SECRET_NAME));
@@ -77,20 +77,21 @@ async fn set(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Result<(),
             "a value on the command line stays in the shell's history, and is visible to other users",
         )
         .fix(format!(
-            "run `orbweave secret set {name}` without the value: it prompts for it, or reads it from a pipe \
-             or --file"
+            "run `orbweave secret set {name}` without the value: the command prompts for the value, or \
+             reads it from a pipe or --file"
         )));
     }
-    let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
-    let before = find(client, name).await?;
+    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
+    let before = find_secret(client, name).await?;
     let from = args.file.as_ref().map_or("the value".into(), |path| path.to_string_lossy());
     let bytes = read_value(name, args.file.as_deref())
         .map_err(|e| Failure::new(format!("cannot read {from}: {e}")))?;
     let salt: [u8; SALT_BYTES] = random_bytes().map_err(Failure::new)?;
     let salted = [&salt, decode_value(&bytes)?.as_bytes()].concat();
-    let record = sign(client, &operator, name, before.as_ref(), Some(Hash::of(&salted))).await?;
-    client.post_bytes(ROUTE, wire::encode(&SetSecret { record, salted }).into()).await?;
-    let users = before.as_ref().map(format_users).filter(|users| !users.is_empty());
+    let record =
+        sign_secret_record(client, &operator, name, before.as_ref(), Some(Hash::of(&salted))).await?;
+    client.post_bytes(SECRETS_API_PATH, wire::encode(&SetSecret { record, salted }).into()).await?;
+    let users = before.as_ref().map(format_dependent_workloads).filter(|users| !users.is_empty());
     let users = users.map(|users| format!("; it reaches {users} without a restart")).unwrap_or_default();
     let copies = wait_for_copies(client, name).await;
     let copies_text =
@@ -102,9 +103,9 @@ async fn set(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Result<(),
             "only {} of {} copies exist so far; the mesh keeps trying: see `orbweave secret ls`",
             copies.copies, copies.wanted
         )),
-        Some(copies) if copies.copies == 1 => {
-            output::note("It is lost if this node is lost. The mesh makes up to 3 copies when nodes join")
-        }
+        Some(copies) if copies.copies == 1 => output::note(
+            "The secret is lost if this node is lost. The mesh makes up to 3 copies when nodes join",
+        ),
         _ => {}
     }
     Ok(())
@@ -114,7 +115,8 @@ fn format_copy_count(copies: u32) -> String {
     if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") }
 }
 
-/// Fetches the copies of every secret. A node of an earlier release reports none.
+/// Fetches the replication status of every secret. Returns an empty list if the node runs an earlier release
+/// that does not report it.
 async fn fetch_copies(client: &Client) -> Result<Vec<SecretCopies>, Failure> {
     match client.get("/v1/secrets/copies").await {
         Err(ClientError::Refused(error)) if error.status == StatusCode::NOT_FOUND => Ok(Vec::new()),
@@ -135,26 +137,32 @@ async fn wait_for_copies(client: &Client, name: &str) -> Option<SecretCopies> {
     }
 }
 
-async fn remove(client: &Client, dir: &StateDir, args: SecretRemoveArgs) -> Result<(), Failure> {
+async fn remove_secret(client: &Client, dir: &StateDir, args: SecretRemoveArgs) -> Result<(), Failure> {
     let name = &args.name;
-    let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
+    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let has_value = fetch_copies(client).await?.iter().any(|copies| copies.name == *name);
-    let Some(existing) = find(client, name).await?.filter(|existing| !existing.deleted || has_value) else {
+    let Some(existing) = find_secret(client, name).await?.filter(|existing| !existing.deleted || has_value)
+    else {
         return Err(Failure::new(format!("no secret is called {name}")).fix("see `orbweave secret ls`"));
     };
     if !existing.used_by.is_empty() && !args.force {
-        return Err(Failure::new(format!("the secret {name} is used by {}", format_users(&existing))).fix(
-            "first remove it from the manifest, or change the credentials with `orbweave provider set`; \
-                 or add --force",
+        return Err(Failure::new(format!(
+            "the secret {name} is used by {}",
+            format_dependent_workloads(&existing)
+        ))
+        .fix(
+            "first remove the secret from the manifest, or change the credentials with `orbweave provider \
+             set`; or add --force",
         ));
     }
-    let record = sign(client, &operator, name, Some(&existing), None).await?;
+    let record = sign_secret_record(client, &operator, name, Some(&existing), None).await?;
     client.post_bytes("/v1/records", record.into()).await?;
     output::print(&format!("Deleted the secret {name}\n"))
 }
 
-async fn list(client: &Client, format: Format) -> Result<(), Failure> {
-    let (existing, copies) = (client.get::<Vec<SecretView>>(ROUTE).await?, fetch_copies(client).await?);
+async fn list_secrets(client: &Client, format: Format) -> Result<(), Failure> {
+    let (existing, copies) =
+        (client.get::<Vec<SecretView>>(SECRETS_API_PATH).await?, fetch_copies(client).await?);
     let mut secrets = Vec::new();
     for secret in existing {
         let (name, copies) = (&secret.name, copies.iter().find(|copies| copies.name == secret.name));
@@ -169,7 +177,7 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
             if !secret.used_by.is_empty() {
                 output::warn(&format!(
                     "the secret {name} is deleted, and still named by {}",
-                    format_users(&secret)
+                    format_dependent_workloads(&secret)
                 ));
             }
             continue;
@@ -186,7 +194,7 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
         let secret = &listed.secret;
         let copies = match listed.copies.zip(listed.copies_wanted) {
             Some((copies, wanted)) if copies < wanted => {
-                cell(format!("{copies} of {wanted}"), Some(Paint::Yellow))
+                cell(format!("{copies} of {wanted}"), Some(TextColour::Yellow))
             }
             Some((copies, _)) => cell(copies.to_string(), None),
             None => cell("-", None),
@@ -203,7 +211,7 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
             cell(&secret.set_on, None),
             cell(here, None),
             copies,
-            cell(format_users(secret), None),
+            cell(format_dependent_workloads(secret), None),
         ]
     };
     match format {
@@ -214,16 +222,16 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
         }
         Format::Text => {
             let header = ["NAME", "VERSION", "AGE", "SET ON", "ON THIS NODE", "COPIES", "USED BY"];
-            output::print(&table(&header, secrets.iter().map(row).collect()))
+            output::print(&format_table(&header, secrets.iter().map(row).collect()))
         }
     }
 }
 
-async fn find(client: &Client, name: &str) -> Result<Option<SecretView>, Failure> {
-    Ok(client.get::<Vec<SecretView>>(ROUTE).await?.into_iter().find(|secret| secret.name == name))
+async fn find_secret(client: &Client, name: &str) -> Result<Option<SecretView>, Failure> {
+    Ok(client.get::<Vec<SecretView>>(SECRETS_API_PATH).await?.into_iter().find(|secret| secret.name == name))
 }
 
-async fn sign(
+async fn sign_secret_record(
     client: &Client,
     operator: &SecretKey,
     name: &str,
@@ -242,14 +250,14 @@ fn next_version(before: Option<&SecretView>) -> u64 {
     before.map_or(0, |secret| secret.version).saturating_add(1)
 }
 
-fn format_users(secret: &SecretView) -> String {
+fn format_dependent_workloads(secret: &SecretView) -> String {
     secret.used_by.iter().map(WorkloadName::as_str).collect::<Vec<_>>().join(", ")
 }
 
 fn read_value(name: &str, file: Option<&Path>) -> io::Result<Vec<u8>> {
     let source: Box<dyn Read> = match file.filter(|path| *path != "-") {
         Some(path) => Box::new(std::fs::File::open(path)?),
-        None if io::stdin().is_terminal() => return prompt(name),
+        None if io::stdin().is_terminal() => return prompt_for_value(name),
         None => Box::new(io::stdin()),
     };
     let mut bytes = Vec::new();
@@ -258,7 +266,7 @@ fn read_value(name: &str, file: Option<&Path>) -> io::Result<Vec<u8>> {
 }
 
 /// Reads one line from the terminal without echoing it.
-fn prompt(name: &str) -> io::Result<Vec<u8>> {
+fn prompt_for_value(name: &str) -> io::Result<Vec<u8>> {
     let (stdin, mut line) = (io::stdin(), String::new());
     let original = tcgetattr(&stdin)?;
     let mut quiet = original.clone();
@@ -271,8 +279,8 @@ fn prompt(name: &str) -> io::Result<Vec<u8>> {
     read.map(|_| line.into_bytes())
 }
 
-/// Decodes a value from any Unicode encoding. Removes the line ending that `echo` and editors add, if the
-/// value is a single line.
+/// Decodes a secret's value from any Unicode encoding. If the value is a single line, removes the line ending
+/// that `echo` and editors add.
 fn decode_value(bytes: &[u8]) -> Result<String, Failure> {
     let too_long =
         || Failure::new(format!("a secret can be at most {}", words::bytes(VALUE_BYTES_MAX as u64)));
@@ -289,7 +297,8 @@ fn decode_value(bytes: &[u8]) -> Result<String, Failure> {
     };
     match text.trim_end_matches(['\r', '\n']) {
         _ if text.len() > VALUE_BYTES_MAX => Err(too_long()),
-        "" => Err(Failure::new("the value is empty").fix("pass it on standard input, or with --file")),
+        "" => Err(Failure::new("pass the value on standard input, or with --file")
+            .fix("pass it on standard input, or with --file")),
         line if !line.contains('\n') => Ok(line.to_owned()),
         _ => Ok(text),
     }

@@ -30,7 +30,7 @@ pub fn format_summary(options: &WorkloadOptions) -> String {
 }
 
 /// Returns the fields that differ between the current and the new options, named by their manifest paths.
-pub fn changes(current: &WorkloadOptions, wanted: &WorkloadOptions) -> Vec<Change> {
+pub fn changed_fields(current: &WorkloadOptions, wanted: &WorkloadOptions) -> Vec<Change> {
     let [current, wanted] = [current, wanted].map(|options| {
         let mut all = options.uses.as_ref().map(manifest_fields).unwrap_or_default();
         all.extend(
@@ -60,19 +60,23 @@ pub fn format_lines(view: &UsesView) -> Vec<String> {
     lines.extend(view.tcp.iter().map(|to| format!("tcp {to}")));
     lines.extend(view.keyvalue.iter().map(|(name, store)| {
         let StoreView { url, secret } = store;
-        format!("keyvalue {name}: {}", store_text(url.as_deref(), secret.as_deref()))
+        format!("keyvalue {name}: {}", format_store_location(url.as_deref(), secret.as_deref()))
     }));
     lines.extend(view.blobstore.iter().map(|(name, container)| {
         let ContainerView { mesh, folder, s3, region, secret } = container;
         let mesh = mesh.map(words::bytes);
         let places =
             [("mesh ", &mesh), ("folder ", folder), ("", s3), ("region ", region), ("login ", secret)];
-        format!("blobstore {name}: {}", location_text(places))
+        format!("blobstore {name}: {}", format_container_location(places))
     }));
     lines.extend(
-        view.files.iter().map(|(path, file)| format!("files {path}: {}", files_text(file.scratch_bytes))),
+        view.files
+            .iter()
+            .map(|(path, file)| format!("files {path}: {}", format_file_mount(file.scratch_bytes))),
     );
-    lines.extend(view.secrets.iter().map(|(name, hosts)| format!("secret {name}: {}", secret_text(hosts))));
+    lines.extend(
+        view.secrets.iter().map(|(name, hosts)| format!("secret {name}: {}", format_secret_access(hosts))),
+    );
     lines
 }
 
@@ -85,39 +89,52 @@ fn manifest_fields(uses: &Uses) -> BTreeMap<String, String> {
         }
     }
     let (stores, containers) = (uses.stores.iter(), uses.containers.iter());
-    fields.extend(stores.map(|(name, used)| (format!("spec.uses.keyvalue.{name}"), store_provider(used))));
     fields.extend(
-        containers.map(|(name, used)| (format!("spec.uses.blobstore.{name}"), container_provider(used))),
+        stores.map(|(name, used)| (format!("spec.uses.keyvalue.{name}"), format_store_provider(used))),
+    );
+    fields.extend(
+        containers
+            .map(|(name, used)| (format!("spec.uses.blobstore.{name}"), format_container_provider(used))),
     );
     let files = uses.files.iter();
-    fields.extend(files.map(|(path, used)| (format!("spec.uses.files.{path}"), files_text(used.bytes_max))));
+    fields.extend(
+        files.map(|(path, used)| (format!("spec.uses.files.{path}"), format_file_mount(used.bytes_max))),
+    );
     fields.extend(uses.secrets.iter().map(|(name, used)| {
         let header = used.header.as_ref().map(|header| format!(", in {header}")).unwrap_or_default();
         let plain = if used.plain_http { ", also without TLS" } else { "" };
         (
             format!("spec.uses.secrets.{name}"),
-            secret_text(&format_destinations(&used.hosts)) + plain + &header,
+            format_secret_access(&format_destinations(&used.hosts)) + plain + &header,
         )
     }));
     fields
 }
 
 /// Formats the provider of a store, with its size limit and TTL.
-pub fn store_provider(store: &StoreUse) -> String {
+pub fn format_store_provider(store: &StoreUse) -> String {
     let size = store.bytes_max.map(|bytes| format!(" {}", words::bytes(bytes)));
     let ttl = store.lifetime_ms.map(|ms| format!(", ttl {}", words::age(ms)));
-    store_text(store.url.as_deref(), store.secret.as_deref())
+    format_store_location(store.url.as_deref(), store.secret.as_deref())
         + &size.unwrap_or_default()
         + &ttl.unwrap_or_default()
 }
 
 /// Formats the provider of a container.
-pub fn container_provider(ContainerUse { mesh, folder, s3, region, secret, .. }: &ContainerUse) -> String {
+pub fn format_container_provider(
+    ContainerUse { mesh, folder, s3, region, secret, .. }: &ContainerUse,
+) -> String {
     let mesh = mesh.map(words::bytes);
-    location_text([("mesh ", &mesh), ("folder ", folder), ("", s3), ("region ", region), ("login ", secret)])
+    format_container_location([
+        ("mesh ", &mesh),
+        ("folder ", folder),
+        ("", s3),
+        ("region ", region),
+        ("login ", secret),
+    ])
 }
 
-fn secret_text(hosts: &[String]) -> String {
+fn format_secret_access(hosts: &[String]) -> String {
     if hosts.is_empty() { "its value".to_owned() } else { format!("a placeholder for {}", hosts.join(", ")) }
 }
 
@@ -125,7 +142,7 @@ fn format_destinations(destinations: &[Destination]) -> Vec<String> {
     destinations.iter().map(ToString::to_string).collect()
 }
 
-fn store_text(url: Option<&str>, secret: Option<&str>) -> String {
+fn format_store_location(url: Option<&str>, secret: Option<&str>) -> String {
     let login = secret.map(|secret| format!(", login {secret}")).unwrap_or_default();
     let place = if url == Some(MESH) { "mesh" } else { url.unwrap_or("memory") };
     format!("{place}{login}")
@@ -133,13 +150,13 @@ fn store_text(url: Option<&str>, secret: Option<&str>) -> String {
 
 /// Describes the files at a mount path: scratch space of the given size, or else read-only files bundled with
 /// the component.
-fn files_text(scratch_bytes: Option<u64>) -> String {
+fn format_file_mount(scratch_bytes: Option<u64>) -> String {
     let bundled = || "bundled with the component, read-only".to_owned();
     scratch_bytes.map_or_else(bundled, |bytes| format!("scratch, {}", Memory(bytes)))
 }
 
 /// Joins the parts of a container's location that are set, each after its prefix.
-fn location_text(parts: [(&str, &Option<String>); 5]) -> String {
+fn format_container_location(parts: [(&str, &Option<String>); 5]) -> String {
     let parts = parts.into_iter().filter_map(|(prefix, value)| Some(format!("{prefix}{}", value.as_ref()?)));
     parts.collect::<Vec<_>>().join(", ")
 }
@@ -166,7 +183,7 @@ mod tests {
         let summary = "; may use config region; http api.example.com, *.internal:8443; keyvalue default; \
                     blobstore images; files /assets, /tmp";
         assert_eq!(format_summary(&options), summary);
-        let changes = changes(&WorkloadOptions::default(), &options);
+        let changes = changed_fields(&WorkloadOptions::default(), &options);
         let changes: Vec<_> = changes.iter().map(|c| (&*c.field, c.to.as_deref().unwrap())).collect();
         let expected = [
             ("spec.uses.blobstore.images", "https://s3.internal/b, login s3-key"),

@@ -1,9 +1,11 @@
 //! `deploy --wait`: reports the progress of each slot and, on timeout, why replicas are not running.
 
-use crate::client::interrupt::unless_interrupted;
+use crate::client::interrupt::run_until_interrupted;
 use crate::client::workloads::{describe, describe_everywhere};
 use crate::logs::follow::fetch_failure_events;
-use crate::output::{self, colour_on_stderr, format_host_text, paint, phase_paint, printable};
+use crate::output::{
+    self, colour_on_stderr, colourise, format_host_text, phase_colour, sanitise_for_terminal,
+};
 use indicatif::ProgressBar;
 use orbweave_api::Client;
 use orbweave_api::event::Event;
@@ -20,9 +22,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(150);
 /// Interval between queries to all nodes for failure events.
 const FAILURE_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// Maximum number of slots, and of nodes, listed in the timeout error.
-const LISTED_MAX: usize = 20;
+const ERROR_LIST_ENTRIES_MAX: usize = 20;
 
-/// Waits until every replica that `generation` requires is running generation `oldest` or a newer one.
+/// Waits until all replicas required by the workload's `generation` are running. A replica counts only if it
+/// runs generation `oldest` or later.
 pub async fn until_running(
     client: &Client,
     name: &WorkloadName,
@@ -32,17 +35,17 @@ pub async fn until_running(
 ) -> Result<(), Failure> {
     let hint =
         || format!("the deployment of {name} continues as nodes become available: see `orbweave ps {name}`");
-    unless_interrupted(watch(client, name, generation, oldest, timeout), hint).await
+    run_until_interrupted(poll_until_running(client, name, generation, oldest, timeout), hint).await
 }
 
-async fn watch(
+async fn poll_until_running(
     client: &Client,
     name: &WorkloadName,
     generation: u64,
     oldest: u64,
     timeout: Duration,
 ) -> Result<(), Failure> {
-    let mut progress = Progress::new();
+    let mut progress = DeployProgress::new();
     let deadline = Instant::now() + timeout;
     let mut next_failure_poll = Instant::now() + FAILURE_POLL_INTERVAL;
     loop {
@@ -53,7 +56,7 @@ async fn watch(
                     "{name} was changed by another client while this command was waiting"
                 )));
             }
-            progress.show(description, oldest);
+            progress.show_slot_phases(description, oldest);
             let is_oldest = description.workload.generation == oldest;
             let rollout = description.rollout.as_ref().filter(|_| is_oldest);
             if let Some(rollout) = rollout.filter(|r| r.state == RolloutState::RolledBack) {
@@ -65,8 +68,8 @@ async fn watch(
                     rollout.previous
                 ))
                 .fix(format!(
-                    "see `orbweave events {name}`; fix it and deploy again, or `orbweave rollout undo \
-                     {name}`"
+                    "see `orbweave events {name}`; fix the cause and deploy again, or `orbweave rollout \
+                     undo {name}`"
                 )));
             }
             if rollout.is_some_and(|rollout| rollout.state == RolloutState::Paused) {
@@ -92,7 +95,8 @@ async fn watch(
         }
         if is_overdue {
             progress.finish();
-            // Query the other nodes too: only a slot's holder has the reason why it is not running.
+            // Query the other nodes too, because only a slot's holder can report why the replica is not
+            // running.
             let description = describe_everywhere(client, name).await.ok().flatten().or(description);
             return Err(timeout_error(name, description.as_ref(), oldest, timeout));
         }
@@ -100,20 +104,20 @@ async fn watch(
     }
 }
 
-/// Counts the required slots that have a running replica of `generation` or newer. A replica of unknown
-/// generation counts.
+/// Counts the required slots that have a running replica of `generation` or newer. Replicas whose generation
+/// is unknown are included.
 fn count_running(description: &Describe, generation: u64) -> u32 {
     let slots: BTreeSet<u32> = description
         .instances
         .iter()
         .filter(|i| is_running(i, generation))
         .map(|i| i.slot)
-        .filter(|slot| is_wanted(description, *slot))
+        .filter(|slot| is_slot_required(description, *slot))
         .collect();
     u32::try_from(slots.len()).unwrap_or(u32::MAX)
 }
 
-fn is_wanted(description: &Describe, slot: u32) -> bool {
+fn is_slot_required(description: &Describe, slot: u32) -> bool {
     description.workload.on_each_node || slot < description.workload.replicas
 }
 
@@ -130,20 +134,20 @@ fn holder_name(instance: &InstanceView) -> String {
     }
 }
 
-struct Progress {
+struct DeployProgress {
     bar: ProgressBar,
-    shown_phases: BTreeMap<(u32, Option<NodeId>), Phase>,
+    shown_phase_by_slot_and_node: BTreeMap<(u32, Option<NodeId>), Phase>,
     reported_events: BTreeSet<(u64, String)>,
     started_ms: u64,
 }
 
-impl Progress {
+impl DeployProgress {
     fn new() -> Self {
         // Draws on standard error, and only where that is a terminal.
         let bar = output::spinner();
         Self {
             bar,
-            shown_phases: BTreeMap::new(),
+            shown_phase_by_slot_and_node: BTreeMap::new(),
             reported_events: BTreeSet::new(),
             started_ms: output::now_ms(),
         }
@@ -153,18 +157,18 @@ impl Progress {
         self.bar.suspend(|| output::note(line));
     }
 
-    fn show(&mut self, description: &Describe, generation: u64) {
+    fn show_slot_phases(&mut self, description: &Describe, generation: u64) {
         let colour = colour_on_stderr();
         // Skip slots above the replica count whose holders have not received the change yet.
-        let wanted = |i: &&InstanceView| is_wanted(description, i.slot) || i.phase == Phase::Draining;
+        let wanted = |i: &&InstanceView| is_slot_required(description, i.slot) || i.phase == Phase::Draining;
         for instance in description.instances.iter().filter(wanted) {
             let key = (instance.slot, instance.node);
             if instance.node.is_some()
-                && self.shown_phases.insert(key, instance.phase) != Some(instance.phase)
+                && self.shown_phase_by_slot_and_node.insert(key, instance.phase) != Some(instance.phase)
             {
-                let phase = paint(
+                let phase = colourise(
                     colour,
-                    phase_paint(instance.phase),
+                    phase_colour(instance.phase),
                     &format!("{:?}", instance.phase).to_lowercase(),
                 );
                 self.print_line(&format!("  slot {}: {phase} on {}", instance.slot, holder_name(instance)));
@@ -177,7 +181,7 @@ impl Progress {
         ));
     }
 
-    /// Prints each failure event that occurred since the wait started, once.
+    /// Prints the failure events that occurred since the wait started, skipping those already printed.
     fn report_failures(&mut self, failures: &[Event]) {
         for event in failures.iter().filter(|event| event.at_ms >= self.started_ms) {
             if self.reported_events.insert((event.at_ms, event.text.clone())) {
@@ -212,7 +216,7 @@ fn timeout_error(
     );
     let waiting =
         description.instances.iter().filter(|i| !is_running(i, generation) && i.phase != Phase::Draining);
-    for instance in waiting.take(LISTED_MAX) {
+    for instance in waiting.take(ERROR_LIST_ENTRIES_MAX) {
         let phase = format!("{:?}", instance.phase).to_lowercase();
         let on = match instance.node {
             Some(_) => format!(" on {}", holder_name(instance)),
@@ -222,10 +226,10 @@ fn timeout_error(
         // For a slot in another zone, the note would only repeat the zone.
         let is_here = instance.node.is_some() || instance.node_name.is_empty();
         let why = Some(&instance.note).filter(|note| is_here && !note.is_empty());
-        let why = why.map(|note| format!(": {}", printable(note))).unwrap_or_default();
+        let why = why.map(|note| format!(": {}", sanitise_for_terminal(note))).unwrap_or_default();
         text.push_str(&format!("\n  slot {}: {phase}{on}{why}", instance.slot));
     }
-    for verdict in description.verdicts.iter().filter(|v| !v.eligible).take(LISTED_MAX) {
+    for verdict in description.verdicts.iter().filter(|v| !v.eligible).take(ERROR_LIST_ENTRIES_MAX) {
         let node =
             if verdict.node_name.is_empty() { verdict.node.short() } else { verdict.node_name.clone() };
         text.push_str(&format!("\n  node {node}: {}", verdict.text));

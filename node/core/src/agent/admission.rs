@@ -1,22 +1,23 @@
 //! Admission control: decides whether this node accepts an offered slot, based on its actual local state.
 
 use super::Agent;
-use super::view::View;
-use crate::catalogue::Desired;
+use super::view::AgentView;
+use crate::catalogue::DesiredWorkload;
 use crate::context::Context;
 use crate::message::Offer;
-use crate::workload::per_replica;
-use crate::zones::Assignment;
+use crate::workload::resources_per_replica;
+use crate::zones::SlotZoneAssignment;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{NodeId, SlotRange, limit};
 use orbweave_scheduler::rivals::Phase;
 use orbweave_scheduler::verdict::Verdict;
 use orbweave_scheduler::zones;
 
-/// Number of batches of a large workload that this node may hold beyond the count that the placer has seen.
+/// Maximum number of slot batches of a large workload that this node may hold beyond those known to the
+/// placer. Above this limit, the placer's offer is refused as stale.
 const UNSEEN_BATCHES_MAX: u32 = 2;
 /// Maximum length, in characters, of the reason sent when a release is refused.
-const REFUSAL_CHARS_MAX: usize = 200;
+const REFUSAL_REASON_CHARS_MAX: usize = 200;
 
 /// This node's decision on an offer.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,38 +25,38 @@ pub(crate) enum OfferDecision {
     /// Respond immediately with this verdict.
     Respond(Verdict),
     /// The slot is already claimed; respond once the claim is durable.
-    Wait,
+    WaitForDurableClaim,
     /// Claim these slots, and respond once the claim is durable.
     Claim(SlotRange),
 }
 
 /// An admission rule. Returns a verdict on the offer, or `None` to defer to the next rule.
-type Rule = fn(&OfferContext<'_>) -> Option<Verdict>;
+type AdmissionRule = fn(&OfferContext<'_>) -> Option<Verdict>;
 
 /// The admission rules, in evaluation order. An offer that no rule decides is accepted. To add a reason for
 /// refusal, add a function here; its user-facing text belongs to its [`Verdict`].
-const RULES: &[Rule] = &[
-    is_leaving,
-    is_cut_off,
-    holds_the_slot,
-    disk_is_unwritable,
-    view_is_stale,
-    quota_is_exhausted,
-    claim_is_full,
-    skipped_by_injected_defect,
-    release_is_refused,
-    node_does_not_fit,
+const ADMISSION_RULES: &[AdmissionRule] = &[
+    refuse_if_leaving,
+    refuse_if_cut_off,
+    decide_if_already_held,
+    refuse_if_disk_unwritable,
+    refuse_if_view_stale,
+    refuse_if_quota_exhausted,
+    refuse_if_claim_full,
+    accept_if_defect_injected,
+    refuse_if_release_invalid,
+    refuse_if_node_unsuitable,
 ];
 
 /// An offer, with the local state that the admission rules need to evaluate it.
 struct OfferContext<'a> {
     agent: &'a Agent,
     ctx: &'a Context,
-    view: &'a View<'a>,
+    view: &'a AgentView<'a>,
     /// The placer that sent the offer.
-    from: NodeId,
+    placer: NodeId,
     offer: &'a Offer,
-    desired: &'a Desired,
+    desired_workload: &'a DesiredWorkload,
 }
 
 impl Agent {
@@ -63,7 +64,7 @@ impl Agent {
     pub fn evaluate_offer(
         &self,
         ctx: &Context,
-        view: &View<'_>,
+        view: &AgentView<'_>,
         from: NodeId,
         offer: &Offer,
     ) -> OfferDecision {
@@ -71,96 +72,104 @@ impl Agent {
         let Some(desired) = desired.filter(|desired| desired.spec.generation >= offer.generation) else {
             return OfferDecision::Respond(Verdict::Unknown);
         };
-        let input = OfferContext { agent: self, ctx, view, from, offer, desired };
-        let verdict = RULES.iter().find_map(|rule| rule(&input)).unwrap_or(Verdict::Fits);
+        let input = OfferContext { agent: self, ctx, view, placer: from, offer, desired_workload: desired };
+        let verdict = ADMISSION_RULES.iter().find_map(|rule| rule(&input)).unwrap_or(Verdict::Fits);
         match self.slots.get(&(offer.workload.clone(), offer.slot)) {
-            Some(slot) if verdict == Verdict::Fits && slot.staged => OfferDecision::Wait,
+            Some(slot) if verdict == Verdict::Fits && slot.is_claim_pending => {
+                OfferDecision::WaitForDurableClaim
+            }
             None if verdict == Verdict::Fits => OfferDecision::Claim(input.slots_to_claim()),
             _ => OfferDecision::Respond(verdict),
         }
     }
 }
 
-fn is_leaving(input: &OfferContext<'_>) -> Option<Verdict> {
+fn refuse_if_leaving(input: &OfferContext<'_>) -> Option<Verdict> {
     input.view.is_leaving.then_some(Verdict::Leaving)
 }
 
-/// Refuses offers while this node is cut off: it would take slots from other nodes without running them.
-fn is_cut_off(input: &OfferContext<'_>) -> Option<Verdict> {
-    input.view.members.is_cut_off_from(&input.offer.workload).then_some(Verdict::CutOff)
+/// Refuses offers while this node is cut off from the majority of its zone, because it would take slots from
+/// other nodes without running them.
+fn refuse_if_cut_off(input: &OfferContext<'_>) -> Option<Verdict> {
+    input.view.members.is_cut_off_too_long_for(&input.offer.workload).then_some(Verdict::CutOff)
 }
 
 /// Accepts a slot that is already assigned to this node, unless the slot is draining.
-fn holds_the_slot(input: &OfferContext<'_>) -> Option<Verdict> {
+fn decide_if_already_held(input: &OfferContext<'_>) -> Option<Verdict> {
     let slot = input.agent.slots.get(&(input.offer.workload.clone(), input.offer.slot))?;
     Some(if slot.phase == Phase::Draining { Verdict::Draining } else { Verdict::Fits })
 }
 
 /// Refuses offers while the disk is not writable, because no claim could become durable.
-fn disk_is_unwritable(input: &OfferContext<'_>) -> Option<Verdict> {
+fn refuse_if_disk_unwritable(input: &OfferContext<'_>) -> Option<Verdict> {
     input.ctx.disk.check_writable().err().map(Verdict::Release)
 }
 
 /// Refuses an offer based on outdated information: the slot is not needed, another node or zone holds it, or
 /// this node holds more slots of the workload than the placer has seen.
-fn view_is_stale(input: &OfferContext<'_>) -> Option<Verdict> {
+fn refuse_if_view_stale(input: &OfferContext<'_>) -> Option<Verdict> {
     let (name, slot) = (&input.offer.workload, input.offer.slot);
     let assignment = input.view.zones.assignment(name, slot);
     // Many batches of a large workload are placed concurrently, so no placer sees all of them.
-    let batch_size = input.desired.batch_size();
+    let batch_size = input.desired_workload.batch_size();
     let unseen = if batch_size > 1 { UNSEEN_BATCHES_MAX * batch_size } else { 0 };
-    let is_stale = matches!(assignment, Assignment::Elsewhere | Assignment::RunsElsewhere)
-        || input.is_held_by_another(slot)
-        || input.agent.held_count(name) > input.offer.held.saturating_add(unseen)
-        || input.desired.spec.deleted
-        || slot >= input.desired.spec.replicas;
+    let is_stale = matches!(
+        assignment,
+        SlotZoneAssignment::PreparingInOtherZone | SlotZoneAssignment::RunningInOtherZone
+    ) || input.is_held_by_another(slot)
+        || input.agent.held_slot_count(name) > input.offer.held.saturating_add(unseen)
+        || input.desired_workload.spec.deleted
+        || slot >= input.desired_workload.spec.replicas;
     is_stale.then_some(Verdict::StaleView)
 }
 
-fn quota_is_exhausted(input: &OfferContext<'_>) -> Option<Verdict> {
-    let is_covered = input.offer.slot < input.desired.slots() || plant::on(Plant::QuotaAtPlacerOnly);
-    (!is_covered).then(|| Verdict::Quota(input.desired.spec.namespace().to_string()))
+fn refuse_if_quota_exhausted(input: &OfferContext<'_>) -> Option<Verdict> {
+    let is_covered =
+        input.offer.slot < input.desired_workload.slot_count() || plant::on(Plant::QuotaAtPlacerOnly);
+    (!is_covered).then(|| Verdict::Quota(input.desired_workload.spec.namespace().to_string()))
 }
 
 /// Refuses an offer if one more slot might not fit into this node's claim record.
-fn claim_is_full(input: &OfferContext<'_>) -> Option<Verdict> {
+fn refuse_if_claim_full(input: &OfferContext<'_>) -> Option<Verdict> {
     let (name, max_ranges) = (&input.offer.workload, limit::SLOT_RANGES_MAX);
-    let is_full = input.agent.held_count(name) as usize >= max_ranges
-        && input.agent.claim_of(name).ranges.len() >= max_ranges;
+    let is_full = input.agent.held_slot_count(name) as usize >= max_ranges
+        && input.agent.build_claim(name).ranges.len() >= max_ranges;
     is_full.then_some(Verdict::Instances)
 }
 
-fn skipped_by_injected_defect(_: &OfferContext<'_>) -> Option<Verdict> {
+fn accept_if_defect_injected(_: &OfferContext<'_>) -> Option<Verdict> {
     plant::on(Plant::AdmissionSkipped).then_some(Verdict::Fits)
 }
 
-fn release_is_refused(input: &OfferContext<'_>) -> Option<Verdict> {
+fn refuse_if_release_invalid(input: &OfferContext<'_>) -> Option<Verdict> {
     let Some(wanted) =
         input.agent.desired_revision(input.view.catalogue, &input.offer.workload, input.offer.slot)
     else {
         return Some(Verdict::Unknown);
     };
     let why = wanted.release.as_ref().err()?;
-    Some(Verdict::Release(why.chars().take(REFUSAL_CHARS_MAX).collect()))
+    Some(Verdict::Release(why.chars().take(REFUSAL_REASON_CHARS_MAX).collect()))
 }
 
-fn node_does_not_fit(input: &OfferContext<'_>) -> Option<Verdict> {
-    let verdict = input.view.placement.evaluate(&input.offer.workload, input.offer.slot);
+fn refuse_if_node_unsuitable(input: &OfferContext<'_>) -> Option<Verdict> {
+    let verdict = input.view.placement.evaluate_fit(&input.offer.workload, input.offer.slot);
     (verdict != Verdict::Fits).then_some(verdict)
 }
 
 impl OfferContext<'_> {
-    /// Returns whether another node holds the slot, either by a claim that the placer has not seen or because
-    /// it runs the slot and is healthy. An unresponsive holder does not count, as the placer may be right
-    /// that it is dead. Neither does a holder that is itself handing the slot to this less loaded node.
+    /// Returns whether another node holds the slot, either because it has a claim that the placer has not
+    /// seen or because it runs the slot and is healthy. An unresponsive holder does not count, because the
+    /// placer may be right that it is dead. A holder that is offering its own slot to this node in order to
+    /// shed load does not count either.
     fn is_held_by_another(&self, slot: u32) -> bool {
-        let holdings = self.agent.holdings(self.view, &self.offer.workload, slot);
+        let holdings = self.agent.claims_on_slot(self.view, &self.offer.workload, slot);
         holdings.iter().filter(|holding| holding.phase != Phase::Draining).any(|holding| {
             let runs = holding.phase == Phase::Running && holding.holder != self.view.me && !holding.yields;
             holding.epoch > self.offer.epoch_seen
                 || (runs
                     && self.view.members.is_healthy(holding.holder)
-                    && !(holding.holder == self.from && self.view.placement.may_relieve(self.from)))
+                    && !(holding.holder == self.placer
+                        && self.view.placement.may_take_load_from(self.placer)))
         })
     }
 
@@ -169,11 +178,13 @@ impl OfferContext<'_> {
     fn slots_to_claim(&self) -> SlotRange {
         let (name, first) = (&self.offer.workload, self.offer.slot);
         let Some(count) = self.offer.count else { return SlotRange { start: first, end: first + 1 } };
-        let batch =
-            SlotRange { start: first, end: self.desired.slots() }.lots(self.desired.batch_size()).next();
-        let jobs = self.view.placement.used_by_jobs();
-        let free = self.agent.free_capacity(&self.view.info.capacity, jobs, self.ctx.disk.is_writable());
-        let room = zones::room(&free, &per_replica(&self.desired.spec.need));
+        let batch = SlotRange { start: first, end: self.desired_workload.slot_count() }
+            .lots(self.desired_workload.batch_size())
+            .next();
+        let jobs = self.view.placement.resources_used_by_jobs();
+        let free =
+            self.agent.free_capacity(&self.view.local_info.capacity, jobs, self.ctx.disk.is_writable());
+        let room = zones::room(&free, &resources_per_replica(&self.desired_workload.spec.need));
         let max_count = count.min(room).min(batch.map_or(1, |batch| batch.len()));
         let assignment = |slot| self.view.zones.assignment(name, slot);
         let is_free = |slot: &u32| {

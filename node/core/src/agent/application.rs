@@ -10,13 +10,15 @@ use crate::catalogue::Catalogue;
 use crate::workload::WorkloadSpec;
 use orbweave_model::{NodeId, WorkloadName};
 
-/// Returns the other workloads that were updated by the same change of an application.
-fn changed_together<'a>(
+/// Returns the other workloads that were updated together with `name`, in the same deployment of their
+/// application.
+fn sibling_workloads<'a>(
     catalogue: &'a Catalogue,
     name: &'a WorkloadName,
     spec: &'a WorkloadSpec,
 ) -> impl Iterator<Item = &'a WorkloadName> {
-    let names = spec.part_of.iter().filter_map(|part| catalogue.applications().get(&part.application));
+    let names =
+        spec.part_of.iter().filter_map(|part| catalogue.workloads_by_application().get(&part.application));
     let same = |other: &WorkloadName| {
         catalogue.workloads().get(other).is_some_and(|desired| desired.spec.part_of == spec.part_of)
     };
@@ -24,8 +26,8 @@ fn changed_together<'a>(
 }
 
 impl Agent {
-    /// Finds another workload of the same application change whose rollout failed. Returns it with the first
-    /// holder that reported the failure.
+    /// Finds a workload that was updated in the same deployment of the application and whose rollout failed.
+    /// Returns its name and the first node that reported the failure.
     pub(super) fn find_failed_sibling(
         &self,
         catalogue: &Catalogue,
@@ -33,16 +35,16 @@ impl Agent {
         spec: &WorkloadSpec,
     ) -> Option<(WorkloadName, NodeId)> {
         let failed = |other: &WorkloadName| {
-            let mark = catalogue.workloads().get(other)?.mark();
-            Some((other.clone(), self.rollouts.get(other)?.failed_on(mark)?))
+            let mark = catalogue.workloads().get(other)?.revision_mark();
+            Some((other.clone(), self.rollouts.get(other)?.failure_reporter(mark)?))
         };
-        changed_together(catalogue, name, spec).find_map(failed)
+        sibling_workloads(catalogue, name, spec).find_map(failed)
     }
 
-    /// Schedules the other workloads of the same application change for evaluation. Called when a rollout
-    /// fails.
-    pub(super) fn touch_siblings(&mut self, catalogue: &Catalogue, name: &WorkloadName) {
+    /// Queues for evaluation the other workloads that were updated in the same deployment of the application.
+    /// Called when a rollout fails.
+    pub(super) fn queue_sibling_workloads(&mut self, catalogue: &Catalogue, name: &WorkloadName) {
         let Some(desired) = catalogue.workloads().get(name) else { return };
-        self.changes.touched.extend(changed_together(catalogue, name, &desired.spec).cloned());
+        self.changes.workloads_to_evaluate.extend(sibling_workloads(catalogue, name, &desired.spec).cloned());
     }
 }

@@ -11,12 +11,13 @@ use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName};
 use orbweave_scheduler::rivals::Phase;
 use std::time::Duration;
 
-/// Minimum number of local slots of a workload at which progress updates are batched.
-const BATCH_THRESHOLD: u32 = 8;
-/// Time for which a batched progress update waits for further updates.
-const BATCH_DELAY: Duration = Duration::from_millis(100);
+/// Minimum number of a workload's slots on this node at which claim updates for started instances are batched
+/// instead of published immediately.
+const CLAIM_BATCHING_SLOTS_MIN: u32 = 8;
+/// Delay before a batched claim update is published, so that further updates can be included.
+const CLAIM_BATCHING_DELAY: Duration = Duration::from_millis(100);
 /// Minimum interval between two corrections of this node's claim on one workload.
-const CORRECTION_INTERVAL: Duration = Duration::from_secs(5);
+const CLAIM_CORRECTION_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum amount by which an offer may raise a claim's epoch above the highest epoch that this node has
 /// seen.
 const EPOCH_LEAD_MAX: u64 = 1_024;
@@ -25,7 +26,7 @@ const EPOCH_LEAD_MAX: u64 = 1_024;
 #[derive(Debug)]
 pub(crate) struct PendingClaim {
     /// When to publish the claim.
-    pub(super) due: Mono,
+    pub(super) publish_at: Mono,
     /// Actions to run once the claim is durable.
     pub after_commit: Vec<AfterCommit>,
     /// Whether the claim corrects a wrong version that peers hold, and so must be published even if it is
@@ -35,25 +36,26 @@ pub(crate) struct PendingClaim {
 
 impl Agent {
     /// Restores the slots that this node held before it restarted.
-    pub fn resume(&mut self, ctx: &Context, catalogue: &Catalogue) {
+    pub fn restore_slots(&mut self, ctx: &Context, catalogue: &Catalogue) {
         for (name, holders) in catalogue.claims() {
             let Some(claim) = holders.get(&ctx.me).filter(|claim| !claim.is_empty()) else { continue };
             for range in claim.ranges.iter().filter(|range| range.phase != Phase::Draining) {
                 for number in range.slots.start..range.slots.end {
-                    let need = catalogue.need_of(name);
+                    let need = catalogue.replica_resources(name);
                     let slot = AssignedSlot::new(range.epoch, range.score, need, false, ctx.now.mono);
                     let (settled, failed) = (range.settled, range.failed);
-                    let slot = AssignedSlot { settled, failed, has_run: true, ..slot };
+                    let slot =
+                        AssignedSlot { settled_mark: settled, failed_mark: failed, has_run: true, ..slot };
                     self.slots.insert((name.clone(), number), slot);
                 }
             }
             self.publish_claim(ctx, name);
-            self.changes.touched.insert(name.clone());
+            self.changes.workloads_to_evaluate.insert(name.clone());
         }
     }
 
     /// Claims offered slots. The placer receives its response once the claim is durable.
-    pub fn claim(
+    pub fn claim_slots(
         &mut self,
         ctx: &Context,
         catalogue: &Catalogue,
@@ -62,26 +64,26 @@ impl Agent {
         slots: SlotRange,
     ) {
         let name = &offer.workload;
-        let need = catalogue.need_of(name);
+        let need = catalogue.replica_resources(name);
         for number in slots.start..slots.end {
             let epoch = next_epoch(catalogue, offer, number);
             let slot = AssignedSlot::new(epoch, offer.score, need, true, ctx.now.mono);
             self.slots.insert((name.clone(), number), slot);
         }
-        let claimed = AfterCommit::Claimed { workload: name.clone(), slots };
+        let claimed = AfterCommit::StartClaimedSlots { workload: name.clone(), slots };
         let respond =
             AfterCommit::AcceptOffer { to: from, offer: offer.id, workload: name.clone(), slot: offer.slot };
         self.publish_claim(ctx, name).after_commit.extend([claimed, respond]);
     }
 
     /// Marks the claim on these slots as durable, which allows their instances to start.
-    pub fn on_claimed(&mut self, ctx: &mut Context, name: &WorkloadName, slots: SlotRange) {
+    pub fn on_claim_durable(&mut self, ctx: &mut Context, name: &WorkloadName, slots: SlotRange) {
         for number in slots.start..slots.end {
             let Some(slot) = self.slots.get_mut(&(name.clone(), number)) else { continue };
-            slot.staged = false;
+            slot.is_claim_pending = false;
             let text = format!("claimed {name}/{number}");
-            ctx.notify(Event::new(EventKind::Claim, text).of(name).slot(number).epoch(slot.epoch));
-            self.changes.touched.insert(name.clone());
+            ctx.emit_event(Event::new(EventKind::Claim, text).of(name).slot(number).epoch(slot.epoch));
+            self.changes.workloads_to_evaluate.insert(name.clone());
         }
     }
 
@@ -92,52 +94,59 @@ impl Agent {
 
     /// Schedules the claim for publication after an instance has started. If the node holds many slots of the
     /// workload, several updates are batched.
-    pub(super) fn publish_progress(&mut self, ctx: &Context, name: &WorkloadName) {
-        let delay = if self.held_count(name) < BATCH_THRESHOLD { Duration::ZERO } else { BATCH_DELAY };
+    pub(super) fn publish_claim_batched(&mut self, ctx: &Context, name: &WorkloadName) {
+        let delay = if self.held_slot_count(name) < CLAIM_BATCHING_SLOTS_MIN {
+            Duration::ZERO
+        } else {
+            CLAIM_BATCHING_DELAY
+        };
         self.publish_claim_at(name, ctx.now.mono + delay);
     }
 
     fn publish_claim_at(&mut self, name: &WorkloadName, due: Mono) -> &mut PendingClaim {
-        let new = || PendingClaim { due, after_commit: Vec::new(), is_correction: false };
+        let new = || PendingClaim { publish_at: due, after_commit: Vec::new(), is_correction: false };
         let pending = self.pending_claims.entry(name.clone()).or_insert_with(new);
-        pending.due = pending.due.min(due);
+        pending.publish_at = pending.publish_at.min(due);
         pending
     }
 
-    /// Republishes the correct claim when peers hold a wrong one under this node's key. The wrong claim comes
-    /// from an incarnation that is missing from the store, or from another process with the same key.
+    /// Republishes this node's claim when peers hold a wrong claim signed with this node's key. The wrong
+    /// claim comes from an earlier incarnation that is missing from this node's database, or from another
+    /// process with the same key.
     pub fn correct_claim(&mut self, ctx: &Context, name: &WorkloadName) {
         if self.try_start_correction(ctx, name) {
             self.publish_claim(ctx, name).is_correction = true;
         }
     }
 
-    /// Returns whether a correction for this workload may be published now, and if so records the time.
-    /// Without this rate limit, two processes with the same key would correct each other forever.
+    /// Returns whether a correction of this node's claim on the workload may be published now, and if so
+    /// records the time. Without this rate limit, two processes with the same key would overwrite each
+    /// other's claims forever.
     pub fn try_start_correction(&mut self, ctx: &Context, name: &WorkloadName) -> bool {
         let now = ctx.now.mono;
-        self.last_correction.retain(|_, last| *last + CORRECTION_INTERVAL > now);
-        !self.last_correction.contains_key(name) && self.last_correction.insert(name.clone(), now).is_none()
+        self.last_correction_by_workload.retain(|_, last| *last + CLAIM_CORRECTION_INTERVAL > now);
+        !self.last_correction_by_workload.contains_key(name)
+            && self.last_correction_by_workload.insert(name.clone(), now).is_none()
     }
 
     /// Removes and returns the claims that are due for publication.
     pub fn take_due_claims(&mut self, now: Mono) -> Vec<(WorkloadName, PendingClaim)> {
-        self.pending_claims.extract_if(.., |_, pending| pending.due <= now).collect()
+        self.pending_claims.extract_if(.., |_, pending| pending.publish_at <= now).collect()
     }
 
     /// Builds this node's claim on a workload from the slots assigned to it.
-    pub fn claim_of(&self, name: &WorkloadName) -> Claim {
+    pub fn build_claim(&self, name: &WorkloadName) -> Claim {
         Claim::of(self.slots_of(name).map(|(number, slot)| {
-            let generation = slot.current.as_ref().map(|instance| instance.generation);
-            let range = ClaimRange::one(number, slot.epoch, slot.phase, slot.score, generation);
-            ClaimRange { settled: slot.settled, failed: slot.failed, ..range }
+            let generation = slot.current_instance.as_ref().map(|instance| instance.generation);
+            let range = ClaimRange::one(number, slot.epoch, slot.phase, slot.placement_score, generation);
+            ClaimRange { settled: slot.settled_mark, failed: slot.failed_mark, ..range }
         }))
     }
 }
 
 /// Returns the epoch with which to claim an offered slot.
 fn next_epoch(catalogue: &Catalogue, offer: &Offer, slot: u32) -> u64 {
-    let seen = catalogue.epoch_seen(&offer.workload, slot);
+    let seen = catalogue.highest_epoch(&offer.workload, slot);
     let epoch = offer.epoch_seen.min(seen.saturating_add(EPOCH_LEAD_MAX)).max(seen).saturating_add(1);
     epoch.min(EPOCH_MAX)
 }

@@ -1,15 +1,15 @@
 //! The instance manager: starts the desired revision in each slot, retries failed instances, and stops
 //! drained ones.
 
-use super::prefetch::Prefetch;
-use super::slot::{Instance, Stage};
-use super::{Agent, AssignedSlot, Fetch, Slot, SlotAction};
+use super::prefetch::PrefetchState;
+use super::slot::{Instance, StartupStage};
+use super::{Agent, AssignedSlot, ComponentFetch, SlotAction, SlotKey};
 use crate::catalogue::Catalogue;
 use crate::common::Backoff;
 use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::io::{ExecutorEvent, Output, Start};
-use crate::workload::per_replica;
+use crate::workload::resources_per_replica;
 use orbweave_model::{Hash, InstanceId, Mono};
 use orbweave_scheduler::contract::Replace;
 use orbweave_scheduler::rivals::Phase;
@@ -18,17 +18,24 @@ use std::time::Duration;
 /// Time for which a draining instance keeps serving, while other nodes learn that it is draining.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 /// Backoff between attempts to start an instance on this node.
-const RETRY: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
+const START_RETRY_BACKOFF: Backoff =
+    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
 /// Delay between start attempts while a node on scheduled links is out of contact.
-const RETRY_OUT_OF_CONTACT: Duration = Duration::from_secs(15);
-/// Number of failures after which the slot is released for another node to try.
-const FAILURES_MAX: u32 = 3;
+const OUT_OF_CONTACT_RETRY_DELAY: Duration = Duration::from_secs(15);
+/// Number of failed starts after which this node releases the slot, so that another node can try to run it.
+const START_FAILURES_MAX: u32 = 3;
 /// The reason reported when a leaving node stops its slots.
 const REASON_LEAVING: &str = "this node is leaving";
 
 impl Agent {
-    /// Applies the result of a slot's review.
-    pub fn apply(&mut self, ctx: &mut Context, catalogue: &Catalogue, key: &Slot, action: SlotAction) {
+    /// Carries out the action that was decided for a slot: runs, keeps, suspends or releases it.
+    pub fn apply_slot_action(
+        &mut self,
+        ctx: &mut Context,
+        catalogue: &Catalogue,
+        key: &SlotKey,
+        action: SlotAction,
+    ) {
         match action {
             SlotAction::Run => {
                 let wanted =
@@ -42,17 +49,17 @@ impl Agent {
         }
     }
 
-    /// Stops the pending replacement instance unless its run key is `wanted`. This happens when its release
-    /// was revoked or an operator rolled back.
-    fn stop_unwanted_replacement(&mut self, ctx: &mut Context, key: &Slot, wanted: Option<Hash>) {
+    /// Stops the slot's starting replacement instance unless its run key equals `wanted`. A replacement
+    /// becomes unwanted when its release is revoked or an operator rolls back.
+    fn stop_unwanted_replacement(&mut self, ctx: &mut Context, key: &SlotKey, wanted: Option<Hash>) {
         let Some(slot) = self.slots.get_mut(key) else { return };
-        if let Some(instance) = slot.next.take_if(|next| wanted != Some(next.run_key)) {
+        if let Some(instance) = slot.next_instance.take_if(|next| wanted != Some(next.run_key)) {
             ctx.emit(Output::Stop { instance: instance.id });
         }
     }
 
     /// Starts the desired revision of a slot, even if it needs more resources than this node has.
-    fn start_desired_revision(&mut self, ctx: &mut Context, catalogue: &Catalogue, key: &Slot) {
+    fn start_desired_revision(&mut self, ctx: &mut Context, catalogue: &Catalogue, key: &SlotKey) {
         let Some(wanted) = self.desired_revision(catalogue, &key.0, key.1) else { return };
         let Ok(release) = wanted.release else { return };
         let (run_key, generation, statement) = (wanted.run_key, wanted.generation, release.statement());
@@ -60,7 +67,7 @@ impl Agent {
         // Do not restart the instance for a generation that does not affect it.
         let is_older =
             |current: &&mut Box<Instance>| current.run_key == run_key && current.generation != generation;
-        if let Some(current) = slot.current.as_mut().filter(is_older) {
+        if let Some(current) = slot.current_instance.as_mut().filter(is_older) {
             current.generation = generation;
             self.publish_claim(ctx, &key.0);
             return;
@@ -68,36 +75,39 @@ impl Agent {
         if slot.instances().any(|instance| instance.run_key == run_key) || slot.retry_at.is_some() {
             return;
         }
-        slot.need = per_replica(&wanted.need);
+        slot.required_resources = resources_per_replica(&wanted.required_resources);
         if slot.attempted_generation != generation {
-            (slot.attempted_generation, slot.failures) = (generation, 0);
+            (slot.attempted_generation, slot.consecutive_failures) = (generation, 0);
         }
         self.instances_started += 1;
         ctx.own_entry_dirty = true;
-        slot.next = Some(Box::new(Instance {
+        slot.next_instance = Some(Box::new(Instance {
             id: InstanceId(self.instances_started),
             run_key,
             generation,
             component: statement.blake3,
             publisher: statement.publisher,
-            need: slot.need,
-            stage: Stage::Fetching,
-            since: ctx.now.mono,
+            required_resources: slot.required_resources,
+            stage: StartupStage::Fetching,
+            started_at: ctx.now.mono,
         }));
-        self.fetch(ctx, key, (statement.blake3, statement.size));
+        self.fetch_component(ctx, key, (statement.blake3, statement.size));
     }
 
     /// Fetches a component, once for all slots of a workload that wait for it.
-    fn fetch(&mut self, ctx: &mut Context, key: &Slot, (hash, size): (Hash, u64)) {
+    fn fetch_component(&mut self, ctx: &mut Context, key: &SlotKey, (hash, size): (Hash, u64)) {
         let workload = key.0.clone();
-        if !self.fetching.insert((hash, workload.clone())) {
+        if !self.component_fetches.insert((hash, workload.clone())) {
             return;
         }
         let text = format!("fetching the component of {workload}");
-        ctx.notify(Event::new(EventKind::FetchStarted, text).of(&workload).slot(key.1));
+        ctx.emit_event(Event::new(EventKind::FetchStarted, text).of(&workload).slot(key.1));
         // A prefetch in progress serves this slot too.
-        if !matches!(self.prefetches.get(&hash), Some(Prefetch::Fetching | Prefetch::FetchingForOthers(_))) {
-            self.changes.fetches.push(Fetch { hash, size, workload });
+        if !matches!(
+            self.prefetches.get(&hash),
+            Some(PrefetchState::Fetching | PrefetchState::FetchingForOthers(_))
+        ) {
+            self.changes.fetches.push(ComponentFetch { hash, size_bytes: size, workload });
         }
     }
 
@@ -111,34 +121,36 @@ impl Agent {
         outcome: &Result<(), String>,
         has_contact: bool,
     ) {
-        self.fetching.retain(|(fetched, _)| *fetched != hash);
+        self.component_fetches.retain(|(fetched, _)| *fetched != hash);
         let waits = |slot: &AssignedSlot| {
-            slot.next.as_ref().is_some_and(|next| next.component == hash && next.stage == Stage::Fetching)
+            slot.next_instance
+                .as_ref()
+                .is_some_and(|next| next.component == hash && next.stage == StartupStage::Fetching)
         };
         let waiting = self.slots.iter().filter(|(_, slot)| waits(slot)).map(|(key, _)| key.clone());
         for key in waiting.collect::<Vec<_>>() {
             match outcome {
-                Ok(()) => self.start(ctx, catalogue, &key),
+                Ok(()) => self.start_instance(ctx, catalogue, &key),
                 Err(why) => {
                     let text = format!("cannot fetch the component of {}", key.0);
                     let event = Event::new(EventKind::FetchFailed, text).of(&key.0).slot(key.1);
-                    ctx.notify(event.because(why.clone()));
+                    ctx.emit_event(event.because(why.clone()));
                     self.on_start_failed(ctx, catalogue, &key, why, has_contact);
                 }
             }
         }
     }
 
-    fn start(&mut self, ctx: &mut Context, catalogue: &Catalogue, key: &Slot) {
+    fn start_instance(&mut self, ctx: &mut Context, catalogue: &Catalogue, key: &SlotKey) {
         let Some(wanted) = self.desired_revision(catalogue, &key.0, key.1) else { return };
         // Check the release again just before the start: it may have been revoked in the meantime.
         let Ok(release) = wanted.release else { return };
-        let Some(next) = self.slots.get_mut(key).and_then(|slot| slot.next.as_mut()) else { return };
+        let Some(next) = self.slots.get_mut(key).and_then(|slot| slot.next_instance.as_mut()) else { return };
         if next.run_key != wanted.run_key {
             // The desired revision changed during the fetch, so this instance is about to be stopped.
             return;
         }
-        next.stage = Stage::Compiling;
+        next.stage = StartupStage::Compiling;
         let revision = wanted.revision();
         let desired = catalogue.workloads().get(&key.0);
         let start = Start {
@@ -155,14 +167,14 @@ impl Agent {
             exclusive: desired.is_some_and(|desired| desired.spec.exclusive.is_some()),
         };
         let event = Event::new(EventKind::FetchDone, format!("fetched the component of {}", key.0));
-        let took = ctx.now.mono.since(next.since);
-        ctx.notify(event.of(&key.0).slot(key.1).instance(next.id).took(took));
+        let took = ctx.now.mono.since(next.started_at);
+        ctx.emit_event(event.of(&key.0).slot(key.1).instance(next.id).took(took));
         ctx.emit(Output::Start(Box::new(start)));
     }
 
     /// Handles a state change that the executor reports for an instance. Events may still arrive for an
     /// instance that was stopped.
-    pub fn on_executor(
+    pub fn on_executor_event(
         &mut self,
         ctx: &mut Context,
         catalogue: &Catalogue,
@@ -177,64 +189,65 @@ impl Agent {
             |kind, text: String| Event::new(kind, text).of(&key.0).slot(key.1).instance(instance);
         match event {
             ExecutorEvent::Compiled { cached, took } => {
-                if let Some(next) = slot.next.as_mut() {
-                    next.stage = Stage::Starting;
+                if let Some(next) = slot.next_instance.as_mut() {
+                    next.stage = StartupStage::Starting;
                 }
                 let how = if cached { "was found compiled" } else { "is compiled" };
                 let text = format!("the component of {} {how}", key.0);
-                ctx.notify(instance_event(EventKind::Compiled, text).took(took));
+                ctx.emit_event(instance_event(EventKind::Compiled, text).took(took));
             }
             ExecutorEvent::Running => {
                 let now = ctx.now.mono;
-                let Some(mut next) = slot.next.take_if(|next| next.id == instance) else { return };
-                next.stage = Stage::Running;
-                let took = now.since(std::mem::replace(&mut next.since, now));
-                let replaced = slot.current.replace(next);
-                (slot.failures, slot.has_run) = (0, true);
+                let Some(mut next) = slot.next_instance.take_if(|next| next.id == instance) else { return };
+                next.stage = StartupStage::Running;
+                let took = now.since(std::mem::replace(&mut next.started_at, now));
+                let replaced = slot.current_instance.replace(next);
+                (slot.consecutive_failures, slot.has_run) = (0, true);
                 if slot.phase == Phase::Preparing {
-                    (slot.phase, slot.since) = (Phase::Running, now);
+                    (slot.phase, slot.phase_entered_at) = (Phase::Running, now);
                 }
                 if let Some(replaced) = replaced {
                     ctx.emit(Output::Stop { instance: replaced.id });
                 }
                 let text = format!("{}/{} is running", key.0, key.1);
-                ctx.notify(instance_event(EventKind::Started, text).epoch(slot.epoch).took(took));
-                self.backing_off.remove(&key.0);
-                self.publish_progress(ctx, &key.0);
+                ctx.emit_event(instance_event(EventKind::Started, text).epoch(slot.epoch).took(took));
+                self.backoff_by_workload.remove(&key.0);
+                self.publish_claim_batched(ctx, &key.0);
                 ctx.emit(Output::RoutesChanged);
             }
             ExecutorEvent::Failed { reason } => {
                 let text = format!("{}/{} failed", key.0, key.1);
-                ctx.notify(instance_event(EventKind::Failed, text).because(reason.clone()));
-                self.on_failed(ctx, catalogue, &key, instance, &reason, has_contact);
+                ctx.emit_event(instance_event(EventKind::Failed, text).because(reason.clone()));
+                self.on_instance_failed(ctx, catalogue, &key, instance, &reason, has_contact);
             }
         }
     }
 
-    fn on_failed(
+    fn on_instance_failed(
         &mut self,
         ctx: &mut Context,
         catalogue: &Catalogue,
-        key: &Slot,
+        key: &SlotKey,
         instance: InstanceId,
         reason: &str,
         has_contact: bool,
     ) {
         let Some(slot) = self.slots.get_mut(key) else { return };
-        let ended = slot.current.take_if(|current| current.id == instance).map(|current| current.run_key);
-        let next = slot.next.as_ref().map(|next| (next.id, next.run_key));
+        let ended =
+            slot.current_instance.take_if(|current| current.id == instance).map(|current| current.run_key);
+        let next = slot.next_instance.as_ref().map(|next| (next.id, next.run_key));
         if ended.is_some() {
             if slot.phase == Phase::Draining {
                 return self.release_slot(
                     ctx,
                     key,
                     EventKind::Stopped,
-                    "it failed while draining".to_owned(),
+                    "the replica failed while draining".to_owned(),
                 );
             }
             slot.phase = Phase::Preparing;
             // The failures counted so far belong to the replacement, not to this instance.
-            slot.failures = 0;
+            slot.consecutive_failures = 0;
             self.publish_claim(ctx, &key.0);
         }
         // The replacement instance continues to start.
@@ -243,7 +256,7 @@ impl Agent {
         }
         let failed = ended.or(next.map(|(_, run_key)| run_key));
         if failed.is_some_and(|run_key| self.record_rollout_failure(ctx, catalogue, key, run_key, reason)) {
-            self.slots.entry(key.clone()).and_modify(|slot| slot.next = None);
+            self.slots.entry(key.clone()).and_modify(|slot| slot.next_instance = None);
             return;
         }
         self.on_start_failed(ctx, catalogue, key, reason, has_contact);
@@ -255,44 +268,45 @@ impl Agent {
         &mut self,
         ctx: &mut Context,
         catalogue: &Catalogue,
-        key: &Slot,
+        key: &SlotKey,
         why: &str,
         has_contact: bool,
     ) {
         let now = ctx.now.mono;
-        let contract = catalogue.contracts().get(&key.0);
+        let contract = catalogue.partition_contracts().get(&key.0);
         let is_pinned = contract.is_some_and(|contract| contract.replace == Replace::Never);
         let Some(slot) = self.slots.get_mut(key) else { return };
-        slot.next = None;
+        slot.next_instance = None;
         if !has_contact {
             // No peer was reachable to provide the component, so this does not count as a failure.
-            slot.retry_at = Some(now + RETRY_OUT_OF_CONTACT);
-            self.next_due = self.next_due.min(now + RETRY_OUT_OF_CONTACT);
+            slot.retry_at = Some(now + OUT_OF_CONTACT_RETRY_DELAY);
+            self.next_slot_deadline = self.next_slot_deadline.min(now + OUT_OF_CONTACT_RETRY_DELAY);
             return;
         }
-        slot.failures += 1;
-        let stays = slot.current.is_some() || (is_pinned && slot.has_run);
-        if slot.failures < FAILURES_MAX || stays {
-            let retry_at = now + RETRY.delay(slot.failures);
+        slot.consecutive_failures += 1;
+        let stays = slot.current_instance.is_some() || (is_pinned && slot.has_run);
+        if slot.consecutive_failures < START_FAILURES_MAX || stays {
+            let retry_at = now + START_RETRY_BACKOFF.delay_after_failures(slot.consecutive_failures);
             slot.retry_at = Some(retry_at);
-            self.next_due = self.next_due.min(retry_at);
+            self.next_slot_deadline = self.next_slot_deadline.min(retry_at);
         } else {
-            self.release_and_back_off(ctx, key, format!("failed {FAILURES_MAX} times: {why}"));
+            self.release_and_back_off(ctx, key, format!("failed {START_FAILURES_MAX} times: {why}"));
         }
     }
 
     /// Releases a slot that cannot run on this node, and refuses slots of its workload for a backoff period.
-    pub fn release_and_back_off(&mut self, ctx: &mut Context, key: &Slot, why: String) {
+    pub fn release_and_back_off(&mut self, ctx: &mut Context, key: &SlotKey, why: String) {
         let now = ctx.now.mono;
-        let before = self.backing_off.get(&key.0).filter(|(_, until)| *until + RETRY.max > now);
+        let before =
+            self.backoff_by_workload.get(&key.0).filter(|(_, until)| *until + START_RETRY_BACKOFF.max > now);
         let times = before.map_or(0, |(times, _)| *times);
-        let pause = RETRY.delay(times.saturating_add(4));
-        self.backing_off.insert(key.0.clone(), (times.saturating_add(1), now + pause));
+        let pause = START_RETRY_BACKOFF.delay_after_failures(times.saturating_add(4));
+        self.backoff_by_workload.insert(key.0.clone(), (times.saturating_add(1), now + pause));
         self.release_slot(ctx, key, EventKind::ClaimReleased, why);
     }
 
     /// Stops a slot's instances immediately because its lease has expired.
-    pub fn on_lease_expired(&mut self, ctx: &mut Context, key: &Slot, why: &str) {
+    pub fn on_lease_expired(&mut self, ctx: &mut Context, key: &SlotKey, why: &str) {
         match self.slots.get(key) {
             Some(slot) if slot.phase == Phase::Draining => {
                 self.release_slot(ctx, key, EventKind::Stopped, why.to_owned());
@@ -304,58 +318,61 @@ impl Agent {
 
     /// Stops a slot's instances. The slot stays assigned to this node unless another node takes it in the
     /// meantime.
-    fn suspend(&mut self, ctx: &mut Context, key: &Slot, why: &str) {
+    fn suspend(&mut self, ctx: &mut Context, key: &SlotKey, why: &str) {
         let Some(slot) = self.slots.get_mut(key) else { return };
         slot.retry_at = None;
         if !slot.has_instance() {
             return;
         }
         slot.instance_ids().for_each(|instance| ctx.emit(Output::Stop { instance }));
-        (slot.current, slot.next) = (None, None);
-        (slot.phase, slot.since) = (Phase::Preparing, ctx.now.mono);
+        (slot.current_instance, slot.next_instance) = (None, None);
+        (slot.phase, slot.phase_entered_at) = (Phase::Preparing, ctx.now.mono);
         let text = format!("{}/{} is suspended on this node", key.0, key.1);
-        ctx.notify(Event::new(EventKind::Stopped, text).of(&key.0).slot(key.1).because(why));
+        ctx.emit_event(Event::new(EventKind::Stopped, text).of(&key.0).slot(key.1).because(why));
         self.publish_claim(ctx, &key.0);
         ctx.emit(Output::RoutesChanged);
     }
 
     /// Stops routing new calls to a slot's instance, and stops the instance once other nodes have had time to
     /// notice.
-    fn drain(&mut self, ctx: &mut Context, key: &Slot, why: String) {
+    fn drain(&mut self, ctx: &mut Context, key: &SlotKey, why: String) {
         let now = ctx.now.mono;
         let Some(slot) = self.slots.get_mut(key) else { return };
-        if slot.current.is_none() {
+        if slot.current_instance.is_none() {
             return self.release_slot(ctx, key, EventKind::ClaimReleased, why);
         }
-        (slot.phase, slot.since, slot.drain_deadline) = (Phase::Draining, now, Some(now + DRAIN_TIME));
-        self.next_due = self.next_due.min(now + DRAIN_TIME);
+        (slot.phase, slot.phase_entered_at, slot.drain_deadline) =
+            (Phase::Draining, now, Some(now + DRAIN_TIME));
+        self.next_slot_deadline = self.next_slot_deadline.min(now + DRAIN_TIME);
         // Cancel the replacement instance too.
         slot.retry_at = None;
-        if let Some(next) = slot.next.take() {
+        if let Some(next) = slot.next_instance.take() {
             ctx.emit(Output::Stop { instance: next.id });
         }
         let text = format!("{}/{} is draining", key.0, key.1);
-        ctx.notify(Event::new(EventKind::Drained, text).of(&key.0).slot(key.1).because(why));
+        ctx.emit_event(Event::new(EventKind::Drained, text).of(&key.0).slot(key.1).because(why));
         self.publish_claim(ctx, &key.0);
         ctx.emit(Output::RoutesChanged);
     }
 
     /// Releases a slot and stops its instances.
-    fn release_slot(&mut self, ctx: &mut Context, key: &Slot, kind: EventKind, why: String) {
+    fn release_slot(&mut self, ctx: &mut Context, key: &SlotKey, kind: EventKind, why: String) {
         let Some(slot) = self.slots.remove(key) else { return };
         slot.instance_ids().for_each(|instance| ctx.emit(Output::Stop { instance }));
         let text = format!("{}/{} is released by this node", key.0, key.1);
-        ctx.notify(Event::new(kind, text).of(&key.0).slot(key.1).epoch(slot.epoch).because(why));
+        ctx.emit_event(Event::new(kind, text).of(&key.0).slot(key.1).epoch(slot.epoch).because(why));
         self.publish_claim(ctx, &key.0);
-        self.changes.touched.insert(key.0.clone());
+        self.changes.workloads_to_evaluate.insert(key.0.clone());
         ctx.emit(Output::RoutesChanged);
     }
 
-    /// Drains all slots because this node is leaving. Slots of workloads whose contract waits for an absent
-    /// holder are only suspended, unless the node's key `is_revoked`.
-    pub fn leave(&mut self, ctx: &mut Context, catalogue: &Catalogue, is_revoked: bool) {
+    /// Drains all slots because this node is leaving. If a workload's partition contract waits for an absent
+    /// holder to return, its slots are suspended instead, unless `is_revoked` indicates that this node's key
+    /// was revoked.
+    pub fn drain_all_slots(&mut self, ctx: &mut Context, catalogue: &Catalogue, is_revoked: bool) {
         for key in self.slots.keys().cloned().collect::<Vec<_>>() {
-            let waits = catalogue.contracts().get(&key.0).is_some_and(|contract| contract.waits_at_all());
+            let waits =
+                catalogue.partition_contracts().get(&key.0).is_some_and(|contract| contract.waits_at_all());
             if waits && !is_revoked {
                 self.suspend(ctx, &key, REASON_LEAVING);
             } else {
@@ -364,32 +381,32 @@ impl Agent {
         }
     }
 
-    /// Returns the slots whose deadline has passed, or `None` if no check is due. Call [`Self::schedule`]
-    /// after advancing all of them.
-    pub fn due_slots(&self, now: Mono) -> Option<Vec<Slot>> {
+    /// Returns the slots whose deadline has passed, or `None` if no check is due. Call
+    /// [`Self::update_next_deadline`] after handling all of them.
+    pub fn due_slots(&self, now: Mono) -> Option<Vec<SlotKey>> {
         let is_due = |slot: &AssignedSlot| slot.next_deadline().is_some_and(|at| at <= now);
         let due = || self.slots.iter().filter(|(_, slot)| is_due(slot)).map(|(key, _)| key.clone()).collect();
-        (now >= self.next_due).then(due)
+        (now >= self.next_slot_deadline).then(due)
     }
 
     /// Handles a slot's expired deadlines: releases the slot if it has drained, or retries a failed start.
-    pub fn advance(&mut self, ctx: &mut Context, catalogue: &Catalogue, key: &Slot) {
+    pub fn handle_slot_deadlines(&mut self, ctx: &mut Context, catalogue: &Catalogue, key: &SlotKey) {
         let now = ctx.now.mono;
         let Some(slot) = self.slots.get_mut(key) else { return };
         if slot.settles_at.take_if(|at| *at <= now).is_some() {
-            self.changes.touched.insert(key.0.clone());
+            self.changes.workloads_to_evaluate.insert(key.0.clone());
         }
         if slot.drain_deadline.is_some_and(|at| at <= now) {
-            self.release_slot(ctx, key, EventKind::Stopped, "it finished draining".to_owned());
+            self.release_slot(ctx, key, EventKind::Stopped, "the replica finished draining".to_owned());
         } else if slot.retry_at.take_if(|at| *at <= now).is_some() {
             self.start_desired_revision(ctx, catalogue, key);
         }
     }
 
     /// Computes the next slot deadline, and removes expired backoff entries.
-    pub fn schedule(&mut self, now: Mono) {
-        self.backing_off.retain(|_, (_, until)| *until + RETRY.max > now);
+    pub fn update_next_deadline(&mut self, now: Mono) {
+        self.backoff_by_workload.retain(|_, (_, until)| *until + START_RETRY_BACKOFF.max > now);
         let next = self.slots.values().filter_map(AssignedSlot::next_deadline);
-        self.next_due = next.min().unwrap_or(Mono(u64::MAX));
+        self.next_slot_deadline = next.min().unwrap_or(Mono(u64::MAX));
     }
 }

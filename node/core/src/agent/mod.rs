@@ -1,12 +1,13 @@
 //! The node agent: manages the slots and instances on this node.
 //!
 //! An offered slot is [admitted](admission) and claimed, and its [instances] are started. A [review] decides
-//! which slots the node keeps, and a [rollout] which revision each slot runs. [Claims](claims) report the
-//! state of the slots to other nodes. A slot that belongs elsewhere [yields](yielding), and stops here once
-//! another node runs it. Components are [prefetched](prefetch) for failovers and for other nodes.
+//! which slots the node keeps, and a [rollout] decides which revision each slot runs. [Claims](claims) report
+//! the state of the slots to other nodes. A slot that belongs on another node [yields](yielding): its replica
+//! stops here once another node runs it. Components are [prefetched](prefetch) for failovers and for other
+//! nodes.
 //!
 //! Methods that make decisions read the rest of the node through a [view] and have no side effects. Methods
-//! that apply a decision record the follow-up work for other subsystems in [`Changes`].
+//! that apply a decision record the follow-up work for other subsystems in [`AgentChanges`].
 
 mod admission;
 mod application;
@@ -27,49 +28,49 @@ pub(crate) use slot::AssignedSlot;
 
 use orbweave_model::{Hash, Mono, Resources, WorkloadName};
 use orbweave_scheduler::rivals::Phase;
-use prefetch::Prefetch;
+use prefetch::PrefetchState;
 use progress::RolloutState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-/// A workload name and a slot number.
-pub(crate) type Slot = (WorkloadName, u32);
+/// The key that identifies a slot: the workload name and the slot number.
+pub(crate) type SlotKey = (WorkloadName, u32);
 
 /// The slots that this node holds and the instances that it runs.
 pub(crate) struct Agent {
     /// Slots assigned to this node, including those whose claim is not yet durable.
-    slots: BTreeMap<Slot, AssignedSlot>,
+    slots: BTreeMap<SlotKey, AssignedSlot>,
     /// Lower bound on the next deadline of any slot.
-    next_due: Mono,
+    next_slot_deadline: Mono,
     /// Number of instances that this node has started, across restarts. Used to assign unique instance IDs.
     instances_started: u64,
-    /// For each workload that failed on this node: the number of times, and the time until which its slots
-    /// are refused.
-    backing_off: BTreeMap<WorkloadName, (u32, Mono)>,
+    /// For each workload that failed on this node: the number of times that a slot was released after
+    /// failures, and the time until which this node refuses the workload's slots.
+    backoff_by_workload: BTreeMap<WorkloadName, (u32, Mono)>,
     /// Components being fetched for slots, each with the workload that needs it.
-    fetching: BTreeSet<(Hash, WorkloadName)>,
-    prefetches: BTreeMap<Hash, Prefetch>,
+    component_fetches: BTreeSet<(Hash, WorkloadName)>,
+    prefetches: BTreeMap<Hash, PrefetchState>,
     rollouts: BTreeMap<WorkloadName, RolloutState>,
     pending_claims: BTreeMap<WorkloadName, PendingClaim>,
     /// For each workload, when this node last published a correction of its claim.
-    last_correction: BTreeMap<WorkloadName, Mono>,
-    changes: Changes,
+    last_correction_by_workload: BTreeMap<WorkloadName, Mono>,
+    changes: AgentChanges,
 }
 
 /// Follow-up work that the agent's changes cause for other subsystems.
 #[derive(Debug, Default)]
-pub(crate) struct Changes {
-    /// Workloads to evaluate.
-    pub touched: BTreeSet<WorkloadName>,
-    /// Components to fetch, in this order, after all outputs emitted so far.
-    pub fetches: Vec<Fetch>,
+pub(crate) struct AgentChanges {
+    /// Workloads whose scheduling must be re-evaluated.
+    pub workloads_to_evaluate: BTreeSet<WorkloadName>,
+    /// Components to fetch, in order. The fetches are issued after all outputs that were emitted so far.
+    pub fetches: Vec<ComponentFetch>,
 }
 
-/// A component to fetch from the providers of a workload.
+/// A request to fetch a workload's component from the nodes that have it.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Fetch {
+pub(crate) struct ComponentFetch {
     pub hash: Hash,
-    pub size: u64,
+    pub size_bytes: u64,
     pub workload: WorkloadName,
 }
 
@@ -78,27 +79,27 @@ impl Agent {
     pub fn new(now: Mono, instances: u64) -> Self {
         Self {
             slots: BTreeMap::new(),
-            next_due: now,
+            next_slot_deadline: now,
             instances_started: instances,
-            backing_off: BTreeMap::new(),
-            fetching: BTreeSet::new(),
+            backoff_by_workload: BTreeMap::new(),
+            component_fetches: BTreeSet::new(),
             prefetches: BTreeMap::new(),
             rollouts: BTreeMap::new(),
             pending_claims: BTreeMap::new(),
-            last_correction: BTreeMap::new(),
-            changes: Changes::default(),
+            last_correction_by_workload: BTreeMap::new(),
+            changes: AgentChanges::default(),
         }
     }
 
     /// Returns and clears the changes accumulated since the previous call.
-    pub fn take_changes(&mut self) -> Changes {
+    pub fn take_changes(&mut self) -> AgentChanges {
         std::mem::take(&mut self.changes)
     }
 
     /// Returns the time at which the agent next has work to do.
     pub fn next_deadline(&self) -> Mono {
-        let claims = self.pending_claims.values().map(|claim| claim.due);
-        claims.chain(self.next_prefetch_retry()).fold(self.next_due, Mono::min)
+        let claims = self.pending_claims.values().map(|claim| claim.publish_at);
+        claims.chain(self.next_prefetch_retry()).fold(self.next_slot_deadline, Mono::min)
     }
 
     /// Returns the number of instances that this node has started, across restarts.
@@ -107,12 +108,12 @@ impl Agent {
     }
 
     /// Returns the slots assigned to this node, including those whose claim is not yet durable.
-    pub fn slots(&self) -> &BTreeMap<Slot, AssignedSlot> {
+    pub fn slots(&self) -> &BTreeMap<SlotKey, AssignedSlot> {
         &self.slots
     }
 
     /// Returns whether the slot is assigned to this node.
-    pub fn holds(&self, key: &Slot) -> bool {
+    pub fn holds_slot(&self, key: &SlotKey) -> bool {
         self.slots.contains_key(key)
     }
 
@@ -125,12 +126,12 @@ impl Agent {
     }
 
     /// Returns the number of slots of a workload that this node holds.
-    pub fn held_count(&self, name: &WorkloadName) -> u32 {
+    pub fn held_slot_count(&self, name: &WorkloadName) -> u32 {
         self.slots_of(name).count() as u32
     }
 
     /// Returns the number of slots of a workload that are draining on this node.
-    pub fn draining_count(&self, name: &WorkloadName) -> u32 {
+    pub fn draining_slot_count(&self, name: &WorkloadName) -> u32 {
         self.slots_of(name).filter(|(_, slot)| slot.phase == Phase::Draining).count() as u32
     }
 
@@ -142,7 +143,7 @@ impl Agent {
     /// Returns whether this node is temporarily refusing slots of a workload because the workload failed
     /// here.
     pub fn is_backing_off(&self, now: Mono, name: &WorkloadName) -> bool {
-        self.backing_off.get(name).is_some_and(|(_, until)| *until > now)
+        self.backoff_by_workload.get(name).is_some_and(|(_, until)| *until > now)
     }
 
     /// Returns the capacity not used by slots or jobs. Returns zero if the disk is not writable, so that
@@ -154,7 +155,7 @@ impl Agent {
 }
 
 /// Returns the key range that covers all slots of a workload.
-fn workload_key_range(name: &WorkloadName) -> RangeInclusive<Slot> {
+fn workload_key_range(name: &WorkloadName) -> RangeInclusive<SlotKey> {
     (name.clone(), 0)..=(name.clone(), u32::MAX)
 }
 

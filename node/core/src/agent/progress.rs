@@ -2,8 +2,8 @@
 
 use super::Agent;
 use super::rollout::Progress;
-use super::view::View;
-use crate::catalogue::Desired;
+use super::view::AgentView;
+use crate::catalogue::DesiredWorkload;
 use crate::workload::Rollout;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_scheduler::rivals::Phase;
@@ -20,118 +20,129 @@ mod flag {
     pub const HAD_SETTLED: u8 = 8;
     /// A live holder runs the slot, and has not reported that the new revision settled.
     pub const UNSETTLED: u8 = 16;
-    /// The slot has no holder and needs none: a workload that runs on each node has one slot per possible
-    /// node.
+    /// The slot has no holder and needs none. This occurs for a workload that runs on each node, which has
+    /// one slot per possible node.
     pub const UNUSED: u8 = 32;
 }
 
 /// The per-slot progress of a rollout.
 #[derive(Debug, Default)]
 pub(crate) struct RolloutState {
-    /// The [mark](super::rollout::mark) that identifies the new revision in claims.
-    mark: u64,
+    /// The [mark](super::rollout::revision_mark) that identifies the new revision in claims.
+    revision_mark: u64,
     slot_flags: Vec<u8>,
     /// The first node that reported the rollout as failed.
-    failed_on: Option<NodeId>,
-    /// The workload whose rollout failed, if it was another workload of the same application change.
+    failure_reporter: Option<NodeId>,
+    /// The name of another workload whose failed rollout caused this rollout to fail, because both were
+    /// updated in the same deployment of an application.
     failed_sibling: Option<WorkloadName>,
     /// Number of slots without a holder.
-    vacant: usize,
+    vacant_slot_count: usize,
     /// Number of slots in which the new revision has settled.
-    settled: usize,
+    settled_slot_count: usize,
     /// Number of additional slots, in other zones, in which the new revision has settled.
-    settled_elsewhere: usize,
+    remote_settled_slot_count: usize,
     /// The lowest slots that are held but not settled, up to `max_unavailable` of them.
-    unsettled: Vec<u32>,
+    unsettled_slots: Vec<u32>,
     max_unavailable: usize,
     /// Whether the revision had settled in all slots before the number of slots increased.
-    proven: bool,
+    was_proven_before_scaling: bool,
 }
 
 impl RolloutState {
-    fn flags(&self, slot: u32) -> u8 {
+    fn flags_of_slot(&self, slot: u32) -> u8 {
         self.slot_flags.get(slot as usize).copied().unwrap_or(0)
     }
 
-    fn count(&self, with: u8, without: u8) -> usize {
+    fn count_slots_with_flags(&self, with: u8, without: u8) -> usize {
         self.slot_flags.iter().filter(|flags| **flags & with == with && **flags & without == 0).count()
     }
 
     /// Returns whether the new revision has ever settled in the slot, and no holder reports it as unsettled.
     pub(super) fn had_settled(&self, slot: u32) -> bool {
-        self.flags(slot) & (flag::HAD_SETTLED | flag::UNSETTLED) == flag::HAD_SETTLED
+        self.flags_of_slot(slot) & (flag::HAD_SETTLED | flag::UNSETTLED) == flag::HAD_SETTLED
     }
 
     /// Returns whether the new revision has settled in every slot at some point.
     fn is_complete(&self) -> bool {
-        let unused = self.count(flag::UNUSED, flag::HAD_SETTLED);
-        self.count(flag::HAD_SETTLED, flag::UNSETTLED) + unused == self.slot_flags.len()
+        let unused = self.count_slots_with_flags(flag::UNUSED, flag::HAD_SETTLED);
+        self.count_slots_with_flags(flag::HAD_SETTLED, flag::UNSETTLED) + unused == self.slot_flags.len()
     }
 
     pub(super) fn has_failed(&self) -> bool {
-        self.failed_on.is_some()
+        self.failure_reporter.is_some()
     }
 
     /// Returns the first node that reported a failed rollout of the revision with this mark.
-    pub(super) fn failed_on(&self, mark: u64) -> Option<NodeId> {
-        self.failed_on.filter(|_| self.mark == mark)
+    pub(super) fn failure_reporter(&self, mark: u64) -> Option<NodeId> {
+        self.failure_reporter.filter(|_| self.revision_mark == mark)
     }
 
-    /// Returns the workload whose rollout failed, if it was another workload of the same application change.
+    /// Returns the name of another workload whose failed rollout caused this rollout to fail, because both
+    /// were updated in the same deployment of an application.
     pub(super) fn failed_sibling(&self) -> Option<&WorkloadName> {
         self.failed_sibling.as_ref()
     }
 
-    /// Returns whether the new revision is proven, so that failures are not attributed to it: it has settled
-    /// in as many slots as the rollout starts with.
+    /// Returns whether the new revision is proven, which means that it has settled in at least
+    /// `max_unavailable` slots or in all slots. Failures of a proven revision do not cause a rollback.
     pub(super) fn is_proven(&self) -> bool {
-        self.proven || self.settled + self.settled_elsewhere >= self.max_unavailable || self.is_complete()
+        self.was_proven_before_scaling
+            || self.settled_slot_count + self.remote_settled_slot_count >= self.max_unavailable
+            || self.is_complete()
     }
 
-    /// Returns whether the slot may start the new revision: fewer than `max_unavailable` slots are vacant, or
-    /// are lower and unsettled. Vacant slots never block the last permit, because the new instance starts
-    /// beside the old one and so costs no availability.
-    pub(super) fn may_start(&self, slot: u32) -> bool {
-        let vacant = self.vacant - usize::from(self.vacant > 0 && self.flags(slot) & flag::HELD == 0);
-        let before = self.unsettled.iter().take_while(|other| **other < slot).count();
+    /// Returns whether the slot may start the new revision. This requires that the other vacant slots and the
+    /// lower-numbered unsettled slots together number fewer than `max_unavailable`. Vacant slots alone never
+    /// block the rollout, because the new instance starts beside the old one and so costs no availability.
+    pub(super) fn may_start_new_revision(&self, slot: u32) -> bool {
+        let vacant = self.vacant_slot_count
+            - usize::from(self.vacant_slot_count > 0 && self.flags_of_slot(slot) & flag::HELD == 0);
+        let before = self.unsettled_slots.iter().take_while(|other| **other < slot).count();
         vacant.min(self.max_unavailable - 1) + before < self.max_unavailable
     }
 }
 
 impl Agent {
     /// Returns the progress of a workload's rollout, or `None` if there is no revision to roll back to.
-    pub fn progress(&self, view: &View<'_>, name: &WorkloadName) -> Option<Progress> {
-        let state = self.read_rollout(view, name)?;
-        let count = |flags| u32::try_from(state.count(flags, 0)).unwrap_or(u32::MAX);
+    pub fn rollout_progress(&self, view: &AgentView<'_>, name: &WorkloadName) -> Option<Progress> {
+        let state = self.compute_rollout_state(view, name)?;
+        let count = |flags| u32::try_from(state.count_slots_with_flags(flags, 0)).unwrap_or(u32::MAX);
         Some(Progress {
             updated: count(flag::UPDATED),
-            settled: u32::try_from(state.settled).unwrap_or(u32::MAX),
+            settled: u32::try_from(state.settled_slot_count).unwrap_or(u32::MAX),
             is_over: state.is_complete(),
-            failed: state.failed_on,
+            failed: state.failure_reporter,
         })
     }
 
     /// Computes the state of a workload's rollout from the claims, or returns `None` if there is no rollout.
-    pub fn read_rollout(&self, view: &View<'_>, name: &WorkloadName) -> Option<RolloutState> {
+    pub fn compute_rollout_state(&self, view: &AgentView<'_>, name: &WorkloadName) -> Option<RolloutState> {
         let desired = view.catalogue.workloads().get(name)?;
-        Some(self.read_claims(view, name, desired, desired.rollout()?))
+        Some(self.rollout_state_from_claims(view, name, desired, desired.rollout()?))
     }
 
-    fn read_claims(
+    fn rollout_state_from_claims(
         &self,
-        view: &View<'_>,
+        view: &AgentView<'_>,
         name: &WorkloadName,
-        desired: &Desired,
+        desired: &DesiredWorkload,
         rollout: &Rollout,
     ) -> RolloutState {
-        let (generation, mark) = (desired.spec.generation, desired.mark());
+        let (generation, mark) = (desired.spec.generation, desired.revision_mark());
         let max_unavailable = rollout.max_unavailable.max(1) as usize;
-        let slots = vec![0; desired.slots() as usize];
+        let slots = vec![0; desired.slot_count() as usize];
         let proven = rollout.proven == Some(true);
-        let mut state =
-            RolloutState { mark, slot_flags: slots, max_unavailable, proven, ..RolloutState::default() };
+        let mut state = RolloutState {
+            revision_mark: mark,
+            slot_flags: slots,
+            max_unavailable,
+            was_proven_before_scaling: proven,
+            ..RolloutState::default()
+        };
         let nodes = view.catalogue.claims().get(name).into_iter().flatten();
-        let nodes = nodes.map(|(holder, claim)| (*holder, &**claim, view.members.claims_count(*holder)));
+        let nodes =
+            nodes.map(|(holder, claim)| (*holder, &**claim, view.members.has_effective_claims(*holder)));
         // Zone leaders report the slots that other zones hold. For a workload with a replica on each node,
         // those are distinct from this zone's slots.
         let others = if desired.is_on_each_node() { 0 } else { state.slot_flags.len() };
@@ -150,7 +161,7 @@ impl Agent {
                     flags |= if updated && settled { flag::SETTLED } else { 0 };
                     flags |= if runs && !settled { flag::UNSETTLED } else { 0 };
                     if slots == 0 && runs && settled {
-                        state.settled_elsewhere += range.slots.len() as usize;
+                        state.remote_settled_slot_count += range.slots.len() as usize;
                     }
                 }
                 let end = slots.min(range.slots.end as usize);
@@ -160,16 +171,16 @@ impl Agent {
                 }
                 // A failure counts even if its slot has since been scaled away.
                 if counts && range.failed == Some(mark) {
-                    state.failed_on.get_or_insert(holder);
+                    state.failure_reporter.get_or_insert(holder);
                 }
             }
         }
-        if self.slots_of(name).any(|(_, slot)| slot.failed == Some(mark)) {
-            state.failed_on.get_or_insert(view.me);
+        if self.slots_of(name).any(|(_, slot)| slot.failed_mark == Some(mark)) {
+            state.failure_reporter.get_or_insert(view.me);
         }
-        if state.failed_on.is_none() {
+        if state.failure_reporter.is_none() {
             let sibling = self.find_failed_sibling(view.catalogue, name, &desired.spec);
-            (state.failed_sibling, state.failed_on) = sibling.unzip();
+            (state.failed_sibling, state.failure_reporter) = sibling.unzip();
         }
         if desired.is_on_each_node() {
             state
@@ -178,13 +189,13 @@ impl Agent {
                 .filter(|flags| **flags & flag::HELD == 0)
                 .for_each(|f| *f |= flag::UNUSED);
         }
-        state.vacant = state.count(0, flag::HELD | flag::UNUSED);
-        state.settled = state.count(flag::SETTLED, flag::UNSETTLED);
+        state.vacant_slot_count = state.count_slots_with_flags(0, flag::HELD | flag::UNUSED);
+        state.settled_slot_count = state.count_slots_with_flags(flag::SETTLED, flag::UNSETTLED);
         let is_open = |flags: &u8| {
             flags & flag::HELD != 0 && flags & (flag::SETTLED | flag::UNSETTLED) != flag::SETTLED
         };
         let open = (0..).zip(&state.slot_flags).filter(|(_, flags)| is_open(flags));
-        state.unsettled = open.map(|(slot, _)| slot).take(max_unavailable).collect();
+        state.unsettled_slots = open.map(|(slot, _)| slot).take(max_unavailable).collect();
         state
     }
 }

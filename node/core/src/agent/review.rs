@@ -1,7 +1,7 @@
 //! Decides which of its assigned slots this node keeps.
 
-use super::view::View;
-use super::{Agent, Slot};
+use super::view::AgentView;
+use super::{Agent, SlotKey};
 use crate::cordon::Service;
 use crate::node_info::NodeInfo;
 use orbweave_model::plant::{self, Plant};
@@ -13,12 +13,12 @@ use std::sync::Arc;
 /// The reason reported when instances are suspended because they must not run without a majority of the zone.
 const REASON_CUT_OFF: &str = "this node has been cut off from the majority of its zone for too long";
 
-/// The local slots of a workload that are to be reviewed, in order.
+/// The slots of a workload on this node for which the agent must decide an action, in order.
 #[derive(Debug, Default)]
-pub(crate) struct Review {
+pub(crate) struct SlotReview {
     pub slots: Vec<u32>,
     /// Whether another node claims any of these slots.
-    has_conflicts: bool,
+    has_conflicting_claims: bool,
 }
 
 /// The action to take on a slot that is assigned to this node.
@@ -34,18 +34,18 @@ pub(crate) enum SlotAction {
     Release(String),
 }
 
-impl View<'_> {
+impl AgentView<'_> {
     /// Returns the first label requirement of a workload that this node does not satisfy.
     fn unmet_local_requirement(&self, name: &WorkloadName) -> Option<Verdict> {
         self.unmet_requirement(&self.catalogue.workloads().get(name)?.spec, self.me)
     }
 
     /// Returns whether only other zones have nodes with the labels that a workload requires. The local
-    /// replicas must then stop first, because a zone keeps the slots that it runs.
+    /// replicas must then stop before they can move, because a slot stays assigned to the zone that runs it.
     fn fits_only_other_zones(&self, name: &WorkloadName) -> bool {
         let Some(desired) = self.catalogue.workloads().get(name) else { return false };
         let qualifies = |(node, info): (&NodeId, &Arc<NodeInfo>)| {
-            desired.spec.requires.matches(&info.labels) && self.members.claims_count(*node)
+            desired.spec.requires.matches(&info.labels) && self.members.has_effective_claims(*node)
         };
         !self.nodes.iter().any(qualifies) && self.zones.has_remote_capacity(&desired.spec)
     }
@@ -54,19 +54,19 @@ impl View<'_> {
 impl Agent {
     /// Starts a review of this node's slots of a workload. Skips slots that are already draining or whose
     /// claim is not yet durable.
-    pub fn review(&self, view: &View<'_>, name: &WorkloadName) -> Review {
-        let reviewed = self.slots_of(name).filter(|(_, s)| !s.staged && s.phase != Phase::Draining);
+    pub fn start_slot_review(&self, view: &AgentView<'_>, name: &WorkloadName) -> SlotReview {
+        let reviewed = self.slots_of(name).filter(|(_, s)| !s.is_claim_pending && s.phase != Phase::Draining);
         let slots: Vec<u32> = reviewed.map(|(number, _)| number).collect();
-        let has_conflicts = !slots.is_empty() && self.has_conflicts(view, name);
-        Review { slots, has_conflicts }
+        let has_conflicts = !slots.is_empty() && self.has_conflicting_claims(view, name);
+        SlotReview { slots, has_conflicting_claims: has_conflicts }
     }
 
     /// Decides the action for one slot of a review. The result depends on the actions applied to the
     /// preceding slots.
-    pub fn decide_action(&self, view: &View<'_>, key: &Slot, review: &Review) -> SlotAction {
-        if let Some(why) = self.reason_to_release(view, key, review.has_conflicts) {
+    pub fn decide_slot_action(&self, view: &AgentView<'_>, key: &SlotKey, review: &SlotReview) -> SlotAction {
+        if let Some(why) = self.reason_to_release(view, key, review.has_conflicting_claims) {
             SlotAction::Release(why)
-        } else if view.is_leaving || view.members.is_cut_off_from(&key.0) {
+        } else if view.is_leaving || view.members.is_cut_off_too_long_for(&key.0) {
             SlotAction::Suspend(REASON_CUT_OFF)
         } else if view.unmet_local_requirement(&key.0).is_some() {
             SlotAction::KeepUntilReplaced
@@ -76,11 +76,11 @@ impl Agent {
     }
 
     /// Returns whether another serving node claims a slot of the workload that this node also holds.
-    fn has_conflicts(&self, view: &View<'_>, name: &WorkloadName) -> bool {
-        let mine = self.claim_of(name);
+    fn has_conflicting_claims(&self, view: &AgentView<'_>, name: &WorkloadName) -> bool {
+        let mine = self.build_claim(name);
         let claims = view.catalogue.claims().get(name).into_iter().flatten();
         let mut others = claims.filter(|(holder, _)| **holder != view.me);
-        others.any(|(holder, claim)| claim.overlaps(&mine) && view.members.serves(name, *holder))
+        others.any(|(holder, claim)| claim.overlaps(&mine) && view.members.is_serving(name, *holder))
     }
 
     /// Returns the reason why this node must release a slot, if any.
@@ -88,16 +88,16 @@ impl Agent {
     /// After a scale-down, surplus slots are released immediately, even if a lower slot has no instance yet.
     /// A node that sees the losing holder release a slot before it sees the winning claim reschedules the
     /// slot.
-    fn reason_to_release(&self, view: &View<'_>, key: &Slot, has_conflicts: bool) -> Option<String> {
+    fn reason_to_release(&self, view: &AgentView<'_>, key: &SlotKey, has_conflicts: bool) -> Option<String> {
         let (name, slot) = (&key.0, key.1);
         let Some(desired) = view.catalogue.workloads().get(name) else {
-            return Some("its specification was removed".to_owned());
+            return Some("the workload's specification was removed".to_owned());
         };
         if desired.spec.deleted {
             return Some("the workload is deleted".to_owned());
         }
         if slot >= desired.spec.replicas {
-            if let Some(key) = desired.revoked {
+            if let Some(key) = desired.revoked_key {
                 return Some(format!("the key {} was revoked", key.short()));
             }
             return Some("the workload was scaled down".to_owned());
@@ -107,7 +107,7 @@ impl Agent {
         {
             return Some(why);
         }
-        let current = self.slots.get(key)?.current.as_ref();
+        let current = self.slots.get(key)?.current_instance.as_ref();
         if let Some(why) = view.unmet_local_requirement(name)
             && (current.is_none() || desired.is_on_each_node() || view.fits_only_other_zones(name))
         {
@@ -117,14 +117,14 @@ impl Agent {
             && let Err(why) = wanted.release
             && current.is_none_or(|instance| instance.run_key == wanted.run_key)
         {
-            return Some(format!("its release is no longer accepted: {why}"));
+            return Some(format!("the workload's release is no longer accepted: {why}"));
         }
         // The running instance may belong to an older generation, which the check above does not cover.
         if current.is_some_and(|instance| view.authority.is_revoked(&instance.publisher)) {
             return Some("the publisher of the running component was revoked".to_owned());
         }
         // A workload with a replica on each node has nowhere to move this replica.
-        let (is_on_each, service) = (desired.is_on_each_node(), view.catalogue.service(view.me));
+        let (is_on_each, service) = (desired.is_on_each_node(), view.catalogue.service_state(view.me));
         if (is_on_each || plant::on(Plant::DrainDropsTheLast)) && service == Service::Drained {
             return Some("this node is drained".to_owned());
         }
@@ -138,10 +138,10 @@ impl Agent {
     }
 
     /// Returns the reason why this node must cede a slot to another node that claims it, if any.
-    fn reason_to_cede(&self, view: &View<'_>, key: &Slot) -> Option<String> {
+    fn reason_to_cede(&self, view: &AgentView<'_>, key: &SlotKey) -> Option<String> {
         let (name, slot) = (&key.0, key.1);
         let desired = view.catalogue.workloads().get(name)?;
-        let holdings = self.holdings(view, name, slot);
+        let holdings = self.claims_on_slot(view, name, slot);
         // Exclusive work cannot start while another node has the lease. So a running instance wins over a
         // newer claim, and of several holders that request the lease, only the one with the winning claim
         // continues.
@@ -151,9 +151,9 @@ impl Agent {
             other.holder != view.me && !other.yields && other.phase == Phase::Running
         };
         if let Some(other) = holdings.iter().find(runs).filter(|_| awaits_lease) {
-            return Some(format!("{} is already running it", view.members.name(other.holder)));
+            return Some(format!("{} is already running the slot", view.members.display_name(other.holder)));
         }
-        let cedes = awaits_lease || (is_exclusive && self.yields(view, name, slot, view.me));
+        let cedes = awaits_lease || (is_exclusive && self.should_yield(view, name, slot, view.me));
         if is_exclusive && !cedes {
             // While this node has the lease, no other node can run the slot, regardless of its claim.
             return None;
@@ -163,8 +163,9 @@ impl Agent {
         let is_serving = winner.phase == Phase::Running && !view.members.is_new(winner.holder);
         let ends = is_serving || cedes || plant::on(Plant::LoserDrainsFirst);
         let stays = winner.holder == view.me && !(plant::on(Plant::BothRivalsDrain) && holdings.len() > 1);
-        let reason =
-            || format!("{} keeps the slot (epoch {})", view.members.name(winner.holder), winner.epoch);
+        let reason = || {
+            format!("{} keeps the slot (epoch {})", view.members.display_name(winner.holder), winner.epoch)
+        };
         (!stays && ends).then(reason)
     }
 }

@@ -6,8 +6,8 @@
 //! the revision that failed.
 
 use super::progress::RolloutState;
-use super::{Agent, Slot, workload_key_range};
-use crate::catalogue::{Catalogue, Desired};
+use super::{Agent, SlotKey, workload_key_range};
+use crate::catalogue::{Catalogue, DesiredWorkload};
 use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::workload::{Revision, Rollout, WorkloadSpec};
@@ -16,8 +16,8 @@ use orbweave_model::{Hash, NodeId, Resources, WorkloadName};
 use orbweave_trust::Release;
 use std::time::Duration;
 
-/// Number of failures in one slot after which the rollout fails.
-const FAILURES_MAX: u32 = 3;
+/// Number of instance failures in one slot after which the rollout fails and is rolled back.
+const ROLLOUT_FAILURES_MAX: u32 = 3;
 
 /// The revision that a slot should run.
 pub(crate) struct DesiredRevision<'a> {
@@ -25,15 +25,15 @@ pub(crate) struct DesiredRevision<'a> {
     pub(super) run_key: Hash,
     pub release: &'a Result<Release, String>,
     /// Resources required by one replica.
-    pub(super) need: Resources,
+    pub(super) required_resources: Resources,
     spec: &'a WorkloadSpec,
-    previous: Option<&'a Revision>,
+    previous_revision: Option<&'a Revision>,
 }
 
 impl DesiredRevision<'_> {
     /// Returns a copy of all settings that a new instance needs.
     pub(super) fn revision(&self) -> Revision {
-        self.previous.cloned().unwrap_or_else(|| self.spec.revision())
+        self.previous_revision.cloned().unwrap_or_else(|| self.spec.revision())
     }
 }
 
@@ -60,49 +60,49 @@ pub fn mark(run_key: &Hash, attempt: u64) -> u64 {
 
 /// Returns the [`mark`] of a specification's revision.
 pub fn mark_of(spec: &WorkloadSpec) -> u64 {
-    mark(&spec.run_key(), attempt(spec))
+    mark(&spec.run_key(), rollout_attempt(spec))
 }
 
-/// Returns the attempt number that goes into the mark. Each change of an application also counts as a new
-/// attempt.
-fn attempt(spec: &WorkloadSpec) -> u64 {
+/// Returns the attempt number from which, together with the run key, a revision's [`mark`] is computed. Each
+/// new deployment of the workload's application also counts as a new attempt.
+fn rollout_attempt(spec: &WorkloadSpec) -> u64 {
     let attempt = spec.rollout.as_ref().and_then(|rollout| rollout.attempt).unwrap_or(0);
     let change = spec.part_of.as_ref().map_or(0, |part| part.generation);
     change.rotate_left(32).wrapping_add(attempt)
 }
 
-impl Desired {
+impl DesiredWorkload {
     /// Returns the rollout settings, if there is a valid previous revision to roll back to.
     pub(super) fn rollout(&self) -> Option<&Rollout> {
         let good = self.previous.as_ref().is_some_and(|previous| previous.release.is_ok());
         self.spec.rollout.as_ref().filter(|rollout| good && rollout.previous.is_some())
     }
 
-    pub(super) fn mark(&self) -> u64 {
-        mark(&self.run_key, attempt(&self.spec))
+    pub(super) fn revision_mark(&self) -> u64 {
+        mark(&self.run_key, rollout_attempt(&self.spec))
     }
 
-    fn latest(&self) -> DesiredRevision<'_> {
+    fn latest_revision(&self) -> DesiredRevision<'_> {
         DesiredRevision {
             generation: self.spec.generation,
             run_key: self.run_key,
             release: &self.release,
-            need: self.spec.need,
+            required_resources: self.spec.need,
             spec: &self.spec,
-            previous: None,
+            previous_revision: None,
         }
     }
 
-    fn previous(&self) -> Option<DesiredRevision<'_>> {
+    fn previous_revision(&self) -> Option<DesiredRevision<'_>> {
         let revision = self.rollout()?.previous.as_ref()?;
         let previous = self.previous.as_ref()?;
         Some(DesiredRevision {
             generation: revision.generation,
             run_key: previous.run_key,
             release: &previous.release,
-            need: revision.need,
+            required_resources: revision.need,
             spec: &self.spec,
-            previous: Some(revision),
+            previous_revision: Some(revision),
         })
     }
 }
@@ -117,14 +117,14 @@ impl Agent {
         slot: u32,
     ) -> Option<DesiredRevision<'a>> {
         let desired = catalogue.workloads().get(name)?;
-        let (Some(rollout), Some(previous)) = (desired.rollout(), desired.previous()) else {
-            return Some(desired.latest());
+        let (Some(rollout), Some(previous)) = (desired.rollout(), desired.previous_revision()) else {
+            return Some(desired.latest_revision());
         };
         if desired.release.is_err() {
             return Some(previous);
         }
         let assigned = self.slots.get(&(name.clone(), slot));
-        let runs = assigned.and_then(|slot| slot.current.as_ref()).map(|current| current.run_key);
+        let runs = assigned.and_then(|slot| slot.current_instance.as_ref()).map(|current| current.run_key);
         // The state is computed when the workload is evaluated. Until then, no instance of the new revision
         // starts.
         let state = self.rollouts.get(name);
@@ -132,16 +132,16 @@ impl Agent {
             return Some(previous);
         }
         let starts = runs == Some(desired.run_key)
-            || assigned.is_some_and(|slot| slot.settled == Some(desired.mark()))
+            || assigned.is_some_and(|slot| slot.settled_mark == Some(desired.revision_mark()))
             || plant::on(Plant::GateIgnored)
             || state.is_some_and(|state| {
                 // An empty slot can safely start a revision that is proven elsewhere. A node that only has
                 // capacity for the previous revision waits.
                 let proven = runs.is_none() && state.is_proven();
-                proven || state.had_settled(slot) || (!rollout.paused && state.may_start(slot))
+                proven || state.had_settled(slot) || (!rollout.paused && state.may_start_new_revision(slot))
             });
         match runs {
-            _ if starts => Some(desired.latest()),
+            _ if starts => Some(desired.latest_revision()),
             // An instance of neither revision keeps running until the rollout reaches its slot.
             Some(runs) if runs != previous.run_key => None,
             _ => Some(previous),
@@ -159,15 +159,16 @@ impl Agent {
         let has_failed = state.is_some_and(RolloutState::has_failed);
         let is_proven = !has_failed && state.is_some_and(RolloutState::is_proven);
         let desired = catalogue.workloads().get(name);
-        let latest = desired.filter(|_| !has_failed).map(Desired::latest);
-        let previous = desired.filter(|_| !is_proven).and_then(Desired::previous);
+        let latest = desired.filter(|_| !has_failed).map(DesiredWorkload::latest_revision);
+        let previous = desired.filter(|_| !is_proven).and_then(DesiredWorkload::previous_revision);
         let both = latest.into_iter().chain(previous);
         both.filter_map(|wanted| wanted.release.as_ref().ok())
     }
 
-    /// Updates the local slots from `state`, the rollout state just computed, if any. Marks the slots that
-    /// have settled, and copies a failure reported by another node, so that the failure outlives that node.
-    /// As a result, even a failure that a single member fabricated is final for that attempt.
+    /// Updates the local slots from `state`, the newly computed rollout state, if any. Marks the slots that
+    /// have settled. Also copies a failure reported by another node into this node's claim, so that the
+    /// report survives if that node is lost. As a result, even a failure that a single member fabricated is
+    /// final for that rollout attempt.
     pub fn update_rollout(
         &mut self,
         ctx: &mut Context,
@@ -182,62 +183,64 @@ impl Agent {
             return;
         };
         let (now, settle) = (ctx.now.mono, Duration::from_millis(rollout.settle_ms));
-        let (run_key, mark) = (desired.run_key, desired.mark());
+        let (run_key, mark) = (desired.run_key, desired.revision_mark());
         let failed = state.has_failed().then_some(mark);
         let is_new_failure =
-            failed.is_some() && self.rollouts.get(name).is_none_or(|s| s.failed_on(mark).is_none());
+            failed.is_some() && self.rollouts.get(name).is_none_or(|s| s.failure_reporter(mark).is_none());
         let (mut changed, mut rolls_back) = (false, false);
         for ((_, number), slot) in self.slots.range_mut(workload_key_range(name)) {
-            let current = slot.current.as_ref().filter(|current| current.run_key == run_key);
-            let settles_at =
-                current.map(|current| current.since + settle).filter(|_| slot.settled != Some(mark));
+            let current = slot.current_instance.as_ref().filter(|current| current.run_key == run_key);
+            let settles_at = current
+                .map(|current| current.started_at + settle)
+                .filter(|_| slot.settled_mark != Some(mark));
             slot.settles_at = settles_at.filter(|at| *at > now);
-            self.next_due = slot.settles_at.map_or(self.next_due, |at| at.min(self.next_due));
+            self.next_slot_deadline =
+                slot.settles_at.map_or(self.next_slot_deadline, |at| at.min(self.next_slot_deadline));
             // A slot that has settled stays settled across holders, until a holder runs it without having
             // settled.
             let has_settled = settles_at.is_some_and(|at| at <= now)
-                || (slot.current.is_none() && state.had_settled(*number));
-            let settled = if has_settled { Some(mark) } else { slot.settled };
-            changed |= (slot.settled, slot.failed) != (settled, failed);
-            rolls_back |= failed.is_some() && slot.failed != failed;
-            (slot.settled, slot.failed) = (settled, failed);
+                || (slot.current_instance.is_none() && state.had_settled(*number));
+            let settled = if has_settled { Some(mark) } else { slot.settled_mark };
+            changed |= (slot.settled_mark, slot.failed_mark) != (settled, failed);
+            rolls_back |= failed.is_some() && slot.failed_mark != failed;
+            (slot.settled_mark, slot.failed_mark) = (settled, failed);
         }
         if let Some(other) = state.failed_sibling().filter(|_| rolls_back) {
             let event =
                 Event::new(EventKind::RolledBack, format!("{name} is rolled back together with {other}"));
-            ctx.notify(
-                event
-                    .of(name)
-                    .because("they were deployed together, and the other workload's rollout failed"),
+            ctx.emit_event(
+                event.of(name).because(
+                    "both workloads were deployed together, and the other workload's rollout failed",
+                ),
             );
         }
         self.rollouts.insert(name.clone(), state);
         if is_new_failure {
-            self.touch_siblings(catalogue, name);
+            self.queue_sibling_workloads(catalogue, name);
         }
         if changed {
             self.publish_claim(ctx, name);
         }
     }
 
-    /// Records an instance failure, and returns whether it fails the rollout, which returns all slots to the
-    /// previous revision.
+    /// Records an instance failure, and returns whether the rollout has failed as a result. A failed rollout
+    /// returns all slots to the previous revision.
     ///
-    /// The rollout fails if the new revision has failed too often, unless it has settled in this slot or in
-    /// as many slots as the rollout starts with. Failures are counted, not nodes, so one node on which
-    /// nothing starts can roll back a good revision.
+    /// The rollout fails if the new revision has failed too often, unless the revision has settled in this
+    /// slot or in at least `max_unavailable` slots. The limit counts failures rather than failing nodes, so a
+    /// single node on which no instance can start can cause a good revision to be rolled back.
     pub(super) fn record_rollout_failure(
         &mut self,
         ctx: &mut Context,
         catalogue: &Catalogue,
-        key: &Slot,
+        key: &SlotKey,
         run_key: Hash,
         why: &str,
     ) -> bool {
         let (name, number) = (&key.0, key.1);
         let desired = catalogue.workloads().get(name).filter(|desired| desired.rollout().is_some());
         let Some(desired) = desired.filter(|desired| desired.run_key == run_key) else { return false };
-        let (generation, mark) = (desired.spec.generation, desired.mark());
+        let (generation, mark) = (desired.spec.generation, desired.revision_mark());
         let Some(slot) = self.slots.get_mut(key) else { return false };
         let failures = match slot.rollout_failures {
             Some((failed_mark, failures)) if failed_mark == mark => failures.saturating_add(1),
@@ -246,15 +249,15 @@ impl Agent {
         slot.rollout_failures = Some((mark, failures));
         let is_blameless =
             |state: &RolloutState| state.has_failed() || state.is_proven() || state.had_settled(number);
-        if failures < FAILURES_MAX || self.rollouts.get(name).is_none_or(is_blameless) {
+        if failures < ROLLOUT_FAILURES_MAX || self.rollouts.get(name).is_none_or(is_blameless) {
             return false;
         }
-        (slot.failed, slot.failures, slot.retry_at) = (Some(mark), 0, None);
+        (slot.failed_mark, slot.consecutive_failures, slot.retry_at) = (Some(mark), 0, None);
         let text = format!("generation {generation} of {name} is rolled back");
         let event = Event::new(EventKind::RolledBack, text).of(name).slot(number);
-        ctx.notify(event.because(format!("{failures} failures: {why}")));
+        ctx.emit_event(event.because(format!("{failures} failures: {why}")));
         self.publish_claim(ctx, name);
-        self.changes.touched.insert(name.clone());
+        self.changes.workloads_to_evaluate.insert(name.clone());
         true
     }
 }

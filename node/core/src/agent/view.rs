@@ -4,7 +4,7 @@ use crate::catalogue::Catalogue;
 use crate::claim::Claim;
 use crate::node_info::NodeInfo;
 use crate::workload::WorkloadSpec;
-use crate::zones::Assignment;
+use crate::zones::SlotZoneAssignment;
 use orbweave_model::{NodeId, Resources, WorkloadName};
 use orbweave_scheduler::verdict::Verdict;
 use orbweave_trust::Authority;
@@ -13,43 +13,45 @@ use std::sync::Arc;
 
 /// A read-only view of the current state of the rest of the node.
 #[derive(Clone, Copy)]
-pub(crate) struct View<'a> {
+pub(crate) struct AgentView<'a> {
     pub me: NodeId,
     /// The information that this node publishes about itself.
-    pub info: &'a NodeInfo,
+    pub local_info: &'a NodeInfo,
     pub is_leaving: bool,
     /// All nodes in this zone.
     pub nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
     pub catalogue: &'a Catalogue,
     pub authority: &'a Authority,
-    pub members: &'a dyn Members,
-    pub zones: &'a dyn Zones,
+    pub members: &'a dyn MemberQueries,
+    pub zones: &'a dyn ZoneQueries,
     pub placement: &'a dyn LocalPlacement,
 }
 
-/// Queries about the members of this zone as slot holders.
-pub(crate) trait Members {
+/// The agent's queries about the members of this zone, such as whether they are alive and whether their
+/// claims are valid.
+pub(crate) trait MemberQueries {
     /// Returns the live members, including this node.
-    fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_>;
+    fn alive_members(&self) -> Box<dyn Iterator<Item = NodeId> + '_>;
     /// Returns whether a member is alive and not suspected.
     fn is_healthy(&self, node: NodeId) -> bool;
     /// Returns whether a member joined so recently that its claims may be outdated.
     fn is_new(&self, node: NodeId) -> bool;
-    /// Returns whether a node's claims are taken into account.
-    fn claims_count(&self, node: NodeId) -> bool;
-    /// Returns whether a holder keeps its slots of a workload, and no surrogate runs them.
-    fn serves(&self, name: &WorkloadName, holder: NodeId) -> bool;
+    /// Returns whether a node's claims on slots are taken into account when scheduling.
+    fn has_effective_claims(&self, node: NodeId) -> bool;
+    /// Returns whether `holder` still counts as serving its slots of a workload: it has not lost them, and no
+    /// surrogate runs in its place.
+    fn is_serving(&self, name: &WorkloadName, holder: NodeId) -> bool;
     /// Returns whether this node has been cut off from the majority of its zone for longer than the workload
     /// allows.
-    fn is_cut_off_from(&self, name: &WorkloadName) -> bool;
+    fn is_cut_off_too_long_for(&self, name: &WorkloadName) -> bool;
     /// Returns a node's display name.
-    fn name(&self, node: NodeId) -> String;
+    fn display_name(&self, node: NodeId) -> String;
 }
 
 /// Queries about how the slots of a workload are divided among zones.
-pub(crate) trait Zones {
+pub(crate) trait ZoneQueries {
     /// Returns the zone assignment of a slot.
-    fn assignment(&self, name: &WorkloadName, slot: u32) -> Assignment;
+    fn assignment(&self, name: &WorkloadName, slot: u32) -> SlotZoneAssignment;
     /// If another zone runs the slot, returns a message that names that zone.
     fn describe_remote_holder(&self, name: &WorkloadName, slot: u32) -> Option<String>;
     /// Returns the claims of other zones on a workload, each with the zone's leader.
@@ -63,9 +65,10 @@ pub(crate) trait Zones {
 /// Queries about this node as a candidate for a slot.
 pub(crate) trait LocalPlacement {
     /// Evaluates whether a slot fits on this node, by labels, resources and placement rules.
-    fn evaluate(&self, name: &WorkloadName, slot: u32) -> Verdict;
+    fn evaluate_fit(&self, name: &WorkloadName, slot: u32) -> Verdict;
     /// Returns the resources that jobs use on this node.
-    fn used_by_jobs(&self) -> Resources;
-    /// Returns whether `holder` is so much more loaded that this node may take over one of its running slots.
-    fn may_relieve(&self, holder: NodeId) -> bool;
+    fn resources_used_by_jobs(&self) -> Resources;
+    /// Returns whether the load on `holder` exceeds this node's load by enough that this node may take over
+    /// one of the holder's running slots.
+    fn may_take_load_from(&self, holder: NodeId) -> bool;
 }

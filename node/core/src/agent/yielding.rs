@@ -6,7 +6,7 @@
 //! and denied interfaces apply only when a slot is placed.
 
 use super::Agent;
-use super::view::View;
+use super::view::AgentView;
 use crate::claim::ClaimRange;
 use crate::cordon::Service;
 use crate::workload::WorkloadSpec;
@@ -15,23 +15,24 @@ use orbweave_scheduler::policy::{OVER_NODES, Spread};
 use orbweave_scheduler::rivals::{Holding, Phase};
 use orbweave_scheduler::verdict::Verdict;
 
-impl View<'_> {
+impl AgentView<'_> {
     /// Returns the first label requirement of `spec` that `node` does not satisfy. Returns `None` if the
     /// node's labels are unknown.
     pub fn unmet_requirement(&self, spec: &WorkloadSpec, node: NodeId) -> Option<Verdict> {
-        let info = if node == self.me { self.info } else { self.nodes.get(&node)? };
+        let info = if node == self.me { self.local_info } else { self.nodes.get(&node)? };
         spec.requires.first_unmet(&info.labels).map(Verdict::Label)
     }
 
-    /// Splits one holder's slot range into groups that yield or stay together. Omits slots beyond the
-    /// workload's slot count, because a claim may name any slot.
+    /// Splits one holder's slot range into groups whose slots either all move to another node or all stay.
+    /// Omits slots beyond the workload's slot count, because a claim may name any slot number.
     pub fn yield_groups(
         &self,
         name: &WorkloadName,
         slots: SlotRange,
     ) -> impl Iterator<Item = SlotRange> + use<> {
         let desired = self.catalogue.workloads().get(name);
-        let slots = SlotRange { end: slots.end.min(desired.map_or(0, |desired| desired.slots())), ..slots };
+        let slots =
+            SlotRange { end: slots.end.min(desired.map_or(0, |desired| desired.slot_count())), ..slots };
         // Only an `atMost` limit treats the slots of one holder differently.
         let is_bounded = desired.is_some_and(|d| d.spec.policy().spread.iter().any(|s| s.at_most.is_some()));
         slots.lots(if is_bounded { 1 } else { u32::MAX })
@@ -39,71 +40,72 @@ impl View<'_> {
 }
 
 impl Agent {
-    /// Returns the claims of serving holders on a slot.
-    pub fn holdings(&self, view: &View<'_>, name: &WorkloadName, slot: u32) -> Vec<Holding> {
+    /// Returns the claims on a slot from all holders that are still serving the workload.
+    pub fn claims_on_slot(&self, view: &AgentView<'_>, name: &WorkloadName, slot: u32) -> Vec<Holding> {
         let claims = view.catalogue.claims().get(name).into_iter().flatten();
         let ranges = claims.filter_map(|(&holder, claim)| Some((holder, claim.at(slot)?)));
-        let serving = ranges.filter(|(holder, _)| view.members.serves(name, *holder));
+        let serving = ranges.filter(|(holder, _)| view.members.is_serving(name, *holder));
         let holding = |(holder, range): (NodeId, &ClaimRange)| {
-            let yields = self.yields(view, name, slot, holder);
+            let yields = self.should_yield(view, name, slot, holder);
             Holding { holder, epoch: range.epoch, phase: range.phase, score: range.score, yields }
         };
         serving.map(holding).collect()
     }
 
     /// Returns whether this holder's slot should move to another node.
-    pub fn yields(&self, view: &View<'_>, name: &WorkloadName, slot: u32, holder: NodeId) -> bool {
+    pub fn should_yield(&self, view: &AgentView<'_>, name: &WorkloadName, slot: u32, holder: NodeId) -> bool {
         self.yield_reason(view, name, slot, holder).is_some()
     }
 
     /// Returns the reason why this holder's slot should move to another node, if any.
     pub fn yield_reason(
         &self,
-        view: &View<'_>,
+        view: &AgentView<'_>,
         name: &WorkloadName,
         slot: u32,
         holder: NodeId,
     ) -> Option<String> {
         let desired = view.catalogue.workloads().get(name)?;
-        self.yield_reason_under(view, name, slot, holder, &desired.spec)
+        self.yield_reason_for_spec(view, name, slot, holder, &desired.spec)
     }
 
     /// Returns the reason why this holder's slot would move under `spec`, which need not be in effect yet.
-    pub fn yield_reason_under(
+    pub fn yield_reason_for_spec(
         &self,
-        view: &View<'_>,
+        view: &AgentView<'_>,
         name: &WorkloadName,
         slot: u32,
         holder: NodeId,
         spec: &WorkloadSpec,
     ) -> Option<String> {
-        if view.catalogue.service(holder) == Service::Drained {
-            return Some("its node is drained".to_owned());
+        if view.catalogue.service_state(holder) == Service::Drained {
+            return Some("the replica's node is drained".to_owned());
         }
         if let Some(unmet) = view.unmet_requirement(spec, holder) {
             return Some(unmet.to_string());
         }
         // Most workloads have no rules that could be broken.
-        if view.catalogue.constrained().is_empty() && spec.policy.is_none() {
+        if view.catalogue.constrained_workloads().is_empty() && spec.policy.is_none() {
             return None;
         }
         let mut spreads = spec.policy().spread.iter();
         if let Some(spread) =
             spreads.find(|spread| self.exceeds_spread_limit(view, spread, name, slot, holder))
         {
-            return Some(format!("too many replicas share its value of `{}`", spread.over));
+            return Some(format!("too many replicas run on nodes with the same value of `{}`", spread.over));
         }
         // Of two workloads that must be kept apart, the one whose name sorts first stays.
-        let mut apart = view.catalogue.apart_from(name, spec).filter(|other| *other < name);
+        let mut apart = view.catalogue.anti_affine_workloads(name, spec).filter(|other| *other < name);
         let other = apart.find(|other| self.count_active_slots(view, holder, other, u32::MAX) > 0)?;
-        Some(format!("it must be kept apart from {other}, which is on the same node"))
+        Some(format!("the workload must be kept apart from {other}, which is on the same node"))
     }
 
-    /// Returns whether lower slots already reach the `atMost` limit for the holder's value of the spread
-    /// label. A slot counts twice during a handover, so a higher slot may yield unnecessarily.
+    /// Returns whether the slot violates the spread rule's `atMost` limit, because enough lower-numbered
+    /// slots already run on nodes with the same label value as `holder`. A slot counts twice during a
+    /// handover, so a higher-numbered slot may yield unnecessarily.
     fn exceeds_spread_limit(
         &self,
-        view: &View<'_>,
+        view: &AgentView<'_>,
         spread: &Spread,
         name: &WorkloadName,
         slot: u32,
@@ -116,16 +118,17 @@ impl Agent {
         let domain = |node: &NodeId| view.nodes.get(node)?.labels.get(&spread.over);
         let Some(here) = domain(&holder) else { return false };
         let holders = view.catalogue.claims().get(name).into_iter().flatten().map(|(holder, _)| *holder);
-        let there = holders.filter(|other| domain(other) == Some(here) && view.members.claims_count(*other));
+        let there =
+            holders.filter(|other| domain(other) == Some(here) && view.members.has_effective_claims(*other));
         let lower =
             there.map(|other| self.count_active_slots(view, other, name, slot)).fold(0, u32::saturating_add);
         lower >= at_most
     }
 
-    /// Counts the slots of a workload below `below` that a node holds and is not draining.
+    /// Counts a node's non-draining slots of a workload whose slot number is less than `below`.
     pub(super) fn count_active_slots(
         &self,
-        view: &View<'_>,
+        view: &AgentView<'_>,
         holder: NodeId,
         name: &WorkloadName,
         below: u32,

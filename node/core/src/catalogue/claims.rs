@@ -14,14 +14,14 @@ impl Catalogue {
         if claim.is_empty() {
             self.drop_claim(&name, holder);
         } else {
-            let names = self.claimed_by.entry(holder).or_default();
+            let names = self.claimed_workloads_by_node.entry(holder).or_default();
             if let Err(at) = names.binary_search(&name) {
                 names.insert(at, name.clone());
             }
             self.claims.entry(name.clone()).or_default().insert(holder, claim);
         }
-        self.touch_conflicts_of(&name);
-        self.changes.touched.insert(name);
+        self.queue_anti_affine_workloads(&name);
+        self.changes.workloads_to_evaluate.insert(name);
         ctx.emit(Output::RoutesChanged);
     }
 
@@ -33,29 +33,29 @@ impl Catalogue {
                 self.claims.remove(name);
             }
         }
-        if let Some(names) = self.claimed_by.get_mut(&holder) {
+        if let Some(names) = self.claimed_workloads_by_node.get_mut(&holder) {
             if let Ok(at) = names.binary_search(name) {
                 names.remove(at);
             }
             if names.is_empty() {
-                self.claimed_by.remove(&holder);
+                self.claimed_workloads_by_node.remove(&holder);
             }
         }
     }
 
     /// Returns the highest epoch of any claim on a slot, including the claims of dead holders.
-    pub fn epoch_seen(&self, name: &WorkloadName, slot: u32) -> u64 {
+    pub fn highest_epoch(&self, name: &WorkloadName, slot: u32) -> u64 {
         let claims = self.claims.get(name).into_iter().flatten();
         claims.filter_map(|(_, claim)| Some(claim.at(slot)?.epoch)).max().unwrap_or(0)
     }
 
     /// Returns the number of slots of a workload in a node's claim.
-    pub fn held_by(&self, name: &WorkloadName, node: NodeId) -> u32 {
+    pub fn claimed_slot_count(&self, name: &WorkloadName, node: NodeId) -> u32 {
         self.claims.get(name).and_then(|c| c.get(&node)).map_or(0, |claim| claim.len())
     }
 
     /// Returns the number of draining slots of a workload in a node's claim.
-    pub fn draining_on(&self, name: &WorkloadName, node: NodeId) -> u32 {
+    pub fn draining_slot_count(&self, name: &WorkloadName, node: NodeId) -> u32 {
         let claim = self.claims.get(name).and_then(|c| c.get(&node));
         let draining = claim.iter().flat_map(|c| &c.ranges).filter(|r| r.phase == Phase::Draining);
         draining.fold(0, |sum, range| sum.saturating_add(range.slots.end.saturating_sub(range.slots.start)))
@@ -64,8 +64,8 @@ impl Catalogue {
     /// Returns whether any workload on this holder uses surrogates while the holder is unreachable.
     pub fn may_have_surrogates(&self, holder: NodeId) -> bool {
         let uses_surrogates = |name: &WorkloadName| {
-            self.contracts.get(name).is_some_and(|contract| contract.replace == Replace::Surrogate)
+            self.partition_contracts.get(name).is_some_and(|contract| contract.replace == Replace::Surrogate)
         };
-        !self.contracts.is_empty() && self.claimed_by(holder).iter().any(uses_surrogates)
+        !self.partition_contracts.is_empty() && self.workloads_claimed_by(holder).iter().any(uses_surrogates)
     }
 }

@@ -1,7 +1,7 @@
 //! Resolves conflicting cordon records to determine which nodes are out of service.
 
 use super::Catalogue;
-use super::view::View;
+use super::view::CatalogueView;
 use crate::context::Context;
 use crate::cordon::{Cordon, Service};
 use crate::event::{Event, EventKind};
@@ -11,13 +11,13 @@ use orbweave_trust::Roles;
 
 impl Catalogue {
     /// Returns whether a node is open, cordoned or drained.
-    pub fn service(&self, node: NodeId) -> Service {
+    pub fn service_state(&self, node: NodeId) -> Service {
         self.cordons.get(&node).map_or(Service::Open, |(cordon, _)| cordon.service)
     }
 
     /// Returns whether a node was drained with its copies of data kept in place.
     pub fn keeps_data(&self, node: NodeId) -> bool {
-        self.keeping_data.contains(&node)
+        self.nodes_keeping_data.contains(&node)
     }
 
     /// Returns the cordon in effect for a node and the time of its record, or `None` if there is no record.
@@ -26,7 +26,7 @@ impl Catalogue {
     }
 
     /// Selects the winning cordon record for a node: by highest generation, then HLC, then author.
-    pub fn review_cordon(&mut self, ctx: &mut Context, view: &View<'_>, node: NodeId) {
+    pub fn resolve_cordon(&mut self, ctx: &mut Context, view: &CatalogueView<'_>, node: NodeId) {
         let key = node.to_string();
         let best = view
             .store
@@ -34,18 +34,19 @@ impl Catalogue {
             .filter(|r| view.authority.was_entrusted(&r.id().author, Roles::OPERATE))
             .filter_map(|r| Some((Cordon::decode(r.body()).ok()?, r)))
             .max_by_key(|(cordon, r)| (cordon.generation, r.hlc(), r.id().author));
-        if best.is_some_and(|(cordon, r)| cordon.service == Service::Drained && Cordon::keeps_data(r.body()))
-        {
-            self.keeping_data.insert(node);
+        if best.is_some_and(|(cordon, r)| {
+            cordon.service == Service::Drained && Cordon::has_keep_data_flag(r.body())
+        }) {
+            self.nodes_keeping_data.insert(node);
         } else {
-            self.keeping_data.remove(&node);
+            self.nodes_keeping_data.remove(&node);
         }
-        let before = self.service(node);
+        let before = self.service_state(node);
         match best {
             Some((cordon, record)) => drop(self.cordons.insert(node, (cordon, record.hlc().wall))),
             None => drop(self.cordons.remove(&node)),
         }
-        let after = self.service(node);
+        let after = self.service_state(node);
         if before == after {
             return;
         }
@@ -55,14 +56,14 @@ impl Catalogue {
             Service::Cordoned => format!("{name} is cordoned: it accepts no new work"),
             Service::Drained => format!("{name} is drained: its work moves to other nodes"),
         };
-        ctx.notify(Event::new(EventKind::Cordon, text).about(node));
-        self.changes.service_changed.insert(node);
+        ctx.emit_event(Event::new(EventKind::Cordon, text).about(node));
+        self.changes.cordon_changed_nodes.insert(node);
     }
 
     /// Re-evaluates all cordons. Called when operator permissions change.
-    pub fn review_cordons(&mut self, ctx: &mut Context, view: &View<'_>) {
+    pub fn resolve_all_cordons(&mut self, ctx: &mut Context, view: &CatalogueView<'_>) {
         for node in self.cordons.keys().copied().collect::<Vec<_>>() {
-            self.review_cordon(ctx, view, node);
+            self.resolve_cordon(ctx, view, node);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The catalogue: the workloads, claims, cordons and quotas in effect, each chosen from possibly conflicting
-//! records. All other subsystems read it. Only records change it, and it reports the effects as [`Changes`].
+//! records. All other subsystems read it. Only records change it, and it reports the effects as
+//! [`CatalogueChanges`].
 
 mod claims;
 mod cordons;
@@ -10,7 +11,7 @@ pub(crate) mod view;
 mod workloads;
 
 pub(crate) use quotas::format_shortfall;
-pub(crate) use workloads::{Desired, need};
+pub(crate) use workloads::{DesiredWorkload, placement_requirements};
 
 use crate::claim::Claim;
 use crate::cordon::Cordon;
@@ -25,58 +26,60 @@ use std::sync::Arc;
 /// The workloads, claims, cordons and quotas that are in effect.
 pub(crate) struct Catalogue {
     /// Rejects releases that are older than one already accepted.
-    guard: RollbackGuard,
-    desired: BTreeMap<WorkloadName, Desired>,
+    rollback_guard: RollbackGuard,
+    desired_workloads: BTreeMap<WorkloadName, DesiredWorkload>,
     /// Workloads whose release this node does not accept.
-    refused: BTreeSet<WorkloadName>,
+    refused_workloads: BTreeSet<WorkloadName>,
     /// Workloads with rules that restrict which replicas may be co-located.
-    constrained: BTreeSet<WorkloadName>,
+    constrained_workloads: BTreeSet<WorkloadName>,
     /// Workloads with a non-default partition contract.
-    contracts: BTreeMap<WorkloadName, Contract>,
+    partition_contracts: BTreeMap<WorkloadName, Contract>,
     /// Workloads that subscribe to topics.
-    subscribing: BTreeSet<WorkloadName>,
+    subscribing_workloads: BTreeSet<WorkloadName>,
     /// The workloads of each application.
-    applications: BTreeMap<WorkloadName, BTreeSet<WorkloadName>>,
+    workloads_by_application: BTreeMap<WorkloadName, BTreeSet<WorkloadName>>,
     /// Non-empty claims, by workload and holder.
     claims: BTreeMap<WorkloadName, BTreeMap<NodeId, Arc<Claim>>>,
     /// For each node, the sorted names of the workloads that it claims.
-    claimed_by: BTreeMap<NodeId, Vec<WorkloadName>>,
+    claimed_workloads_by_node: BTreeMap<NodeId, Vec<WorkloadName>>,
     /// The cordon in effect for each node, with the time of its record.
     cordons: BTreeMap<NodeId, (Cordon, Wall)>,
     /// Drained nodes whose copies of data stay in place.
-    keeping_data: BTreeSet<NodeId>,
-    /// Winning records whose author lost its permissions before a successor record was signed.
-    orphans: BTreeMap<WorkloadName, Record>,
-    /// Whether workloads may be missing because the node has just started.
-    catch_up: CatchUp,
+    nodes_keeping_data: BTreeSet<NodeId>,
+    /// For each workload, the specification record that was in effect when its author's key lost its
+    /// permissions, if no other key has signed a replacement. Such a workload is treated as stopped.
+    orphaned_records: BTreeMap<WorkloadName, Record>,
+    /// The state of the first reconciliation after startup. Until it is done, the catalogue may lack some
+    /// workloads.
+    initial_sync: InitialSync,
     /// The quota of each namespace, with the time of its record.
     quotas: BTreeMap<Namespace, (Quota, Wall)>,
-    changes: Changes,
+    changes: CatalogueChanges,
 }
 
 /// The state of the first reconciliation after startup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CatchUp {
+pub(crate) enum InitialSync {
     /// The node has just joined, and has not received any records yet.
     Pending,
     /// The node has restarted. If no peer responds by this time, the records on its disk count as complete.
-    Until(Mono),
+    PendingUntil(Mono),
     Done,
 }
 
 /// Changes to the catalogue that other subsystems must react to.
 #[derive(Debug, Default)]
-pub(crate) struct Changes {
-    /// Workloads to evaluate.
-    pub touched: BTreeSet<WorkloadName>,
+pub(crate) struct CatalogueChanges {
+    /// Workloads whose scheduling must be re-evaluated.
+    pub workloads_to_evaluate: BTreeSet<WorkloadName>,
     /// Workloads whose zone assignment must be recomputed.
-    pub to_reassign: BTreeSet<WorkloadName>,
+    pub workloads_to_reassign: BTreeSet<WorkloadName>,
     /// Workloads whose specification changed.
-    pub spec_changed: BTreeSet<WorkloadName>,
-    /// Workloads that have no specification left.
-    pub removed: BTreeSet<WorkloadName>,
+    pub changed_workloads: BTreeSet<WorkloadName>,
+    /// Workloads that were removed because no valid specification record remains for them.
+    pub removed_workloads: BTreeSet<WorkloadName>,
     /// Nodes whose service state (open, cordoned or drained) changed.
-    pub service_changed: BTreeSet<NodeId>,
+    pub cordon_changed_nodes: BTreeSet<NodeId>,
     /// Whether a component may have become unused.
     pub components_changed: bool,
     /// Whether the partition contract of any workload changed.
@@ -88,59 +91,59 @@ pub(crate) struct Changes {
 impl Catalogue {
     pub fn new(guard: RollbackGuard) -> Self {
         Self {
-            guard,
-            desired: BTreeMap::new(),
-            refused: BTreeSet::new(),
-            constrained: BTreeSet::new(),
-            contracts: BTreeMap::new(),
-            subscribing: BTreeSet::new(),
-            applications: BTreeMap::new(),
+            rollback_guard: guard,
+            desired_workloads: BTreeMap::new(),
+            refused_workloads: BTreeSet::new(),
+            constrained_workloads: BTreeSet::new(),
+            partition_contracts: BTreeMap::new(),
+            subscribing_workloads: BTreeSet::new(),
+            workloads_by_application: BTreeMap::new(),
             claims: BTreeMap::new(),
-            claimed_by: BTreeMap::new(),
+            claimed_workloads_by_node: BTreeMap::new(),
             cordons: BTreeMap::new(),
-            keeping_data: BTreeSet::new(),
-            orphans: BTreeMap::new(),
-            catch_up: CatchUp::Done,
+            nodes_keeping_data: BTreeSet::new(),
+            orphaned_records: BTreeMap::new(),
+            initial_sync: InitialSync::Done,
             quotas: BTreeMap::new(),
-            changes: Changes::default(),
+            changes: CatalogueChanges::default(),
         }
     }
 
     /// Returns and clears the changes accumulated since the previous call.
-    pub fn take_changes(&mut self) -> Changes {
+    pub fn take_changes(&mut self) -> CatalogueChanges {
         std::mem::take(&mut self.changes)
     }
 
-    pub fn catch_up(&self) -> CatchUp {
-        self.catch_up
+    pub fn initial_sync(&self) -> InitialSync {
+        self.initial_sync
     }
 
-    pub fn set_catch_up(&mut self, catch_up: CatchUp) {
-        self.catch_up = catch_up;
+    pub fn set_initial_sync(&mut self, catch_up: InitialSync) {
+        self.initial_sync = catch_up;
     }
 
-    pub fn guard(&self) -> &RollbackGuard {
-        &self.guard
+    pub fn rollback_guard(&self) -> &RollbackGuard {
+        &self.rollback_guard
     }
 
     /// Returns the specifications in effect.
-    pub fn workloads(&self) -> &BTreeMap<WorkloadName, Desired> {
-        &self.desired
+    pub fn workloads(&self) -> &BTreeMap<WorkloadName, DesiredWorkload> {
+        &self.desired_workloads
     }
 
     /// Returns the workloads with rules that restrict which replicas may be co-located.
-    pub fn constrained(&self) -> &BTreeSet<WorkloadName> {
-        &self.constrained
+    pub fn constrained_workloads(&self) -> &BTreeSet<WorkloadName> {
+        &self.constrained_workloads
     }
 
     /// Returns the workloads with a non-default partition contract.
-    pub fn contracts(&self) -> &BTreeMap<WorkloadName, Contract> {
-        &self.contracts
+    pub fn partition_contracts(&self) -> &BTreeMap<WorkloadName, Contract> {
+        &self.partition_contracts
     }
 
     /// Returns the workloads of each application.
-    pub fn applications(&self) -> &BTreeMap<WorkloadName, BTreeSet<WorkloadName>> {
-        &self.applications
+    pub fn workloads_by_application(&self) -> &BTreeMap<WorkloadName, BTreeSet<WorkloadName>> {
+        &self.workloads_by_application
     }
 
     /// Returns the non-empty claims, by workload and holder.
@@ -149,8 +152,8 @@ impl Catalogue {
     }
 
     /// Returns the sorted names of the workloads that a node claims.
-    pub fn claimed_by(&self, node: NodeId) -> &[WorkloadName] {
-        self.claimed_by.get(&node).map_or(&[], Vec::as_slice)
+    pub fn workloads_claimed_by(&self, node: NodeId) -> &[WorkloadName] {
+        self.claimed_workloads_by_node.get(&node).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the quota of each namespace, with the time of its record.

@@ -1,12 +1,12 @@
 //! Computes how many replicas of each workload the quota of its namespace covers.
 
 use super::Catalogue;
-use super::view::View;
+use super::view::CatalogueView;
 use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::io::Output;
 use crate::quota::Quota;
-use crate::workload::{Growth, WorkloadSpec, per_replica};
+use crate::workload::{Growth, WorkloadSpec, resources_per_replica};
 use orbweave_model::{Namespace, Wall, WorkloadName};
 use orbweave_scheduler::quota::{self, Bounded, Bounds, Covered, Demand};
 use orbweave_state::record::RecordKind;
@@ -14,7 +14,7 @@ use orbweave_trust::Roles;
 
 impl Catalogue {
     /// Selects the winning quota record for a namespace: by highest generation, then HLC, then author.
-    pub fn review_quota(&mut self, ctx: &mut Context, view: &View<'_>, namespace: &Namespace) {
+    pub fn resolve_quota(&mut self, ctx: &mut Context, view: &CatalogueView<'_>, namespace: &Namespace) {
         let best = view
             .store
             .rivals(RecordKind::QUOTA, namespace.as_str())
@@ -37,14 +37,14 @@ impl Catalogue {
             }
             _ => format!("the quota of namespace {namespace} was removed"),
         };
-        ctx.notify(Event::new(EventKind::Quota, text));
+        ctx.emit_event(Event::new(EventKind::Quota, text));
         self.update_coverage(ctx, view, namespace);
     }
 
     /// Re-evaluates all quotas. Called when the permissions of admission keys change.
-    pub fn review_quotas(&mut self, ctx: &mut Context, view: &View<'_>) {
+    pub fn resolve_all_quotas(&mut self, ctx: &mut Context, view: &CatalogueView<'_>) {
         for namespace in self.quotas.keys().cloned().collect::<Vec<_>>() {
-            self.review_quota(ctx, view, &namespace);
+            self.resolve_quota(ctx, view, &namespace);
         }
     }
 
@@ -59,7 +59,7 @@ impl Catalogue {
     pub(super) fn update_coverage_if_limited(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &CatalogueView<'_>,
         namespace: &Namespace,
     ) {
         if self.limits_of(namespace).is_some() {
@@ -67,10 +67,12 @@ impl Catalogue {
         }
     }
 
-    /// Recomputes the quota coverage of each workload in a namespace. Scans all workloads.
-    fn update_coverage(&mut self, ctx: &mut Context, view: &View<'_>, namespace: &Namespace) {
+    /// Recomputes how many replicas of each workload in a namespace the namespace's quota allows. Scans all
+    /// workloads.
+    fn update_coverage(&mut self, ctx: &mut Context, view: &CatalogueView<'_>, namespace: &Namespace) {
         let bounds = self.limits_of(namespace);
-        let in_namespace = self.desired.iter().filter(|(_, desired)| desired.spec.namespace() == *namespace);
+        let in_namespace =
+            self.desired_workloads.iter().filter(|(_, desired)| desired.spec.namespace() == *namespace);
         let specs: Vec<_> =
             in_namespace.map(|(name, desired)| (name, &*desired.spec, desired.hlc.wall)).collect();
         let covered: Vec<Option<Covered>> = match &bounds {
@@ -79,28 +81,29 @@ impl Catalogue {
         };
         let names: Vec<WorkloadName> = specs.into_iter().map(|(name, ..)| name.clone()).collect();
         for (name, covered) in names.into_iter().zip(covered) {
-            let Some(desired) = self.desired.get_mut(&name) else { continue };
-            let before = desired.slots();
-            desired.covered = covered;
-            let (after, wanted) = (desired.slots(), desired.spec.replicas);
+            let Some(desired) = self.desired_workloads.get_mut(&name) else { continue };
+            let before = desired.slot_count();
+            desired.quota_coverage = covered;
+            let (after, wanted) = (desired.slot_count(), desired.spec.replicas);
             if before == after {
                 continue;
             }
             if after < wanted {
                 let event = Event::new(EventKind::Quota, format_coverage(namespace, after, wanted)).of(&name);
                 let short_of = covered.and_then(|covered| covered.short_of);
-                ctx.notify(match short_of {
+                ctx.emit_event(match short_of {
                     Some(resource) => event.because(format_limit_reached(resource)),
                     None => event,
                 });
             }
-            self.reassign(ctx, view, &name);
-            self.changes.touched.insert(name);
+            self.queue_zone_reassignment(ctx, view, &name);
+            self.changes.workloads_to_evaluate.insert(name);
             ctx.emit(Output::RoutesChanged);
         }
     }
 
-    /// Returns the quota coverage that a workload would have if `spec` were submitted now.
+    /// Returns how many replicas the namespace's quota would allow if `spec` were submitted now, or `None` if
+    /// there is no quota.
     pub fn preview_coverage(
         &self,
         ctx: &Context,
@@ -109,11 +112,13 @@ impl Catalogue {
     ) -> Option<Covered> {
         let namespace = spec.namespace();
         let bounds = self.limits_of(&namespace)?;
-        let (mut spec, now) = (spec.clone(), ctx.wall());
-        let before = self.desired.get(name);
+        let (mut spec, now) = (spec.clone(), ctx.wall_time());
+        let before = self.desired_workloads.get(name);
         spec.grow_from(before.map(|before| (&*before.spec, before.hlc.wall)), now);
-        let others =
-            self.desired.iter().filter(|(other, d)| *other != name && d.spec.namespace() == namespace);
+        let others = self
+            .desired_workloads
+            .iter()
+            .filter(|(other, d)| *other != name && d.spec.namespace() == namespace);
         let mut specs = vec![(name, &spec, now)];
         specs.extend(others.map(|(name, desired)| (name, &*desired.spec, desired.hlc.wall)));
         compute_coverage(&bounds, &specs).into_iter().next()
@@ -121,22 +126,22 @@ impl Catalogue {
 
     /// If a requested slot is not covered by the quota, returns a message that explains why.
     pub fn quota_refusal(&self, name: &WorkloadName, slot: u32) -> Option<String> {
-        let desired = self.desired.get(name)?;
-        let covered = desired.covered.filter(|_| !desired.spec.deleted)?;
+        let desired = self.desired_workloads.get(name)?;
+        let covered = desired.quota_coverage.filter(|_| !desired.spec.deleted)?;
         let is_uncovered = (covered.replicas..desired.spec.replicas).contains(&slot);
         is_uncovered.then(|| format_shortfall(&desired.spec, covered))
     }
 }
 
-/// Computes the quota coverage of each specification in one namespace. The result depends only on the limits,
-/// the specifications and the time of each one's record.
+/// Computes how many replicas of each specification in one namespace the quota allows. The result depends
+/// only on the limits, the specifications and the timestamps of their records.
 fn compute_coverage(bounds: &Bounds, specs: &[(&WorkloadName, &WorkloadSpec, Wall)]) -> Vec<Covered> {
     let demands: Vec<Demand<'_>> =
-        specs.iter().map(|(name, spec, signed_at)| demand(name, spec, *signed_at)).collect();
+        specs.iter().map(|(name, spec, signed_at)| quota_demand(name, spec, *signed_at)).collect();
     quota::cover(bounds, &demands)
 }
 
-fn demand<'a>(name: &'a WorkloadName, spec: &WorkloadSpec, signed_at: Wall) -> Demand<'a> {
+fn quota_demand<'a>(name: &'a WorkloadName, spec: &WorkloadSpec, signed_at: Wall) -> Demand<'a> {
     let steps = if spec.deleted { Vec::new() } else { spec.growth_steps(signed_at) };
     // A workload with a replica on each node requests more than will ever run, so it comes last and gets the
     // remainder, separately in each zone. Other requests are ordered by time, which is capped at the time of
@@ -144,7 +149,7 @@ fn demand<'a>(name: &'a WorkloadName, spec: &WorkloadSpec, signed_at: Wall) -> D
     let order = |since: u64| if spec.is_on_each_node() { u64::MAX } else { since.min(signed_at.0) };
     let step = |step: Growth| (order(step.since.0), step.replicas);
     let steps = steps.into_iter().map(step).collect();
-    Demand { name: name.as_str(), each: per_replica(&spec.need), steps }
+    Demand { name: name.as_str(), each: resources_per_replica(&spec.need), steps }
 }
 
 /// Formats a message that states how many replicas the quota covers, and which limit is reached.
@@ -161,5 +166,5 @@ fn format_coverage(namespace: &Namespace, covered: u32, wanted: u32) -> String {
 }
 
 fn format_limit_reached(resource: Bounded) -> String {
-    format!("it allows no more {resource}")
+    format!("the quota allows no more {resource}")
 }

@@ -15,21 +15,23 @@ use orbweave_model::{Hash, PublicKey, Wall, WorkloadName, limit, wire};
 use orbweave_state::record::Record;
 use orbweave_trust::{Authority, Release, Roles, Strict};
 
-/// Maximum generation reported for an orphan, so that a revoked key cannot exhaust the generation numbers.
-const GENERATION_MAX: u64 = u32::MAX as u64;
+/// Maximum generation number reported for a workload whose record was signed by a revoked key. The cap
+/// prevents that key from exhausting the generation numbers.
+const ORPHAN_GENERATION_MAX: u64 = u32::MAX as u64;
 /// Maximum encoded size of a stop marker, excluding its release.
-const MARKER_BYTES_MAX: usize = 128;
+const STOP_MARKER_BYTES_MAX: usize = 128;
 
-/// The content of the `release` field of a stopped specification. It is not a valid release, so nodes of
-/// every version run nothing, and commands that resubmit the specification preserve it.
+/// A marker that replaces the `release` field of a specification when a key revocation stops the workload.
+/// Because the marker is not a valid release, nodes of every version run no replicas. Commands that resubmit
+/// the specification preserve the marker.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub(crate) struct StopMarker {
     #[n(100)]
-    pub revoked: PublicKey,
+    pub revoked_key: PublicKey,
     #[n(101)]
-    replicas: u32,
-    /// The original release, or `None` if it is too large to fit.
+    original_replicas: u32,
+    /// The specification's original release, or `None` if it is too large to fit in the marker.
     #[n(102)]
     release: Option<ByteVec>,
     /// The hash of the component, which nodes retain so that the workload can be signed again.
@@ -46,7 +48,7 @@ impl StopMarker {
     }
 
     pub fn reason(&self) -> String {
-        stop_reason(self.revoked)
+        stop_reason(self.revoked_key)
     }
 }
 
@@ -68,10 +70,10 @@ impl WorkloadSpec {
         if self.deleted || StopMarker::from_spec(self).is_some() {
             return self.clone();
         }
-        let fits = self.release.len() + MARKER_BYTES_MAX <= limit::RELEASE_BYTES_MAX;
+        let fits = self.release.len() + STOP_MARKER_BYTES_MAX <= limit::RELEASE_BYTES_MAX;
         let marker = StopMarker {
-            revoked,
-            replicas: self.replicas,
+            revoked_key: revoked,
+            original_replicas: self.replicas,
             release: fits.then(|| self.release.clone().into()),
             component: Release::read(&self.release, &Strict).ok().map(|statement| statement.blake3),
         };
@@ -81,57 +83,63 @@ impl WorkloadSpec {
 
     /// Returns the key whose revocation stopped this specification, if any.
     pub fn stopping_key(&self) -> Option<PublicKey> {
-        StopMarker::from_spec(self).map(|marker| marker.revoked)
+        StopMarker::from_spec(self).map(|marker| marker.revoked_key)
     }
 
     /// Returns the specification as it was before [`WorkloadSpec::stopped_by`].
     pub fn before_stop(&self) -> Option<Self> {
         let marker = StopMarker::from_spec(self)?;
-        let (release, replicas) = (marker.release?.into(), marker.replicas);
+        let (release, replicas) = (marker.release?.into(), marker.original_replicas);
         Some(Self { release, replicas, growth: None, ..self.clone() })
     }
 }
 
-/// Returns the stopped specification that represents an orphan.
+/// Returns the stopped form of `spec`, for a workload whose record is orphaned because its `author` was
+/// revoked.
 pub(super) fn orphan_spec(spec: &WorkloadSpec, author: PublicKey) -> WorkloadSpec {
-    WorkloadSpec { generation: spec.generation.min(GENERATION_MAX), ..spec.stopped_by(author) }
+    WorkloadSpec { generation: spec.generation.min(ORPHAN_GENERATION_MAX), ..spec.stopped_by(author) }
 }
 
 impl Catalogue {
-    /// Keeps, as orphans, the winning records whose authors have just lost their permissions. A record that
-    /// arrived after the revocation was signed is not kept, regardless of its timestamp.
+    /// Retains the workload records in effect whose authors have just lost their permissions. These *orphans*
+    /// keep their workloads in the catalogue, in a stopped state. A record that arrived after the revocation
+    /// was signed is not retained, regardless of its timestamp.
     pub fn adopt_orphans(&mut self, authority: &Authority, revoked_at: impl Fn() -> Wall) {
         let is_lost = |record: &Record| !authority.was_entrusted(&record.id().author, Roles::OPERATE);
-        let mut lost = self.desired.iter().filter(|(_, desired)| is_lost(&desired.record)).peekable();
+        let mut lost =
+            self.desired_workloads.iter().filter(|(_, desired)| is_lost(&desired.record)).peekable();
         if lost.peek().is_none() {
             return;
         }
         let revoked_at = revoked_at();
-        for (name, desired) in lost.filter(|(_, desired)| desired.received <= revoked_at) {
-            self.orphans.insert(name.clone(), desired.record.clone());
+        for (name, desired) in lost.filter(|(_, desired)| desired.received_at <= revoked_at) {
+            self.orphaned_records.insert(name.clone(), desired.record.clone());
         }
     }
 
-    /// Restores an orphan from the disk.
+    /// Restores from disk an orphan: a workload record that was retained after its author lost its
+    /// permissions.
     pub fn restore_orphan(&mut self, name: WorkloadName, record: Record) {
-        if self.orphans.get(&name).is_none_or(|held| held.hlc() < record.hlc()) {
-            self.orphans.insert(name, record);
+        if self.orphaned_records.get(&name).is_none_or(|held| held.hlc() < record.hlc()) {
+            self.orphaned_records.insert(name, record);
         }
     }
 
     /// Sets the arrival time of each restored record to its timestamp, because arrival times are not
     /// persisted.
-    pub fn mark_restored(&mut self) {
-        self.desired.values_mut().for_each(|desired| desired.received = desired.hlc.wall);
+    pub fn reset_received_times(&mut self) {
+        self.desired_workloads.values_mut().for_each(|desired| desired.received_at = desired.hlc.wall);
     }
 
-    /// Returns whether the winning record of a workload is an orphan.
+    /// Returns whether the workload's record in effect is an orphan, that is, its author has lost its
+    /// permissions.
     pub fn is_orphan(&self, name: &WorkloadName) -> bool {
-        self.orphans.contains_key(name)
+        self.orphaned_records.contains_key(name)
     }
 
-    /// Returns the orphan of a workload, or removes it if the best valid record supersedes it by generation
-    /// or timestamp.
+    /// Returns the workload's orphaned record, whose author has lost its permissions. If the best valid
+    /// record, `valid`, supersedes the orphan by generation or timestamp, removes the orphan and returns
+    /// `None`.
     pub(super) fn current_orphan(
         &mut self,
         ctx: &mut Context,
@@ -139,7 +147,7 @@ impl Catalogue {
         name: &WorkloadName,
         valid: Option<(u64, &Record)>,
     ) -> Option<Record> {
-        let orphan = self.orphans.get(name)?;
+        let orphan = self.orphaned_records.get(name)?;
         let generation = WorkloadSpec::decode(orphan.body()).map_or(0, |spec| spec.generation);
         if !valid.is_some_and(|(newer, record)| newer > generation || record.hlc() >= orphan.hlc()) {
             return Some(orphan.clone());
@@ -147,7 +155,7 @@ impl Catalogue {
         if authority.is_revoked(&orphan.id().author) {
             ctx.drop_record(orphan.id());
         }
-        self.orphans.remove(name);
+        self.orphaned_records.remove(name);
         None
     }
 }

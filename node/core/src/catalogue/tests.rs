@@ -1,12 +1,12 @@
 //! Unit tests of the catalogue.
 
-use super::view::View;
-use super::{Catalogue, Changes};
+use super::view::CatalogueView;
+use super::{Catalogue, CatalogueChanges};
 use crate::claim::{Claim, ClaimRange};
 use crate::context::Context;
 use crate::cordon::{Cordon, Service};
 use crate::quota::Quota;
-use crate::records::View as Rights;
+use crate::records::AuthorisationView as Rights;
 use crate::testing::{START_TIME, ShortIdNames, TestMesh};
 use crate::workload::{Rollout, WorkloadSpec};
 use crate::zones::Zones;
@@ -37,8 +37,8 @@ impl Bench {
         Self { papers, store: Store::new(1), ctx, catalogue }
     }
 
-    fn with_view<T>(&mut self, act: impl FnOnce(&mut Catalogue, &mut Context, &View<'_>) -> T) -> T {
-        let view = View {
+    fn with_view<T>(&mut self, act: impl FnOnce(&mut Catalogue, &mut Context, &CatalogueView<'_>) -> T) -> T {
+        let view = CatalogueView {
             store: &self.store,
             authority: &self.papers.authority,
             is_multi_zone: false,
@@ -51,14 +51,14 @@ impl Bench {
     fn store_record(&mut self, by: &SecretKey, second: u64, kind: RecordKind, key: &str, body: Vec<u8>) {
         let hlc = Hlc { wall: START_TIME.wall + Duration::from_secs(second), count: 0 };
         let bytes = Record::sign(by, self.papers.mesh, kind, key, hlc, body);
-        self.store.merge(Record::open(&bytes, self.papers.mesh, &*self.ctx.check).unwrap());
+        self.store.merge(Record::open(&bytes, self.papers.mesh, &*self.ctx.signature_verifier).unwrap());
     }
 
     /// Submits a specification signed by `by`, and returns the resulting changes.
-    fn deploy(&mut self, by: &SecretKey, second: u64, name: &str, spec: &WorkloadSpec) -> Changes {
+    fn deploy(&mut self, by: &SecretKey, second: u64, name: &str, spec: &WorkloadSpec) -> CatalogueChanges {
         self.store_record(by, second, RecordKind::WORKLOAD, name, spec.encode());
         let name = workload(name);
-        self.with_view(|catalogue, ctx, view| catalogue.review_workload(ctx, view, &name));
+        self.with_view(|catalogue, ctx, view| catalogue.resolve_workload(ctx, view, &name));
         self.catalogue.take_changes()
     }
 
@@ -68,17 +68,17 @@ impl Bench {
         WorkloadSpec { deleted: false, replicas, release, need, ..WorkloadSpec::deletion(generation) }
     }
 
-    /// Applies a revocation that was signed at the given second, as `Node::evict` does.
+    /// Applies a revocation that was signed at the given second, as `Node::evict_revoked_key` does.
     fn revoke(&mut self, key: PublicKey, second: u64) {
         self.papers.revoke(key);
         self.catalogue
             .adopt_orphans(&self.papers.authority, || START_TIME.wall + Duration::from_secs(second));
         self.store.bar(key);
-        self.with_view(|catalogue, ctx, view| catalogue.review_workload(ctx, view, &workload("shop")));
+        self.with_view(|catalogue, ctx, view| catalogue.resolve_workload(ctx, view, &workload("shop")));
     }
 
     fn replicas(&self, name: &str) -> Option<u32> {
-        self.catalogue.workloads().get(&workload(name)).map(|desired| desired.slots())
+        self.catalogue.workloads().get(&workload(name)).map(|desired| desired.slot_count())
     }
 }
 
@@ -105,7 +105,7 @@ fn specification_from_an_unauthorized_key_is_ignored() {
     let unauthorized = SecretKey::from_bytes([9; 32]);
     let changes = bench.deploy(&unauthorized, 1, "shop", &bench.spec(1, 1));
     assert_eq!(bench.replicas("shop"), None);
-    assert!(changes.removed.contains(&workload("shop")));
+    assert!(changes.removed_workloads.contains(&workload("shop")));
 }
 
 #[test]
@@ -116,10 +116,10 @@ fn future_dated_release_is_accepted_once_it_becomes_valid() {
     bench.deploy(&operator, 1, "shop", &WorkloadSpec { release, ..bench.spec(1, 1) });
     let is_good = |bench: &Bench| bench.catalogue.workloads()[&workload("shop")].release.is_ok();
     assert!(!is_good(&bench));
-    bench.with_view(|catalogue, ctx, view| catalogue.tick_releases(ctx, view));
+    bench.with_view(|catalogue, ctx, view| catalogue.recheck_refused_releases(ctx, view));
     assert!(!is_good(&bench));
     bench.ctx.now.wall = START_TIME.wall + later;
-    bench.with_view(|catalogue, ctx, view| catalogue.tick_releases(ctx, view));
+    bench.with_view(|catalogue, ctx, view| catalogue.recheck_refused_releases(ctx, view));
     assert!(is_good(&bench));
 }
 
@@ -130,9 +130,12 @@ fn workloads_that_must_be_kept_apart_are_evaluated_together() {
     let policy = Some(Policy { apart_from: vec![workload("noisy")], ..Policy::default() });
     bench.deploy(&operator, 1, "quiet", &WorkloadSpec { policy, ..bench.spec(1, 1) });
     let changes = bench.deploy(&operator, 2, "noisy", &bench.spec(1, 1));
-    assert_eq!(changes.touched.into_iter().collect::<Vec<_>>(), [workload("noisy"), workload("quiet")]);
+    assert_eq!(
+        changes.workloads_to_evaluate.into_iter().collect::<Vec<_>>(),
+        [workload("noisy"), workload("quiet")]
+    );
     let changes = bench.deploy(&operator, 3, "other", &bench.spec(1, 1));
-    assert_eq!(changes.touched.into_iter().collect::<Vec<_>>(), [workload("other")]);
+    assert_eq!(changes.workloads_to_evaluate.into_iter().collect::<Vec<_>>(), [workload("other")]);
 }
 
 #[test]
@@ -144,14 +147,14 @@ fn quota_covers_workloads_in_request_order() {
     let quota = Quota { generation: 1, bounds: Bounds { instances: Some(5), ..Bounds::default() } };
     let namespace = bench.spec(1, 1).namespace();
     bench.store_record(&operator, 3, RecordKind::QUOTA, namespace.as_str(), quota.encode());
-    bench.with_view(|catalogue, ctx, view| catalogue.review_quota(ctx, view, &namespace));
+    bench.with_view(|catalogue, ctx, view| catalogue.resolve_quota(ctx, view, &namespace));
     assert_eq!(
         (bench.replicas("early"), bench.replicas("late")),
         (Some(4), Some(4)),
         "an operator key may not set a quota"
     );
     bench.store_record(&admission, 4, RecordKind::QUOTA, namespace.as_str(), quota.encode());
-    bench.with_view(|catalogue, ctx, view| catalogue.review_quota(ctx, view, &namespace));
+    bench.with_view(|catalogue, ctx, view| catalogue.resolve_quota(ctx, view, &namespace));
     assert_eq!((bench.replicas("early"), bench.replicas("late")), (Some(4), Some(1)));
     let why = bench.catalogue.quota_refusal(&workload("late"), 1).unwrap();
     assert!(why.contains("covers 1 of 4 replicas"), "{why}");
@@ -172,8 +175,11 @@ fn conflicting_cordons_are_resolved_by_generation() {
     let mut apply = |by: &SecretKey, second, generation, service| {
         let body = Cordon { generation, service }.encode();
         bench.store_record(by, second, RecordKind::CORDON, &node.to_string(), body);
-        bench.with_view(|catalogue, ctx, view| catalogue.review_cordon(ctx, view, node));
-        (bench.catalogue.service(node), bench.catalogue.take_changes().service_changed.contains(&node))
+        bench.with_view(|catalogue, ctx, view| catalogue.resolve_cordon(ctx, view, node));
+        (
+            bench.catalogue.service_state(node),
+            bench.catalogue.take_changes().cordon_changed_nodes.contains(&node),
+        )
     };
     assert_eq!(apply(&one, 1, 2, Service::Drained), (Service::Drained, true));
     assert_eq!(apply(&other, 5, 1, Service::Open), (Service::Drained, false));
@@ -188,7 +194,11 @@ fn claims_are_indexed_by_workload_and_holder_until_released() {
     let mut take = |claim: Claim| {
         bench.catalogue.on_claim(&mut bench.ctx, name.clone(), node, Arc::new(claim));
         let catalogue = &bench.catalogue;
-        (catalogue.held_by(&name, node), catalogue.epoch_seen(&name, 2), catalogue.claimed_by(node).len())
+        (
+            catalogue.claimed_slot_count(&name, node),
+            catalogue.highest_epoch(&name, 2),
+            catalogue.workloads_claimed_by(node).len(),
+        )
     };
     assert_eq!(take(claim(4)), (3, 4, 1));
     assert_eq!(take(claim(5)), (3, 5, 1));
@@ -203,7 +213,7 @@ fn a_revoked_operators_workload_is_stopped_until_a_valid_key_deploys_it() {
     bench.deploy(&revoked_key, 2, "shop", &bench.spec(u64::MAX, 2));
     bench.revoke(revoked_key.public(), 3);
     let stopped = bench.catalogue.workloads()[&workload("shop")].clone();
-    assert_eq!((stopped.slots(), stopped.revoked), (0, Some(revoked_key.public())));
+    assert_eq!((stopped.slot_count(), stopped.revoked_key), (0, Some(revoked_key.public())));
     assert_eq!(stopped.spec.before_stop().map(|spec| spec.replicas), Some(2));
     assert_eq!(bench.catalogue.components().len(), 1);
     bench.deploy(&valid_key, 4, "shop", &bench.spec(stopped.spec.generation + 1, 3));
@@ -227,7 +237,7 @@ fn a_revoked_release_does_not_roll_back() {
     let (operator, revoked_key) = (bench.papers.operator.clone(), SecretKey::from_bytes([9; 32]));
     delegate(&mut bench, &revoked_key, Roles::PUBLISH, 100);
     let before = bench.spec(1, 1);
-    let mut statement = Release::read(&before.release, &*bench.ctx.check).unwrap();
+    let mut statement = Release::read(&before.release, &*bench.ctx.signature_verifier).unwrap();
     statement.publisher = revoked_key.public();
     let previous = Some(before.revision());
     let rollout =
@@ -246,7 +256,7 @@ fn delegate(bench: &mut Bench, key: &SecretKey, roles: Roles, seconds: u64) {
     let root = SecretKey::from_bytes([201; 32]);
     let document =
         TrustStatement::Delegate { key: key.public(), roles, not_after }.sign(bench.papers.mesh, &[&root]);
-    bench.papers.authority.apply(&document, &*bench.ctx.check).unwrap();
+    bench.papers.authority.apply(&document, &*bench.ctx.signature_verifier).unwrap();
 }
 
 #[test]
@@ -267,7 +277,7 @@ fn an_expired_delegation_covers_older_records_from_peers_but_no_submission() {
             hlc,
             bench.spec(1, 1).encode(),
         );
-        let record = Record::open(&bytes, bench.papers.mesh, &*bench.ctx.check).unwrap();
+        let record = Record::open(&bytes, bench.papers.mesh, &*bench.ctx.signature_verifier).unwrap();
         (
             rights.authorise(&bench.ctx, &record).is_ok(),
             rights.authorise_submission(&bench.ctx, &record).is_ok(),
@@ -281,6 +291,6 @@ fn stop_marker_encoding_is_stable_and_is_not_a_valid_release() {
     let bench = Bench::new();
     let spec = bench.spec(1, 2);
     let release = pinned!("stop-marker", &spec.stopped_by(PublicKey([4; 32])).release);
-    assert!(Release::read(&release, &*bench.ctx.check).is_err());
+    assert!(Release::read(&release, &*bench.ctx.signature_verifier).is_err());
     assert_eq!(WorkloadSpec { release, ..bench.spec(1, 0) }.before_stop(), Some(spec));
 }

@@ -7,21 +7,24 @@ use orbweave_model::WorkloadName;
 impl Catalogue {
     /// Returns the topics of a workload, or `None` if it is deleted or unknown.
     pub fn topics_of(&self, name: &WorkloadName) -> Option<&Topics> {
-        self.desired.get(name).filter(|desired| !desired.spec.deleted).map(|desired| &*desired.topics)
+        self.desired_workloads
+            .get(name)
+            .filter(|desired| !desired.spec.deleted)
+            .map(|desired| &*desired.topics)
     }
 
     /// Returns the workloads that subscribe to a topic.
     pub fn subscribers(&self, topic: &Topic) -> Vec<WorkloadName> {
         let subscribes = |name: &&WorkloadName| self.topics_of(name).is_some_and(|t| t.subscribes_to(topic));
-        self.subscribing.iter().filter(subscribes).cloned().collect()
+        self.subscribing_workloads.iter().filter(subscribes).cloned().collect()
     }
 
     /// Updates a workload's entry in the set of subscribing workloads.
     pub(super) fn index_subscriptions(&mut self, name: &WorkloadName) {
         if self.topics_of(name).is_some_and(|topics| !topics.subscribes.is_empty()) {
-            self.subscribing.insert(name.clone());
+            self.subscribing_workloads.insert(name.clone());
         } else {
-            self.subscribing.remove(name);
+            self.subscribing_workloads.remove(name);
         }
     }
 }

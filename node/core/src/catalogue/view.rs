@@ -5,8 +5,8 @@ use orbweave_state::store::Store;
 use orbweave_trust::Authority;
 
 /// A read-only view of the current state of the rest of the node.
-pub(crate) struct View<'a> {
-    /// All records.
+pub(crate) struct CatalogueView<'a> {
+    /// The store that holds all of this node's records.
     pub store: &'a Store,
     pub authority: &'a Authority,
     pub is_multi_zone: bool,

@@ -2,15 +2,15 @@
 
 use super::Catalogue;
 use super::revoked::{StopMarker, orphan_spec, stop_reason};
-use super::view::View;
+use super::view::CatalogueView;
 use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::io::Output;
 use crate::messaging::Topics;
 use crate::protocol::body::WorkloadBody;
 use crate::protocol::register::StoreVoters;
-use crate::workload::{PartOf, WorkloadSpec, per_replica};
-use orbweave_model::uses::{SharedName, Uses};
+use crate::workload::{PartOf, WorkloadSpec, resources_per_replica};
+use orbweave_model::uses::{SharedStoreName, Uses};
 use orbweave_model::{Hash, Hlc, Namespace, PublicKey, Resources, Wall, WorkloadName};
 use orbweave_scheduler::candidate::Need;
 use orbweave_scheduler::contract::Contract;
@@ -24,32 +24,35 @@ use std::sync::Arc;
 
 /// The specification in effect for a workload, with the result of verifying its release on this node.
 #[derive(Debug, Clone)]
-pub(crate) struct Desired {
+pub(crate) struct DesiredWorkload {
     pub spec: Arc<WorkloadSpec>,
     pub hlc: Hlc,
     pub run_key: Hash,
     pub release: Result<Release, String>,
     /// The previous revision, if a rollout can roll back to it.
     pub previous: Option<PreviousRevision>,
-    /// The part of the workload that its namespace's quota covers. `None` if there is no quota.
-    pub covered: Option<Covered>,
+    /// The number of replicas that the namespace's quota allows, and the limit that caps it. `None` if there
+    /// is no quota.
+    pub quota_coverage: Option<Covered>,
     /// The topics that the workload may publish and subscribe to.
     pub topics: Arc<Topics>,
     /// The resources outside the mesh that the workload may access.
     pub uses: Arc<Uses>,
     /// The voters of the stores that the workload's replicas share.
-    pub stores: Option<Arc<StoreVoters>>,
+    pub store_voters: Option<Arc<StoreVoters>>,
     /// Whether the stores are deleted together with the workload.
     pub drops_stores: bool,
     /// Whether the voters of the stores should be in different zones.
-    pub across_zones: bool,
-    /// The record of the specification.
+    pub spreads_voters_across_zones: bool,
+    /// The signed record that contains the specification.
     pub record: Record,
     /// When this node first accepted `record`.
-    pub received: Wall,
-    /// The key whose revocation stopped the workload. `release` has the reason as text.
-    pub revoked: Option<PublicKey>,
-    /// The component of a stopped workload.
+    pub received_at: Wall,
+    /// The key whose revocation stopped the workload, if any. In that case `release` holds an error that
+    /// explains the stop.
+    pub revoked_key: Option<PublicKey>,
+    /// The component hash of a workload that a revocation stopped. Nodes retain the component so that the
+    /// workload can be signed again.
     retained_component: Option<Hash>,
 }
 
@@ -60,11 +63,11 @@ pub(crate) struct PreviousRevision {
     pub release: Result<Release, String>,
 }
 
-impl Desired {
+impl DesiredWorkload {
     /// Returns the number of slots that should have a holder.
-    pub fn slots(&self) -> u32 {
+    pub fn slot_count(&self) -> u32 {
         let wanted = if self.spec.deleted { 0 } else { self.spec.replicas };
-        self.covered.map_or(wanted, |covered| covered.replicas.min(wanted))
+        self.quota_coverage.map_or(wanted, |covered| covered.replicas.min(wanted))
     }
 
     /// Returns the number of slots that are placed together. This is 1 if the policy has spread limits, which
@@ -84,9 +87,10 @@ impl Desired {
         self.releases().any(|release| release.statement().blake3 == component)
     }
 
-    /// Returns the namespace that owns the workload's name: that of a live workload, or of a deleted one
-    /// whose data is kept. Deletions by older CLI releases specify no namespace, and leave the name free.
-    pub fn owner(&self) -> Option<Namespace> {
+    /// Returns the namespace that owns the workload's name. A live workload owns its name, and so does a
+    /// deleted workload whose data is kept. Deletions by older CLI releases specify no namespace, and leave
+    /// the name free.
+    pub fn owning_namespace(&self) -> Option<Namespace> {
         if !self.spec.deleted {
             return Some(self.spec.namespace());
         }
@@ -96,7 +100,7 @@ impl Desired {
     /// Returns whether the mesh keeps data for the workload: stores, or the data of exclusive work, which is
     /// never deleted.
     pub fn has_data(&self) -> bool {
-        self.spec.exclusive.is_some() || (self.stores.is_some() && !self.drops_stores)
+        self.spec.exclusive.is_some() || (self.store_voters.is_some() && !self.drops_stores)
     }
 
     pub fn is_on_each_node(&self) -> bool {
@@ -104,9 +108,9 @@ impl Desired {
     }
 
     /// Returns the placement requirements of one slot.
-    pub fn need<'a>(&'a self, name: &'a WorkloadName, slot: u32) -> Need<'a> {
+    pub fn placement_requirements<'a>(&'a self, name: &'a WorkloadName, slot: u32) -> Need<'a> {
         let imports = self.release.as_ref().map_or(&[][..], |release| &release.statement().imports);
-        need(name, slot, &self.spec, imports)
+        placement_requirements(name, slot, &self.spec, imports)
     }
 
     pub fn conflict_policy(&self) -> Reconcile {
@@ -115,7 +119,7 @@ impl Desired {
 }
 
 /// Returns the placement requirements of a slot under `spec`, which need not be in effect yet.
-pub(crate) fn need<'a>(
+pub(crate) fn placement_requirements<'a>(
     name: &'a WorkloadName,
     slot: u32,
     spec: &'a WorkloadSpec,
@@ -125,43 +129,45 @@ pub(crate) fn need<'a>(
         workload: name.as_str(),
         slot,
         requires: &spec.requires,
-        resources: per_replica(&spec.need),
+        resources: resources_per_replica(&spec.need),
         policy: spec.policy(),
         imports,
     }
 }
 
 impl Catalogue {
-    /// Returns the workloads that may not share a node with this one, by the policy of either side. Searches
-    /// only the workloads that have placement rules.
-    pub fn apart_from<'a>(
+    /// Returns the workloads that must not share a node with the workload `name`, because the `apartFrom`
+    /// rule of one names the other. Searches only the workloads that have placement rules.
+    pub fn anti_affine_workloads<'a>(
         &'a self,
         name: &'a WorkloadName,
         spec: &'a WorkloadSpec,
     ) -> impl Iterator<Item = &'a WorkloadName> {
-        let theirs = self.constrained.iter().filter(|other| {
-            self.desired.get(*other).is_some_and(|desired| desired.spec.policy().apart_from.contains(name))
+        let theirs = self.constrained_workloads.iter().filter(|other| {
+            self.desired_workloads
+                .get(*other)
+                .is_some_and(|desired| desired.spec.policy().apart_from.contains(name))
         });
         spec.policy().apart_from.iter().chain(theirs).filter(move |other| *other != name)
     }
 
     /// Returns the component hashes of all workloads.
     pub fn components(&self) -> BTreeSet<Hash> {
-        let releases = self.desired.values().flat_map(Desired::releases);
-        let retained = self.desired.values().filter_map(|desired| desired.retained_component);
+        let releases = self.desired_workloads.values().flat_map(DesiredWorkload::releases);
+        let retained = self.desired_workloads.values().filter_map(|desired| desired.retained_component);
         releases.map(|release| release.statement().blake3).chain(retained).collect()
     }
 
     /// Returns the resources that one replica of a workload requires, or zero if the workload is unknown.
     /// Uses the newest revision, even for a slot that still runs the previous one during a rollout.
-    pub fn need_of(&self, name: &WorkloadName) -> Resources {
-        let desired = self.desired.get(name);
-        desired.map_or_else(Resources::default, |desired| per_replica(&desired.spec.need))
+    pub fn replica_resources(&self, name: &WorkloadName) -> Resources {
+        let desired = self.desired_workloads.get(name);
+        desired.map_or_else(Resources::default, |desired| resources_per_replica(&desired.spec.need))
     }
 
     /// Selects the winning specification of a workload: by highest generation, then HLC, then author.
-    pub fn review_workload(&mut self, ctx: &mut Context, view: &View<'_>, name: &WorkloadName) {
-        let wall = ctx.wall();
+    pub fn resolve_workload(&mut self, ctx: &mut Context, view: &CatalogueView<'_>, name: &WorkloadName) {
+        let wall = ctx.wall_time();
         let valid = view
             .store
             .rivals(RecordKind::WORKLOAD, name.as_str())
@@ -173,20 +179,20 @@ impl Catalogue {
             Some(orphan) => WorkloadBody::from_record(&orphan).ok().map(|body| (body, orphan)),
             None => valid.map(|(body, record)| (body, record.clone())),
         };
-        self.changes.touched.insert(name.clone());
+        self.changes.workloads_to_evaluate.insert(name.clone());
         // Re-evaluate the workloads in the old `apartFrom` list: the restriction may be lifted.
-        let apart = self.desired.get(name).map(|before| before.spec.policy().apart_from.clone());
-        self.changes.touched.extend(apart.into_iter().flatten());
-        let namespace = self.desired.get(name).map(|before| before.spec.namespace());
+        let apart = self.desired_workloads.get(name).map(|before| before.spec.policy().apart_from.clone());
+        self.changes.workloads_to_evaluate.extend(apart.into_iter().flatten());
+        let namespace = self.desired_workloads.get(name).map(|before| before.spec.namespace());
         self.index_application(name, best.as_ref().and_then(|(body, ..)| body.spec.part_of.as_ref()));
         let Some((body, record)) = best else {
-            self.desired.remove(name);
-            self.changes.removed.insert(name.clone());
+            self.desired_workloads.remove(name);
+            self.changes.removed_workloads.insert(name.clone());
             namespace
                 .into_iter()
                 .for_each(|namespace| self.update_coverage_if_limited(ctx, view, &namespace));
-            self.refused.remove(name);
-            self.index_rules(name, None);
+            self.refused_workloads.remove(name);
+            self.index_placement_rules(name, None);
             self.index_contract(name, None);
             self.index_subscriptions(name);
             self.changes.components_changed = true;
@@ -195,19 +201,19 @@ impl Catalogue {
         let (hlc, is_orphan) = (record.hlc(), self.is_orphan(name));
         let spec =
             if is_orphan { orphan_spec(&body.spec, record.id().author).into() } else { body.spec.clone() };
-        let known = self.desired.get(name);
-        let before = known.map(|d| (d.spec.generation, d.hlc, d.revoked));
-        let received = known.filter(|d| d.record.digest() == record.digest()).map_or(wall, |d| d.received);
+        let known = self.desired_workloads.get(name);
+        let before = known.map(|d| (d.spec.generation, d.hlc, d.revoked_key));
+        let received = known.filter(|d| d.record.digest() == record.digest()).map_or(wall, |d| d.received_at);
         // Expiry was checked by the node that accepted the submission. After that, only a revocation stops a
         // release.
         let verify = |release: &[u8], guard: &RollbackGuard| {
-            Release::verify_for_resume(release, view.authority, guard, wall, &*ctx.check)
+            Release::verify_for_resume(release, view.authority, guard, wall, &*ctx.signature_verifier)
         };
         let marker = StopMarker::from_spec(&spec);
         let (release, revoked) = match &marker {
             _ if spec.deleted => (Err("the workload is deleted".to_owned()), None),
-            Some(marker) => (Err(marker.reason()), Some(marker.revoked)),
-            None => match verify(&spec.release, &self.guard) {
+            Some(marker) => (Err(marker.reason()), Some(marker.revoked_key)),
+            None => match verify(&spec.release, &self.rollback_guard) {
                 Ok(release) => (Ok(body.intern_release(release)), None),
                 Err(ReleaseError::Revoked { publisher, .. }) => {
                     (Err(stop_reason(publisher)), Some(publisher))
@@ -223,70 +229,79 @@ impl Catalogue {
             let release = verify(&previous.release, &RollbackGuard::new());
             PreviousRevision { run_key: previous.run_key(), release: release.map_err(|e| e.to_string()) }
         });
-        if let Some(noted) = release.as_ref().ok().and_then(|release| self.guard.note(release)) {
-            ctx.write(noted.into());
+        if let Some(noted) = release.as_ref().ok().and_then(|release| self.rollback_guard.note(release)) {
+            ctx.queue_write(noted.into());
         }
         let (deleted, generation, replicas) = (spec.deleted, spec.generation, spec.replicas);
         let refusal = release.as_ref().err().filter(|_| !deleted).cloned();
         // Keep retrying an orphan: if a root key was revoked, its author may get a new delegation.
         if is_orphan || (release.is_err() && !deleted && revoked.is_none()) {
-            self.refused.insert(name.clone());
+            self.refused_workloads.insert(name.clone());
         } else {
-            self.refused.remove(name);
+            self.refused_workloads.remove(name);
         }
-        self.index_rules(name, Some(&spec));
+        self.index_placement_rules(name, Some(&spec));
         self.index_contract(name, Some(&spec));
-        self.touch_conflicts_of(name);
+        self.queue_anti_affine_workloads(name);
         let new_namespace = spec.namespace();
-        let displaced =
-            self.desired.get(name).and_then(Desired::owner).filter(|owner| *owner != new_namespace);
+        let displaced = self
+            .desired_workloads
+            .get(name)
+            .and_then(DesiredWorkload::owning_namespace)
+            .filter(|owner| *owner != new_namespace);
         // In a different namespace the old quota coverage does not apply; it is recomputed below.
         let is_same_namespace = namespace.as_ref() == Some(&new_namespace);
-        let covered = self.desired.get(name).and_then(|before| before.covered).filter(|_| is_same_namespace);
-        let (topics, uses, stores) = (body.topics.clone(), body.uses.clone(), body.stores.clone());
-        let (run_key, drops_stores) = (body.run_key, body.drops_stores && spec.deleted);
-        let desired = Desired {
+        let covered = self
+            .desired_workloads
+            .get(name)
+            .and_then(|before| before.quota_coverage)
+            .filter(|_| is_same_namespace);
+        let (topics, uses, stores) =
+            (body.topics.clone(), body.external_resources.clone(), body.store_voters.clone());
+        let (run_key, drops_stores) = (body.run_config_hash, body.deletes_stores && spec.deleted);
+        let desired = DesiredWorkload {
             run_key,
             spec,
             hlc,
             release,
             previous,
-            covered,
+            quota_coverage: covered,
             topics,
             uses,
-            stores,
+            store_voters: stores,
             drops_stores,
-            across_zones: body.across_zones,
+            spreads_voters_across_zones: body.stores_span_zones,
             record,
-            received,
-            revoked,
+            received_at: received,
+            revoked_key: revoked,
             retained_component: marker.and_then(|marker| marker.component),
         };
-        self.changes.components_changed |= self.desired.insert(name.clone(), desired).is_some();
+        self.changes.components_changed |= self.desired_workloads.insert(name.clone(), desired).is_some();
         self.index_subscriptions(name);
-        self.changes.spec_changed.insert(name.clone());
+        self.changes.changed_workloads.insert(name.clone());
         self.update_coverage_if_limited(ctx, view, &new_namespace);
         namespace
             .filter(|_| !is_same_namespace)
             .into_iter()
             .for_each(|before| self.update_coverage_if_limited(ctx, view, &before));
-        self.reassign(ctx, view, name);
+        self.queue_zone_reassignment(ctx, view, name);
         if before != Some((generation, hlc, revoked)) {
             if !deleted {
                 let text = format!("{name} generation {generation}: {replicas} replicas");
                 let mut event = Event::new(EventKind::WorkloadAccepted, text).of(name);
                 if let Some(other) = displaced {
-                    event =
-                        event.because(format!("it replaces the workload of this name in namespace {other}"));
+                    event = event.because(format!(
+                        "this workload replaces the workload of the same name in namespace {other}"
+                    ));
                 }
-                ctx.notify(event);
-            } else if SharedName::from_owner(name).is_none() {
-                ctx.notify(Event::new(EventKind::WorkloadDeleted, format!("{name} is deleted")).of(name));
+                ctx.emit_event(event);
+            } else if SharedStoreName::from_owner(name).is_none() {
+                ctx.emit_event(Event::new(EventKind::WorkloadDeleted, format!("{name} is deleted")).of(name));
             }
             if let Some(why) = refusal {
                 let event =
                     Event::new(EventKind::ReleaseRefused, format!("the release of {name} is refused"));
-                ctx.notify(event.of(name).because(why));
+                ctx.emit_event(event.of(name).because(why));
             }
             ctx.emit(Output::RoutesChanged);
         }
@@ -294,44 +309,49 @@ impl Catalogue {
 
     /// Verifies refused releases again. A release is accepted if it has become valid, or its publisher has
     /// been authorized in the meantime.
-    pub fn tick_releases(&mut self, ctx: &mut Context, view: &View<'_>) {
-        for name in self.refused.clone() {
-            self.review_workload(ctx, view, &name);
+    pub fn recheck_refused_releases(&mut self, ctx: &mut Context, view: &CatalogueView<'_>) {
+        for name in self.refused_workloads.clone() {
+            self.resolve_workload(ctx, view, &name);
         }
     }
 
     /// Schedules a workload's zone assignment to be recomputed, if the mesh has several zones.
-    pub(super) fn reassign(&mut self, ctx: &mut Context, view: &View<'_>, name: &WorkloadName) {
+    pub(super) fn queue_zone_reassignment(
+        &mut self,
+        ctx: &mut Context,
+        view: &CatalogueView<'_>,
+        name: &WorkloadName,
+    ) {
         if view.is_multi_zone {
-            self.changes.touched.insert(name.clone());
+            self.changes.workloads_to_evaluate.insert(name.clone());
             ctx.emit(Output::RoutesChanged);
-            self.changes.to_reassign.insert(name.clone());
+            self.changes.workloads_to_reassign.insert(name.clone());
         }
     }
 
-    /// Updates a workload's entry in the set of workloads with placement rules, which changes to other
-    /// workloads may violate.
-    fn index_rules(&mut self, name: &WorkloadName, spec: Option<&WorkloadSpec>) {
+    /// Updates whether a workload is in the set of workloads with placement rules. The set is kept because a
+    /// change to another workload may violate those rules.
+    fn index_placement_rules(&mut self, name: &WorkloadName, spec: Option<&WorkloadSpec>) {
         let has_rules = |spec: &WorkloadSpec| {
             !spec.deleted && (spec.policy().looks_around() || !spec.policy().apart_from.is_empty())
         };
         if spec.is_some_and(has_rules) {
-            self.constrained.insert(name.clone());
+            self.constrained_workloads.insert(name.clone());
         } else {
-            self.constrained.remove(name);
+            self.constrained_workloads.remove(name);
         }
     }
 
-    /// Schedules the evaluation of all workloads that must be kept apart from this one, by the policy of
-    /// either side.
-    pub(super) fn touch_conflicts_of(&mut self, name: &WorkloadName) {
-        for constrained in &self.constrained {
-            let Some(desired) = self.desired.get(constrained) else { continue };
+    /// Queues for evaluation all workloads that must not share a node with the workload `name`, because the
+    /// `apartFrom` rule of one names the other.
+    pub(super) fn queue_anti_affine_workloads(&mut self, name: &WorkloadName) {
+        for constrained in &self.constrained_workloads {
+            let Some(desired) = self.desired_workloads.get(constrained) else { continue };
             let apart = &desired.spec.policy().apart_from;
             if constrained == name {
-                self.changes.touched.extend(apart.iter().cloned());
+                self.changes.workloads_to_evaluate.extend(apart.iter().cloned());
             } else if apart.contains(name) {
-                self.changes.touched.insert(constrained.clone());
+                self.changes.workloads_to_evaluate.insert(constrained.clone());
             }
         }
     }
@@ -341,8 +361,8 @@ impl Catalogue {
         let contract = spec.filter(|spec| !spec.deleted).and_then(|spec| spec.partition);
         let contract = contract.filter(|contract| *contract != Contract::default());
         let before = match contract {
-            Some(contract) => self.contracts.insert(name.clone(), contract),
-            None => self.contracts.remove(name),
+            Some(contract) => self.partition_contracts.insert(name.clone(), contract),
+            None => self.partition_contracts.remove(name),
         };
         if before == contract {
             return;
@@ -359,20 +379,20 @@ impl Catalogue {
     /// Updates the application to which a workload belongs. Must be called before the new specification
     /// replaces the old one.
     fn index_application(&mut self, name: &WorkloadName, part: Option<&PartOf>) {
-        let before = self.desired.get(name).and_then(|desired| desired.spec.part_of.as_ref());
+        let before = self.desired_workloads.get(name).and_then(|desired| desired.spec.part_of.as_ref());
         if before == part {
             return;
         }
         if let Some(PartOf { application, .. }) = before
-            && let Some(names) = self.applications.get_mut(application)
+            && let Some(names) = self.workloads_by_application.get_mut(application)
         {
             names.remove(name);
             if names.is_empty() {
-                self.applications.remove(application);
+                self.workloads_by_application.remove(application);
             }
         }
         if let Some(PartOf { application, .. }) = part {
-            self.applications.entry(application.clone()).or_default().insert(name.clone());
+            self.workloads_by_application.entry(application.clone()).or_default().insert(name.clone());
         }
     }
 }

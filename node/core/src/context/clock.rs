@@ -14,22 +14,25 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Minimum number of peers needed to outvote the system clock.
-const PEERS_MIN: usize = 2;
-/// Maximum number of peers whose latest reading is kept.
-const PEERS_MAX: usize = 16;
-/// Two clocks agree if they differ by at most twice this many milliseconds.
-const TOLERANCE_MS: i64 = 5_000;
-/// A wall clock that deviates from the monotonic clock by more than this is considered to have been stepped.
+/// Minimum number of peers whose reported times are needed to override the system clock.
+const OVERRIDING_PEERS_MIN: usize = 2;
+/// Maximum number of peers whose latest clock reading is kept.
+const PEER_READINGS_MAX: usize = 16;
+/// Tolerated error of one clock, in milliseconds. Two clocks agree if they differ by at most twice this
+/// value.
+const CLOCK_TOLERANCE_MS: i64 = 5_000;
+/// Deviation from the monotonic clock, in milliseconds, above which the wall clock is considered to have been
+/// stepped.
 const STEP_THRESHOLD_MS: i64 = 2_000;
-/// Maximum amount by which a persisted time may be ahead, because it can stem from a peer's slightly fast
-/// clock.
-pub(crate) const WRITTEN_AHEAD_MAX: Duration = Duration::from_secs(2 * limit::CLOCK_AHEAD_MAX.as_secs());
-/// Time after which a silent peer's reading stops disputing the local clock: two connection attempts plus a
-/// margin.
-const DISPUTE_MAX: Duration = Duration::from_secs(150);
+/// Maximum amount by which a persisted timestamp may plausibly be ahead of the current time. A persisted
+/// timestamp can be ahead because it may come from a peer whose clock is slightly fast.
+pub(crate) const PERSISTED_TIME_AHEAD_MAX: Duration =
+    Duration::from_secs(2 * limit::CLOCK_AHEAD_MAX.as_secs());
+/// Maximum age at which a peer's clock reading can still put the local clock in doubt. It allows for two
+/// connection attempts plus a margin.
+const DISPUTING_READING_AGE_MAX: Duration = Duration::from_secs(150);
 /// Maximum offset of a peer's clock from the local one, in milliseconds.
-const AHEAD_MS_MAX: i64 = 200 * 366 * 24 * 3_600_000;
+const PEER_OFFSET_MS_MAX: i64 = 200 * 366 * 24 * 3_600_000;
 
 /// The result of comparing the system clock with the clocks of peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -39,39 +42,40 @@ pub enum Verdict {
     InSync,
     /// The system clock is ahead of the majority by this many milliseconds, or behind it if negative.
     Skewed(i64),
-    /// The only peer that reported its time is behind by this many milliseconds, so it is unknown which clock
-    /// is right.
+    /// Only one peer reported its time, and it disagrees with the system clock, so the correct time is
+    /// unknown. Holds the peer and the milliseconds by which its clock is behind (negative if ahead).
     Disputed(NodeId, i64),
 }
 
 /// The latest measured offset of a peer's clock from the system clock.
 #[derive(Debug, Clone, Copy)]
-struct Reading {
+struct PeerClockReading {
     ahead_ms: i64,
     /// The sequence number of this reading, used to evict the oldest one.
     sequence: u64,
-    at: Mono,
+    measured_at: Mono,
 }
 
 /// The node's corrected wall clock.
 #[derive(Debug, Default)]
 pub struct Clock {
-    floor: Wall,
+    time_floor: Wall,
     /// When this node became a member. A clock that shows an earlier time is wrong.
     joined_at: Wall,
-    readings: BTreeMap<NodeId, Reading>,
+    readings: BTreeMap<NodeId, PeerClockReading>,
     reading_count: u64,
     offset_ms: i64,
-    /// Whether the system time is earlier than a time that this node persisted.
+    /// Whether the system time is earlier than a time that this node has already persisted.
     is_behind_floor: bool,
-    /// The most recently reported verdict.
+    /// The result of the clock comparison when `poll_verdict_change` was last called.
     last_verdict: Verdict,
 }
 
 impl Clock {
-    /// Creates a clock that shows no time before `floor`, unless other clocks agree on an earlier one.
+    /// Creates a clock that never returns a time before `floor`, unless other clocks agree on an earlier
+    /// time.
     pub fn new(floor: Wall) -> Self {
-        Self { floor, ..Self::default() }
+        Self { time_floor: floor, ..Self::default() }
     }
 
     /// Sets the time at which this node became a member.
@@ -79,33 +83,35 @@ impl Clock {
         self.joined_at = joined_at;
     }
 
-    /// Handles a system time that is earlier than the floor. One of the two is wrong, so the clock continues
-    /// from the floor until a peer corrects it.
-    pub fn start(&mut self, wall: Wall) {
-        if self.floor > self.unclamped(wall) + WRITTEN_AHEAD_MAX {
-            self.offset_ms = difference_ms(self.floor, wall);
+    /// Checks the system time `wall` against the floor, the latest time that this node persisted. If the
+    /// system time is well before the floor, one of the two is wrong, so the clock continues from the floor
+    /// until a peer corrects it.
+    pub fn resume_from_floor_if_behind(&mut self, wall: Wall) {
+        if self.time_floor > self.unclamped_time(wall) + PERSISTED_TIME_AHEAD_MAX {
+            self.offset_ms = difference_ms(self.time_floor, wall);
             self.is_behind_floor = true;
         }
     }
 
     /// Returns the corrected time for the system time `wall`.
-    pub fn read(&self, wall: Wall) -> Wall {
-        self.unclamped(wall).max(self.floor)
+    pub fn corrected_time(&self, wall: Wall) -> Wall {
+        self.unclamped_time(wall).max(self.time_floor)
     }
 
     /// Returns the time to report to peers: the system time, unless it is certainly wrong.
     pub fn time_for_peers(&self, wall: Wall) -> Wall {
-        if wall < self.joined_at { self.read(wall) } else { wall }
+        if wall < self.joined_at { self.corrected_time(wall) } else { wall }
     }
 
-    /// Returns the corrected time without applying the floor.
-    fn unclamped(&self, wall: Wall) -> Wall {
+    /// Returns the corrected time, even if it is earlier than the latest time that this node persisted.
+    fn unclamped_time(&self, wall: Wall) -> Wall {
         Wall(wall.0.saturating_add_signed(self.offset_ms))
     }
 
-    /// Raises the floor to a time that was persisted, so that the clock does not go back before it.
+    /// Raises the clock's lower bound to `seen`, a time that was persisted, so that the clock never returns
+    /// an earlier time.
     pub fn raise_floor(&mut self, seen: Wall) {
-        self.floor = self.floor.max(seen);
+        self.time_floor = self.time_floor.max(seen);
     }
 
     /// Handles the passing of time from `before` to `now`. If the wall clock was stepped in between, adjusts
@@ -117,21 +123,22 @@ impl Clock {
         if step.abs() > STEP_THRESHOLD_MS {
             // The time before the step is a source too: together with one agreeing peer, it outvotes the
             // stepped clock.
-            let is_confirmed = self.readings.values().any(|reading| self.agrees(reading.ahead_ms));
+            let is_confirmed =
+                self.readings.values().any(|reading| self.agrees_with_corrected_time(reading.ahead_ms));
             self.is_behind_floor |= now.wall < self.joined_at;
             for reading in self.readings.values_mut() {
                 reading.ahead_ms = reading.ahead_ms.saturating_sub(step);
             }
-            if self.is_behind_floor || is_confirmed || self.readings.len() >= PEERS_MIN {
+            if self.is_behind_floor || is_confirmed || self.readings.len() >= OVERRIDING_PEERS_MIN {
                 self.offset_ms = self.offset_ms.saturating_sub(step);
             }
             // If the system clock was behind the floor, trust its new time, provided that time does not go
             // backwards.
-            if self.is_behind_floor && self.offset_ms <= TOLERANCE_MS {
+            if self.is_behind_floor && self.offset_ms <= CLOCK_TOLERANCE_MS {
                 (self.offset_ms, self.is_behind_floor) = (0, false);
             }
             // A clock stepped to before the floor would otherwise stand still until real time caught up.
-            self.start(now.wall);
+            self.resume_from_floor_if_behind(now.wall);
         }
     }
 
@@ -142,21 +149,23 @@ impl Clock {
 
     /// Records the time that an authenticated peer reported, and updates the correction.
     pub fn on_peer_time(&mut self, peer: NodeId, now: Now, theirs: Wall) {
-        if self.readings.len() >= PEERS_MAX
+        if self.readings.len() >= PEER_READINGS_MAX
             && !self.readings.contains_key(&peer)
             && let Some(oldest) = self.readings.iter().min_by_key(|(_, r)| r.sequence).map(|(id, _)| *id)
         {
             self.readings.remove(&oldest);
         }
         self.reading_count += 1;
-        let ahead_ms = difference_ms(theirs, now.wall).clamp(-AHEAD_MS_MAX, AHEAD_MS_MAX);
-        self.readings.insert(peer, Reading { ahead_ms, sequence: self.reading_count, at: now.mono });
+        let ahead_ms = difference_ms(theirs, now.wall).clamp(-PEER_OFFSET_MS_MAX, PEER_OFFSET_MS_MAX);
+        self.readings
+            .insert(peer, PeerClockReading { ahead_ms, sequence: self.reading_count, measured_at: now.mono });
         self.update_offset(now.wall);
     }
 
-    /// Sets the correction from the largest set of clocks that agree, as NTP does: wrong clocks are unlikely
-    /// to agree with one another. If the system clock is certainly wrong, one peer suffices. A lying peer can
-    /// then make this node date its records in the future, which other nodes hold back.
+    /// Computes the clock correction from the largest set of clocks that agree, as NTP does, because wrong
+    /// clocks are unlikely to agree with one another. If the system clock is certainly wrong, one peer
+    /// suffices. A lying peer can then make this node give its records future timestamps, and other nodes
+    /// defer such records.
     fn update_offset(&mut self, wall: Wall) {
         let peers: Vec<i64> = self.readings.values().map(|reading| reading.ahead_ms).collect();
         // The system clock takes part too, unless it is certainly wrong.
@@ -165,7 +174,7 @@ impl Clock {
         views.sort_unstable();
         // Use the lower median: a jump too far forward cannot be undone.
         let median = views[(views.len() - 1) / 2];
-        let support = |view: i64| views.iter().filter(|other| is_near(**other, view)).count();
+        let support = |view: i64| views.iter().filter(|other| offsets_agree(**other, view)).count();
         let order = |view: &i64| (support(*view), Reverse(view.abs_diff(median)));
         let Some(best) = peers.into_iter().max_by_key(order) else { return };
         if wall >= self.joined_at && support(0) >= support(best).max(2) {
@@ -176,19 +185,25 @@ impl Clock {
         self.lower_floor(wall);
     }
 
-    /// Lowers the floor if two clocks agree on an earlier time, which shows that it was persisted under a
-    /// wrong clock.
+    /// Lowers the clock's lower bound if two clocks agree on an earlier time, because the bound must then
+    /// have been persisted while the clock was wrong.
     fn lower_floor(&mut self, wall: Wall) {
-        let time = self.unclamped(wall);
-        let peers = self.readings.values().filter(|reading| self.agrees(reading.ahead_ms)).count();
-        if self.floor > time + WRITTEN_AHEAD_MAX && peers + usize::from(self.agrees(0)) >= 2 {
-            self.floor = time;
+        let time = self.unclamped_time(wall);
+        let peers = self
+            .readings
+            .values()
+            .filter(|reading| self.agrees_with_corrected_time(reading.ahead_ms))
+            .count();
+        if self.time_floor > time + PERSISTED_TIME_AHEAD_MAX
+            && peers + usize::from(self.agrees_with_corrected_time(0)) >= 2
+        {
+            self.time_floor = time;
         }
     }
 
     /// Returns whether a clock that is `ahead_ms` ahead of the system clock agrees with the corrected time.
-    fn agrees(&self, ahead_ms: i64) -> bool {
-        is_near(ahead_ms, self.offset_ms)
+    fn agrees_with_corrected_time(&self, ahead_ms: i64) -> bool {
+        offsets_agree(ahead_ms, self.offset_ms)
     }
 
     /// Returns whether at least one peer has reported its time, and the time is not disputed.
@@ -202,7 +217,8 @@ impl Clock {
         matches!(self.verdict(now), Verdict::Disputed(..))
     }
 
-    /// Returns the verdict if its kind has changed since the previous call.
+    /// Compares the system clock with the peers' clocks, and returns the result if it is a different variant
+    /// than at the previous call.
     pub fn poll_verdict_change(&mut self, now: Mono) -> Option<Verdict> {
         let verdict = self.verdict(now);
         let before = std::mem::replace(&mut self.last_verdict, verdict);
@@ -215,9 +231,10 @@ impl Clock {
         let mut readings = self.readings.iter();
         if let (Some((peer, reading)), None) = (readings.next(), readings.next())
             && !self.is_behind_floor
-            && (self.offset_ms == 0 || !self.agrees(reading.ahead_ms))
+            && (self.offset_ms == 0 || !self.agrees_with_corrected_time(reading.ahead_ms))
         {
-            let is_far = reading.ahead_ms.abs() > tolerated && reading.at + DISPUTE_MAX > now;
+            let is_far =
+                reading.ahead_ms.abs() > tolerated && reading.measured_at + DISPUTING_READING_AGE_MAX > now;
             return if is_far { Verdict::Disputed(*peer, -reading.ahead_ms) } else { Verdict::InSync };
         }
         if self.readings.is_empty() || self.offset_ms.abs() <= tolerated {
@@ -229,8 +246,8 @@ impl Clock {
 }
 
 /// Returns whether two clocks agree, given their offsets from a third.
-fn is_near(one_ms: i64, other_ms: i64) -> bool {
-    one_ms.saturating_sub(other_ms).abs() <= 2 * TOLERANCE_MS
+fn offsets_agree(one_ms: i64, other_ms: i64) -> bool {
+    one_ms.saturating_sub(other_ms).abs() <= 2 * CLOCK_TOLERANCE_MS
 }
 
 fn difference_ms(time: Wall, from: Wall) -> i64 {
@@ -251,7 +268,7 @@ mod tests {
     /// Returns the correction, in seconds, after peers report times that are `ahead_s` ahead of [`WALL`].
     fn correction_s(ahead_s: &[i64]) -> i64 {
         let mut clock = Clock::new(Wall(0));
-        clock.start(WALL);
+        clock.resume_from_floor_if_behind(WALL);
         for (n, ahead) in (1..).zip(ahead_s) {
             clock.on_peer_time(
                 NodeId([n; 32]),
@@ -259,7 +276,7 @@ mod tests {
                 Wall(WALL.0.saturating_add_signed(ahead * 1_000)),
             );
         }
-        (clock.read(WALL).0 as i64 - WALL.0 as i64) / 1_000
+        (clock.corrected_time(WALL).0 as i64 - WALL.0 as i64) / 1_000
     }
 
     #[test]
@@ -276,7 +293,7 @@ mod tests {
         let lost = |ahead_s: &[u64]| {
             let mut clock = Clock::new(Wall(1_000_000_000));
             clock.set_joined_at(Wall(900_000_000));
-            clock.start(Wall(0));
+            clock.resume_from_floor_if_behind(Wall(0));
             assert_eq!(
                 clock.time_for_peers(Wall(0)),
                 Wall(1_000_000_000),
@@ -285,7 +302,7 @@ mod tests {
             for (n, ahead) in (1..).zip(ahead_s) {
                 clock.on_peer_time(NodeId([n; 32]), at(0, 0), Wall(ahead * 1_000));
             }
-            clock.read(Wall(0)).0 / 1_000
+            clock.corrected_time(Wall(0)).0 / 1_000
         };
         assert_eq!(lost(&[2_000_000]), 2_000_000);
         assert_eq!(lost(&[2_000_000, 9_000_000]), 2_000_000);
@@ -295,14 +312,18 @@ mod tests {
     #[test]
     fn clock_stepped_to_before_the_floor_continues_from_the_floor() {
         let mut clock = Clock::new(Wall(0));
-        clock.start(WALL);
+        clock.resume_from_floor_if_behind(WALL);
         clock.raise_floor(WALL);
         clock.on_time_advanced(at(0, WALL.0), at(1_000, 5_000));
-        assert_eq!(clock.read(Wall(5_000)), WALL);
-        assert_eq!(clock.read(Wall(65_000)), WALL + Duration::from_secs(60), "it does not stand still");
+        assert_eq!(clock.corrected_time(Wall(5_000)), WALL);
+        assert_eq!(
+            clock.corrected_time(Wall(65_000)),
+            WALL + Duration::from_secs(60),
+            "it does not stand still"
+        );
         // The system clock is behind the floor, so one peer suffices.
         clock.on_peer_time(NodeId([1; 32]), at(60_000, 65_000), WALL + Duration::from_secs(600));
-        assert_eq!(clock.read(Wall(65_000)), WALL + Duration::from_secs(600));
+        assert_eq!(clock.corrected_time(Wall(65_000)), WALL + Duration::from_secs(600));
     }
 
     #[test]
@@ -310,7 +331,7 @@ mod tests {
         let mut clock = Clock::new(Wall(0));
         clock.raise_floor(WALL);
         clock.on_time_advanced(at(0, WALL.0 + 10_000), at(1_000, WALL.0 - 30_000));
-        assert_eq!(clock.read(Wall(WALL.0 + 1)), Wall(WALL.0 + 1));
+        assert_eq!(clock.corrected_time(Wall(WALL.0 + 1)), Wall(WALL.0 + 1));
     }
 
     #[test]
@@ -323,13 +344,13 @@ mod tests {
         report(&mut clock, 1, 100);
         (17..=23).for_each(|n| report(&mut clock, n, 100));
         // Nine clocks are at 0 and eight at 100: the first peer reported again, so it was not evicted.
-        assert_eq!((clock.readings.len(), clock.read(WALL)), (16, WALL));
+        assert_eq!((clock.readings.len(), clock.corrected_time(WALL)), (16, WALL));
         report(&mut clock, 24, 100);
-        assert_eq!(clock.read(WALL).0, WALL.0 + 100_000);
+        assert_eq!(clock.corrected_time(WALL).0, WALL.0 + 100_000);
         clock.remove_peer(NodeId([24; 32]));
         clock.remove_peer(NodeId([23; 32]));
         report(&mut clock, 22, 100);
-        assert_eq!(clock.read(WALL), WALL);
+        assert_eq!(clock.corrected_time(WALL), WALL);
     }
 
     #[test]
@@ -349,7 +370,7 @@ mod tests {
             let site = ahead_s.iter().map(|ahead| {
                 let mut clock = Clock::new(Wall(WALL.0.saturating_add_signed(written_s * 1_000)));
                 clock.set_joined_at(Wall(WALL.0 - 365 * 24 * 3_600_000));
-                clock.start(Self::system_time(*ahead));
+                clock.resume_from_floor_if_behind(Self::system_time(*ahead));
                 (clock, *ahead)
             });
             Self(site.collect())
@@ -381,7 +402,7 @@ mod tests {
         /// Returns the error of each node's corrected time, in seconds.
         fn errors_s(&self) -> Vec<i64> {
             let off = |(clock, ahead): &(Clock, i64)| {
-                (clock.read(Self::system_time(*ahead)).0 as i64 - WALL.0 as i64) / 1_000
+                (clock.corrected_time(Self::system_time(*ahead)).0 as i64 - WALL.0 as i64) / 1_000
             };
             self.0.iter().map(off).collect()
         }
@@ -426,12 +447,15 @@ mod tests {
             (Some(Verdict::Skewed(3_600_000)), None)
         );
         assert_eq!(
-            clock.read(Wall(WALL.0 + 3_600_000)),
+            clock.corrected_time(Wall(WALL.0 + 3_600_000)),
             WALL,
             "the clock keeps the time that it and its peer agreed on"
         );
         clock.on_time_advanced(at(0, WALL.0 + 3_600_000), at(0, WALL.0));
-        assert_eq!((clock.poll_verdict_change(Mono(0)), clock.read(WALL)), (Some(Verdict::InSync), WALL));
+        assert_eq!(
+            (clock.poll_verdict_change(Mono(0)), clock.corrected_time(WALL)),
+            (Some(Verdict::InSync), WALL)
+        );
     }
 
     const HOUR: Duration = Duration::from_secs(3_600);
@@ -440,8 +464,12 @@ mod tests {
     /// system time.
     fn clock_with_future_floor() -> Clock {
         let mut clock = Clock::new(WALL + HOUR);
-        clock.start(WALL);
-        assert_eq!(clock.read(WALL), WALL + HOUR, "it is not yet known which of the two times is wrong");
+        clock.resume_from_floor_if_behind(WALL);
+        assert_eq!(
+            clock.corrected_time(WALL),
+            WALL + HOUR,
+            "it is not yet known which of the two times is wrong"
+        );
         clock
     }
 
@@ -449,7 +477,7 @@ mod tests {
     fn wrong_floor_is_outvoted_by_the_system_clock_and_one_peer() {
         let mut clock = clock_with_future_floor();
         clock.on_peer_time(NodeId([1; 32]), at(0, WALL.0), WALL);
-        assert_eq!((clock.read(WALL), clock.verdict(Mono(0))), (WALL, Verdict::InSync));
+        assert_eq!((clock.corrected_time(WALL), clock.verdict(Mono(0))), (WALL, Verdict::InSync));
     }
 
     #[test]
@@ -458,9 +486,9 @@ mod tests {
         let day = Duration::from_secs(24 * 3_600);
         let wall = Wall(WALL.0 - day.as_millis() as u64);
         clock.on_peer_time(NodeId([1; 32]), at(0, wall.0), WALL);
-        assert_eq!(clock.read(wall), WALL + HOUR, "one peer alone does not lower the floor");
+        assert_eq!(clock.corrected_time(wall), WALL + HOUR, "one peer alone does not lower the floor");
         clock.on_peer_time(NodeId([2; 32]), at(0, wall.0), WALL);
-        assert_eq!(clock.read(wall), WALL);
+        assert_eq!(clock.corrected_time(wall), WALL);
     }
 
     #[test]
@@ -469,9 +497,13 @@ mod tests {
         clock.on_peer_time(NodeId([1; 32]), at(0, WALL.0), Wall(WALL.0 - 3_600_000));
         assert_eq!(clock.verdict(Mono(0)), Verdict::Disputed(NodeId([1; 32]), 3_600_000));
         assert!(!clock.is_confirmed(Mono(0)));
-        assert_eq!(clock.verdict(Mono(0) + DISPUTE_MAX), Verdict::InSync, "the peer may be gone");
+        assert_eq!(
+            clock.verdict(Mono(0) + DISPUTING_READING_AGE_MAX),
+            Verdict::InSync,
+            "the peer may be gone"
+        );
         clock.on_peer_time(NodeId([2; 32]), at(0, WALL.0), Wall(WALL.0 - 3_600_000));
         assert_eq!(clock.verdict(Mono(0)), Verdict::Skewed(3_600_000));
-        assert_eq!(clock.read(WALL).0, WALL.0 - 3_600_000);
+        assert_eq!(clock.corrected_time(WALL).0, WALL.0 - 3_600_000);
     }
 }

@@ -4,9 +4,9 @@
 use orbweave_model::Mono;
 use std::time::Duration;
 
-/// The reason given to placers and users while the disk is not writable. Placers of the first release also
-/// understand this refusal, and try other nodes for a while.
-const REFUSAL: &str = "this node's disk is not writable";
+/// The reason reported to placers and users when work is refused because the disk is not writable. Placers
+/// that run the first Orbweave release also handle this refusal, and try other nodes for a while.
+const DISK_UNWRITABLE_REASON: &str = "this node's disk is not writable";
 
 /// The state of the disk, as last reported by the driver.
 #[derive(Debug, Clone, Copy, Default)]
@@ -16,7 +16,7 @@ pub(crate) struct Disk {
 
 /// A change in the disk's writability.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum DiskStateChange {
     Failed,
     /// The disk is writable again, after an outage of this duration.
     Recovered(Duration),
@@ -30,19 +30,19 @@ impl Disk {
 
     /// Returns an error with the reason if the disk is not writable.
     pub fn check_writable(&self) -> Result<(), String> {
-        if self.is_writable() { Ok(()) } else { Err(REFUSAL.to_owned()) }
+        if self.is_writable() { Ok(()) } else { Err(DISK_UNWRITABLE_REASON.to_owned()) }
     }
 
     /// Records whether the disk is writable. Returns `None` if the state is unchanged.
-    pub fn set_writable(&mut self, is_writable: bool, now: Mono) -> Option<Change> {
+    pub fn set_writable(&mut self, is_writable: bool, now: Mono) -> Option<DiskStateChange> {
         match (self.unwritable_since, is_writable) {
             (None, false) => {
                 self.unwritable_since = Some(now);
-                Some(Change::Failed)
+                Some(DiskStateChange::Failed)
             }
             (Some(since), true) => {
                 self.unwritable_since = None;
-                Some(Change::Recovered(now.since(since)))
+                Some(DiskStateChange::Recovered(now.since(since)))
             }
             _ => None,
         }
@@ -58,10 +58,10 @@ mod tests {
         let (mut disk, at) = (Disk::default(), |s| Mono(0) + Duration::from_secs(s));
         assert!(disk.is_writable() && disk.check_writable().is_ok());
         assert_eq!(disk.set_writable(true, at(1)), None);
-        assert_eq!(disk.set_writable(false, at(2)), Some(Change::Failed));
+        assert_eq!(disk.set_writable(false, at(2)), Some(DiskStateChange::Failed));
         assert_eq!(disk.set_writable(false, at(5)), None);
         assert!(!disk.is_writable() && disk.check_writable().is_err());
-        assert_eq!(disk.set_writable(true, at(9)), Some(Change::Recovered(Duration::from_secs(7))));
+        assert_eq!(disk.set_writable(true, at(9)), Some(DiskStateChange::Recovered(Duration::from_secs(7))));
         assert!(disk.is_writable());
     }
 }

@@ -7,9 +7,9 @@ pub(crate) mod clock;
 pub(crate) mod disk;
 mod outbox;
 
-pub(crate) use outbox::{AfterCommit, Draft};
+pub(crate) use outbox::{AfterCommit, RecordDraft};
 
-use clock::{Clock, WRITTEN_AHEAD_MAX};
+use clock::{Clock, PERSISTED_TIME_AHEAD_MAX};
 use disk::Disk;
 use orbweave_model::{HlcClock, MeshId, Mono, NodeId, Now, Signature, Wall, limit};
 use orbweave_state::record::{Opener, Record, RecordKind};
@@ -20,9 +20,9 @@ use rand_chacha::ChaCha8Rng;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time after startup in which the first peers can report an incarnation that is missing from this node's
-/// store. Until then, the node does not respond from its stored state. If it reaches no peer in that time, it
-/// relies on its store.
+/// Time after startup during which peers can reveal that this node lost state, by reporting an incarnation
+/// that is missing from its database. During this time, the node does not serve responses from its stored
+/// state. If the node reaches no peer in this time, it trusts its database.
 pub(crate) const STATE_LOSS_DETECTION_TIME: Duration = Duration::from_secs(3);
 
 /// Time after startup for which a node waits for a peer to confirm its clock before it expires any records.
@@ -31,8 +31,8 @@ const CLOCK_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Context {
     pub me: NodeId,
     pub mesh: MeshId,
-    /// Verifies signatures, and may cache the results.
-    pub check: Arc<dyn Opener + Send + Sync>,
+    /// The signature verifier, which may cache its results.
+    pub signature_verifier: Arc<dyn Opener + Send + Sync>,
     pub rng: ChaCha8Rng,
     pub now: Now,
     pub clock: Clock,
@@ -40,7 +40,7 @@ pub(crate) struct Context {
     pub disk: Disk,
     /// When this process started.
     pub started_at: Mono,
-    /// Whether the node's own persistent entry must be rewritten.
+    /// Whether the database entry that holds this node's own state has changed and must be written again.
     pub own_entry_dirty: bool,
     key: SecretKey,
     outbox: Outbox,
@@ -57,7 +57,7 @@ impl Context {
         Self {
             me: key.node_id(),
             mesh,
-            check,
+            signature_verifier: check,
             rng,
             now,
             clock,
@@ -71,23 +71,23 @@ impl Context {
     }
 
     /// Returns the corrected wall-clock time.
-    pub fn wall(&self) -> Wall {
-        self.clock.read(self.now.wall)
+    pub fn wall_time(&self) -> Wall {
+        self.clock.corrected_time(self.now.wall)
     }
 
-    /// Returns the latest plausible timestamp. A later one comes from a wrong clock.
+    /// Returns the latest plausible timestamp. Any later timestamp is assumed to come from a wrong clock.
     pub fn max_plausible_time(&self) -> Wall {
-        self.wall() + limit::CLOCK_AHEAD_MAX
+        self.wall_time() + limit::CLOCK_AHEAD_MAX
     }
 
     /// Returns the time beyond which a peer's timestamp is certainly wrong, even if this node's clock is as
     /// far behind as possible.
     pub fn max_possible_time(&self) -> Wall {
-        self.max_plausible_time() + WRITTEN_AHEAD_MAX + limit::CLOCK_AHEAD_MAX
+        self.max_plausible_time() + PERSISTED_TIME_AHEAD_MAX + limit::CLOCK_AHEAD_MAX
     }
 
     /// Returns whether records may be expired, which is not the case while the time is uncertain.
-    pub fn may_expire(&self) -> bool {
+    pub fn may_expire_records(&self) -> bool {
         let is_alone = !self.clock.is_disputed(self.now.mono)
             && self.now.mono >= self.started_at + CLOCK_CONFIRMATION_TIMEOUT;
         is_alone || self.clock.is_confirmed(self.now.mono)
@@ -106,12 +106,17 @@ impl Context {
     }
 
     pub fn is_signed_by(&self, node: NodeId, statement: &[u8], signature: &Signature) -> bool {
-        self.check.check(&node.into(), Domain::Record, &[self.mesh.as_bytes(), statement].concat(), signature)
+        self.signature_verifier.check(
+            &node.into(),
+            Domain::Record,
+            &[self.mesh.as_bytes(), statement].concat(),
+            signature,
+        )
     }
 
     /// Signs a record with this node's key and the current time, and returns its envelope.
-    pub fn sign(&mut self, kind: RecordKind, key: &str, body: Vec<u8>) -> Vec<u8> {
-        let hlc = self.hlc.tick(self.wall());
+    pub fn sign_record(&mut self, kind: RecordKind, key: &str, body: Vec<u8>) -> Vec<u8> {
+        let hlc = self.hlc.tick(self.wall_time());
         Record::sign(&self.key, self.mesh, kind, key, hlc, body)
     }
 }

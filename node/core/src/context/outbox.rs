@@ -18,7 +18,7 @@ pub(crate) enum AfterCommit {
     Reply(CommandId),
     /// Notify the placer that its offer is accepted.
     AcceptOffer {
-        /// The placer.
+        /// The placer that sent the offer.
         to: NodeId,
         /// The ID of the offer.
         offer: u64,
@@ -28,31 +28,31 @@ pub(crate) enum AfterCommit {
         slot: u32,
     },
     /// Allow the newly claimed slots to start.
-    Claimed {
-        /// The workload.
+    StartClaimedSlots {
+        /// The workload to which the claimed slots belong.
         workload: WorkloadName,
-        /// The slots.
+        /// The newly claimed slots.
         slots: SlotRange,
     },
     /// Notify a holder of exclusive work that its lease is granted.
     LeaseGranted {
-        /// The holder.
+        /// The node that requested the lease.
         to: NodeId,
-        /// The holder's request.
+        /// The lease request that was granted.
         request: LeaseRequest,
     },
     /// Start granting the leases that this node took over from the previous voters.
     LeasesInherited {
-        /// The exclusive workload.
+        /// The exclusive workload whose leases this node took over.
         workload: WorkloadName,
-        /// The grants of the previous voters.
+        /// The leases that the previous voters had granted.
         votes: Vec<Vote>,
     },
 }
 
 /// A record waiting to be signed and published.
 #[derive(Debug)]
-pub(crate) struct Draft {
+pub(crate) struct RecordDraft {
     pub kind: RecordKind,
     pub key: String,
     pub body: Vec<u8>,
@@ -64,15 +64,15 @@ pub(crate) struct Draft {
 
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
-    drafts: VecDeque<Draft>,
+    drafts: VecDeque<RecordDraft>,
     outputs: VecDeque<Output>,
     /// Messages from this node to itself.
     loopback: VecDeque<Letter>,
-    /// The writes of the next batch. `waiting` holds the messages to send once that batch is durable.
-    writes: Vec<Write>,
-    waiting: Vec<(NodeId, Letter)>,
+    /// The disk writes of the next batch.
+    pending_writes: Vec<Write>,
+    messages_awaiting_next_batch: Vec<(NodeId, Letter)>,
     /// Messages waiting for batches that were passed to the driver but are not yet durable.
-    uncommitted: BTreeMap<BatchId, Vec<(NodeId, Letter)>>,
+    messages_by_uncommitted_batch: BTreeMap<BatchId, Vec<(NodeId, Letter)>>,
     batch_count: u64,
 }
 
@@ -93,12 +93,12 @@ impl Context {
     }
 
     /// Emits an event for users and tests.
-    pub fn notify(&mut self, event: Event) {
+    pub fn emit_event(&mut self, event: Event) {
         self.emit(Output::Notify(Box::new(event)));
     }
 
     /// Allows or forbids members to fetch a job's blob from this node.
-    pub fn share(&mut self, hash: Hash, with_members: bool) {
+    pub fn set_blob_shared(&mut self, hash: Hash, with_members: bool) {
         self.emit(Output::Share { hash, with_members });
     }
 
@@ -117,9 +117,9 @@ impl Context {
         let waiting = (to, message.into());
         // While the disk is not writable, queue only one response to a peer that keeps retrying.
         if self.disk.is_writable()
-            || !self.outbox.uncommitted.values().flatten().any(|other| *other == waiting)
+            || !self.outbox.messages_by_uncommitted_batch.values().flatten().any(|other| *other == waiting)
         {
-            self.outbox.waiting.push(waiting);
+            self.outbox.messages_awaiting_next_batch.push(waiting);
         }
     }
 
@@ -129,8 +129,8 @@ impl Context {
     }
 
     /// Queues a record to be published once it is durable.
-    pub fn publish(&mut self, kind: RecordKind, key: &str, body: Vec<u8>, after: Vec<AfterCommit>) {
-        self.outbox.drafts.push_back(Draft {
+    pub fn publish_record(&mut self, kind: RecordKind, key: &str, body: Vec<u8>, after: Vec<AfterCommit>) {
+        self.outbox.drafts.push_back(RecordDraft {
             kind,
             key: key.to_owned(),
             body,
@@ -142,7 +142,7 @@ impl Context {
     /// Queues a record that overrides one published by another incarnation or a clone of this node.
     pub fn publish_correction(&mut self, kind: RecordKind, key: &str, body: Vec<u8>) {
         let after = Vec::new();
-        self.outbox.drafts.push_back(Draft {
+        self.outbox.drafts.push_back(RecordDraft {
             kind,
             key: key.to_owned(),
             body,
@@ -152,45 +152,45 @@ impl Context {
     }
 
     /// Returns the next record to publish.
-    pub fn next_draft(&mut self) -> Option<Draft> {
+    pub fn next_draft(&mut self) -> Option<RecordDraft> {
         self.outbox.drafts.pop_front()
     }
 
-    /// Adds a write to the next batch.
-    pub fn write(&mut self, write: Write) {
-        self.outbox.writes.push(write);
+    /// Adds a write to the next batch of disk writes.
+    pub fn queue_write(&mut self, write: Write) {
+        self.outbox.pending_writes.push(write);
     }
 
     /// Removes a record from the disk with the next batch.
     pub fn drop_record(&mut self, id: &RecordId) {
-        self.write(Write::DropRecord { key: wire::encode(id) });
+        self.queue_write(Write::DropRecord { key: wire::encode(id) });
     }
 
-    /// Returns whether the next batch contains any writes.
+    /// Returns whether any disk writes are waiting for the next batch.
     pub fn has_writes(&self) -> bool {
-        !self.outbox.writes.is_empty()
+        !self.outbox.pending_writes.is_empty()
     }
 
-    /// Returns the ID of the next batch.
-    pub fn next_batch(&self) -> BatchId {
+    /// Returns the ID that the next batch of disk writes will have.
+    pub fn next_batch_id(&self) -> BatchId {
         BatchId(self.outbox.batch_count + 1)
     }
 
-    /// Passes the next batch to the driver to persist, and returns its ID.
-    pub fn commit(&mut self) -> BatchId {
+    /// Passes the pending disk writes to the driver as one batch to persist, and returns the batch's ID.
+    pub fn commit_batch(&mut self) -> BatchId {
         self.outbox.batch_count += 1;
         let batch = BatchId(self.outbox.batch_count);
-        let waiting = std::mem::take(&mut self.outbox.waiting);
+        let waiting = std::mem::take(&mut self.outbox.messages_awaiting_next_batch);
         if !waiting.is_empty() {
-            self.outbox.uncommitted.insert(batch, waiting);
+            self.outbox.messages_by_uncommitted_batch.insert(batch, waiting);
         }
-        let writes = std::mem::take(&mut self.outbox.writes);
+        let writes = std::mem::take(&mut self.outbox.pending_writes);
         self.emit(Output::Persist { batch, writes });
         batch
     }
 
     /// Removes and returns the messages that were waiting for `batch` to become durable.
     pub fn take_committed_messages(&mut self, batch: BatchId) -> Option<Vec<(NodeId, Letter)>> {
-        self.outbox.uncommitted.remove(&batch)
+        self.outbox.messages_by_uncommitted_batch.remove(&batch)
     }
 }

@@ -1,5 +1,5 @@
-//! Messages added after [`Letter`](crate::letter::Letter) was released. They use the same transport, with
-//! variant numbers that older nodes ignore.
+//! Node-to-node messages that were added after the [`Letter`](crate::letter::Letter) message type was
+//! released. They use the same transport, with variant numbers that older nodes ignore.
 
 use crate::exclusive::Change;
 use crate::register::{Ballot, RegisterEntry};
@@ -9,40 +9,42 @@ use orbweave_model::wire::{self, WireError};
 use orbweave_model::{WorkloadName, limit};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(crate) enum Extension {
+pub(crate) enum ExtensionMessage {
     /// A message of the protocol that copies a workload's stores, with the session ID chosen by the receiver
     /// of the data.
     #[n(16)]
     Copy(#[n(0)] WorkloadName, #[n(1)] u64, #[n(2)] CopyMessage),
-    /// A record that should not wait for gossip.
+    /// A signed record, sent directly to the peer so that it arrives sooner than by gossip.
     #[n(17)]
     Record(#[n(0)] ByteVec),
-    /// Probes a voter in another zone, which membership does not cover.
+    /// A liveness probe for a voter in another zone, which the membership protocol does not monitor.
     #[n(18)]
     Ping,
     #[n(19)]
     Pong,
-    /// The sum of the sender's register ballots, sent to another voter of the given set.
+    /// A digest of the sender's copy of a workload's stores, sent to another voter of the given voter set for
+    /// comparison. The digest is the sum of the registers' ballots.
     #[n(20)]
     Digest(#[n(0)] WorkloadName, #[n(1)] Change, #[n(2)] u64),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum CopyMessage {
-    /// Requests the next page, and acknowledges the earlier ones. Page 0 starts the session.
+    /// Requests the next page of the source's key listing, and acknowledges the earlier pages. Page 0 starts
+    /// the copy session.
     #[n(0)]
     Scan {
         /// The voter set to copy from.
         #[n(0)]
-        base: Change,
+        source_voter_set: Change,
         /// The nonce of the previous page.
         #[n(1)]
         nonce: u64,
         #[n(2)]
-        page: u64,
+        page_number: u64,
     },
     #[n(1)]
-    Page(#[n(0)] Box<Page>),
+    Page(#[n(0)] Box<KeyListingPage>),
     /// Requests registers by store and key.
     #[n(2)]
     Fetch(#[n(0)] Vec<(String, String)>),
@@ -57,25 +59,25 @@ pub(crate) enum CopyMessage {
     Close,
 }
 
-/// One page of a source's key listing. The source lists all keys in order, then the keys written since the
-/// session started.
+/// One page of the key listing that a source node sends while its stores are copied. The source lists all
+/// keys in order, then the keys written since the session started.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
-pub(crate) struct Page {
+pub(crate) struct KeyListingPage {
     #[n(0)]
     pub number: u64,
-    /// Distinguishes this session from an earlier one with the same ID.
+    /// A nonce that distinguishes this copy session from an earlier session with the same ID.
     #[n(1)]
     pub nonce: u64,
     /// The store, key, ballot and size of each register.
     #[n(2)]
     pub keys: Vec<(String, String, Ballot, u64)>,
-    /// Registers in full, to save a round trip while writes are paused.
+    /// Complete registers, included to save the receiver a round trip while writes are paused.
     #[n(3)]
     pub entries: Vec<RegisterEntry>,
     /// The source's voter state, present only if it had no more keys to list.
     #[n(4)]
-    pub end: Option<SourceState>,
+    pub final_source_state: Option<SourceState>,
     /// The highest ballot that the source has promised.
     #[n(5)]
     pub highest_ballot: Ballot,
@@ -84,20 +86,20 @@ pub(crate) struct Page {
     pub total_bytes: u64,
 }
 
-/// The persisted voter set membership of a copy's source.
+/// The persisted voter state of the node from which stores are being copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub(crate) struct SourceState {
     /// The voter set that the source joined last.
     #[n(0)]
-    pub term: Change,
-    /// The latest successor set for which the source sealed its copy. It accepts no more writes in earlier
-    /// sets.
+    pub joined_voter_set: Change,
+    /// The latest successor voter set for which the source node has sealed its copy. After sealing, the
+    /// source accepts no writes under earlier voter sets.
     #[n(1)]
     pub sealed_for: Option<Change>,
 }
 
-impl Extension {
+impl ExtensionMessage {
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         wire::decode_open("a message", bytes, limit::LETTER_BYTES_MAX)
     }
@@ -116,30 +118,36 @@ mod tests {
         let content = Content { value: Some(vec![7].into()), ..Content::default() };
         let (store, ballot) = (key.0.clone(), Ballot(3, 4));
         let entry = RegisterEntry { workload: workload.clone(), store, key: key.1.clone(), ballot, content };
-        let page = Page {
+        let page = KeyListingPage {
             number: 1,
             nonce: 2,
             keys: vec![(key.0.clone(), key.1.clone(), ballot, 66)],
             entries: vec![entry.clone()],
-            end: Some(SourceState { term: Change::default(), sealed_for: Some(Change::default()) }),
+            final_source_state: Some(SourceState {
+                joined_voter_set: Change::default(),
+                sealed_for: Some(Change::default()),
+            }),
             highest_ballot: Ballot(5, 6),
             total_bytes: 66,
         };
-        let copy = |message| Extension::Copy(workload.clone(), 9, message);
+        let copy = |message| ExtensionMessage::Copy(workload.clone(), 9, message);
         for (name, message) in [
-            ("copy-scan", copy(CopyMessage::Scan { base: Change::default(), nonce: 2, page: 1 })),
+            (
+                "copy-scan",
+                copy(CopyMessage::Scan { source_voter_set: Change::default(), nonce: 2, page_number: 1 }),
+            ),
             ("copy-page", copy(CopyMessage::Page(Box::new(page)))),
             ("copy-fetch", copy(CopyMessage::Fetch(vec![key]))),
             ("copy-entries", copy(CopyMessage::Entries(vec![entry]))),
             ("copy-restart", copy(CopyMessage::Restart)),
             ("copy-close", copy(CopyMessage::Close)),
-            ("digest", Extension::Digest(workload.clone(), Change::default(), 7)),
-            ("record", Extension::Record(vec![1, 2].into())),
-            ("ping", Extension::Ping),
-            ("pong", Extension::Pong),
+            ("digest", ExtensionMessage::Digest(workload.clone(), Change::default(), 7)),
+            ("record", ExtensionMessage::Record(vec![1, 2].into())),
+            ("ping", ExtensionMessage::Ping),
+            ("pong", ExtensionMessage::Pong),
         ] {
             let bytes = orbweave_golden::pinned!(&format!("extension-{name}"), &wire::encode(&message));
-            assert_eq!(Extension::decode(&bytes), Ok(message));
+            assert_eq!(ExtensionMessage::decode(&bytes), Ok(message));
             assert!(Letter::decode(&bytes).is_err());
         }
     }

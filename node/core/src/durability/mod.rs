@@ -10,8 +10,8 @@ pub(crate) mod roster;
 pub use error::StoreError;
 pub use objects::{FetchOutcome, ObjectFetch, UploadQuorum};
 pub use report::{
-    ChangeReport, GroupKind, GroupReport, Health, Obstacle, Risk, RiskKind, StoreUsage, VoterReport,
-    VoterState,
+    GroupHealth, GroupKind, GroupReport, NodeStopRisk, RiskKind, StoreUsage, VoterChangeObstacle,
+    VoterChangeReport, VoterReport, VoterState,
 };
 pub use roster::VoterOrder;
 
@@ -20,23 +20,24 @@ use crate::register::StoreOutcome;
 use std::time::Duration;
 
 /// Number of copies that the mesh keeps of each store, given enough nodes.
-pub const COPIES: usize = 3;
+pub const TARGET_COPY_COUNT: usize = 3;
 /// The default time for which a voter may be dead before it is replaced.
-pub const REPLACE_AFTER: Duration = Duration::from_secs(5 * 60);
-/// The minimum time before a voter is replaced if it was drained with its data kept in place.
-pub const MAINTENANCE_TIME: Duration = Duration::from_secs(3_600);
+pub const DEFAULT_VOTER_REPLACEMENT_DELAY: Duration = Duration::from_secs(5 * 60);
+/// Minimum time before a voter that was drained for maintenance, with its data kept in place, is replaced.
+pub const MAINTENANCE_REPLACEMENT_DELAY: Duration = Duration::from_secs(3_600);
 
-/// Work for the driver, from [`Node::poll_store_event`](crate::Node::poll_store_event).
+/// A result or request that the store subsystem passes to the driver. Returned by
+/// [`Node::poll_store_event`](crate::Node::poll_store_event).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreEvent {
-    /// An operation has completed.
+    /// A store operation has completed.
     Completed {
         /// The ID of the operation.
         id: CommandId,
         /// The result of the operation.
         result: Result<StoreOutcome, StoreError>,
     },
-    /// This node needs an object's bytes. Report the result with
-    /// [`Node::object_fetched`](crate::Node::object_fetched), exactly once.
+    /// A request that the driver fetch an object's contents to this node. The driver must report the result
+    /// exactly once, with [`Node::on_object_fetched`](crate::Node::on_object_fetched).
     FetchObject(Box<ObjectFetch>),
 }

@@ -9,7 +9,8 @@ use orbweave_model::{NodeId, Wall, WorkloadName};
 pub struct UploadQuorum {
     /// The current voters. A majority of them must store the upload.
     pub voters: Vec<NodeId>,
-    /// Future voters. They receive the upload too, so that they need not copy it during the switch.
+    /// The nodes that are about to become voters. They also receive the upload, so that they need not copy it
+    /// when the voter set changes.
     pub learners: Vec<NodeId>,
 }
 
@@ -25,7 +26,7 @@ impl UploadQuorum {
     }
 }
 
-/// An object that must be on this node's disk before the node may vote.
+/// A request to fetch an object that must be on this node's disk before the node may act as a voter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectFetch {
     /// The ID under which the result is reported.
@@ -35,7 +36,7 @@ pub struct ObjectFetch {
     /// The container's name in the manifest.
     pub container: String,
     /// When the workload's stores were created.
-    pub since: Wall,
+    pub stores_created_at: Wall,
     /// The object's name.
     pub name: String,
     /// The object's upload ID, size and hash.
@@ -47,9 +48,9 @@ pub struct ObjectFetch {
 /// The result of an [`ObjectFetch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FetchOutcome {
-    /// The bytes are durable on this node. They may have been there before.
+    /// The object's contents are durable on this node, whether newly fetched or already present.
     Stored,
-    /// The bytes were not stored. The core retries.
+    /// The object's contents were not stored. The node retries the fetch.
     Failed {
         /// The nodes that responded that they do not have the object.
         absent_on: Vec<NodeId>,

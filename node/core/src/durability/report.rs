@@ -1,12 +1,12 @@
-//! The state of replicated data, as one node sees it.
+//! Reports on the state of replicated data, from one node's point of view.
 
 use crate::exclusive::Change;
 use orbweave_model::{Namespace, NodeId, WorkloadName};
 
-/// The voters of one workload and the data that they hold.
+/// A report on one workload's voters and the data that they hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupReport {
-    /// The workload.
+    /// The workload whose data the voters hold.
     pub workload: WorkloadName,
     /// The workload's namespace.
     pub namespace: Namespace,
@@ -15,23 +15,26 @@ pub struct GroupReport {
     /// Whether the workload is deleted while its data is kept.
     pub is_deleted: bool,
     /// The ID of the current voter set, to which a [`VoterOrder`](super::VoterOrder) refers.
-    pub set: Change,
+    pub voter_set_id: Change,
     /// The current voters.
     pub voters: Vec<VoterReport>,
     /// Number of voters that are alive and have all data.
-    pub copies: usize,
+    pub available_copies: usize,
     /// The target number of copies.
-    pub wanted: usize,
-    /// The overall health of the group.
-    pub health: Health,
-    /// The change of voters in progress. It lasts until every live new voter has all data.
-    pub change: Option<ChangeReport>,
+    pub target_copies: usize,
+    /// The overall health of the workload's voter group.
+    pub health: GroupHealth,
+    /// The change of voters that is in progress, if any. A change lasts until every live new voter has all
+    /// the data.
+    pub voter_change: Option<VoterChangeReport>,
     /// The reason why a missing copy is not being restored, or a drained voter is not being replaced.
-    pub obstacle: Option<Obstacle>,
-    /// The size of each store. Exact on a voter; on other nodes, as the voters last published it.
+    pub obstacle: Option<VoterChangeObstacle>,
+    /// The size of each store. The sizes are exact if this node is a voter; otherwise they are the values
+    /// that the voters last published.
     pub stores: Vec<StoreUsage>,
-    /// Number of objects that the index lists but that no voter had when they were last copied.
-    pub lost_objects: u64,
+    /// Number of objects that a container's index lists, but whose contents no voter had when the data was
+    /// last copied.
+    pub lost_object_count: u64,
 }
 
 /// The kind of data that a group of voters holds.
@@ -43,14 +46,14 @@ pub enum GroupKind {
     Exclusive,
 }
 
-/// The health of a group, from best to worst.
+/// The health of a workload's voter group. The variants are ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Health {
+pub enum GroupHealth {
     /// All copies are available.
     Healthy,
     /// All voters are ready, but there are fewer than three.
     Unreplicated,
-    /// A voter is missing, and a quorum is ready.
+    /// At least one voter is not ready, but the ready voters still form a quorum.
     Degraded,
     /// No quorum is ready, so operations fail.
     Unavailable,
@@ -59,7 +62,7 @@ pub enum Health {
 /// The state of one voter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoterReport {
-    /// The node.
+    /// The voter's node ID.
     pub node: NodeId,
     /// The node's name, or a prefix of its ID.
     pub name: String,
@@ -69,8 +72,8 @@ pub struct VoterReport {
     pub state: VoterState,
     /// Whether the node is drained.
     pub is_drained: bool,
-    /// Whether the node runs a release that cannot take part in automatic replacement.
-    pub is_too_old: bool,
+    /// Whether the node runs an Orbweave release that is too old to take part in automatic voter replacement.
+    pub runs_outdated_release: bool,
 }
 
 /// The state of a voter.
@@ -86,58 +89,60 @@ pub enum VoterState {
     Revoked,
 }
 
-/// A change of voters.
+/// A report on a change of a workload's voters that is in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ChangeReport {
+pub struct VoterChangeReport {
     /// The previous voters.
-    pub from: Vec<NodeId>,
+    pub previous_voters: Vec<NodeId>,
     /// The new voters.
-    pub to: Vec<VoterReport>,
-    /// Whether the switch is decided. Until then, the previous voters remain in effect.
+    pub new_voters: Vec<VoterReport>,
+    /// Whether the voters have agreed on the change. Until then, the previous voters remain in effect.
     pub is_decided: bool,
 }
 
 /// A reason why the voters cannot be changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum VoterChangeObstacle {
     /// No other node can become a voter. Growing from one copy needs two spare nodes.
     NoSpareNode,
     /// A voter is unreachable, and the delay before its replacement has not passed.
     WaitingForVoter,
     /// A voter is drained with its data kept in place.
     Maintenance,
-    /// Too many voters run a release without automatic replacement.
+    /// Too many voters run an Orbweave release that does not support automatic voter replacement.
     VotersTooOld,
     /// No majority of the voters is reachable, which is needed to choose new ones.
     NoQuorum,
-    /// The history of changes is at its limit. The next deploy of the workload resets it.
+    /// The history of voter changes has reached its size limit. The next deployment of the workload resets
+    /// the history.
     HistoryFull,
 }
 
 /// The size of one store or container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreUsage {
-    /// The name in the manifest.
+    /// The name of the store or container in the manifest.
     pub name: String,
     /// Whether this is a container of objects rather than a key-value store.
     pub is_container: bool,
     /// Number of keys or objects.
-    pub keys: u64,
-    /// The size in bytes, as counted towards the limit.
+    pub key_count: u64,
+    /// The size in bytes, as counted towards the size limit.
     pub bytes: u64,
     /// The size limit. `None` if the manifest no longer names the store.
     pub bytes_max: Option<u64>,
 }
 
-/// A reason not to stop a node now.
+/// A risk to a workload's data or availability that stopping a node now would cause.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Risk {
+pub struct NodeStopRisk {
     /// The workload whose data is at risk.
     pub workload: WorkloadName,
     /// The consequence of stopping the node.
     pub kind: RiskKind,
-    /// The reason why waiting does not help. `None` while the mesh is resolving the risk.
-    pub obstacle: Option<Obstacle>,
+    /// The obstacle that prevents the mesh from removing the risk, in which case waiting does not help.
+    /// `None` while the mesh is removing the risk.
+    pub obstacle: Option<VoterChangeObstacle>,
 }
 
 /// The consequence of stopping a node.
@@ -145,10 +150,11 @@ pub struct Risk {
 pub enum RiskKind {
     /// The node has the only reachable copy.
     OnlyCopy,
-    /// The other voters do not form a quorum.
-    Quorum,
+    /// Without this node, the remaining voters would not form a quorum.
+    QuorumLost,
     /// A quorum remains, but the node's copy is being moved to another node.
-    Moving,
-    /// No quorum is reachable from this node, so it is unknown whether the node has become a voter.
+    CopyBeingMoved,
+    /// The consequence is unknown: no quorum is reachable from this node, so it cannot determine whether it
+    /// has become a voter.
     Unknown,
 }

@@ -7,13 +7,14 @@ use orbweave_model::uses::STORES_MAX;
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{NodeId, Signature, limit};
 
-/// Maximum number of decisions between the voters in a specification and the current voters.
-pub(crate) const HISTORY_MAX: usize = 112;
-/// Maximum number of decisions predating the specification that a roster keeps, for nodes that have an older
-/// specification.
+/// Maximum number of voter changes that may be recorded between the voter set in a workload's specification
+/// and the current voter set.
+pub(crate) const VOTER_HISTORY_MAX: usize = 112;
+/// Maximum number of voter changes from before the current specification that a roster keeps. They are kept
+/// for nodes that still have an older specification.
 pub(crate) const EARLIER_DECISIONS_MAX: usize = 8;
 /// Maximum number of stores and containers whose size a roster reports.
-pub(crate) const USAGES_MAX: usize = 4 * STORES_MAX;
+pub(crate) const USAGE_ENTRIES_MAX: usize = 4 * STORES_MAX;
 
 /// One node's state as a voter of one workload: the body of a `ROSTER` record, whose key is the workload.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -26,36 +27,40 @@ pub(crate) struct Roster {
     pub zone: String,
     #[n(2)]
     pub addresses: Vec<String>,
-    /// The decided changes, oldest first. They stay valid after their signers are gone.
+    /// The decided changes of the voter set, oldest first. Each remains valid even after the nodes that
+    /// signed it are gone.
     #[n(3)]
-    pub history: Vec<Decision>,
-    /// The voter set that the author joined last.
+    pub history: Vec<VoterChangeDecision>,
+    /// The ID of the voter set that the roster's author joined most recently.
     #[n(4)]
-    pub term: Change,
-    /// The author's latest seal, published for other zones. Used only for stores.
+    pub joined_voter_set: Change,
+    /// The successor voters for which the author most recently sealed its copy against further writes.
+    /// Published for nodes in other zones, and used only for stores.
     #[n(5)]
     pub seal: Option<Successors>,
-    /// Whether the author has the data of `term`.
+    /// Whether the author has the data of the voter set that it joined most recently.
     #[n(6)]
     pub has_data: bool,
-    /// The term whose data the author has deleted or overwritten.
+    /// The ID of the voter set whose data the author has deleted or overwritten.
     #[n(7)]
-    pub discarded: Option<Change>,
+    pub discarded_voter_set: Option<Change>,
     #[n(8)]
     pub election: Option<Election>,
-    /// The voters that the author proposes. They copy the data before the election starts.
+    /// The new voters that the author proposes. They copy the data before the election of the next voter set
+    /// starts.
     #[n(9)]
-    pub invitation: Option<VoterOrder>,
+    pub proposed_voters: Option<VoterOrder>,
     #[n(10)]
-    pub copy: Option<CopyProgress>,
+    pub copy_progress: Option<CopyProgress>,
     #[n(11)]
-    pub usage: Vec<Usage>,
+    pub store_usage: Vec<RosterStoreUsage>,
     /// Voters that the author cannot reach.
     #[n(12)]
-    pub missing: Vec<NodeId>,
+    pub unreachable_voters: Vec<NodeId>,
     #[n(13)]
-    pub lost_objects: u64,
-    /// The author's incarnation and generation, by which other zones detect that it has lost its disk.
+    pub lost_object_count: u64,
+    /// The author's incarnation and node generation. Nodes in other zones use them to detect that the author
+    /// has lost its disk.
     #[n(14)]
     pub incarnation: Option<(Life, u64)>,
 }
@@ -63,7 +68,7 @@ pub(crate) struct Roster {
 /// A Paxos ballot: a counter, and the position of its proposer among the voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(array)]
-pub(crate) struct Round(#[n(0)] pub u64, #[n(1)] pub u8);
+pub(crate) struct ElectionBallot(#[n(0)] pub u64, #[n(1)] pub u8);
 
 /// A voter's Paxos acceptor state in the election of the next voters.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -71,32 +76,32 @@ pub(crate) struct Round(#[n(0)] pub u64, #[n(1)] pub u8);
 pub(crate) struct Election {
     /// The voter set to replace.
     #[n(0)]
-    pub after: Change,
+    pub replaced_voter_set: Change,
     #[n(1)]
-    pub promised: Round,
+    pub promised_ballot: ElectionBallot,
     #[n(2)]
-    pub accepted: Option<Acceptance>,
+    pub accepted_proposal: Option<AcceptedProposal>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
-pub(crate) struct Acceptance {
+pub(crate) struct AcceptedProposal {
     #[n(0)]
-    pub round: Round,
+    pub ballot: ElectionBallot,
     #[n(1)]
     pub voters: Vec<NodeId>,
     #[n(2)]
     pub signature: Signature,
 }
 
-/// Proof that a majority of a voter set accepted the same successors in the same round.
+/// Proof that a majority of a voter set accepted the same successor voters under the same ballot.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
-pub(crate) struct Decision {
+pub(crate) struct VoterChangeDecision {
     #[n(0)]
-    pub after: Change,
+    pub replaced_voter_set: Change,
     #[n(1)]
-    pub round: Round,
+    pub ballot: ElectionBallot,
     #[n(2)]
     pub voters: Vec<NodeId>,
     /// The signatures, each with its signer's position among the previous voters.
@@ -109,22 +114,22 @@ pub(crate) struct Decision {
 pub(crate) struct CopyProgress {
     /// The voter set from which the data is copied.
     #[n(0)]
-    pub base: Change,
+    pub source_voter_set: Change,
     #[n(1)]
     pub percent: u8,
     /// Whether only recent writes are left to copy.
     #[n(2)]
-    pub is_ready: bool,
+    pub is_nearly_complete: bool,
 }
 
 /// The size of one store or container. A container is identified by the name of its index.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
-pub(crate) struct Usage {
+pub(crate) struct RosterStoreUsage {
     #[n(0)]
     pub store: String,
     #[n(1)]
-    pub keys: u64,
+    pub key_count: u64,
     #[n(2)]
     pub bytes: u64,
 }
@@ -132,18 +137,18 @@ pub(crate) struct Usage {
 impl Roster {
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let roster: Self = wire::decode_open("a roster", body, limit::RECORD_BYTES_MAX)?;
-        let accepted = roster.election.iter().flat_map(|election| &election.accepted);
+        let accepted = roster.election.iter().flat_map(|election| &election.accepted_proposal);
         let mut sets = (roster.history.iter().map(|decision| &decision.voters))
             .chain(accepted.map(|accepted| &accepted.voters))
             .chain(roster.seal.iter().map(|seal| &seal.voters))
-            .chain(roster.invitation.iter().map(|invitation| &invitation.voters));
-        let is_bounded = sets.all(|set| is_voter_set(set))
-            && roster.history.len() <= HISTORY_MAX + EARLIER_DECISIONS_MAX
+            .chain(roster.proposed_voters.iter().map(|invitation| &invitation.voters));
+        let is_bounded = sets.all(|set| is_valid_voter_set(set))
+            && roster.history.len() <= VOTER_HISTORY_MAX + EARLIER_DECISIONS_MAX
             && roster.history.iter().all(|decision| decision.signatures.len() <= VOTERS_MAX)
             && roster.zone.len() <= limit::NAME_BYTES_MAX
             && roster.addresses.len() <= limit::ADDRESSES_MAX
-            && roster.usage.len() <= USAGES_MAX
-            && roster.missing.len() <= VOTERS_MAX;
+            && roster.store_usage.len() <= USAGE_ENTRIES_MAX
+            && roster.unreachable_voters.len() <= VOTERS_MAX;
         if !is_bounded {
             return Err(WireError::Malformed { what: "a roster", why: "it exceeds a limit".to_owned() });
         }
@@ -151,14 +156,15 @@ impl Roster {
     }
 }
 
-/// An operator's request for particular voters: the body of a `VOTER_ORDER` record, whose key is the workload.
-/// The new voters copy the data first. The order lapses when the voter set changes.
+/// An operator's request to make particular nodes the voters of a workload. It is the body of a `VOTER_ORDER`
+/// record, whose key is the workload. The new voters copy the data before they take over. The request expires
+/// when the voter set changes.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct VoterOrder {
     /// The voter set to replace.
     #[n(0)]
-    pub after: Change,
+    pub replaced_voter_set: Change,
     /// The new voters.
     #[n(1)]
     pub voters: Vec<NodeId>,
@@ -173,7 +179,7 @@ impl VoterOrder {
     /// Decodes a record body and checks its limits.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let order: Self = wire::decode_open("a voter order", body, limit::RECORD_BYTES_MAX)?;
-        if !is_voter_set(&order.voters) {
+        if !is_valid_voter_set(&order.voters) {
             let why = format!("it must name 1 to {VOTERS_MAX} different nodes");
             return Err(WireError::Malformed { what: "a voter order", why });
         }
@@ -181,7 +187,7 @@ impl VoterOrder {
     }
 }
 
-fn is_voter_set(nodes: &[NodeId]) -> bool {
+fn is_valid_voter_set(nodes: &[NodeId]) -> bool {
     (1..=VOTERS_MAX).contains(&nodes.len()) && (1..nodes.len()).all(|i| !nodes[..i].contains(&nodes[i]))
 }
 
@@ -196,36 +202,44 @@ mod tests {
     #[test]
     fn roster_and_order_encodings_are_stable_and_limits_are_checked() {
         let (voters, after) = (vec![NodeId([1; 32]), NodeId([2; 32])], Change::default());
-        let (round, signature) = (Round(2, 1), Signature([3; 64]));
-        let order = VoterOrder { after, voters: voters.clone() };
-        let accepted = Some(Acceptance { round, voters: voters.clone(), signature });
+        let (round, signature) = (ElectionBallot(2, 1), Signature([3; 64]));
+        let order = VoterOrder { replaced_voter_set: after, voters: voters.clone() };
+        let accepted = Some(AcceptedProposal { ballot: round, voters: voters.clone(), signature });
         let roster = Roster {
             certificate: vec![9],
             zone: "east".to_owned(),
             addresses: vec!["192.0.2.1:7400".to_owned()],
-            history: vec![Decision {
-                after,
-                round,
+            history: vec![VoterChangeDecision {
+                replaced_voter_set: after,
+                ballot: round,
                 voters: voters.clone(),
                 signatures: vec![(0, signature)],
             }],
-            term: after,
+            joined_voter_set: after,
             seal: Some(Successors { change: after, after, voters: voters.clone() }),
             has_data: true,
-            discarded: Some(after),
-            election: Some(Election { after, promised: round, accepted }),
-            invitation: Some(order.clone()),
-            copy: Some(CopyProgress { base: after, percent: 40, is_ready: false }),
-            usage: vec![Usage { store: "default".to_owned(), keys: 2, bytes: 300 }],
-            missing: voters,
-            lost_objects: 1,
+            discarded_voter_set: Some(after),
+            election: Some(Election {
+                replaced_voter_set: after,
+                promised_ballot: round,
+                accepted_proposal: accepted,
+            }),
+            proposed_voters: Some(order.clone()),
+            copy_progress: Some(CopyProgress {
+                source_voter_set: after,
+                percent: 40,
+                is_nearly_complete: false,
+            }),
+            store_usage: vec![RosterStoreUsage { store: "default".to_owned(), key_count: 2, bytes: 300 }],
+            unreachable_voters: voters,
+            lost_object_count: 1,
             incarnation: Some((Life { number: 5, began: orbweave_model::Wall(6) }, 2)),
         };
         assert_eq!(Roster::decode(&pinned!("roster", &wire::encode(&roster))).as_ref(), Ok(&roster));
         assert_eq!(VoterOrder::decode(&pinned!("voter-order", &order.encode())), Ok(order));
-        let twice = VoterOrder { after, voters: vec![NodeId([1; 32]); 2] };
+        let twice = VoterOrder { replaced_voter_set: after, voters: vec![NodeId([1; 32]); 2] };
         assert!(VoterOrder::decode(&twice.encode()).is_err());
-        assert!(Roster::decode(&wire::encode(&Roster { invitation: Some(twice), ..roster })).is_err());
+        assert!(Roster::decode(&wire::encode(&Roster { proposed_voters: Some(twice), ..roster })).is_err());
     }
 
     #[test]
@@ -236,7 +250,7 @@ mod tests {
         assert_eq!(NodeInfo::decode(&body), Ok(info));
         let cordon = Cordon { generation: 1, service: Service::Drained };
         let body = pinned!("cordon-keeping-data", &cordon.encode_keeping_data());
-        assert!(Cordon::keeps_data(&body) && !Cordon::keeps_data(&cordon.encode()));
+        assert!(Cordon::has_keep_data_flag(&body) && !Cordon::has_keep_data_flag(&cordon.encode()));
         assert_eq!(Cordon::decode(&body), Ok(cordon));
     }
 }

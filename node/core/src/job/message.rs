@@ -7,21 +7,23 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_model::{Hash, WorkloadName};
 
-/// The prefix of a coordinator's refusal when another job has the same name. It must not change: nodes of the
-/// first release send this text, and nothing else distinguishes this refusal from others.
-const NAME_TAKEN: &str = "there is another job of the name ";
+/// The prefix of a coordinator's refusal message when another job has the same name. The text must not
+/// change, because nodes of the first Orbweave release send it and nothing else distinguishes this refusal
+/// from others.
+const NAME_TAKEN_PREFIX: &str = "there is another job of the name ";
 
 /// Returns the refusal for a job whose name is already in use.
-pub(crate) fn name_taken(name: &WorkloadName) -> String {
-    format!("{NAME_TAKEN}{name}, and a job is not run twice: see `orbweave job get {name}`")
+pub(crate) fn name_taken_message(name: &WorkloadName) -> String {
+    format!("{NAME_TAKEN_PREFIX}{name}, and a job is not run twice: see `orbweave job get {name}`")
 }
 
 /// Returns whether a coordinator's refusal means that the job's name is already in use.
 pub(crate) fn is_name_taken(why: &str) -> bool {
-    why.starts_with(NAME_TAKEN)
+    why.starts_with(NAME_TAKEN_PREFIX)
 }
 
-/// A message about a job. Variants from a newer version are rejected harmlessly.
+/// A message between nodes about a job. A node ignores variants from a newer version, because it cannot
+/// decode them.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum JobMessage {
     /// Requests that a coordinator accept the job with this ticket.
@@ -38,15 +40,16 @@ pub enum JobMessage {
     /// A worker's response for a batch.
     #[n(3)]
     Ran(#[n(0)] WorkloadName, #[n(1)] u32, #[n(2)] Ran),
-    /// Notifies a worker that the batch is concluded and can be discarded.
+    /// Notifies a worker that the given batch of the job has a final result, so the worker can discard the
+    /// batch.
     #[n(4)]
     Over(#[n(0)] WorkloadName, #[n(1)] u32),
-    /// A message between the coordinators of the job with this name and identity. The identity is needed
+    /// A message between the coordinators of a job, with the job's name and identity hash. The hash is needed
     /// because two jobs may be submitted concurrently under one name.
     #[n(5)]
     Among(#[n(0)] WorkloadName, #[n(1)] Hash, #[n(2)] StewardMessage),
-    /// Notifies a coordinator that a majority has the job with this ticket, so no other job of that name was
-    /// accepted.
+    /// Notifies a coordinator that a majority of the coordinators have stored the job with this ticket, so no
+    /// other job with the same name was accepted.
     #[n(6)]
     Held(#[n(0)] ByteVec),
     /// Requests a coordinator's report on a job, starting at the given batch.
@@ -55,7 +58,7 @@ pub enum JobMessage {
     /// The response to `Tell`: the coordinator's report on the job.
     #[n(8)]
     Told(#[n(0)] WorkloadName, #[n(1)] JobReport),
-    /// Reports that the sender lost its store, and requests the jobs that it coordinated together with the
+    /// Reports that the sender lost its database, and requests the jobs that it coordinated together with the
     /// receiver.
     #[n(9)]
     Forgot,
@@ -64,30 +67,33 @@ pub enum JobMessage {
 /// A message from one job coordinator to another.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum StewardMessage {
-    /// Requests that the receiver record a batch's conclusion under a ballot (Paxos accept).
+    /// Requests that the receiver record a batch's final result under a ballot (Paxos accept).
     #[n(0)]
     Record(#[n(0)] LotReport),
-    /// The response to `Record`: the conclusion of this batch is durable under this ballot.
+    /// The response to `Record`: the final result of the given batch is durable under the given ballot.
     #[n(1)]
     Recorded(#[n(0)] u32, #[n(1)] u64),
-    /// Requests a promise to record nothing more under a lower ballot (Paxos prepare).
+    /// Requests a promise that the receiver will record no more results under a ballot lower than the given
+    /// one (Paxos prepare).
     #[n(2)]
     Prepare(#[n(0)] u64),
-    /// The response to `Prepare`: the promise is durable. Includes the conclusions recorded so far.
+    /// The response to `Prepare`, sent once the promise is durable. Contains the promised ballot and the
+    /// batch results recorded so far.
     #[n(3)]
     Promised(#[n(0)] u64, #[n(1)] Vec<LotReport>),
-    /// The leader's heartbeat, sent every few seconds: its ballot, and whether all batches are concluded.
+    /// The leader's heartbeat, sent every few seconds. Contains the leader's ballot, and whether all batches
+    /// have a final result.
     #[n(4)]
     Leads(#[n(0)] u64, #[n(1)] bool),
-    /// Rejects a request with a lower ballot, and reports the ballot that the sender has promised.
+    /// Rejects a request whose ballot is too low. Contains the higher ballot that the sender has promised.
     #[n(5)]
     Outdated(#[n(0)] u64),
-    /// Reports that the sender lost its persisted state, and requests the receiver's promise and recorded
-    /// conclusions.
+    /// Reports that the sender lost its persisted state, and requests the receiver's promised ballot and
+    /// recorded batch results.
     #[n(6)]
     Recall,
-    /// The response to `Recall`, sent once durable: the highest promised ballot, the recorded conclusions,
-    /// and whether they are certainly complete.
+    /// The response to `Recall`, sent once the reported state is durable. Contains the highest promised
+    /// ballot, the recorded batch results, and whether those results are known to be complete.
     #[n(7)]
     Recalled(#[n(0)] u64, #[n(1)] Vec<LotReport>, #[n(2)] bool),
 }

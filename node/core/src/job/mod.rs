@@ -27,7 +27,7 @@ pub const JOBS_MAX: usize = 1_024;
 /// Maximum number of jobs in a node's listing, newest first. Any job can still be looked up by name.
 pub const LISTED_MAX: usize = 64;
 
-/// An entry that a job coordinator persists.
+/// A piece of job state that a job coordinator persists on disk.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Kept {
     /// The job's signed ticket.
@@ -36,10 +36,10 @@ pub enum Kept {
     /// The highest ballot that the coordinator has promised for the job.
     #[n(1)]
     Promised(#[n(0)] WorkloadName, #[n(1)] u64),
-    /// The conclusion that the coordinator has recorded for one batch of the job.
+    /// The final result that the coordinator has recorded for one batch of the job.
     #[n(2)]
     Lot(#[n(0)] WorkloadName, #[n(1)] LotReport),
-    /// Marks that all batches of the job are concluded.
+    /// A marker that the job has finished: all its batches have a final result.
     #[n(3)]
     Over(#[n(0)] WorkloadName),
     /// A tombstone for a finished job that was evicted to free capacity. Its name stays reserved until the

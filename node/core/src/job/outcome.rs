@@ -13,14 +13,14 @@ use std::collections::BTreeMap;
 /// message.
 pub const RECEIPT_BYTES_MAX: usize = 640;
 
-/// A worker's signed statement of the result of a batch.
+/// A worker's signed statement of a batch's result.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Receipt {
-    /// The job's identity: see [`JobSpec::identity`].
+    /// The hash that identifies the job: see [`JobSpec::identity`].
     #[n(0)]
     pub job: Hash,
-    /// The number of the batch.
+    /// The index of the batch within the job.
     #[n(1)]
     pub lot: u32,
     /// The blob that holds the output and exit status of each task.
@@ -43,11 +43,11 @@ pub enum ReceiptError {
     /// The body cannot be decoded.
     #[error(transparent)]
     Wire(#[from] WireError),
-    /// The record is not a receipt, or belongs to another job.
+    /// The record is not a receipt, or is a receipt for another job.
     #[error("not a receipt for this job")]
     Other,
-    /// The receipt has this many bytes, which exceeds [`RECEIPT_BYTES_MAX`].
-    #[error("a receipt of {0} bytes, more than the {RECEIPT_BYTES_MAX} allowed")]
+    /// The receipt is larger than [`RECEIPT_BYTES_MAX`]. Contains its size in bytes.
+    #[error("the receipt is too large: {0} bytes, more than the {RECEIPT_BYTES_MAX} allowed")]
     Long(usize),
 }
 
@@ -58,7 +58,7 @@ impl Receipt {
     }
 
     /// Decodes a previously verified receipt, without checking its signature.
-    pub(crate) fn peek(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode_unverified(bytes: &[u8]) -> Option<Self> {
         let body = Record::peek(bytes).ok()?;
         wire::decode_open("a receipt", body, limit::RECORD_BYTES_MAX).ok()
     }
@@ -82,7 +82,7 @@ impl Receipt {
     }
 }
 
-/// Maximum length, in bytes, of a recorded failure reason.
+/// Maximum length, in bytes, of the reason recorded for a batch that failed.
 pub const REASON_BYTES_MAX: usize = 300;
 
 /// Truncates a reason to [`REASON_BYTES_MAX`] bytes, at a character boundary.
@@ -94,8 +94,8 @@ pub(crate) fn truncate_reason(reason: &str) -> String {
     reason[..end].to_owned()
 }
 
-/// The final result of a batch. If coordinators differ, the result that a majority recorded under one ballot
-/// is valid.
+/// The final result of a batch. If the coordinators have recorded different results, the valid one is the
+/// result that a majority recorded under the same ballot.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Conclusion {
     /// A worker ran the batch. Contains its signed receipt.
@@ -113,9 +113,9 @@ pub enum Conclusion {
 }
 
 impl Conclusion {
-    /// Returns the conclusion that a later leader proposes when it finds this one. `NotRun` becomes
-    /// `GivenUp`: if only a minority recorded it, another leader may have dispatched the batch in the
-    /// meantime.
+    /// Returns the result that a new leader must propose when it finds this result already recorded. `NotRun`
+    /// becomes `GivenUp`, because if only a minority recorded `NotRun`, another leader may have dispatched
+    /// the batch in the meantime.
     pub(crate) fn for_next_leader(self) -> Self {
         match self {
             Self::NotRun(why) => Self::GivenUp(why),
@@ -124,44 +124,45 @@ impl Conclusion {
     }
 }
 
-/// The conclusion that one coordinator has persisted for one batch.
+/// The final result that one job coordinator has persisted for one batch.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct LotReport {
-    /// The number of the batch.
+    /// The index of the batch within the job.
     #[n(0)]
     pub lot: u32,
-    /// The ballot under which the conclusion was recorded.
+    /// The Paxos ballot under which the batch's result was recorded.
     #[n(1)]
     pub ballot: u64,
-    /// The recorded conclusion.
+    /// The recorded final result of the batch.
     #[n(2)]
     pub conclusion: Conclusion,
 }
 
-/// One coordinator's state of a job.
+/// One coordinator's report on the state of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct JobReport {
     /// The coordinator that made this report.
     #[n(0)]
     pub steward: NodeId,
-    /// The signed ticket.
+    /// The job's signed ticket, which contains its specification.
     #[n(1)]
     pub ticket: ByteVec,
-    /// The batch conclusions that the coordinator has recorded.
+    /// The final results of the batches that the coordinator has recorded.
     #[n(2)]
     pub lots: Vec<LotReport>,
     /// The running batches and their workers. Empty unless this coordinator is the leader.
     #[n(3)]
     pub running: Vec<(u32, NodeId)>,
-    /// The reason why the remaining batches are not running, if this coordinator is the leader and has one.
+    /// The reason why the remaining batches are not running, if any. Only the leading coordinator reports a
+    /// reason.
     #[n(4)]
     pub waits: Option<String>,
 }
 
-/// Returns the conclusion of each batch for which a majority of the coordinators recorded the same value
-/// under one ballot. Reports from a minority conclude nothing.
+/// Returns the final result of each batch for which a majority of the coordinators recorded the same result
+/// under the same ballot. Batches without such a majority are omitted.
 pub fn concluded(spec: &JobSpec, reports: &[JobReport]) -> BTreeMap<u32, Conclusion> {
     let reports: BTreeMap<NodeId, &JobReport> =
         reports.iter().map(|report| (report.steward, report)).collect();

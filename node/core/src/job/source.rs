@@ -11,7 +11,7 @@ pub struct Source {
     /// The name of the source job.
     #[n(0)]
     pub job: WorkloadName,
-    /// Distinguishes the source job from others with the same name: see
+    /// The hash that distinguishes the source job from other jobs with the same name: see
     /// [`JobSpec::identity`](crate::job::ticket::JobSpec::identity).
     #[n(1)]
     pub identity: Hash,
@@ -20,8 +20,8 @@ pub struct Source {
     pub stewards: Vec<NodeId>,
 }
 
-/// Returns whether the packs together exceed the amount that a batch may read. Their sizes come from other
-/// nodes and are not trusted.
+/// Returns whether the total size of the packs exceeds the maximum input size of a batch. The sizes come from
+/// other nodes and are not trusted.
 pub(crate) fn exceeds_input_limit(packs: &[Pack]) -> bool {
     packs.iter().map(|pack| pack.size).fold(0, u64::saturating_add) > OUTPUTS_BYTES_MAX
 }

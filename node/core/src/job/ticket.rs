@@ -14,19 +14,20 @@ use std::time::Duration;
 
 /// Maximum number of coordinators per job.
 pub const STEWARDS_MAX: usize = 3;
-/// Maximum number of batches per job. Each has a register on every coordinator, and an input in the ticket.
+/// Maximum number of batches per job. The number is limited because each batch needs a Paxos register on
+/// every coordinator and an input reference in the ticket.
 pub const LOTS_MAX: u32 = 1_024;
 /// Maximum number of tasks per batch.
 pub const LOT_MAX: u32 = 4_096;
-/// Maximum total number of arguments and environment variables.
+/// Maximum total number of a job's arguments and environment variables.
 pub const WORDS_MAX: usize = 1_024;
-/// Maximum size of a batch's input pack, and the default limit on its output.
+/// Maximum size, in bytes, of a batch's input. Also the default limit on the size of a batch's output.
 pub const PACK_BYTES_MAX: u64 = 1024 * 1024 * 1024;
-/// Absolute limit on a batch's output, and on the input that it reads from another job.
+/// Absolute limit, in bytes, on a batch's output, and on the input that a batch reads from another job.
 pub const OUTPUTS_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
 
 /// Maximum time for a worker to fetch the input of a batch.
-const FETCH_TIME_MAX: Duration = Duration::from_secs(3_600);
+const INPUT_FETCH_TIME_MAX: Duration = Duration::from_secs(3_600);
 
 /// A reference to a blob that holds the input or output of each task in a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -80,7 +81,7 @@ pub struct JobSpec {
     /// The job's coordinators.
     #[n(11)]
     pub stewards: Vec<NodeId>,
-    /// Whether the job is cancelled: batches that are not yet concluded must not run.
+    /// Whether the job is cancelled, in which case batches that have no final result yet must not run.
     #[n(12)]
     pub cancelled: bool,
     /// The job whose output is the standard input of this one. If both jobs have the same task count and
@@ -90,8 +91,8 @@ pub struct JobSpec {
     pub source: Option<Source>,
 }
 
-/// Additional settings stored in a ticket's body beside its [`JobSpec`]. They are not part of the job's
-/// identity, because nodes of the first release forward them without interpreting them.
+/// Additional job settings, stored in a ticket's body beside its [`JobSpec`]. They are excluded from the
+/// job's identity hash, because nodes of the first Orbweave release forward them without interpreting them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 #[non_exhaustive]
@@ -168,11 +169,11 @@ impl JobSpec {
     /// limit of every task and retry.
     pub(crate) fn max_batch_duration(&self) -> Duration {
         let tries = u64::from(self.lot).saturating_mul(u64::from(self.retries) + 1);
-        Duration::from_millis(self.task_ms.saturating_mul(tries)).saturating_add(FETCH_TIME_MAX)
+        Duration::from_millis(self.task_ms.saturating_mul(tries)).saturating_add(INPUT_FETCH_TIME_MAX)
     }
 
-    /// Returns whether a receipt belongs to this batch of the job with this identity, and is within the
-    /// limits.
+    /// Returns whether a receipt is for the given batch of the job with the given identity hash, and reports
+    /// an output size and failure count within the limits.
     pub(crate) fn is_valid_receipt(&self, receipt: &Receipt, identity: Hash, batch: u32) -> bool {
         receipt.job == identity
             && receipt.lot == batch

@@ -16,7 +16,7 @@ use crate::job::ticket::{JobSpec, LOTS_MAX, Pack, STEWARDS_MAX};
 use crate::job::{Kept, LISTED_MAX};
 use crate::jobs::Jobs;
 use crate::jobs::leader::Leadership;
-use crate::jobs::view::View;
+use crate::jobs::view::JobsView;
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Hash, Mono, NodeId, Wall, WorkloadName, wire};
 use orbweave_state::record::Record;
@@ -29,22 +29,23 @@ use std::time::Duration;
 
 /// Maximum number of tombstones, which reserve the names of evicted jobs.
 const TOMBSTONES_MAX: usize = 65_536;
-/// Maximum amount by which a ballot may exceed the promised one. Ballots grow in small steps, so a larger
-/// jump is forged.
+/// Maximum amount by which a received ballot may exceed the highest promised ballot. Ballots grow in small
+/// steps, so a larger jump is treated as forged.
 const BALLOT_AHEAD_MAX: u64 = 1 << 20;
-/// Maximum number of conclusions on one node that wait for their batch's output.
+/// Maximum number of batch results on one node that are waiting for the batch's output to be fetched.
 const PENDING_CONCLUSIONS_MAX: usize = 4 * LOTS_MAX as usize;
-/// Time within which peers correct a clock that jumped ahead. No job is deleted sooner than this.
+/// Time within which peers are expected to correct a local clock that jumped ahead. A node keeps each job for
+/// at least this long, so that a clock jump cannot make it delete the job early.
 const CLOCK_CORRECTION_TIME: Duration = Duration::from_secs(3_600);
-/// Time for which a job's data is retained after its deadline, or its end.
+/// Time for which a job's data is retained after the job's deadline or completion.
 pub(super) const JOB_RETENTION: Duration = Duration::from_secs(24 * 3_600);
 
-/// The Paxos register of one batch: the accepted conclusion and its ballot.
+/// The Paxos register of one batch: the accepted final result and its ballot.
 #[derive(Debug, Clone)]
-pub(crate) struct Register {
+pub(crate) struct BatchRegister {
     pub ballot: u64,
     pub conclusion: Conclusion,
-    /// Whether the register is persisted. It is not reported before then.
+    /// Whether the register is persisted. A register is omitted from job reports until it is persisted.
     pub is_durable: bool,
 }
 
@@ -53,10 +54,11 @@ pub(crate) struct Register {
 pub(crate) struct JobCoordinator {
     pub ticket: Record,
     pub spec: Arc<JobSpec>,
-    /// The verified release of the job's component. `None` if it is no longer accepted.
+    /// The verified release of the job's component. `None` if the release fails verification, for example
+    /// after a revocation.
     pub release: Option<Release>,
     /// Blobs that must be fetched before this node confirms that it has the job.
-    pub missing: BTreeSet<Hash>,
+    pub missing_blobs: BTreeSet<Hash>,
     /// Whether the fetch of a missing blob failed and has not been retried.
     has_failed_fetch: bool,
     /// Nodes to notify once the job is durable on this node.
@@ -64,34 +66,37 @@ pub(crate) struct JobCoordinator {
     /// Nodes that requested a report before the job was durable.
     pub awaiting_report: BTreeSet<NodeId>,
     /// Digests of this job's tickets that were queued for writing.
-    written_tickets: BTreeSet<Hash>,
-    /// Whether the job and all its inputs are persisted. Until then this node makes no promises, because a
-    /// crash would lose them with the job.
+    written_ticket_digests: BTreeSet<Hash>,
+    /// Whether the job and all its inputs are persisted. Until then this node makes no Paxos promises,
+    /// because a crash would lose the promises together with the job.
     pub is_durable: bool,
     /// Whether the newest ticket, which may cancel the job, is persisted.
-    pub is_newest_durable: bool,
-    /// Distinguishes the job from others of its name.
+    pub is_newest_ticket_durable: bool,
+    /// The hash that distinguishes the job from other jobs with the same name.
     pub identity: Hash,
-    pub promised: u64,
-    pub registers: BTreeMap<u32, Register>,
+    pub promised_ballot: u64,
+    pub registers_by_batch: BTreeMap<u32, BatchRegister>,
     /// When this node last received a message from the leader.
     pub leader_last_seen: Mono,
-    /// Set while this node is the leader or a candidate.
+    /// The leader state, present while this node leads the job or is a candidate to lead it.
     pub leadership: Option<Leadership>,
-    /// Whether no promise has been made yet, so that this node may lead under the first ballot, once.
-    pub is_new: bool,
+    /// Whether the job was newly received and no promise has been made for it yet. Only then may this node
+    /// lead under ballot 0, and only once.
+    pub may_use_first_ballot: bool,
     /// Whether another job was submitted under the same name.
     has_name_conflict: bool,
     /// The identity and ticket of the job that each other coordinator has under this name.
     conflicting_jobs: BTreeMap<NodeId, (Hash, Record)>,
-    /// Whether a leader with a majority has been seen, so that no other job can take the name.
+    /// Whether this node has seen a leader that a majority follows, which means that no other job can take
+    /// this job's name.
     pub is_accepted: bool,
-    /// Whether all batches are concluded.
+    /// Whether all batches of the job have a final result.
     pub is_finished: bool,
     pub expires_at: Wall,
     /// When this process received or restored the job.
     known_since: Mono,
-    /// Set while this node may have lost promises or conclusions that it acknowledged.
+    /// The recovery state, present while this node may have lost promises or batch results that it had
+    /// acknowledged.
     recovery: Option<Recovery>,
     pub replication: JobReplication,
 }
@@ -105,18 +110,18 @@ impl JobCoordinator {
             ticket,
             spec,
             release,
-            missing: BTreeSet::new(),
+            missing_blobs: BTreeSet::new(),
             has_failed_fetch: false,
             awaiting_ack: BTreeSet::new(),
             awaiting_report: BTreeSet::new(),
-            written_tickets: BTreeSet::new(),
+            written_ticket_digests: BTreeSet::new(),
             is_durable: false,
-            is_newest_durable: false,
-            promised: 0,
-            registers: BTreeMap::new(),
+            is_newest_ticket_durable: false,
+            promised_ballot: 0,
+            registers_by_batch: BTreeMap::new(),
             leader_last_seen: now,
             leadership: None,
-            is_new: true,
+            may_use_first_ballot: true,
             has_name_conflict: false,
             conflicting_jobs: BTreeMap::new(),
             is_accepted: false,
@@ -134,13 +139,13 @@ impl JobCoordinator {
 
     /// Returns the lowest ballot of `me` that is above the promised ballot.
     fn next_ballot(&self, me: NodeId) -> u64 {
-        let after = (1..=STEWARDS_MAX as u64).map(|n| self.promised.saturating_add(n));
-        after.into_iter().find(|ballot| self.ballot_owner(*ballot) == me).unwrap_or(self.promised)
+        let after = (1..=STEWARDS_MAX as u64).map(|n| self.promised_ballot.saturating_add(n));
+        after.into_iter().find(|ballot| self.ballot_owner(*ballot) == me).unwrap_or(self.promised_ballot)
     }
 
     /// Returns whether a ballot is higher than any that honest coordinators could reach.
     pub fn is_implausible_ballot(&self, ballot: u64) -> bool {
-        ballot > self.promised.saturating_add(BALLOT_AHEAD_MAX)
+        ballot > self.promised_ballot.saturating_add(BALLOT_AHEAD_MAX)
     }
 
     /// Returns whether a receipt belongs to this batch of this job, and is within the limits.
@@ -153,18 +158,20 @@ impl JobCoordinator {
     }
 
     /// Returns the hashes of the blobs that this node stores for the job.
-    pub fn blobs(&self) -> BTreeSet<Hash> {
+    pub fn blob_hashes(&self) -> BTreeSet<Hash> {
         let component = self.release.iter().map(|release| release.statement().blake3);
-        let outputs = self.registers.values().filter_map(|register| match &register.conclusion {
-            Conclusion::Ran(receipt) => Receipt::peek(receipt).map(|receipt| receipt.output.hash),
+        let outputs = self.registers_by_batch.values().filter_map(|register| match &register.conclusion {
+            Conclusion::Ran(receipt) => {
+                Receipt::decode_unverified(receipt).map(|receipt| receipt.output.hash)
+            }
             _ => None,
         });
         self.spec.inputs.iter().map(|pack| pack.hash).chain(component).chain(outputs).collect()
     }
 
-    fn reports(&self) -> Vec<LotReport> {
-        let durable = self.registers.iter().filter(|(_, register)| register.is_durable);
-        let report = |(batch, register): (&u32, &Register)| LotReport {
+    fn durable_batch_reports(&self) -> Vec<LotReport> {
+        let durable = self.registers_by_batch.iter().filter(|(_, register)| register.is_durable);
+        let report = |(batch, register): (&u32, &BatchRegister)| LotReport {
             lot: *batch,
             ballot: register.ballot,
             conclusion: register.conclusion.clone(),
@@ -173,10 +180,10 @@ impl JobCoordinator {
     }
 }
 
-/// A conclusion that is waiting for its batch's output to be fetched.
+/// A batch's final result that cannot be recorded or proposed until the batch's output has been fetched.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PendingConclusion {
-    /// A conclusion that the given leader requested this node to record.
+    /// A batch result that the given leader requested this node to record.
     Record(WorkloadName, LotReport, NodeId),
     /// A receipt that this node, as the leader, proposes once it has the output.
     Propose { job: WorkloadName, batch: u32, worker: NodeId, receipt: ByteVec },
@@ -184,8 +191,14 @@ pub(crate) enum PendingConclusion {
 
 impl Jobs {
     /// Handles the result of a blob fetch.
-    pub fn on_blob(&mut self, ctx: &mut Context, view: &View<'_>, hash: Hash, outcome: &Result<(), String>) {
-        let waiting = self.awaiting_output.remove(&hash).unwrap_or_default();
+    pub fn on_blob_fetched(
+        &mut self,
+        ctx: &mut Context,
+        view: &JobsView<'_>,
+        hash: Hash,
+        outcome: &Result<(), String>,
+    ) {
+        let waiting = self.pending_conclusions_by_output.remove(&hash).unwrap_or_default();
         let mut is_of_job = !waiting.is_empty();
         for pending in waiting {
             match pending {
@@ -200,22 +213,24 @@ impl Jobs {
             }
         }
         if outcome.is_err() {
-            let affected =
-                self.coordinated.values_mut().filter(|coordinator| coordinator.missing.contains(&hash));
+            let affected = self
+                .coordinated_jobs
+                .values_mut()
+                .filter(|coordinator| coordinator.missing_blobs.contains(&hash));
             affected.for_each(|coordinator| coordinator.has_failed_fetch = true);
             return;
         }
         let mut complete = Vec::new();
-        for (name, coordinator) in &mut self.coordinated {
-            if coordinator.missing.remove(&hash) {
+        for (name, coordinator) in &mut self.coordinated_jobs {
+            if coordinator.missing_blobs.remove(&hash) {
                 is_of_job = true;
-                if coordinator.missing.is_empty() {
+                if coordinator.missing_blobs.is_empty() {
                     complete.push(name.clone());
                 }
             }
         }
         if is_of_job {
-            ctx.share(hash, true);
+            ctx.set_blob_shared(hash, true);
         }
         complete.iter().for_each(|name| self.persist_ticket(ctx, name));
     }
@@ -230,15 +245,15 @@ impl Jobs {
         output: Pack,
         pending: PendingConclusion,
     ) -> bool {
-        let Some(coordinator) = self.coordinated.get(job) else { return false };
+        let Some(coordinator) = self.coordinated_jobs.get(job) else { return false };
         let mut providers = vec![worker];
         providers.extend(coordinator.other_coordinators(ctx.me));
-        let count: usize = self.awaiting_output.values().map(Vec::len).sum();
+        let count: usize = self.pending_conclusions_by_output.values().map(Vec::len).sum();
         if count >= PENDING_CONCLUSIONS_MAX {
             return false;
         }
-        let is_fetching = self.awaiting_output.contains_key(&output.hash);
-        let waiting = self.awaiting_output.entry(output.hash).or_default();
+        let is_fetching = self.pending_conclusions_by_output.contains_key(&output.hash);
+        let waiting = self.pending_conclusions_by_output.entry(output.hash).or_default();
         if !waiting.contains(&pending) {
             waiting.push(pending);
         }
@@ -249,36 +264,37 @@ impl Jobs {
     }
 
     fn persist_ticket(&mut self, ctx: &mut Context, name: &WorkloadName) {
-        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+        let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
         let entry = Kept::Ticket(coordinator.ticket.bytes().to_vec().into());
         let (awaiting_ack, digest) =
             (std::mem::take(&mut coordinator.awaiting_ack), coordinator.ticket.digest());
-        coordinator.written_tickets.insert(digest);
-        self.persist(ctx, Kept::key(name, "ticket"), entry);
+        coordinator.written_ticket_digests.insert(digest);
+        self.persist_entry(ctx, Kept::key(name, "ticket"), entry);
         for to in awaiting_ack {
             ctx.send_after_commit(to, JobMessage::Taken(name.clone(), digest, None));
         }
     }
 
-    fn persist(&mut self, ctx: &mut Context, key: Vec<u8>, entry: Kept) {
-        ctx.write(Write::PutEntry { key, value: wire::encode(&Entry::Job(entry)) });
+    fn persist_entry(&mut self, ctx: &mut Context, key: Vec<u8>, entry: Kept) {
+        ctx.queue_write(Write::PutEntry { key, value: wire::encode(&Entry::Job(entry)) });
     }
 
-    /// Handles the leader's request to record a conclusion. A receipt is recorded only after its output has
-    /// been fetched.
-    pub(super) fn on_record(
+    /// Handles the leader's request to record a batch's final result. A receipt is recorded only after the
+    /// batch's output has been fetched.
+    pub(super) fn on_record_request(
         &mut self,
         ctx: &mut Context,
         from: NodeId,
         name: WorkloadName,
         report: LotReport,
     ) {
-        let Some(coordinator) = self.coordinated.get_mut(&name).filter(|coordinator| coordinator.can_vote())
+        let Some(coordinator) =
+            self.coordinated_jobs.get_mut(&name).filter(|coordinator| coordinator.can_vote())
         else {
             return;
         };
-        if report.ballot < coordinator.promised {
-            let promised = coordinator.promised;
+        if report.ballot < coordinator.promised_ballot {
+            let promised = coordinator.promised_ballot;
             return self.send_to_coordinator(ctx, from, &name, StewardMessage::Outdated(promised));
         }
         let is_invalid = coordinator.ballot_owner(report.ballot) != from
@@ -289,7 +305,8 @@ impl Jobs {
         (coordinator.leader_last_seen, coordinator.is_accepted) = (ctx.now.mono, true);
         match &report.conclusion {
             Conclusion::Ran(receipt) => {
-                let Ok((worker, receipt)) = Receipt::open(receipt, ctx.mesh, &name, &*ctx.check) else {
+                let Ok((worker, receipt)) = Receipt::open(receipt, ctx.mesh, &name, &*ctx.signature_verifier)
+                else {
                     return;
                 };
                 // The first leader checked that the signer was an eligible worker. Later leaders can only
@@ -307,14 +324,15 @@ impl Jobs {
     }
 
     fn write_register(&mut self, ctx: &mut Context, name: &WorkloadName, report: LotReport, leader: NodeId) {
-        let Some(coordinator) = self.coordinated.get_mut(name).filter(|coordinator| coordinator.can_vote())
+        let Some(coordinator) =
+            self.coordinated_jobs.get_mut(name).filter(|coordinator| coordinator.can_vote())
         else {
             return;
         };
-        if report.ballot < coordinator.promised {
+        if report.ballot < coordinator.promised_ballot {
             return;
         }
-        let known = coordinator.registers.get(&report.lot);
+        let known = coordinator.registers_by_batch.get(&report.lot);
         if let Some(known) = known.filter(|known| known.ballot >= report.ballot) {
             let is_same = known.ballot == report.ballot && known.conclusion == report.conclusion;
             let is_durable = known.is_durable;
@@ -332,21 +350,22 @@ impl Jobs {
             }
         }
         let LotReport { lot: number, ballot, ref conclusion } = report;
-        let register = Register { ballot, conclusion: conclusion.clone(), is_durable: false };
-        coordinator.registers.insert(number, register);
-        coordinator.promised = coordinator.promised.max(ballot);
+        let register = BatchRegister { ballot, conclusion: conclusion.clone(), is_durable: false };
+        coordinator.registers_by_batch.insert(number, register);
+        coordinator.promised_ballot = coordinator.promised_ballot.max(ballot);
         let entry = Kept::Lot(name.clone(), report);
-        self.persist(ctx, Kept::key(name, &number.to_string()), entry);
+        self.persist_entry(ctx, Kept::key(name, &number.to_string()), entry);
         self.send_to_coordinator_after_commit(ctx, leader, name, StewardMessage::Recorded(number, ballot));
     }
 
-    /// Marks state as durable when a message that was waiting for its write is sent.
+    /// Handles the completion of a disk write: marks the ticket or batch result that `message` acknowledges
+    /// as durable. Called just before `message`, which was waiting for that write, is sent.
     pub fn on_committed(&mut self, ctx: &mut Context, message: &JobMessage) {
         match message {
             JobMessage::Taken(name, digest, None) => {
                 let (me, now) = (ctx.me, ctx.now.mono);
-                let Some(coordinator) = self.coordinated.get_mut(name) else { return };
-                if !coordinator.written_tickets.contains(digest) {
+                let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
+                if !coordinator.written_ticket_digests.contains(digest) {
                     // A different job had this name when the write started.
                     return;
                 }
@@ -354,17 +373,17 @@ impl Jobs {
                     // The job could not have a leader before now, so start the leader timeout.
                     coordinator.leader_last_seen = now;
                 }
-                coordinator.is_newest_durable |= coordinator.ticket.digest() == *digest;
+                coordinator.is_newest_ticket_durable |= coordinator.ticket.digest() == *digest;
                 // Nodes whose requests arrived during the write.
-                let awaiting_ack = if coordinator.is_newest_durable {
+                let awaiting_ack = if coordinator.is_newest_ticket_durable {
                     std::mem::take(&mut coordinator.awaiting_ack)
                 } else {
                     BTreeSet::new()
                 };
                 let (name, digest) = (name.clone(), *digest);
                 let awaiting_report = std::mem::take(&mut coordinator.awaiting_report);
-                let leads_first = std::mem::take(&mut coordinator.is_new)
-                    && coordinator.promised == 0
+                let leads_first = std::mem::take(&mut coordinator.may_use_first_ballot)
+                    && coordinator.promised_ballot == 0
                     && coordinator.ballot_owner(0) == me;
                 if leads_first {
                     coordinator.leadership = Some(Leadership::candidate(0, now));
@@ -380,8 +399,9 @@ impl Jobs {
                 }
             }
             JobMessage::Among(name, _, StewardMessage::Recorded(batch, ballot)) => {
-                let coordinator = self.coordinated.get_mut(name);
-                let register = coordinator.and_then(|coordinator| coordinator.registers.get_mut(batch));
+                let coordinator = self.coordinated_jobs.get_mut(name);
+                let register =
+                    coordinator.and_then(|coordinator| coordinator.registers_by_batch.get_mut(batch));
                 if let Some(register) = register.filter(|register| register.ballot == *ballot) {
                     register.is_durable = true;
                 }
@@ -390,56 +410,58 @@ impl Jobs {
         }
     }
 
-    /// Marks a job as finished and persists that. All its batches are concluded, so it needs no leader.
+    /// Marks a job as finished and persists that state. A finished job needs no leader, because all its
+    /// batches have a final result.
     pub(super) fn finish_job(&mut self, ctx: &mut Context, name: &WorkloadName) {
-        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+        let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
         coordinator.is_finished = true;
-        self.persist(ctx, Kept::key(name, "over"), Kept::Over(name.clone()));
+        self.persist_entry(ctx, Kept::key(name, "over"), Kept::Over(name.clone()));
     }
 
     /// Removes expired tombstones, so that their job names can be reused.
     fn expire_tombstones(&mut self, ctx: &mut Context) {
-        let wall = ctx.wall();
+        let wall = ctx.wall_time();
         if self.tombstones.is_empty() || ctx.now.mono < Mono(0) + CLOCK_CORRECTION_TIME {
             return;
         }
         let free = self.tombstones.iter().filter(|(_, until)| **until <= wall);
         for name in free.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.tombstones.remove(&name);
-            ctx.write(Write::DropEntry { key: Kept::key(&name, "gone") });
+            ctx.queue_write(Write::DropEntry { key: Kept::key(&name, "gone") });
         }
     }
 
-    fn remove_job(&mut self, ctx: &mut Context, view: &View<'_>, name: &WorkloadName) {
-        let Some(coordinator) = self.coordinated.remove(name) else { return };
-        let mut others: BTreeSet<Hash> = self.coordinated.values().flat_map(JobCoordinator::blobs).collect();
-        others.extend(view.mesh.local_outputs());
-        for hash in coordinator.blobs().difference(&others) {
-            ctx.share(*hash, false);
+    fn remove_job(&mut self, ctx: &mut Context, view: &JobsView<'_>, name: &WorkloadName) {
+        let Some(coordinator) = self.coordinated_jobs.remove(name) else { return };
+        let mut others: BTreeSet<Hash> =
+            self.coordinated_jobs.values().flat_map(JobCoordinator::blob_hashes).collect();
+        others.extend(view.mesh.local_output_hashes());
+        for hash in coordinator.blob_hashes().difference(&others) {
+            ctx.set_blob_shared(*hash, false);
         }
-        let batches = coordinator.registers.keys().map(ToString::to_string);
+        let batches = coordinator.registers_by_batch.keys().map(ToString::to_string);
         for suffix in batches.chain(["ticket", "promised", "over"].map(str::to_owned)) {
-            ctx.write(Write::DropEntry { key: Kept::key(name, &suffix) });
+            ctx.queue_write(Write::DropEntry { key: Kept::key(name, &suffix) });
         }
     }
 
     /// Returns whether this node coordinates a job with this name.
-    pub fn coordinates(&self, name: &WorkloadName) -> bool {
-        self.coordinated.contains_key(name)
+    pub fn is_coordinator_of(&self, name: &WorkloadName) -> bool {
+        self.coordinated_jobs.contains_key(name)
     }
 
     /// Returns the persisted state of the named job or, without a name, of the newest jobs that this node
     /// coordinates.
-    pub fn reports(&self, ctx: &Context, name: Option<&WorkloadName>) -> Vec<JobReport> {
-        let selected = self.coordinated.iter().filter(|(job, _)| name.is_none_or(|name| *job == name));
+    pub fn job_reports(&self, ctx: &Context, name: Option<&WorkloadName>) -> Vec<JobReport> {
+        let selected = self.coordinated_jobs.iter().filter(|(job, _)| name.is_none_or(|name| *job == name));
         let mut durable: Vec<&JobCoordinator> =
             selected.map(|(_, job)| job).filter(|job| job.is_durable).collect();
         durable.sort_by_key(|coordinator| std::cmp::Reverse(coordinator.ticket.hlc()));
         let report = |coordinator: &JobCoordinator| JobReport {
             steward: ctx.me,
             ticket: coordinator.ticket.bytes().to_vec().into(),
-            lots: coordinator.reports(),
-            running: coordinator.leadership.as_ref().map(Leadership::running).unwrap_or_default(),
+            lots: coordinator.durable_batch_reports(),
+            running: coordinator.leadership.as_ref().map(Leadership::running_batches).unwrap_or_default(),
             waits: coordinator.leadership.as_ref().and_then(|lead| lead.wait_reason.clone()),
         };
         durable.into_iter().take(LISTED_MAX).map(report).collect()

@@ -14,7 +14,7 @@ use crate::job::outcome::{Conclusion, LotReport, truncate_reason};
 use crate::job::ticket::JobSpec;
 use crate::jobs::Jobs;
 use crate::jobs::source::SourceOutputs;
-use crate::jobs::view::View;
+use crate::jobs::view::JobsView;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Hash, Mono, NodeId, WorkloadName};
 use orbweave_state::membership::MemberState;
@@ -22,50 +22,52 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Delay before a request to an unresponsive coordinator or worker is repeated.
-const RETRY_AFTER: Duration = Duration::from_secs(2);
+const REQUEST_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Delay before a request to a lagging coordinator is repeated, once a majority has responded.
-const LAGGARD_RETRY_AFTER: Duration = Duration::from_secs(16);
+const LAGGING_COORDINATOR_RETRY_DELAY: Duration = Duration::from_secs(16);
 /// Time after which a candidate without a majority abandons its ballot and starts again.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time without a report after which a worker is assumed to have lost its batch.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(20);
-/// Time after which a conclusion that no majority has recorded needs a new ballot.
+/// Maximum time for a majority of the coordinators to record a proposed batch result. After this time, the
+/// leader steps down so that the result is retried under a new ballot.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of failed attempts, such as lost workers, after which a batch is abandoned.
-const ATTEMPTS_MAX: u32 = 5;
+const BATCH_ATTEMPTS_MAX: u32 = 5;
 /// Delay before a node that cannot run a job is tried again.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
 /// Number of rounds in which all nodes refuse a job before it is abandoned.
 const REFUSAL_ROUNDS_MAX: u32 = 3;
 /// The initial and the maximum number of concurrent batches per worker.
-const WINDOW: (u32, u32) = (2, 64);
+const WINDOW_SIZE_RANGE: (u32, u32) = (2, 64);
 /// Time for which a busy worker gets no new batch, unless it finishes one.
-const BUSY_PAUSE: Duration = Duration::from_millis(500);
+const BUSY_WORKER_PAUSE: Duration = Duration::from_millis(500);
 
 /// A batch that has been dispatched to a worker.
 #[derive(Debug, Clone, Copy)]
 struct DispatchedBatch {
     worker: NodeId,
     dispatched_at: Mono,
-    last_request: Mono,
-    last_seen: Mono,
+    last_request_at: Mono,
+    worker_last_seen: Mono,
 }
 
 /// The flow control window that limits a worker's concurrent batches.
 #[derive(Debug, Clone, Copy)]
-struct Window {
+struct WorkerWindow {
     size: u32,
-    used: u32,
+    batches_in_flight: u32,
     paused_until: Mono,
 }
 
-/// A conclusion proposed under the current ballot. There is at most one per batch.
+/// A batch's final result that the leader has proposed under the current ballot. There is at most one
+/// proposal per batch.
 #[derive(Debug, Clone)]
 struct Proposal {
     conclusion: Conclusion,
     recorded_by: BTreeSet<NodeId>,
     proposed_at: Mono,
-    last_request: Mono,
+    last_request_at: Mono,
 }
 
 /// The state of a coordinator that leads a job, or is a candidate to lead it.
@@ -73,34 +75,35 @@ struct Proposal {
 pub(crate) struct Leadership {
     ballot: u64,
     started_at: Mono,
-    last_request: Mono,
+    last_request_at: Mono,
     followers: BTreeSet<NodeId>,
     pub is_elected: bool,
-    /// For each batch, the conclusion with the highest ballot among those that followers had recorded.
+    /// For each batch, the result with the highest ballot among those that the followers recorded under
+    /// earlier leaders.
     prior_conclusions: BTreeMap<u32, (u64, Conclusion)>,
     proposals: BTreeMap<u32, Proposal>,
-    /// Batches whose conclusion a majority of the coordinators has recorded.
-    concluded: BTreeSet<u32>,
-    pub ready: BTreeSet<u32>,
+    /// Batches whose final result a majority of the coordinators have recorded.
+    concluded_batches: BTreeSet<u32>,
+    pub ready_batches: BTreeSet<u32>,
     /// Batches whose input the source job has not written yet.
-    pub awaiting_input: BTreeSet<u32>,
+    pub batches_awaiting_input: BTreeSet<u32>,
     pub source_outputs: SourceOutputs,
-    dispatched: BTreeMap<u32, DispatchedBatch>,
+    dispatched_batches: BTreeMap<u32, DispatchedBatch>,
     /// Batches that have been sent to a worker at least once.
-    ever_sent: BTreeSet<u32>,
-    attempts: BTreeMap<u32, u32>,
+    ever_dispatched_batches: BTreeSet<u32>,
+    failed_attempts_by_batch: BTreeMap<u32, u32>,
     /// Batches whose output is being fetched, each with the worker that produced it.
     fetching_outputs: BTreeSet<(u32, NodeId)>,
-    windows: BTreeMap<NodeId, Window>,
+    windows: BTreeMap<NodeId, WorkerWindow>,
     /// Nodes that refused this job, each with the time until which it is skipped.
     refused_until: BTreeMap<NodeId, Mono>,
-    /// Number of rounds in which all nodes refused the job since a batch last ran. `all_refused` is set
-    /// during such a round.
+    /// Number of dispatch rounds in which all nodes refused the job, counted since a batch last ran.
+    /// `is_refused_by_all` is set during such a round.
     refusal_rounds: u32,
-    all_refused: bool,
+    is_refused_by_all: bool,
     /// Nodes that refused each batch.
-    refusals: BTreeMap<u32, BTreeSet<NodeId>>,
-    /// Workers that have the ticket.
+    refusing_nodes_by_batch: BTreeMap<u32, BTreeSet<NodeId>>,
+    /// Workers to which the job's ticket has been sent.
     ticket_sent_to: BTreeSet<NodeId>,
     /// The reason why the remaining batches are not being dispatched.
     pub wait_reason: Option<String>,
@@ -112,57 +115,62 @@ impl Leadership {
         Self {
             ballot,
             started_at: now,
-            last_request: now,
+            last_request_at: now,
             followers: BTreeSet::new(),
             is_elected: false,
             prior_conclusions: BTreeMap::new(),
             proposals: BTreeMap::new(),
-            concluded: BTreeSet::new(),
-            ready: BTreeSet::new(),
-            awaiting_input: BTreeSet::new(),
+            concluded_batches: BTreeSet::new(),
+            ready_batches: BTreeSet::new(),
+            batches_awaiting_input: BTreeSet::new(),
             source_outputs: SourceOutputs::default(),
-            dispatched: BTreeMap::new(),
-            ever_sent: BTreeSet::new(),
-            attempts: BTreeMap::new(),
+            dispatched_batches: BTreeMap::new(),
+            ever_dispatched_batches: BTreeSet::new(),
+            failed_attempts_by_batch: BTreeMap::new(),
             fetching_outputs: BTreeSet::new(),
             windows: BTreeMap::new(),
             refused_until: BTreeMap::new(),
             refusal_rounds: 0,
-            all_refused: false,
-            refusals: BTreeMap::new(),
+            is_refused_by_all: false,
+            refusing_nodes_by_batch: BTreeMap::new(),
             ticket_sent_to: BTreeSet::new(),
             wait_reason: None,
         }
     }
 
     /// Returns the dispatched batches and their workers.
-    pub fn running(&self) -> Vec<(u32, NodeId)> {
-        self.dispatched.iter().map(|(batch, run)| (*batch, run.worker)).collect()
+    pub fn running_batches(&self) -> Vec<(u32, NodeId)> {
+        self.dispatched_batches.iter().map(|(batch, run)| (*batch, run.worker)).collect()
     }
 
-    fn window(&mut self, worker: NodeId) -> &mut Window {
-        self.windows.entry(worker).or_insert(Window { size: WINDOW.0, used: 0, paused_until: Mono(0) })
+    fn worker_window_mut(&mut self, worker: NodeId) -> &mut WorkerWindow {
+        self.windows.entry(worker).or_insert(WorkerWindow {
+            size: WINDOW_SIZE_RANGE.0,
+            batches_in_flight: 0,
+            paused_until: Mono(0),
+        })
     }
 
     /// Removes a batch from its worker's window, and returns that worker.
-    fn unassign(&mut self, batch: u32) -> Option<NodeId> {
-        let run = self.dispatched.remove(&batch)?;
-        let window = self.window(run.worker);
-        window.used = window.used.saturating_sub(1);
+    fn unassign_batch(&mut self, batch: u32) -> Option<NodeId> {
+        let run = self.dispatched_batches.remove(&batch)?;
+        let window = self.worker_window_mut(run.worker);
+        window.batches_in_flight = window.batches_in_flight.saturating_sub(1);
         Some(run.worker)
     }
 
-    /// Queues a batch to run again. Returns `true` instead if it has reached the attempt limit.
-    fn requeue(&mut self, batch: u32, counts_as_attempt: bool) -> bool {
-        self.unassign(batch);
+    /// Queues a batch to run again, unless it has reached the attempt limit. Returns `true` if it has reached
+    /// the limit.
+    fn requeue_batch(&mut self, batch: u32, counts_as_attempt: bool) -> bool {
+        self.unassign_batch(batch);
         if self.proposals.contains_key(&batch) {
             return false;
         }
-        let attempts = self.attempts.entry(batch).or_insert(0);
+        let attempts = self.failed_attempts_by_batch.entry(batch).or_insert(0);
         *attempts += u32::from(counts_as_attempt);
-        let is_exhausted = *attempts >= ATTEMPTS_MAX;
+        let is_exhausted = *attempts >= BATCH_ATTEMPTS_MAX;
         if !is_exhausted {
-            self.ready.insert(batch);
+            self.ready_batches.insert(batch);
         }
         is_exhausted
     }
@@ -170,17 +178,17 @@ impl Leadership {
 
 impl Jobs {
     pub(super) fn leadership_mut(&mut self, name: &WorkloadName) -> Option<(&mut Leadership, &JobSpec)> {
-        let coordinator = self.coordinated.get_mut(name)?;
+        let coordinator = self.coordinated_jobs.get_mut(name)?;
         Some((coordinator.leadership.as_mut()?, &coordinator.spec))
     }
 
-    /// Sends the ticket, and a `Prepare` for any ballot after the first, to the coordinators that do not
-    /// follow this node yet.
+    /// Requests the support of the coordinators that do not follow this node yet: sends them the job's ticket
+    /// and, for any ballot after the first, a `Prepare` message.
     pub(super) fn request_followers(&mut self, ctx: &mut Context, name: &WorkloadName) {
         let now = ctx.now.mono;
-        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+        let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
         let Some(leadership) = &mut coordinator.leadership else { return };
-        leadership.last_request = now;
+        leadership.last_request_at = now;
         let ballot = leadership.ballot;
         let ticket = coordinator.ticket.bytes().to_vec().into();
         let ticket = if leadership.is_elected { JobMessage::Held(ticket) } else { JobMessage::Take(ticket) };
@@ -199,15 +207,15 @@ impl Jobs {
     }
 
     /// Handles a coordinator's confirmation that it has the ticket.
-    pub(super) fn on_follower(
+    pub(super) fn on_ticket_confirmed(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
         name: &WorkloadName,
         digest: Hash,
     ) {
-        let known = self.coordinated.get_mut(name).filter(|known| known.ticket.digest() == digest);
+        let known = self.coordinated_jobs.get_mut(name).filter(|known| known.ticket.digest() == digest);
         let Some(known) = known else { return };
         known.replication.held_by.insert(from);
         let me = ctx.me;
@@ -225,11 +233,11 @@ impl Jobs {
         }
     }
 
-    /// Handles a coordinator's promise, with the conclusions that it has recorded.
+    /// Handles a coordinator's Paxos promise, which includes the batch results that it has recorded.
     pub(super) fn on_promised(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
         name: &WorkloadName,
         ballot: u64,
@@ -258,8 +266,8 @@ impl Jobs {
         self.lead_if_majority(ctx, view, name);
     }
 
-    fn lead_if_majority(&mut self, ctx: &mut Context, view: &View<'_>, name: &WorkloadName) {
-        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+    fn lead_if_majority(&mut self, ctx: &mut Context, view: &JobsView<'_>, name: &WorkloadName) {
+        let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
         let (Some(leadership), spec) = (&mut coordinator.leadership, &coordinator.spec) else { return };
         let majority = if plant::on(Plant::TakeoverReadsOne) { 1 } else { spec.majority() };
         if leadership.is_elected || leadership.followers.len() < majority {
@@ -269,24 +277,24 @@ impl Jobs {
         let found = std::mem::take(&mut leadership.prior_conclusions);
         let open = (0..spec.lots()).filter(|batch| !found.contains_key(batch)).collect();
         if spec.source.is_some() {
-            leadership.awaiting_input = open;
+            leadership.batches_awaiting_input = open;
         } else {
-            leadership.ready = open;
+            leadership.ready_batches = open;
         }
         for (batch, (_, conclusion)) in found {
-            self.propose(ctx, name, batch, conclusion.for_next_leader());
+            self.propose_conclusion(ctx, name, batch, conclusion.for_next_leader());
         }
-        // Notify coordinators with another job of this name that this one is accepted, and the others that it
-        // has a leader.
+        // Notify the coordinators that hold another job with this name that this job is accepted, and notify
+        // the remaining coordinators that it has a leader.
         self.request_followers(ctx, name);
         self.send_heartbeats(ctx, name);
-        self.dispatch(ctx, view, name);
-        self.query_source(ctx, name);
+        self.dispatch_batches(ctx, view, name);
+        self.query_source_job(ctx, name);
     }
 
     fn send_heartbeats(&mut self, ctx: &mut Context, name: &WorkloadName) {
         let me = ctx.me;
-        let Some(coordinator) = self.coordinated.get(name) else { return };
+        let Some(coordinator) = self.coordinated_jobs.get(name) else { return };
         let Some(leadership) = coordinator.leadership.as_ref().filter(|leadership| leadership.is_elected)
         else {
             return;
@@ -298,16 +306,22 @@ impl Jobs {
     }
 
     /// Steps down when another coordinator reports that it has promised a higher ballot.
-    pub(super) fn on_outdated(&mut self, ctx: &Context, from: NodeId, name: &WorkloadName, promised: u64) {
+    pub(super) fn on_ballot_outdated(
+        &mut self,
+        ctx: &Context,
+        from: NodeId,
+        name: &WorkloadName,
+        promised: u64,
+    ) {
         let now = ctx.now.mono;
-        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+        let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
         if !coordinator.spec.stewards.contains(&from) || coordinator.is_implausible_ballot(promised) {
             return;
         }
         if coordinator.leadership.as_ref().is_some_and(|leadership| leadership.ballot < promised) {
             coordinator.leadership = None;
             coordinator.leader_last_seen = now;
-            coordinator.promised = coordinator.promised.max(promised);
+            coordinator.promised_ballot = coordinator.promised_ballot.max(promised);
         }
     }
 
@@ -315,50 +329,50 @@ impl Jobs {
     pub fn on_worker_response(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
         (name, batch): (WorkloadName, u32),
         response: Ran,
     ) {
         let (now, nodes) = (ctx.now.mono, view.nodes.len());
-        let Some(coordinator) = self.coordinated.get_mut(&name) else { return };
+        let Some(coordinator) = self.coordinated_jobs.get_mut(&name) else { return };
         let has_source = coordinator.spec.source.is_some();
         let Some(leadership) = coordinator.leadership.as_mut().filter(|leadership| leadership.is_elected)
         else {
             // The worker may have responded to an earlier leader. A receipt is signed, so it can be
             // forwarded.
-            let leader = coordinator.ballot_owner(coordinator.promised);
+            let leader = coordinator.ballot_owner(coordinator.promised_ballot);
             if matches!(response, Ran::Receipt(_)) && leader != ctx.me && from != leader {
                 ctx.send(leader, JobMessage::Ran(name, batch, response));
             }
             return;
         };
-        if let Some(run) = leadership.dispatched.get_mut(&batch).filter(|run| run.worker == from) {
-            run.last_seen = now;
+        if let Some(run) = leadership.dispatched_batches.get_mut(&batch).filter(|run| run.worker == from) {
+            run.worker_last_seen = now;
         }
         if let Ran::Receipt(bytes) = response {
             return self.on_receipt(ctx, view, &name, batch, bytes);
         }
-        if leadership.dispatched.get(&batch).is_none_or(|run| run.worker != from) {
+        if leadership.dispatched_batches.get(&batch).is_none_or(|run| run.worker != from) {
             return;
         }
         match response {
             Ran::Receipt(_) | Ran::Working => return,
             Ran::Busy => {
-                let window = leadership.window(from);
-                window.size = window.used.saturating_sub(1).max(1);
-                window.paused_until = now + BUSY_PAUSE;
-                leadership.requeue(batch, false);
+                let window = leadership.worker_window_mut(from);
+                window.size = window.batches_in_flight.saturating_sub(1).max(1);
+                window.paused_until = now + BUSY_WORKER_PAUSE;
+                leadership.requeue_batch(batch, false);
             }
             Ran::Unable(why) => {
                 leadership.refused_until.insert(from, now + REFUSAL_BACKOFF);
                 leadership.wait_reason = Some(truncate_reason(&why));
                 // If all nodes refuse this batch, the batch itself is at fault.
-                let refusals = leadership.refusals.entry(batch).or_default();
+                let refusals = leadership.refusing_nodes_by_batch.entry(batch).or_default();
                 refusals.insert(from);
                 let is_refused_by_all = refusals.len() >= nodes;
                 // Keep trying if the input comes from another job: it may be only temporarily unreachable.
-                if (leadership.requeue(batch, false) || is_refused_by_all) && !has_source {
+                if (leadership.requeue_batch(batch, false) || is_refused_by_all) && !has_source {
                     self.abandon_batch(ctx, &name, batch, &why);
                 }
             }
@@ -367,50 +381,51 @@ impl Jobs {
                 self.send_batch(ctx, &name, batch, from);
             }
         }
-        self.dispatch(ctx, view, &name);
+        self.dispatch_batches(ctx, view, &name);
     }
 
     /// Repeats requests that got no response, and dispatches the batches of lost workers again.
-    pub(super) fn tick_leaders(&mut self, ctx: &mut Context, view: &View<'_>) {
+    pub(super) fn tick_leaders(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
         let (now, me) = (ctx.now.mono, ctx.me);
-        let led = self.coordinated.iter().filter(|(_, coordinator)| coordinator.leadership.is_some());
+        let led = self.coordinated_jobs.iter().filter(|(_, coordinator)| coordinator.leadership.is_some());
         for name in led.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             let Some((leadership, _)) = self.leadership_mut(&name) else { continue };
             if !leadership.is_elected {
                 let (since, last_request, ballot) =
-                    (leadership.started_at, leadership.last_request, leadership.ballot);
+                    (leadership.started_at, leadership.last_request_at, leadership.ballot);
                 if ballot > 0 && now >= since + ELECTION_TIMEOUT {
-                    if let Some(coordinator) = self.coordinated.get_mut(&name) {
+                    if let Some(coordinator) = self.coordinated_jobs.get_mut(&name) {
                         coordinator.leadership = None;
                     }
-                } else if now >= last_request + RETRY_AFTER
+                } else if now >= last_request + REQUEST_RETRY_DELAY
                     && (ballot == 0 || leadership.followers.contains(&me))
                 {
                     self.request_followers(ctx, &name);
                 }
                 continue;
             }
-            if now >= leadership.last_request + LAGGARD_RETRY_AFTER {
+            if now >= leadership.last_request_at + LAGGING_COORDINATOR_RETRY_DELAY {
                 self.request_followers(ctx, &name);
             }
             self.send_heartbeats(ctx, &name);
             self.requeue_lost_batches(ctx, view, &name);
             self.resend_batches(ctx, &name);
             self.resend_proposals(ctx, &name);
-            self.query_source(ctx, &name);
-            self.dispatch(ctx, view, &name);
+            self.query_source_job(ctx, &name);
+            self.dispatch_batches(ctx, view, &name);
         }
     }
 
-    fn requeue_lost_batches(&mut self, ctx: &mut Context, view: &View<'_>, name: &WorkloadName) {
+    fn requeue_lost_batches(&mut self, ctx: &mut Context, view: &JobsView<'_>, name: &WorkloadName) {
         let now = ctx.now.mono;
         let Some((leadership, spec)) = self.leadership_mut(name) else { return };
         let longest = spec.max_batch_duration();
-        for (batch, run) in leadership.dispatched.clone() {
-            let is_alive = matches!(view.mesh.state(run.worker), MemberState::Alive | MemberState::Suspect);
+        for (batch, run) in leadership.dispatched_batches.clone() {
+            let is_alive =
+                matches!(view.mesh.member_state(run.worker), MemberState::Alive | MemberState::Suspect);
             // Regardless of the worker's reports, the batch should have finished by now.
             let is_late = now >= run.dispatched_at + longest;
-            if is_alive && now < run.last_seen + WORKER_TIMEOUT && !is_late {
+            if is_alive && now < run.worker_last_seen + WORKER_TIMEOUT && !is_late {
                 continue;
             }
             let Some((leadership, _)) = self.leadership_mut(name) else { return };
@@ -422,21 +437,21 @@ impl Jobs {
             }
             let Some((leadership, _)) = self.leadership_mut(name) else { return };
             leadership.ticket_sent_to.remove(&run.worker);
-            if leadership.requeue(batch, true) {
-                self.abandon_batch(ctx, name, batch, "several workers were lost while running it");
+            if leadership.requeue_batch(batch, true) {
+                self.abandon_batch(ctx, name, batch, "several workers were lost while running the batch");
             }
         }
     }
 
-    /// Resends each dispatched batch to its worker periodically. A restarted worker has lost its batches, and
-    /// then runs them again.
+    /// Periodically resends each dispatched batch to its worker, so that a worker that has restarted and lost
+    /// its batches runs them again.
     fn resend_batches(&mut self, ctx: &mut Context, name: &WorkloadName) {
         let now = ctx.now.mono;
         let Some((leadership, _)) = self.leadership_mut(name) else { return };
         let is_silent = |batch: &u32, run: &DispatchedBatch| {
-            now >= run.last_request + RETRY_AFTER && !leadership.proposals.contains_key(batch)
+            now >= run.last_request_at + REQUEST_RETRY_DELAY && !leadership.proposals.contains_key(batch)
         };
-        let silent = leadership.dispatched.iter().filter(|(batch, run)| is_silent(batch, run));
+        let silent = leadership.dispatched_batches.iter().filter(|(batch, run)| is_silent(batch, run));
         for (batch, worker) in silent.map(|(batch, run)| (*batch, run.worker)).collect::<Vec<_>>() {
             self.send_batch(ctx, name, batch, worker);
         }

@@ -13,7 +13,7 @@ mod workers;
 use crate::context::Context;
 use crate::io::CommandId;
 use crate::job::message::{JobMessage, StewardMessage};
-use crate::jobs::view::View;
+use crate::jobs::view::JobsView;
 use orbweave_model::{Hash, NodeId, Wall, WorkloadName};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,31 +22,39 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(crate) struct Jobs {
     submissions: BTreeMap<CommandId, submission::Submission>,
-    coordinated: BTreeMap<WorkloadName, coordinator::JobCoordinator>,
+    coordinated_jobs: BTreeMap<WorkloadName, coordinator::JobCoordinator>,
     /// The names of finished jobs that were evicted to free capacity, each with the time until which it stays
     /// reserved.
     tombstones: BTreeMap<WorkloadName, Wall>,
-    /// Conclusions that are waiting for their batch's output to be fetched, by the output's hash.
-    awaiting_output: BTreeMap<Hash, Vec<coordinator::PendingConclusion>>,
+    /// Batch results that cannot be recorded until the batch's output has been fetched, keyed by the output's
+    /// hash.
+    pending_conclusions_by_output: BTreeMap<Hash, Vec<coordinator::PendingConclusion>>,
     /// Minimum time for which this node must have held an expired job before deleting it. `None` selects the
     /// default.
-    grace: Option<Duration>,
+    expiry_grace_period: Option<Duration>,
 }
 
 impl Jobs {
-    pub fn set_grace(&mut self, grace: Duration) {
-        self.grace = Some(grace);
+    pub fn set_expiry_grace_period(&mut self, grace: Duration) {
+        self.expiry_grace_period = Some(grace);
     }
 
     /// Returns the hashes of the components, inputs and outputs of the jobs that this node coordinates or
     /// submits.
-    pub fn blobs(&self) -> impl Iterator<Item = Hash> {
-        let submitted = self.submissions.values().flat_map(|submission| submission.blobs.iter().copied());
-        let coordinated = self.coordinated.values().flat_map(coordinator::JobCoordinator::blobs);
-        coordinated.chain(submitted).chain(self.awaiting_output.keys().copied())
+    pub fn blob_hashes(&self) -> impl Iterator<Item = Hash> {
+        let submitted =
+            self.submissions.values().flat_map(|submission| submission.blob_hashes.iter().copied());
+        let coordinated = self.coordinated_jobs.values().flat_map(coordinator::JobCoordinator::blob_hashes);
+        coordinated.chain(submitted).chain(self.pending_conclusions_by_output.keys().copied())
     }
 
-    pub fn handle_message(&mut self, ctx: &mut Context, view: &View<'_>, from: NodeId, message: JobMessage) {
+    pub fn handle_message(
+        &mut self,
+        ctx: &mut Context,
+        view: &JobsView<'_>,
+        from: NodeId,
+        message: JobMessage,
+    ) {
         match message {
             JobMessage::Take(ticket) => self.on_admit_request(ctx, view, from, &ticket),
             JobMessage::Taken(job, ticket, refused) => {
@@ -54,12 +62,13 @@ impl Jobs {
             }
             JobMessage::Held(ticket) => self.on_job_accepted(ctx, view, from, &ticket),
             JobMessage::Among(job, identity, message) => {
-                let known = self.coordinated.get(&job);
+                let known = self.coordinated_jobs.get(&job);
                 if known.is_some_and(|known| known.identity == identity) {
                     self.handle_coordinator_message(ctx, view, from, job, message);
                 }
             }
-            // Handled by the caller: these go to the worker first, or their responses are rate-limited.
+            // The caller handles these messages, because they either go to the worker first or have
+            // rate-limited responses.
             JobMessage::Run(..) | JobMessage::Over(..) | JobMessage::Ran(..) | JobMessage::Forgot => {}
             JobMessage::Tell(job, first) => self.on_report_request(ctx, from, &job, first),
             JobMessage::Told(job, report) => {
@@ -72,20 +81,22 @@ impl Jobs {
     fn handle_coordinator_message(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
         job: WorkloadName,
         message: StewardMessage,
     ) {
         match message {
-            StewardMessage::Record(batch) => self.on_record(ctx, from, job, batch),
-            StewardMessage::Recorded(batch, ballot) => self.on_recorded(ctx, from, &job, batch, ballot),
+            StewardMessage::Record(batch) => self.on_record_request(ctx, from, job, batch),
+            StewardMessage::Recorded(batch, ballot) => {
+                self.on_conclusion_recorded(ctx, from, &job, batch, ballot)
+            }
             StewardMessage::Prepare(ballot) => self.on_prepare(ctx, from, job, ballot),
             StewardMessage::Promised(ballot, batches) => {
                 self.on_promised(ctx, view, from, &job, ballot, batches)
             }
             StewardMessage::Leads(ballot, is_over) => self.on_heartbeat(ctx, from, &job, ballot, is_over),
-            StewardMessage::Outdated(ballot) => self.on_outdated(ctx, from, &job, ballot),
+            StewardMessage::Outdated(ballot) => self.on_ballot_outdated(ctx, from, &job, ballot),
             StewardMessage::Recall => self.on_recovery_request(ctx, from, &job),
             StewardMessage::Recalled(promised, batches, remembers) => {
                 self.on_recovery_response(ctx, from, &job, promised, batches, remembers);
@@ -96,7 +107,7 @@ impl Jobs {
     /// Wraps a message for another coordinator of a job. Returns `None` if this node does not coordinate the
     /// job.
     fn wrap_coordinator_message(&self, job: &WorkloadName, message: StewardMessage) -> Option<JobMessage> {
-        let identity = self.coordinated.get(job)?.identity;
+        let identity = self.coordinated_jobs.get(job)?.identity;
         Some(JobMessage::Among(job.clone(), identity, message))
     }
 
@@ -126,7 +137,7 @@ impl Jobs {
     }
 
     /// Runs the periodic work for all jobs. Called once per second.
-    pub fn tick(&mut self, ctx: &mut Context, view: &View<'_>) {
+    pub fn tick(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
         self.tick_submissions(ctx, view);
         self.tick_coordinators(ctx, view);
         self.tick_leaders(ctx, view);

@@ -10,29 +10,29 @@ use crate::job::outcome::{Conclusion, JobReport, Receipt, concluded, truncate_re
 use crate::job::source::exceeds_input_limit;
 use crate::job::ticket::{JobSpec, OUTPUTS_BYTES_MAX, Pack};
 use crate::jobs::Jobs;
-use crate::jobs::view::View;
+use crate::jobs::view::JobsView;
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Interval between queries to the coordinators of the source job.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
+const SOURCE_QUERY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The outputs of the source job, as known to the leader of the reading job.
 #[derive(Debug, Default)]
 pub(crate) struct SourceOutputs {
-    last_request: Option<Mono>,
+    last_request_at: Option<Mono>,
     /// The latest report from each coordinator of the source job.
     reports: BTreeMap<NodeId, JobReport>,
-    /// For each concluded batch of the source job, its output or the reason why there is none.
-    batches: BTreeMap<u32, Result<Pack, String>>,
+    /// For each finished batch of the source job, the batch's output or the reason why there is none.
+    outputs_by_batch: BTreeMap<u32, Result<Pack, String>>,
     /// The task count and batch size of the source job, once known.
-    layout: Option<(u32, u32)>,
+    task_count_and_batch_size: Option<(u32, u32)>,
 }
 
 impl SourceOutputs {
     /// Returns the input of a batch of `spec`, or `None` if the source job has not written it yet.
-    pub fn for_batch(&self, spec: &JobSpec, batch: u32) -> Option<Result<Vec<Pack>, String>> {
+    pub fn input_for_batch(&self, spec: &JobSpec, batch: u32) -> Option<Result<Vec<Pack>, String>> {
         match self.packs_for(spec, batch) {
             Some(Ok(packs)) if exceeds_input_limit(&packs) => {
                 let max = OUTPUTS_BYTES_MAX >> 30;
@@ -43,41 +43,44 @@ impl SourceOutputs {
     }
 
     fn packs_for(&self, spec: &JobSpec, batch: u32) -> Option<Result<Vec<Pack>, String>> {
-        let (tasks, size) = self.layout?;
+        let (tasks, size) = self.task_count_and_batch_size?;
         if spec.tasks == 1 {
-            let all: Result<Vec<Pack>, String> = self.batches.values().cloned().collect();
-            return (all.is_err() || self.batches.len() as u32 == tasks.div_ceil(size.max(1))).then_some(all);
+            let all: Result<Vec<Pack>, String> = self.outputs_by_batch.values().cloned().collect();
+            return (all.is_err() || self.outputs_by_batch.len() as u32 == tasks.div_ceil(size.max(1)))
+                .then_some(all);
         }
         if (tasks, size) != (spec.tasks, spec.lot) {
             return Some(Err(format!(
                 "the source job has {tasks} tasks in batches of {size}, which does not match this job"
             )));
         }
-        self.batches.get(&batch).cloned().map(|pack| pack.map(|pack| vec![pack]))
+        self.outputs_by_batch.get(&batch).cloned().map(|pack| pack.map(|pack| vec![pack]))
     }
 
     /// Returns the first batch of the source job whose result is unknown.
     fn first_unknown_batch(&self) -> u32 {
-        (0..).find(|batch| !self.batches.contains_key(batch)).unwrap_or(0)
+        (0..).find(|batch| !self.outputs_by_batch.contains_key(batch)).unwrap_or(0)
     }
 
     fn add_report(&mut self, spec: &JobSpec, report: JobReport) {
-        self.layout = Some((spec.tasks, spec.lot));
+        self.task_count_and_batch_size = Some((spec.tasks, spec.lot));
         self.reports.insert(report.steward, report);
         let reports: Vec<JobReport> = self.reports.values().cloned().collect();
         for (batch, conclusion) in
             concluded(spec, &reports).into_iter().filter(|(batch, _)| *batch < spec.lots())
         {
-            self.batches.insert(batch, output_of(&conclusion));
+            self.outputs_by_batch.insert(batch, output_of(&conclusion));
         }
     }
 }
 
 fn output_of(conclusion: &Conclusion) -> Result<Pack, String> {
     match conclusion {
-        Conclusion::Ran(receipt) => match Receipt::peek(receipt) {
+        Conclusion::Ran(receipt) => match Receipt::decode_unverified(receipt) {
             Some(receipt) if receipt.failed == 0 => Ok(receipt.output),
-            Some(receipt) => Err(format!("{} of the tasks that produce its input failed", receipt.failed)),
+            Some(receipt) => {
+                Err(format!("{} of the source job's tasks that produce this input failed", receipt.failed))
+            }
             None => Err("cannot read the job's input".to_owned()),
         },
         Conclusion::Cancelled => Err("the source job was cancelled".to_owned()),
@@ -89,18 +92,22 @@ fn output_of(conclusion: &Conclusion) -> Result<Pack, String> {
 
 impl Jobs {
     /// Queries the coordinators of a job's source job, if batches are waiting for input.
-    pub(super) fn query_source(&mut self, ctx: &mut Context, name: &WorkloadName) {
+    pub(super) fn query_source_job(&mut self, ctx: &mut Context, name: &WorkloadName) {
         let now = ctx.now.mono;
         let Some((leadership, spec)) = self.leadership_mut(name) else { return };
-        let Some(source) = spec.source.as_ref().filter(|_| !leadership.awaiting_input.is_empty()) else {
+        let Some(source) = spec.source.as_ref().filter(|_| !leadership.batches_awaiting_input.is_empty())
+        else {
             return;
         };
-        if leadership.source_outputs.last_request.is_some_and(|last_request| last_request + RETRY_AFTER > now)
+        if leadership
+            .source_outputs
+            .last_request_at
+            .is_some_and(|last_request| last_request + SOURCE_QUERY_INTERVAL > now)
         {
             return;
         }
-        leadership.source_outputs.last_request = Some(now);
-        if leadership.ready.is_empty() {
+        leadership.source_outputs.last_request_at = Some(now);
+        if leadership.ready_batches.is_empty() {
             leadership.wait_reason = Some(format!("waiting for the output of job {}", source.job));
         }
         let message = JobMessage::Tell(source.job.clone(), leadership.source_outputs.first_unknown_batch());
@@ -118,13 +125,13 @@ impl Jobs {
         first: u32,
     ) {
         if let Some(coordinator) =
-            self.coordinated.get_mut(name).filter(|coordinator| !coordinator.is_durable)
+            self.coordinated_jobs.get_mut(name).filter(|coordinator| !coordinator.is_durable)
         {
             // The job could still be lost, so respond only once the ticket is durable.
             coordinator.awaiting_report.insert(from);
             return;
         }
-        for mut report in self.reports(ctx, Some(name)) {
+        for mut report in self.job_reports(ctx, Some(name)) {
             report.lots.retain(|batch| batch.lot >= first);
             report.running.clear();
             ctx.send(from, JobMessage::Told(name.clone(), report));
@@ -135,7 +142,7 @@ impl Jobs {
     pub(super) fn on_source_report(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
         source: &WorkloadName,
         report: JobReport,
@@ -144,7 +151,7 @@ impl Jobs {
             let source = spec.source.as_ref().filter(|of| of.job == *source && of.stewards.contains(&from));
             source.map(|source| source.identity)
         };
-        let led = self.coordinated.iter().filter(|(_, coordinator)| coordinator.leadership.is_some());
+        let led = self.coordinated_jobs.iter().filter(|(_, coordinator)| coordinator.leadership.is_some());
         let readers: Vec<_> =
             led.filter_map(|(name, coordinator)| Some((name.clone(), reads(&coordinator.spec)?))).collect();
         if readers.is_empty() || report.steward != from {
@@ -159,28 +166,29 @@ impl Jobs {
         }
     }
 
-    /// Dispatches the batches whose input is available, and concludes those whose input will never be.
-    fn dispatch_ready_batches(&mut self, ctx: &mut Context, view: &View<'_>, name: &WorkloadName) {
+    /// Dispatches the batches whose input is available, and marks as `NotRun` those whose input will never be
+    /// available.
+    fn dispatch_ready_batches(&mut self, ctx: &mut Context, view: &JobsView<'_>, name: &WorkloadName) {
         let Some((leadership, spec)) =
             self.leadership_mut(name).filter(|(leadership, _)| leadership.is_elected)
         else {
             return;
         };
         let mut failed = Vec::new();
-        for batch in leadership.awaiting_input.clone() {
-            match leadership.source_outputs.for_batch(spec, batch) {
+        for batch in leadership.batches_awaiting_input.clone() {
+            match leadership.source_outputs.input_for_batch(spec, batch) {
                 None => continue,
                 Some(Ok(_)) => {
-                    leadership.ready.insert(batch);
+                    leadership.ready_batches.insert(batch);
                     leadership.wait_reason = None;
                 }
                 Some(Err(why)) => failed.push((batch, why)),
             }
-            leadership.awaiting_input.remove(&batch);
+            leadership.batches_awaiting_input.remove(&batch);
         }
         for (batch, why) in failed {
-            self.propose(ctx, name, batch, Conclusion::NotRun(truncate_reason(&why)));
+            self.propose_conclusion(ctx, name, batch, Conclusion::NotRun(truncate_reason(&why)));
         }
-        self.dispatch(ctx, view, name);
+        self.dispatch_batches(ctx, view, name);
     }
 }

@@ -11,7 +11,7 @@ use crate::io::CommandId;
 use crate::job::message::{JobMessage, is_name_taken};
 use crate::job::ticket::JobSpec;
 use crate::jobs::Jobs;
-use crate::jobs::view::View;
+use crate::jobs::view::JobsView;
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Hash, Mono, NodeId, WorkloadName};
 use orbweave_state::membership::MemberState;
@@ -20,40 +20,41 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Delay after which unresponsive coordinators are contacted again, together with the next one in order.
-const RETRY_AFTER: Duration = Duration::from_secs(2);
+const SUBMISSION_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Time after which a coordinator is skipped if it reports a name conflict but does not send the conflicting
 /// ticket.
 const NAME_CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time after which a submission fails unless a majority of the coordinators has accepted it.
 const SUBMISSION_TIMEOUT: Duration = Duration::from_secs(120);
-/// Maximum number of tickets that one submission tracks. Each coordinator has one ticket per name at a time.
+/// Maximum number of job tickets that one submission tracks. Few are needed, because each coordinator holds
+/// only one ticket per job name at a time.
 const TICKETS_MAX: usize = 8;
 
 /// A submitted ticket, with the responses of its coordinators.
 #[derive(Debug)]
-struct Ticket {
+struct SubmittedTicket {
     bytes: ByteVec,
     digest: Hash,
     coordinators: Vec<NodeId>,
     /// Number of coordinators contacted so far, in order.
-    contacted: usize,
+    contacted_count: usize,
     accepted_by: BTreeSet<NodeId>,
     refusals: BTreeMap<NodeId, String>,
 }
 
-impl Ticket {
+impl SubmittedTicket {
     fn new(ticket: &Record, spec: &JobSpec) -> Self {
         Self {
             bytes: ticket.bytes().to_vec().into(),
             digest: ticket.digest(),
             coordinators: spec.stewards.clone(),
-            contacted: 0,
+            contacted_count: 0,
             accepted_by: BTreeSet::new(),
             refusals: BTreeMap::new(),
         }
     }
 
-    fn majority(&self) -> usize {
+    fn majority_size(&self) -> usize {
         Quorum(&self.coordinators).size()
     }
 
@@ -66,7 +67,7 @@ impl Ticket {
     fn awaits_response(&self) -> bool {
         let has_responded =
             |node: &NodeId| self.accepted_by.contains(node) || self.refusals.contains_key(node);
-        !self.coordinators[..self.contacted].iter().all(has_responded)
+        !self.coordinators[..self.contacted_count].iter().all(has_responded)
     }
 }
 
@@ -74,20 +75,21 @@ impl Ticket {
 #[derive(Debug)]
 pub(crate) struct Submission {
     name: WorkloadName,
-    /// The caller's ticket, followed by those of other jobs that coordinators have under the same name.
-    tickets: Vec<Ticket>,
+    /// The submitted ticket, followed by the tickets of other jobs that coordinators have stored under the
+    /// same name.
+    tickets: Vec<SubmittedTicket>,
     /// Whether acceptance of another job with the same name also counts as success. False for a cancellation.
     accepts_other_job: bool,
     started_at: Mono,
-    last_request: Mono,
-    /// The component and inputs, which the coordinators fetch from this node.
-    pub blobs: Vec<Hash>,
+    last_request_at: Mono,
+    /// The hashes of the job's component and inputs, which the coordinators fetch from this node.
+    pub blob_hashes: Vec<Hash>,
 }
 
 impl Jobs {
     /// Submits a job ticket on behalf of a user. The command `id` gets its reply once the job is accepted or
     /// refused.
-    pub fn submit(&mut self, ctx: &mut Context, view: &View<'_>, id: CommandId, bytes: &[u8]) {
+    pub fn submit(&mut self, ctx: &mut Context, view: &JobsView<'_>, id: CommandId, bytes: &[u8]) {
         let examined = view.verify_ticket(ctx, bytes);
         let examined = examined.and_then(|(name, ticket, spec)| {
             view.authorize_submission(ctx, &ticket)?;
@@ -98,27 +100,35 @@ impl Jobs {
             Err(why) => return ctx.reply(id, Err(why.to_string())),
         };
         let now = ctx.now.mono;
-        let tickets = vec![Ticket::new(&ticket, &spec)];
+        let tickets = vec![SubmittedTicket::new(&ticket, &spec)];
         let accepts_other_job = !spec.cancelled;
         let inputs = spec.inputs.iter().map(|pack| pack.hash);
         let blobs: Vec<Hash> = std::iter::once(release.statement().blake3).chain(inputs).collect();
-        blobs.iter().for_each(|hash| ctx.share(*hash, true));
+        blobs.iter().for_each(|hash| ctx.set_blob_shared(*hash, true));
         self.submissions.insert(
             id,
-            Submission { name, tickets, accepts_other_job, started_at: now, last_request: now, blobs },
+            Submission {
+                name,
+                tickets,
+                accepts_other_job,
+                started_at: now,
+                last_request_at: now,
+                blob_hashes: blobs,
+            },
         );
-        let is_alive = |coordinator: &NodeId| view.mesh.state(*coordinator) == MemberState::Alive;
+        let is_alive = |coordinator: &NodeId| view.mesh.member_state(*coordinator) == MemberState::Alive;
         let first = spec.stewards.iter().position(is_alive).filter(|_| accepts_other_job);
         self.send_ticket(ctx, id, 0, first.map_or(spec.stewards.len(), |first| first + 1));
     }
 
-    /// Sends ticket number `nth` to those of its first `count` coordinators that have not accepted it.
+    /// Sends the submission's ticket at index `nth` to the first `count` coordinators that the ticket names,
+    /// skipping those that have already accepted it.
     fn send_ticket(&mut self, ctx: &mut Context, id: CommandId, nth: usize, count: usize) {
         let submission = self.submissions.get_mut(&id);
         let Some(ticket) = submission.and_then(|submission| submission.tickets.get_mut(nth)) else { return };
-        ticket.contacted = count.clamp(ticket.contacted, ticket.coordinators.len());
+        ticket.contacted_count = count.clamp(ticket.contacted_count, ticket.coordinators.len());
         let message = JobMessage::Take(ticket.bytes.clone());
-        let contacted = &ticket.coordinators[..ticket.contacted];
+        let contacted = &ticket.coordinators[..ticket.contacted_count];
         let lacking: Vec<NodeId> =
             ticket.pending_coordinators().filter(|coordinator| contacted.contains(coordinator)).collect();
         for coordinator in lacking {
@@ -130,14 +140,14 @@ impl Jobs {
     pub(super) fn on_admit_response(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
         name: &WorkloadName,
         digest: Hash,
         refused: Option<String>,
     ) {
         if refused.is_none() {
-            self.on_follower(ctx, view, from, name, digest);
+            self.on_ticket_confirmed(ctx, view, from, name, digest);
         }
         let of_name = self.submissions.iter().filter(|(_, submission)| submission.name == *name);
         for id in of_name.map(|(id, _)| *id).collect::<Vec<_>>() {
@@ -156,19 +166,19 @@ impl Jobs {
         let Some(submission) = self.submissions.get_mut(&id) else { return };
         let (accepts_other_job, is_alone) = (submission.accepts_other_job, submission.tickets.len() == 1);
         let matches_response =
-            |ticket: &Ticket| ticket.digest == digest && ticket.coordinators.contains(&from);
+            |ticket: &SubmittedTicket| ticket.digest == digest && ticket.coordinators.contains(&from);
         let Some(nth) = submission.tickets.iter().position(matches_response) else { return };
         let ticket = &mut submission.tickets[nth];
         let Some(why) = refused else {
             ticket.refusals.remove(&from);
             ticket.accepted_by.insert(from);
-            if ticket.accepted_by.len() >= ticket.majority() {
+            if ticket.accepted_by.len() >= ticket.majority_size() {
                 self.submissions.remove(&id);
                 return ctx.reply(id, Ok(()));
             }
             // The first acceptance secures the name, so all other coordinators can be contacted now.
             let all = ticket.coordinators.len();
-            if ticket.contacted < all {
+            if ticket.contacted_count < all {
                 self.send_ticket(ctx, id, nth, all);
             }
             return;
@@ -183,8 +193,8 @@ impl Jobs {
         if nth > 0 || !is_alone {
             return;
         }
-        let contacted = ticket.contacted;
-        if ticket.coordinators.len() - ticket.refusals.len() < ticket.majority() {
+        let contacted = ticket.contacted_count;
+        if ticket.coordinators.len() - ticket.refusals.len() < ticket.majority_size() {
             self.submissions.remove(&id);
             ctx.reply(id, Err(why));
         } else if contacted < ticket.coordinators.len() {
@@ -193,12 +203,12 @@ impl Jobs {
     }
 
     /// Returns whether a local submission is waiting for any job with this name to be accepted.
-    pub(super) fn awaits_job(&self, name: &WorkloadName) -> bool {
+    pub(super) fn has_pending_submission(&self, name: &WorkloadName) -> bool {
         self.submissions.values().any(|submission| submission.accepts_other_job && submission.name == *name)
     }
 
-    /// Adds a ticket that a coordinator reported to the local submissions of the same name, and submits it
-    /// too.
+    /// Adds a conflicting job's ticket, which a coordinator reported, to each local submission with the same
+    /// job name, and submits that ticket too.
     pub(super) fn adopt_conflicting_ticket(
         &mut self,
         ctx: &mut Context,
@@ -213,7 +223,7 @@ impl Jobs {
             let is_known = tickets.len() >= TICKETS_MAX || tickets.iter().any(|known| known.digest == digest);
             if submission.name == *name && submission.accepts_other_job && !is_known {
                 learned.push((*id, tickets.len()));
-                tickets.push(Ticket::new(ticket, spec));
+                tickets.push(SubmittedTicket::new(ticket, spec));
             }
         }
         for (id, nth) in learned {
@@ -221,23 +231,25 @@ impl Jobs {
         }
     }
 
-    pub(super) fn tick_submissions(&mut self, ctx: &mut Context, view: &View<'_>) {
+    pub(super) fn tick_submissions(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
         let now = ctx.now.mono;
-        let due =
-            self.submissions.iter().filter(|(_, submission)| now >= submission.last_request + RETRY_AFTER);
+        let due = self
+            .submissions
+            .iter()
+            .filter(|(_, submission)| now >= submission.last_request_at + SUBMISSION_RETRY_DELAY);
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             let Some(submission) = self.submissions.get_mut(&id) else { continue };
             if now >= submission.started_at + SUBMISSION_TIMEOUT {
                 self.time_out_submission(ctx, view, id);
                 continue;
             }
-            submission.last_request = now;
+            submission.last_request_at = now;
             let conflict_timed_out =
                 submission.tickets.len() == 1 && now >= submission.started_at + NAME_CONFLICT_TIMEOUT;
             let mut counts = Vec::new();
             for ticket in &mut submission.tickets {
                 let next = usize::from(conflict_timed_out || ticket.awaits_response());
-                counts.push(ticket.contacted + next);
+                counts.push(ticket.contacted_count + next);
                 // Retry after a name conflict: it may be resolved, or the coordinator that reported it may be
                 // gone.
                 ticket.refusals.retain(|_, why| !is_name_taken(why));
@@ -249,16 +261,16 @@ impl Jobs {
     }
 
     /// Fails a submission that no majority of the coordinators accepted before the timeout.
-    fn time_out_submission(&mut self, ctx: &mut Context, view: &View<'_>, id: CommandId) {
+    fn time_out_submission(&mut self, ctx: &mut Context, view: &JobsView<'_>, id: CommandId) {
         let Some(submission) = self.submissions.remove(&id) else { return };
         let Some(ticket) = submission.tickets.iter().max_by_key(|ticket| ticket.accepted_by.len()) else {
             return;
         };
         let lacking: Vec<String> =
-            ticket.pending_coordinators().map(|coordinator| view.mesh.name(coordinator)).collect();
+            ticket.pending_coordinators().map(|coordinator| view.mesh.display_name(coordinator)).collect();
         let why = format!(
             "only {} of {} coordinators have the job {} after {} s, and a majority is required; it is \
-             missing on: {}. It may still run: submit it again under the same name, or cancel it",
+             missing on: {}. The job may still run: submit it again under the same name, or cancel it",
             ticket.accepted_by.len(),
             ticket.coordinators.len(),
             submission.name,

@@ -3,7 +3,7 @@
 use crate::context::Context;
 use crate::job::ticket::JobSpec;
 use crate::jobs::coordinator::JOB_RETENTION;
-use crate::jobs::view::View;
+use crate::jobs::view::JobsView;
 use orbweave_model::wire::WireError;
 use orbweave_model::{IdError, WorkloadName};
 use orbweave_state::record::{Record, RecordError, RecordKind};
@@ -13,32 +13,32 @@ use std::sync::Arc;
 /// A job's name, its ticket, and the ticket's specification.
 type ParsedTicket = (WorkloadName, Record, Arc<JobSpec>);
 
-/// Why a job's ticket is refused.
+/// The reason why a job's ticket is refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TicketError {
     #[error("the record is not a job ticket")]
     NotAJob,
     #[error("the job {name} is invalid: {flaw}")]
     Invalid { name: WorkloadName, flaw: String },
-    #[error("its author is no longer authorized to run jobs in this mesh")]
+    #[error("the signer of the job ticket is no longer authorized to run jobs in this mesh")]
     DelegationExpired,
-    #[error("its author is not authorized to run jobs in this mesh")]
+    #[error("the signer of the job ticket is not authorized to run jobs in this mesh")]
     NotAnOperator,
     #[error("the ticket does not name this node as a coordinator")]
-    OtherCoordinators,
+    NotACoordinator,
     #[error("the job has expired: its deadline and retention time have passed")]
     Expired,
     #[error(transparent)]
     Record(#[from] RecordError),
     #[error(transparent)]
-    Name(#[from] IdError),
+    InvalidName(#[from] IdError),
     #[error(transparent)]
-    Body(#[from] WireError),
+    MalformedBody(#[from] WireError),
     #[error(transparent)]
     Release(#[from] ReleaseError),
 }
 
-impl View<'_> {
+impl JobsView<'_> {
     /// Parses a ticket, and checks that its author is or was an operator.
     pub fn verify_ticket(&self, ctx: &Context, bytes: &[u8]) -> Result<ParsedTicket, TicketError> {
         let examined = self.read_ticket(ctx, bytes)?;
@@ -51,7 +51,7 @@ impl View<'_> {
 
     /// Parses and validates a ticket, without checking its author's permissions.
     pub(super) fn read_ticket(&self, ctx: &Context, bytes: &[u8]) -> Result<ParsedTicket, TicketError> {
-        let ticket = Record::open(bytes, ctx.mesh, &*ctx.check)?;
+        let ticket = Record::open(bytes, ctx.mesh, &*ctx.signature_verifier)?;
         let id = ticket.id();
         if id.kind != RecordKind::JOB {
             return Err(TicketError::NotAJob);
@@ -66,13 +66,19 @@ impl View<'_> {
 
     /// Verifies and returns the release of a job's component.
     pub(super) fn verify_release(&self, ctx: &Context, spec: &JobSpec) -> Result<Release, TicketError> {
-        Release::verify(&spec.release, self.authority, self.guard, ctx.wall(), &*ctx.check)
-            .map_err(Into::into)
+        Release::verify(
+            &spec.release,
+            self.authority,
+            self.rollback_guard,
+            ctx.wall_time(),
+            &*ctx.signature_verifier,
+        )
+        .map_err(Into::into)
     }
 
     /// Checks that a ticket's author is currently authorized to submit jobs.
     pub(super) fn authorize_submission(&self, ctx: &Context, ticket: &Record) -> Result<(), TicketError> {
-        let may = self.authority.may(&ticket.id().author, Roles::OPERATE, ctx.wall());
+        let may = self.authority.may(&ticket.id().author, Roles::OPERATE, ctx.wall_time());
         if may { Ok(()) } else { Err(TicketError::DelegationExpired) }
     }
 
@@ -84,10 +90,10 @@ impl View<'_> {
         spec: &JobSpec,
     ) -> Result<Release, TicketError> {
         if !spec.stewards.contains(&ctx.me) {
-            return Err(TicketError::OtherCoordinators);
+            return Err(TicketError::NotACoordinator);
         }
         self.authorize_submission(ctx, ticket)?;
-        if spec.deadline + JOB_RETENTION <= ctx.wall() {
+        if spec.deadline + JOB_RETENTION <= ctx.wall_time() {
             return Err(TicketError::Expired);
         }
         self.verify_release(ctx, spec)

@@ -9,13 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A read-only view of the current state of the rest of the node.
-pub(crate) struct View<'a> {
+pub(crate) struct JobsView<'a> {
     pub authority: &'a Authority,
-    pub guard: &'a RollbackGuard,
+    pub rollback_guard: &'a RollbackGuard,
     /// This node's own labels.
     pub labels: &'a Labels,
     pub is_leaving: bool,
-    /// When a peer reported an incarnation that is missing from this node's store.
+    /// When this node learned that it had lost its database: the time at which a peer reported an incarnation
+    /// that is missing from the database.
     pub store_lost_at: Option<Wall>,
     /// All nodes in this zone.
     pub nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
@@ -27,17 +28,17 @@ pub(crate) struct View<'a> {
 
 /// Queries about the mesh that are computed on demand, because they are rarely needed.
 pub(crate) trait MeshQueries {
-    fn state(&self, node: NodeId) -> MemberState;
+    fn member_state(&self, node: NodeId) -> MemberState;
     /// Returns whether a node is open, cordoned or drained.
-    fn service(&self, node: NodeId) -> Service;
+    fn service_state(&self, node: NodeId) -> Service;
     /// Returns the free resources that a node reported, if the report is recent.
     fn reported_free_capacity(&self, node: NodeId) -> Option<Resources>;
     /// Returns this node's free resources, given the amount that jobs use.
     fn local_free_capacity(&self, jobs: &Resources) -> Resources;
     /// Returns the outputs of batches that this node ran, and whose receipts are not yet recorded.
-    fn local_outputs(&self) -> BTreeSet<Hash>;
+    fn local_output_hashes(&self) -> BTreeSet<Hash>;
     /// Returns a node's display name.
-    fn name(&self, node: NodeId) -> String;
+    fn display_name(&self, node: NodeId) -> String;
     /// Returns whether a node is in another zone.
     fn is_remote(&self, node: NodeId) -> bool;
     /// Returns whether another zone has capacity for a task with these requirements.

@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::cordon::Service;
 use crate::job::ticket::JobSpec;
 use crate::jobs::coordinator::JobCoordinator;
-use crate::jobs::view::View;
+use crate::jobs::view::JobsView;
 use crate::node_info::NodeInfo;
 use orbweave_model::NodeId;
 use orbweave_scheduler::candidate::{Candidate, Choice, Need};
@@ -14,9 +14,9 @@ use orbweave_scheduler::zones::room;
 use orbweave_state::membership::MemberState;
 use std::sync::Arc;
 
-impl View<'_> {
+impl JobsView<'_> {
     /// Returns those of `nodes` that meet a job's requirements for workers.
-    pub(super) fn filter_eligible(
+    pub(super) fn filter_eligible_workers(
         &self,
         coordinator: &JobCoordinator,
         nodes: Vec<(NodeId, &NodeInfo)>,
@@ -47,8 +47,8 @@ impl View<'_> {
         eligible.map(|candidate| candidate.node).collect()
     }
 
-    /// Returns whether a job's batches may have been dispatched to this node.
-    pub(super) fn may_work_for(&self, spec: &JobSpec, worker: NodeId) -> bool {
+    /// Returns whether `worker` is a node to which the job's batches could have been dispatched.
+    pub(super) fn is_possible_worker(&self, spec: &JobSpec, worker: NodeId) -> bool {
         let matches = |info: &Arc<NodeInfo>| spec.requires.matches(&info.labels);
         // Gateways also sign receipts for batches that ran in other zones.
         self.nodes.get(&worker).is_some_and(matches) || self.gateways.contains(&worker)
@@ -60,15 +60,16 @@ impl View<'_> {
         spec.stewards.contains(&from) || self.gateways.contains(&from) || self.mesh.is_remote(from)
     }
 
-    /// Returns the other nodes in this zone that may have capacity for a task. Only some nodes receive a
-    /// node's capacity reports; with `require_report`, nodes without a report are excluded.
+    /// Returns the other nodes in this zone that may have capacity for a task. This node receives capacity
+    /// reports from only some nodes; if `require_report` is set, nodes without a report are excluded.
     pub fn local_nodes_with_capacity(
         &self,
         ctx: &Context,
         spec: &JobSpec,
         require_report: bool,
     ) -> Vec<NodeId> {
-        let is_alive = |node| matches!(self.mesh.state(node), MemberState::Alive | MemberState::Suspect);
+        let is_alive =
+            |node| matches!(self.mesh.member_state(node), MemberState::Alive | MemberState::Suspect);
         let fits = |(node, info): &(&NodeId, &Arc<NodeInfo>)| {
             let has_capacity = || {
                 self.mesh
@@ -78,7 +79,7 @@ impl View<'_> {
             **node != ctx.me
                 && is_alive(**node)
                 && spec.requires.matches(&info.labels)
-                && self.mesh.service(**node) == Service::Open
+                && self.mesh.service_state(**node) == Service::Open
                 && has_capacity()
         };
         self.nodes.iter().filter(fits).map(|(node, _)| *node).collect()
@@ -86,11 +87,11 @@ impl View<'_> {
 
     /// Returns this zone's live gateways if another zone has capacity for the job. Used when no local node
     /// can run it.
-    pub fn gateways_for(&self, spec: &JobSpec) -> Vec<NodeId> {
+    pub fn gateways_for_forwarding(&self, spec: &JobSpec) -> Vec<NodeId> {
         if !self.mesh.has_remote_capacity(&spec.requires, &spec.need) {
             return Vec::new();
         }
-        let is_alive = |node: &NodeId| self.mesh.state(*node) == MemberState::Alive;
+        let is_alive = |node: &NodeId| self.mesh.member_state(*node) == MemberState::Alive;
         self.gateways.iter().copied().filter(is_alive).collect()
     }
 }

@@ -14,8 +14,8 @@
 //! [`DRIFT_MAX_PPM`]: crate::exclusive::DRIFT_MAX_PPM
 
 use super::Leases;
-use super::view::View;
-use super::voter::highest_ballot;
+use super::view::LeasesView;
+use super::voter::highest_plausible_ballot;
 use crate::common::Quorum;
 use crate::context::Context;
 use crate::exclusive::{Exclusive, Voter, voter_lease_duration};
@@ -27,13 +27,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Interval between lease requests while no majority has granted the lease.
-const RETRY_AFTER: Duration = Duration::from_millis(500);
+const LEASE_REQUEST_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The reason reported while a slot of exclusive work has no lease.
 pub(crate) const REASON_NO_LEASE: &str = "this node has no lease from a majority of the voters";
 /// The reason reported when this node releases a slot because it cannot reach the voters.
 pub(crate) const REASON_VOTERS_UNREACHABLE: &str =
     "a majority of the voters is alive, but unreachable from this node";
-/// Maximum number of requests per lease whose send time is kept.
+/// Maximum number of recent requests per lease whose send times are remembered.
 const TRACKED_REQUESTS_MAX: usize = 8;
 
 /// One voter's grant, as recorded by the holder.
@@ -41,7 +41,7 @@ const TRACKED_REQUESTS_MAX: usize = 8;
 struct ReceivedGrant {
     /// When the granted request was sent.
     requested_at: Mono,
-    /// The ballot of the grant, or 0 if the voter runs an older version that reports none.
+    /// The ballot of the grant, or 0 if the voter runs an older version that does not report ballots.
     ballot: u64,
 }
 
@@ -52,25 +52,26 @@ pub(crate) struct Lease {
     requesting_since: Mono,
     ballot: u64,
     /// The send time of each recent request, by round number.
-    rounds: BTreeMap<u64, Mono>,
+    request_times_by_round: BTreeMap<u64, Mono>,
     /// The latest grant from each voter.
     grants: BTreeMap<Voter, ReceivedGrant>,
-    /// The highest ballot that each voter refuses, according to its latest response, or 0 if it granted the
-    /// lease.
+    /// For each voter, the ballot that a request must exceed according to the voter's latest refusal, or 0 if
+    /// its latest response granted the lease.
     refused_ballots: BTreeMap<NodeId, u64>,
     /// Whether the vote is split: another node has some of the grants, and neither node has a majority.
-    contested: bool,
-    next_request: Mono,
+    is_contested: bool,
+    next_request_at: Mono,
     expires_at: Mono,
 }
 
 impl Lease {
     /// Returns the time of the next request or the expiry, whichever comes first.
     fn next_deadline(&self, now: Mono) -> Mono {
-        if self.expires_at > now { self.next_request.min(self.expires_at) } else { self.next_request }
+        if self.expires_at > now { self.next_request_at.min(self.expires_at) } else { self.next_request_at }
     }
 
-    /// Returns the start of the lease: the latest request time that a majority of the grants covers.
+    /// Returns the start of the lease: the latest time such that a majority of the voters granted requests
+    /// sent at or after that time.
     fn majority_granted_at(&self, exclusive: &Exclusive) -> Option<Mono> {
         let has_majority_since = |since: &Mono| {
             exclusive
@@ -80,7 +81,7 @@ impl Lease {
     }
 
     /// Returns the ballot of each voter's unexpired grant.
-    fn ballots(&self, exclusive: &Exclusive, now: Mono) -> BTreeMap<Voter, u64> {
+    fn unexpired_grant_ballots(&self, exclusive: &Exclusive, now: Mono) -> BTreeMap<Voter, u64> {
         let is_valid =
             |grant: &ReceivedGrant| grant.ballot > 0 && grant.requested_at + exclusive.lease() > now;
         let valid_grants = self.grants.iter().filter(|(_, grant)| is_valid(grant));
@@ -89,22 +90,22 @@ impl Lease {
 
     /// Returns the ballot under which a majority of the voters grants the lease.
     fn majority_ballot(&self, exclusive: &Exclusive, now: Mono) -> Option<u64> {
-        let ballots = self.ballots(exclusive, now);
+        let ballots = self.unexpired_grant_ballots(exclusive, now);
         let has_majority = |ballot: &u64| exclusive.is_most(|voter| ballots.get(&voter) == Some(ballot));
         ballots.values().copied().filter(has_majority).max()
     }
 
-    /// Returns whether a majority grants the lease, but not under one ballot. This happens after several
-    /// nodes competed for it.
+    /// Returns whether a majority of the voters grant the lease, but under different ballots. This happens
+    /// after several nodes competed for the lease.
     fn has_mixed_ballots(&self, exclusive: &Exclusive, now: Mono) -> bool {
-        let ballots = self.ballots(exclusive, now);
+        let ballots = self.unexpired_grant_ballots(exclusive, now);
         exclusive.is_most(|voter| ballots.contains_key(&voter))
             && self.majority_ballot(exclusive, now).is_none()
     }
 
     /// Returns the voters to send requests to. During a change of voters these are both the old and the new
     /// voters, until a majority of the new ones grants the lease.
-    fn voters(&self, exclusive: &Exclusive, now: Mono) -> BTreeSet<NodeId> {
+    fn voters_to_contact(&self, exclusive: &Exclusive, now: Mono) -> BTreeSet<NodeId> {
         if self.is_granted_by_newest_voters(exclusive, now) {
             exclusive.lenders().iter().copied().collect()
         } else {
@@ -125,115 +126,125 @@ impl Lease {
 impl Leases {
     /// Returns whether a local slot may run now. A slot of exclusive work needs a valid lease; if it has
     /// none, this starts requesting one.
-    pub fn may_run(&mut self, ctx: &Context, view: &View<'_>, key: &(WorkloadName, u32)) -> bool {
-        if self.exclusive(&key.0).is_none() {
+    pub fn check_or_request_lease(
+        &mut self,
+        ctx: &Context,
+        view: &LeasesView<'_>,
+        key: &(WorkloadName, u32),
+    ) -> bool {
+        if self.exclusive_voters(&key.0).is_none() {
             return true;
         }
         let now = ctx.now.mono;
-        if !self.held.contains_key(key) {
+        if !self.held_leases.contains_key(key) {
             let ballot = self.highest_recorded_ballot(view, key).saturating_add(1);
-            self.held.insert(
+            self.held_leases.insert(
                 key.clone(),
-                Lease { requesting_since: now, ballot, next_request: now, ..Lease::default() },
+                Lease { requesting_since: now, ballot, next_request_at: now, ..Lease::default() },
             );
         }
-        self.held.get(key).is_some_and(|lease| lease.expires_at > now)
+        self.held_leases.get(key).is_some_and(|lease| lease.expires_at > now)
     }
 
     /// Returns the ballot under which a majority of the voters currently grants a slot to this node.
-    pub(super) fn ballot_of(&self, ctx: &Context, key: &(WorkloadName, u32)) -> Option<u64> {
-        let lease = self.held.get(key).filter(|lease| lease.expires_at > ctx.now.mono)?;
-        lease.majority_ballot(self.exclusive(&key.0)?, ctx.now.mono)
+    pub(super) fn granted_ballot(&self, ctx: &Context, key: &(WorkloadName, u32)) -> Option<u64> {
+        let lease = self.held_leases.get(key).filter(|lease| lease.expires_at > ctx.now.mono)?;
+        lease.majority_ballot(self.exclusive_voters(&key.0)?, ctx.now.mono)
     }
 
     /// Returns the expiry time of each slot's lease.
     pub fn lease_expiries(&self) -> impl Iterator<Item = (&(WorkloadName, u32), Mono)> {
-        self.held.iter().map(|(key, lease)| (key, lease.expires_at))
+        self.held_leases.iter().map(|(key, lease)| (key, lease.expires_at))
     }
 
-    /// Enables lease requests, once the generation of this incarnation is durable.
+    /// Enables lease requests. Called once the node generation of this process has been persisted.
     pub fn on_generation_durable(&mut self, ctx: &Context) {
         if !std::mem::replace(&mut self.is_generation_durable, true) {
             let now = ctx.now.mono;
-            self.held.values_mut().for_each(|lease| lease.next_request = now);
+            self.held_leases.values_mut().for_each(|lease| lease.next_request_at = now);
         }
     }
 
     /// Returns the earliest time at which a lease expires or a request is due.
     pub fn next_lease_deadline(&self, ctx: &Context) -> Option<Mono> {
-        self.held.values().map(|lease| lease.next_deadline(ctx.now.mono)).min()
+        self.held_leases.values().map(|lease| lease.next_deadline(ctx.now.mono)).min()
     }
 
     /// Returns whether a slot's lease has expired, and whether a request is due. Returns `None` if this node
     /// neither holds nor requests the lease.
-    pub fn lease_state(&self, ctx: &Context, key: &(WorkloadName, u32)) -> Option<(bool, bool)> {
+    pub fn lease_expired_and_request_due(
+        &self,
+        ctx: &Context,
+        key: &(WorkloadName, u32),
+    ) -> Option<(bool, bool)> {
         let now = ctx.now.mono;
-        self.held.get(key).map(|lease| (lease.expires_at <= now, lease.next_request <= now))
+        self.held_leases.get(key).map(|lease| (lease.expires_at <= now, lease.next_request_at <= now))
     }
 
     /// Stops tracking and renewing the lease of a slot that this node has released.
     pub fn drop_lease(&mut self, key: &(WorkloadName, u32)) {
-        self.held.remove(key);
+        self.held_leases.remove(key);
     }
 
     /// Schedules an early renewal of a workload's leases, so that its new voters grant them soon after a
     /// change.
-    pub(super) fn renew_soon(&mut self, ctx: &Context, name: &WorkloadName) {
+    pub(super) fn schedule_early_renewal(&mut self, ctx: &Context, name: &WorkloadName) {
         let now = ctx.now.mono;
-        let Some(exclusive) = self.exclusive(name).cloned() else { return };
-        for (_, lease) in self.held.range_mut((name.clone(), 0)..=(name.clone(), u32::MAX)) {
+        let Some(exclusive) = self.exclusive_voters(name).cloned() else { return };
+        for (_, lease) in self.held_leases.range_mut((name.clone(), 0)..=(name.clone(), u32::MAX)) {
             if lease.expires_at > now && !lease.is_granted_by_newest_voters(&exclusive, now) {
-                lease.next_request = lease.next_request.min(now + RETRY_AFTER);
+                lease.next_request_at = lease.next_request_at.min(now + LEASE_REQUEST_RETRY_DELAY);
             }
         }
     }
 
-    /// Returns the voters that a slot's holder contacts, for both the lease and the data.
-    pub(super) fn voters_of(&self, ctx: &Context, key: &(WorkloadName, u32)) -> BTreeSet<NodeId> {
-        let lease = self.held.get(key).zip(self.exclusive(&key.0));
-        lease.map(|(lease, exclusive)| lease.voters(exclusive, ctx.now.mono)).unwrap_or_default()
+    /// Returns the voters to which the holder of a slot sends both lease requests and slot store requests.
+    pub(super) fn voters_to_contact(&self, ctx: &Context, key: &(WorkloadName, u32)) -> BTreeSet<NodeId> {
+        let lease = self.held_leases.get(key).zip(self.exclusive_voters(&key.0));
+        lease.map(|(lease, exclusive)| lease.voters_to_contact(exclusive, ctx.now.mono)).unwrap_or_default()
     }
 
     /// Sends the next lease request for a slot to all voters.
-    pub fn request_lease(&mut self, ctx: &mut Context, view: &View<'_>, key: &(WorkloadName, u32)) {
+    pub fn request_lease(&mut self, ctx: &mut Context, view: &LeasesView<'_>, key: &(WorkloadName, u32)) {
         let now = ctx.now.mono;
-        let Some(exclusive) = self.exclusive(&key.0).cloned() else { return };
+        let Some(exclusive) = self.exclusive_voters(&key.0).cloned() else { return };
         let jitter = ctx.jitter(Duration::ZERO, exclusive.lease());
         let is_generation_durable = self.is_generation_durable;
-        let Some(lease) = self.held.get_mut(key) else { return };
+        let Some(lease) = self.held_leases.get_mut(key) else { return };
         if !is_generation_durable {
             // After a crash, the next incarnation could reuse this generation, and with it the numbers of its
             // writes.
-            lease.next_request = now + RETRY_AFTER;
+            lease.next_request_at = now + LEASE_REQUEST_RETRY_DELAY;
             return;
         }
-        if std::mem::take(&mut lease.contested) {
+        if std::mem::take(&mut lease.is_contested) {
             // Wait until the grants of both nodes have expired. The jitter lets one of them request first.
-            lease.next_request = now + voter_lease_duration(exclusive.lease()) + jitter;
+            lease.next_request_at = now + voter_lease_duration(exclusive.lease()) + jitter;
             return;
         }
         let voters = exclusive.lenders().len();
-        let refused = highest_ballot(lease.refused_ballots.values().copied(), voters);
+        let refused = highest_plausible_ballot(lease.refused_ballots.values().copied(), voters);
         lease.ballot = lease.ballot.max(refused.saturating_add(1));
         // A voter that granted a lower ballot adopts this one, and its replica accepts writes again.
         lease.ballot = lease.ballot.max(lease.majority_ballot(&exclusive, now).unwrap_or(0));
         if lease.has_mixed_ballots(&exclusive, now) {
             // Choose a ballot above all granted ones: the slot store needs a majority under a single ballot.
-            let ballots = lease.ballots(&exclusive, now);
-            lease.ballot = lease.ballot.max(highest_ballot(ballots.into_values(), voters).saturating_add(1));
+            let ballots = lease.unexpired_grant_ballots(&exclusive, now);
+            lease.ballot =
+                lease.ballot.max(highest_plausible_ballot(ballots.into_values(), voters).saturating_add(1));
         }
         // Use a unique round number, so that responses to an earlier incarnation or an earlier lease are
         // ignored.
         self.request_count += 1;
-        let round = (view.generation << 32).saturating_add(self.request_count);
-        lease.rounds.insert(round, now);
-        if lease.rounds.len() > TRACKED_REQUESTS_MAX {
-            lease.rounds.pop_first();
+        let round = (view.node_generation << 32).saturating_add(self.request_count);
+        lease.request_times_by_round.insert(round, now);
+        if lease.request_times_by_round.len() > TRACKED_REQUESTS_MAX {
+            lease.request_times_by_round.pop_first();
         }
         // Retry quickly during a change of voters, because the previous voters accept no more writes.
         let is_held = lease.expires_at > now && lease.is_granted_by_newest_voters(&exclusive, now);
-        lease.next_request = now + if is_held { exclusive.lease() / 3 } else { RETRY_AFTER };
-        let voters = lease.voters(&exclusive, now);
+        lease.next_request_at = now + if is_held { exclusive.lease() / 3 } else { LEASE_REQUEST_RETRY_DELAY };
+        let voters = lease.voters_to_contact(&exclusive, now);
         let (workload, slot) = key.clone();
         let request = LeaseRequest { workload, slot, ballot: lease.ballot, round };
         for voter in voters {
@@ -251,18 +262,18 @@ impl Leases {
         let now = ctx.now.mono;
         let key = (response.workload, response.slot);
         let voter = (response.change.unwrap_or_default(), from);
-        let Some(exclusive) = self.exclusive(&key.0).filter(|e| e.has(voter)).cloned() else { return };
-        let Some(lease) = self.held.get_mut(&key) else { return };
-        let Some(mut sent) = lease.rounds.get(&response.round).copied() else { return };
+        let Some(exclusive) = self.exclusive_voters(&key.0).filter(|e| e.has(voter)).cloned() else { return };
+        let Some(lease) = self.held_leases.get_mut(&key) else { return };
+        let Some(mut sent) = lease.request_times_by_round.get(&response.round).copied() else { return };
         let could_run = lease.expires_at > now;
         if let Some(refusal) = response.refused {
             lease.refused_ballots.insert(from, refusal.highest);
             let wait = Duration::from_millis(refusal.wait_ms);
             let has_some = lease.grants.values().any(|grant| grant.requested_at + exclusive.lease() > now);
             if !could_run && has_some {
-                lease.contested |= wait > exclusive.lease() / 2;
-            } else if !could_run && wait > RETRY_AFTER {
-                lease.next_request = now + wait.min(exclusive.lease());
+                lease.is_contested |= wait > exclusive.lease() / 2;
+            } else if !could_run && wait > LEASE_REQUEST_RETRY_DELAY {
+                lease.next_request_at = now + wait.min(exclusive.lease());
             }
             return;
         }
@@ -278,13 +289,13 @@ impl Leases {
         let Some(since) = lease.majority_granted_at(&exclusive) else { return };
         lease.expires_at = since + exclusive.lease();
         if lease.expires_at > now {
-            lease.contested = false;
+            lease.is_contested = false;
             let soon =
                 if lease.has_mixed_ballots(&exclusive, now) { now } else { since + exclusive.lease() / 3 };
-            let next = soon.max(now + RETRY_AFTER);
-            lease.next_request = lease.next_request.min(next);
+            let next = soon.max(now + LEASE_REQUEST_RETRY_DELAY);
+            lease.next_request_at = lease.next_request_at.min(next);
             if !could_run {
-                self.acquired.insert(key.0);
+                self.newly_leased_workloads.insert(key.0);
             }
         }
     }
@@ -295,21 +306,22 @@ impl Leases {
     pub fn is_lease_unobtainable(
         &mut self,
         ctx: &Context,
-        view: &View<'_>,
+        view: &LeasesView<'_>,
         key: &(WorkloadName, u32),
     ) -> bool {
         let now = ctx.now.mono;
-        let Some(exclusive) = self.exclusive(&key.0) else { return false };
+        let Some(exclusive) = self.exclusive_voters(&key.0) else { return false };
         let timeout = 3 * voter_lease_duration(exclusive.lease());
         let is_majority_alive =
             exclusive.is_most(|(_, voter)| voter == ctx.me || view.queries.is_alive(voter));
-        let Some(lease) = self.held.get_mut(key) else { return false };
-        // In self-doubt, this node treats silent nodes as alive, so their liveness cannot be trusted.
-        if !is_majority_alive || view.queries.in_self_doubt() {
+        let Some(lease) = self.held_leases.get_mut(key) else { return false };
+        // While this node suspects that it is isolated, it treats silent nodes as alive, so their liveness
+        // cannot be trusted.
+        if !is_majority_alive || view.queries.is_isolation_suspected() {
             lease.requesting_since = now;
         }
         let has_timed_out =
-            now >= lease.expires_at.max(lease.requesting_since).max(view.watched_since) + timeout;
+            now >= lease.expires_at.max(lease.requesting_since).max(view.liveness_observed_since) + timeout;
         has_timed_out && view.queries.can_run_elsewhere(&key.0)
     }
 }

@@ -32,78 +32,79 @@ use crate::vault::message::{VaultMessage, Words};
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use state_loss::StateLossTracker;
 use std::collections::{BTreeMap, BTreeSet};
-use view::View;
+use view::LeasesView;
 
-type Slot = (WorkloadName, u32);
-/// Identifies one session of a holder with a slot store: the holder's ballot, and a number that increases
-/// each time it opens a store.
+type SlotKey = (WorkloadName, u32);
+/// The ID of a holder's session with a slot store: the holder's ballot, and a number that increases each time
+/// the holder opens a store.
 type StoreSession = (u64, u64);
-/// The session value of messages that belong to no session.
+/// The placeholder session ID for slot store messages that are not part of a session.
 const NO_SESSION: StoreSession = (0, 0);
 
 /// The role of a workload's voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VoterRole {
-    /// The voters grant leases on this many slots of exclusive work.
+    /// The voters grant the leases of exclusive work. Holds the number of slots.
     GrantLeases(u32),
-    /// The voters hold the workload's shared stores, which were created at this time.
+    /// The voters hold the workload's shared stores. Holds the time at which the stores were created.
     HoldStores(Wall),
 }
 
 /// A node's state for exclusive work, and for the voter sets of shared stores.
 pub(crate) struct Leases {
-    /// For each workload that has voters: the voters after all changes, and their role.
+    /// For each workload that has voters: the voters that are in effect after all voter changes, and their
+    /// role.
     voter_sets: BTreeMap<WorkloadName, (Exclusive, VoterRole)>,
     /// Leases that this node holds or is requesting.
-    held: BTreeMap<Slot, holder::Lease>,
+    held_leases: BTreeMap<SlotKey, holder::Lease>,
     /// Number of lease requests that this process has sent.
     request_count: u64,
-    /// Whether the generation of this incarnation is durable.
+    /// Whether the node generation of this process has been persisted. No lease is requested before then.
     is_generation_durable: bool,
-    /// Workloads for which this node acquired a lease since the last call to `take_acquired`.
-    acquired: BTreeSet<WorkloadName>,
+    /// Workloads for which this node acquired a lease since the last call to `take_newly_leased_workloads`.
+    newly_leased_workloads: BTreeSet<WorkloadName>,
     /// Leases that this node granted as a voter.
-    granted: BTreeMap<Slot, voter::Grant>,
+    granted_leases: BTreeMap<SlotKey, voter::Grant>,
     /// For each workload, the voter set in which this node grants leases.
-    terms: BTreeMap<WorkloadName, succession::Term>,
+    voter_terms: BTreeMap<WorkloadName, succession::VoterTerm>,
     /// The voter changes in progress that involve this node, by workload.
-    successions: BTreeMap<WorkloadName, succession::Succession>,
-    memory: StateLossTracker,
-    /// The data of slots that this node holds.
-    stores: BTreeMap<Slot, store::Store>,
+    voter_handovers: BTreeMap<WorkloadName, succession::VoterHandover>,
+    state_loss_tracker: StateLossTracker,
+    /// The open stores of the slots that this node holds.
+    slot_stores: BTreeMap<SlotKey, store::SlotStore>,
     /// Number of times that this process has opened a slot store.
     session_count: u64,
     /// The slot store replicas that this node keeps as a voter.
-    replicas: BTreeMap<Slot, replica::Replica>,
+    replicas: BTreeMap<SlotKey, replica::Replica>,
 }
 
 impl Leases {
     pub fn new(now: Mono, loss: Option<StateLoss>) -> Self {
         Self {
             voter_sets: BTreeMap::new(),
-            held: BTreeMap::new(),
+            held_leases: BTreeMap::new(),
             request_count: 0,
             is_generation_durable: false,
-            acquired: BTreeSet::new(),
-            granted: BTreeMap::new(),
-            terms: BTreeMap::new(),
-            successions: BTreeMap::new(),
-            memory: StateLossTracker::new(now, loss),
-            stores: BTreeMap::new(),
+            newly_leased_workloads: BTreeSet::new(),
+            granted_leases: BTreeMap::new(),
+            voter_terms: BTreeMap::new(),
+            voter_handovers: BTreeMap::new(),
+            state_loss_tracker: StateLossTracker::new(now, loss),
+            slot_stores: BTreeMap::new(),
             session_count: 0,
             replicas: BTreeMap::new(),
         }
     }
 
     /// Returns and clears the workloads for which this node has newly acquired a lease.
-    pub fn take_acquired(&mut self) -> BTreeSet<WorkloadName> {
-        std::mem::take(&mut self.acquired)
+    pub fn take_newly_leased_workloads(&mut self) -> BTreeSet<WorkloadName> {
+        std::mem::take(&mut self.newly_leased_workloads)
     }
 
     pub fn handle_message(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &LeasesView<'_>,
         from: NodeId,
         message: VaultMessage,
     ) {
@@ -122,7 +123,7 @@ impl Leases {
     }
 }
 
-fn message(key: &Slot, opening: StoreSession, body: Words) -> VaultMessage {
+fn slot_store_message(key: &SlotKey, opening: StoreSession, body: Words) -> VaultMessage {
     let ((workload, slot), (ballot, opening)) = (key.clone(), opening);
     VaultMessage { workload, slot, ballot, opening, words: body, change: None }
 }

@@ -2,7 +2,7 @@
 //! other voters succeed it.
 
 use super::Leases;
-use super::{Slot, StoreSession, message};
+use super::{SlotKey, StoreSession, slot_store_message};
 use crate::context::Context;
 use crate::entry::Entry;
 use crate::io::Write;
@@ -21,7 +21,7 @@ pub struct Replica {
 }
 
 /// Returns whether these entries, given as key and value size, are within the limits of a slot store.
-pub(super) fn fits<'a>(entries: impl Iterator<Item = (&'a String, usize)>) -> bool {
+pub(super) fn fits_store_limits<'a>(entries: impl Iterator<Item = (&'a String, usize)>) -> bool {
     let (mut keys, mut bytes) = (0_usize, 0_usize);
     for (key, value) in entries {
         keys += 1;
@@ -39,27 +39,30 @@ impl Replica {
         Copy { version: self.version, entries: entries.collect() }
     }
 
-    fn fits(&self) -> bool {
-        fits(self.entries.iter().map(|(key, value)| (key, value.len())))
+    fn is_within_limits(&self) -> bool {
+        fits_store_limits(self.entries.iter().map(|(key, value)| (key, value.len())))
     }
 }
 
 impl Leases {
-    /// Handles a slot store request from the slot's holder, or from a node that assumes it is the holder.
+    /// Handles a slot store request from a node that holds the slot, or wrongly assumes that it does.
     pub(super) fn on_holder_request(
         &mut self,
         ctx: &mut Context,
         from: NodeId,
-        key: &Slot,
+        key: &SlotKey,
         session: StoreSession,
         body: Words,
     ) {
-        if !self.exclusive(&key.0).is_some_and(|exclusive| self.is_active_voter(ctx.me, &key.0, exclusive)) {
+        if !self
+            .exclusive_voters(&key.0)
+            .is_some_and(|exclusive| self.is_active_voter(ctx.me, &key.0, exclusive))
+        {
             return;
         }
         // Ignore a holder that only other voters have granted the lease. It retries once it has this voter's
         // grant too.
-        let Some((holder, ballot)) = self.granted_to(key).filter(|(_, ballot)| *ballot >= session.0) else {
+        let Some((holder, ballot)) = self.latest_grant(key).filter(|(_, ballot)| *ballot >= session.0) else {
             return;
         };
         let may_write = (holder, ballot) == (from, session.0) || plant::on(Plant::FenceUnchecked);
@@ -82,7 +85,9 @@ impl Leases {
                 ctx.send(from, self.replica_message(key, session, opened));
             }
             Words::Replace(copy) => self.replace_replica(ctx, from, key, session, copy),
-            Words::Change(number, changes) => self.change_replica(ctx, from, key, session, number, changes),
+            Words::Change(number, changes) => {
+                self.apply_replica_changes(ctx, from, key, session, number, changes)
+            }
             _ => {}
         }
     }
@@ -91,57 +96,59 @@ impl Leases {
         &mut self,
         ctx: &mut Context,
         from: NodeId,
-        key: &Slot,
+        key: &SlotKey,
         session: StoreSession,
         copy: Copy,
     ) {
         let Some(replica) = self.replicas.get_mut(key) else { return };
         let (ballot, number, written) = copy.version;
         let new = Replica { version: copy.version, entries: copy.entries.into_iter().collect() };
-        if (ballot, number) != session || !new.fits() {
+        if (ballot, number) != session || !new.is_within_limits() {
             return;
         }
         if new.version > replica.version {
-            self.replace_all(ctx, key, new);
+            self.replace_all_entries(ctx, key, new);
         }
-        self.on_copied(ctx, key);
-        self.persist_head(ctx, key);
+        self.on_replica_recopied(ctx, key);
+        self.persist_replica_version(ctx, key);
         ctx.send_after_commit(from, self.replica_message(key, session, Words::Durable(written)));
     }
 
-    /// Replaces all entries of a replica. The version is persisted separately, by `persist_head`.
-    fn replace_all(&mut self, ctx: &mut Context, key: &Slot, new: Replica) {
+    /// Replaces all entries of a slot store replica. The replica's version is persisted separately, by
+    /// `persist_replica_version`.
+    fn replace_all_entries(&mut self, ctx: &mut Context, key: &SlotKey, new: Replica) {
         let replica = self.replicas.entry(key.clone()).or_default();
         let before = std::mem::replace(replica, new);
         let gone = before.entries.keys().filter(|name| !replica.entries.contains_key(*name));
-        let gone: Vec<Write> = gone.map(|name| Write::DropEntry { key: value_key(key, name) }).collect();
+        let gone: Vec<Write> =
+            gone.map(|name| Write::DropEntry { key: value_storage_key(key, name) }).collect();
         let changed = replica.entries.iter().filter(|(name, value)| before.entries.get(*name) != Some(value));
         let changed: Vec<Write> = changed.map(|(name, value)| put_value_write(key, name, value)).collect();
-        gone.into_iter().chain(changed).for_each(|write| ctx.write(write));
+        gone.into_iter().chain(changed).for_each(|write| ctx.queue_write(write));
     }
 
-    /// Returns a snapshot of this node's replica, for sending.
-    pub(super) fn replica_snapshot(&self, key: &Slot) -> Copy {
+    /// Returns a snapshot of this node's replica of a slot store, to be sent to another node.
+    pub(super) fn replica_snapshot(&self, key: &SlotKey) -> Copy {
         self.replicas.get(key).map(Replica::snapshot).unwrap_or_default()
     }
 
     /// Replaces the local replica with `copy` if that is newer. Returns `false` if `copy` exceeds the limits.
-    pub(super) fn replace_if_newer(&mut self, ctx: &mut Context, key: &Slot, copy: Copy) -> bool {
+    pub(super) fn replace_if_newer(&mut self, ctx: &mut Context, key: &SlotKey, copy: Copy) -> bool {
         let new = Replica { version: copy.version, entries: copy.entries.into_iter().collect() };
-        let fits = new.fits();
+        let fits = new.is_within_limits();
         if fits && self.replicas.get(key).map_or(Version::default(), |replica| replica.version) < new.version
         {
-            self.replace_all(ctx, key, new);
-            self.persist_head(ctx, key);
+            self.replace_all_entries(ctx, key, new);
+            self.persist_replica_version(ctx, key);
         }
         fits
     }
 
-    fn change_replica(
+    fn apply_replica_changes(
         &mut self,
         ctx: &mut Context,
         from: NodeId,
-        key: &Slot,
+        key: &SlotKey,
         session: StoreSession,
         number: u64,
         changes: Changes,
@@ -166,31 +173,31 @@ impl Leases {
                         new.entries.insert(name, value);
                     }
                     None => {
-                        writes.push(Write::DropEntry { key: value_key(key, &name) });
+                        writes.push(Write::DropEntry { key: value_storage_key(key, &name) });
                         new.entries.remove(&name);
                     }
                 }
             }
-            if !new.fits() {
+            if !new.is_within_limits() {
                 return;
             }
             *replica = new;
-            writes.into_iter().for_each(|write| ctx.write(write));
+            writes.into_iter().for_each(|write| ctx.queue_write(write));
         }
-        self.persist_head(ctx, key);
+        self.persist_replica_version(ctx, key);
         ctx.send_after_commit(from, self.replica_message(key, session, Words::Durable(number)));
     }
 
     /// Builds a message from this node as a voter, tagged with its voter set.
-    fn replica_message(&self, key: &Slot, session: StoreSession, body: Words) -> VaultMessage {
-        VaultMessage { change: Some(self.joined_change(&key.0)), ..message(key, session, body) }
+    fn replica_message(&self, key: &SlotKey, session: StoreSession, body: Words) -> VaultMessage {
+        VaultMessage { change: Some(self.joined_voter_set(&key.0)), ..slot_store_message(key, session, body) }
     }
 
-    fn persist_head(&mut self, ctx: &mut Context, key: &Slot) {
+    fn persist_replica_version(&mut self, ctx: &mut Context, key: &SlotKey) {
         let Some(replica) = self.replicas.get(key) else { return };
         let head = VaultEntry::Head(key.0.clone(), key.1, replica.version);
         let value = wire::encode(&Entry::Vault(head));
-        ctx.write(Write::PutEntry { key: format!("vault {}/{}", key.0, key.1).into_bytes(), value });
+        ctx.queue_write(Write::PutEntry { key: format!("vault {}/{}", key.0, key.1).into_bytes(), value });
     }
 
     /// Restores one persisted entry of a replica.
@@ -206,11 +213,11 @@ impl Leases {
     }
 }
 
-fn value_key(slot: &Slot, name: &str) -> Vec<u8> {
+fn value_storage_key(slot: &SlotKey, name: &str) -> Vec<u8> {
     format!("vault {}/{} {name}", slot.0, slot.1).into_bytes()
 }
 
-fn put_value_write(slot: &Slot, name: &str, value: &ByteVec) -> Write {
+fn put_value_write(slot: &SlotKey, name: &str, value: &ByteVec) -> Write {
     let entry = VaultEntry::Value(slot.0.clone(), slot.1, name.to_owned(), value.clone());
-    Write::PutEntry { key: value_key(slot, name), value: wire::encode(&Entry::Vault(entry)) }
+    Write::PutEntry { key: value_storage_key(slot, name), value: wire::encode(&Entry::Vault(entry)) }
 }

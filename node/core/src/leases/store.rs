@@ -1,9 +1,9 @@
 //! The holder's side of a slot store. Only the node that holds a slot reads and writes the slot's data.
 
 use super::Leases;
-use super::replica::fits;
-use super::view::View;
-use super::{Slot, StoreSession, message};
+use super::replica::fits_store_limits;
+use super::view::LeasesView;
+use super::{SlotKey, StoreSession, slot_store_message};
 use crate::context::Context;
 use crate::exclusive::{Exclusive, Voter};
 use crate::io::{CommandId, Output};
@@ -14,22 +14,24 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Delay before a request is resent to replicas that have not responded.
-const RETRY_AFTER: Duration = Duration::from_millis(500);
+const REPLICA_REQUEST_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Maximum number of queued operations per store. Further operations are rejected.
 const QUEUED_OPERATIONS_MAX: usize = 4_096;
-/// Size in bytes at which no further operations are added to a write. The first operation is always included.
+/// Size in bytes at which a slot store stops combining further queued operations into one write. The first
+/// operation is always included.
 const WRITE_BYTES_MAX: usize = 128 * 1024;
 
-/// Error for an operation that was not applied because this node does not hold the slot.
+/// The reason why an operation on a slot store failed.
 #[derive(Debug, thiserror::Error)]
 enum OperationError {
     #[error("this node no longer holds the slot")]
-    NotHeld,
-    /// The only case in which the operation may have been applied.
+    SlotNotHeld,
+    /// This node lost the slot while the write was in progress. This is the only error after which the
+    /// operation may have been applied.
     #[error("this node lost the slot before a quorum of voters responded: the write may have been applied")]
     Indeterminate,
     #[error("the store's limits would be exceeded: 4,096 keys of up to 256 bytes, 512 KiB in total")]
-    Full,
+    LimitExceeded,
     #[error("too many keys or bytes requested in one operation")]
     ReadTooLarge,
     #[error("cannot increment {key}: its value is not an unsigned integer, or the result would overflow")]
@@ -58,8 +60,8 @@ struct PendingWrite {
 
 /// The store of a slot that this node holds.
 #[derive(Debug)]
-pub(crate) struct Store {
-    opening: StoreSession,
+pub(crate) struct SlotStore {
+    session: StoreSession,
     stage: OpenStage,
     entries: BTreeMap<String, Vec<u8>>,
     /// Sequence number of the last committed write.
@@ -69,25 +71,26 @@ pub(crate) struct Store {
     acked_by: BTreeSet<Voter>,
     /// Replicas that rejected this holder because they follow another holder or ballot.
     fenced_by: BTreeSet<Voter>,
-    queued: VecDeque<(CommandId, Operation)>,
+    queued_operations: VecDeque<(CommandId, Operation)>,
     last_request_at: Mono,
-    /// The write that was pending when the store was reopened under another ballot.
+    /// The write that was pending when the store was reopened under another ballot, with the session in which
+    /// it was sent.
     interrupted_write: Option<(StoreSession, PendingWrite)>,
     /// Version of the data when the store was opened.
     version_at_open: Version,
 }
 
-impl Store {
+impl SlotStore {
     fn new(opening: StoreSession, now: Mono) -> Self {
         Self {
-            opening,
+            session: opening,
             stage: OpenStage::Reading(BTreeMap::new()),
             entries: BTreeMap::new(),
             committed_sequence: 0,
             pending_write: None,
             acked_by: BTreeSet::new(),
             fenced_by: BTreeSet::new(),
-            queued: VecDeque::new(),
+            queued_operations: VecDeque::new(),
             last_request_at: now,
             interrupted_write: None,
             version_at_open: Version::default(),
@@ -95,7 +98,7 @@ impl Store {
     }
 
     /// Returns whether the store is waiting for responses from its replicas.
-    fn is_busy(&self) -> bool {
+    fn is_awaiting_replicas(&self) -> bool {
         self.pending_write.is_some() || !matches!(self.stage, OpenStage::Open)
     }
 
@@ -129,18 +132,19 @@ impl Store {
     fn snapshot(&self) -> Copy {
         let entries = self.entries.iter().map(|(key, value)| (key.clone(), value.clone().into()));
         Copy {
-            version: (self.opening.0, self.opening.1, self.committed_sequence),
+            version: (self.session.0, self.session.1, self.committed_sequence),
             entries: entries.collect(),
         }
     }
 
     /// Combines queued operations into one write. Each operation sees the effects of the earlier ones.
-    fn next_write(&mut self, refused: &mut Vec<(CommandId, OperationError)>) -> PendingWrite {
+    fn build_next_write(&mut self, refused: &mut Vec<(CommandId, OperationError)>) -> PendingWrite {
         let mut writing =
             PendingWrite { sequence: self.committed_sequence.saturating_add(1), ..PendingWrite::default() };
-        let mut draft = Overlay { entries: &self.entries, changed: BTreeMap::new(), bytes: 0 };
-        while draft.bytes < WRITE_BYTES_MAX
-            && let Some((id, operation)) = self.queued.pop_front()
+        let mut draft =
+            UncommittedOverlay { entries: &self.entries, changed: BTreeMap::new(), total_bytes: 0 };
+        while draft.total_bytes < WRITE_BYTES_MAX
+            && let Some((id, operation)) = self.queued_operations.pop_front()
         {
             match draft.execute(operation) {
                 Ok(outcome) => writing.outcomes.push((id, outcome)),
@@ -163,15 +167,15 @@ impl Store {
 }
 
 /// The store's entries, overlaid with the changes of uncommitted operations.
-struct Overlay<'a> {
+struct UncommittedOverlay<'a> {
     entries: &'a BTreeMap<String, Vec<u8>>,
     /// New values by key. `None` marks a deleted key.
     changed: BTreeMap<String, Option<Vec<u8>>>,
-    /// Total size of all results and changes.
-    bytes: usize,
+    /// Total size, in bytes, of the values read and the changes made by the operations so far.
+    total_bytes: usize,
 }
 
-impl Overlay<'_> {
+impl UncommittedOverlay<'_> {
     fn get(&self, key: &str) -> Option<&Vec<u8>> {
         self.changed.get(key).map_or_else(|| self.entries.get(key), Option::as_ref)
     }
@@ -184,7 +188,7 @@ impl Overlay<'_> {
                 if keys.len() > KEYS_MAX || size > 2 * VAULT_BYTES_MAX {
                     return Err(OperationError::ReadTooLarge);
                 }
-                self.bytes += size;
+                self.total_bytes += size;
                 Ok(Outcome::Values(keys.iter().map(|key| self.get(key).cloned()).collect()))
             }
             Operation::Keys => {
@@ -203,7 +207,7 @@ impl Overlay<'_> {
 
     fn set(&mut self, changes: Vec<(String, Option<Vec<u8>>)>) -> Result<(), OperationError> {
         if changes.len() > KEYS_MAX || changes.iter().any(|(key, _)| key.len() > KEY_BYTES_MAX) {
-            return Err(OperationError::Full);
+            return Err(OperationError::LimitExceeded);
         }
         // Skip deletions of keys that do not exist.
         let changes: Vec<_> =
@@ -215,10 +219,10 @@ impl Overlay<'_> {
         let old = self.entries.iter().filter(|(key, _)| !next.contains_key(*key));
         let old = old.map(|(key, value)| (key, value.len()));
         let new = next.iter().filter_map(|(key, value)| Some((key, value.as_ref()?.len())));
-        if !fits(old.chain(new)) {
-            return Err(OperationError::Full);
+        if !fits_store_limits(old.chain(new)) {
+            return Err(OperationError::LimitExceeded);
         }
-        (self.changed, self.bytes) = (next, self.bytes + bytes);
+        (self.changed, self.total_bytes) = (next, self.total_bytes + bytes);
         Ok(())
     }
 }
@@ -233,41 +237,41 @@ impl Leases {
     pub fn submit_operation(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &LeasesView<'_>,
         id: CommandId,
-        key: Slot,
+        key: SlotKey,
         operation: Operation,
     ) {
-        let Some(ballot) = self.ballot_of(ctx, &key) else {
-            return self.complete_operation(ctx, id, Err(OperationError::NotHeld));
+        let Some(ballot) = self.granted_ballot(ctx, &key) else {
+            return self.complete_operation(ctx, id, Err(OperationError::SlotNotHeld));
         };
         self.open_store(ctx, view, &key, ballot);
-        let Some(store) = self.stores.get_mut(&key) else { return };
-        if store.queued.len() >= QUEUED_OPERATIONS_MAX {
+        let Some(store) = self.slot_stores.get_mut(&key) else { return };
+        if store.queued_operations.len() >= QUEUED_OPERATIONS_MAX {
             return self.complete_operation(ctx, id, Err(OperationError::Overloaded));
         }
-        store.queued.push_back((id, operation));
+        store.queued_operations.push_back((id, operation));
         self.process_store_queue(ctx, &key);
     }
 
     /// Opens a slot's store under `ballot`, unless it is already open under that ballot. Queued operations
     /// are kept.
-    fn open_store(&mut self, ctx: &mut Context, view: &View<'_>, key: &Slot, ballot: u64) {
-        if self.stores.get(key).is_some_and(|store| store.opening.0 == ballot) {
+    fn open_store(&mut self, ctx: &mut Context, view: &LeasesView<'_>, key: &SlotKey, ballot: u64) {
+        if self.slot_stores.get(key).is_some_and(|store| store.session.0 == ballot) {
             return;
         }
         // Higher than any opening number of this node's earlier incarnations.
         self.session_count += 1;
-        let opening = (ballot, (view.generation << 32).saturating_add(self.session_count));
-        let mut store = Store::new(opening, ctx.now.mono);
-        if let Some(previous) = self.stores.remove(key) {
-            store.queued = previous.queued;
+        let opening = (ballot, (view.node_generation << 32).saturating_add(self.session_count));
+        let mut store = SlotStore::new(opening, ctx.now.mono);
+        if let Some(previous) = self.slot_stores.remove(key) {
+            store.queued_operations = previous.queued_operations;
             store.interrupted_write = previous
                 .pending_write
-                .map(|writing| (previous.opening, writing))
+                .map(|writing| (previous.session, writing))
                 .or(previous.interrupted_write);
         }
-        self.stores.insert(key.clone(), store);
+        self.slot_stores.insert(key.clone(), store);
         self.send_to_replicas(ctx, key);
     }
 
@@ -281,31 +285,33 @@ impl Leases {
     }
 
     /// Closes a store and fails all its operations. The pending write may still take effect.
-    fn close_store(&mut self, ctx: &mut Context, key: &Slot) {
-        let Some(store) = self.stores.remove(key) else { return };
+    fn close_store(&mut self, ctx: &mut Context, key: &SlotKey) {
+        let Some(store) = self.slot_stores.remove(key) else { return };
         let carried = store.interrupted_write.map(|(_, writing)| writing);
         for (id, _) in store.pending_write.into_iter().chain(carried).flat_map(|writing| writing.outcomes) {
             self.complete_operation(ctx, id, Err(OperationError::Indeterminate));
         }
-        for (id, _) in store.queued {
-            self.complete_operation(ctx, id, Err(OperationError::NotHeld));
+        for (id, _) in store.queued_operations {
+            self.complete_operation(ctx, id, Err(OperationError::SlotNotHeld));
         }
     }
 
-    /// Returns whether this node still holds the slot under the ballot of `opening`.
-    fn holds_store(&self, ctx: &Context, key: &Slot, opening: StoreSession) -> bool {
-        self.ballot_of(ctx, key) == Some(opening.0)
+    /// Returns whether this node still holds the slot under the ballot of the store session `opening`.
+    fn holds_slot_for_session(&self, ctx: &Context, key: &SlotKey, opening: StoreSession) -> bool {
+        self.granted_ballot(ctx, key) == Some(opening.0)
     }
 
     /// Retries requests that got no response, reopens stores whose ballot changed, and closes the stores of
     /// lost slots.
-    pub fn advance_stores(&mut self, ctx: &mut Context, view: &View<'_>) {
+    pub fn advance_stores(&mut self, ctx: &mut Context, view: &LeasesView<'_>) {
         let now = ctx.now.mono;
-        for key in self.stores.keys().cloned().collect::<Vec<_>>() {
-            let Some(store) = self.stores.get(&key) else { continue };
-            let (is_due, opening) =
-                (store.is_busy() && now >= store.last_request_at + RETRY_AFTER, store.opening);
-            match self.ballot_of(ctx, &key) {
+        for key in self.slot_stores.keys().cloned().collect::<Vec<_>>() {
+            let Some(store) = self.slot_stores.get(&key) else { continue };
+            let (is_due, opening) = (
+                store.is_awaiting_replicas() && now >= store.last_request_at + REPLICA_REQUEST_RETRY_DELAY,
+                store.session,
+            );
+            match self.granted_ballot(ctx, &key) {
                 None => self.close_store(ctx, &key),
                 Some(ballot) if ballot != opening.0 => self.open_store(ctx, view, &key, ballot),
                 Some(_) if is_due => self.send_to_replicas(ctx, &key),
@@ -316,17 +322,17 @@ impl Leases {
 
     /// Returns the time of the next retry of a slot store request, if any.
     pub fn next_store_retry(&self) -> Option<Mono> {
-        let busy = self.stores.values().filter(|store| store.is_busy());
-        busy.map(|store| store.last_request_at + RETRY_AFTER).min()
+        let busy = self.slot_stores.values().filter(|store| store.is_awaiting_replicas());
+        busy.map(|store| store.last_request_at + REPLICA_REQUEST_RETRY_DELAY).min()
     }
 
     /// Sends the store's current request to the replicas that have not responded to it.
-    fn send_to_replicas(&mut self, ctx: &mut Context, key: &Slot) {
+    fn send_to_replicas(&mut self, ctx: &mut Context, key: &SlotKey) {
         let now = ctx.now.mono;
-        let Some(exclusive) = self.exclusive(&key.0) else { return };
+        let Some(exclusive) = self.exclusive_voters(&key.0) else { return };
         let replicas: Vec<Voter> =
-            self.voters_of(ctx, key).iter().map(|node| exclusive.voter(*node)).collect();
-        let Some(store) = self.stores.get_mut(key) else { return };
+            self.voters_to_contact(ctx, key).iter().map(|node| exclusive.voter(*node)).collect();
+        let Some(store) = self.slot_stores.get_mut(key) else { return };
         store.last_request_at = now;
         let payload = match (&store.stage, &store.pending_write) {
             (OpenStage::Reading(_), _) => Words::Open,
@@ -339,9 +345,9 @@ impl Leases {
             _ => store.acked_by.contains(replica),
         };
         let pending: Vec<Voter> = replicas.into_iter().filter(|replica| !has_responded(replica)).collect();
-        let opening = store.opening;
+        let opening = store.session;
         for (_, replica) in pending {
-            ctx.send(replica, message(key, opening, payload.clone()));
+            ctx.send(replica, slot_store_message(key, opening, payload.clone()));
         }
     }
 
@@ -350,21 +356,21 @@ impl Leases {
         &mut self,
         ctx: &mut Context,
         from: Voter,
-        key: &Slot,
+        key: &SlotKey,
         opening: StoreSession,
         payload: Words,
     ) {
-        let Some(exclusive) = self.exclusive(&key.0).filter(|e| e.has(from)).cloned() else { return };
-        if !self.holds_store(ctx, key, opening) {
+        let Some(exclusive) = self.exclusive_voters(&key.0).filter(|e| e.has(from)).cloned() else { return };
+        if !self.holds_slot_for_session(ctx, key, opening) {
             return;
         }
-        let Some(store) = self.stores.get_mut(key).filter(|store| store.opening == opening) else {
+        let Some(store) = self.slot_stores.get_mut(key).filter(|store| store.session == opening) else {
             return;
         };
         match payload {
             Words::Opened(copy) => {
                 let OpenStage::Reading(copies) = &mut store.stage else { return };
-                if !fits(copy.entries.iter().map(|(key, value)| (key, value.len()))) {
+                if !fits_store_limits(copy.entries.iter().map(|(key, value)| (key, value.len()))) {
                     return;
                 }
                 copies.insert(from, copy);
@@ -380,11 +386,11 @@ impl Leases {
                 store.stage = OpenStage::WritingBack;
                 self.send_to_replicas(ctx, key);
             }
-            Words::Durable(number) => self.on_durable(ctx, from, key, number, &exclusive),
+            Words::Durable(number) => self.on_replica_ack(ctx, from, key, number, &exclusive),
             Words::Behind => {
                 // The replica missed writes. Send it the committed data first; the pending write follows.
                 let copy = store.snapshot();
-                ctx.send(from.1, message(key, opening, Words::Replace(copy)));
+                ctx.send(from.1, slot_store_message(key, opening, Words::Replace(copy)));
             }
             Words::Fenced => {
                 store.fenced_by.insert(from);
@@ -396,8 +402,15 @@ impl Leases {
         }
     }
 
-    fn on_durable(&mut self, ctx: &mut Context, from: Voter, key: &Slot, number: u64, exclusive: &Exclusive) {
-        let Some(store) = self.stores.get_mut(key) else { return };
+    fn on_replica_ack(
+        &mut self,
+        ctx: &mut Context,
+        from: Voter,
+        key: &SlotKey,
+        number: u64,
+        exclusive: &Exclusive,
+    ) {
+        let Some(store) = self.slot_stores.get_mut(key) else { return };
         store.fenced_by.remove(&from);
         match (&store.stage, &store.pending_write) {
             (OpenStage::WritingBack, _) => {
@@ -416,8 +429,8 @@ impl Leases {
             }
             (OpenStage::Open, Some(writing)) if number < writing.sequence => {
                 let payload = Words::Change(writing.sequence, writing.changes.clone());
-                let opening = store.opening;
-                ctx.send(from.1, message(key, opening, payload));
+                let opening = store.session;
+                ctx.send(from.1, slot_store_message(key, opening, payload));
             }
             (OpenStage::Open, Some(writing)) if number == writing.sequence => {
                 store.acked_by.insert(from);
@@ -437,10 +450,14 @@ impl Leases {
     }
 
     /// Executes a store's queued operations, unless the store is waiting for its replicas.
-    fn process_store_queue(&mut self, ctx: &mut Context, key: &Slot) {
-        while let Some(store) = self.stores.get_mut(key).filter(|v| !v.is_busy() && !v.queued.is_empty()) {
+    fn process_store_queue(&mut self, ctx: &mut Context, key: &SlotKey) {
+        while let Some(store) = self
+            .slot_stores
+            .get_mut(key)
+            .filter(|v| !v.is_awaiting_replicas() && !v.queued_operations.is_empty())
+        {
             let mut refused = Vec::new();
-            let mut writing = store.next_write(&mut refused);
+            let mut writing = store.build_next_write(&mut refused);
             if !writing.changes.is_empty() {
                 store.acked_by.clear();
                 store.pending_write = Some(writing);

@@ -16,10 +16,10 @@
 //! different sides of a partition may each be sealed by some voters. If neither has a majority, no more
 //! leases are granted for the workload.
 
-use super::view::View;
-use super::voter::{Grant, highest_ballot};
+use super::view::LeasesView;
+use super::voter::{Grant, highest_plausible_ballot};
 use super::{Leases, VoterRole};
-use super::{NO_SESSION, message};
+use super::{NO_SESSION, slot_store_message};
 use crate::common::Quorum;
 use crate::context::AfterCommit;
 use crate::context::Context;
@@ -32,79 +32,83 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Delay before a request for slot data is resent to voters that have not responded.
-const RETRY_AFTER: Duration = Duration::from_millis(500);
+const SLOT_DATA_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a voter that joins late waits for the data of the previous voters.
 const INHERIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of slots whose data is requested concurrently. Each may hold 512 KiB.
+/// Maximum number of slots whose data a new voter requests concurrently. Each slot may hold up to 512 KiB.
 const CONCURRENT_SLOT_REQUESTS_MAX: usize = 4;
-/// Maximum number of voter changes for which a voter keeps its seals.
+/// Maximum number of past voter changes for which a voter keeps a seal, the persisted promise to grant no
+/// more leases in the replaced voter set.
 const SEALS_MAX: usize = 8;
-/// Placeholder holder of a slot that the previous voters granted to several nodes.
+/// Placeholder node ID for the holder of a slot that the previous voters granted to different nodes.
 ///
 /// Any of those nodes may hold the slot until its lease expires, so until then the slot is neither renewed
-/// nor granted to another node. No key has this ID.
+/// nor granted to another node. No real node has this ID.
 pub(crate) const UNKNOWN_HOLDER: NodeId = NodeId([0; 32]);
 
-/// The voter set that this node belongs to for one workload.
+/// This node's membership in a workload's voter sets: the set that it joined most recently, and the sets that
+/// it has handed over.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Term {
-    /// The change that made this node a voter.
+pub(crate) struct VoterTerm {
+    /// The ID of the voter change that made this node a voter.
     pub change: Change,
-    /// The successors of the sets that this node has sealed, for the most recent changes.
+    /// For each recent voter change, the successor voters in favour of which this node sealed its grants
+    /// (stopped granting leases).
     pub seals: Vec<Successors>,
 }
 
-impl Term {
+impl VoterTerm {
     pub(crate) fn from_votes(votes: &Votes) -> Self {
         Self { change: votes.change.unwrap_or_default(), seals: votes.seals.clone().unwrap_or_default() }
     }
 
-    /// Returns the number of the last change for which this node sealed its grants, or 0.
+    /// Returns the number of the latest voter change for which this node sealed its grants (stopped granting
+    /// leases), or 0 if there is none.
     fn last_sealed_change(&self) -> u64 {
         self.seals.last().map_or(0, |seal| seal.change.number())
     }
 }
 
-/// A successor's progress in taking over from the previous voters.
+/// A new voter's progress in taking over from the previous voters.
 #[derive(Debug, Default)]
-pub(crate) struct Succession {
+pub(crate) struct VoterHandover {
     /// The voter change in progress.
     change: Change,
-    /// The previous voters whose data has been received, by slot.
+    /// For each slot, the previous voters from which this node has received the slot's data.
     received_from: BTreeMap<u32, BTreeSet<NodeId>>,
-    /// When this node learned of the change.
+    /// When this node learned of the voter change.
     started_at: Mono,
-    /// The change for which this node has copied the shared stores.
-    copied_for: Option<Change>,
+    /// The voter change for which this node has copied the workload's shared stores, if any.
+    stores_copied_for: Option<Change>,
     last_request_at: Option<Mono>,
 }
 
-impl Succession {
+impl VoterHandover {
     pub fn has_copied_stores(&self, change: Change) -> bool {
-        self.copied_for == Some(change)
+        self.stores_copied_for == Some(change)
     }
 
     pub fn mark_stores_copied(&mut self, change: Option<Change>) {
-        self.copied_for = change.or(self.copied_for);
+        self.stores_copied_for = change.or(self.stores_copied_for);
     }
 }
 
-/// Why a specification may not change a workload's voters.
+/// The reason why a specification may not change a workload's voters.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum VoterChangeError {
     #[error("{name} has a lease of {}ms, which cannot be changed: specify the same lease, or choose another \
          name", .lease_ms)]
     LeaseChanged { name: WorkloadName, lease_ms: u64 },
-    #[error("{name} has other voters: use `orbweave voters` to list or change them")]
-    NotSuccessors { name: WorkloadName },
+    #[error("{name} already has different voters: use `orbweave voters` to list or change them")]
+    VotersMismatch { name: WorkloadName },
     #[error(
         "the voters of {name} are already being changed: wait until a majority of the new voters has taken \
          over"
     )]
     InProgress { name: WorkloadName },
     #[error(
-        "this node does not see a majority of the voters of {name}, which is needed to replace them: retry \
-                 when they are back, or run `orbweave store recover {name}` if they are lost for good"
+        "this node cannot reach a majority of the voters of {name}, which is needed to replace them: retry \
+         when they are back, or run `orbweave store recover {name}` if they are lost for good"
     )]
     NoOldQuorum { name: WorkloadName },
     #[error("a majority of the new voters of {name} is not alive, so they could not form a quorum")]
@@ -112,13 +116,14 @@ pub(crate) enum VoterChangeError {
 }
 
 impl Leases {
-    /// Returns a workload's voters: those in its specification or, if they have sealed, their successors.
+    /// Returns a workload's effective voters: those in its specification or, if those have handed over to
+    /// successors, the successors.
     pub fn voters(&self, name: &WorkloadName) -> Option<&Exclusive> {
         self.voter_sets.get(name).map(|(voters, _)| voters)
     }
 
     /// Returns a workload's voters if the workload is exclusive work.
-    pub fn exclusive(&self, name: &WorkloadName) -> Option<&Exclusive> {
+    pub fn exclusive_voters(&self, name: &WorkloadName) -> Option<&Exclusive> {
         let grants_leases = |(_, duty): &&(Exclusive, VoterRole)| matches!(duty, VoterRole::GrantLeases(_));
         self.voter_sets.get(name).filter(grants_leases).map(|(voters, _)| voters)
     }
@@ -135,7 +140,7 @@ impl Leases {
     pub fn update_voters(
         &mut self,
         ctx: &Context,
-        view: &View<'_>,
+        view: &LeasesView<'_>,
         name: &WorkloadName,
         specified: Option<(Exclusive, VoterRole)>,
     ) {
@@ -145,26 +150,27 @@ impl Leases {
         };
         let exclusive = effective_voters(specified, &view.queries.votes_of(name));
         if exclusive.next.is_some() && exclusive.names(&ctx.me) {
-            self.successions.entry(name.clone()).or_default();
+            self.voter_handovers.entry(name.clone()).or_default();
         }
         let has_next = exclusive.next.is_some();
         self.voter_sets.insert(name.clone(), (exclusive, duty));
         if has_next {
-            self.renew_soon(ctx, name);
+            self.schedule_early_renewal(ctx, name);
         }
     }
 
-    /// Returns the change that made this node a voter of a workload.
-    pub(super) fn joined_change(&self, name: &WorkloadName) -> Change {
-        self.terms.get(name).map_or(Change::default(), |term| term.change)
+    /// Returns the ID of the voter change that made this node a voter of a workload.
+    pub(super) fn joined_voter_set(&self, name: &WorkloadName) -> Change {
+        self.voter_terms.get(name).map_or(Change::default(), |term| term.change)
     }
 
-    /// Returns whether this node currently grants leases for a workload. A voter that sealed for a change
-    /// that a later specification reverted grants none, although `orbweave voters` lists it.
+    /// Returns whether this node currently grants leases for a workload. A voter that sealed its grants for a
+    /// voter change grants none if a later specification reverted that change, although `orbweave voters`
+    /// still lists it.
     pub(super) fn is_active_voter(&self, me: NodeId, name: &WorkloadName, exclusive: &Exclusive) -> bool {
-        let sealed_for = self.terms.get(name).map_or(0, Term::last_sealed_change);
+        let sealed_for = self.voter_terms.get(name).map_or(0, VoterTerm::last_sealed_change);
         exclusive.lenders().contains(&me)
-            && self.joined_change(name) == exclusive.change()
+            && self.joined_voter_set(name) == exclusive.change()
             && sealed_for <= exclusive.change().number()
     }
 
@@ -180,11 +186,11 @@ impl Leases {
         if before.lease_ms != after.lease_ms {
             return Err(VoterChangeError::LeaseChanged { name: name.clone(), lease_ms: before.lease_ms });
         }
-        if *after == before.restarted_with(after.lenders().to_vec()) {
+        if *after == before.with_forced_voters(after.lenders().to_vec()) {
             return Ok(());
         }
         if *after != before.followed_by(after.lenders().to_vec()) {
-            return Err(VoterChangeError::NotSuccessors { name: name.clone() });
+            return Err(VoterChangeError::VotersMismatch { name: name.clone() });
         }
         if !self.is_handover_complete(name, votes) {
             return Err(VoterChangeError::InProgress { name: name.clone() });
@@ -203,29 +209,30 @@ impl Leases {
 
     /// Advances all voter changes: seals this node's grants as a previous voter, and takes over grants as a
     /// successor.
-    pub fn advance_successions(&mut self, ctx: &mut Context, view: &View<'_>) {
-        for name in self.successions.keys().cloned().collect::<Vec<_>>() {
+    pub fn advance_voter_handovers(&mut self, ctx: &mut Context, view: &LeasesView<'_>) {
+        for name in self.voter_handovers.keys().cloned().collect::<Vec<_>>() {
             let Some(Exclusive { voters, next: Some(next), lease_ms }) = self.voters(&name).cloned() else {
-                self.successions.remove(&name);
+                self.voter_handovers.remove(&name);
                 continue;
             };
             let grant_duration = voter_lease_duration(Duration::from_millis(lease_ms));
             if self.may_have_unrecorded_grants(ctx, &name, grant_duration) {
                 continue;
             }
-            self.seal(ctx, &name, &voters, &next);
-            if next.change.number() <= self.joined_change(&name).number() || !next.voters.contains(&ctx.me) {
-                self.successions.remove(&name);
+            self.seal_grants(ctx, &name, &voters, &next);
+            if next.change.number() <= self.joined_voter_set(&name).number() || !next.voters.contains(&ctx.me)
+            {
+                self.voter_handovers.remove(&name);
                 continue;
             }
-            let succession = self.successions.entry(name.clone()).or_default();
+            let succession = self.voter_handovers.entry(name.clone()).or_default();
             if succession.change != next.change {
-                let (began, copied_for) = (ctx.now.mono, succession.copied_for);
-                *succession = Succession {
+                let (began, copied_for) = (ctx.now.mono, succession.stores_copied_for);
+                *succession = VoterHandover {
                     change: next.change,
                     started_at: began,
-                    copied_for,
-                    ..Succession::default()
+                    stores_copied_for: copied_for,
+                    ..VoterHandover::default()
                 };
             }
             self.take_over_grants(ctx, view, &name, &voters, &next, grant_duration);
@@ -240,14 +247,14 @@ impl Leases {
         name: &WorkloadName,
         grant_duration: Duration,
     ) -> bool {
-        !self.terms.contains_key(name) && ctx.now.mono < ctx.started_at + grant_duration
+        !self.voter_terms.contains_key(name) && ctx.now.mono < ctx.started_at + grant_duration
     }
 
-    fn seal(&mut self, ctx: &mut Context, name: &WorkloadName, voters: &[NodeId], next: &Successors) {
+    fn seal_grants(&mut self, ctx: &mut Context, name: &WorkloadName, voters: &[NodeId], next: &Successors) {
         if !voters.contains(&ctx.me) {
             return;
         }
-        let term = self.terms.entry(name.clone()).or_default();
+        let term = self.voter_terms.entry(name.clone()).or_default();
         // A voter never seals for two different successor sets under the same change number.
         if term.last_sealed_change() < next.change.number() {
             term.seals.push(next.clone());
@@ -258,10 +265,11 @@ impl Leases {
         }
     }
 
-    /// Returns the previous voters that have sealed for `next`, with their grants.
+    /// Returns the previous voters that have sealed their grants in favour of the successors `next`, each
+    /// with its vote record.
     pub(super) fn sealed_votes(
         &self,
-        view: &View<'_>,
+        view: &LeasesView<'_>,
         name: &WorkloadName,
         voters: &[NodeId],
         next: &Successors,
@@ -277,7 +285,7 @@ impl Leases {
     fn take_over_grants(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &LeasesView<'_>,
         name: &WorkloadName,
         voters: &[NodeId],
         next: &Successors,
@@ -285,13 +293,13 @@ impl Leases {
     ) {
         let sealed = self.sealed_votes(view, name, voters, next);
         let majority = if plant::on(Plant::FollowsUnsealed) { 0 } else { Quorum(voters).size() };
-        let Some(succession) = self.successions.get(name) else { return };
+        let Some(succession) = self.voter_handovers.get(name) else { return };
         // While the previous voters respond, a late voter takes their data too, so that there are three copies.
         let alive = sealed.keys().filter(|voter| **voter == ctx.me || view.queries.is_alive(**voter)).count();
         let inherits = alive >= majority && ctx.now.mono < succession.started_at + INHERIT_TIMEOUT;
         let granted = if let Some((stores, _)) = self.shared_store_voters(name) {
-            // The copy has established that a majority sealed.
-            if !succession.has_copied_stores(next.change) && !stores.is_restart() {
+            // Copying the stores has already established that a majority of the previous voters sealed.
+            if !succession.has_copied_stores(next.change) && !stores.has_forced_voters() {
                 return;
             }
             BTreeMap::new()
@@ -319,17 +327,18 @@ impl Leases {
         let above = |vote: Vote| Vote { ballot: vote.ballot.saturating_add(1), ..vote };
         let votes: Vec<Vote> = granted.into_values().map(above).collect();
         for vote in &votes {
-            let granted = Grant { vote: *vote, since: ctx.now.mono, until, is_durable: false };
-            self.granted.insert((name.clone(), vote.slot), granted);
+            let granted =
+                Grant { vote: *vote, granted_at: ctx.now.mono, expires_at: until, is_durable: false };
+            self.granted_leases.insert((name.clone(), vote.slot), granted);
         }
-        self.terms.entry(name.clone()).or_default().change = next.change;
+        self.voter_terms.entry(name.clone()).or_default().change = next.change;
         self.publish_votes(ctx, name, vec![AfterCommit::LeasesInherited { workload: name.clone(), votes }]);
     }
 
     /// Marks the grants that this node took over as durable.
     pub fn on_takeover_persisted(&mut self, name: &WorkloadName, votes: &[Vote]) {
         for vote in votes {
-            let grant = self.granted.get_mut(&(name.clone(), vote.slot));
+            let grant = self.granted_leases.get_mut(&(name.clone(), vote.slot));
             grant.into_iter().filter(|grant| grant.vote == *vote).for_each(|grant| grant.is_durable = true);
         }
     }
@@ -342,8 +351,8 @@ impl Leases {
         voters: &BTreeMap<NodeId, Votes>,
     ) {
         let now = ctx.now.mono;
-        let Some(succession) = self.successions.get_mut(name) else { return };
-        if succession.last_request_at.is_some_and(|requested_at| requested_at + RETRY_AFTER > now) {
+        let Some(succession) = self.voter_handovers.get_mut(name) else { return };
+        if succession.last_request_at.is_some_and(|requested_at| requested_at + SLOT_DATA_RETRY_DELAY > now) {
             return;
         }
         succession.last_request_at = Some(now);
@@ -354,16 +363,16 @@ impl Leases {
                 .extend(voters.keys().filter(|voter| !received.contains(voter)).map(|voter| (*voter, *slot)));
         }
         for (voter, slot) in pending {
-            ctx.send(voter, message(&(name.clone(), slot), NO_SESSION, Words::Inherit));
+            ctx.send(voter, slot_store_message(&(name.clone(), slot), NO_SESSION, Words::Inherit));
         }
     }
 
     /// Handles a successor's request for the data of a slot.
     pub(super) fn on_inherit_request(&mut self, ctx: &mut Context, from: NodeId, key: &(WorkloadName, u32)) {
-        let seals = self.terms.get(&key.0).map_or(&[][..], |term| &term.seals);
+        let seals = self.voter_terms.get(&key.0).map_or(&[][..], |term| &term.seals);
         if seals.iter().any(|seal| seal.voters.contains(&from)) && self.is_replica_complete(ctx, key) {
             let copy = self.replica_snapshot(key);
-            ctx.send(from, message(key, NO_SESSION, Words::Inherited(copy)));
+            ctx.send(from, slot_store_message(key, NO_SESSION, Words::Inherited(copy)));
         }
     }
 
@@ -371,15 +380,17 @@ impl Leases {
     pub(super) fn on_inherit_response(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &LeasesView<'_>,
         from: NodeId,
         key: &(WorkloadName, u32),
         copy: Copy,
     ) {
         let (name, slot) = key;
         let Some(Exclusive { voters, next: Some(next), .. }) = self.voters(name).cloned() else { return };
-        let was_requested =
-            self.successions.get(name).is_some_and(|succession| succession.received_from.contains_key(slot));
+        let was_requested = self
+            .voter_handovers
+            .get(name)
+            .is_some_and(|succession| succession.received_from.contains_key(slot));
         let sealed = self.sealed_votes(view, name, &voters, &next);
         // No data can have been written under a ballot that was never granted.
         let was_granted =
@@ -388,7 +399,7 @@ impl Leases {
             && was_granted
             && sealed.contains_key(&from)
             && self.replace_if_newer(ctx, key, copy)
-            && let Some(succession) = self.successions.get_mut(name)
+            && let Some(succession) = self.voter_handovers.get_mut(name)
         {
             succession.received_from.entry(*slot).or_default().insert(from);
             if succession.received_from.values().all(|received| received.len() >= Quorum(&voters).size()) {
@@ -406,11 +417,12 @@ fn has_taken_over(votes: &[(NodeId, Votes)], next: &Successors) -> bool {
     votes.iter().filter(follows).count() >= Quorum(&next.voters).size()
 }
 
-/// Returns the effective voters, by following every change that a majority of the voters before it has
-/// sealed.
+/// Returns the effective voters. Starts from the voters in the specification, and follows each voter change
+/// that a majority of the outgoing voters have sealed.
 ///
-/// If the specification does not name the successors, only the seals do. If the sealed voters are then lost
-/// permanently before the next deployment, no leases are granted once their records expire.
+/// If the specification does not name the successors, they are known only from the seals. If the voters that
+/// sealed are then lost permanently before the next deployment, no leases are granted once their records
+/// expire.
 pub(crate) fn effective_voters(mut exclusive: Exclusive, votes: &[(NodeId, Votes)]) -> Exclusive {
     // If two changes were requested concurrently, the specification may name the one that was not sealed.
     if let Some(next) = &mut exclusive.next
@@ -424,7 +436,7 @@ pub(crate) fn effective_voters(mut exclusive: Exclusive, votes: &[(NodeId, Votes
     exclusive
 }
 
-/// Returns the successors for which a majority of `voters` has sealed, if any.
+/// Returns the successor voters in favour of which a majority of `voters` have sealed their grants, if any.
 pub(crate) fn sealed_successors(
     voters: &[NodeId],
     after: Change,
@@ -448,7 +460,7 @@ fn latest_grants(sealed: &BTreeMap<NodeId, Votes>, voters: usize) -> BTreeMap<u3
         grants.entry(vote.slot).or_default().push(*vote);
     }
     let last = |(slot, votes): (u32, Vec<Vote>)| {
-        let ballot = highest_ballot(votes.iter().map(|vote| vote.ballot), voters);
+        let ballot = highest_plausible_ballot(votes.iter().map(|vote| vote.ballot), voters);
         let is_unambiguous = votes.iter().all(|vote| vote.holder == votes[0].holder && vote.ballot <= ballot);
         let holder = if is_unambiguous { votes[0].holder } else { UNKNOWN_HOLDER };
         (slot, Vote { slot, ballot, holder })

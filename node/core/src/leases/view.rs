@@ -4,12 +4,12 @@ use crate::voting::Votes;
 use orbweave_model::{Mono, NodeId, WorkloadName};
 
 /// The current state of the rest of the node, as needed by leases.
-pub(crate) struct View<'a> {
+pub(crate) struct LeasesView<'a> {
     /// The generation of this incarnation of the node.
-    pub generation: u64,
+    pub node_generation: u64,
     pub is_leaving: bool,
     /// Start of the period in which this node has continuously observed which members are alive.
-    pub watched_since: Mono,
+    pub liveness_observed_since: Mono,
     pub queries: &'a dyn LeaseQueries,
 }
 
@@ -17,8 +17,9 @@ pub(crate) struct View<'a> {
 /// needed.
 pub(crate) trait LeaseQueries {
     fn is_alive(&self, node: NodeId) -> bool;
-    /// Returns whether this node distrusts its own view of membership.
-    fn in_self_doubt(&self) -> bool;
+    /// Returns whether this node suspects that it is isolated from its zone, and so does not trust its own
+    /// view of which members are alive.
+    fn is_isolation_suspected(&self) -> bool;
     /// Returns the votes of each voter of a workload, from the vote records.
     fn votes_of(&self, name: &WorkloadName) -> Vec<(NodeId, Votes)>;
     /// Returns whether another live node is eligible to run a workload.

@@ -8,8 +8,8 @@
 
 use super::Leases;
 use super::VoterRole;
-use super::succession::Term;
-use super::view::View;
+use super::succession::VoterTerm;
+use super::view::LeasesView;
 use crate::context::AfterCommit;
 use crate::context::Context;
 use crate::exclusive::{Change, Exclusive, LEASE, voter_lease_duration};
@@ -21,11 +21,11 @@ use orbweave_model::{Mono, NodeId, WorkloadName};
 use orbweave_state::record::RecordKind;
 use std::time::Duration;
 
-/// Minimum interval between new ballots for one holder. Each new ballot produces a record that all nodes
-/// read.
+/// Minimum interval between grants of new ballots to one holder. The rate is limited because each new ballot
+/// produces a record that all nodes read.
 const NEW_BALLOT_INTERVAL_MIN: Duration = Duration::from_millis(250);
-/// Maximum plausible lead of a ballot over those of the other voters. Honest ballots increase by one at a
-/// time.
+/// Maximum amount by which a ballot may plausibly exceed the ballots of the other voters. Honest ballots
+/// increase by one at a time, so a larger lead is treated as forged.
 const BALLOT_AHEAD_MAX: u64 = 1 << 20;
 
 /// Returns the highest ballot that at least one honest voter has reached.
@@ -40,7 +40,7 @@ fn trusted_ballot(ballots: &[u64], voters: usize) -> u64 {
 
 /// Returns the highest plausible ballot. Ballots increase by one, so a ballot far above the others is treated
 /// as forged.
-pub(crate) fn highest_ballot(ballots: impl Iterator<Item = u64>, voters: usize) -> u64 {
+pub(crate) fn highest_plausible_ballot(ballots: impl Iterator<Item = u64>, voters: usize) -> u64 {
     let ballots: Vec<u64> = ballots.collect();
     let trusted = trusted_ballot(&ballots, voters);
     let honest = ballots.into_iter().filter(|ballot| *ballot <= trusted.saturating_add(BALLOT_AHEAD_MAX));
@@ -52,8 +52,8 @@ pub(crate) fn highest_ballot(ballots: impl Iterator<Item = u64>, voters: usize) 
 pub(crate) struct Grant {
     pub vote: Vote,
     /// When the slot was first granted under this ballot.
-    pub since: Mono,
-    pub until: Mono,
+    pub granted_at: Mono,
+    pub expires_at: Mono,
     /// Whether the vote has been persisted. The holder gets its response only afterwards.
     pub is_durable: bool,
 }
@@ -63,7 +63,7 @@ impl Leases {
     pub fn on_lease_request(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &LeasesView<'_>,
         from: NodeId,
         request: LeaseRequest,
     ) {
@@ -80,28 +80,30 @@ impl Leases {
         }
         let grant_duration = voter_lease_duration(exclusive.lease());
         let key = (request.workload.clone(), request.slot);
-        let grant = self.granted.get(&key).copied();
+        let grant = self.granted_leases.get(&key).copied();
         let highest = grant.map_or(0, |grant| grant.vote.ballot);
         let mut until = now + grant_duration;
         match grant {
             Some(grant) if grant.vote.holder == from => {
-                until = until.max(grant.until);
+                until = until.max(grant.expires_at);
                 if request.ballot <= highest {
                     if grant.is_durable {
-                        self.granted.insert(key, Grant { until, ..grant });
+                        self.granted_leases.insert(key, Grant { expires_at: until, ..grant });
                         self.send_lease_response(ctx, from, &request, None);
                     }
                     return;
                 }
-                if now < grant.since + NEW_BALLOT_INTERVAL_MIN {
+                if now < grant.granted_at + NEW_BALLOT_INTERVAL_MIN {
                     return;
                 }
             }
             _ => {
                 let recovery_delay =
                     if plant::on(Plant::VoterForgets) { Duration::ZERO } else { grant_duration };
-                let free_at =
-                    grant.map_or(self.memory.complete_since() + recovery_delay, |grant| grant.until);
+                let free_at = grant
+                    .map_or(self.state_loss_tracker.grants_complete_since() + recovery_delay, |grant| {
+                        grant.expires_at
+                    });
                 if free_at > now || request.ballot <= highest {
                     let wait_ms = free_at.since(now).as_millis() as u64;
                     return self.send_lease_response(ctx, from, &request, Some(Refusal { highest, wait_ms }));
@@ -119,28 +121,29 @@ impl Leases {
             return;
         }
         let vote = Vote { slot: request.slot, ballot: request.ballot, holder: from };
-        self.granted.insert(key, Grant { vote, since: now, until, is_durable: false });
+        self.granted_leases
+            .insert(key, Grant { vote, granted_at: now, expires_at: until, is_durable: false });
         let name = request.workload.clone();
         self.publish_votes(ctx, &name, vec![AfterCommit::LeaseGranted { to: from, request }]);
     }
 
     /// Returns the holder and ballot of a slot's latest grant.
-    pub(super) fn granted_to(&self, key: &(WorkloadName, u32)) -> Option<(NodeId, u64)> {
-        self.granted.get(key).map(|grant| (grant.vote.holder, grant.vote.ballot))
+    pub(super) fn latest_grant(&self, key: &(WorkloadName, u32)) -> Option<(NodeId, u64)> {
+        self.granted_leases.get(key).map(|grant| (grant.vote.holder, grant.vote.ballot))
     }
 
     pub fn publish_votes(&mut self, ctx: &mut Context, name: &WorkloadName, after: Vec<AfterCommit>) {
-        let Term { change, seals } = self.terms.get(name).cloned().unwrap_or_default();
+        let VoterTerm { change, seals } = self.voter_terms.get(name).cloned().unwrap_or_default();
         let votes = Votes {
             votes: self.votes_for_workload(name),
             change: (change > Change::default()).then_some(change),
             seals: (!seals.is_empty()).then_some(seals),
         };
-        ctx.publish(RecordKind::VOTE, name.as_str(), votes.encode(), after);
+        ctx.publish_record(RecordKind::VOTE, name.as_str(), votes.encode(), after);
     }
 
     fn votes_for_workload(&self, name: &WorkloadName) -> Vec<Vote> {
-        let grant = self.granted.range((name.clone(), 0)..=(name.clone(), u32::MAX));
+        let grant = self.granted_leases.range((name.clone(), 0)..=(name.clone(), u32::MAX));
         grant.map(|(_, grant)| grant.vote).collect()
     }
 
@@ -148,7 +151,7 @@ impl Leases {
     pub fn on_grant_persisted(&mut self, ctx: &mut Context, to: NodeId, request: &LeaseRequest) {
         let key = (request.workload.clone(), request.slot);
         let same = |grant: &&mut Grant| (grant.vote.holder, grant.vote.ballot) == (to, request.ballot);
-        if let Some(grant) = self.granted.get_mut(&key).filter(same) {
+        if let Some(grant) = self.granted_leases.get_mut(&key).filter(same) {
             grant.is_durable = true;
             self.send_lease_response(ctx, to, request, None);
         }
@@ -162,9 +165,9 @@ impl Leases {
         refused: Option<Refusal>,
     ) {
         let LeaseRequest { workload, slot, round, .. } = request.clone();
-        let ballot = self.granted.get(&(workload.clone(), slot)).map(|grant| grant.vote.ballot);
+        let ballot = self.granted_leases.get(&(workload.clone(), slot)).map(|grant| grant.vote.ballot);
         let ballot = ballot.filter(|_| refused.is_none());
-        let change = Some(self.joined_change(&workload)).filter(|change| *change > Change::default());
+        let change = Some(self.joined_voter_set(&workload)).filter(|change| *change > Change::default());
         let response = LeaseAnswer { workload, slot, round, refused, ballot, change };
         if to == ctx.me {
             self.on_lease_response(ctx, to, response);
@@ -175,20 +178,20 @@ impl Leases {
 
     /// Restores the grants of an earlier incarnation from this node's vote record.
     pub fn restore_votes(&mut self, ctx: &Context, name: &WorkloadName, votes: &Votes) {
-        let until =
-            ctx.now.mono + voter_lease_duration(self.exclusive(name).map_or(LEASE.1, Exclusive::lease));
+        let until = ctx.now.mono
+            + voter_lease_duration(self.exclusive_voters(name).map_or(LEASE.1, Exclusive::lease));
         if *votes != Votes::default() {
-            self.terms.insert(name.clone(), Term::from_votes(votes));
+            self.voter_terms.insert(name.clone(), VoterTerm::from_votes(votes));
         }
         for vote in &votes.votes {
-            let grant = Grant { vote: *vote, since: Mono(0), until, is_durable: true };
-            self.granted.insert((name.clone(), vote.slot), grant);
+            let grant = Grant { vote: *vote, granted_at: Mono(0), expires_at: until, is_durable: true };
+            self.granted_leases.insert((name.clone(), vote.slot), grant);
         }
     }
 
     /// Returns the ballots of a slot in its voters' records, and the number of voters.
-    fn ballots_of(&self, view: &View<'_>, key: &(WorkloadName, u32)) -> (Vec<u64>, usize) {
-        let Some(exclusive) = self.exclusive(&key.0) else { return (Vec::new(), 0) };
+    fn recorded_ballots(&self, view: &LeasesView<'_>, key: &(WorkloadName, u32)) -> (Vec<u64>, usize) {
+        let Some(exclusive) = self.exclusive_voters(&key.0) else { return (Vec::new(), 0) };
         let votes = view
             .queries
             .votes_of(&key.0)
@@ -199,13 +202,13 @@ impl Leases {
     }
 
     /// Returns the highest plausible ballot of a slot in its voters' records.
-    pub(super) fn highest_recorded_ballot(&self, view: &View<'_>, key: &(WorkloadName, u32)) -> u64 {
-        let (ballots, voters) = self.ballots_of(view, key);
-        highest_ballot(ballots.into_iter(), voters)
+    pub(super) fn highest_recorded_ballot(&self, view: &LeasesView<'_>, key: &(WorkloadName, u32)) -> u64 {
+        let (ballots, voters) = self.recorded_ballots(view, key);
+        highest_plausible_ballot(ballots.into_iter(), voters)
     }
 
-    fn trusted_ballot_of(&self, view: &View<'_>, key: &(WorkloadName, u32)) -> u64 {
-        let (ballots, voters) = self.ballots_of(view, key);
+    fn trusted_ballot_of(&self, view: &LeasesView<'_>, key: &(WorkloadName, u32)) -> u64 {
+        let (ballots, voters) = self.recorded_ballots(view, key);
         trusted_ballot(&ballots, voters)
     }
 }
@@ -226,7 +229,7 @@ mod tests {
             (vec![far, far, 5], 5, 5),
             (vec![far], 1, far),
         ] {
-            assert_eq!(highest_ballot(ballots.iter().copied(), voters), highest, "{ballots:?}");
+            assert_eq!(highest_plausible_ballot(ballots.iter().copied(), voters), highest, "{ballots:?}");
         }
     }
 }

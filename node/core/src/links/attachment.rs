@@ -6,26 +6,29 @@ use super::fleet::HOSTS;
 use super::standing::NEWS_AFTER;
 use orbweave_model::{NodeId, Wall};
 
-/// The current contact of a node on scheduled links.
+/// The state of this node's current contact, if it is on scheduled links: the hosts (ground nodes) that it is
+/// attached to, and its record exchanges with them.
 #[derive(Debug, Default)]
-pub(super) struct Attachment {
-    /// The attached hosts in the order in which they linked, at most [`HOSTS`].
+pub(super) struct ContactAttachment {
+    /// The hosts that this node is attached to, in the order in which their links came up. There are at most
+    /// [`HOSTS`].
     hosts: Vec<NodeId>,
     is_exchange_due: bool,
-    /// Number of exchanges started in this contact.
+    /// Number of record exchanges started with hosts during the current contact.
     exchange_attempts: usize,
     /// When this node last published its node record, which shows that it is alive.
     last_published_at: Wall,
 }
 
 impl Links {
-    /// Returns the hosts that this node is attached to.
-    pub fn hosts(&self) -> &[NodeId] {
+    /// Returns the hosts (ground nodes) that this node is attached to in its current contact.
+    pub fn attached_hosts(&self) -> &[NodeId] {
         &self.attachment.hosts
     }
 
-    /// Attaches to a newly linked host, unless the limit is reached. Returns whether this starts a contact.
-    pub fn attach(&mut self, host: NodeId) -> bool {
+    /// Attaches this node to a newly linked host, unless it already has [`HOSTS`] hosts. Returns whether this
+    /// starts a new contact.
+    pub fn attach_to_host(&mut self, host: NodeId) -> bool {
         let attachment = &mut self.attachment;
         let starts_contact = attachment.hosts.is_empty();
         if attachment.hosts.len() < HOSTS && !attachment.hosts.contains(&host) {
@@ -37,9 +40,10 @@ impl Links {
         starts_contact
     }
 
-    /// Detaches from a host whose link is down. A linked host that exceeded the limit takes its place.
-    pub fn detach(&mut self, host: NodeId) {
-        self.remove(host);
+    /// Detaches this node from a host whose link is down. If another host is linked but was not attached
+    /// because of the [`HOSTS`] limit, attaches that host instead.
+    pub fn detach_from_host(&mut self, host: NodeId) {
+        self.remove_peer(host);
         let hosts = &mut self.attachment.hosts;
         hosts.retain(|other| *other != host);
         if hosts.len() < HOSTS {
@@ -48,7 +52,7 @@ impl Links {
         }
     }
 
-    /// Returns whether this node is in a contact.
+    /// Returns whether this node, which is on scheduled links, is currently attached to at least one host.
     pub fn is_attached(&self) -> bool {
         !self.attachment.hosts.is_empty()
     }
@@ -64,7 +68,7 @@ impl Links {
 
     /// Returns the host for the next exchange, in round-robin order, and whether the exchange is the first of
     /// this contact. Returns `None` if no exchange is due or no host is attached.
-    pub fn next_host(&mut self) -> Option<(NodeId, bool)> {
+    pub fn next_exchange_host(&mut self) -> Option<(NodeId, bool)> {
         let attachment = &mut self.attachment;
         if !attachment.is_exchange_due || attachment.hosts.is_empty() {
             return None;

@@ -1,7 +1,7 @@
 //! Decides when to dial each peer that has no link. Peers with a recent record have priority.
 
 use super::Links;
-use super::view::View;
+use super::view::LinksView;
 use crate::common::Backoff;
 use crate::context::Context;
 use crate::io::Output;
@@ -12,19 +12,21 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Backoff between dials of one peer. Its maximum is also the interval at which lost peers are dialled in
-/// rotation, because each failed dial sends 4 KB.
+/// Backoff between dials of one peer. Its maximum is also the interval between dials of lost peers, which are
+/// dialled one at a time in rotation because each failed dial sends 4 KB.
 const DIAL_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
-/// Backoff between dials of lost peers while this node has no links at all. Another process with this node's
-/// key may have taken over its links, which can only be detected over a link.
+/// Backoff between dials of lost peers while this node has no links at all. It starts short because another
+/// process with this node's key may have taken over the links, and that can only be detected over a link.
 const ISOLATED_DIAL_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(2), max: DIAL_BACKOFF.max };
-/// Maximum delay between dials of a voter in another zone. Stores may be blocked until it is reachable.
+/// Maximum delay between dials of a voter in another zone. It is short because stores may be blocked until
+/// the voter is reachable.
 const PINNED_DIAL_DELAY_MAX: Duration = Duration::from_secs(16);
 /// Time after startup before this node reports peers as unreachable.
 const STARTUP_GRACE: Duration = Duration::from_secs(5);
 /// Number of failed dials after which a peer counts as lost, unless membership declares it down earlier.
 const LOST_AFTER_ATTEMPTS: u32 = 6;
-/// Attempts after which a discovered peer that never linked is no longer dialled: about half a minute.
+/// Maximum number of dials of a discovered peer that has never been linked. The attempts take about half a
+/// minute.
 const DISCOVERED_ATTEMPTS_MAX: u32 = 5;
 /// Links that went down within this time of each other are assumed to have failed for the same reason.
 const CORRELATED_FAILURE_WINDOW: Duration = Duration::from_secs(30);
@@ -32,46 +34,47 @@ const CORRELATED_FAILURE_WINDOW: Duration = Duration::from_secs(30);
 const HIGHER_ID_DIAL_DELAY: Duration = Duration::from_secs(2);
 
 /// Sentinel time meaning that no dial is scheduled.
-const NEVER: Mono = Mono(u64::MAX);
+const NO_DIAL_SCHEDULED: Mono = Mono(u64::MAX);
 
 /// The link and dial state of one peer.
 #[derive(Debug, Default)]
 pub(super) struct Peer {
     pub is_linked: bool,
     /// The peer's zone, if it differs from this node's.
-    pub zone: Option<String>,
+    pub remote_zone: Option<String>,
     was_linked: bool,
     pub rtt: Option<Duration>,
     pub last_seen: Option<Mono>,
-    /// Addresses from configuration and discovery, the most recently reported last.
+    /// The peer's addresses from configuration and discovery, ordered from least to most recently reported.
     known_addresses: Vec<SocketAddr>,
     /// Whether a `--peer` flag or a ticket named the peer.
     is_configured: bool,
     /// Whether the peer is a voter in another zone, and is therefore dialled even if this node is not a
     /// gateway.
     is_pinned: bool,
-    /// Whether only discovery reported the peer, which may therefore belong to another mesh.
+    /// Whether the peer is known only from discovery, and so may belong to another mesh.
     is_only_discovered: bool,
     /// The addresses in the peer's latest record, kept after the record expires.
     published_addresses: Arc<[SocketAddr]>,
-    attempts: u32,
-    next_dial: Option<Mono>,
+    dial_attempts: u32,
+    next_dial_at: Option<Mono>,
     dialled_at: Option<Mono>,
     /// When the link went down. `None` once it is up again.
     link_down_at: Option<Mono>,
-    /// When the peer last came up as a member, and how many times it has done so in quick succession.
-    arrivals: (Mono, u32),
+    /// When membership last reported the peer as up, and the number of times that this has happened in quick
+    /// succession.
+    recent_joins: (Mono, u32),
     /// Whether there has been evidence that the peer is alive since it was last dialled.
     is_likely_alive: bool,
 }
 
 impl Peer {
     pub fn is_remote(&self) -> bool {
-        self.zone.is_some()
+        self.remote_zone.is_some()
     }
 
-    /// Returns whether this node should have a link to the peer. Only gateways and the users of a voter link
-    /// across zones.
+    /// Returns whether this node should have a link to the peer. A peer in another zone is linked only if
+    /// this node links across zones, as gateways do, or depends on the peer as a voter.
     fn should_link(&self, links_across_zones: bool) -> bool {
         !self.is_remote() || links_across_zones || self.is_pinned
     }
@@ -101,25 +104,25 @@ impl Peer {
 
     /// Marks the peer as likely alive and schedules a dial no later than `at`, bypassing the rotation of lost
     /// peers.
-    fn dial_by(&mut self, at: Mono) {
+    fn schedule_dial_by(&mut self, at: Mono) {
         self.is_likely_alive = true;
-        self.next_dial = Some(self.next_dial.map_or(at, |due| due.min(at)));
+        self.next_dial_at = Some(self.next_dial_at.map_or(at, |due| due.min(at)));
     }
 }
 
 impl Links {
     /// Records that the link to a peer is up. Returns whether it is a reconnection.
-    pub fn on_up(&mut self, now: Mono, peer: NodeId, rtt: Duration) -> bool {
+    pub fn on_link_up(&mut self, now: Mono, peer: NodeId, rtt: Duration) -> bool {
         let entry = self.peers.entry(peer).or_default();
         let is_reconnect = std::mem::replace(&mut entry.was_linked, true);
         let down_at = entry.link_down_at.take();
         entry.is_linked = true;
         entry.is_only_discovered = false;
         entry.rtt = Some(rtt);
-        entry.attempts = 0;
-        entry.next_dial = None;
+        entry.dial_attempts = 0;
+        entry.next_dial_at = None;
         entry.last_seen = Some(now);
-        self.unlinked.remove(&peer);
+        self.unlinked_peers.remove(&peer);
         self.dials_while_isolated = 0;
         if let Some(down_at) = down_at {
             self.redial_peers_lost_at(now, down_at);
@@ -132,19 +135,19 @@ impl Links {
     fn redial_peers_lost_at(&mut self, now: Mono, at: Mono) {
         let is_correlated = |gone: Mono| gone.since(at).max(at.since(gone)) < CORRELATED_FAILURE_WINDOW;
         for peer in self.peers.values_mut().filter(|peer| peer.link_down_at.is_some_and(is_correlated)) {
-            peer.dial_by(now);
+            peer.schedule_dial_by(now);
         }
         self.next_dial_at = now;
     }
 
     /// Records that the link to a peer is down. Returns whether the peer is known.
-    pub fn on_down(&mut self, now: Mono, peer: NodeId) -> bool {
-        self.zone_pending.remove(&peer);
+    pub fn on_link_down(&mut self, now: Mono, peer: NodeId) -> bool {
+        self.peers_awaiting_zone.remove(&peer);
         let Some(entry) = self.peers.get_mut(&peer) else { return false };
         entry.is_linked = false;
-        entry.next_dial = Some(now + DIAL_BACKOFF.initial);
+        entry.next_dial_at = Some(now + DIAL_BACKOFF.initial);
         entry.link_down_at = Some(now);
-        self.unlinked.insert(peer);
+        self.unlinked_peers.insert(peer);
         self.next_dial_at = now;
         true
     }
@@ -156,39 +159,45 @@ impl Links {
     }
 
     /// Records that a peer sent a message other than a heartbeat. Returns whether the peer is known.
-    pub fn on_seen(&mut self, now: Mono, peer: NodeId) -> bool {
+    pub fn on_peer_seen(&mut self, now: Mono, peer: NodeId) -> bool {
         let peer = self.peers.get_mut(&peer);
         peer.map(|peer| peer.last_seen = Some(now)).is_some()
     }
 
     /// Adds configured addresses for a peer. The peer is dialled until it responds.
-    pub fn on_found(&mut self, ctx: &mut Context, view: &View<'_>, peer: NodeId, addresses: Vec<SocketAddr>) {
-        let Some(entry) = self.entry(view, peer) else { return };
+    pub fn on_peer_configured(
+        &mut self,
+        ctx: &mut Context,
+        view: &LinksView<'_>,
+        peer: NodeId,
+        addresses: Vec<SocketAddr>,
+    ) {
+        let Some(entry) = self.get_or_insert_peer(view, peer) else { return };
         (entry.is_configured, entry.is_only_discovered) = (true, false);
         self.add_addresses(ctx, view, peer, addresses);
     }
 
     /// Adds addresses found by discovery for a peer, which may belong to another mesh.
-    pub fn on_discovered(
+    pub fn on_peer_discovered(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &LinksView<'_>,
         peer: NodeId,
         addresses: Vec<SocketAddr>,
     ) {
         let is_unknown = !self.peers.contains_key(&peer);
-        let Some(entry) = self.entry(view, peer) else { return };
+        let Some(entry) = self.get_or_insert_peer(view, peer) else { return };
         entry.is_only_discovered |= is_unknown;
         self.add_addresses(ctx, view, peer, addresses);
     }
 
     /// Returns the entry of a peer, creating it if necessary. If the table is full, evicts a peer that has
     /// neither a link nor a record, or returns `None` if there is no such peer.
-    fn entry(&mut self, view: &View<'_>, peer: NodeId) -> Option<&mut Peer> {
+    fn get_or_insert_peer(&mut self, view: &LinksView<'_>, peer: NodeId) -> Option<&mut Peer> {
         if !self.peers.contains_key(&peer) && self.peers.len() >= limit::MEMBERS_MAX {
             let (&evicted, _) =
                 self.peers.iter().find(|(id, p)| !p.is_linked && !view.nodes.contains_key(id))?;
-            self.remove(evicted);
+            self.remove_peer(evicted);
         }
         Some(self.peers.entry(peer).or_default())
     }
@@ -198,29 +207,29 @@ impl Links {
     fn add_addresses(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &LinksView<'_>,
         peer: NodeId,
         addresses: Vec<SocketAddr>,
     ) {
         let now = ctx.now.mono;
         let Some(entry) = self.peers.get_mut(&peer) else { return };
         let is_new = entry.add_known_addresses(addresses);
-        let is_unscheduled = entry.next_dial.is_none() && !entry.is_only_discovered;
+        let is_unscheduled = entry.next_dial_at.is_none() && !entry.is_only_discovered;
         if entry.is_linked || !(is_new || is_unscheduled) {
             return;
         }
-        entry.attempts = 0;
-        entry.dial_by(entry.dialled_at.map_or(now, |at| now.max(at + DIAL_BACKOFF.initial)));
-        self.unlinked.insert(peer);
+        entry.dial_attempts = 0;
+        entry.schedule_dial_by(entry.dialled_at.map_or(now, |at| now.max(at + DIAL_BACKOFF.initial)));
+        self.unlinked_peers.insert(peer);
         self.next_dial_at = now;
-        self.dial(ctx, view);
+        self.dial_unlinked_peers(ctx, view);
     }
 
-    /// Lets a peer that is known to be alive, or is a fellow voter, bypass the rotation of lost peers. Its
-    /// backoff still applies.
+    /// Exempts a peer from the slow rotation in which lost peers are dialled, because it is known to be alive
+    /// or is a fellow voter. The peer's own backoff still applies.
     pub fn prioritize_dial(&mut self, peer: NodeId) {
         if let Some(entry) = self.peers.get_mut(&peer)
-            && let Some(at) = entry.next_dial
+            && let Some(at) = entry.next_dial_at
         {
             entry.is_likely_alive = true;
             self.next_dial_at = self.next_dial_at.min(at);
@@ -229,46 +238,52 @@ impl Links {
 
     /// Stores the addresses from a node's new record, which is also evidence that the node is alive. Returns
     /// whether the node is linked.
-    pub fn on_published(&mut self, ctx: &Context, node: NodeId, addresses: Arc<[SocketAddr]>) -> bool {
+    pub fn on_addresses_published(
+        &mut self,
+        ctx: &Context,
+        node: NodeId,
+        addresses: Arc<[SocketAddr]>,
+    ) -> bool {
         let peer = self.peers.entry(node).or_default();
         peer.published_addresses = addresses;
         peer.is_only_discovered = false;
         if !peer.is_linked {
             let head_start = if ctx.me < node { Duration::ZERO } else { HIGHER_ID_DIAL_DELAY };
-            peer.dial_by(ctx.now.mono + head_start);
+            peer.schedule_dial_by(ctx.now.mono + head_start);
             self.next_dial_at = ctx.now.mono;
-            self.unlinked.insert(node);
+            self.unlinked_peers.insert(node);
         }
         peer.is_linked
     }
 
-    /// Keeps a link to a voter in another zone.
-    pub fn pin(&mut self, ctx: &Context, node: NodeId, zone: &str, addresses: Vec<SocketAddr>) {
+    /// Pins a voter in another zone, so that this node keeps a link to it even if it is not a gateway.
+    pub fn pin_peer(&mut self, ctx: &Context, node: NodeId, zone: &str, addresses: Vec<SocketAddr>) {
         let peer = self.peers.entry(node).or_default();
         let is_new = !std::mem::replace(&mut peer.is_pinned, true) | peer.add_known_addresses(addresses);
         if is_new && !peer.is_linked {
-            peer.dial_by(
+            peer.schedule_dial_by(
                 peer.dialled_at.map_or(ctx.now.mono, |at| ctx.now.mono.max(at + DIAL_BACKOFF.initial)),
             );
             self.next_dial_at = ctx.now.mono;
-            self.unlinked.insert(node);
+            self.unlinked_peers.insert(node);
         }
         // A linked peer reports its own zone, and link setup is completed at that point.
-        if !peer.is_linked && peer.zone.is_none() {
+        if !peer.is_linked && peer.remote_zone.is_none() {
             self.set_zone(node, Some(zone));
         }
-        self.pinned.insert(node);
+        self.pinned_peers.insert(node);
     }
 
-    /// Unpins all peers except those in `kept`.
+    /// Unpins all peers except those in `kept`. A pinned peer is a voter in another zone to which this node
+    /// keeps a link.
     pub fn retain_pinned(&mut self, kept: &BTreeSet<NodeId>) {
-        for node in self.pinned.extract_if(.., |node| !kept.contains(node)) {
+        for node in self.pinned_peers.extract_if(.., |node| !kept.contains(node)) {
             self.peers.get_mut(&node).into_iter().for_each(|peer| peer.is_pinned = false);
         }
     }
 
-    pub fn has_pinned(&self) -> bool {
-        !self.pinned.is_empty()
+    pub fn has_pinned_peers(&self) -> bool {
+        !self.pinned_peers.is_empty()
     }
 
     /// Sets a peer's zone: `Some` for another zone, `None` for this one. Returns whether the peer is known
@@ -276,9 +291,9 @@ impl Links {
     pub fn set_zone(&mut self, node: NodeId, remote_zone: Option<&str>) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
         self.has_seen_remote_peer |= remote_zone.is_some();
-        let has_changed = peer.zone.as_deref() != remote_zone;
+        let has_changed = peer.remote_zone.as_deref() != remote_zone;
         if has_changed {
-            peer.zone = remote_zone.map(str::to_owned);
+            peer.remote_zone = remote_zone.map(str::to_owned);
         }
         has_changed
     }
@@ -289,57 +304,59 @@ impl Links {
     }
 
     /// Dials the peers that should be linked and are not.
-    pub fn dial(&mut self, ctx: &mut Context, view: &View<'_>) {
-        if ctx.now.mono < self.next_dial_at || self.unlinked.is_empty() {
+    pub fn dial_unlinked_peers(&mut self, ctx: &mut Context, view: &LinksView<'_>) {
+        if ctx.now.mono < self.next_dial_at || self.unlinked_peers.is_empty() {
             return;
         }
         // A node on scheduled links waits for a host to dial it.
-        if view.is_scheduled && !self.needs_first_contact(ctx, view) {
+        if view.is_on_scheduled_links && !self.needs_first_contact(ctx, view) {
             return;
         }
         // Once a zone has gateways, only they link to other zones.
         let links_across_zones = view.queries.links_across_zones();
         self.dial_due_peers(ctx, view, links_across_zones);
-        let next =
-            self.unlinked.iter().filter_map(|node| self.next_dial_time(view, *node, links_across_zones));
-        self.next_dial_at = next.min().unwrap_or(NEVER);
+        let next = self
+            .unlinked_peers
+            .iter()
+            .filter_map(|node| self.next_dial_time(view, *node, links_across_zones));
+        self.next_dial_at = next.min().unwrap_or(NO_DIAL_SCHEDULED);
     }
 
-    /// Returns whether this node is in an agreed pass and has had no link since it started. Other nodes may
-    /// not know its passes yet, so it must dial them.
-    fn needs_first_contact(&self, ctx: &Context, view: &View<'_>) -> bool {
+    /// Returns whether this node is in one of its scheduled passes and has had no link since it started. In
+    /// that case it must dial other nodes itself, because they may not have its pass schedule yet.
+    fn needs_first_contact(&self, ctx: &Context, view: &LinksView<'_>) -> bool {
         let own = view.nodes.get(&ctx.me).and_then(|info| info.plan.as_ref()?.passes.as_deref());
-        let now = ctx.wall();
+        let now = ctx.wall_time();
         !self.has_ever_linked() && own.into_iter().flatten().any(|pass| pass.begins <= now && now < pass.ends)
     }
 
     /// Returns the earliest time at which a peer may be dialled, unless new information about it arrives.
-    fn next_dial_time(&self, view: &View<'_>, node: NodeId, links_across_zones: bool) -> Option<Mono> {
+    fn next_dial_time(&self, view: &LinksView<'_>, node: NodeId, links_across_zones: bool) -> Option<Mono> {
         let peer = self.peers.get(&node).filter(|peer| peer.should_link(links_across_zones))?;
-        let rotation_at = if is_lost(view, node, peer, self.is_isolated()) {
+        let rotation_at = if is_peer_lost(view, node, peer, self.is_isolated()) {
             self.next_lost_dial_at[usize::from(peer.is_remote())]
         } else {
             Mono(0)
         };
-        peer.next_dial.filter(|_| peer.has_address()).map(|at| at.max(rotation_at))
+        peer.next_dial_at.filter(|_| peer.has_address()).map(|at| at.max(rotation_at))
     }
 
     /// Dials the peers that are due.
     ///
     /// A new node record makes a peer due immediately. An unreachable member that publishes a record every
     /// second is therefore dialled every second by each node that lost it.
-    fn dial_due_peers(&mut self, ctx: &mut Context, view: &View<'_>, links_across_zones: bool) {
+    fn dial_due_peers(&mut self, ctx: &mut Context, view: &LinksView<'_>, links_across_zones: bool) {
         let now = ctx.now.mono;
         let due = |id: &NodeId| {
             let peer = self.peers.get(id).filter(|peer| peer.should_link(links_across_zones))?;
-            Some((peer.next_dial.filter(|at| *at <= now)?, *id))
+            Some((peer.next_dial_at.filter(|at| *at <= now)?, *id))
         };
-        let mut due: Vec<(Mono, NodeId)> = self.unlinked.iter().filter_map(due).collect();
+        let mut due: Vec<(Mono, NodeId)> = self.unlinked_peers.iter().filter_map(due).collect();
         due.sort_unstable();
         let is_isolated = self.is_isolated();
         for (_, node) in due {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
-            let is_lost = is_lost(view, node, peer, is_isolated);
+            let is_lost = is_peer_lost(view, node, peer, is_isolated);
             // Remote peers have their own rotation, so that gateways do not wait behind this zone's dead
             // members.
             let next_lost = &mut self.next_lost_dial_at[usize::from(peer.is_remote())];
@@ -348,7 +365,7 @@ impl Links {
             }
             if is_lost {
                 let pause = if is_isolated {
-                    ISOLATED_DIAL_BACKOFF.delay(self.dials_while_isolated)
+                    ISOLATED_DIAL_BACKOFF.delay_after_failures(self.dials_while_isolated)
                 } else {
                     DIAL_BACKOFF.max
                 };
@@ -357,14 +374,14 @@ impl Links {
                     if is_isolated { self.dials_while_isolated.saturating_add(1) } else { 0 };
             }
             peer.is_likely_alive = false;
-            peer.attempts = peer.attempts.saturating_add(1);
-            let is_last = peer.is_only_discovered && peer.attempts >= DISCOVERED_ATTEMPTS_MAX;
-            let pause = DIAL_BACKOFF.delay(peer.attempts);
+            peer.dial_attempts = peer.dial_attempts.saturating_add(1);
+            let is_last = peer.is_only_discovered && peer.dial_attempts >= DISCOVERED_ATTEMPTS_MAX;
+            let pause = DIAL_BACKOFF.delay_after_failures(peer.dial_attempts);
             let pause = if peer.is_pinned { pause.min(PINNED_DIAL_DELAY_MAX) } else { pause };
-            peer.next_dial = (!is_last).then(|| now + pause);
+            peer.next_dial_at = (!is_last).then(|| now + pause);
             peer.dialled_at = Some(now);
             let addresses = peer.addresses();
-            ctx.emit(if view.may_only_renew {
+            ctx.emit(if view.may_only_renew_certificate {
                 Output::AskRenewal { peer: node, addresses }
             } else {
                 Output::Dial { peer: node, addresses }
@@ -373,19 +390,19 @@ impl Links {
     }
 
     fn is_isolated(&self) -> bool {
-        self.unlinked.len() == self.peers.len()
+        self.unlinked_peers.len() == self.peers.len()
     }
 
-    /// Resets the backoff and dials all unlinked peers immediately. Called once the cause of failed dials is
-    /// fixed.
-    pub fn redial_all(&mut self, ctx: &mut Context, view: &View<'_>) {
-        let should_dial = |peer: &&mut Peer| peer.next_dial.is_some() || peer.is_only_discovered;
+    /// Resets the dial backoff and dials all unlinked peers immediately. Called once the cause of failed
+    /// dials is fixed.
+    pub fn redial_all(&mut self, ctx: &mut Context, view: &LinksView<'_>) {
+        let should_dial = |peer: &&mut Peer| peer.next_dial_at.is_some() || peer.is_only_discovered;
         for peer in self.peers.values_mut().filter(|peer| !peer.is_linked).filter(should_dial) {
-            peer.attempts = 0;
-            peer.dial_by(ctx.now.mono);
+            peer.dial_attempts = 0;
+            peer.schedule_dial_by(ctx.now.mono);
         }
         self.next_dial_at = ctx.now.mono;
-        self.dial(ctx, view);
+        self.dial_unlinked_peers(ctx, view);
     }
 
     /// Returns whether any peer has been linked since this node started.
@@ -403,32 +420,32 @@ impl Links {
         if ctx.now.mono < ctx.started_at + STARTUP_GRACE {
             return Vec::new();
         }
-        let unlinked = self.unlinked.iter().filter(|node| is_missing(**node));
+        let unlinked = self.unlinked_peers.iter().filter(|node| is_missing(**node));
         let dialled = unlinked.filter_map(|node| Some((*node, self.peers.get(node)?)));
-        let dialled = dialled.filter(|(_, peer)| peer.attempts > 0);
+        let dialled = dialled.filter(|(_, peer)| peer.dial_attempts > 0);
         dialled.map(|(node, peer)| (node, peer.addresses())).collect()
     }
 
-    /// Records that a peer came up as a member. Returns the number of consecutive arrivals less than `within`
-    /// apart, or `None` if the peer is unknown.
-    pub fn count_arrival(&mut self, now: Mono, peer: NodeId, within: Duration) -> Option<u32> {
+    /// Records that membership reported a peer as up. Returns the number of consecutive such reports that
+    /// were less than `within` apart, or `None` if the peer is unknown.
+    pub fn count_join(&mut self, now: Mono, peer: NodeId, within: Duration) -> Option<u32> {
         let peer = self.peers.get_mut(&peer)?;
-        let (before, times) = peer.arrivals;
+        let (before, times) = peer.recent_joins;
         let flaps = times > 0 && before + within > now;
-        peer.arrivals = (now, if flaps { times.saturating_add(1) } else { 1 });
-        Some(peer.arrivals.1)
+        peer.recent_joins = (now, if flaps { times.saturating_add(1) } else { 1 });
+        Some(peer.recent_joins.1)
     }
 
     /// Removes a peer whose key was revoked.
-    pub fn evict(&mut self, peer: NodeId) {
-        self.zone_pending.remove(&peer);
-        self.remove(peer);
+    pub fn remove_revoked_peer(&mut self, peer: NodeId) {
+        self.peers_awaiting_zone.remove(&peer);
+        self.remove_peer(peer);
     }
 
     /// Removes a peer, so that it is no longer dialled.
-    pub fn remove(&mut self, peer: NodeId) {
+    pub fn remove_peer(&mut self, peer: NodeId) {
         self.peers.remove(&peer);
-        self.unlinked.remove(&peer);
+        self.unlinked_peers.remove(&peer);
     }
 }
 
@@ -436,8 +453,8 @@ impl Links {
 ///
 /// A configured peer is exempt while this node has no links: behind NAT it may be the only peer that can be
 /// dialled.
-fn is_lost(view: &View<'_>, node: NodeId, peer: &Peer, is_isolated: bool) -> bool {
-    let is_down = || matches!(view.queries.state(node), MemberState::Down | MemberState::Left);
+fn is_peer_lost(view: &LinksView<'_>, node: NodeId, peer: &Peer, is_isolated: bool) -> bool {
+    let is_down = || matches!(view.queries.member_state(node), MemberState::Down | MemberState::Left);
     let skips_the_queue = peer.is_likely_alive || peer.is_pinned || (is_isolated && peer.is_configured);
-    !skips_the_queue && (peer.attempts >= LOST_AFTER_ATTEMPTS || is_down())
+    !skips_the_queue && (peer.dial_attempts >= LOST_AFTER_ATTEMPTS || is_down())
 }

@@ -9,7 +9,7 @@ mod contacts;
 
 use super::Links;
 use super::standing::{SAMPLE, SAMPLES_MAX, Silence, Standing};
-use super::view::View;
+use super::view::LinksView;
 use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::io::Output;
@@ -25,8 +25,9 @@ use std::time::Duration;
 /// Maximum number of hosts that a node on scheduled links is attached to at a time.
 pub const HOSTS: usize = 3;
 /// Maximum number of tracked nodes on scheduled links, and of tracked ground stations.
-pub(crate) const FLEET_MAX: usize = 16_384;
-/// Maximum gap between two evaluations. Silence during a longer gap is not counted against any node.
+pub(crate) const FLEET_NODES_MAX: usize = 16_384;
+/// Maximum gap between two evaluations of the nodes on scheduled links. A longer gap counts as unobserved
+/// time, and does not count towards any node becoming overdue or lost.
 const OBSERVATION_GAP_MAX: Duration = Duration::from_secs(120);
 /// How far ahead to search for the next contact of a dark node.
 const CONTACT_LOOKAHEAD: Duration = Duration::from_secs(6 * 3_600);
@@ -35,36 +36,37 @@ const CONTACT_LOOKAHEAD: Duration = Duration::from_secs(6 * 3_600);
 #[derive(Debug, Default)]
 pub(super) struct Fleet {
     /// Other nodes on scheduled links.
-    scheduled: BTreeMap<NodeId, ScheduledNode>,
+    scheduled_nodes: BTreeMap<NodeId, ScheduledNode>,
     /// Ground stations, including this node if it is one.
     stations: BTreeMap<NodeId, GroundStation>,
-    /// Start of the last reallocation period that was evaluated.
-    last_evaluated: Wall,
-    /// When this node last checked for agreed passes that have started.
+    /// Start of the most recently evaluated reallocation period, the fixed interval at which hosts are chosen
+    /// again.
+    last_evaluated_period: Wall,
+    /// When this node last checked whether any node's scheduled pass has started.
     last_pass_check: Wall,
 }
 
 /// The state of another node on scheduled links.
 #[derive(Debug)]
 struct ScheduledNode {
-    chart: Chart,
+    link_schedule: Chart,
     silence: Silence,
     standing: Standing,
     /// When the node was last in reach of any station. Tracked only if a surrogate could replace it.
-    last_reachable: Option<Wall>,
+    last_reachable_at: Option<Wall>,
 }
 
 impl Fleet {
     fn len(&self) -> usize {
-        self.scheduled.len().max(self.stations.len())
+        self.scheduled_nodes.len().max(self.stations.len())
     }
 
     pub fn is_scheduled(&self, node: NodeId) -> bool {
-        self.scheduled.contains_key(&node)
+        self.scheduled_nodes.contains_key(&node)
     }
 
     fn remove(&mut self, node: NodeId) {
-        self.scheduled.remove(&node);
+        self.scheduled_nodes.remove(&node);
         self.stations.remove(&node);
     }
 
@@ -80,39 +82,40 @@ impl Fleet {
 }
 
 impl ScheduledNode {
-    /// Returns whether the node is visible to one of `stations`, or in an agreed pass, at time `at`.
-    fn in_reach(&self, at: Wall, stations: &[(NodeId, &GroundStation)]) -> bool {
+    /// Returns whether, at time `at`, the node is visible to one of `stations` or is in one of its scheduled
+    /// passes.
+    fn is_in_reach(&self, at: Wall, stations: &[(NodeId, &GroundStation)]) -> bool {
         let seen = |satellite: &Satellite| {
             satellite
                 .whereabouts(&Moment::at(at))
                 .is_some_and(|p| stations.iter().any(|(_, station)| station.range_if_seen(p).is_some()))
         };
-        self.chart.satellite.as_ref().is_some_and(seen) || self.chart.pass_at(at).is_some()
+        self.link_schedule.satellite.as_ref().is_some_and(seen) || self.link_schedule.pass_at(at).is_some()
     }
 
-    /// Returns when the node was last seen or in reach of one of `stations`. For an overdue or lost node,
-    /// being in reach does not count.
+    /// Returns the latest time at which the node was seen, or was in reach of one of `stations`. For an
+    /// overdue or lost node, only the time at which it was last seen counts.
     fn last_in_reach(&self, now: Wall, stations: &[(NodeId, &GroundStation)]) -> Wall {
         let last_seen = self.silence.heard();
         if self.standing != Standing::Well {
             return last_seen;
         }
-        if self.in_reach(now, stations) {
+        if self.is_in_reach(now, stations) {
             return now;
         }
         let before = || {
             let step = SAMPLE.as_millis() as usize;
             let mut moments = (last_seen.0..now.0).rev().step_by(step).take(SAMPLES_MAX as usize).map(Wall);
-            moments.find(|at| self.in_reach(*at, stations)).unwrap_or(last_seen)
+            moments.find(|at| self.is_in_reach(*at, stations)).unwrap_or(last_seen)
         };
-        self.last_reachable.unwrap_or_else(before).max(last_seen)
+        self.last_reachable_at.unwrap_or_else(before).max(last_seen)
     }
 
     /// Returns whether `me` is one of the hosts of `node` at `moment`.
     fn is_hosted_by(
         &self,
         (me, node): (NodeId, NodeId),
-        view: &View<'_>,
+        view: &LinksView<'_>,
         moment: &Moment,
         own_station: Option<&GroundStation>,
         stations: &[(NodeId, &GroundStation)],
@@ -120,15 +123,15 @@ impl ScheduledNode {
         let is_first = |all: &mut dyn Iterator<Item = NodeId>| {
             rank::is_placer(me, &node.short(), 0, all, HOSTS, |_| true)
         };
-        if let Some(pass) = self.chart.pass_at(moment.wall()) {
-            return pass.host.map_or_else(|| is_first(&mut view.queries.alive()), |host| host == me);
+        if let Some(pass) = self.link_schedule.pass_at(moment.wall()) {
+            return pass.host.map_or_else(|| is_first(&mut view.queries.alive_members()), |host| host == me);
         }
-        if self.chart.is_over(moment.wall()) {
+        if self.link_schedule.is_over(moment.wall()) {
             // The node may have new passes that the mesh does not know of, so dial it once a minute.
             let sample_index = moment.wall().0 / SAMPLE.as_millis() as u64;
-            return sample_index.is_multiple_of(4) && is_first(&mut view.queries.alive());
+            return sample_index.is_multiple_of(4) && is_first(&mut view.queries.alive_members());
         }
-        let position = self.chart.satellite.as_ref().and_then(|s| s.whereabouts(moment));
+        let position = self.link_schedule.satellite.as_ref().and_then(|s| s.whereabouts(moment));
         let (Some(own_station), Some(position)) = (own_station, position) else { return false };
         if own_station.range_if_seen(position).is_none() {
             return false;
@@ -145,8 +148,8 @@ impl Links {
     }
 
     /// Returns the other nodes on scheduled links.
-    pub fn scheduled(&self) -> impl Iterator<Item = NodeId> {
-        self.fleet.scheduled.keys().copied()
+    pub fn scheduled_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.fleet.scheduled_nodes.keys().copied()
     }
 
     /// Returns whether another node is on scheduled links.
@@ -155,23 +158,24 @@ impl Links {
     }
 
     /// Removes the link plan of a node whose record expired.
-    pub fn remove_plan(&mut self, node: NodeId) {
+    pub fn remove_link_plan(&mut self, node: NodeId) {
         self.fleet.remove(node);
     }
 
-    /// Updates the fleet from the link plan in a node record.
+    /// Updates the known ground stations and nodes on scheduled links from the link plan in a node's record.
     ///
     /// Any member may declare that it is on scheduled links. It is then not probed, and its claims count for
     /// as long as its record is valid.
-    pub fn on_plan(
+    pub fn on_link_plan(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &LinksView<'_>,
         node: NodeId,
         (info, last_seen): (&NodeInfo, Wall),
     ) {
         let chart = info.plan.as_ref().and_then(|plan| plan.chart(&node.short()).ok());
-        let Some(chart) = chart.filter(|_| self.fleet.len() < FLEET_MAX || self.fleet.contains(node)) else {
+        let Some(chart) = chart.filter(|_| self.fleet.len() < FLEET_NODES_MAX || self.fleet.contains(node))
+        else {
             return self.fleet.remove(node);
         };
         match &chart.station {
@@ -179,11 +183,11 @@ impl Links {
             None => drop(self.fleet.stations.remove(&node)),
         }
         if node == ctx.me || !info.is_scheduled() {
-            self.fleet.scheduled.remove(&node);
+            self.fleet.scheduled_nodes.remove(&node);
             return;
         }
-        let since = ctx.wall();
-        let before = self.fleet.scheduled.get(&node);
+        let since = ctx.wall_time();
+        let before = self.fleet.scheduled_nodes.get(&node);
         let standing = before.map_or(Standing::Well, |before| before.standing);
         // If the record is not newer, keep counting the silence observed so far.
         let silence = match before {
@@ -191,37 +195,38 @@ impl Links {
             // The record may be old, but silence counts only from now, when this node starts observing.
             _ => Silence::new(last_seen, since),
         };
-        let reached = before.and_then(|before| before.last_reachable);
-        self.fleet
-            .scheduled
-            .insert(node, ScheduledNode { chart, silence, standing, last_reachable: reached });
+        let reached = before.and_then(|before| before.last_reachable_at);
+        self.fleet.scheduled_nodes.insert(
+            node,
+            ScheduledNode { link_schedule: chart, silence, standing, last_reachable_at: reached },
+        );
         self.update_standing(ctx, view, node);
     }
 
-    /// Dials nodes on scheduled links that this node should host, and updates their standing at each
-    /// reallocation.
-    pub fn tick_fleet(&mut self, ctx: &mut Context, view: &View<'_>) {
-        if view.is_scheduled || self.fleet.scheduled.is_empty() {
+    /// Dials the nodes on scheduled links that this node should host. Once per reallocation period, also
+    /// re-evaluates whether each such node is overdue or lost.
+    pub fn tick_fleet(&mut self, ctx: &mut Context, view: &LinksView<'_>) {
+        if view.is_on_scheduled_links || self.fleet.scheduled_nodes.is_empty() {
             return;
         }
-        let now = ctx.wall();
+        let now = ctx.wall_time();
         self.dial_starting_passes(ctx, view, now);
         let at = allocation(now).begins;
-        if at == self.fleet.last_evaluated {
+        if at == self.fleet.last_evaluated_period {
             return;
         }
         // After a clock change or a process freeze, the elapsed time was not observed and does not count as
         // silence.
-        let is_watched =
-            self.fleet.last_evaluated + OBSERVATION_GAP_MAX >= at && at > self.fleet.last_evaluated;
-        self.fleet.last_evaluated = at;
+        let is_watched = self.fleet.last_evaluated_period + OBSERVATION_GAP_MAX >= at
+            && at > self.fleet.last_evaluated_period;
+        self.fleet.last_evaluated_period = at;
         let is_doubtful = !is_watched || !view.is_membership_reliable;
         let me = ctx.me;
         let stations = self.fleet.live_stations(|node| node == me || view.queries.is_alive(node));
         let own_station = self.fleet.stations.get(&me);
         let moment = Moment::at(at);
         let (mut dial, mut silences, mut reached) = (Vec::new(), Vec::new(), Vec::new());
-        for (&node, other) in &self.fleet.scheduled {
+        for (&node, other) in &self.fleet.scheduled_nodes {
             let is_linked = self.is_linked(node);
             if !is_linked && other.is_hosted_by((me, node), view, &moment, own_station, &stations) {
                 dial.push(node);
@@ -234,21 +239,21 @@ impl Links {
                 silence.skip(now);
                 silences.push((node, silence));
             } else if silence.is_due(now) {
-                silence.advance(now, |at| other.in_reach(at, &stations));
+                silence.advance(now, |at| other.is_in_reach(at, &stations));
                 silences.push((node, silence));
             }
         }
         for (node, silence) in silences {
-            if let Some(other) = self.fleet.scheduled.get_mut(&node) {
+            if let Some(other) = self.fleet.scheduled_nodes.get_mut(&node) {
                 other.silence = silence;
             }
             self.update_standing(ctx, view, node);
         }
         for (node, at) in reached {
-            if let Some(other) = self.fleet.scheduled.get_mut(&node) {
-                other.last_reachable = Some(at);
+            if let Some(other) = self.fleet.scheduled_nodes.get_mut(&node) {
+                other.last_reachable_at = Some(at);
             }
-            self.changes.touched.insert(node);
+            self.changes.nodes_to_evaluate.insert(node);
         }
         for peer in dial {
             let addresses = view.nodes.get(&peer).map(|info| info.socket_addresses()).unwrap_or_default();
@@ -256,34 +261,36 @@ impl Links {
         }
     }
 
-    /// Dials the nodes whose agreed pass started since the last tick. The pass may be over by the next
-    /// reallocation.
-    fn dial_starting_passes(&mut self, ctx: &mut Context, view: &View<'_>, now: Wall) {
+    /// Dials the nodes whose scheduled pass started since the last tick. This cannot wait for the next
+    /// reallocation period, because the pass may be over by then.
+    fn dial_starting_passes(&mut self, ctx: &mut Context, view: &LinksView<'_>, now: Wall) {
         let since = std::mem::replace(&mut self.fleet.last_pass_check, now);
         let moment = Moment::at(now);
         let is_due = |(node, other): &(&NodeId, &ScheduledNode)| {
-            other.chart.pass_at(now).is_some_and(|pass| pass.begins > since)
+            other.link_schedule.pass_at(now).is_some_and(|pass| pass.begins > since)
                 && !self.is_linked(**node)
                 && other.is_hosted_by((ctx.me, **node), view, &moment, None, &[])
         };
-        let due: Vec<NodeId> = self.fleet.scheduled.iter().filter(is_due).map(|(node, _)| *node).collect();
+        let due: Vec<NodeId> =
+            self.fleet.scheduled_nodes.iter().filter(is_due).map(|(node, _)| *node).collect();
         for peer in due {
             let addresses = view.nodes.get(&peer).map(|info| info.socket_addresses()).unwrap_or_default();
             ctx.emit(Output::Dial { peer, addresses });
         }
     }
 
-    /// Updates the standing of a node on scheduled links, and emits an event if it changed.
-    fn update_standing(&mut self, ctx: &mut Context, view: &View<'_>, node: NodeId) {
-        let Some(other) = self.fleet.scheduled.get_mut(&node) else { return };
+    /// Re-evaluates whether a node on scheduled links is well, overdue or lost, and emits an event if that
+    /// changed.
+    fn update_standing(&mut self, ctx: &mut Context, view: &LinksView<'_>, node: NodeId) {
+        let Some(other) = self.fleet.scheduled_nodes.get_mut(&node) else { return };
         let standing = other.silence.standing();
         let before = std::mem::replace(&mut other.standing, standing);
         if standing == before {
             return;
         }
         let lasted = other.silence.lasted().as_secs() / 60;
-        let name = view.queries.name(node);
-        let why = format!("it was in reach for {lasted} minutes without making contact");
+        let name = view.queries.display_name(node);
+        let why = format!("the node was in reach for {lasted} minutes without making contact");
         let event = match standing {
             Standing::Well => Event::new(EventKind::MemberUp, format!("{name} made contact")),
             Standing::Overdue => {
@@ -291,29 +298,30 @@ impl Links {
             }
             Standing::Lost => Event::new(EventKind::MemberDown, format!("{name} is lost")).because(why),
         };
-        ctx.notify(event.about(node));
+        ctx.emit_event(event.about(node));
         if Standing::Lost == standing.max(before) {
-            self.changes.touched.insert(node);
+            self.changes.nodes_to_evaluate.insert(node);
         }
-        self.changes.lost.push((node, standing == Standing::Lost));
+        self.changes.standing_changes.push((node, standing == Standing::Lost));
     }
 
     /// Returns how long a node on scheduled links has been out of reach of all stations. Returns `None` if it
     /// is in reach, or if no surrogate could replace it.
-    pub fn dark_duration(&self, now: Wall, node: NodeId) -> Option<Duration> {
-        let reached = self.fleet.scheduled.get(&node)?.last_reachable?;
+    pub fn out_of_reach_duration(&self, now: Wall, node: NodeId) -> Option<Duration> {
+        let reached = self.fleet.scheduled_nodes.get(&node)?.last_reachable_at?;
         let away = Duration::from_millis(now.0.saturating_sub(reached.0));
         (away > SAMPLE).then_some(away)
     }
 
-    /// Marks the time since the last evaluation as unobserved, so that it does not count as silence.
-    pub fn reset_fleet(&mut self) {
-        self.fleet.last_evaluated = Wall(0);
+    /// Marks the time since the nodes on scheduled links were last evaluated as unobserved, so that it does
+    /// not count towards any of them becoming overdue or lost.
+    pub fn reset_fleet_observation(&mut self) {
+        self.fleet.last_evaluated_period = Wall(0);
     }
 
     /// Returns whether a node on scheduled links is lost, or `None` for any other node.
-    pub fn is_lost(&self, node: NodeId) -> Option<bool> {
-        self.fleet.scheduled.get(&node).map(|other| other.standing == Standing::Lost)
+    pub fn is_scheduled_node_lost(&self, node: NodeId) -> Option<bool> {
+        self.fleet.scheduled_nodes.get(&node).map(|other| other.standing == Standing::Lost)
     }
 
     /// Returns the state of a node on scheduled links, or `None` for any other node.
@@ -325,7 +333,7 @@ impl Links {
         is_alive: impl Fn(NodeId) -> bool,
         node: NodeId,
     ) -> Option<MemberState> {
-        let other = self.fleet.scheduled.get(&node)?;
+        let other = self.fleet.scheduled_nodes.get(&node)?;
         // An open link proves little: unless the radio reports the end of a contact, the link stays up until
         // it has been idle for minutes.
         let last_seen = self.last_seen(node).filter(|_| self.is_linked(node));
@@ -333,7 +341,7 @@ impl Links {
             Standing::Lost => MemberState::Down,
             Standing::Overdue => MemberState::Overdue,
             Standing::Well if last_seen.is_some_and(|at| at + SAMPLE > ctx.now.mono) => MemberState::Alive,
-            Standing::Well => predicted_state(ctx.wall(), other, &self.fleet.live_stations(is_alive)),
+            Standing::Well => predicted_state(ctx.wall_time(), other, &self.fleet.live_stations(is_alive)),
         })
     }
 }
@@ -342,10 +350,10 @@ impl Links {
 ///
 /// The search is not cached. With hundreds of dark satellites it takes tenths of a second in total.
 fn predicted_state(now: Wall, node: &ScheduledNode, stations: &[(NodeId, &GroundStation)]) -> MemberState {
-    if node.in_reach(now, stations) {
+    if node.is_in_reach(now, stations) {
         return MemberState::Alive;
     }
     let step = SAMPLE.as_millis() as usize;
     let mut ahead = (now.0..(now + CONTACT_LOOKAHEAD).0).step_by(step).map(Wall);
-    MemberState::Dark { until: ahead.find(|at| node.in_reach(*at, stations)) }
+    MemberState::Dark { until: ahead.find(|at| node.is_in_reach(*at, stations)) }
 }

@@ -7,7 +7,7 @@ pub mod fleet;
 pub mod standing;
 pub(crate) mod view;
 
-use attachment::Attachment;
+use attachment::ContactAttachment;
 use dialling::Peer;
 use fleet::Fleet;
 use orbweave_model::{Mono, NodeId};
@@ -19,55 +19,57 @@ use std::time::Duration;
 pub(crate) struct Links {
     peers: BTreeMap<NodeId, Peer>,
     /// Known peers that have no link.
-    unlinked: BTreeSet<NodeId>,
-    /// Voters in other zones that this node depends on.
-    pinned: BTreeSet<NodeId>,
+    unlinked_peers: BTreeSet<NodeId>,
+    /// Voters in other zones to which this node keeps a link, because it depends on them.
+    pinned_peers: BTreeSet<NodeId>,
     /// The earliest time at which any peer may need to be dialled.
     next_dial_at: Mono,
     /// The earliest time for the next dial of a lost peer: `[in this zone, in other zones]`.
     next_lost_dial_at: [Mono; 2],
     /// Number of dials of lost peers since this node last had any link.
     dials_while_isolated: u32,
-    /// Linked peers whose zone is not known yet, with the time of linking and whether it was a reconnection.
-    zone_pending: BTreeMap<NodeId, (Mono, bool)>,
+    /// Linked peers whose zone is not known yet, each with the time at which its link came up and whether
+    /// that was a reconnection.
+    peers_awaiting_zone: BTreeMap<NodeId, (Mono, bool)>,
     /// Whether this node has ever known a peer in another zone.
     has_seen_remote_peer: bool,
     /// This node's network coordinate, from which round-trip times are estimated.
     coordinate: Coordinate,
     fleet: Fleet,
-    attachment: Attachment,
-    changes: Changes,
+    attachment: ContactAttachment,
+    changes: LinkChanges,
 }
 
 /// Changes to links that other subsystems must react to.
 #[derive(Debug, Default)]
-pub(crate) struct Changes {
+pub(crate) struct LinkChanges {
     /// Nodes whose claims must be re-evaluated.
-    pub touched: BTreeSet<NodeId>,
-    /// Nodes on scheduled links whose standing changed, each with whether it is now lost.
-    pub lost: Vec<(NodeId, bool)>,
+    pub nodes_to_evaluate: BTreeSet<NodeId>,
+    /// Nodes on scheduled links whose health (well, overdue or lost) changed, each with whether the node is
+    /// now lost.
+    pub standing_changes: Vec<(NodeId, bool)>,
 }
 
 impl Links {
     pub fn new(now: Mono) -> Self {
         Self {
             peers: BTreeMap::new(),
-            unlinked: BTreeSet::new(),
-            pinned: BTreeSet::new(),
+            unlinked_peers: BTreeSet::new(),
+            pinned_peers: BTreeSet::new(),
             next_dial_at: now,
             next_lost_dial_at: [now; 2],
             dials_while_isolated: 0,
-            zone_pending: BTreeMap::new(),
+            peers_awaiting_zone: BTreeMap::new(),
             has_seen_remote_peer: false,
             coordinate: Coordinate::default(),
             fleet: Fleet::default(),
-            attachment: Attachment::default(),
-            changes: Changes::default(),
+            attachment: ContactAttachment::default(),
+            changes: LinkChanges::default(),
         }
     }
 
     /// Returns and clears the changes since the last call.
-    pub fn take_changes(&mut self) -> Changes {
+    pub fn take_changes(&mut self) -> LinkChanges {
         std::mem::take(&mut self.changes)
     }
 
@@ -97,19 +99,19 @@ impl Links {
     }
 
     /// Returns the linked peers in this zone or in an unknown zone, excluding those on scheduled links.
-    pub fn linked(&self) -> impl Iterator<Item = NodeId> {
+    pub fn linked_local_peers(&self) -> impl Iterator<Item = NodeId> {
         let is_local =
             |(id, p): &(&NodeId, &Peer)| p.is_linked && !p.is_remote() && !self.fleet.is_scheduled(**id);
         self.peers.iter().filter(is_local).map(|(id, _)| *id)
     }
 
     /// Returns the linked peers in other zones.
-    pub fn linked_remote(&self) -> impl Iterator<Item = NodeId> {
+    pub fn linked_remote_peers(&self) -> impl Iterator<Item = NodeId> {
         self.peers.iter().filter(|(_, peer)| peer.is_linked && peer.is_remote()).map(|(id, _)| *id)
     }
 
     /// Returns the linked peers that are on scheduled links.
-    pub fn linked_scheduled(&self) -> impl Iterator<Item = NodeId> {
+    pub fn linked_scheduled_peers(&self) -> impl Iterator<Item = NodeId> {
         self.peers
             .iter()
             .filter(|(id, peer)| peer.is_linked && self.fleet.is_scheduled(**id))
@@ -125,25 +127,29 @@ impl Links {
     }
 
     /// Updates this node's network coordinate from a measured round-trip time to a peer at `peer_coordinate`.
-    pub fn observe(&mut self, peer_coordinate: &Coordinate, rtt_us: u32, nodes: [NodeId; 2]) {
+    pub fn update_coordinate(&mut self, peer_coordinate: &Coordinate, rtt_us: u32, nodes: [NodeId; 2]) {
         self.coordinate.observe(peer_coordinate, rtt_us, nodes);
     }
 
     /// Records a linked peer whose zone is not known yet.
-    pub fn add_zone_pending(&mut self, peer: NodeId, now: Mono, is_reconnect: bool) {
-        self.zone_pending.insert(peer, (now, is_reconnect));
+    pub fn add_peer_awaiting_zone(&mut self, peer: NodeId, now: Mono, is_reconnect: bool) {
+        self.peers_awaiting_zone.insert(peer, (now, is_reconnect));
     }
 
     /// Stops waiting for a peer's zone. Returns whether its link is a reconnection, or `None` if its zone was
     /// not pending.
-    pub fn remove_zone_pending(&mut self, peer: NodeId) -> Option<bool> {
-        self.zone_pending.remove(&peer).map(|(_, is_reconnect)| is_reconnect)
+    pub fn remove_peer_awaiting_zone(&mut self, peer: NodeId) -> Option<bool> {
+        self.peers_awaiting_zone.remove(&peer).map(|(_, is_reconnect)| is_reconnect)
     }
 
     /// Removes and returns the peers whose zone is still unknown after `timeout`, each with whether its link
     /// is a reconnection.
-    pub fn take_expired_zone_pending(&mut self, now: Mono, timeout: Duration) -> Vec<(NodeId, bool)> {
-        let due = self.zone_pending.extract_if(.., |_, (since, _)| *since + timeout <= now);
+    pub fn take_timed_out_peers_awaiting_zone(
+        &mut self,
+        now: Mono,
+        timeout: Duration,
+    ) -> Vec<(NodeId, bool)> {
+        let due = self.peers_awaiting_zone.extract_if(.., |_, (since, _)| *since + timeout <= now);
         due.map(|(peer, (_, is_reconnect))| (peer, is_reconnect)).collect()
     }
 }

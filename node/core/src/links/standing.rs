@@ -17,25 +17,30 @@ use orbweave_contact::{Allocation, REALLOCATION, allocation};
 use orbweave_model::Wall;
 use std::time::Duration;
 
-/// The sampling interval, equal to the time between two reallocations.
+/// Interval at which a node on scheduled links is checked for being in reach of a station. It equals the
+/// reallocation period, at which hosts are chosen again.
 pub const SAMPLE: Duration = REALLOCATION;
 /// Interval between liveness updates. A node on scheduled links republishes its node record at its first
 /// contact after this time.
 pub const NEWS_AFTER: Duration = Duration::from_secs(20 * 60);
-/// Time for records received in a contact to reach all nodes: ten rounds of reconciliation.
+/// Time allowed for the records received during a contact to propagate to all nodes. It equals ten rounds of
+/// reconciliation.
 pub const TRAVEL: Duration = Duration::from_secs(5 * 60);
-/// Time in reach without a liveness update after which a node is overdue.
+/// Total time that a node on scheduled links may be in reach of a station without sending a liveness update
+/// before it is considered overdue.
 pub const OVERDUE_AFTER: Duration = Duration::from_secs(3 * 60);
-/// Time in reach without a liveness update after which a node is lost. Equals two to four passes in a low
-/// orbit.
+/// Total time that a node on scheduled links may be in reach of a station without sending a liveness update
+/// before it is considered lost. This equals two to four passes in a low orbit.
 pub const LOST_AFTER: Duration = Duration::from_secs(15 * 60);
-/// Maximum number of samples evaluated in one call. A longer backlog is skipped.
+/// Maximum number of reachability samples that one call to [`Silence::advance`] evaluates. A longer backlog
+/// is skipped.
 pub const SAMPLES_MAX: u64 = 24 * 240;
 
-/// The health of a node on scheduled links, derived from its silence.
+/// The health of a node on scheduled links, derived from how long it has been in reach without sending a
+/// liveness update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Standing {
-    /// No liveness update is due, or the node has been silent only briefly.
+    /// The node is healthy: no liveness update is due, or the node has been silent only briefly.
     Well,
     /// The node has been in reach long enough that an update should have arrived.
     Overdue,
@@ -43,24 +48,28 @@ pub enum Standing {
     Lost,
 }
 
-/// Counts the time that a node has been in reach without sending a liveness update.
+/// A counter of the time that a node on scheduled links has been in reach without sending a liveness update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Silence {
     /// Time of the node's last liveness update.
     last_seen: Wall,
-    /// Time of the next sample to evaluate.
-    next_sample: Wall,
+    /// The wall-clock time of the next reachability sample to evaluate.
+    next_sample_at: Wall,
     /// Number of samples in which the node was in reach but silent.
     silent_samples: u64,
 }
 
 impl Silence {
-    /// Starts counting for a node last seen at `last_seen`. Time before `since` was not observed and does not
-    /// count.
+    /// Creates a counter for a node last seen at `last_seen`. Time before `since` was not observed and does
+    /// not count.
     pub fn new(last_seen: Wall, since: Wall) -> Self {
         let update_due = (last_seen + NEWS_AFTER).max(since);
         let Allocation { begins, ends } = allocation(update_due);
-        Self { last_seen, next_sample: if begins == update_due { begins } else { ends }, silent_samples: 0 }
+        Self {
+            last_seen,
+            next_sample_at: if begins == update_due { begins } else { ends },
+            silent_samples: 0,
+        }
     }
 
     /// Returns the time of the node's last liveness update.
@@ -68,27 +77,29 @@ impl Silence {
         self.last_seen
     }
 
-    /// Returns whether there are samples to evaluate at `now`.
+    /// Returns whether any reachability samples are due to be evaluated by [`Silence::advance`] at `now`.
     pub fn is_due(&self, now: Wall) -> bool {
-        self.next_sample + TRAVEL <= now
+        self.next_sample_at + TRAVEL <= now
     }
 
-    /// Evaluates all samples up to `now` minus [`TRAVEL`], the time that an update needs to propagate.
+    /// Evaluates the reachability samples up to `now` minus [`TRAVEL`], the time that a liveness update needs
+    /// to propagate. Each sample for which `in_reach` returns `true` counts as time in which the node was
+    /// silent.
     pub fn advance(&mut self, now: Wall, mut in_reach: impl FnMut(Wall) -> bool) {
         let horizon = Wall(now.0.saturating_sub(TRAVEL.as_millis() as u64));
-        let behind = horizon.0.saturating_sub(self.next_sample.0) / SAMPLE.as_millis() as u64;
+        let behind = horizon.0.saturating_sub(self.next_sample_at.0) / SAMPLE.as_millis() as u64;
         if behind > SAMPLES_MAX {
-            self.next_sample = allocation(horizon).begins;
+            self.next_sample_at = allocation(horizon).begins;
         }
-        while self.next_sample <= horizon {
-            self.silent_samples += u64::from(in_reach(self.next_sample));
-            self.next_sample = self.next_sample + SAMPLE;
+        while self.next_sample_at <= horizon {
+            self.silent_samples += u64::from(in_reach(self.next_sample_at));
+            self.next_sample_at = self.next_sample_at + SAMPLE;
         }
     }
 
     /// Skips ahead to `now` without counting the elapsed time as silence.
     pub fn skip(&mut self, now: Wall) {
-        self.next_sample = self.next_sample.max(allocation(now).ends);
+        self.next_sample_at = self.next_sample_at.max(allocation(now).ends);
     }
 
     /// Returns the total time in reach without a liveness update.
@@ -96,7 +107,7 @@ impl Silence {
         SAMPLE.saturating_mul(u32::try_from(self.silent_samples).unwrap_or(u32::MAX))
     }
 
-    /// Returns the standing that follows from the silence so far.
+    /// Returns whether the node is well, overdue or lost, based on the silent time counted so far.
     pub fn standing(&self) -> Standing {
         match self.lasted() {
             lasted if lasted >= LOST_AFTER => Standing::Lost,
@@ -106,7 +117,8 @@ impl Silence {
     }
 }
 
-/// Returns the standing of a node that was last seen at `last_seen` and has been observed continuously since.
+/// Returns whether a node on scheduled links is well, overdue or lost, assuming that it was last seen at
+/// `last_seen` and has been observed continuously since.
 pub fn judge(last_seen: Wall, now: Wall, in_reach: impl FnMut(Wall) -> bool) -> Standing {
     let mut silence = Silence::new(last_seen, last_seen);
     silence.advance(now, in_reach);

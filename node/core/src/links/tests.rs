@@ -2,7 +2,7 @@
 
 use super::Links;
 use super::fleet::HOSTS;
-use super::view::{LinkQueries, View};
+use super::view::{LinkQueries, LinksView};
 use crate::context::Context;
 use crate::io::Output;
 use crate::link_plan::{LinkPlan, PlannedPass};
@@ -26,11 +26,11 @@ struct Members {
 }
 
 impl LinkQueries for Members {
-    fn state(&self, node: NodeId) -> MemberState {
+    fn member_state(&self, node: NodeId) -> MemberState {
         if self.down.contains(&node) { MemberState::Down } else { MemberState::Alive }
     }
 
-    fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
+    fn alive_members(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
         Box::new(std::iter::empty())
     }
 
@@ -38,7 +38,7 @@ impl LinkQueries for Members {
         !self.down.contains(&node)
     }
 
-    fn name(&self, node: NodeId) -> String {
+    fn display_name(&self, node: NodeId) -> String {
         node.short()
     }
 
@@ -72,12 +72,12 @@ impl Bench {
         }
     }
 
-    fn with_links<T>(&mut self, act: impl FnOnce(&mut Links, &mut Context, &View<'_>) -> T) -> T {
-        let view = View {
+    fn with_links<T>(&mut self, act: impl FnOnce(&mut Links, &mut Context, &LinksView<'_>) -> T) -> T {
+        let view = LinksView {
             nodes: &self.nodes,
-            is_scheduled: self.is_scheduled,
+            is_on_scheduled_links: self.is_scheduled,
             is_membership_reliable: true,
-            may_only_renew: false,
+            may_only_renew_certificate: false,
             queries: &self.members,
         };
         act(&mut self.links, &mut self.ctx, &view)
@@ -85,12 +85,12 @@ impl Bench {
 
     /// Delivers a node record with an address for `node`.
     fn publish(&mut self, node: NodeId) {
-        self.links.on_published(&self.ctx, node, Arc::new([address()]));
+        self.links.on_addresses_published(&self.ctx, node, Arc::new([address()]));
     }
 
     /// Runs the dialler and returns the peers that it dialled.
     fn dialled(&mut self) -> Vec<NodeId> {
-        self.with_links(Links::dial);
+        self.with_links(Links::dial_unlinked_peers);
         let outputs = std::iter::from_fn(|| self.ctx.poll_output());
         outputs.filter_map(|o| if let Output::Dial { peer, .. } = o { Some(peer) } else { None }).collect()
     }
@@ -119,10 +119,10 @@ fn address() -> SocketAddr {
 #[test]
 fn an_unresponsive_peer_is_dialled_with_exponential_backoff() {
     let mut bench = Bench::new();
-    bench.with_links(|links, ctx, view| links.on_found(ctx, view, LOW_ID, vec![address()]));
+    bench.with_links(|links, ctx, view| links.on_peer_configured(ctx, view, LOW_ID, vec![address()]));
     assert_eq!(bench.dialled(), [LOW_ID]);
     assert_eq!(bench.dials_within(30), [(2, LOW_ID), (6, LOW_ID), (14, LOW_ID), (30, LOW_ID)]);
-    bench.links.on_up(bench.ctx.now.mono, LOW_ID, RTT);
+    bench.links.on_link_up(bench.ctx.now.mono, LOW_ID, RTT);
     assert_eq!(bench.dials_within(100), []);
 }
 
@@ -133,16 +133,16 @@ fn at_port(port: u16) -> SocketAddr {
 #[test]
 fn a_new_address_of_a_lost_peer_is_dialled_promptly_and_a_known_one_is_not() {
     let mut bench = Bench::new();
-    bench.with_links(|links, ctx, view| links.on_found(ctx, view, LOW_ID, vec![address()]));
+    bench.with_links(|links, ctx, view| links.on_peer_configured(ctx, view, LOW_ID, vec![address()]));
     bench.dials_within(300);
     while bench.dials_within(1).is_empty() {}
     for _ in 0..10 {
-        bench.with_links(|links, ctx, view| links.on_found(ctx, view, LOW_ID, vec![address()]));
+        bench.with_links(|links, ctx, view| links.on_peer_configured(ctx, view, LOW_ID, vec![address()]));
         assert_eq!(bench.dials_within(1), []);
     }
-    bench.with_links(|links, ctx, view| links.on_found(ctx, view, LOW_ID, vec![at_port(2)]));
+    bench.with_links(|links, ctx, view| links.on_peer_configured(ctx, view, LOW_ID, vec![at_port(2)]));
     assert_eq!(bench.dialled(), [LOW_ID]);
-    bench.with_links(|links, ctx, view| links.on_found(ctx, view, LOW_ID, vec![at_port(3)]));
+    bench.with_links(|links, ctx, view| links.on_peer_configured(ctx, view, LOW_ID, vec![at_port(3)]));
     assert_eq!(bench.dialled(), [], "at most once a second");
     assert_eq!(bench.dials_within(1), [(1, LOW_ID)]);
 }
@@ -152,12 +152,12 @@ fn new_addresses_replace_those_that_were_reported_least_recently() {
     let mut bench = Bench::new();
     for port in 2..=40 {
         bench.advance_secs(1);
-        bench.with_links(|links, ctx, view| links.on_found(ctx, view, LOW_ID, vec![at_port(port)]));
-        bench.with_links(|links, ctx, view| links.on_found(ctx, view, LOW_ID, vec![address()]));
+        bench.with_links(|links, ctx, view| links.on_peer_configured(ctx, view, LOW_ID, vec![at_port(port)]));
+        bench.with_links(|links, ctx, view| links.on_peer_configured(ctx, view, LOW_ID, vec![address()]));
     }
     bench.dialled();
     bench.advance_secs(60);
-    bench.with_links(Links::dial);
+    bench.with_links(Links::dial_unlinked_peers);
     let Some(Output::Dial { addresses, .. }) = bench.ctx.poll_output() else { panic!("no dial") };
     assert_eq!(addresses, [1].into_iter().chain(26..=40).map(at_port).collect::<Vec<_>>());
 }
@@ -166,7 +166,7 @@ fn new_addresses_replace_those_that_were_reported_least_recently() {
 fn a_discovered_peer_is_dialled_a_few_times_unless_it_has_a_record() {
     let mut bench = Bench::new();
     let discover = |bench: &mut Bench, port| {
-        bench.with_links(|links, ctx, view| links.on_discovered(ctx, view, LOW_ID, vec![at_port(port)]));
+        bench.with_links(|links, ctx, view| links.on_peer_discovered(ctx, view, LOW_ID, vec![at_port(port)]));
         bench.dials_within(3_600).len()
     };
     assert_eq!(discover(&mut bench, 1), 5);
@@ -193,7 +193,7 @@ fn a_peer_seen_indirectly_bypasses_the_rotation_of_lost_peers() {
 fn a_node_without_links_dials_a_configured_peer_every_minute() {
     let mut bench = Bench::new();
     (0..20).for_each(|n| bench.publish(NodeId([n; 32])));
-    bench.with_links(|links, ctx, view| links.on_found(ctx, view, LOW_ID, vec![address()]));
+    bench.with_links(|links, ctx, view| links.on_peer_configured(ctx, view, LOW_ID, vec![address()]));
     bench.dials_within(600);
     assert_eq!(bench.dials_within(300).iter().filter(|(_, node)| *node == LOW_ID).count(), 5);
 }
@@ -204,7 +204,7 @@ fn the_node_with_the_higher_id_dials_later() {
     bench.publish(LOW_ID);
     bench.publish(HIGH_ID);
     assert_eq!(bench.dialled(), [HIGH_ID]);
-    bench.links.on_up(bench.ctx.now.mono, HIGH_ID, RTT);
+    bench.links.on_link_up(bench.ctx.now.mono, HIGH_ID, RTT);
     assert_eq!(bench.dials_within(2), [(2, LOW_ID)]);
 }
 
@@ -226,12 +226,12 @@ fn peers_lost_together_are_redialled_when_one_of_them_returns() {
     let mut bench = Bench::new();
     for node in [LOW_ID, HIGH_ID] {
         bench.publish(node);
-        bench.links.on_up(bench.ctx.now.mono, node, RTT);
-        assert!(bench.links.on_down(bench.ctx.now.mono, node));
+        bench.links.on_link_up(bench.ctx.now.mono, node, RTT);
+        assert!(bench.links.on_link_down(bench.ctx.now.mono, node));
     }
     bench.dials_within(20);
     assert_eq!(bench.dialled(), []);
-    assert!(bench.links.on_up(bench.ctx.now.mono, LOW_ID, RTT), "it was linked before");
+    assert!(bench.links.on_link_up(bench.ctx.now.mono, LOW_ID, RTT), "it was linked before");
     assert_eq!(bench.dialled(), [HIGH_ID]);
 }
 
@@ -251,16 +251,16 @@ fn a_node_on_scheduled_links_exchanges_with_its_hosts_round_robin() {
     let mut bench = Bench::new();
     let hosts: Vec<NodeId> = (1..=4).map(|n| NodeId([n; 32])).collect();
     for host in &hosts {
-        bench.links.on_up(bench.ctx.now.mono, *host, RTT);
-        assert_eq!(bench.links.attach(*host), *host == hosts[0], "the first host starts the contact");
+        bench.links.on_link_up(bench.ctx.now.mono, *host, RTT);
+        assert_eq!(bench.links.attach_to_host(*host), *host == hosts[0], "the first host starts the contact");
     }
-    assert_eq!(bench.links.hosts(), &hosts[..HOSTS]);
-    assert_eq!(bench.links.next_host(), None);
+    assert_eq!(bench.links.attached_hosts(), &hosts[..HOSTS]);
+    assert_eq!(bench.links.next_exchange_host(), None);
     bench.links.set_exchange_due(true);
-    assert_eq!(bench.links.next_host(), Some((hosts[0], true)));
-    assert_eq!(bench.links.next_host(), Some((hosts[1], false)));
-    bench.links.detach(hosts[0]);
-    assert_eq!(bench.links.hosts(), &hosts[1..], "the spare host replaces the detached one");
+    assert_eq!(bench.links.next_exchange_host(), Some((hosts[0], true)));
+    assert_eq!(bench.links.next_exchange_host(), Some((hosts[1], false)));
+    bench.links.detach_from_host(hosts[0]);
+    assert_eq!(bench.links.attached_hosts(), &hosts[1..], "the spare host replaces the detached one");
 }
 
 #[test]
@@ -271,14 +271,17 @@ fn a_node_that_is_silent_in_its_contacts_is_lost_and_a_dark_one_is_not() {
         let passes = Some(vec![PlannedPass { begins, ends: begins + day, host: None }]);
         let plan = Some(LinkPlan { passes, ..LinkPlan::default() });
         let info = NodeInfo { plan, ..node_info("here") };
-        bench.with_links(|links, ctx, view| links.on_plan(ctx, view, node, (&info, START_TIME.wall)));
+        bench.with_links(|links, ctx, view| links.on_link_plan(ctx, view, node, (&info, START_TIME.wall)));
     }
     let mut silence = |minutes: u64| {
         for _ in 0..minutes * 4 {
             bench.advance_secs(15);
             bench.with_links(Links::tick_fleet);
         }
-        ([LOW_ID, HIGH_ID].map(|node| bench.links.is_lost(node)), bench.links.take_changes().lost)
+        (
+            [LOW_ID, HIGH_ID].map(|node| bench.links.is_scheduled_node_lost(node)),
+            bench.links.take_changes().standing_changes,
+        )
     };
     assert_eq!(silence(39), ([Some(false); 2], vec![(LOW_ID, false)]), "it is overdue");
     assert_eq!(silence(2), ([Some(true), Some(false)], vec![(LOW_ID, true)]));
@@ -297,7 +300,7 @@ fn only_the_host_of_an_agreed_pass_dials_when_it_starts() {
     let me = bench.ctx.me;
     for (node, host) in [(LOW_ID, me), (HIGH_ID, LOW_ID)] {
         let info = node_with_pass(20, 25, Some(host));
-        bench.with_links(|links, ctx, view| links.on_plan(ctx, view, node, (&info, START_TIME.wall)));
+        bench.with_links(|links, ctx, view| links.on_link_plan(ctx, view, node, (&info, START_TIME.wall)));
     }
     let mut dials = Vec::new();
     for second in 1..=40 {
@@ -318,7 +321,7 @@ fn a_node_on_scheduled_links_dials_only_during_a_pass_and_before_its_first_link(
     assert_eq!(bench.dialled(), []);
     bench.advance_secs(10);
     assert_eq!(bench.dialled(), [LOW_ID]);
-    bench.links.on_up(bench.ctx.now.mono, LOW_ID, RTT);
-    bench.links.on_down(bench.ctx.now.mono, LOW_ID);
+    bench.links.on_link_up(bench.ctx.now.mono, LOW_ID, RTT);
+    bench.links.on_link_down(bench.ctx.now.mono, LOW_ID);
     assert_eq!(bench.dials_within(60), []);
 }

@@ -1,7 +1,7 @@
 //! Delivers messages to local instances and handles the results.
 
-use super::view::{View, WorkloadStatus};
-use super::waiting::{QueuedMessage, Stage};
+use super::view::{MessagingView, WorkloadStatus};
+use super::waiting::{DeliveryStage, QueuedMessage};
 use super::{MessageOutput, Messages, Target, Timer, seen};
 use crate::common::Backoff;
 use crate::context::Context;
@@ -13,11 +13,13 @@ use std::time::Duration;
 /// Maximum number of concurrent deliveries to one workload on one node.
 const ACTIVE_DELIVERIES_MAX: usize = 64;
 /// Backoff between attempts to deliver a rejected message.
-const RETRY: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
+const DELIVERY_RETRY_BACKOFF: Backoff =
+    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
 /// Number of consecutive rejections of a message after which an event is emitted.
-const REPORT_AFTER_REFUSALS: u32 = 3;
-/// Number of times, over about three minutes, that a message is rechecked if its target does not subscribe to
-/// it. The specification may arrive after the message.
+const REJECTIONS_BEFORE_EVENT: u32 = 3;
+/// Maximum number of times that a message is rechecked if its target workload does not subscribe to its
+/// topic. The checks take about three minutes, and are needed because the workload's specification may arrive
+/// after the message.
 const SUBSCRIPTION_CHECKS_MAX: u32 = 8;
 /// Time added to the call timeout before a delivery with no result is considered lost.
 const DELIVERY_TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
@@ -25,7 +27,7 @@ const DELIVERY_TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
 /// A delivery that a local instance is processing.
 #[derive(Debug)]
 pub(super) struct ActiveDelivery {
-    number: u64,
+    message_number: u64,
     target: Target,
     /// When the delivery is considered lost.
     deadline: Mono,
@@ -33,14 +35,15 @@ pub(super) struct ActiveDelivery {
 
 impl Messages {
     /// Delivers ready messages to local instances, most urgent first.
-    pub(super) fn deliver_locally(&mut self, ctx: &mut Context, view: &View<'_>) {
+    pub(super) fn deliver_locally(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
         for (target, instances) in self.routing.local_targets() {
             // Further deliveries would wait for a permit, and count as rejected if the wait is too long.
-            let calls = target.workload().map_or(1, |workload| view.queries.concurrency(workload)) as usize;
+            let calls =
+                target.workload().map_or(1, |workload| view.queries.concurrency_limit(workload)) as usize;
             let limit = calls.saturating_mul(instances.len()).clamp(1, ACTIVE_DELIVERIES_MAX);
-            while self.active_per_target.get(&target).is_none_or(|active| *active < limit)
+            while self.active_delivery_count_by_target.get(&target).is_none_or(|active| *active < limit)
                 && let Some((_, number)) =
-                    self.queue.ready().get(&target).and_then(|places| places.first()).copied()
+                    self.queue.ready_by_target().get(&target).and_then(|places| places.first()).copied()
             {
                 let is_subscribed =
                     self.queue.get(number).is_some_and(|queued| view.may_receive(&target, &queued.message));
@@ -53,13 +56,13 @@ impl Messages {
         }
     }
 
-    /// Schedules another check of a message that its target does not subscribe to, or drops the target after
-    /// too many checks.
+    /// Schedules another check of a message whose target workload does not subscribe to its topic. After too
+    /// many checks, removes that target from the message instead.
     fn retry_unsubscribed(&mut self, ctx: &mut Context, number: u64, target: &Target) {
         match self.queue.target_state_mut(number, target) {
-            Some(leg) if leg.refusals < SUBSCRIPTION_CHECKS_MAX => {
-                leg.refusals += 1;
-                let after = RETRY.delay(leg.refusals - 1);
+            Some(leg) if leg.rejection_count < SUBSCRIPTION_CHECKS_MAX => {
+                leg.rejection_count += 1;
+                let after = DELIVERY_RETRY_BACKOFF.delay_after_failures(leg.rejection_count - 1);
                 self.schedule_attempt(ctx, number, target, after);
             }
             _ => self.queue.remove_target(ctx, number, target),
@@ -69,7 +72,7 @@ impl Messages {
     fn start_delivery(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &MessagingView<'_>,
         number: u64,
         target: &Target,
         instances: &[(u32, InstanceId)],
@@ -92,51 +95,65 @@ impl Messages {
             reply_to: message.reply_to().map(str::to_owned),
             published: message.published,
         })));
-        self.queue.set_stage(number, target, Stage::Delivering(id));
+        self.queue.set_stage(number, target, DeliveryStage::Delivering(id));
         let until = ctx.now.mono + view.queries.call_timeout(workload) + DELIVERY_TIMEOUT_MARGIN;
         self.timers.insert((until, Timer::DeliveryTimeout(id)));
-        self.active_deliveries.insert(id, ActiveDelivery { number, target: target.clone(), deadline: until });
-        *self.active_per_target.entry(target.clone()).or_default() += 1;
+        self.active_deliveries
+            .insert(id, ActiveDelivery { message_number: number, target: target.clone(), deadline: until });
+        *self.active_delivery_count_by_target.entry(target.clone()).or_default() += 1;
     }
 
     /// Handles the result of a delivery. A rejected message is retried with backoff.
     pub fn on_delivered(&mut self, ctx: &mut Context, id: DeliveryId, outcome: Result<(), String>) {
-        let Some(ActiveDelivery { number, target, deadline: until }) = self.active_deliveries.remove(&id)
+        let Some(ActiveDelivery { message_number: number, target, deadline: until }) =
+            self.active_deliveries.remove(&id)
         else {
             return;
         };
         self.timers.remove(&(until, Timer::DeliveryTimeout(id)));
-        if let Some(active) = self.active_per_target.get_mut(&target) {
+        if let Some(active) = self.active_delivery_count_by_target.get_mut(&target) {
             *active -= 1;
             if *active == 0 {
-                self.active_per_target.remove(&target);
+                self.active_delivery_count_by_target.remove(&target);
             }
         }
-        let Some(leg) =
-            self.queue.target_state_mut(number, &target).filter(|leg| leg.stage == Stage::Delivering(id))
+        let Some(leg) = self
+            .queue
+            .target_state_mut(number, &target)
+            .filter(|leg| leg.stage == DeliveryStage::Delivering(id))
         else {
             return;
         };
         let Err(why) = outcome else {
             if let Some(queued) = self.queue.get(number) {
-                self.seen.record(queued.message.id, &target, seen::DELIVERED, queued.expires);
+                self.duplicate_filter.record(
+                    queued.message.id,
+                    &target,
+                    seen::DELIVERED_HOP_COUNT,
+                    queued.expires_at,
+                );
             }
             return self.queue.remove_target(ctx, number, &target);
         };
-        leg.refusals = leg.refusals.saturating_add(1);
-        let refusals = leg.refusals;
-        self.schedule_attempt(ctx, number, &target, RETRY.delay(refusals - 1));
-        if refusals == REPORT_AFTER_REFUSALS
+        leg.rejection_count = leg.rejection_count.saturating_add(1);
+        let refusals = leg.rejection_count;
+        self.schedule_attempt(
+            ctx,
+            number,
+            &target,
+            DELIVERY_RETRY_BACKOFF.delay_after_failures(refusals - 1),
+        );
+        if refusals == REJECTIONS_BEFORE_EVENT
             && let (Some(queued), Some(workload)) = (self.queue.get(number), target.workload())
         {
             let text =
                 format!("{workload} refused a message to {} {refusals} times", queued.message.destination());
-            ctx.notify(Event::new(EventKind::MessagesWait, text).of(workload).because(why));
+            ctx.emit_event(Event::new(EventKind::MessagesWait, text).of(workload).because(why));
         }
     }
 }
 
-impl View<'_> {
+impl MessagingView<'_> {
     /// Returns whether the target's current specification allows it to receive `message`.
     fn may_receive(&self, target: &Target, message: &Message) -> bool {
         match (

@@ -58,18 +58,18 @@ use crate::io::{BatchId, CommandId};
 use delivering::ActiveDelivery;
 use orbweave_model::{Mono, NodeId};
 use routing::RoutingTable;
-use seen::Seen;
-use sending::{Peer, PendingTransfer};
+use seen::DuplicateFilter;
+use sending::{PeerFlowControl, PendingTransfer};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use target::Target;
-use view::View;
-use waiting::{MessageQueue, QueuedMessage, Stage};
+use view::MessagingView;
+use waiting::{DeliveryStage, MessageQueue, QueuedMessage};
 
 /// Interval at which the routes of queued messages are recomputed. Link changes also trigger this.
 const ROUTE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// Route refresh interval of a node on scheduled links between contacts.
-const DARK_ROUTE_REFRESH_INTERVAL: Duration = Duration::from_secs(15);
+/// Interval at which a node on scheduled links recomputes message routes while it is out of contact.
+const OUT_OF_CONTACT_ROUTE_REFRESH_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Configurable limits on a node's message handling. Construct with [`Default`], then set fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,7 +99,7 @@ pub enum MessageOutput {
         /// The ID of the persisted message, or the reason it was rejected.
         result: Result<MessageId, PublishError>,
     },
-    /// Deliver a message to an instance, and report the result with
+    /// A request that the driver deliver a message to an instance, and report the result with
     /// [`Input::Delivered`](crate::Input::Delivered).
     Deliver(Box<Delivery>),
 }
@@ -110,42 +110,43 @@ pub(crate) struct Messages {
     outputs: VecDeque<MessageOutput>,
     options: MessageOptions,
     queue: MessageQueue,
-    /// Messages that the next write batch will persist. They move to `committing` while the batch is being
-    /// written.
-    staged: Vec<Staged>,
-    committing: BTreeMap<BatchId, Vec<Staged>>,
+    /// Messages that the next write batch will persist. They move to `committing_messages` while the batch is
+    /// being written.
+    staged_messages: Vec<StagedMessage>,
+    committing_messages: BTreeMap<BatchId, Vec<StagedMessage>>,
     timers: BTreeSet<(Mono, Timer)>,
-    /// Transfers and offers that await a peer's response, by ticket.
+    /// Custody transfers and offers that await a peer's response, by request ID.
     pending_transfers: BTreeMap<u64, PendingTransfer>,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, PeerFlowControl>,
     /// Deliveries that local instances are processing.
     active_deliveries: BTreeMap<DeliveryId, ActiveDelivery>,
     /// Number of active deliveries per target.
-    active_per_target: BTreeMap<Target, usize>,
+    active_delivery_count_by_target: BTreeMap<Target, usize>,
     delivery_count: u64,
     /// Number of messages that expired or were dropped since startup before all targets received them.
     dropped_count: u64,
-    seen: Seen,
+    duplicate_filter: DuplicateFilter,
     routing: RoutingTable,
 }
 
-/// Targets of a message that have not been persisted yet.
+/// A queued message with targets that have not been persisted yet.
 #[derive(Debug)]
-struct Staged {
-    number: u64,
+struct StagedMessage {
+    message_number: u64,
     targets: Vec<Target>,
     /// The publish request to acknowledge once the message is persisted.
     command: Option<(CommandId, MessageId)>,
-    /// Whether `targets` is the result of resolving `Target::OtherSubscribers`.
+    /// Whether `targets` are the subscribers that this node found when it expanded
+    /// `Target::OtherSubscribers`.
     is_resolved: bool,
 }
 
 /// A scheduled messaging event. A stale timer has no effect.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
-    /// The retry delay of a message for one target has elapsed.
+    /// The retry delay has elapsed for the message with this queue number and the given target.
     Retry(u64, Target),
-    /// A peer did not respond in time to the transfer or offer with this ticket.
+    /// A peer did not respond in time to the custody transfer or offer with this request ID.
     TransferTimeout(u64),
     /// An instance did not complete a delivery in time.
     DeliveryTimeout(DeliveryId),
@@ -168,15 +169,15 @@ impl Messages {
 
     /// Returns when `advance` must next be called, or `None` if nothing is pending.
     pub fn next_timeout(&self) -> Option<Mono> {
-        let refresh = (!self.queue.ready().is_empty()).then_some(self.routing.refresh_at());
+        let refresh = (!self.queue.ready_by_target().is_empty()).then_some(self.routing.refresh_at());
         let timer = self.timers.first().map(|(at, _)| *at);
         let expiry = self.queue.next_expiry().map(|(at, _)| at);
         timer.into_iter().chain(expiry).chain(refresh).min()
     }
 
     /// Handles expiries and due timers, then delivers or forwards queued messages where possible.
-    pub fn advance(&mut self, ctx: &mut Context, view: &View<'_>) {
-        self.expire(ctx);
+    pub fn advance(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
+        self.remove_expired_messages(ctx);
         while let Some((_, timer)) = self.timers.first().filter(|(at, _)| *at <= ctx.now.mono).cloned() {
             self.timers.pop_first();
             match timer {
@@ -187,7 +188,7 @@ impl Messages {
                 }
             }
         }
-        if self.queue.ready().is_empty() {
+        if self.queue.ready_by_target().is_empty() {
             return;
         }
         if self.routing.refresh_at() <= ctx.now.mono {
@@ -199,18 +200,18 @@ impl Messages {
     }
 
     /// Associates the staged messages with the write batch that persists them.
-    pub fn on_commit(&mut self, batch: BatchId) {
-        if !self.staged.is_empty() {
-            self.committing.insert(batch, std::mem::take(&mut self.staged));
+    pub fn on_batch_started(&mut self, batch: BatchId) {
+        if !self.staged_messages.is_empty() {
+            self.committing_messages.insert(batch, std::mem::take(&mut self.staged_messages));
         }
     }
 
     /// Releases the messages persisted by `batch` for delivery. Returns whether there were any.
     pub fn on_persisted(&mut self, ctx: &mut Context, batch: BatchId) -> bool {
-        let Some(durable) = self.committing.remove(&batch) else { return false };
-        for Staged { number, targets, command, is_resolved } in durable {
+        let Some(durable) = self.committing_messages.remove(&batch) else { return false };
+        for StagedMessage { message_number: number, targets, command, is_resolved } in durable {
             if is_resolved {
-                self.on_resolved(number, &targets);
+                self.on_subscribers_resolved(number, &targets);
             }
             targets.iter().for_each(|target| self.on_target_persisted(ctx, number, target));
             if let Some((id, message)) = command {
@@ -220,9 +221,9 @@ impl Messages {
         true
     }
 
-    /// Queues a message for `targets` with the given hop count. It can be delivered or forwarded once it is
-    /// persisted.
-    fn stage(
+    /// Adds a message to the queue for `targets`, with the given hop count, and starts to persist it. The
+    /// message can be delivered or forwarded once it is durable.
+    fn stage_message(
         &mut self,
         ctx: &mut Context,
         queued: QueuedMessage,
@@ -234,21 +235,30 @@ impl Messages {
         targets.iter().for_each(|target| self.queue.add_target(number, target, hops));
         self.queue.persist(ctx, number);
         let command = command.map(|command| (command, id));
-        self.staged.push(Staged { number, targets, command, is_resolved: false });
+        self.staged_messages.push(StagedMessage {
+            message_number: number,
+            targets,
+            command,
+            is_resolved: false,
+        });
     }
 
     /// Makes a message ready for a target after `delay`, or immediately if `delay` is zero.
     fn schedule_attempt(&mut self, ctx: &Context, number: u64, target: &Target, delay: Duration) {
         if delay.is_zero() {
-            return self.queue.set_stage(number, target, Stage::Ready);
+            return self.queue.set_stage(number, target, DeliveryStage::Ready);
         }
-        self.queue.set_stage(number, target, Stage::BackingOff);
+        self.queue.set_stage(number, target, DeliveryStage::BackingOff);
         self.timers.insert((ctx.now.mono + delay, Timer::Retry(number, target.clone())));
     }
 
     fn end_backoff(&mut self, number: u64, target: &Target) {
-        if self.queue.target_state_mut(number, target).is_some_and(|leg| leg.stage == Stage::BackingOff) {
-            self.queue.set_stage(number, target, Stage::Ready);
+        if self
+            .queue
+            .target_state_mut(number, target)
+            .is_some_and(|leg| leg.stage == DeliveryStage::BackingOff)
+        {
+            self.queue.set_stage(number, target, DeliveryStage::Ready);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Publishing by local workloads. A message is accepted if the workload's specification allows the topic and
 //! the queue has capacity, and is acknowledged once it is durable.
 
-use super::view::{View, WorkloadStatus};
-use super::waiting::{QueuedMessage, Source};
+use super::view::{MessagingView, WorkloadStatus};
+use super::waiting::{MessageSource, QueuedMessage};
 use super::{MessageOutput, Messages, Target};
 use crate::context::Context;
 use crate::event::{Event, EventKind};
@@ -13,7 +13,13 @@ use rand::RngExt;
 
 impl Messages {
     /// Publishes a message from a local instance. The result is reported as a `MessageOutput::Published`.
-    pub fn publish(&mut self, ctx: &mut Context, view: &View<'_>, id: CommandId, publication: &Publication) {
+    pub fn publish(
+        &mut self,
+        ctx: &mut Context,
+        view: &MessagingView<'_>,
+        id: CommandId,
+        publication: &Publication,
+    ) {
         if let Err(why) = self.try_publish(ctx, view, id, publication) {
             self.outputs.push_back(MessageOutput::Published { id, result: Err(why) });
         }
@@ -22,7 +28,7 @@ impl Messages {
     fn try_publish(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &MessagingView<'_>,
         id: CommandId,
         publication: &Publication,
     ) -> Result<(), PublishError> {
@@ -45,23 +51,24 @@ impl Messages {
         }
         ctx.disk.check_writable().map_err(PublishError::Unwritable)?;
         let targets = view.resolve_targets(&to, &[]);
-        let at = (ctx.wall(), ctx.rng.random());
+        let at = (ctx.wall_time(), ctx.rng.random());
         let message = Message::from_publication((ctx.mesh, ctx.me), publication, to, at)
             .map_err(|why| PublishError::Unwritable(why.to_string()))?;
-        let source = Source::Workload(workload.clone());
-        self.free_capacity(ctx, view, &source, message.len())?;
+        let source = MessageSource::Workload(workload.clone());
+        self.make_queue_space(ctx, view, &source, message.len())?;
         let mut queued = QueuedMessage::new(ctx.now.mono, message, source, (*lifetime).min(LIFETIME_MAX));
-        queued.excluded = targets.iter().filter_map(Target::workload).cloned().collect();
-        self.stage(ctx, queued, (targets, 0), Some(id));
+        queued.excluded_workloads = targets.iter().filter_map(Target::workload).cloned().collect();
+        self.stage_message(ctx, queued, (targets, 0), Some(id));
         Ok(())
     }
 
-    /// Frees capacity for `bytes` by dropping messages that have no subscribers, oldest first.
-    fn free_capacity(
+    /// Frees queue space for a message of `bytes` bytes by dropping messages that have no subscribers, oldest
+    /// first.
+    fn make_queue_space(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
-        source: &Source,
+        view: &MessagingView<'_>,
+        source: &MessageSource,
         bytes: u64,
     ) -> Result<(), PublishError> {
         while let Err((whose, used)) =
@@ -70,10 +77,10 @@ impl Messages {
             let counts = |queued: &QueuedMessage| whose == Quota::Node || queued.source == *source;
             // Until this node has caught up with its zone, it does not know the subscribers.
             let is_unwanted = |queued: &QueuedMessage| {
-                view.is_settled
-                    && !view.is_scheduled
+                view.has_learned_members
+                    && !view.is_on_scheduled_links
                     && queued.targets.keys().all(|to| *to == Target::OtherSubscribers)
-                    && view.resolve_targets(queued.message.destination(), &queued.excluded)
+                    && view.resolve_targets(queued.message.destination(), &queued.excluded_workloads)
                         == [Target::OtherSubscribers]
             };
             let unwanted = self.queue.iter().find(|(_, queued)| counts(queued) && is_unwanted(queued));
@@ -86,28 +93,30 @@ impl Messages {
                     "dropped a message to {} to free queue space: it has no subscribers",
                     queued.message.destination()
                 );
-                ctx.notify(Event::new(EventKind::MessageDropped, text).of(&queued.message.workload));
+                ctx.emit_event(Event::new(EventKind::MessageDropped, text).of(&queued.message.workload));
             }
         }
         Ok(())
     }
 }
 
-impl View<'_> {
-    /// Returns the known targets of a message addressed to `to`, excluding the workloads in `all_but`. If
-    /// none are known, the message waits for the first subscriber.
+impl MessagingView<'_> {
+    /// Returns the known targets of a message addressed to `to`, excluding the workloads in `all_but`. If no
+    /// subscriber is known, returns `Target::OtherSubscribers`, so that the message waits for the first
+    /// subscriber.
     pub(super) fn resolve_targets(&self, to: &Address, all_but: &[WorkloadName]) -> Vec<Target> {
         let topic = match to {
             Address::Inbox { node, workload, .. } => return vec![Target::Inbox(*node, workload.clone())],
             Address::Topic(topic) => topic,
         };
         let subscribers = self.queries.subscribers(topic).into_iter().filter(|name| !all_but.contains(name));
-        if self.is_scheduled {
+        if self.is_on_scheduled_links {
             // A node on scheduled links knows only the workloads that run or ran on it.
-            let here = subscribers.filter(|name| !self.queries.instances(name).is_empty());
+            let here = subscribers.filter(|name| !self.queries.local_instances(name).is_empty());
             return here.map(Target::Workload).chain([Target::OtherSubscribers]).collect();
         }
-        let known: Vec<Target> = subscribers.filter(|_| self.is_settled).map(Target::Workload).collect();
+        let known: Vec<Target> =
+            subscribers.filter(|_| self.has_learned_members).map(Target::Workload).collect();
         if known.is_empty() { vec![Target::OtherSubscribers] } else { known }
     }
 }

@@ -3,9 +3,9 @@
 //! Peers are not trusted: their input is size-limited, each peer has a quota, and responses without a
 //! matching request are ignored.
 
-use super::view::View;
-use super::waiting::{BYTES_PER_TARGET, QueuedMessage, Source, Stage};
-use super::{Messages, Staged, Target, seen};
+use super::view::MessagingView;
+use super::waiting::{BYTES_PER_TARGET, DeliveryStage, MessageSource, QueuedMessage};
+use super::{Messages, StagedMessage, Target, seen};
 use crate::common::Backoff;
 use crate::context::Context;
 use crate::messaging::custody::{
@@ -15,11 +15,11 @@ use crate::messaging::{LIFETIME_MAX, Message};
 use orbweave_model::{NodeId, WorkloadName};
 use std::time::Duration;
 
-/// Hop count above which a message is assumed to be looping, because nodes disagree on where its workload
-/// runs.
+/// Hop count above which a message is assumed to be in a routing loop, and is delayed at each further hop.
+/// Loops occur when nodes disagree on where the receiving workload runs.
 const HOPS_WITHOUT_DELAY_MAX: u32 = 8;
 /// Maximum number of targets for which one message is queued on this node.
-const TARGETS_MAX: usize = 1_024;
+const TARGETS_PER_MESSAGE_MAX: usize = 1_024;
 /// Delay applied at each further hop of a looping message.
 const LOOP_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
 
@@ -28,7 +28,7 @@ impl Messages {
     pub fn handle_message(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &MessagingView<'_>,
         from: NodeId,
         message: CustodyMessage,
     ) {
@@ -66,9 +66,15 @@ impl Messages {
             let leg =
                 queued.and_then(|queued| queued.targets.get(&target)).filter(|leg| offer.hops <= leg.hops);
             match leg {
-                Some(leg) if leg.stage == Stage::Staged => return None,
+                Some(leg) if leg.stage == DeliveryStage::AwaitingPersist => return None,
                 Some(_) => {}
-                None if self.seen.is_duplicate(ctx.now.mono, offer.message, &target, offer.hops, ttl) => {}
+                None if self.duplicate_filter.is_duplicate(
+                    ctx.now.mono,
+                    offer.message,
+                    &target,
+                    offer.hops,
+                    ttl,
+                ) => {}
                 None => {
                     let has_capacity = queued.is_some() || self.has_capacity(from, offer.bytes);
                     return Some(if has_capacity && ctx.disk.is_writable() {
@@ -82,21 +88,21 @@ impl Messages {
         Some(Reply::Taken)
     }
 
-    /// Extends a queued message's expiry if another copy has a longer remaining lifetime. The sender of the
-    /// first copy may have understated it.
+    /// Extends a queued message's expiry if a newly received copy has a longer remaining lifetime, because
+    /// the sender of the first copy may have understated the lifetime.
     fn extend_expiry(&mut self, ctx: &Context, number: Option<u64>, ttl: Duration) {
         let Some((number, queued)) = number.and_then(|number| Some((number, self.queue.get(number)?))) else {
             return;
         };
         let lifetime = queued.message.lifetime;
         let expires_at = (ctx.now.mono + ttl.min(lifetime)).min(queued.queued_at + lifetime);
-        if expires_at > queued.expires {
+        if expires_at > queued.expires_at {
             self.queue.set_expiry(number, expires_at);
         }
     }
 
     fn has_capacity(&self, peer: NodeId, bytes: u64) -> bool {
-        self.queue.check_capacity(&Source::Peer(peer), bytes, self.options.waiting_bytes_max).is_ok()
+        self.queue.check_capacity(&MessageSource::Peer(peer), bytes, self.options.waiting_bytes_max).is_ok()
     }
 
     /// Takes custody of a transferred message. Returns the reply, or `None` if it must wait until the message
@@ -104,12 +110,12 @@ impl Messages {
     fn accept_transfer(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &MessagingView<'_>,
         from: NodeId,
         transfer: &Transfer,
     ) -> Option<Reply> {
         let Transfer { ticket, bundle, share, left_ms, hops } = transfer;
-        let hops = &(*hops).min(seen::DELIVERED - 1);
+        let hops = &(*hops).min(seen::DELIVERED_HOP_COUNT - 1);
         let Ok(message) = Message::read(bundle) else { return Some(Reply::Refused) };
         if !share.is_valid() {
             return Some(Reply::Refused);
@@ -131,9 +137,10 @@ impl Messages {
         for target in named.chain(others) {
             let queued = number.and_then(|number| self.queue.get(number));
             match queued.and_then(|queued| queued.targets.get(&target)).filter(|leg| *hops <= leg.hops) {
-                Some(leg) if leg.stage == Stage::Staged => return None,
+                Some(leg) if leg.stage == DeliveryStage::AwaitingPersist => return None,
                 Some(_) => {}
-                None if self.seen.is_duplicate(ctx.now.mono, message.id, &target, *hops, ttl) => {}
+                None if self.duplicate_filter.is_duplicate(ctx.now.mono, message.id, &target, *hops, ttl) => {
+                }
                 None => new_targets.push(target),
             }
         }
@@ -143,20 +150,20 @@ impl Messages {
         let queued = number.and_then(|number| self.queue.get(number));
         let legs = queued.map_or(0, |queued| queued.targets.len()) + new_targets.len();
         let bytes = queued.map_or(message.len(), |_| 0) + new_targets.len() as u64 * BYTES_PER_TARGET;
-        let has_capacity = legs <= TARGETS_MAX && self.has_capacity(from, bytes);
+        let has_capacity = legs <= TARGETS_PER_MESSAGE_MAX && self.has_capacity(from, bytes);
         if !has_capacity || !ctx.disk.is_writable() {
             return Some(Reply::Full);
         }
         let resolved = share.all_but.is_some() && !new_targets.contains(&Target::OtherSubscribers);
         match number {
-            Some(number) => self.merge(ctx, number, (*hops, all_but), new_targets),
+            Some(number) => self.merge_message_copy(ctx, number, (*hops, all_but), new_targets),
             None => {
-                let mut queued = QueuedMessage::new(ctx.now.mono, message, Source::Peer(from), ttl);
-                queued.excluded = all_but.to_vec();
-                self.stage(ctx, queued, (new_targets, *hops), None);
+                let mut queued = QueuedMessage::new(ctx.now.mono, message, MessageSource::Peer(from), ttl);
+                queued.excluded_workloads = all_but.to_vec();
+                self.stage_message(ctx, queued, (new_targets, *hops), None);
             }
         }
-        if let Some(staged) = self.staged.last_mut() {
+        if let Some(staged) = self.staged_messages.last_mut() {
             staged.is_resolved = resolved;
         }
         ctx.send_after_commit(
@@ -166,9 +173,10 @@ impl Messages {
         None
     }
 
-    /// Merges another copy of a queued message, which has further targets or has looped back. Pending
-    /// requests to other peers refer to the older copy, so their responses are ignored.
-    fn merge(
+    /// Merges a newly received copy of a message into the queued one. The new copy either has further targets
+    /// or has looped back to this node. Pending requests to other peers refer to the older copy, so their
+    /// responses are ignored.
+    fn merge_message_copy(
         &mut self,
         ctx: &mut Context,
         number: u64,
@@ -177,36 +185,48 @@ impl Messages {
     ) {
         let Some(queued) = self.queue.get_mut(number) else { return };
         if queued.targets.contains_key(&Target::OtherSubscribers) {
-            queued.excluded.retain(|name| all_but.contains(name));
+            queued.excluded_workloads.retain(|name| all_but.contains(name));
         } else {
-            queued.excluded = all_but.to_vec();
+            queued.excluded_workloads = all_but.to_vec();
         }
         targets.iter().for_each(|target| self.queue.add_target(number, target, hops));
         self.queue.persist_custody(ctx, number);
-        self.staged.push(Staged { number, targets, command: None, is_resolved: false });
+        self.staged_messages.push(StagedMessage {
+            message_number: number,
+            targets,
+            command: None,
+            is_resolved: false,
+        });
     }
 
     /// Makes a persisted message ready for a target, after a delay if the message appears to be looping.
     pub(super) fn on_target_persisted(&mut self, ctx: &Context, number: u64, target: &Target) {
-        if let Some(leg) =
-            self.queue.target_state_mut(number, target).filter(|leg| leg.stage == Stage::Staged)
+        if let Some(leg) = self
+            .queue
+            .target_state_mut(number, target)
+            .filter(|leg| leg.stage == DeliveryStage::AwaitingPersist)
         {
             let excess_hops = leg.hops.checked_sub(HOPS_WITHOUT_DELAY_MAX).filter(|more| *more > 0);
             self.schedule_attempt(
                 ctx,
                 number,
                 target,
-                excess_hops.map_or(Duration::ZERO, |more| LOOP_BACKOFF.delay(more)),
+                excess_hops.map_or(Duration::ZERO, |more| LOOP_BACKOFF.delay_after_failures(more)),
             );
         }
     }
 
-    /// Records that this node resolved `Target::OtherSubscribers` of a message into `targets`, so that
-    /// duplicates are recognized.
-    pub(super) fn on_resolved(&mut self, number: u64, targets: &[Target]) {
+    /// Records that this node expanded a message's `Target::OtherSubscribers` into `targets`, so that
+    /// duplicates of the message are recognized.
+    pub(super) fn on_subscribers_resolved(&mut self, number: u64, targets: &[Target]) {
         let Some(queued) = self.queue.get(number) else { return };
         let hops = targets.iter().filter_map(|target| queued.targets.get(target)).map(|leg| leg.hops).max();
-        self.seen.record(queued.message.id, &Target::OtherSubscribers, hops.unwrap_or(0), queued.expires);
+        self.duplicate_filter.record(
+            queued.message.id,
+            &Target::OtherSubscribers,
+            hops.unwrap_or(0),
+            queued.expires_at,
+        );
     }
 }
 

@@ -7,7 +7,7 @@ use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Maximum number of topics reported for one queue.
+/// Maximum number of topics listed in the summary of one workload's queued messages.
 const REPORTED_TOPICS_MAX: usize = 8;
 
 /// A summary of the messages queued on this node for one workload.
@@ -16,11 +16,11 @@ const REPORTED_TOPICS_MAX: usize = 8;
 pub struct Queue {
     /// The receiving workload, or `None` if this node knows of no subscriber.
     pub workload: Option<WorkloadName>,
-    /// Number of messages.
+    /// Number of queued messages.
     pub messages: usize,
-    /// Total size of the messages.
+    /// Total size of the queued messages, in bytes.
     pub bytes: u64,
-    /// Age of the oldest message.
+    /// Age of the oldest queued message.
     pub oldest: Duration,
     /// A sample of the messages' topics.
     pub topics: BTreeSet<String>,
@@ -44,7 +44,7 @@ pub enum Way {
 
 impl Messages {
     /// Returns a summary of all queued messages, grouped by target.
-    pub fn queues(&self, now: Mono) -> Vec<Queue> {
+    pub fn queue_summaries(&self, now: Mono) -> Vec<Queue> {
         let mut queues: Vec<(Target, Queue)> = Vec::new();
         for (_, queued) in self.queue.iter() {
             for target in queued.targets.keys() {

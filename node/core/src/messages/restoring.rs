@@ -1,6 +1,6 @@
 //! Restores messages from disk, and expires messages.
 
-use super::waiting::{QueuedMessage, Source, Stage};
+use super::waiting::{DeliveryStage, MessageSource, QueuedMessage};
 use super::{Messages, Target};
 use crate::context::Context;
 use crate::event::{Event, EventKind};
@@ -30,22 +30,24 @@ impl Messages {
         custodies.sort_by_key(|custody| bundles.get(&custody.message).map(|message| message.published));
         for Custody { message, share, expires, left_ms, hops, from } in custodies {
             let Some(message) = bundles.remove(&message) else { continue };
-            let ttl =
-                Duration::from_millis(expires.0.saturating_sub(ctx.wall().0).min(left_ms)).min(LIFETIME_MAX);
-            let source = from.map_or_else(|| Source::Workload(message.workload.clone()), Source::Peer);
+            let ttl = Duration::from_millis(expires.0.saturating_sub(ctx.wall_time().0).min(left_ms))
+                .min(LIFETIME_MAX);
+            let source =
+                from.map_or_else(|| MessageSource::Workload(message.workload.clone()), MessageSource::Peer);
             let targets = Target::from_share(&message, &share);
             let mut queued = QueuedMessage::new(ctx.now.mono, message, source, ttl);
-            (queued.excluded, queued.expires_wall) = (share.all_but.unwrap_or_default(), Some(expires));
+            (queued.excluded_workloads, queued.wall_clock_expiry) =
+                (share.all_but.unwrap_or_default(), Some(expires));
             let number = self.queue.insert(queued);
             for target in targets {
                 self.queue.add_target(number, &target, hops);
-                self.queue.set_stage(number, &target, Stage::Ready);
+                self.queue.set_stage(number, &target, DeliveryStage::Ready);
             }
         }
     }
 
     /// Removes expired messages.
-    pub(super) fn expire(&mut self, ctx: &mut Context) {
+    pub(super) fn remove_expired_messages(&mut self, ctx: &mut Context) {
         let mut expired = Vec::new();
         while let Some((_, number)) = self.queue.next_expiry().filter(|(at, _)| *at <= ctx.now.mono) {
             match self.recheck_expiry(ctx, number) {
@@ -57,16 +59,18 @@ impl Messages {
         Self::report_expired(ctx, &expired);
     }
 
-    /// Returns the remaining lifetime of a message that appears to have expired, or `None` if it has. A
-    /// restored message expires by the wall clock, once that clock is trusted.
+    /// Checks again whether a message that appears to have expired really has. Returns its remaining
+    /// lifetime, or `None` if it has expired. A message restored from disk expires by the wall clock, and
+    /// only once that clock is trusted.
     fn recheck_expiry(&mut self, ctx: &Context, number: u64) -> Option<Duration> {
         let queued = self.queue.get_mut(number)?;
-        let expires = queued.expires_wall?;
-        if !ctx.may_expire() {
+        let expires = queued.wall_clock_expiry?;
+        if !ctx.may_expire_records() {
             return Some(UNTRUSTED_CLOCK_RETRY);
         }
-        queued.expires_wall = None;
-        let ttl = Duration::from_millis(expires.0.saturating_sub(ctx.wall().0)).min(queued.message.lifetime);
+        queued.wall_clock_expiry = None;
+        let ttl =
+            Duration::from_millis(expires.0.saturating_sub(ctx.wall_time().0)).min(queued.message.lifetime);
         Some(ttl).filter(|ttl| !ttl.is_zero())
     }
 
@@ -80,8 +84,10 @@ impl Messages {
             let missing = all.iter().flat_map(|queued| queued.targets.keys()).find_map(Target::workload);
             let text = format!("{} messages published by {workload} expired", all.len());
             let event = Event::new(EventKind::MessageExpired, text).of(workload);
-            ctx.notify(event.because(match missing {
-                Some(missing) => format!("no replica of {missing} was reachable, or none accepted them"),
+            ctx.emit_event(event.because(match missing {
+                Some(missing) => {
+                    format!("no replica of {missing} was reachable, or none accepted the messages")
+                }
                 None => "there were no subscribers".to_owned(),
             }));
         }

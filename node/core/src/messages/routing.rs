@@ -2,10 +2,10 @@
 //! gateways to another zone or, if none of these is reachable, the station with the earliest contact to a
 //! satellite.
 
-use super::sending::Peer;
-use super::view::{View, WorkloadStatus};
-use super::waiting::Stage;
-use super::{DARK_ROUTE_REFRESH_INTERVAL, Messages, ROUTE_REFRESH_INTERVAL, Target};
+use super::sending::PeerFlowControl;
+use super::view::{MessagingView, WorkloadStatus};
+use super::waiting::DeliveryStage;
+use super::{Messages, OUT_OF_CONTACT_ROUTE_REFRESH_INTERVAL, ROUTE_REFRESH_INTERVAL, Target};
 use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::messaging::{Address, Topic};
@@ -14,13 +14,14 @@ use orbweave_model::{InstanceId, Mono, NodeId, Wall, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long a satellite's predicted contacts are cached. Its orbital elements or its stations may change.
-const PLAN_TTL: Duration = Duration::from_secs(600);
+/// Time for which a satellite's predicted contacts are cached. The cache expires because the satellite's
+/// orbital elements or the ground stations may change.
+const CONTACT_CACHE_TTL: Duration = Duration::from_secs(600);
 /// Maximum number of contacts in one contact plan.
-const CONTACTS_MAX: usize = 4_096;
+const PLAN_CONTACTS_MAX: usize = 4_096;
 /// Assumed minimum throughput of a terrestrial link, in bytes per second.
 const GROUND_BYTES_PER_SEC: u64 = 1_000_000;
-/// How long messages are queued before an event reports them.
+/// Time for which messages must have been queued without a route before an event reports them.
 const REPORT_QUEUED_AFTER: Duration = Duration::from_secs(10);
 
 /// The route of the messages for one target.
@@ -41,12 +42,12 @@ pub(super) enum Route {
 pub(super) struct RoutingTable {
     routes: BTreeMap<Target, Route>,
     refresh_at: Mono,
-    plans: BTreeMap<NodeId, CachedContacts>,
+    cached_contacts_by_node: BTreeMap<NodeId, CachedContacts>,
     /// Whether contacts were predicted since the last refresh. Prediction is slow with many stations, so it
     /// runs at most once per refresh.
-    has_planned: bool,
+    has_predicted_contacts: bool,
     /// Targets whose queued messages have been reported in an event.
-    reported: BTreeSet<Target>,
+    reported_targets: BTreeSet<Target>,
 }
 
 /// The cached upcoming contacts of a node on scheduled links.
@@ -91,28 +92,30 @@ impl RoutingTable {
 
 impl Messages {
     /// Clears all routes so that they are recomputed, prunes stale state, and checks for new subscribers.
-    pub(super) fn refresh_routes(&mut self, ctx: &mut Context, view: &View<'_>) {
-        let is_dark = view.is_scheduled && view.queries.hosts().is_empty();
-        self.routing.refresh_at =
-            ctx.now.mono + if is_dark { DARK_ROUTE_REFRESH_INTERVAL } else { ROUTE_REFRESH_INTERVAL };
+    pub(super) fn refresh_routes(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
+        let is_dark = view.is_on_scheduled_links && view.queries.attached_hosts().is_empty();
+        self.routing.refresh_at = ctx.now.mono
+            + if is_dark { OUT_OF_CONTACT_ROUTE_REFRESH_INTERVAL } else { ROUTE_REFRESH_INTERVAL };
         self.routing.routes.clear();
-        self.routing.has_planned = false;
-        self.routing.reported.retain(|target| self.queue.ready().contains_key(target));
-        let recent = |peer: &Peer| peer.has_recent_contact(ctx.now.mono);
+        self.routing.has_predicted_contacts = false;
+        self.routing.reported_targets.retain(|target| self.queue.ready_by_target().contains_key(target));
+        let recent = |peer: &PeerFlowControl| peer.has_recent_contact(ctx.now.mono);
         self.peers.retain(|node, peer| view.queries.is_linked(*node) || recent(peer));
-        self.routing.plans.retain(|_, plan| plan.computed_at + PLAN_TTL > ctx.now.mono);
-        if !view.is_scheduled && view.is_settled {
+        self.routing
+            .cached_contacts_by_node
+            .retain(|_, plan| plan.computed_at + CONTACT_CACHE_TTL > ctx.now.mono);
+        if !view.is_on_scheduled_links && view.has_learned_members {
             self.find_subscribers(ctx, view);
         }
     }
 
     /// Computes routes for the targets that have ready messages but no route yet.
-    pub(super) fn find_routes(&mut self, ctx: &mut Context, view: &View<'_>) {
+    pub(super) fn find_routes(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
         let new = |target: &&Target| !self.routing.routes.contains_key(*target);
-        for target in self.queue.ready().keys().filter(new).cloned().collect::<Vec<_>>() {
+        for target in self.queue.ready_by_target().keys().filter(new).cloned().collect::<Vec<_>>() {
             let route = self.find_route(ctx, view, &target);
             if route == Route::Discard {
-                self.drop_all(ctx, &target);
+                self.drop_messages_for_target(ctx, &target);
             } else {
                 self.report_stalled(ctx, view, &target, &route);
             }
@@ -121,8 +124,8 @@ impl Messages {
     }
 
     /// Assigns messages that had no subscribers to workloads that have subscribed since.
-    fn find_subscribers(&mut self, ctx: &mut Context, view: &View<'_>) {
-        let waiting = self.queue.ready().get(&Target::OtherSubscribers);
+    fn find_subscribers(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
+        let waiting = self.queue.ready_by_target().get(&Target::OtherSubscribers);
         let numbers: Vec<u64> = waiting.into_iter().flatten().map(|(_, number)| *number).collect();
         let mut subscribers: BTreeMap<Topic, Vec<WorkloadName>> = BTreeMap::new();
         for number in numbers {
@@ -131,7 +134,7 @@ impl Messages {
             let all = subscribers.entry(topic.clone()).or_insert_with(|| view.queries.subscribers(topic));
             let mut new = all
                 .iter()
-                .filter(|name| !queued.excluded.contains(name))
+                .filter(|name| !queued.excluded_workloads.contains(name))
                 .cloned()
                 .map(Target::Workload)
                 .peekable();
@@ -140,18 +143,19 @@ impl Messages {
             }
             let hops = queued.targets.get(&Target::OtherSubscribers).map_or(0, |leg| leg.hops);
             let (now, ttl) = (ctx.now.mono, queued.remaining_ttl(ctx.now.mono));
-            let is_duplicate =
-                |target: &Target| self.seen.is_duplicate(now, queued.message.id, target, hops, ttl);
+            let is_duplicate = |target: &Target| {
+                self.duplicate_filter.is_duplicate(now, queued.message.id, target, hops, ttl)
+            };
             // The new targets need not be persisted first: they are resolved again after a crash.
             for target in new.filter(|target| !is_duplicate(target)).collect::<Vec<_>>() {
                 self.queue.add_target(number, &target, hops);
-                self.queue.set_stage(number, &target, Stage::Ready);
+                self.queue.set_stage(number, &target, DeliveryStage::Ready);
             }
             self.queue.remove_target(ctx, number, &Target::OtherSubscribers);
         }
     }
 
-    fn find_route(&mut self, ctx: &Context, view: &View<'_>, target: &Target) -> Route {
+    fn find_route(&mut self, ctx: &Context, view: &MessagingView<'_>, target: &Target) -> Route {
         match self.route_to_target(ctx, view, target) {
             // A drained node's disk may be removed, so pass its messages to a neighbour.
             Route::Wait(None) if view.is_drained => forward_or_wait(view.queries.neighbours()),
@@ -159,15 +163,17 @@ impl Messages {
         }
     }
 
-    fn route_to_target(&mut self, ctx: &Context, view: &View<'_>, target: &Target) -> Route {
+    fn route_to_target(&mut self, ctx: &Context, view: &MessagingView<'_>, target: &Target) -> Route {
         let (workload, inbox_node) = match target {
-            Target::OtherSubscribers if view.is_scheduled => return forward_or_wait(view.queries.hosts()),
+            Target::OtherSubscribers if view.is_on_scheduled_links => {
+                return forward_or_wait(view.queries.attached_hosts());
+            }
             Target::OtherSubscribers => return Route::Wait(None),
             Target::Workload(workload) => (workload, None),
             Target::Inbox(node, workload) => (workload, Some(*node)),
         };
         if inbox_node.is_none_or(|node| node == ctx.me) {
-            let here = view.queries.instances(workload);
+            let here = view.queries.local_instances(workload);
             if !here.is_empty() {
                 return Route::Local(here);
             }
@@ -175,10 +181,10 @@ impl Messages {
         if inbox_node == Some(ctx.me) || view.queries.workload_status(workload) == WorkloadStatus::Deleted {
             return Route::Discard;
         }
-        if view.is_scheduled {
-            return forward_or_wait(view.queries.hosts());
+        if view.is_on_scheduled_links {
+            return forward_or_wait(view.queries.attached_hosts());
         }
-        let holders = inbox_node.map_or_else(|| view.queries.holders(workload), |node| vec![node]);
+        let holders = inbox_node.map_or_else(|| view.queries.other_holders(workload), |node| vec![node]);
         let linked = holders.iter().copied().filter(|node| view.queries.is_linked(*node));
         let nodes: Vec<NodeId> = linked.chain(view.queries.gateways(workload)).collect();
         if !nodes.is_empty() {
@@ -193,26 +199,29 @@ impl Messages {
         }
     }
 
-    /// Plans the delivery of a target's most urgent message to `node`, which is currently out of reach.
-    /// Returns the arrival time, the next hop, `node`, and the start of the contact.
+    /// Plans how a target's most urgent message reaches `node`, which is on scheduled links and currently out
+    /// of reach. Returns the arrival time, the next hop, `node`, and the start time of the contact with
+    /// `node`.
     fn plan_contact_route(
         &mut self,
         ctx: &Context,
-        view: &View<'_>,
+        view: &MessagingView<'_>,
         node: NodeId,
         target: &Target,
     ) -> Option<(Micros, NodeId, NodeId, Wall)> {
-        let now = ctx.wall();
-        let (_, number) = self.queue.ready().get(target)?.first()?;
+        let now = ctx.wall_time();
+        let (_, number) = self.queue.ready_by_target().get(target)?.first()?;
         let queued = self.queue.get(*number)?;
-        if !self.routing.plans.contains_key(&node) && std::mem::replace(&mut self.routing.has_planned, true) {
+        if !self.routing.cached_contacts_by_node.contains_key(&node)
+            && std::mem::replace(&mut self.routing.has_predicted_contacts, true)
+        {
             return None;
         }
-        let plan = self.routing.plans.entry(node).or_insert_with(|| CachedContacts {
+        let plan = self.routing.cached_contacts_by_node.entry(node).or_insert_with(|| CachedContacts {
             computed_at: ctx.now.mono,
-            contacts: view.queries.contacts(node, now),
+            contacts: view.queries.predict_contacts(node, now),
         });
-        let mut upcoming = ContactPlan::bounded(CONTACTS_MAX);
+        let mut upcoming = ContactPlan::bounded(PLAN_CONTACTS_MAX);
         for contact in plan.contacts.iter().filter(|contact| contact.window.ends > now) {
             let host = contact.from;
             let seconds = contact.window.ends.0.saturating_sub(contact.window.begins.0) / 1_000;
@@ -220,7 +229,7 @@ impl Messages {
             // already exists.
             let _ = upcoming.add(contact.clone(), (self.options.pass_bytes_max / seconds.max(1)).max(1));
             if host != ctx.me && view.queries.is_linked(host) {
-                let delay = DelayRange::constant(view.queries.round_trip(host).as_micros() as u64 / 2);
+                let delay = DelayRange::constant(view.queries.round_trip_time(host).as_micros() as u64 / 2);
                 let _ = upcoming.add(Contact::always(ctx.me, host, delay), GROUND_BYTES_PER_SEC);
             }
         }
@@ -236,8 +245,8 @@ impl Messages {
     }
 
     /// Drops the ready messages of a target that no longer exists.
-    fn drop_all(&mut self, ctx: &mut Context, target: &Target) {
-        let entries = self.queue.ready().get(target).cloned().unwrap_or_default();
+    fn drop_messages_for_target(&mut self, ctx: &mut Context, target: &Target) {
+        let entries = self.queue.ready_by_target().get(target).cloned().unwrap_or_default();
         for (_, number) in &entries {
             self.queue.remove_target(ctx, *number, target);
         }
@@ -245,32 +254,38 @@ impl Messages {
         // Dropping a reply whose requester is gone does not warrant an event.
         if let Target::Workload(workload) = target {
             let text = format!("dropped {} messages for {workload}: the workload was deleted", entries.len());
-            ctx.notify(Event::new(EventKind::MessageDropped, text).of(workload));
+            ctx.emit_event(Event::new(EventKind::MessageDropped, text).of(workload));
         }
     }
 
-    /// Emits an event if a target's messages have been waiting for a route for too long. Does not repeat it
-    /// until the target has had a route.
-    fn report_stalled(&mut self, ctx: &mut Context, view: &View<'_>, target: &Target, route: &Route) {
+    /// Emits an event if a target's messages have been waiting for a route for too long. The event is not
+    /// repeated until the target has had a route again.
+    fn report_stalled(
+        &mut self,
+        ctx: &mut Context,
+        view: &MessagingView<'_>,
+        target: &Target,
+        route: &Route,
+    ) {
         let Route::Wait(contact) = route else {
-            self.routing.reported.remove(target);
+            self.routing.reported_targets.remove(target);
             return;
         };
         let Some(workload) = target.workload() else { return };
-        let entries = self.queue.ready().get(target);
+        let entries = self.queue.ready_by_target().get(target);
         let oldest = entries.into_iter().flatten().filter_map(|(_, number)| self.queue.get(*number));
         let is_old = |since: Mono| since + REPORT_QUEUED_AFTER <= ctx.now.mono;
         let count = entries.map_or(0, BTreeSet::len);
         if !oldest.into_iter().any(|queued| is_old(queued.queued_at))
-            || !self.routing.reported.insert(target.clone())
+            || !self.routing.reported_targets.insert(target.clone())
         {
             return;
         }
         let event =
             Event::new(EventKind::MessagesWait, format!("{count} messages for {workload} are queued"));
-        ctx.notify(event.of(workload).because(match contact {
+        ctx.emit_event(event.of(workload).because(match contact {
             Some((node, begins)) => {
-                format!("{} will be reachable again at {begins} UTC", view.queries.name(*node))
+                format!("{} will be reachable again at {begins} UTC", view.queries.display_name(*node))
             }
             None => "no replica of the workload is reachable".to_owned(),
         }));

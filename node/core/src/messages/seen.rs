@@ -14,23 +14,23 @@ use orbweave_model::Mono;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Maximum number of remembered (message, target) pairs.
-const SEEN_MAX: usize = 131_072;
-/// Tolerance when comparing the expiry of two copies. Each hop extends a message's lifetime by its transit
-/// time.
+/// Maximum number of (message, target) pairs remembered for duplicate detection.
+const SEEN_ENTRIES_MAX: usize = 131_072;
+/// Tolerance when comparing the expiry times of two copies of a message. The times differ because each hop
+/// extends a message's lifetime by its transit time.
 const TRANSIT_TOLERANCE: Duration = Duration::from_secs(30);
 /// Sentinel hop count, above any real one, that marks a message as delivered to an instance.
-pub(super) const DELIVERED: u32 = u32::MAX;
+pub(super) const DELIVERED_HOP_COUNT: u32 = u32::MAX;
 
 /// Returns the hop count after one more transfer.
 pub(super) fn increment_hops(hops: u32) -> u32 {
-    hops.saturating_add(1).min(DELIVERED - 1)
+    hops.saturating_add(1).min(DELIVERED_HOP_COUNT - 1)
 }
 
 /// A truncated hash of a message ID and a target. Finding a collision is computationally infeasible.
-type Key = [u8; 16];
+type SeenKey = [u8; 16];
 
-/// The hop count and expiry of a copy that was forwarded or delivered.
+/// The hop count and expiry of a message copy that this node forwarded or delivered.
 #[derive(Debug, Clone, Copy)]
 struct SeenCopy {
     hops: u32,
@@ -38,17 +38,18 @@ struct SeenCopy {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Seen {
-    copies: BTreeMap<Key, SeenCopy>,
-    order: VecDeque<Key>,
+pub(super) struct DuplicateFilter {
+    copies: BTreeMap<SeenKey, SeenCopy>,
+    insertion_order: VecDeque<SeenKey>,
 }
 
-impl Seen {
-    /// Records that a copy with this hop count and expiry was forwarded or delivered.
+impl DuplicateFilter {
+    /// Records that this node forwarded or delivered a copy of a message, with the given hop count and
+    /// expiry, for `target`.
     pub fn record(&mut self, message: MessageId, target: &Target, hops: u32, expires_at: Mono) {
-        let key = key(message, target);
+        let key = seen_key(message, target);
         let known = self.copies.entry(key).or_insert_with(|| {
-            self.order.push_back(key);
+            self.insertion_order.push_back(key);
             SeenCopy { hops, expires_at }
         });
         if expires_at > known.expires_at + TRANSIT_TOLERANCE {
@@ -56,15 +57,15 @@ impl Seen {
         } else if expires_at + TRANSIT_TOLERANCE >= known.expires_at {
             *known = SeenCopy { hops: hops.max(known.hops), expires_at: expires_at.max(known.expires_at) };
         }
-        if self.order.len() > SEEN_MAX
-            && let Some(oldest) = self.order.pop_front()
+        if self.insertion_order.len() > SEEN_ENTRIES_MAX
+            && let Some(oldest) = self.insertion_order.pop_front()
         {
             self.copies.remove(&oldest);
         }
     }
 
-    /// Returns whether a copy with this hop count and remaining lifetime is a duplicate of one that was
-    /// already handled.
+    /// Returns whether a message copy with the given hop count and remaining lifetime duplicates a copy that
+    /// this node has already forwarded or delivered for `target`.
     pub fn is_duplicate(
         &self,
         now: Mono,
@@ -77,18 +78,18 @@ impl Seen {
             |seen: &SeenCopy| now + ttl <= seen.expires_at + TRANSIT_TOLERANCE.min(ttl / 4);
         // Copies with a saturated hop count cannot be ordered. Accept them, since a duplicate is better than
         // a loss.
-        let is_counted = hops < DELIVERED - 1;
+        let is_counted = hops < DELIVERED_HOP_COUNT - 1;
         let is_old = |seen: &SeenCopy| {
-            seen.hops == DELIVERED || (is_counted && hops <= seen.hops && expires_no_later(seen))
+            seen.hops == DELIVERED_HOP_COUNT || (is_counted && hops <= seen.hops && expires_no_later(seen))
         };
-        self.copies.get(&key(message, target)).is_some_and(is_old)
+        self.copies.get(&seen_key(message, target)).is_some_and(is_old)
     }
 }
 
-fn key(message: MessageId, target: &Target) -> Key {
+fn seen_key(message: MessageId, target: &Target) -> SeenKey {
     let mut hasher = blake3::Hasher::new();
     hasher.update(message.0.as_bytes()).update(target.to_string().as_bytes());
-    let mut key = Key::default();
+    let mut key = SeenKey::default();
     hasher.finalize_xof().fill(&mut key);
     key
 }
@@ -106,32 +107,38 @@ mod tests {
 
     #[test]
     fn duplicates_are_detected_until_the_entry_is_evicted() {
-        let (mut seen, target, now) = (Seen::default(), Target::OtherSubscribers, Mono(0));
+        let (mut seen, target, now) = (DuplicateFilter::default(), Target::OtherSubscribers, Mono(0));
         seen.record(message(0), &target, 3, now + DAY);
-        let is_duplicate = |seen: &Seen, n, hops| seen.is_duplicate(now, message(n), &target, hops, DAY);
+        let is_duplicate =
+            |seen: &DuplicateFilter, n, hops| seen.is_duplicate(now, message(n), &target, hops, DAY);
         assert!(is_duplicate(&seen, 0, 3) && !is_duplicate(&seen, 0, 4));
         assert!(!seen.is_duplicate(now, message(0), &Target::Workload("shop".parse().unwrap()), 1, DAY));
         seen.record(message(0), &target, 1, now + DAY);
         assert!(is_duplicate(&seen, 0, 3), "the highest hop count is kept");
-        for n in 1..=SEEN_MAX as u32 {
-            seen.record(message(n), &target, DELIVERED, now + DAY);
+        for n in 1..=SEEN_ENTRIES_MAX as u32 {
+            seen.record(message(n), &target, DELIVERED_HOP_COUNT, now + DAY);
         }
         assert!(!is_duplicate(&seen, 0, 0), "the oldest entry is evicted");
-        assert!(is_duplicate(&seen, 1, DELIVERED - 1));
-        seen.record(message(2), &Target::Workload("shop".parse().unwrap()), DELIVERED - 1, now + DAY);
+        assert!(is_duplicate(&seen, 1, DELIVERED_HOP_COUNT - 1));
+        seen.record(
+            message(2),
+            &Target::Workload("shop".parse().unwrap()),
+            DELIVERED_HOP_COUNT - 1,
+            now + DAY,
+        );
         assert!(!seen.is_duplicate(
             now,
             message(2),
             &Target::Workload("shop".parse().unwrap()),
-            DELIVERED - 1,
+            DELIVERED_HOP_COUNT - 1,
             DAY
         ));
-        assert_eq!((seen.copies.len(), seen.order.len()), (SEEN_MAX, SEEN_MAX));
+        assert_eq!((seen.copies.len(), seen.insertion_order.len()), (SEEN_ENTRIES_MAX, SEEN_ENTRIES_MAX));
     }
 
     #[test]
     fn a_short_lived_copy_does_not_suppress_a_longer_lived_one() {
-        let (mut seen, target, now) = (Seen::default(), Target::OtherSubscribers, Mono(0));
+        let (mut seen, target, now) = (DuplicateFilter::default(), Target::OtherSubscribers, Mono(0));
         let minute = Duration::from_secs(60);
         seen.record(message(0), &target, 900, now + minute);
         assert!(seen.is_duplicate(now, message(0), &target, 3, minute));
@@ -147,7 +154,7 @@ mod tests {
         );
         seen.record(message(0), &target, 900, now + minute);
         assert!(!seen.is_duplicate(now, message(0), &target, 4, DAY));
-        seen.record(message(0), &target, DELIVERED, now + DAY);
+        seen.record(message(0), &target, DELIVERED_HOP_COUNT, now + DAY);
         assert!(
             seen.is_duplicate(now, message(0), &target, 7, 30 * DAY),
             "every copy of a delivered message is a duplicate"

@@ -5,8 +5,8 @@
 //! time is wasted on bytes that already arrived. A peer that has not responded yet also gets only offers.
 //! Nodes of the first release never respond, and so are never sent a message.
 
-use super::view::View;
-use super::waiting::{QueuePosition, Stage};
+use super::view::MessagingView;
+use super::waiting::{DeliveryStage, QueuePosition};
 use super::{Messages, Target, Timer, seen};
 use crate::common::Backoff;
 use crate::context::Context;
@@ -19,10 +19,11 @@ use rand::RngExt;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Initial and maximum send window per peer. The window grows by the size of each acknowledged transfer.
-const WINDOW_BYTES: (u64, u64) = (64 << 10, 4 << 20);
+/// Initial and maximum size, in bytes, of the send window for one peer. The window grows by the size of each
+/// acknowledged transfer.
+const SEND_WINDOW_BYTES_RANGE: (u64, u64) = (64 << 10, 4 << 20);
 /// Maximum number of messages in flight to one peer.
-const WINDOW_MESSAGES: usize = 64;
+const MESSAGES_IN_FLIGHT_MAX: usize = 64;
 /// Timeout for a peer's response, in addition to the transmission time over the slowest supported link.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const SLOWEST_LINK_BYTES_PER_SEC: u64 = 32 << 10;
@@ -31,14 +32,15 @@ const UNRESPONSIVE_BACKOFF: Backoff =
     Backoff { initial: Duration::from_secs(5), max: Duration::from_secs(60) };
 /// Delay before sending again to a peer whose queue is full.
 const PEER_FULL_DELAY: Duration = Duration::from_secs(10);
-/// Maximum number of offers sent in one custody message. They fit even if each has the maximum number of
-/// subscribers.
+/// Maximum number of offers sent in one custody message. This many fit into one message even if each lists
+/// the maximum number of subscribers.
 const OFFER_BATCH_MAX: usize = 16;
-/// How long a message with an unconfirmed transfer waits for the peer's link to return before another peer
-/// may get it.
+/// Time to wait after a custody transfer with an unknown outcome before retrying, possibly with another peer.
+/// The delay lets the link to the first peer return.
 const UNCONFIRMED_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Backoff between attempts to transfer a message that a peer rejected.
-const RETRY: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
+const TRANSFER_RETRY_BACKOFF: Backoff =
+    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
 /// Idle time after which the next transfer counts as part of a new contact.
 const CONTACT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -46,9 +48,9 @@ const CONTACT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 #[derive(Debug)]
 pub(super) struct PendingTransfer {
     to: NodeId,
-    number: u64,
+    message_number: u64,
     targets: Vec<Target>,
-    /// Bytes in flight. Zero for an offer.
+    /// Size of the message in flight, in bytes. Zero for an offer.
     bytes: u64,
     /// When the request times out.
     deadline: Mono,
@@ -56,34 +58,34 @@ pub(super) struct PendingTransfer {
 
 /// Flow-control state for a peer that this node transfers messages to.
 #[derive(Debug)]
-pub(super) struct Peer {
+pub(super) struct PeerFlowControl {
     /// Whether the peer has responded since its link came up or a request last timed out.
     is_responsive: bool,
     window_bytes: u64,
     bytes_in_flight: u64,
     messages_in_flight: usize,
-    failures: u32,
+    timeout_count: u32,
     paused_until: Mono,
     /// Bytes sent in the current contact, and the time of the last send.
     contact_usage: (u64, Mono),
 }
 
-impl Default for Peer {
+impl Default for PeerFlowControl {
     fn default() -> Self {
-        let (answers, window, pass) = (false, WINDOW_BYTES.0, (0, Mono(0)));
+        let (answers, window, pass) = (false, SEND_WINDOW_BYTES_RANGE.0, (0, Mono(0)));
         Self {
             is_responsive: answers,
             window_bytes: window,
             bytes_in_flight: 0,
             messages_in_flight: 0,
-            failures: 0,
+            timeout_count: 0,
             paused_until: Mono(0),
             contact_usage: pass,
         }
     }
 }
 
-impl Peer {
+impl PeerFlowControl {
     /// Returns whether the last contact with the peer is ongoing or ended recently.
     pub fn has_recent_contact(&self, now: Mono) -> bool {
         self.contact_usage.1 + CONTACT_IDLE_TIMEOUT > now
@@ -94,14 +96,14 @@ impl Peer {
         let is_first = self.messages_in_flight == 0;
         is_first
             || (self.is_responsive
-                && self.messages_in_flight < WINDOW_MESSAGES
+                && self.messages_in_flight < MESSAGES_IN_FLIGHT_MAX
                 && self.bytes_in_flight + bytes <= self.window_bytes)
     }
 }
 
 impl Messages {
     /// Forwards ready messages to their next hops.
-    pub(super) fn forward_ready(&mut self, ctx: &mut Context, view: &View<'_>) {
+    pub(super) fn forward_ready(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
         let mut by_peer: BTreeMap<NodeId, Vec<Target>> = BTreeMap::new();
         for (target, nodes) in self.routing.forwarded_targets() {
             let is_available = |node: &&NodeId| {
@@ -109,7 +111,7 @@ impl Messages {
                 !is_paused && view.queries.is_linked(**node)
             };
             if let Some(node) =
-                nodes.iter().find(is_available).filter(|_| self.queue.ready().contains_key(target))
+                nodes.iter().find(is_available).filter(|_| self.queue.ready_by_target().contains_key(target))
             {
                 by_peer.entry(*node).or_default().push(target.clone());
             }
@@ -133,18 +135,18 @@ impl Messages {
     fn next_sendable(
         &mut self,
         ctx: &Context,
-        view: &View<'_>,
+        view: &MessagingView<'_>,
         to: NodeId,
         targets: &[Target],
     ) -> Option<QueuePosition> {
-        let first = |target| self.queue.ready().get(target)?.first().copied();
+        let first = |target| self.queue.ready_by_target().get(target)?.first().copied();
         let position = targets.iter().filter_map(first).min()?;
         let bytes = self.queue.get(position.1)?.message.len();
         let peer = self.peers.entry(to).or_default();
         if !peer.can_send(bytes) {
             return None;
         }
-        if view.is_scheduled || view.queries.is_scheduled(to) {
+        if view.is_on_scheduled_links || view.queries.is_scheduled(to) {
             if !peer.has_recent_contact(ctx.now.mono) {
                 peer.contact_usage.0 = 0;
             }
@@ -156,18 +158,22 @@ impl Messages {
         Some(position)
     }
 
-    /// Transfers one message for those of `targets` that still need it. If the peer must be asked first
-    /// whether it needs the message, returns an offer to send instead.
+    /// Transfers custody of one message to the peer, for those of `targets` that still need it. If the peer
+    /// must first confirm that it needs the message, sends nothing and returns an offer for the caller to
+    /// send.
     fn transfer_or_offer(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &MessagingView<'_>,
         to: NodeId,
         targets: &[Target],
         (urgency, number): QueuePosition,
     ) -> Option<Offered> {
         let is_ready = |target: &&Target| {
-            self.queue.ready().get(*target).is_some_and(|places| places.contains(&(urgency, number)))
+            self.queue
+                .ready_by_target()
+                .get(*target)
+                .is_some_and(|places| places.contains(&(urgency, number)))
         };
         let targets: Vec<Target> = targets.iter().filter(is_ready).take(SUBSCRIBERS_MAX).cloned().collect();
         let (queued, peer) = (self.queue.get(number)?, self.peers.entry(to).or_default());
@@ -177,7 +183,7 @@ impl Messages {
         let (message, left_ms) = (&queued.message, queued.remaining_ttl(ctx.now.mono).as_millis() as u64);
         let hops = targets.iter().filter_map(|target| queued.targets.get(target)).map(|leg| leg.hops).max();
         let (ticket, hops) = (ctx.rng.random(), seen::increment_hops(hops.unwrap_or(0)));
-        let share = Target::encode_share(&targets, &queued.excluded);
+        let share = Target::encode_share(&targets, &queued.excluded_workloads);
         let bytes = if is_offer { 0 } else { message.len() };
         let offered = is_offer.then(|| Offered {
             ticket,
@@ -195,15 +201,15 @@ impl Messages {
         peer.messages_in_flight += 1;
         peer.contact_usage = (peer.contact_usage.0 + bytes, ctx.now.mono);
         let transit_time = Duration::from_secs(peer.bytes_in_flight / SLOWEST_LINK_BYTES_PER_SEC)
-            + view.queries.round_trip(to) * 4;
+            + view.queries.round_trip_time(to) * 4;
         let until = ctx.now.mono + RESPONSE_TIMEOUT + transit_time;
         self.timers.insert((until, Timer::TransferTimeout(ticket)));
-        targets.iter().for_each(|target| self.queue.set_stage(number, target, Stage::Sent(ticket)));
+        targets.iter().for_each(|target| self.queue.set_stage(number, target, DeliveryStage::Sent(ticket)));
         if plant::on(Plant::CustodyEndsEarly) && !is_offer {
             targets.iter().for_each(|target| self.queue.remove_target(ctx, number, target));
         }
         self.pending_transfers
-            .insert(ticket, PendingTransfer { to, number, targets, bytes, deadline: until });
+            .insert(ticket, PendingTransfer { to, message_number: number, targets, bytes, deadline: until });
         offered
     }
 
@@ -234,8 +240,8 @@ impl Messages {
         peer.is_responsive = true;
         match reply {
             Reply::Taken => {
-                peer.failures = 0;
-                peer.window_bytes = (peer.window_bytes + sent.bytes).min(WINDOW_BYTES.1);
+                peer.timeout_count = 0;
+                peer.window_bytes = (peer.window_bytes + sent.bytes).min(SEND_WINDOW_BYTES_RANGE.1);
             }
             Reply::Full => peer.paused_until = ctx.now.mono + PEER_FULL_DELAY,
             Reply::Wanted | Reply::Refused => {}
@@ -245,28 +251,28 @@ impl Messages {
             // copy.
             let Some(leg) = self
                 .queue
-                .target_state_mut(sent.number, target)
-                .filter(|leg| leg.stage == Stage::Sent(ticket))
+                .target_state_mut(sent.message_number, target)
+                .filter(|leg| leg.stage == DeliveryStage::Sent(ticket))
             else {
                 continue;
             };
             match reply {
                 Reply::Taken => {
                     let hops = leg.hops;
-                    if let Some(queued) = self.queue.get(sent.number) {
-                        self.seen.record(queued.message.id, target, hops, queued.expires);
+                    if let Some(queued) = self.queue.get(sent.message_number) {
+                        self.duplicate_filter.record(queued.message.id, target, hops, queued.expires_at);
                     }
-                    self.queue.remove_target(ctx, sent.number, target);
+                    self.queue.remove_target(ctx, sent.message_number, target);
                 }
-                Reply::Full => self.queue.set_stage(sent.number, target, Stage::Ready),
+                Reply::Full => self.queue.set_stage(sent.message_number, target, DeliveryStage::Ready),
                 Reply::Wanted if sent.bytes == 0 => {
                     leg.unconfirmed_peer = None;
-                    self.queue.set_stage(sent.number, target, Stage::Ready);
+                    self.queue.set_stage(sent.message_number, target, DeliveryStage::Ready);
                 }
                 Reply::Wanted | Reply::Refused => {
-                    leg.refusals = leg.refusals.saturating_add(1);
-                    let after = RETRY.delay(leg.refusals - 1);
-                    self.schedule_attempt(ctx, sent.number, target, after);
+                    leg.rejection_count = leg.rejection_count.saturating_add(1);
+                    let after = TRANSFER_RETRY_BACKOFF.delay_after_failures(leg.rejection_count - 1);
+                    self.schedule_attempt(ctx, sent.message_number, target, after);
                 }
             }
         }
@@ -278,12 +284,12 @@ impl Messages {
         let peer = self.peers.entry(sent.to).or_default();
         peer.bytes_in_flight = peer.bytes_in_flight.saturating_sub(sent.bytes);
         peer.messages_in_flight = peer.messages_in_flight.saturating_sub(1);
-        peer.window_bytes = (peer.window_bytes / 2).max(WINDOW_BYTES.0);
+        peer.window_bytes = (peer.window_bytes / 2).max(SEND_WINDOW_BYTES_RANGE.0);
         peer.is_responsive = false;
         // Concurrent requests that time out together count as one failure.
         if peer.paused_until <= ctx.now.mono {
-            peer.paused_until = ctx.now.mono + UNRESPONSIVE_BACKOFF.delay(peer.failures);
-            peer.failures = peer.failures.saturating_add(1);
+            peer.paused_until = ctx.now.mono + UNRESPONSIVE_BACKOFF.delay_after_failures(peer.timeout_count);
+            peer.timeout_count = peer.timeout_count.saturating_add(1);
         }
         self.mark_unconfirmed(ctx, ticket, &sent);
     }
@@ -293,11 +299,11 @@ impl Messages {
         for target in &sent.targets {
             let leg = self
                 .queue
-                .target_state_mut(sent.number, target)
-                .filter(|leg| leg.stage == Stage::Sent(ticket));
+                .target_state_mut(sent.message_number, target)
+                .filter(|leg| leg.stage == DeliveryStage::Sent(ticket));
             if let Some(leg) = leg {
                 leg.unconfirmed_peer = Some(sent.to);
-                self.schedule_attempt(ctx, sent.number, target, UNCONFIRMED_RETRY_DELAY);
+                self.schedule_attempt(ctx, sent.message_number, target, UNCONFIRMED_RETRY_DELAY);
             }
         }
     }
@@ -305,7 +311,7 @@ impl Messages {
     /// Resets the backoff of a newly linked peer and invalidates the routes.
     pub fn on_link_up(&mut self, peer: NodeId) {
         if let Some(peer) = self.peers.get_mut(&peer) {
-            (peer.paused_until, peer.failures) = (Mono(0), 0);
+            (peer.paused_until, peer.timeout_count) = (Mono(0), 0);
         }
         self.routing.invalidate();
     }
@@ -324,7 +330,7 @@ impl Messages {
             }
         }
         if let Some(peer) = self.peers.get_mut(&peer) {
-            *peer = Peer { contact_usage: peer.contact_usage, ..Peer::default() };
+            *peer = PeerFlowControl { contact_usage: peer.contact_usage, ..PeerFlowControl::default() };
         }
         self.routing.invalidate();
     }

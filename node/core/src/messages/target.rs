@@ -12,12 +12,13 @@ pub(super) enum Target {
     Workload(WorkloadName),
     /// An instance of the workload that is waiting for a reply on the given node.
     Inbox(NodeId, WorkloadName),
-    /// All other subscribing workloads, which have not been determined yet.
+    /// All subscribing workloads that are not separate targets of the message. They have not been determined
+    /// yet.
     OtherSubscribers,
 }
 
 impl Target {
-    /// Returns the targets that `share` denotes for `message`.
+    /// Converts `share`, the wire form of a set of subscribers, to the targets of `message`.
     pub fn from_share(message: &Message, share: &Share) -> Vec<Self> {
         let one = |workload: &WorkloadName| match message.destination() {
             Address::Topic(_) => Self::Workload(workload.clone()),
@@ -31,7 +32,8 @@ impl Target {
             .collect()
     }
 
-    /// Converts targets to their wire form.
+    /// Converts targets to their wire form, a `Share`. `all_but` lists the workloads that are excluded from
+    /// `OtherSubscribers`.
     pub fn encode_share<'a>(targets: impl IntoIterator<Item = &'a Self>, all_but: &[WorkloadName]) -> Share {
         let mut share = Share::default();
         for target in targets {

@@ -6,11 +6,11 @@ use orbweave_model::{InstanceId, NodeId, Wall, WorkloadName};
 use std::time::Duration;
 
 /// The current state of the rest of the node, as needed by messaging.
-pub(crate) struct View<'a> {
+pub(crate) struct MessagingView<'a> {
     /// Whether this node is on scheduled links, and therefore knows only the workloads that concern it.
-    pub is_scheduled: bool,
+    pub is_on_scheduled_links: bool,
     /// Whether this node has had time to learn of all other members.
-    pub is_settled: bool,
+    pub has_learned_members: bool,
     /// Whether this node is drained, so that its messages must move to other nodes.
     pub is_drained: bool,
     pub queries: &'a dyn MessagingQueries,
@@ -34,27 +34,27 @@ pub(crate) trait MessagingQueries {
     /// Returns the workloads that subscribe to a topic.
     fn subscribers(&self, topic: &Topic) -> Vec<WorkloadName>;
     /// Returns the running local instances of a workload, with their slots.
-    fn instances(&self, workload: &WorkloadName) -> Vec<(u32, InstanceId)>;
+    fn local_instances(&self, workload: &WorkloadName) -> Vec<(u32, InstanceId)>;
     /// Returns the maximum duration of one call to a workload.
     fn call_timeout(&self, workload: &WorkloadName) -> Duration;
     /// Returns the number of concurrent calls that one replica of a workload accepts.
-    fn concurrency(&self, workload: &WorkloadName) -> u32;
+    fn concurrency_limit(&self, workload: &WorkloadName) -> u32;
     /// Returns the other nodes in this zone that run a workload, nearest first.
-    fn holders(&self, workload: &WorkloadName) -> Vec<NodeId>;
+    fn other_holders(&self, workload: &WorkloadName) -> Vec<NodeId>;
     /// Returns the gateways through which a workload in another zone is reached, nearest first.
     fn gateways(&self, workload: &WorkloadName) -> Vec<NodeId>;
     /// Returns the linked ground nodes that accept new work, nearest first. Nodes in other zones are returned
     /// only if this zone has none.
     fn neighbours(&self) -> Vec<NodeId>;
     /// Returns the hosts that this node is attached to, if it is on scheduled links.
-    fn hosts(&self) -> Vec<NodeId>;
+    fn attached_hosts(&self) -> Vec<NodeId>;
     fn is_linked(&self, node: NodeId) -> bool;
     /// Returns whether another node is on scheduled links.
     fn is_scheduled(&self, node: NodeId) -> bool;
     /// Returns the round-trip time to a linked node.
-    fn round_trip(&self, node: NodeId) -> Duration;
+    fn round_trip_time(&self, node: NodeId) -> Duration;
     /// Returns the next contacts between a node on scheduled links and its hosts.
-    fn contacts(&self, node: NodeId, from: Wall) -> Vec<Contact<NodeId>>;
+    fn predict_contacts(&self, node: NodeId, from: Wall) -> Vec<Contact<NodeId>>;
     /// Returns a node's display name.
-    fn name(&self, node: NodeId) -> String;
+    fn display_name(&self, node: NodeId) -> String;
 }

@@ -13,19 +13,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Maximum number of messages queued on one node.
-const MESSAGES_MAX: usize = 16_384;
-/// Each publishing workload and each peer may use at most the queue's capacity divided by this number.
+const QUEUED_MESSAGES_MAX: usize = 16_384;
+/// Divisor that gives the queue quota of one message source: each publishing workload and each peer may use
+/// at most the queue's capacity divided by this number.
 const SOURCE_QUOTA_DIVISOR: u64 = 4;
 
-/// Bytes charged to a message for each target after the first.
+/// Bytes of queue quota that a message uses for each target after the first.
 pub(super) const BYTES_PER_TARGET: u64 = 512;
 
 /// Sort key of a queued message: most urgent first, then in order of arrival.
 pub(super) type QueuePosition = (Reverse<Urgency>, u64);
 
-/// The origin of a message, whose quota it is charged to.
+/// The origin of a queued message, which determines the quota that the message is charged to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Source {
+pub(super) enum MessageSource {
     /// A local workload that published the message.
     Workload(WorkloadName),
     /// A peer that transferred the message.
@@ -34,14 +35,14 @@ pub(super) enum Source {
 
 /// The delivery stage of a message for one target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum DeliveryStage {
     /// The message has not been persisted yet.
-    Staged,
+    AwaitingPersist,
     /// The message can be delivered or forwarded.
     Ready,
     /// The message is waiting for a retry.
     BackingOff,
-    /// The message was transferred or offered to a peer under this ticket.
+    /// The message was transferred or offered to a peer, under this request ID.
     Sent(u64),
     /// A local instance is processing the message.
     Delivering(DeliveryId),
@@ -50,11 +51,11 @@ pub(super) enum Stage {
 /// The delivery state of a message for one target.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TargetState {
-    pub stage: Stage,
+    pub stage: DeliveryStage,
     /// Number of custody transfers so far.
     pub hops: u32,
-    /// Number of consecutive rejections.
-    pub refusals: u32,
+    /// Number of consecutive times that an instance or a peer rejected the message.
+    pub rejection_count: u32,
     /// A peer that may have taken custody but has not confirmed it.
     pub unconfirmed_peer: Option<NodeId>,
 }
@@ -63,19 +64,19 @@ pub(super) struct TargetState {
 #[derive(Debug)]
 pub(super) struct QueuedMessage {
     pub message: Message,
-    pub source: Source,
+    pub source: MessageSource,
     /// Bytes charged against the quota, for memory and disk.
     charged_bytes: u64,
     pub targets: BTreeMap<Target, TargetState>,
     /// Workloads excluded from [`Target::OtherSubscribers`].
-    pub excluded: Vec<WorkloadName>,
+    pub excluded_workloads: Vec<WorkloadName>,
     /// When the message was queued on this node.
     pub queued_at: Mono,
     /// When the message expires.
-    pub expires: Mono,
-    /// The wall-clock expiry of a message restored from disk. Cleared once it has been checked against a
+    pub expires_at: Mono,
+    /// The wall-clock expiry time of a message restored from disk. Cleared once it has been checked against a
     /// trusted clock.
-    pub expires_wall: Option<Wall>,
+    pub wall_clock_expiry: Option<Wall>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -86,15 +87,15 @@ pub(super) struct QueueUsage {
 
 #[derive(Debug, Default)]
 pub(super) struct MessageQueue {
-    messages: BTreeMap<u64, QueuedMessage>,
+    messages_by_number: BTreeMap<u64, QueuedMessage>,
     numbers_by_id: BTreeMap<MessageId, u64>,
     /// Message numbers ordered by expiry.
     expiries: BTreeSet<(Mono, u64)>,
     /// The messages that can be delivered or forwarded, by target.
-    ready: BTreeMap<Target, BTreeSet<QueuePosition>>,
-    usage_by_source: BTreeMap<Source, QueueUsage>,
+    ready_by_target: BTreeMap<Target, BTreeSet<QueuePosition>>,
+    usage_by_source: BTreeMap<MessageSource, QueueUsage>,
     total_usage: QueueUsage,
-    last_number: u64,
+    last_message_number: u64,
 }
 
 impl QueueUsage {
@@ -106,47 +107,48 @@ impl QueueUsage {
         (self.messages, self.bytes) = (self.messages.saturating_sub(1), self.bytes.saturating_sub(bytes));
     }
 
-    fn fits(&self, bytes: u64, divisor: u64, bytes_max: u64) -> bool {
-        self.messages < MESSAGES_MAX / divisor as usize
+    fn has_capacity_for(&self, bytes: u64, divisor: u64, bytes_max: u64) -> bool {
+        self.messages < QUEUED_MESSAGES_MAX / divisor as usize
             && self.bytes.saturating_add(bytes) <= bytes_max / divisor
     }
 }
 
 impl MessageQueue {
-    /// Checks that `source` may queue `bytes` more, and otherwise returns the exceeded quota and its usage.
+    /// Checks that `source` may queue another `bytes` bytes. If not, returns the exceeded quota and its
+    /// current usage.
     ///
     /// Part of the capacity is reserved for local workloads, because a peer's message can wait at the peer.
     pub fn check_capacity(
         &self,
-        source: &Source,
+        source: &MessageSource,
         bytes: u64,
         bytes_max: u64,
     ) -> Result<(), (Quota, QueueUsage)> {
         let own = self.usage_by_source.get(source).copied().unwrap_or_default();
-        if !own.fits(bytes, SOURCE_QUOTA_DIVISOR, bytes_max) {
+        if !own.has_capacity_for(bytes, SOURCE_QUOTA_DIVISOR, bytes_max) {
             return Err((Quota::Workload, own));
         }
         let required = match source {
-            Source::Workload(_) => bytes,
-            Source::Peer(_) => bytes.saturating_add(bytes_max / SOURCE_QUOTA_DIVISOR),
+            MessageSource::Workload(_) => bytes,
+            MessageSource::Peer(_) => bytes.saturating_add(bytes_max / SOURCE_QUOTA_DIVISOR),
         };
-        if self.total_usage.fits(required, 1, bytes_max) {
+        if self.total_usage.has_capacity_for(required, 1, bytes_max) {
             Ok(())
         } else {
             Err((Quota::Node, self.total_usage))
         }
     }
 
-    /// Inserts a message without targets, and returns its number.
+    /// Inserts a message that has no targets yet, and returns the number that identifies it in the queue.
     pub fn insert(&mut self, queued: QueuedMessage) -> u64 {
-        self.last_number += 1;
+        self.last_message_number += 1;
         let bytes = queued.message.len();
         self.usage_by_source.entry(queued.source.clone()).or_default().add(bytes);
         self.total_usage.add(bytes);
-        self.numbers_by_id.insert(queued.message.id, self.last_number);
-        self.expiries.insert((queued.expires, self.last_number));
-        self.messages.insert(self.last_number, queued);
-        self.last_number
+        self.numbers_by_id.insert(queued.message.id, self.last_message_number);
+        self.expiries.insert((queued.expires_at, self.last_message_number));
+        self.messages_by_number.insert(self.last_message_number, queued);
+        self.last_message_number
     }
 
     pub fn number_of(&self, message: MessageId) -> Option<u64> {
@@ -154,11 +156,11 @@ impl MessageQueue {
     }
 
     pub fn get(&self, number: u64) -> Option<&QueuedMessage> {
-        self.messages.get(&number)
+        self.messages_by_number.get(&number)
     }
 
     pub fn get_mut(&mut self, number: u64) -> Option<&mut QueuedMessage> {
-        self.messages.get_mut(&number)
+        self.messages_by_number.get_mut(&number)
     }
 
     /// Returns the earliest expiry and the number of its message.
@@ -168,69 +170,74 @@ impl MessageQueue {
 
     /// Changes the expiry of a message.
     pub fn set_expiry(&mut self, number: u64, at: Mono) {
-        if let Some(queued) = self.messages.get_mut(&number) {
-            self.expiries.remove(&(queued.expires, number));
+        if let Some(queued) = self.messages_by_number.get_mut(&number) {
+            self.expiries.remove(&(queued.expires_at, number));
             self.expiries.insert((at, number));
-            queued.expires = at;
+            queued.expires_at = at;
         }
     }
 
     /// Returns all messages with their numbers, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = (u64, &QueuedMessage)> {
-        self.messages.iter().map(|(number, queued)| (*number, queued))
+        self.messages_by_number.iter().map(|(number, queued)| (*number, queued))
     }
 
     /// Returns the messages that can be delivered or forwarded, by target.
-    pub fn ready(&self) -> &BTreeMap<Target, BTreeSet<QueuePosition>> {
-        &self.ready
+    pub fn ready_by_target(&self) -> &BTreeMap<Target, BTreeSet<QueuePosition>> {
+        &self.ready_by_target
     }
 
     pub fn target_state_mut(&mut self, number: u64, target: &Target) -> Option<&mut TargetState> {
-        self.messages.get_mut(&number)?.targets.get_mut(target)
+        self.messages_by_number.get_mut(&number)?.targets.get_mut(target)
     }
 
     /// Adds a target to a message, or raises the hop count of an existing target. The target then waits to be
     /// persisted, unless an instance is processing the message.
     pub fn add_target(&mut self, number: u64, target: &Target, hops: u32) {
-        let Some(queued) = self.messages.get_mut(&number) else { return };
+        let Some(queued) = self.messages_by_number.get_mut(&number) else { return };
         if !queued.targets.is_empty() && !queued.targets.contains_key(target) {
             queued.charged_bytes += BYTES_PER_TARGET;
             self.total_usage.bytes += BYTES_PER_TARGET;
             self.usage_by_source.entry(queued.source.clone()).or_default().bytes += BYTES_PER_TARGET;
         }
-        let new = TargetState { stage: Stage::Staged, hops, refusals: 0, unconfirmed_peer: None };
+        let new = TargetState {
+            stage: DeliveryStage::AwaitingPersist,
+            hops,
+            rejection_count: 0,
+            unconfirmed_peer: None,
+        };
         let state = queued.targets.entry(target.clone()).or_insert(new);
         state.hops = hops.max(state.hops);
-        if !matches!(state.stage, Stage::Delivering(_)) {
-            self.set_stage(number, target, Stage::Staged);
+        if !matches!(state.stage, DeliveryStage::Delivering(_)) {
+            self.set_stage(number, target, DeliveryStage::AwaitingPersist);
         }
     }
 
     /// Sets the delivery stage of a message for one target.
-    pub fn set_stage(&mut self, number: u64, target: &Target, stage: Stage) {
-        let Some(queued) = self.messages.get_mut(&number) else { return };
+    pub fn set_stage(&mut self, number: u64, target: &Target, stage: DeliveryStage) {
+        let Some(queued) = self.messages_by_number.get_mut(&number) else { return };
         let position = (Reverse(queued.message.urgency), number);
         let Some(state) = queued.targets.get_mut(target) else { return };
         state.stage = stage;
-        if stage == Stage::Ready {
-            self.ready.entry(target.clone()).or_default().insert(position);
+        if stage == DeliveryStage::Ready {
+            self.ready_by_target.entry(target.clone()).or_default().insert(position);
         } else {
             self.remove_from_ready(target, position);
         }
     }
 
     fn remove_from_ready(&mut self, target: &Target, position: QueuePosition) {
-        if let Some(positions) = self.ready.get_mut(target) {
+        if let Some(positions) = self.ready_by_target.get_mut(target) {
             positions.remove(&position);
             if positions.is_empty() {
-                self.ready.remove(target);
+                self.ready_by_target.remove(target);
             }
         }
     }
 
     /// Removes a target from a message, and removes the message if it was the last target.
     pub fn remove_target(&mut self, ctx: &mut Context, number: u64, target: &Target) {
-        let Some(queued) = self.messages.get_mut(&number) else { return };
+        let Some(queued) = self.messages_by_number.get_mut(&number) else { return };
         let position = (Reverse(queued.message.urgency), number);
         queued.targets.remove(target);
         let is_last = queued.targets.is_empty();
@@ -244,11 +251,11 @@ impl MessageQueue {
 
     /// Removes a message with all its targets from memory and disk.
     pub fn remove(&mut self, ctx: &mut Context, number: u64) -> Option<QueuedMessage> {
-        let queued = self.messages.remove(&number)?;
+        let queued = self.messages_by_number.remove(&number)?;
         let (position, bytes) = ((Reverse(queued.message.urgency), number), queued.charged_bytes);
         queued.targets.keys().for_each(|target| self.remove_from_ready(target, position));
         self.numbers_by_id.remove(&queued.message.id);
-        self.expiries.remove(&(queued.expires, number));
+        self.expiries.remove(&(queued.expires_at, number));
         self.total_usage.remove(bytes);
         if let Some(used) = self.usage_by_source.get_mut(&queued.source) {
             used.remove(bytes);
@@ -256,59 +263,59 @@ impl MessageQueue {
                 self.usage_by_source.remove(&queued.source);
             }
         }
-        ctx.write(Write::DropEntry { key: bundle_key(queued.message.id) });
-        ctx.write(Write::DropEntry { key: custody_key(queued.message.id) });
+        ctx.queue_write(Write::DropEntry { key: bundle_key(queued.message.id) });
+        ctx.queue_write(Write::DropEntry { key: custody_key(queued.message.id) });
         Some(queued)
     }
 
     /// Persists a new message and its custody entry.
     pub fn persist(&mut self, ctx: &mut Context, number: u64) {
-        let Some(queued) = self.messages.get(&number) else { return };
+        let Some(queued) = self.messages_by_number.get(&number) else { return };
         let entry = CustodyEntry::Bundle(queued.message.bytes().to_vec().into());
         let value = wire::encode(&Entry::Message(entry));
-        ctx.write(Write::PutEntry { key: bundle_key(queued.message.id), value });
+        ctx.queue_write(Write::PutEntry { key: bundle_key(queued.message.id), value });
         self.persist_custody(ctx, number);
     }
 
     /// Persists the custody entry of a message, which lists its remaining targets.
     pub fn persist_custody(&self, ctx: &mut Context, number: u64) {
-        let Some(queued) = self.messages.get(&number) else { return };
+        let Some(queued) = self.messages_by_number.get(&number) else { return };
         let ttl = queued.remaining_ttl(ctx.now.mono);
         let custody = Custody {
             message: queued.message.id,
-            share: Target::encode_share(queued.targets.keys(), &queued.excluded),
-            expires: queued.expires_wall.unwrap_or_else(|| ctx.wall() + ttl),
+            share: Target::encode_share(queued.targets.keys(), &queued.excluded_workloads),
+            expires: queued.wall_clock_expiry.unwrap_or_else(|| ctx.wall_time() + ttl),
             left_ms: ttl.as_millis() as u64,
             hops: queued.targets.values().map(|state| state.hops).max().unwrap_or(0),
             from: match queued.source {
-                Source::Peer(node) => Some(node),
-                Source::Workload(_) => None,
+                MessageSource::Peer(node) => Some(node),
+                MessageSource::Workload(_) => None,
             },
         };
         let value = wire::encode(&Entry::Message(CustodyEntry::Custody(custody)));
-        ctx.write(Write::PutEntry { key: custody_key(queued.message.id), value });
+        ctx.queue_write(Write::PutEntry { key: custody_key(queued.message.id), value });
     }
 }
 
 impl QueuedMessage {
     /// Creates a queued message that expires after `ttl`.
-    pub fn new(now: Mono, message: Message, source: Source, ttl: Duration) -> Self {
+    pub fn new(now: Mono, message: Message, source: MessageSource, ttl: Duration) -> Self {
         let (room, legs, all_but, expires_wall) = (message.len(), BTreeMap::new(), Vec::new(), None);
         Self {
             message,
             source,
             charged_bytes: room,
             targets: legs,
-            excluded: all_but,
+            excluded_workloads: all_but,
             queued_at: now,
-            expires: now + ttl,
-            expires_wall,
+            expires_at: now + ttl,
+            wall_clock_expiry: expires_wall,
         }
     }
 
     /// Returns the remaining lifetime.
     pub fn remaining_ttl(&self, now: Mono) -> Duration {
-        self.expires.since(now)
+        self.expires_at.since(now)
     }
 }
 

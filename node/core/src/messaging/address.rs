@@ -6,7 +6,7 @@ use orbweave_model::{NodeId, WorkloadName};
 use std::fmt;
 
 /// Returns the address at which an instance of `workload` on `node` receives replies. `number` must be unique
-/// among the inboxes in use there.
+/// among that workload's inboxes in use on that node.
 pub fn inbox(node: NodeId, workload: &WorkloadName, number: u64) -> String {
     Address::Inbox { node, workload: workload.clone(), number }.to_string()
 }

@@ -1,8 +1,8 @@
 //! The message envelope: a version 7 bundle (RFC 9171), so that other delay-tolerant networks can carry it.
 //!
 //! The source is `dtn://NODE/WORKLOAD`. The destination is a group, `dtn://MESH/~TOPIC`, or an
-//! [inbox](super::inbox). The payload is a [`Content`] map. Other blocks are dropped: recipients, age and hop
-//! count are [sent separately](super::custody), so the bytes stay as they were published.
+//! [inbox](super::inbox). The payload is a [`BundlePayload`] map. Other blocks are dropped: recipients, age
+//! and hop count are [sent separately](super::custody), so the bytes stay as they were published.
 
 use super::{Address, BODY_BYTES_MAX, LIFETIME_MAX, MessageId, Publication, TOPIC_BYTES_MAX, Urgency};
 use hardy_bpv7::bpsec::key::KeySet;
@@ -24,22 +24,23 @@ use std::time::Duration;
 pub(crate) const BUNDLE_BYTES_MAX: usize = BODY_BYTES_MAX + 4 * 1024;
 /// The epoch of bundle timestamps, which count milliseconds from the start of the year 2000.
 const DTN_EPOCH: Wall = Wall(946_684_800_000);
-/// Both the block number and the block type of the payload block.
+/// The number that RFC 9171 assigns to a bundle's payload block, as both its block number and its block type.
 const PAYLOAD_BLOCK: u64 = 1;
-/// The block types previous node, bundle age and hop count (RFC 9171), and integrity and confidentiality (RFC 9172).
-const FORWARDING_BLOCKS: [u64; 3] = [6, 7, 10];
-const SECURITY_BLOCKS: [u64; 2] = [11, 12];
-/// The flag "delete the bundle if this block cannot be processed".
-const MUST_BE_PROCESSED: u64 = 0x04;
-/// Prefix of the service name of a group endpoint.
+/// The types of the bundle blocks that forwarding nodes add: previous node, bundle age and hop count (RFC
+/// 9171). `SECURITY_BLOCK_TYPES` lists the integrity and confidentiality blocks (RFC 9172).
+const FORWARDING_BLOCK_TYPES: [u64; 3] = [6, 7, 10];
+const SECURITY_BLOCK_TYPES: [u64; 2] = [11, 12];
+/// The bundle block flag that means "delete the bundle if this block cannot be processed".
+const MUST_BE_PROCESSED_FLAG: u64 = 0x04;
+/// The prefix that marks the service name of a `dtn` endpoint as a group, that is, a topic.
 const GROUP_PREFIX: char = '~';
-/// The description of a bundle in decoding errors.
+/// The phrase by which decoding errors refer to a bundle.
 const ERROR_SUBJECT: &str = "a message";
 
 /// The decoded payload of a bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-struct Content<'b> {
+struct BundlePayload<'b> {
     #[n(0)]
     urgency: u8,
     #[b(1)]
@@ -48,11 +49,11 @@ struct Content<'b> {
     body: &'b [u8],
 }
 
-/// A message in its envelope.
+/// A published message in its envelope, an RFC 9171 bundle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
     bytes: Arc<[u8]>,
-    payload: Range<usize>,
+    payload_range: Range<usize>,
     /// The message ID.
     pub id: MessageId,
     /// The node on which the message was published.
@@ -78,24 +79,24 @@ impl Message {
         (at, number): (Wall, u64),
     ) -> Result<Self, WireError> {
         let workload = &publication.workload;
-        let content = Content {
+        let content = BundlePayload {
             urgency: publication.urgency as u8,
             reply_to: publication.reply_to.as_deref(),
             body: &publication.body,
         };
         let destination = match &to {
-            Address::Topic(topic) => endpoint(&mesh, format!("{GROUP_PREFIX}{topic}")),
-            Address::Inbox { node, workload, number } => endpoint(node, format!("{workload}/{number}")),
+            Address::Topic(topic) => dtn_endpoint(&mesh, format!("{GROUP_PREFIX}{topic}")),
+            Address::Inbox { node, workload, number } => dtn_endpoint(node, format!("{workload}/{number}")),
         };
         // `None` means that the clock has no usable time.
         let time = at.0.checked_sub(DTN_EPOCH.0).filter(|ms| *ms > 0).map(DtnTime::new);
-        let built = Builder::new(endpoint(&node, workload.to_string()), destination)
+        let built = Builder::new(dtn_endpoint(&node, workload.to_string()), destination)
             .with_flags(Flags { do_not_fragment: true, ..Flags::default() })
             .with_report_to(Eid::Null)
             .with_lifetime(publication.lifetime.min(LIFETIME_MAX))
             .with_payload(wire::encode(&content).into())
             .build(CreationTimestamp::from_parts(time, number));
-        Self::read(&built.map_err(malformed)?.1)
+        Self::read(&built.map_err(malformed_bundle_error)?.1)
     }
 
     /// Decodes and validates a bundle from a peer or from disk.
@@ -103,24 +104,28 @@ impl Message {
         if bytes.len() > BUNDLE_BYTES_MAX {
             return Err(WireError::TooLong { what: ERROR_SUBJECT, len: bytes.len(), max: BUNDLE_BYTES_MAX });
         }
-        let bytes = &*without_extensions(bytes).map_err(malformed)?;
-        let bundle = ParsedBundle::parse_with_keys(bytes, &KeySet::EMPTY).map_err(malformed)?.bundle;
+        let bytes = &*strip_extension_blocks(bytes).map_err(malformed_bundle_error)?;
+        let bundle =
+            ParsedBundle::parse_with_keys(bytes, &KeySet::EMPTY).map_err(malformed_bundle_error)?.bundle;
         let payload = bundle.blocks.get(&PAYLOAD_BLOCK).map_or(0..0, |block| block.payload_range());
         let content = decode_content(bytes.get(payload.clone()).unwrap_or_default())?;
         let has_valid_lengths = content.body.len() <= BODY_BYTES_MAX
             && content.reply_to.is_none_or(|topic| topic.len() <= TOPIC_BYTES_MAX);
         if !has_valid_lengths || bundle.lifetime > LIFETIME_MAX {
-            return Err(malformed("the body, reply address or lifetime exceeds its limit"));
+            return Err(malformed_bundle_error("the body, reply address or lifetime exceeds its limit"));
         }
-        let (node, workload) =
-            split_endpoint(&bundle.id.source).ok_or_else(|| malformed("its source is not a workload"))?;
-        let (node, workload) = (node.parse().map_err(malformed)?, workload.parse().map_err(malformed)?);
+        let (node, workload) = split_endpoint(&bundle.id.source)
+            .ok_or_else(|| malformed_bundle_error("the source endpoint is not a workload"))?;
+        let (node, workload) = (
+            node.parse().map_err(malformed_bundle_error)?,
+            workload.parse().map_err(malformed_bundle_error)?,
+        );
         let (authority, name) = split_endpoint(&bundle.destination)
-            .ok_or_else(|| malformed("its destination is not a dtn endpoint"))?;
+            .ok_or_else(|| malformed_bundle_error("the destination is not a dtn endpoint"))?;
         let to = match name.strip_prefix(GROUP_PREFIX) {
-            Some(topic) => Address::Topic(topic.parse().map_err(malformed)?),
+            Some(topic) => Address::Topic(topic.parse().map_err(malformed_bundle_error)?),
             None => Address::parse_inbox(&format!("//{authority}/{name}"))
-                .ok_or_else(|| malformed("its destination is not a valid inbox"))?,
+                .ok_or_else(|| malformed_bundle_error("the destination is not a valid inbox"))?,
         };
         let created = bundle.id.timestamp.creation_time().map_or(0, DtnTime::millisecs);
         Ok(Self {
@@ -131,7 +136,7 @@ impl Message {
             lifetime: bundle.lifetime,
             urgency: content.urgency.into(),
             destination: to,
-            payload,
+            payload_range: payload,
             bytes: bytes.into(),
         })
     }
@@ -161,20 +166,20 @@ impl Message {
         self.content()?.reply_to
     }
 
-    fn content(&self) -> Option<Content<'_>> {
-        decode_content(self.bytes.get(self.payload.clone())?).ok()
+    fn content(&self) -> Option<BundlePayload<'_>> {
+        decode_content(self.bytes.get(self.payload_range.clone())?).ok()
     }
 }
 
-fn decode_content(payload: &[u8]) -> Result<Content<'_>, WireError> {
+fn decode_content(payload: &[u8]) -> Result<BundlePayload<'_>, WireError> {
     wire::decode_open(ERROR_SUBJECT, payload, BUNDLE_BYTES_MAX)
 }
 
-fn malformed(why: impl ToString) -> WireError {
+fn malformed_bundle_error(why: impl ToString) -> WireError {
     WireError::Malformed { what: ERROR_SUBJECT, why: why.to_string() }
 }
 
-fn endpoint(node: &impl ToString, name: String) -> Eid {
+fn dtn_endpoint(node: &impl ToString, name: String) -> Eid {
     let node_name = DtnNodeId { node_name: node.to_string().into() };
     Eid::Dtn { node_name, service_name: name.into() }
 }
@@ -188,8 +193,9 @@ fn split_endpoint(endpoint: &Eid) -> Option<(&str, &str)> {
 }
 
 /// Returns the bundle as it was published, without the extension blocks that forwarders add, such as previous
-/// node, age and hop count. Security blocks are rejected before the library can act on them.
-fn without_extensions(bytes: &[u8]) -> Result<Cow<'_, [u8]>, minicbor::decode::Error> {
+/// node, age and hop count. A bundle with security blocks is rejected here, before the bundle parsing library
+/// can act on them.
+fn strip_extension_blocks(bytes: &[u8]) -> Result<Cow<'_, [u8]>, minicbor::decode::Error> {
     let refused = minicbor::decode::Error::message;
     let mut decoder = Decoder::new(bytes);
     if decoder.array()?.is_some() {
@@ -208,10 +214,12 @@ fn without_extensions(bytes: &[u8]) -> Result<Cow<'_, [u8]>, minicbor::decode::E
                 _ => Err(refused("unexpected block after the payload")),
             };
         }
-        if SECURITY_BLOCKS.contains(&kind)
-            || (flags & MUST_BE_PROCESSED != 0 && !FORWARDING_BLOCKS.contains(&kind))
+        if SECURITY_BLOCK_TYPES.contains(&kind)
+            || (flags & MUST_BE_PROCESSED_FLAG != 0 && !FORWARDING_BLOCK_TYPES.contains(&kind))
         {
-            return Err(refused("a security block, or an unknown block that must be processed"));
+            return Err(refused(
+                "the bundle has a security block, or an unknown block that must be processed",
+            ));
         }
     }
 }
@@ -290,12 +298,12 @@ mod tests {
 
     #[test]
     fn security_blocks_are_refused() {
-        let source = endpoint(&NodeId([2; 32]), "shop".into());
-        let (_, bytes) = Builder::new(source.clone(), endpoint(&MeshId([1; 32]), "~orders".into()))
+        let source = dtn_endpoint(&NodeId([2; 32]), "shop".into());
+        let (_, bytes) = Builder::new(source.clone(), dtn_endpoint(&MeshId([1; 32]), "~orders".into()))
             .add_extension_block(hardy_bpv7::block::Type::BlockIntegrity)
             .unwrap()
             .build(vec![0x80].into())
-            .with_payload(wire::encode(&Content { urgency: 1, reply_to: None, body: b"" }).into())
+            .with_payload(wire::encode(&BundlePayload { urgency: 1, reply_to: None, body: b"" }).into())
             .build(CreationTimestamp::from_parts(None, 1))
             .unwrap();
         let why = Message::read(&bytes).unwrap_err().to_string();

@@ -18,11 +18,11 @@ pub const OFFERS_MAX: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Share {
-    /// The explicitly named workloads.
+    /// The subscribing workloads that are included by name.
     #[n(0)]
     pub subscribers: Vec<WorkloadName>,
-    /// If set, also includes all other subscribers except those listed. Used until the message reaches a node
-    /// that knows the subscribers.
+    /// If present, the set also includes all other subscribers, except for the listed workloads. This form is
+    /// used until the message reaches a node that has the list of subscribers.
     #[n(1)]
     pub all_but: Option<Vec<WorkloadName>>,
 }
@@ -33,8 +33,8 @@ pub enum CustodyMessage {
     /// Requests that the receiver take custody of a message.
     #[n(0)]
     Transfer(#[n(0)] Transfer),
-    /// Asks whether the receiver needs these messages. Sent if an earlier transfer may have arrived, or if
-    /// the peer has never responded.
+    /// Offers messages, so that the receiver can report whether it needs them. Sent instead of a transfer if
+    /// an earlier transfer may have arrived, or if the peer has never responded.
     #[n(1)]
     Offer(#[n(0)] Vec<Offered>),
     /// Responses to transfers and offers.
@@ -49,16 +49,17 @@ pub struct Transfer {
     /// The request ID, repeated in the response.
     #[n(0)]
     pub ticket: u64,
-    /// The encoded bundle.
+    /// The message, encoded as an RFC 9171 bundle.
     #[n(1)]
     pub bundle: ByteVec,
     /// The subscribers for which the receiver takes custody.
     #[n(2)]
     pub share: Share,
-    /// The remaining lifetime in milliseconds. It is relative because clocks differ.
+    /// The message's remaining lifetime in milliseconds. It is a duration rather than a timestamp because the
+    /// nodes' clocks may differ.
     #[n(3)]
     pub left_ms: u64,
-    /// The number of custody transfers, including this one.
+    /// The message's hop count: the number of its custody transfers, including this one.
     #[n(4)]
     pub hops: u32,
 }
@@ -76,13 +77,13 @@ pub struct Offered {
     /// The subscribers for which the receiver would take custody.
     #[n(2)]
     pub share: Share,
-    /// The size of the encoded bundle.
+    /// The size of the encoded message, in bytes.
     #[n(3)]
     pub bytes: u64,
-    /// The number of custody transfers, including the offered one.
+    /// The message's hop count: the number of its custody transfers, including the offered one.
     #[n(4)]
     pub hops: u32,
-    /// The remaining lifetime in milliseconds.
+    /// The message's remaining lifetime in milliseconds.
     #[n(5)]
     pub left_ms: u64,
 }
@@ -91,10 +92,10 @@ pub struct Offered {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Answer {
-    /// The ticket of the transfer or offer.
+    /// The request ID of the transfer or offer to which this is the response.
     #[n(0)]
     pub ticket: u64,
-    /// The receiver's decision.
+    /// The receiver's decision on the transfer or offer.
     #[n(1)]
     pub reply: Reply,
 }
@@ -109,7 +110,7 @@ pub enum Reply {
     /// The receiver does not have the message. The sender should transfer it.
     #[n(1)]
     Wanted,
-    /// The receiver currently has no capacity.
+    /// The receiver currently has no capacity to store the message.
     #[n(2)]
     Full,
     /// The message cannot be decoded or has no recipients.
@@ -117,10 +118,10 @@ pub enum Reply {
     Refused,
 }
 
-/// One of the two entries that a custodian persists for each message.
+/// One of the two database entries that a node persists for each message in its custody.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum CustodyEntry {
-    /// The encoded bundle.
+    /// The message itself, encoded as an RFC 9171 bundle.
     #[n(0)]
     Bundle(#[n(0)] ByteVec),
     /// The message's remaining recipients and expiry.
@@ -141,10 +142,10 @@ pub struct Custody {
     /// When the message expires, by this node's clock.
     #[n(2)]
     pub expires: Wall,
-    /// The remaining lifetime in milliseconds when this entry was written.
+    /// The message's remaining lifetime, in milliseconds, at the time when this entry was written.
     #[n(3)]
     pub left_ms: u64,
-    /// The number of custody transfers so far.
+    /// The message's hop count: the number of its custody transfers so far.
     #[n(4)]
     pub hops: u32,
     /// The peer that transferred the message, or `None` if it was published on this node.

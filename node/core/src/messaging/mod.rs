@@ -16,8 +16,8 @@ use orbweave_model::{Hash, InstanceId, Wall, WorkloadName};
 use std::fmt;
 use std::time::Duration;
 
-/// Maximum size of a message body. With its envelope it fits in one message between nodes. Use a blob for
-/// larger data.
+/// Maximum size of a message body, in bytes. A body of this size, with its envelope, fits in one node-to-node
+/// message. Use a blob for larger data.
 pub const BODY_BYTES_MAX: usize = 1_000_000;
 /// Maximum lifetime of a message.
 pub const LIFETIME_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
@@ -35,8 +35,8 @@ impl fmt::Display for MessageId {
     }
 }
 
-/// The priority of a message when not all can be sent. These are the priority classes of the Bundle Protocol
-/// before version 7.
+/// The priority of a message, which decides the order of sending when not all messages can be sent. The
+/// values are the priority classes of the Bundle Protocol before version 7.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Urgency {
     /// Lowest priority.
@@ -85,7 +85,7 @@ impl Publication {
     }
 }
 
-/// Identifies a [`Delivery`] when its result is reported.
+/// The ID of a [`Delivery`], under which the driver reports the delivery's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeliveryId(pub u64);
 
@@ -93,7 +93,7 @@ pub struct DeliveryId(pub u64);
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Delivery {
-    /// The ID under which the result must be reported.
+    /// The ID under which the driver must report the result of this delivery.
     pub id: DeliveryId,
     /// The receiving instance.
     pub instance: InstanceId,
@@ -105,7 +105,7 @@ pub struct Delivery {
     pub message: MessageId,
     /// The topic or [`inbox`] that the message is addressed to.
     pub topic: String,
-    /// The payload.
+    /// The message body.
     pub body: Vec<u8>,
     /// The address for a reply, if the sender expects one.
     pub reply_to: Option<String>,
@@ -125,10 +125,10 @@ pub enum PublishError {
     Denied {
         /// The publishing workload.
         workload: WorkloadName,
-        /// The topic or inbox.
+        /// The topic or inbox to which the workload tried to publish.
         topic: String,
     },
-    /// The body is too long.
+    /// The message body is longer than [`BODY_BYTES_MAX`].
     #[error(
         "a message of {len} bytes is too long: the limit is {BODY_BYTES_MAX} bytes; pass larger data by \
          reference"
@@ -149,7 +149,7 @@ pub enum PublishError {
         /// The quota that was exceeded: the workload's or the node's.
         whose: Quota,
     },
-    /// The node cannot store the message.
+    /// The node cannot store the message, for example because its disk is not writable. Contains the reason.
     #[error("{0}")]
     Unwritable(String),
 }
@@ -157,10 +157,10 @@ pub enum PublishError {
 /// The message queue limit that was reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Quota {
-    /// The limit for one workload.
+    /// The limit on the messages that one workload may queue on a node.
     #[error("this workload's message quota on this node is exhausted")]
     Workload,
-    /// The limit for the whole node.
+    /// The limit on all messages queued on the node.
     #[error("this node's message queue is full")]
     Node,
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Maximum length of a topic or topic filter.
+/// Maximum length, in bytes, of a topic or topic filter.
 pub const TOPIC_BYTES_MAX: usize = 255;
 /// Maximum number of publish filters, and of subscribe filters, per workload.
 pub const FILTERS_MAX: usize = 64;
@@ -32,7 +32,7 @@ pub struct TopicFilter(#[n(0)] String);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TopicError {
     /// The topic is empty or too long.
-    #[error("a topic must have 1 to {TOPIC_BYTES_MAX} bytes, but this one has {0}")]
+    #[error("a topic must be 1 to {TOPIC_BYTES_MAX} bytes long, but this one is {0} bytes long")]
     Length(usize),
     /// The topic has two consecutive dots, or starts or ends with a dot.
     #[error("the topic {0:?} has an empty word: separate words with single dots, as in orders.new")]
@@ -170,7 +170,7 @@ pub struct Topics {
 }
 
 impl Topics {
-    /// Returns whether there are no filters.
+    /// Returns whether there are no topic filters, so that the workload may neither publish nor subscribe.
     pub fn is_empty(&self) -> bool {
         self.publishes.is_empty() && self.subscribes.is_empty()
     }
@@ -185,7 +185,8 @@ impl Topics {
         self.subscribes.iter().any(|filter| filter.passes(topic))
     }
 
-    /// Returns a description of the exceeded limit and its value, if there are too many filters.
+    /// Checks the number of topic filters. If there are too many, returns a description of the exceeded limit
+    /// and the limit's value.
     pub fn beyond(&self) -> Option<(&'static str, u64)> {
         let longest = self.publishes.len().max(self.subscribes.len());
         (longest > FILTERS_MAX)

@@ -5,30 +5,32 @@ use minicbor::{Decode, Encode};
 use orbweave_model::NodeId;
 use orbweave_model::wire::{self, WireError};
 
-/// Prefix of ledger keys. Such keys are neither copied nor listed.
+/// Prefix of the store keys that hold migration ledgers. These keys are neither copied by a migration nor
+/// included in key listings.
 pub const LEDGER_PREFIX: &str = "orbweave-migration/";
-/// Name of the store that holds the ledgers of `mesh` stores. It never fills up, and its entries never
-/// expire.
+/// Name of the internal store that holds the migration ledgers of `mesh` stores. This store never fills up,
+/// and its entries never expire.
 pub const LEDGERS: &str = ".ledgers";
-const BYTES_MAX: usize = 512 * 1024;
+const LEDGER_BYTES_MAX: usize = 512 * 1024;
 
 /// The shared state of a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Ledger {
-    /// Incremented on every change, so that a delayed compare-and-swap never matches.
+    /// The ledger's version number. It is incremented on every change, so that a delayed compare-and-swap
+    /// never matches.
     #[n(0)]
     pub version: u64,
-    /// The current phase.
+    /// The current phase of the migration.
     #[n(1)]
     pub phase: Phase,
-    /// Number of freezes so far.
+    /// Number of times that the migration has entered the `Frozen` phase, in which operations are paused.
     #[n(2)]
     pub freezes: u32,
-    /// The participating nodes. The first is the copier.
+    /// The nodes that take part in the migration. The first of them copies all keys.
     #[n(3)]
     pub members: Vec<Member>,
-    /// The copier's progress.
+    /// The progress of the node that copies all keys.
     #[n(4)]
     pub progress: Progress,
     /// The reason the migration was cancelled, if it was.
@@ -40,7 +42,7 @@ pub struct Ledger {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Phase {
-    /// Nodes are joining the ledger.
+    /// The nodes that run the workload are joining the migration by adding themselves to the ledger.
     #[n(0)]
     #[default]
     Gathering,
@@ -65,7 +67,8 @@ pub struct Member {
     /// The node's ID.
     #[n(0)]
     pub node: NodeId,
-    /// A random incarnation number, chosen on joining. It differs after a restart.
+    /// A random incarnation number that the node chooses when it joins the migration. It changes when the
+    /// node restarts.
     #[n(1)]
     pub life: u64,
     /// The node's name.
@@ -86,10 +89,10 @@ pub struct Progress {
     /// Number of keys copied from the old store.
     #[n(0)]
     pub keys: u64,
-    /// Total size of the copied values.
+    /// Total size of the copied values, in bytes.
     #[n(1)]
     pub bytes: u64,
-    /// Number of batches listed or deleted. An increase shows that the copier is alive.
+    /// Number of batches of keys listed or deleted so far. An increase shows that the copying node is alive.
     #[n(2)]
     pub batches: u64,
 }
@@ -101,16 +104,17 @@ pub struct Report {
     /// The ID of the migration, or 0 if the node knows of none.
     #[n(0)]
     pub id: u64,
-    /// Whether the node has tested the providers and can use them.
+    /// Whether the node has tested the old and new providers and can use them.
     #[n(1)]
     pub is_checked: bool,
-    /// The phase in the last ledger that the node read.
+    /// The migration's phase, according to the ledger that the node read most recently.
     #[n(2)]
     pub phase: Option<Phase>,
-    /// The progress in the last ledger that the node read.
+    /// The copy progress, according to the ledger that the node read most recently.
     #[n(3)]
     pub progress: Progress,
-    /// Why the check failed, the ledger cannot be used, or the migration was cancelled.
+    /// The reason why the provider check failed, the ledger is unusable, or the migration was cancelled, if
+    /// any.
     #[n(4)]
     pub why: Option<String>,
     /// The longest time for which the node paused operations, in milliseconds.
@@ -138,7 +142,7 @@ impl Ledger {
 
     /// Decodes a ledger from a store value.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        wire::decode_open("the ledger of a migration", bytes, BYTES_MAX)
+        wire::decode_open("the ledger of a migration", bytes, LEDGER_BYTES_MAX)
     }
 
     pub(super) fn all_ready(&self) -> bool {

@@ -24,18 +24,20 @@ use orbweave_model::{Mono, NodeId, limit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Maximum duration of a freeze, chosen so that no operation waits a full second.
-const FREEZE_MAX: Duration = Duration::from_millis(800);
-/// Maximum number of freezes before the migration is cancelled. They are `FREEZE_PAUSE` apart.
-const FREEZES_MAX: u32 = 5;
-const FREEZE_PAUSE: Duration = Duration::from_secs(2);
-/// Minimum duration of the gathering phase. A former holder, which is not required to join, may still be
-/// serving a request.
-const GATHER_MIN: Duration = Duration::from_millis(500);
+/// Maximum duration of a freeze, in which store operations are paused while the last writes are copied. The
+/// value ensures that no operation waits a full second.
+const FREEZE_DURATION_MAX: Duration = Duration::from_millis(800);
+/// Maximum number of attempts to pause operations and complete the migration before it is cancelled. The
+/// attempts are `FREEZE_RETRY_DELAY` apart.
+const FREEZE_ATTEMPTS_MAX: u32 = 5;
+const FREEZE_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Minimum duration of the gathering phase, in which nodes join the migration. The delay lets a former slot
+/// holder, which is not required to join, finish a request that it is still serving.
+const GATHERING_DURATION_MIN: Duration = Duration::from_millis(500);
 /// Time without a change to the ledger after which the migration is cancelled.
-const STALLED_AFTER: Duration = Duration::from_secs(30);
-/// Interval at which the copier records its progress.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+const MIGRATION_STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Interval at which the node that copies all keys records its progress in the ledger.
+const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The nodes and zones that may be writing to a workload's stores, as seen by one node. All of them must take
 /// part in a migration.
@@ -43,22 +45,24 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 pub struct Writers {
     /// The writers in this node's zone, with their names.
     pub nodes: BTreeMap<NodeId, String>,
-    /// The zones with writers. A member in each zone knows the individual nodes.
+    /// The zones that contain writers. The individual writers in a zone are tracked by the migration's
+    /// members in that zone.
     pub zones: BTreeSet<String>,
 }
 
-/// A node's local migration state, which is not in the ledger.
+/// The part of a node's migration state that is local to the node and not stored in the shared ledger.
 #[derive(Debug, Clone, Default)]
 pub struct Local {
-    /// The nodes and zones that must take part.
+    /// The nodes and zones that may write to the store, all of which must take part in the migration.
     pub writers: Writers,
-    /// Whether this node wrote to the old store before it started tracking keys.
+    /// Whether this node wrote to the old store before it started tracking the keys that it writes.
     pub wrote_before: bool,
-    /// Whether this node has reached the new provider and, if it is the copier, has emptied the new store.
+    /// Whether this node has connected to the new provider and, if it is the node that copies all keys, has
+    /// emptied the new store.
     pub is_prepared: bool,
-    /// This node's progress as the copier.
+    /// The copy progress, if this node is the one that copies all keys.
     pub progress: Progress,
-    /// Whether this node, as the copier, has copied all keys.
+    /// Whether this node is the one that copies all keys, and has finished copying them.
     pub has_copied_all: bool,
     /// Whether this node has paused new operations, has none in flight, and has copied all tracked keys.
     pub is_drained: bool,
@@ -66,15 +70,16 @@ pub struct Local {
     pub failure: Option<String>,
 }
 
-/// Where a node sends store operations during a migration.
+/// The routing of a node's store operations during a migration: to the old provider, to the new provider, or
+/// paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Gate {
-    /// Operations wait, and writes in flight are not acknowledged: the migration may have completed without
-    /// this node.
+    /// This node has not joined the migration yet. Operations wait, and writes in flight are not
+    /// acknowledged, because the migration may have completed without this node.
     Joining,
     /// Operations go to the old provider.
     Old,
-    /// Operations wait until the freeze ends.
+    /// Operations are paused while the last writes are copied to the new provider.
     Frozen,
     /// Operations go to the new provider.
     New,
@@ -84,16 +89,17 @@ pub enum Gate {
 #[derive(Debug)]
 pub struct Participant {
     me: Member,
-    /// The phase and freeze count of the last ledger read, and when they were first seen.
-    phase: Option<((Phase, u32), Mono)>,
-    /// The version of the last ledger read, and when it was first seen.
-    version: Option<(u64, Mono)>,
+    /// The phase and freeze count in the most recently read ledger, and when this node first observed those
+    /// values.
+    observed_phase: Option<((Phase, u32), Mono)>,
+    /// The version of the most recently read ledger, and when this node first observed that version.
+    observed_version: Option<(u64, Mono)>,
 }
 
 impl Participant {
     /// Creates a participant that has not read the ledger yet.
     pub fn new(me: Member) -> Self {
-        Self { me, phase: None, version: None }
+        Self { me, observed_phase: None, observed_version: None }
     }
 
     /// Returns whether this node is the copier, the member that copies all keys.
@@ -101,7 +107,7 @@ impl Participant {
         self.member_index(ledger) == Some(0)
     }
 
-    /// Returns where operations must go according to `ledger`.
+    /// Returns where this node must send store operations, according to `ledger`.
     pub fn gate(&self, ledger: &Ledger) -> Gate {
         match ledger.phase {
             Phase::Moved => Gate::New,
@@ -112,8 +118,8 @@ impl Participant {
         }
     }
 
-    /// Returns the ledger to compare-and-swap in, or `None` if no change is needed. Pass the default ledger
-    /// if none exists yet.
+    /// Advances the migration, and returns the updated ledger that the caller must write with
+    /// compare-and-swap. Returns `None` if no change is needed. Pass the default ledger if none exists yet.
     pub fn propose(&mut self, now: Mono, ledger: &Ledger, local: &Local) -> Option<Ledger> {
         if ledger.phase.is_final() {
             return None;
@@ -126,36 +132,36 @@ impl Participant {
     }
 
     fn advance(&mut self, now: Mono, ledger: &mut Ledger, local: &Local) -> Result<(), CancelReason> {
-        if self.version.is_some_and(|(seen, _)| ledger.version < seen) {
+        if self.observed_version.is_some_and(|(seen, _)| ledger.version < seen) {
             return Err(CancelReason::DataLost);
         }
-        let in_phase = unchanged_for(&mut self.phase, (ledger.phase, ledger.freezes), now);
-        let unchanged = unchanged_for(&mut self.version, ledger.version, now);
+        let in_phase = unchanged_for(&mut self.observed_phase, (ledger.phase, ledger.freezes), now);
+        let unchanged = unchanged_for(&mut self.observed_version, ledger.version, now);
         if let Some(why) = &local.failure {
-            return Err(CancelReason::Local(why.clone()));
+            return Err(CancelReason::LocalFailure(why.clone()));
         }
         let Some(index) = self.member_index(ledger) else { return self.join(ledger, local) };
         let absent = ledger.absent_writers(&local.writers);
         let may_be_ready = absent.is_empty() && local.is_prepared;
-        if index == 0 && (local.has_copied_all || unchanged >= PROGRESS_INTERVAL) {
+        if index == 0 && (local.has_copied_all || unchanged >= PROGRESS_REPORT_INTERVAL) {
             ledger.progress = local.progress;
         }
         match ledger.phase {
             Phase::Gathering => {
-                ledger.members[index].is_ready |= may_be_ready && in_phase >= GATHER_MIN;
+                ledger.members[index].is_ready |= may_be_ready && in_phase >= GATHERING_DURATION_MIN;
                 if ledger.all_ready() {
                     ledger.enter_phase(Phase::Copying);
-                } else if unchanged >= STALLED_AFTER {
-                    return Err(CancelReason::Absent { nodes: ledger.format_stragglers(absent) });
+                } else if unchanged >= MIGRATION_STALL_TIMEOUT {
+                    return Err(CancelReason::WritersAbsent { nodes: ledger.format_stragglers(absent) });
                 }
             }
-            Phase::Copying if unchanged >= STALLED_AFTER => {
+            Phase::Copying if unchanged >= MIGRATION_STALL_TIMEOUT => {
                 return Err(CancelReason::CopyStalled { node: ledger.members[0].name.clone() });
             }
             Phase::Copying
                 if index == 0
                     && local.has_copied_all
-                    && (ledger.freezes == 0 || in_phase >= FREEZE_PAUSE) =>
+                    && (ledger.freezes == 0 || in_phase >= FREEZE_RETRY_DELAY) =>
             {
                 ledger.freezes = ledger.freezes.saturating_add(1);
                 ledger.enter_phase(Phase::Frozen);
@@ -164,9 +170,9 @@ impl Participant {
                 ledger.members[index].is_ready |= may_be_ready && local.is_drained;
                 if ledger.all_ready() {
                     ledger.phase = Phase::Moved;
-                } else if in_phase >= FREEZE_MAX && ledger.freezes >= FREEZES_MAX {
+                } else if in_phase >= FREEZE_DURATION_MAX && ledger.freezes >= FREEZE_ATTEMPTS_MAX {
                     return Err(CancelReason::FreezeTimedOut { nodes: ledger.format_stragglers(absent) });
-                } else if in_phase >= FREEZE_MAX {
+                } else if in_phase >= FREEZE_DURATION_MAX {
                     ledger.enter_phase(Phase::Copying);
                 }
             }
@@ -195,14 +201,14 @@ impl Participant {
     }
 }
 
-/// Why a participant cancels the migration.
+/// The reason why a participant cancels the migration.
 #[derive(Debug, thiserror::Error)]
 enum CancelReason {
     #[error("the old provider lost data during the migration")]
     DataLost,
-    #[error("{} did not take part", .nodes)]
-    Absent { nodes: String },
-    #[error("{} stopped copying", .node)]
+    #[error("{} did not take part in the migration", .nodes)]
+    WritersAbsent { nodes: String },
+    #[error("{} stopped copying the keys", .node)]
     CopyStalled { node: String },
     #[error("{} did not copy the last writes in time", .nodes)]
     FreezeTimedOut { nodes: String },
@@ -214,7 +220,7 @@ enum CancelReason {
     TooManyMembers,
     /// The driver reported a failure on this node.
     #[error("{0}")]
-    Local(String),
+    LocalFailure(String),
 }
 
 /// Records `value` in `seen`, and returns how long it has been unchanged.

@@ -27,7 +27,7 @@ fn run(locals: &[Local]) -> (Ledger, Duration) {
         }
         frozen = if ledger.phase == Phase::Frozen { frozen + STEP } else { Duration::ZERO };
         (now, longest) = (now + STEP, longest.max(frozen));
-        assert!(now < Mono(0) + 2 * STALLED_AFTER, "{ledger:?}");
+        assert!(now < Mono(0) + 2 * MIGRATION_STALL_TIMEOUT, "{ledger:?}");
     }
     (ledger, longest)
 }

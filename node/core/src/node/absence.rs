@@ -1,4 +1,4 @@
-//! Tracks how long holders have been absent, and whether a workload's
+//! Tracks how long slot holders have been absent, and whether a workload's partition
 //! [contract](orbweave_scheduler::contract) reserves their slots in the meantime.
 
 use crate::node::Node;
@@ -11,17 +11,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 impl Node {
-    /// Returns whether a holder keeps its slots of a workload, because it is present or the workload's
-    /// contract waits for it.
+    /// Returns whether a holder keeps its slots of a workload, either because it is present or because the
+    /// workload's partition contract reserves the slots during its absence.
     ///
-    /// The contract also waits for a surrogate that is lost while the original is absent. No replica runs in
-    /// the meantime.
+    /// The contract also reserves the slot of a surrogate that is lost while the original holder is absent.
+    /// No replica runs in the meantime.
     pub(crate) fn retains_slots(&self, name: &WorkloadName, holder: NodeId) -> bool {
-        let Some(contract) = self.catalogue.contracts().get(name) else { return self.counts(holder) };
-        self.absence(contract, holder).is_none_or(|absence| contract.keeps(absence))
+        let Some(contract) = self.catalogue.partition_contracts().get(name) else {
+            return self.counts(holder);
+        };
+        self.holder_absence(contract, holder).is_none_or(|absence| contract.keeps(absence))
     }
 
-    /// Returns whether a holder is present and is not being replaced by a surrogate while it is dark.
+    /// Returns whether a holder counts as serving its slots of a workload: it is present, and no surrogate
+    /// replaces it while it is out of contact.
     pub(crate) fn is_serving(&self, name: &WorkloadName, holder: NodeId) -> bool {
         if plant::on(Plant::SurrogateStays)
             && holder != self.ctx.me
@@ -29,80 +32,83 @@ impl Node {
         {
             return false;
         }
-        self.counts(holder) && (self.catalogue.contracts().is_empty() || self.retains_slots(name, holder))
+        self.counts(holder)
+            && (self.catalogue.partition_contracts().is_empty() || self.retains_slots(name, holder))
     }
 
     /// Returns the kind and duration of a holder's absence, or `None` if it is present.
-    fn absence(&self, contract: &Contract, holder: NodeId) -> Option<Absence> {
+    fn holder_absence(&self, contract: &Contract, holder: NodeId) -> Option<Absence> {
         if self.counts(holder) {
-            let dark = (contract.replace == Replace::Surrogate).then(|| self.dark_duration(holder));
+            let dark = (contract.replace == Replace::Surrogate).then(|| self.out_of_reach_duration(holder));
             return dark.flatten().map(Absence::Dark);
         }
         if !self.nodes.contains_key(&holder) {
             return Some(Absence::Forgotten);
         }
         // A node that left gracefully claims only the slots that must wait for it.
-        let lost = self.ctx.now.mono.since(self.partition.lost_since(holder));
-        Some(Absence::Lost(self.dark_duration(holder).map_or(lost, |dark| dark.max(lost))))
+        let lost = self.ctx.now.mono.since(self.partition_detector.lost_since(holder));
+        Some(Absence::Lost(self.out_of_reach_duration(holder).map_or(lost, |dark| dark.max(lost))))
     }
 
     /// Returns how long a node on scheduled links has been out of reach of all stations. Always `None` if
     /// this node is on scheduled links itself.
-    fn dark_duration(&self, node: NodeId) -> Option<Duration> {
-        self.links.dark_duration(self.ctx.wall(), node).filter(|_| !self.is_on_scheduled_links())
+    fn out_of_reach_duration(&self, node: NodeId) -> Option<Duration> {
+        self.links.out_of_reach_duration(self.ctx.wall_time(), node).filter(|_| !self.is_on_scheduled_links())
     }
 
-    /// Returns whether the claims of a node on scheduled links count, or `None` for any other node.
-    pub(crate) fn scheduled_claims_count(&self, node: NodeId) -> Option<bool> {
-        // This node's host sent only the claims that count, and this node does not evaluate liveness itself.
+    /// Returns whether the claims of a node on scheduled links are taken into account when scheduling.
+    /// Returns `None` for any other node.
+    pub(crate) fn scheduled_node_has_effective_claims(&self, node: NodeId) -> Option<bool> {
+        // This node's host sent only the claims that are in effect, and this node does not evaluate liveness
+        // itself.
         if self.is_on_scheduled_links() {
             return Some(self.nodes.contains_key(&node));
         }
-        self.links.is_lost(node).map(|is_lost| !is_lost)
+        self.links.is_scheduled_node_lost(node).map(|is_lost| !is_lost)
     }
 
     /// Re-evaluates the workloads whose timeout for an absent holder or zone has expired since the last call.
     pub(crate) fn tick_contracts(&mut self) {
         let now = self.ctx.now.mono;
-        for node in self.partition.take_settled(now) {
-            self.enqueue_claims_of(node);
+        for node in self.partition_detector.take_settled_members(now) {
+            self.enqueue_workloads_claimed_by(node);
         }
-        let last = self.partition.record_absence_check(now);
-        if self.catalogue.contracts().is_empty() {
+        let last = self.partition_detector.record_absence_check(now);
+        if self.catalogue.partition_contracts().is_empty() {
             return;
         }
         let (mut nodes, mut lost) = (BTreeSet::new(), BTreeSet::new());
-        for (name, contract) in self.catalogue.contracts() {
+        for (name, contract) in self.catalogue.partition_contracts() {
             let has_just_expired =
                 |since: Mono| (last < since + contract.lost_after()) && since + contract.lost_after() <= now;
             let holders = self.catalogue.claims().get(name).into_iter().flatten().map(|(holder, _)| *holder);
             if holders
                 .filter(|holder| !self.counts(*holder))
-                .any(|h| has_just_expired(self.partition.lost_since(h)))
+                .any(|h| has_just_expired(self.partition_detector.lost_since(h)))
             {
                 nodes.insert(name.clone());
             }
-            if self.zones.lost_since().any(has_just_expired) {
+            if self.zones.zone_loss_times().any(has_just_expired) {
                 lost.insert(name.clone());
             }
         }
-        self.queue.enqueue_each(nodes);
+        self.reconcile_queue.enqueue_each(nodes);
         self.with_zones(|zones, ctx, _| lost.iter().for_each(|name| zones.invalidate_assignments(ctx, name)));
         self.check_zone_majority();
         self.retain_absent_members();
         if !self.is_on_scheduled_links()
-            && self.info.lives_ms.is_some_and(|lives| lives < self.record_ttl_ms())
+            && self.local_info.lives_ms.is_some_and(|lives| lives < self.record_ttl_ms())
         {
             self.publish_node_record();
         }
     }
 
-    /// Returns the TTL that this node's record needs, in milliseconds. Other nodes reserve its slots only
-    /// while they have its record.
+    /// Returns the TTL that this node's record needs, in milliseconds. The TTL must cover any absence that
+    /// its workloads allow, because other nodes reserve this node's slots only while they have its record.
     pub(crate) fn record_ttl_ms(&self) -> u64 {
-        let held = self.catalogue.claimed_by(self.ctx.me).iter();
+        let held = self.catalogue.workloads_claimed_by(self.ctx.me).iter();
         let planned = self.authority.genesis().partition_max();
-        let contracts = held.filter_map(|name| self.catalogue.contracts().get(name));
+        let contracts = held.filter_map(|name| self.catalogue.partition_contracts().get(name));
         let longest = contracts.map(|contract| match contract.replace {
             Replace::Never => planned,
             Replace::Lost | Replace::Surrogate => (RECORD_TTL + contract.lost_after()).min(planned),
@@ -112,7 +118,7 @@ impl Node {
 
     /// Describes the absent node or zone that a slot is waiting for, if any.
     pub(crate) fn describe_awaited_holder(&self, name: &WorkloadName, slot: u32) -> Option<String> {
-        let contract = self.catalogue.contracts().get(name)?;
+        let contract = self.catalogue.partition_contracts().get(name)?;
         let zone = || {
             let (zone, since) = self.zones.awaited_zone(self.ctx.now.mono, &self.catalogue, name, slot)?;
             Some((format!("zone {zone}"), since, String::new()))
@@ -122,7 +128,7 @@ impl Node {
             claims.filter(|(_, claim)| claim.at(slot).is_some_and(|r| r.phase != Phase::Draining));
         let node = claims.find(|(holder, _)| !self.counts(**holder) && self.retains_slots(name, **holder));
         let node = node.map(|(holder, _)| {
-            let (node, since) = (self.name(*holder), self.partition.lost_since(*holder));
+            let (node, since) = (self.name(*holder), self.partition_detector.lost_since(*holder));
             let way_out = format!("; `orbweave drain {node}` moves the slot to another node");
             (node, since, way_out)
         });
@@ -137,7 +143,10 @@ impl Node {
 
     /// Returns the absent original holder of a slot, if the claim with `epoch` is a surrogate for it.
     pub(crate) fn surrogate_for(&self, name: &WorkloadName, slot: u32, epoch: u64) -> Option<NodeId> {
-        self.catalogue.contracts().get(name).filter(|contract| contract.replace == Replace::Surrogate)?;
+        self.catalogue
+            .partition_contracts()
+            .get(name)
+            .filter(|contract| contract.replace == Replace::Surrogate)?;
         let claims = self
             .catalogue
             .claims()

@@ -1,7 +1,7 @@
 //! Connects the agent to the rest of the node, and applies its decisions.
 
-use crate::agent::view::{LocalPlacement, Members, View, Zones};
-use crate::agent::{Agent, Changes, Fetch, OfferDecision, PendingClaim, SlotAction};
+use crate::agent::view::{AgentView, LocalPlacement, MemberQueries, ZoneQueries};
+use crate::agent::{Agent, AgentChanges, ComponentFetch, OfferDecision, PendingClaim, SlotAction};
 use crate::catalogue::Catalogue;
 use crate::claim::Claim;
 use crate::context::Context;
@@ -11,7 +11,7 @@ use crate::message::{Answer, Load, Message, Offer};
 use crate::node::Node;
 use crate::rollout::Progress;
 use crate::workload::WorkloadSpec;
-use crate::zones::Assignment;
+use crate::zones::SlotZoneAssignment;
 use orbweave_model::{Hash, InstanceId, NodeId, Resources, SlotRange, WorkloadName};
 use orbweave_scheduler::rivals::{Holding, Phase};
 use orbweave_scheduler::verdict::Verdict;
@@ -19,11 +19,11 @@ use orbweave_state::membership::MemberState;
 
 impl Node {
     /// Returns the agent's view of the rest of the node.
-    fn agent_view(&self) -> View<'_> {
-        View {
+    fn agent_view(&self) -> AgentView<'_> {
+        AgentView {
             me: self.ctx.me,
-            info: &self.info,
-            is_leaving: self.leaving,
+            local_info: &self.local_info,
+            is_leaving: self.is_leaving,
             nodes: &self.nodes,
             catalogue: &self.catalogue,
             authority: &self.authority,
@@ -36,9 +36,9 @@ impl Node {
     /// Calls `act` on the agent, then queues the affected workloads and starts the requested fetches.
     pub(super) fn with_agent<T>(&mut self, act: impl FnOnce(&mut Agent, &mut Context, &Catalogue) -> T) -> T {
         let result = act(&mut self.agent, &mut self.ctx, &self.catalogue);
-        let Changes { touched, fetches } = self.agent.take_changes();
-        self.queue.enqueue_each(touched);
-        for Fetch { hash, size, workload } in fetches {
+        let AgentChanges { workloads_to_evaluate: touched, fetches } = self.agent.take_changes();
+        self.reconcile_queue.enqueue_each(touched);
+        for ComponentFetch { hash, size_bytes: size, workload } in fetches {
             let providers = self.component_sources(&workload);
             self.ctx.emit(Output::Fetch { hash, size, providers });
         }
@@ -51,9 +51,11 @@ impl Node {
             OfferDecision::Respond(verdict) => {
                 self.respond_to_offer(from, offer.id, &offer.workload, verdict)
             }
-            OfferDecision::Wait => {}
+            OfferDecision::WaitForDurableClaim => {}
             OfferDecision::Claim(slots) => {
-                self.with_agent(|agent, ctx, catalogue| agent.claim(ctx, catalogue, from, &offer, slots));
+                self.with_agent(|agent, ctx, catalogue| {
+                    agent.claim_slots(ctx, catalogue, from, &offer, slots)
+                });
             }
         }
     }
@@ -71,7 +73,7 @@ impl Node {
     /// Confirms an offer to the placer once the claim is durable, unless the slot has been released in the
     /// meantime.
     pub(super) fn accept_offer(&mut self, to: NodeId, offer: u64, key: &(WorkloadName, u32)) {
-        if self.agent.holds(key) {
+        if self.agent.holds_slot(key) {
             self.respond_to_offer(to, offer, &key.0, Verdict::Fits);
         }
     }
@@ -79,55 +81,56 @@ impl Node {
     /// Reconciles this node's slots of a workload with the desired state. Slots are handled in order, because
     /// the decision for one may depend on the earlier ones.
     pub(crate) fn reconcile_slots(&mut self, name: &WorkloadName) {
-        let rollout = self.agent.read_rollout(&self.agent_view(), name);
+        let rollout = self.agent.compute_rollout_state(&self.agent_view(), name);
         self.with_agent(|agent, ctx, catalogue| agent.update_rollout(ctx, catalogue, name, rollout));
-        let review = self.agent.review(&self.agent_view(), name);
+        let review = self.agent.start_slot_review(&self.agent_view(), name);
         for slot in &review.slots {
             let key = (name.clone(), *slot);
-            let decision = match self.agent.decide_action(&self.agent_view(), &key, &review) {
-                SlotAction::Run | SlotAction::KeepUntilReplaced if !self.may_run(&key) => {
+            let decision = match self.agent.decide_slot_action(&self.agent_view(), &key, &review) {
+                SlotAction::Run | SlotAction::KeepUntilReplaced if !self.check_or_request_lease(&key) => {
                     SlotAction::Suspend(REASON_NO_LEASE)
                 }
                 decision => decision,
             };
-            self.with_agent(|agent, ctx, catalogue| agent.apply(ctx, catalogue, &key, decision));
+            self.with_agent(|agent, ctx, catalogue| agent.apply_slot_action(ctx, catalogue, &key, decision));
         }
     }
 
     /// Prepares a workload's component if this node is a standby for it.
     pub(crate) fn prepare_standby(&mut self, name: &WorkloadName) {
         if let Some(release) = self.agent.release_to_prepare(&self.agent_view(), name) {
-            self.with_agent(|agent, ctx, _| agent.prepare(ctx, name, release));
+            self.with_agent(|agent, ctx, _| agent.prepare_as_standby(ctx, name, release));
         }
     }
 
     /// Fetches, on behalf of other nodes, the components from which a workload's instances currently start.
     /// Returns whether each is already stored locally, newest first.
-    pub(crate) fn prefetch(&mut self, name: &WorkloadName) -> Vec<bool> {
-        self.with_agent(|agent, _, catalogue| agent.prefetch(catalogue, name))
+    pub(crate) fn prefetch_for_other_nodes(&mut self, name: &WorkloadName) -> Vec<bool> {
+        self.with_agent(|agent, _, catalogue| agent.prefetch_for_other_nodes(catalogue, name))
     }
 
     /// Handles the result of fetching a blob, which is a component or a job's data.
-    pub(super) fn on_blob(&mut self, hash: Hash, outcome: &Result<(), String>) {
+    pub(super) fn on_blob_fetched(&mut self, hash: Hash, outcome: &Result<(), String>) {
         let is_fetched = outcome.is_ok();
         if self.with_agent(|agent, ctx, catalogue| agent.on_prefetched(ctx, catalogue, hash, is_fetched)) {
-            self.with_zones(|zones, _, view| zones.on_component(view, hash));
+            self.with_zones(|zones, _, view| zones.on_component_fetched(view, hash));
         }
-        self.on_job_blob(hash, outcome);
+        self.on_job_blob_fetched(hash, outcome);
         let has_contact = self.has_contact();
         self.with_agent(|agent, ctx, catalogue| {
             agent.on_component_fetched(ctx, catalogue, hash, outcome, has_contact);
         });
     }
 
-    pub(super) fn on_executor(&mut self, instance: InstanceId, event: ExecutorEvent) {
+    pub(super) fn on_executor_event(&mut self, instance: InstanceId, event: ExecutorEvent) {
         let has_contact = self.has_contact();
         self.with_agent(|agent, ctx, catalogue| {
-            agent.on_executor(ctx, catalogue, instance, event, has_contact);
+            agent.on_executor_event(ctx, catalogue, instance, event, has_contact);
         });
     }
 
-    /// Returns whether this node can reach other nodes. A node on scheduled links cannot while it is dark.
+    /// Returns whether this node can reach other nodes. This is false only for a node on scheduled links that
+    /// is between contacts.
     fn has_contact(&self) -> bool {
         !self.is_on_scheduled_links() || self.links.is_attached()
     }
@@ -137,9 +140,9 @@ impl Node {
         let now = self.ctx.now.mono;
         let Some(due) = self.agent.due_slots(now) else { return };
         for key in due {
-            self.with_agent(|agent, ctx, catalogue| agent.advance(ctx, catalogue, &key));
+            self.with_agent(|agent, ctx, catalogue| agent.handle_slot_deadlines(ctx, catalogue, &key));
         }
-        self.agent.schedule(now);
+        self.agent.update_next_deadline(now);
     }
 
     /// Signs and stages the claims that are due.
@@ -147,7 +150,7 @@ impl Node {
         for (name, PendingClaim { after_commit: after, is_correction: contradicts, .. }) in
             self.agent.take_due_claims(self.ctx.now.mono)
         {
-            let claim = self.agent.claim_of(&name);
+            let claim = self.agent.build_claim(&name);
             self.stage_claim(&name, &claim, after, contradicts);
         }
     }
@@ -158,7 +161,7 @@ impl Node {
         let holders = self.catalogue.claims().get(name).into_iter().flatten();
         let running = holders.filter(|(_, c)| c.ranges.iter().any(|r| r.phase == Phase::Running));
         let mut providers: Vec<NodeId> = Vec::new();
-        for node in running.map(|(n, _)| *n).chain(origin).chain(self.links.linked()) {
+        for node in running.map(|(n, _)| *n).chain(origin).chain(self.links.linked_local_peers()) {
             if node != self.ctx.me && !providers.contains(&node) && self.counts(node) {
                 providers.push(node);
             }
@@ -169,9 +172,9 @@ impl Node {
 
     /// Returns this node's current load: its free resources and the number of slots that it holds.
     pub(crate) fn current_load(&self) -> Load {
-        let (jobs, writes) = (self.non_slot_usage(), self.ctx.disk.is_writable());
+        let (jobs, writes) = (self.job_and_store_resources(), self.ctx.disk.is_writable());
         Load {
-            free: self.agent.free_capacity(&self.info.capacity, jobs, writes),
+            free: self.agent.free_capacity(&self.local_info.capacity, jobs, writes),
             slots: self.agent.slots().len() as u32,
             coordinate: Some(self.links.coordinate()),
         }
@@ -179,17 +182,17 @@ impl Node {
 
     /// Returns the number of a workload's slots on this node, including those whose claim is not durable yet.
     pub(crate) fn local_slot_count(&self, name: &WorkloadName) -> u32 {
-        self.agent.held_count(name)
+        self.agent.held_slot_count(name)
     }
 
     /// Returns the claims on a slot by holders that are present.
-    pub(crate) fn holdings(&self, name: &WorkloadName, slot: u32) -> Vec<Holding> {
-        self.agent.holdings(&self.agent_view(), name, slot)
+    pub(crate) fn claims_on_slot(&self, name: &WorkloadName, slot: u32) -> Vec<Holding> {
+        self.agent.claims_on_slot(&self.agent_view(), name, slot)
     }
 
-    /// Returns whether a holder should yield a slot to another node.
+    /// Returns whether a holder should give up a slot so that the replica moves to another node.
     pub(crate) fn should_yield(&self, name: &WorkloadName, slot: u32, holder: NodeId) -> bool {
-        self.agent.yields(&self.agent_view(), name, slot, holder)
+        self.agent.should_yield(&self.agent_view(), name, slot, holder)
     }
 
     /// Splits a holder's slots into ranges that it should yield (`true`) and ranges that it may keep
@@ -204,20 +207,21 @@ impl Node {
         parts.map(move |part| (part, self.should_yield(name, part.start, holder)))
     }
 
-    /// Returns the reason a holder should yield a slot, if it should.
+    /// Returns the reason why a holder's replica should move to another node, or `None` if it may stay.
     pub(crate) fn yield_reason(&self, name: &WorkloadName, slot: u32, holder: NodeId) -> Option<String> {
         self.agent.yield_reason(&self.agent_view(), name, slot, holder)
     }
 
-    /// Returns the reason a holder would have to yield a slot under `spec`, which may not be in effect yet.
-    pub(crate) fn yield_reason_under(
+    /// Returns the reason why a holder's replica would have to move to another node under `spec`, which may
+    /// not be in effect yet.
+    pub(crate) fn yield_reason_for_spec(
         &self,
         name: &WorkloadName,
         slot: u32,
         holder: NodeId,
         spec: &WorkloadSpec,
     ) -> Option<String> {
-        self.agent.yield_reason_under(&self.agent_view(), name, slot, holder, spec)
+        self.agent.yield_reason_for_spec(&self.agent_view(), name, slot, holder, spec)
     }
 
     /// Returns the nodes that have a workload's component ready for a failover.
@@ -225,7 +229,8 @@ impl Node {
         self.agent_view().standbys(name)
     }
 
-    /// Returns the reason this node rejects the release that a slot would run, if it does.
+    /// Returns the reason why this node rejects the release that a slot would run, or `None` if it accepts
+    /// the release.
     pub(crate) fn release_rejection(&self, name: &WorkloadName, slot: u32) -> Option<&String> {
         self.agent.desired_revision(&self.catalogue, name, slot)?.release.as_ref().err()
     }
@@ -233,12 +238,12 @@ impl Node {
     /// Returns the progress of a workload's rollout, or `None` if there is no previous revision to roll back
     /// to.
     pub fn progress(&self, name: &WorkloadName) -> Option<Progress> {
-        self.agent.progress(&self.agent_view(), name)
+        self.agent.rollout_progress(&self.agent_view(), name)
     }
 }
 
-impl Members for Node {
-    fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
+impl MemberQueries for Node {
+    fn alive_members(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
         Box::new(self.membership.alive())
     }
 
@@ -247,37 +252,37 @@ impl Members for Node {
     }
 
     fn is_new(&self, node: NodeId) -> bool {
-        self.partition.is_new(node)
+        self.partition_detector.is_new_member(node)
     }
 
-    fn claims_count(&self, node: NodeId) -> bool {
+    fn has_effective_claims(&self, node: NodeId) -> bool {
         Node::counts(self, node)
     }
 
-    fn serves(&self, name: &WorkloadName, holder: NodeId) -> bool {
+    fn is_serving(&self, name: &WorkloadName, holder: NodeId) -> bool {
         Node::is_serving(self, name, holder)
     }
 
-    fn is_cut_off_from(&self, name: &WorkloadName) -> bool {
-        Node::is_cut_off_from(self, name)
+    fn is_cut_off_too_long_for(&self, name: &WorkloadName) -> bool {
+        Node::is_cut_off_too_long_for(self, name)
     }
 
-    fn name(&self, node: NodeId) -> String {
+    fn display_name(&self, node: NodeId) -> String {
         Node::name(self, node)
     }
 }
 
-impl Zones for Node {
-    fn assignment(&self, name: &WorkloadName, slot: u32) -> Assignment {
-        Node::assignment(self, name, slot)
+impl ZoneQueries for Node {
+    fn assignment(&self, name: &WorkloadName, slot: u32) -> SlotZoneAssignment {
+        Node::slot_zone_assignment(self, name, slot)
     }
 
     fn describe_remote_holder(&self, name: &WorkloadName, slot: u32) -> Option<String> {
-        Node::describe_remote_runner(self, name, slot)
+        Node::describe_zone_running_slot(self, name, slot)
     }
 
     fn remote_claims(&self, name: &WorkloadName) -> Vec<(NodeId, &Claim)> {
-        let allotted = self.zones.remote_records(name);
+        let allotted = self.zones.remote_assignment_records(name);
         allotted.map(|(leader, allotment)| (leader, &allotment.claim)).collect()
     }
 
@@ -293,15 +298,15 @@ impl Zones for Node {
 }
 
 impl LocalPlacement for Node {
-    fn evaluate(&self, name: &WorkloadName, slot: u32) -> Verdict {
+    fn evaluate_fit(&self, name: &WorkloadName, slot: u32) -> Verdict {
         self.placer.evaluate_local_node(&self.placer_view(), name, slot)
     }
 
-    fn used_by_jobs(&self) -> Resources {
-        self.non_slot_usage()
+    fn resources_used_by_jobs(&self) -> Resources {
+        self.job_and_store_resources()
     }
 
-    fn may_relieve(&self, holder: NodeId) -> bool {
+    fn may_take_load_from(&self, holder: NodeId) -> bool {
         self.placer_view().may_take_over_from(holder)
     }
 }

@@ -11,19 +11,21 @@ use orbweave_state::store::index::Key;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Tick interval of a node on scheduled links.
-pub(super) const TICK: Duration = Duration::from_secs(15);
-/// Delay from the start of a contact, or from a new record, to the exchange.
+/// Interval of the periodic maintenance on a node on scheduled links.
+pub(super) const SCHEDULED_TICK_INTERVAL: Duration = Duration::from_secs(15);
+/// Delay before a node on scheduled links starts a record exchange, after a contact starts or a new record is
+/// written.
 const EXCHANGE_DELAY: Duration = Duration::from_millis(500);
-/// Delay before a failed exchange is retried with the next host.
+/// Delay before a failed record exchange is retried with the next host.
 const EXCHANGE_RETRY_DELAY: Duration = Duration::from_secs(10);
-/// Sentinel time used while there is nothing to exchange, or no host to exchange it with.
-const NEVER: Mono = Mono(u64::MAX);
+/// Sentinel time meaning that no record exchange is scheduled, because there is nothing to exchange or no
+/// host is attached.
+const NO_EXCHANGE_SCHEDULED: Mono = Mono(u64::MAX);
 
 impl Node {
     /// Handles a new link to a host. Returns whether this node must send its node record to the host.
     pub(super) fn on_host_up(&mut self, host: NodeId) -> bool {
-        if self.links.attach(host) {
+        if self.links.attach_to_host(host) {
             self.schedule_exchange();
             return !self.publish_liveness_if_due();
         }
@@ -32,16 +34,16 @@ impl Node {
 
     /// Handles the loss of the link to a host.
     pub(super) fn on_host_down(&mut self, host: NodeId) {
-        self.links.detach(host);
+        self.links.detach_from_host(host);
         if !self.links.is_attached() {
-            self.sync.set_next_reconciliation(NEVER);
+            self.sync.set_next_reconciliation(NO_EXCHANGE_SCHEDULED);
         }
     }
 
     /// Republishes this node's record if a liveness update is due and a host is attached. Returns whether the
     /// update was due.
     pub(crate) fn publish_liveness_if_due(&mut self) -> bool {
-        let is_due = self.links.is_liveness_update_due(self.ctx.wall());
+        let is_due = self.links.is_liveness_update_due(self.ctx.wall_time());
         if is_due && self.links.is_attached() {
             self.publish_node_record();
         }
@@ -61,22 +63,22 @@ impl Node {
         if self.ctx.now.mono < self.sync.next_reconciliation() {
             return;
         }
-        self.sync.set_next_reconciliation(NEVER);
-        let Some((host, is_first)) = self.links.next_host() else { return };
+        self.sync.set_next_reconciliation(NO_EXCHANGE_SCHEDULED);
+        let Some((host, is_first)) = self.links.next_exchange_host() else { return };
         self.sync.set_next_reconciliation(self.ctx.now.mono + EXCHANGE_RETRY_DELAY);
         if self.sync.has_outbound_session() {
             return;
         }
         // Records written from now on belong to the next exchange.
-        self.links.set_exchange_due(self.records.is_writing());
+        self.links.set_exchange_due(self.records.has_unpersisted_records());
         if !is_first {
             // The host may not have received this node's record.
             self.send_node_record(host);
         }
-        self.with_sync(|sync, ctx, view| sync.start_filtered(ctx, view, host));
+        self.with_sync(|sync, ctx, view| sync.start_filtered_reconciliation(ctx, view, host));
     }
 
-    /// Handles the end of an exchange that this node started, and schedules a retry if it failed.
+    /// Handles the end of a record exchange that this node started, and schedules a retry if it failed.
     pub(super) fn on_exchange_finished(&mut self, id: SyncId, succeeded: bool) {
         if !self.is_on_scheduled_links() || !id.ours {
             return;
@@ -84,7 +86,7 @@ impl Node {
         if !succeeded {
             self.links.set_exchange_due(true);
         } else if !self.links.is_exchange_due() {
-            self.sync.set_next_reconciliation(NEVER);
+            self.sync.set_next_reconciliation(NO_EXCHANGE_SCHEDULED);
         }
     }
 
@@ -93,7 +95,7 @@ impl Node {
     ///
     /// Quotas are not included, so the node's replicas keep running if a quota is lowered.
     pub(crate) fn records_relevant_to(&self, peer: NodeId) -> Vec<Key> {
-        let claimed = self.catalogue.claimed_by(peer).iter();
+        let claimed = self.catalogue.workloads_claimed_by(peer).iter();
         // Any member can claim slots of workloads that do not exist.
         let mut names: BTreeSet<&WorkloadName> =
             claimed.filter(|name| self.catalogue.workloads().contains_key(*name)).collect();

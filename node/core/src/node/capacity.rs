@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 impl Node {
     /// Describes the other zones that have capacity for a replica, if there are any.
     pub(crate) fn describe_zones_with_capacity(&self, spec: &WorkloadSpec) -> Option<String> {
-        self.zones.format_zones_with_capacity(&self.info.zone, spec)
+        self.zones.format_zones_with_capacity(&self.local_info.zone, spec)
     }
 
     /// Estimates how many more replicas fit on the nodes in this zone that are eligible for a slot.
@@ -27,25 +27,25 @@ impl Node {
         for candidate in &mut candidates {
             candidate.free = free.get(&candidate.node).copied().unwrap_or(candidate.free);
         }
-        let need = desired.need(name, slot);
+        let need = desired.placement_requirements(name, slot);
         let choice = Choice::new(need, &candidates);
         let fit = candidates.iter().filter(|candidate| choice.judge(candidate) == Verdict::Fits);
         let capacity = fit.map(|candidate| zones::room(&candidate.free, &need.resources));
         match capacity.fold(0, u32::saturating_add) {
-            0 if self.waits_for_contact(name, slot) => u32::MAX,
+            0 if self.must_wait_for_contact(name, slot) => u32::MAX,
             capacity => capacity,
         }
     }
 
-    /// Returns whether only this zone's nodes on scheduled links can take a slot, so that it must wait for
-    /// their contacts.
-    pub(crate) fn waits_for_contact(&self, name: &WorkloadName, slot: u32) -> bool {
+    /// Returns whether a slot must wait for a contact, because the only nodes that can take it are this
+    /// zone's nodes on scheduled links.
+    pub(crate) fn must_wait_for_contact(&self, name: &WorkloadName, slot: u32) -> bool {
         let Some(desired) = self.catalogue.workloads().get(name).filter(|d| !d.spec.requires.is_empty())
         else {
             return false;
         };
         let spec = &desired.spec;
-        let scheduled: Vec<NodeId> = self.links.scheduled().filter(|node| self.counts(*node)).collect();
+        let scheduled: Vec<NodeId> = self.links.scheduled_nodes().filter(|node| self.counts(*node)).collect();
         if scheduled.is_empty()
             || spec.exclusive.is_some()
             || self.describe_zones_with_capacity(spec).is_some()
@@ -60,15 +60,17 @@ impl Node {
             // These nodes are only temporarily unreachable.
             candidate.hindrance.take_if(|hindrance| *hindrance == Verdict::Unreachable);
         }
-        let choice = Choice::new(desired.need(name, slot), &candidates);
+        let choice = Choice::new(desired.placement_requirements(name, slot), &candidates);
         candidates.iter().any(|candidate| choice.judge(candidate) == Verdict::Fits)
     }
 
     /// Returns the total resources of the slots that a node claims.
     fn claimed_resources(&self, node: NodeId) -> Resources {
-        let names = self.catalogue.claimed_by(node).iter();
+        let names = self.catalogue.workloads_claimed_by(node).iter();
         names.fold(Resources::default(), |sum, name| {
-            sum.plus(&self.catalogue.need_of(name).times(self.catalogue.held_by(name, node)))
+            sum.plus(
+                &self.catalogue.replica_resources(name).times(self.catalogue.claimed_slot_count(name, node)),
+            )
         })
     }
 }

@@ -1,13 +1,13 @@
 //! Connects the catalogue to the rest of the node, and propagates its changes.
 
-use crate::catalogue::view::{NodeNames, View};
-use crate::catalogue::{Catalogue, Changes};
+use crate::catalogue::view::{CatalogueView, NodeNames};
+use crate::catalogue::{Catalogue, CatalogueChanges};
 use crate::context::Context;
 use crate::cordon::{Cordon, Service};
 use crate::node::Node;
-use crate::node::links::name_of;
+use crate::node::links::node_display_name;
 use crate::quota::NamespaceReport;
-use crate::workload::per_replica;
+use crate::workload::resources_per_replica;
 use orbweave_model::{Namespace, NodeId, Wall, WorkloadName};
 use orbweave_trust::Certificate;
 use std::collections::BTreeMap;
@@ -17,9 +17,9 @@ impl Node {
     /// Calls `act` on the catalogue, then propagates the resulting changes to the other subsystems.
     pub(crate) fn with_catalogue<T>(
         &mut self,
-        act: impl FnOnce(&mut Catalogue, &mut Context, &View<'_>) -> T,
+        act: impl FnOnce(&mut Catalogue, &mut Context, &CatalogueView<'_>) -> T,
     ) -> T {
-        let view = View {
+        let view = CatalogueView {
             store: self.records.store(),
             authority: &self.authority,
             is_multi_zone: self.zones.is_multi_zone(),
@@ -31,22 +31,22 @@ impl Node {
         result
     }
 
-    fn apply_catalogue_changes(&mut self, changes: Changes) {
-        let Changes {
-            touched,
-            to_reassign: unassigned,
-            spec_changed: specified,
-            removed: forgotten,
-            service_changed: services,
+    fn apply_catalogue_changes(&mut self, changes: CatalogueChanges) {
+        let CatalogueChanges {
+            workloads_to_evaluate: touched,
+            workloads_to_reassign: unassigned,
+            changed_workloads: specified,
+            removed_workloads: forgotten,
+            cordon_changed_nodes: services,
             components_changed: components,
             contracts_changed: contracts,
             stop_after_changed: stops,
         } = changes;
-        self.queue.enqueue_each(touched);
+        self.reconcile_queue.enqueue_each(touched);
         self.zones.mark_assignments_stale(unassigned);
         for name in forgotten {
             self.leases.remove_workload(&name);
-            self.queue.forget(&name);
+            self.reconcile_queue.forget(&name);
         }
         if components {
             self.with_agent(|agent, _, catalogue| agent.prune_prefetches(catalogue));
@@ -56,22 +56,22 @@ impl Node {
             self.update_voters(&name);
         }
         for node in services {
-            self.enqueue_claims_of(node);
+            self.enqueue_workloads_claimed_by(node);
             // Slots that could not be placed may fit now.
-            self.queue.enqueue_each(self.placer.vacant_workloads().cloned());
-            self.queue.enqueue_on_each_node(&self.catalogue);
+            self.reconcile_queue.enqueue_each(self.placer.vacant_workloads().cloned());
+            self.reconcile_queue.enqueue_per_node_workloads(&self.catalogue);
         }
         // Lost zones and majority visibility are tracked only while some workload has a contract.
         if contracts && self.zones.is_multi_zone() {
-            self.zones.request_review();
+            self.zones.request_leader_review();
         }
         if stops {
             self.check_zone_majority();
         }
     }
 
-    /// Records when an exclusive workload was created. An earlier loss of this node's state cannot have
-    /// affected its data.
+    /// Records when an exclusive workload was created, so that a state loss on this node before that time is
+    /// known not to affect the workload's data.
     fn record_creation_time(&mut self, name: &WorkloadName) {
         let Some(desired) = self.catalogue.workloads().get(name) else { return };
         if desired.spec.exclusive.is_some() && desired.spec.generation == 1 {
@@ -81,7 +81,7 @@ impl Node {
 
     /// Returns whether a node is open for work, cordoned or drained.
     pub fn service(&self, node: NodeId) -> Service {
-        self.catalogue.service(node)
+        self.catalogue.service_state(node)
     }
 
     /// Returns a node's latest cordon record and its timestamp, or `None` if it has never had one.
@@ -99,12 +99,12 @@ impl Node {
         for (name, desired) in self.catalogue.workloads().iter().filter(|(_, desired)| !desired.spec.deleted)
         {
             let report = all.entry(desired.spec.namespace()).or_default();
-            let each = per_replica(&desired.spec.need);
+            let each = resources_per_replica(&desired.spec.need);
             // A workload that runs on every node is charged only for the slots that are held.
             let (charged, uncovered) = if desired.is_on_each_node() {
-                (self.slots_held(name), 0)
+                (self.held_slot_count_in_zone(name), 0)
             } else {
-                (desired.slots(), desired.spec.replicas - desired.slots())
+                (desired.slot_count(), desired.spec.replicas - desired.slot_count())
             };
             report.used = report.used.plus(&each.times(charged));
             report.uncovered = report.uncovered.saturating_add(uncovered);
@@ -113,7 +113,7 @@ impl Node {
     }
 
     /// Returns the number of a workload's slots held by nodes in this zone.
-    fn slots_held(&self, name: &WorkloadName) -> u32 {
+    fn held_slot_count_in_zone(&self, name: &WorkloadName) -> u32 {
         let claims = self.catalogue.claims().get(name).into_iter().flatten();
         claims.filter(|(holder, _)| self.counts(**holder)).map(|(_, claim)| claim.len()).sum()
     }
@@ -121,6 +121,6 @@ impl Node {
 
 impl NodeNames for BTreeMap<NodeId, Arc<Certificate>> {
     fn name(&self, node: NodeId) -> String {
-        name_of(self, node)
+        node_display_name(self, node)
     }
 }

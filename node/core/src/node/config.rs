@@ -35,9 +35,9 @@ pub struct NodeConfig {
     pub addresses: Vec<SocketAddr>,
     /// The interfaces or interface packages that the node denies to all guests.
     pub denies: Vec<String>,
-    /// The node's orbit, table of passes, or location on the ground.
+    /// The node's link plan: its orbit, its table of passes, or its location on the ground.
     pub plan: Option<LinkPlan>,
-    /// The software version.
+    /// The Orbweave version that the node runs.
     pub version: String,
     /// The wire protocol version that the node uses.
     pub speaks: WireVersion,
@@ -45,20 +45,23 @@ pub struct NodeConfig {
     pub gossip: bool,
     /// The timing parameters of the membership protocol.
     pub timing: Timing,
-    /// Verifies signatures and opens records. A simulator may cache the results.
+    /// The verifier that checks signatures and decodes signed records. A simulator may supply one that caches
+    /// its results.
     pub check: Arc<dyn Opener + Send + Sync>,
 }
 
 /// The persisted state of a node, as read from disk.
 #[derive(Debug, Clone, Default)]
 pub struct Restored {
-    /// All signed records.
+    /// All signed records that the node has stored.
     pub records: Vec<Vec<u8>>,
-    /// The last [`Write::PutSelf`](crate::io::Write::PutSelf).
+    /// The node's own persisted state: the value of the last [`Write::PutSelf`](crate::io::Write::PutSelf).
     pub own: Option<Vec<u8>>,
-    /// The last [`Write::PutRelease`](crate::io::Write::PutRelease) of each key.
+    /// The persisted release entries: the value of the last
+    /// [`Write::PutRelease`](crate::io::Write::PutRelease) for each key.
     pub releases: Vec<Vec<u8>>,
-    /// The last [`Write::PutEntry`](crate::io::Write::PutEntry) of each key.
+    /// The persisted entries of jobs, stores and messages: the value of the last
+    /// [`Write::PutEntry`](crate::io::Write::PutEntry) for each key.
     pub entries: Vec<Vec<u8>>,
 }
 
@@ -74,7 +77,7 @@ pub enum StartError {
     /// The certificate was issued for a different key.
     #[error("the certificate is for node {0}, which does not match the key in this directory")]
     OtherNode(NodeId),
-    /// The contact plan is invalid.
+    /// The node's link plan (its orbit, passes or location) is invalid.
     #[error("this node's orbit or location cannot be used: {0}")]
     Plan(String),
     /// The node's own entry in its database cannot be decoded.
@@ -94,13 +97,14 @@ pub(crate) struct PersistedNodeState {
     #[n(1)]
     pub hlc: Hlc,
     #[n(2)]
-    pub instances: u64,
-    /// The whole rollback guard, in older databases that have no separate entries for it.
+    pub instances_started: u64,
+    /// The encoded rollback guard. Present only in older databases, which do not store the guard as separate
+    /// entries.
     #[n(3)]
-    pub guard: Option<ByteVec>,
-    /// The state that this node lost as a voter, if any.
+    pub legacy_rollback_guard: Option<ByteVec>,
+    /// The details of the loss of this node's voter state, if such a loss was detected.
     #[n(4)]
-    pub loss: Option<StateLoss>,
+    pub state_loss: Option<StateLoss>,
     /// The numbers of the node's most recent incarnations.
     #[n(5)]
     pub incarnations: Option<Vec<u64>>,

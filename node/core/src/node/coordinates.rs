@@ -1,7 +1,7 @@
 //! Network coordinates, from which round-trip times between nodes are estimated. Each node reports its
 //! coordinate to its watchers with its load, and to its whole zone in its node record.
 
-use crate::common::microseconds;
+use crate::common::saturating_micros;
 use crate::node::Node;
 use orbweave_model::NodeId;
 use orbweave_scheduler::coordinate::Coordinate;
@@ -13,7 +13,7 @@ use std::time::Duration;
 pub struct RoundTrip {
     /// The two members, lower ID first.
     pub between: (NodeId, NodeId),
-    /// The round-trip time.
+    /// The round-trip time between the two members.
     pub takes: Duration,
     /// Whether this node is one of the two members and measured the time. Otherwise the time is estimated
     /// from their reported coordinates.
@@ -49,22 +49,22 @@ impl Node {
         trips.into_values().collect()
     }
 
-    /// Updates this node's coordinate from a measured round-trip time, if the peer has reported its
-    /// coordinate. Does nothing on a node on scheduled links, because it moves constantly.
+    /// Updates this node's network coordinate from a measured round-trip time, if the peer has reported its
+    /// own coordinate. Does nothing if this node is on scheduled links, because such a node moves constantly.
     pub(crate) fn update_coordinate(&mut self, peer: NodeId, rtt: Duration) {
         if !self.is_on_scheduled_links()
             && let Some(coordinate) = self.coordinate_of(peer)
         {
-            self.links.observe(&coordinate, microseconds(rtt), [self.ctx.me, peer]);
+            self.links.update_coordinate(&coordinate, saturating_micros(rtt), [self.ctx.me, peer]);
         }
     }
 
-    /// Returns the last known coordinate of a node.
+    /// Returns the last known network coordinate of a node.
     pub(super) fn coordinate_of(&self, node: NodeId) -> Option<Coordinate> {
         if node == self.ctx.me {
             return Some(self.links.coordinate());
         }
-        let reported = self.load_of(node).and_then(|load| load.coordinate);
+        let reported = self.reported_load(node).and_then(|load| load.coordinate);
         reported.or_else(|| self.nodes.get(&node)?.coordinate)
     }
 }

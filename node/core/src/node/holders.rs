@@ -1,4 +1,4 @@
-//! Determines the holders of slots from the claims that count.
+//! Determines the holders of slots from the claims that are in effect.
 
 use crate::cordon::Service;
 use crate::migration::Writers;
@@ -7,10 +7,13 @@ use orbweave_model::{NodeId, SlotRange, WorkloadName};
 use orbweave_scheduler::rivals::Phase;
 
 impl Node {
-    /// Returns whether a node's claims count: it is this node, or a member that is not down. While nodes
-    /// disagree on this, a slot may be claimed and released repeatedly.
+    /// Returns whether a node's claims on slots are taken into account when scheduling. They are if the node
+    /// is this node, or a member that is not down. While nodes disagree on this, a slot may be claimed and
+    /// released repeatedly.
     pub fn counts(&self, node: NodeId) -> bool {
-        let alive = || self.scheduled_claims_count(node).unwrap_or_else(|| self.membership.is_alive(node));
+        let alive = || {
+            self.scheduled_node_has_effective_claims(node).unwrap_or_else(|| self.membership.is_alive(node))
+        };
         node == self.ctx.me || (self.nodes.contains_key(&node) && alive())
     }
 

@@ -2,7 +2,7 @@
 //! the node raises its generation above them. See [`crate::identity`].
 
 use crate::event::{Event, EventKind};
-use crate::identity::Claimant;
+use crate::identity::OtherIncarnationStatus;
 use crate::io::Output;
 use crate::node::Node;
 use crate::node::records::encode_datagram;
@@ -11,8 +11,9 @@ use orbweave_model::Wall;
 use orbweave_state::record::Record;
 
 impl Node {
-    /// Sends the stored node record back to the author of `received`, if the stored record is from a
-    /// different incarnation with an equal or higher generation.
+    /// Notifies a node that it has lost state or has a duplicate. If the stored node record of `received`'s
+    /// author is from a different incarnation with an equal or higher generation, sends the stored record to
+    /// that author.
     pub(crate) fn report_other_incarnation(&mut self, received: &Record) {
         let Some(known) = self.records.store().get(received.id()) else { return };
         let (Ok(known_body), Ok(received_body)) =
@@ -33,7 +34,7 @@ impl Node {
     pub(crate) fn on_own_node_record(&mut self, record: &Record) {
         let Ok(body) = NodeBody::from_record(record) else { return };
         let (other, incarnation) = (&body.info, body.incarnation);
-        if incarnation == self.identity.own {
+        if incarnation == self.identity.own_incarnation {
             return;
         }
         if record.hlc().wall <= self.ctx.max_plausible_time() {
@@ -42,20 +43,20 @@ impl Node {
         if self.identity.record_incarnation(incarnation, other.generation) {
             self.on_state_lost();
         }
-        if other.generation < self.info.generation {
+        if other.generation < self.local_info.generation {
             return;
         }
         match self.identity.on_conflict(incarnation, record.hlc()) {
-            Claimant::Past => {}
-            Claimant::Younger => {
+            OtherIncarnationStatus::PresumedStopped => {}
+            OtherIncarnationStatus::RunningYounger => {
                 let text = "another process is running with this node's key; it started later and will exit by \
                      itself";
-                self.ctx.notify(Event::new(EventKind::Twin, text));
+                self.ctx.emit_event(Event::new(EventKind::Twin, text));
             }
-            Claimant::Older => {
+            OtherIncarnationStatus::RunningOlder => {
                 let text = "another process is running with this node's key; it started earlier, so this process \
                      exits";
-                return self.ctx.notify(Event::new(EventKind::Twin, text));
+                return self.ctx.emit_event(Event::new(EventKind::Twin, text));
             }
         }
         self.membership.outgrow(self.ctx.now.mono, other.generation);

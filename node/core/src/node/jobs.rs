@@ -7,10 +7,10 @@ use crate::cordon::Service;
 use crate::job::message::JobMessage;
 use crate::job::outcome::JobReport;
 use crate::jobs::Jobs;
-use crate::jobs::view::{MeshQueries, View};
+use crate::jobs::view::{JobsView, MeshQueries};
 use crate::links::Links;
 use crate::node::Node;
-use crate::node::links::{load_of, name_of};
+use crate::node::links::{node_display_name, reported_load};
 use crate::node_info::NodeInfo;
 use crate::worker::Worker;
 use crate::zones::Zones;
@@ -22,28 +22,31 @@ use std::sync::Arc;
 
 impl Node {
     /// Calls `act` on the job coordinator, with a view of the rest of the node.
-    pub(crate) fn with_jobs<T>(&mut self, act: impl FnOnce(&mut Jobs, &mut Context, &View<'_>) -> T) -> T {
+    pub(crate) fn with_jobs<T>(
+        &mut self,
+        act: impl FnOnce(&mut Jobs, &mut Context, &JobsView<'_>) -> T,
+    ) -> T {
         let (jobs, worker, ctx, refs) = self.split_for_jobs();
-        let refs = NodeRefs { worker: Some(worker), ..refs };
+        let refs = JobNodeRefs { worker: Some(worker), ..refs };
         act(jobs, ctx, &refs.view())
     }
 
     /// Calls `act` on the worker, with a view of the rest of the node.
     pub(crate) fn with_worker<T>(
         &mut self,
-        act: impl FnOnce(&mut Worker, &mut Context, &View<'_>) -> T,
+        act: impl FnOnce(&mut Worker, &mut Context, &JobsView<'_>) -> T,
     ) -> T {
         let (_, worker, ctx, refs) = self.split_for_jobs();
         act(worker, ctx, &refs.view())
     }
 
-    fn split_for_jobs(&mut self) -> (&mut Jobs, &mut Worker, &mut Context, NodeRefs<'_>) {
-        let refs = NodeRefs {
+    fn split_for_jobs(&mut self) -> (&mut Jobs, &mut Worker, &mut Context, JobNodeRefs<'_>) {
+        let refs = JobNodeRefs {
             now: self.ctx.now.mono,
             is_disk_writable: self.ctx.disk.is_writable(),
-            is_leaving: self.leaving,
-            state_lost_at: self.leases.lost_at(),
-            info: &self.info,
+            is_leaving: self.is_leaving,
+            state_lost_at: self.leases.loss_detected_at(),
+            info: &self.local_info,
             authority: &self.authority,
             nodes: &self.nodes,
             agent: &self.agent,
@@ -61,15 +64,15 @@ impl Node {
         match message {
             JobMessage::Forgot => self.resend_job_tickets(from),
             JobMessage::Run(job, batch, ticket, input) => self.with_worker(|worker, ctx, view| {
-                worker.on_run(ctx, view, from, (job, batch), ticket, input);
+                worker.on_run_request(ctx, view, from, (job, batch), ticket, input);
             }),
             JobMessage::Over(job, batch) => {
                 self.with_worker(|worker, ctx, view| worker.on_batch_concluded(ctx, view, from, job, batch));
             }
             JobMessage::Ran(job, batch, ran) => {
-                let (is_coordinator, key) = (self.jobs.coordinates(&job), (job, batch));
+                let (is_coordinator, key) = (self.jobs.is_coordinator_of(&job), (job, batch));
                 let was_forwarded = self.with_worker(|worker, ctx, view| {
-                    worker.on_response(ctx, view, from, &key, &ran, is_coordinator)
+                    worker.on_batch_response(ctx, view, from, &key, &ran, is_coordinator)
                 });
                 if !was_forwarded {
                     self.with_jobs(|jobs, ctx, view| jobs.on_worker_response(ctx, view, from, key, ran));
@@ -79,7 +82,8 @@ impl Node {
         }
     }
 
-    /// Resends the tickets of shared jobs to a peer that lost its record of the jobs that it coordinates.
+    /// Resends to a peer that lost its database the tickets of the jobs that it coordinates together with
+    /// this node.
     fn resend_job_tickets(&mut self, from: NodeId) {
         for ticket in self.jobs.tickets_shared_with(from) {
             // Rate-limit peers that repeat the request.
@@ -91,9 +95,9 @@ impl Node {
     }
 
     /// Passes the result of a blob fetch to the worker and the job coordinator.
-    pub(crate) fn on_job_blob(&mut self, hash: Hash, outcome: &Result<(), String>) {
-        self.with_worker(|worker, ctx, view| worker.on_blob(ctx, view, hash, outcome.is_ok()));
-        self.with_jobs(|jobs, ctx, view| jobs.on_blob(ctx, view, hash, outcome));
+    pub(crate) fn on_job_blob_fetched(&mut self, hash: Hash, outcome: &Result<(), String>) {
+        self.with_worker(|worker, ctx, view| worker.on_blob_fetch_finished(ctx, view, hash, outcome.is_ok()));
+        self.with_jobs(|jobs, ctx, view| jobs.on_blob_fetched(ctx, view, hash, outcome));
     }
 
     /// Runs the periodic work of the job coordinator and the worker. Called once a second.
@@ -105,11 +109,11 @@ impl Node {
     /// Returns reports from this node's persisted state: for the job `name` or, if `None`, for the newest
     /// jobs that this node coordinates.
     pub fn jobs(&self, name: Option<&WorkloadName>) -> Vec<JobReport> {
-        self.jobs.reports(&self.ctx, name)
+        self.jobs.job_reports(&self.ctx, name)
     }
 }
 
-struct NodeRefs<'a> {
+struct JobNodeRefs<'a> {
     now: Mono,
     /// Whether the disk accepts writes.
     is_disk_writable: bool,
@@ -124,15 +128,15 @@ struct NodeRefs<'a> {
     certificates: &'a BTreeMap<NodeId, Arc<Certificate>>,
     links: &'a Links,
     zones: &'a Zones,
-    /// The worker, or `None` if this view is for the worker itself.
+    /// The job worker, or `None` if these references are passed to the worker itself.
     worker: Option<&'a Worker>,
 }
 
-impl NodeRefs<'_> {
-    fn view(&self) -> View<'_> {
-        View {
+impl JobNodeRefs<'_> {
+    fn view(&self) -> JobsView<'_> {
+        JobsView {
             authority: self.authority,
-            guard: self.catalogue.guard(),
+            rollback_guard: self.catalogue.rollback_guard(),
             labels: &self.info.labels,
             is_leaving: self.is_leaving,
             store_lost_at: self.state_lost_at,
@@ -144,31 +148,31 @@ impl NodeRefs<'_> {
     }
 }
 
-impl MeshQueries for NodeRefs<'_> {
-    fn state(&self, node: NodeId) -> MemberState {
+impl MeshQueries for JobNodeRefs<'_> {
+    fn member_state(&self, node: NodeId) -> MemberState {
         // A job needs a link to its workers. Treat an unreachable worker as down, so that its batches run
         // elsewhere.
         if self.membership.is_unreachable(node) { MemberState::Down } else { self.membership.state(node) }
     }
 
-    fn service(&self, node: NodeId) -> Service {
-        self.catalogue.service(node)
+    fn service_state(&self, node: NodeId) -> Service {
+        self.catalogue.service_state(node)
     }
 
     fn reported_free_capacity(&self, node: NodeId) -> Option<Resources> {
-        load_of(self.membership, node, self.now).map(|load| load.free)
+        reported_load(self.membership, node, self.now).map(|load| load.free)
     }
 
     fn local_free_capacity(&self, jobs: &Resources) -> Resources {
         self.agent.free_capacity(&self.info.capacity, *jobs, self.is_disk_writable)
     }
 
-    fn local_outputs(&self) -> BTreeSet<Hash> {
-        self.worker.into_iter().flat_map(Worker::outputs).collect()
+    fn local_output_hashes(&self) -> BTreeSet<Hash> {
+        self.worker.into_iter().flat_map(Worker::output_hashes).collect()
     }
 
-    fn name(&self, node: NodeId) -> String {
-        name_of(self.certificates, node)
+    fn display_name(&self, node: NodeId) -> String {
+        node_display_name(self.certificates, node)
     }
 
     fn is_remote(&self, node: NodeId) -> bool {
@@ -182,6 +186,6 @@ impl MeshQueries for NodeRefs<'_> {
     fn remote_gateways(&self, requires: &Selector, need: &Resources) -> Vec<NodeId> {
         let zones = self.zones.zones_with_capacity(&self.info.zone, requires, need);
         let is_in_zones = |node: &NodeId| self.zones.zone_of(*node).is_some_and(|zone| zones.contains(zone));
-        self.links.linked_remote().filter(is_in_zones).collect()
+        self.links.linked_remote_peers().filter(is_in_zones).collect()
     }
 }

@@ -4,7 +4,7 @@ use crate::catalogue::Catalogue;
 use crate::context::{AfterCommit, Context};
 use crate::cordon::Service;
 use crate::exclusive::Exclusive;
-use crate::leases::view::{LeaseQueries, View};
+use crate::leases::view::{LeaseQueries, LeasesView};
 use crate::leases::{Leases, REASON_NO_LEASE, REASON_VOTERS_UNREACHABLE, VoterChangeError, VoterRole};
 use crate::node::Node;
 use crate::node::voters::voter_records;
@@ -23,36 +23,40 @@ impl Node {
     /// a lease and publishes new votes.
     pub(crate) fn with_leases<T>(
         &mut self,
-        act: impl FnOnce(&mut Leases, &mut Context, &View<'_>) -> T,
+        act: impl FnOnce(&mut Leases, &mut Context, &LeasesView<'_>) -> T,
     ) -> T {
-        let refs = NodeRefs {
+        let refs = LeaseNodeRefs {
             me: self.ctx.me,
             membership: &self.membership,
             store: self.records.store(),
             nodes: &self.nodes,
             catalogue: &self.catalogue,
         };
-        let view = View {
-            generation: self.info.generation,
-            is_leaving: self.leaving,
-            watched_since: self.partition.watched_since(),
+        let view = LeasesView {
+            node_generation: self.local_info.generation,
+            is_leaving: self.is_leaving,
+            liveness_observed_since: self.partition_detector.observing_since(),
             queries: &refs,
         };
         let result = act(&mut self.leases, &mut self.ctx, &view);
-        self.queue.enqueue_each(self.leases.take_acquired());
+        self.reconcile_queue.enqueue_each(self.leases.take_newly_leased_workloads());
         self.publish_drafts();
         result
     }
 
-    /// Returns whether the lease rules currently allow a slot held by this node to run.
-    pub(crate) fn may_run(&mut self, key: &(WorkloadName, u32)) -> bool {
-        self.with_leases(|leases, ctx, view| leases.may_run(ctx, view, key))
+    /// Returns whether a slot held by this node may run now. A slot of exclusive work needs a valid lease; if
+    /// it has none, this starts requesting one.
+    pub(crate) fn check_or_request_lease(&mut self, key: &(WorkloadName, u32)) -> bool {
+        self.with_leases(|leases, ctx, view| leases.check_or_request_lease(ctx, view, key))
     }
 
     /// Requests the leases that are due for renewal, and stops the slots whose lease has expired.
     pub(crate) fn advance_leases(&mut self) {
         for key in self.leases.lease_expiries().map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            let Some((is_expired, is_due)) = self.leases.lease_state(&self.ctx, &key) else { continue };
+            let Some((is_expired, is_due)) = self.leases.lease_expired_and_request_due(&self.ctx, &key)
+            else {
+                continue;
+            };
             if is_expired {
                 self.with_agent(|agent, ctx, _| agent.on_lease_expired(ctx, &key, REASON_NO_LEASE));
                 if self.with_leases(|leases, ctx, view| leases.is_lease_unobtainable(ctx, view, &key)) {
@@ -61,7 +65,7 @@ impl Node {
                     });
                 }
             }
-            if self.exclusive(&key.0).is_none() || !self.agent.holds(&key) {
+            if self.exclusive(&key.0).is_none() || !self.agent.holds_slot(&key) {
                 self.leases.drop_lease(&key);
             } else if is_due {
                 self.with_leases(|leases, ctx, view| leases.request_lease(ctx, view, &key));
@@ -78,27 +82,27 @@ impl Node {
                 .clone()
                 .map(|voters| (voters, VoterRole::GrantLeases(desired.spec.replicas)));
             exclusive.or_else(|| {
-                let stores = desired.stores.as_ref()?;
+                let stores = desired.store_voters.as_ref()?;
                 Some((stores.voters.clone(), VoterRole::HoldStores(stores.since)))
             })
         });
         let specified = specified.map(|(first, duty)| {
             let seen = voter_records(self.records.store(), name, matches!(duty, VoterRole::HoldStores(_)));
-            (self.voters.resolve(&self.ctx, name, &seen, first), duty)
+            (self.voters.resolve_current_voters(&self.ctx, name, &seen, first), duty)
         });
         if specified.as_ref().map(|(voters, _)| voters) != self.leases.voters(name) {
-            self.voters.touch(name);
-            // Where its replicas can run, and which zones need its component, depends on the voters.
-            self.queue.enqueue(name.clone());
+            self.voters.mark_for_review(name);
+            // The voters determine where the workload's replicas can run, and which zones need its component.
+            self.reconcile_queue.enqueue(name.clone());
         }
         self.with_leases(|leases, ctx, view| leases.update_voters(ctx, view, name, specified));
     }
 
-    /// Republishes this node's votes to override a vote record of an earlier incarnation that is missing from
-    /// its disk.
+    /// Republishes this node's votes to override a vote record from an earlier incarnation that is missing
+    /// from this node's database.
     ///
-    /// The node may have voted differently since, so the old record is not adopted, not even for the next
-    /// incarnation.
+    /// The old record is never adopted, not even by the next incarnation, because this node may have voted
+    /// differently since.
     pub(crate) fn override_stale_votes(&mut self, name: &str) {
         let Ok(name) = name.parse::<WorkloadName>() else { return };
         if self.agent.try_start_correction(&self.ctx, &name) {
@@ -126,19 +130,19 @@ impl Node {
     pub(crate) fn on_state_lost(&mut self) {
         self.leases.on_state_lost(&mut self.ctx);
         self.jobs.start_recovery();
-        for peer in self.links.linked().collect::<Vec<_>>() {
+        for peer in self.links.linked_local_peers().collect::<Vec<_>>() {
             self.with_jobs(|jobs, ctx, view| jobs.request_lost_jobs(ctx, view, peer));
         }
     }
 
-    /// Returns the voters of an exclusive workload: those in its specification or, if they have sealed, their
-    /// successors.
+    /// Returns the effective voters of an exclusive workload: those in its specification or, if those have
+    /// handed over to successors, the successors.
     pub fn exclusive(&self, name: &WorkloadName) -> Option<&Exclusive> {
-        self.leases.exclusive(name)
+        self.leases.exclusive_voters(name)
     }
 
-    /// Returns the local instances of exclusive work, each with its lease expiry. An instance must stop at
-    /// that time, regardless of the node's state.
+    /// Returns the local instances of exclusive work, each with the time at which its lease expires. The
+    /// driver must stop an instance at that time, regardless of the node's state.
     pub fn lent_until(&self) -> BTreeMap<InstanceId, Mono> {
         let of_slot = |(key, until): (&(WorkloadName, u32), Mono)| {
             let slot = self.agent.slots().get(key)?;
@@ -147,13 +151,14 @@ impl Node {
         self.leases.lease_expiries().filter_map(of_slot).flatten().collect()
     }
 
-    /// Returns whether a majority of a workload's newest voters report that they have taken over. Only then
-    /// may the voters be changed again.
+    /// Returns whether a workload's latest voter change is complete: a majority of the newest voters report
+    /// that they have taken over. Only then may the voters be changed again.
     pub fn is_lent_as_said(&self, name: &WorkloadName) -> bool {
         self.leases.is_handover_complete(name, &self.workload_votes(name))
     }
 
-    /// Checks that a new specification may name the voters `after`, and returns the reason if not.
+    /// Checks that a new specification may change a workload's voters to `after`. If it may not, returns the
+    /// reason as the error.
     pub fn may_be_lent_by(&self, name: &WorkloadName, after: &Exclusive) -> Result<(), String> {
         self.check_voter_change(name, after).map_err(|e| e.to_string())
     }
@@ -185,7 +190,7 @@ fn votes_of(store: &Store, catalogue: &Catalogue, name: &WorkloadName) -> Vec<(N
     voter_records(store, name, is_shared_stores).votes
 }
 
-struct NodeRefs<'a> {
+struct LeaseNodeRefs<'a> {
     me: NodeId,
     membership: &'a Membership,
     store: &'a Store,
@@ -193,12 +198,12 @@ struct NodeRefs<'a> {
     catalogue: &'a Catalogue,
 }
 
-impl LeaseQueries for NodeRefs<'_> {
+impl LeaseQueries for LeaseNodeRefs<'_> {
     fn is_alive(&self, node: NodeId) -> bool {
         self.membership.is_alive(node) && !self.membership.is_unreachable(node)
     }
 
-    fn in_self_doubt(&self) -> bool {
+    fn is_isolation_suspected(&self) -> bool {
         self.membership.in_self_doubt()
     }
 
@@ -211,7 +216,7 @@ impl LeaseQueries for NodeRefs<'_> {
         let is_eligible = |(node, info): (&NodeId, &Arc<NodeInfo>)| {
             *node != self.me
                 && desired.spec.requires.matches(&info.labels)
-                && self.catalogue.service(*node) == Service::Open
+                && self.catalogue.service_state(*node) == Service::Open
                 && self.membership.is_alive(*node)
         };
         self.nodes.iter().any(is_eligible)

@@ -2,15 +2,15 @@
 
 use crate::catalogue::Catalogue;
 use crate::context::Context;
-use crate::durability::extension::Extension;
+use crate::durability::extension::ExtensionMessage;
 use crate::event::{Event, EventKind};
 use crate::io::Output;
-use crate::links::view::{LinkQueries, View};
-use crate::links::{Changes, Links};
+use crate::links::view::{LinkQueries, LinksView};
+use crate::links::{LinkChanges, Links};
 use crate::message::{Load, Message};
 use crate::node::Node;
 use crate::node::records::{RecordSource, encode_datagram};
-use crate::placer::{SETTLE_TIME, SETTLE_TIME_AFTER_DECLARED_DOWN};
+use crate::placer::{PLACEMENT_PAUSE, PLACEMENT_PAUSE_AFTER_DECLARED_DOWN};
 use crate::protocol::body::NodeBody;
 use crate::zones::Zones;
 use orbweave_model::{Mono, NodeId, Wall, limit, wire};
@@ -24,35 +24,38 @@ use std::time::Duration;
 
 /// How long a member's load report is valid. Reports are sent every ten seconds, so this allows for three
 /// intervals.
-const LOAD_TTL: Duration = Duration::from_secs(30);
+const LOAD_REPORT_TTL: Duration = Duration::from_secs(30);
 /// Time after which a linked peer that has not sent its node record is assumed to be in this zone.
-const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(1);
+const PEER_NODE_RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Node {
     /// Calls `act` on the links, with a view of the rest of the node, then propagates the resulting changes.
-    pub(crate) fn with_links<T>(&mut self, act: impl FnOnce(&mut Links, &mut Context, &View<'_>) -> T) -> T {
-        let refs = NodeRefs {
+    pub(crate) fn with_links<T>(
+        &mut self,
+        act: impl FnOnce(&mut Links, &mut Context, &LinksView<'_>) -> T,
+    ) -> T {
+        let refs = LinkNodeRefs {
             membership: &self.membership,
             certificates: &self.certificates,
             catalogue: &self.catalogue,
             zones: &self.zones,
-            zone: &self.info.zone,
+            zone: &self.local_info.zone,
         };
-        let view = View {
+        let view = LinksView {
             nodes: &self.nodes,
-            is_scheduled: self.is_on_scheduled_links(),
-            is_membership_reliable: self.placer.is_settled() && !self.membership.in_self_doubt(),
-            may_only_renew: self.may_only_renew(),
+            is_on_scheduled_links: self.is_on_scheduled_links(),
+            is_membership_reliable: self.placer.is_ready_to_place() && !self.membership.in_self_doubt(),
+            may_only_renew_certificate: self.is_own_certificate_expired(),
             queries: &refs,
         };
         let result = act(&mut self.links, &mut self.ctx, &view);
-        let Changes { touched, lost } = self.links.take_changes();
-        touched.into_iter().for_each(|node| self.enqueue_claims_of(node));
+        let LinkChanges { nodes_to_evaluate: touched, standing_changes: lost } = self.links.take_changes();
+        touched.into_iter().for_each(|node| self.enqueue_workloads_claimed_by(node));
         for (node, is_lost) in lost {
             if is_lost {
-                self.partition.on_lost(node, self.ctx.now.mono);
+                self.partition_detector.on_member_lost(node, self.ctx.now.mono);
             } else {
-                self.partition.on_found(node);
+                self.partition_detector.clear_member_absence(node);
             }
         }
         result
@@ -60,15 +63,15 @@ impl Node {
 
     /// Returns whether this node is on scheduled links.
     pub(crate) fn is_on_scheduled_links(&self) -> bool {
-        self.info.is_scheduled()
+        self.local_info.is_scheduled()
     }
 
     pub(crate) fn on_link_up(&mut self, peer: NodeId, rtt: Duration) {
-        let is_reconnect = self.links.on_up(self.ctx.now.mono, peer, rtt);
+        let is_reconnect = self.links.on_link_up(self.ctx.now.mono, peer, rtt);
         self.messages.on_link_up(peer);
         self.membership.set_rtt(peer, rtt);
         self.update_coordinate(peer, rtt);
-        self.ctx.notify(
+        self.ctx.emit_event(
             Event::new(EventKind::LinkUp, format!("a link to {} is up", self.name(peer))).about(peer),
         );
         if self.is_on_scheduled_links() {
@@ -78,37 +81,37 @@ impl Node {
             return;
         }
         if self.links.is_scheduled(peer) {
-            self.queue.enqueue_on_each_node(&self.catalogue);
+            self.reconcile_queue.enqueue_per_node_workloads(&self.catalogue);
             return self.send_node_record(peer);
         }
         if self.nodes.contains_key(&peer) {
             self.send_node_record(peer);
-            self.on_local_link(peer, is_reconnect);
+            self.on_local_link_up(peer, is_reconnect);
             self.with_jobs(|jobs, ctx, view| jobs.request_lost_jobs(ctx, view, peer));
             self.membership.announce(self.ctx.now.mono, peer);
         } else if self.links.is_remote(peer) {
             self.send_node_record(peer);
-            self.on_remote_link(peer, is_reconnect);
+            self.on_remote_link_up(peer, is_reconnect);
         } else {
             // The records to reconcile depend on the peer's zone, which arrives with its node record.
             self.send_node_record(peer);
-            self.links.add_zone_pending(peer, self.ctx.now.mono, is_reconnect);
+            self.links.add_peer_awaiting_zone(peer, self.ctx.now.mono, is_reconnect);
         }
     }
 
     /// Treats peers that did not send their node record in time as members of this zone.
     pub(crate) fn expire_zone_pending_peers(&mut self) {
         for (peer, is_reconnect) in
-            self.links.take_expired_zone_pending(self.ctx.now.mono, INTRODUCTION_TIMEOUT)
+            self.links.take_timed_out_peers_awaiting_zone(self.ctx.now.mono, PEER_NODE_RECORD_TIMEOUT)
         {
-            self.on_local_link(peer, is_reconnect);
+            self.on_local_link_up(peer, is_reconnect);
         }
     }
 
     /// Handles a new link to another zone. Mesh-wide records are reconciled immediately.
-    pub(crate) fn on_remote_link(&mut self, peer: NodeId, is_reconnect: bool) {
-        self.await_remote_state_check();
-        self.zones.request_review();
+    pub(crate) fn on_remote_link_up(&mut self, peer: NodeId, is_reconnect: bool) {
+        self.delay_voting_for_state_loss_check();
+        self.zones.request_leader_review();
         self.ctx.emit(Output::RoutesChanged);
         self.zones.on_link(self.ctx.now.mono, peer);
         if !is_reconnect || self.ctx.me < peer {
@@ -117,7 +120,7 @@ impl Node {
     }
 
     /// Handles a new link within the zone. One of the two sides may start a reconciliation.
-    fn on_local_link(&mut self, peer: NodeId, is_reconnect: bool) {
+    fn on_local_link_up(&mut self, peer: NodeId, is_reconnect: bool) {
         if self.sync.on_link(&mut self.ctx, peer, is_reconnect) {
             self.sync_with(peer);
         }
@@ -128,18 +131,21 @@ impl Node {
         let Some(own) = self.records.own_node_record(self.ctx.me) else { return };
         self.ctx.emit(match encode_datagram(own) {
             Some(bytes) => Output::Datagram { to: peer, bytes },
-            // A long table of passes makes it too large for a datagram.
-            None => super::voters::extension_output(peer, &Extension::Record(own.bytes().to_vec().into())),
+            // A long table of passes can make the record too large for a datagram.
+            None => super::voters::extension_message_output(
+                peer,
+                &ExtensionMessage::Record(own.bytes().to_vec().into()),
+            ),
         });
     }
 
     pub(crate) fn on_link_down(&mut self, peer: NodeId) {
-        if self.links.on_down(self.ctx.now.mono, peer) {
+        if self.links.on_link_down(self.ctx.now.mono, peer) {
             if self.links.is_remote(peer) {
-                self.zones.request_review();
+                self.zones.request_leader_review();
             }
             let event = Event::new(EventKind::LinkDown, format!("the link to {} is down", self.name(peer)));
-            self.ctx.notify(event.about(peer));
+            self.ctx.emit_event(event.about(peer));
         }
         self.messages.on_link_down(&self.ctx, peer);
         for id in self.sync.on_link_down(peer) {
@@ -148,7 +154,7 @@ impl Node {
         if self.is_on_scheduled_links() {
             self.on_host_down(peer);
         } else if self.links.is_scheduled(peer) {
-            self.links.remove(peer);
+            self.links.remove_peer(peer);
         }
     }
 
@@ -160,9 +166,9 @@ impl Node {
         }
     }
 
-    pub(crate) fn on_found(&mut self, peer: NodeId, addresses: Vec<SocketAddr>) {
+    pub(crate) fn on_peer_configured(&mut self, peer: NodeId, addresses: Vec<SocketAddr>) {
         if self.may_dial(peer) {
-            self.with_links(|links, ctx, view| links.on_found(ctx, view, peer, addresses));
+            self.with_links(|links, ctx, view| links.on_peer_configured(ctx, view, peer, addresses));
         }
     }
 
@@ -189,7 +195,7 @@ impl Node {
         if uses_swim {
             self.membership.set_known_generation(node, info.generation);
         }
-        self.with_links(|links, ctx, view| links.on_plan(ctx, view, node, (info, published_at)));
+        self.with_links(|links, ctx, view| links.on_link_plan(ctx, view, node, (info, published_at)));
         // Skip this node's own record: its certificate is the one it presents in handshakes, whatever it
         // published earlier. Also skip a certificate that is already known, as in most records.
         let is_same_certificate =
@@ -199,8 +205,8 @@ impl Node {
             && let Ok(certificate) = orbweave_trust::Certificate::verify(
                 &info.certificate,
                 &self.authority,
-                self.ctx.wall(),
-                &*self.ctx.check,
+                self.ctx.wall_time(),
+                &*self.ctx.signature_verifier,
             )
         {
             self.certificates.insert(node, body.intern_certificate(certificate));
@@ -211,12 +217,12 @@ impl Node {
         let (known, labels_changed) = (before.is_some(), before.is_none_or(|old| *old != info.labels));
         if node != self.ctx.me && !self.nodes.keys().any(|other| *other != self.ctx.me) {
             // This is the first record of another node. Its claims may arrive before its heartbeats.
-            self.placer.pause(self.ctx.now.mono, SETTLE_TIME);
+            self.placer.pause(self.ctx.now.mono, PLACEMENT_PAUSE);
         }
         self.nodes.insert(node, info.clone());
         if is_new_legacy_node {
             // A node of the previous version expires records sooner, so bring the next refresh forward.
-            self.next_refresh = self.next_refresh.min(self.refresh_due());
+            self.next_record_refresh_at = self.next_record_refresh_at.min(self.next_record_refresh());
         }
         if node == self.ctx.me {
             if labels_changed {
@@ -225,20 +231,20 @@ impl Node {
             return;
         }
         if !known {
-            self.zones.request_review();
-            self.enqueue_claims_of(node);
+            self.zones.request_leader_review();
+            self.enqueue_workloads_claimed_by(node);
         }
         if labels_changed {
-            self.queue.enqueue_on_each_node(&self.catalogue);
+            self.reconcile_queue.enqueue_per_node_workloads(&self.catalogue);
         }
         if !uses_swim {
             return;
         }
         self.links.set_zone(node, None);
-        if self.links.on_published(&self.ctx, node, body.addresses.clone()) {
+        if self.links.on_addresses_published(&self.ctx, node, body.addresses.clone()) {
             self.membership.announce(self.ctx.now.mono, node);
-            if let Some(is_reconnect) = self.links.remove_zone_pending(node) {
-                self.on_local_link(node, is_reconnect);
+            if let Some(is_reconnect) = self.links.remove_peer_awaiting_zone(node) {
+                self.on_local_link_up(node, is_reconnect);
             }
         }
     }
@@ -256,10 +262,10 @@ impl Node {
             return false;
         }
         if let Message::Between(bytes) = message {
-            self.zones.on_datagram(self.ctx.now.mono, from, bytes);
+            self.zones.on_gateway_datagram(self.ctx.now.mono, from, bytes);
             return true;
         }
-        if !self.links.on_seen(self.ctx.now.mono, from) {
+        if !self.links.on_peer_seen(self.ctx.now.mono, from) {
             return false;
         }
         if let Message::Registers(bytes) = message {
@@ -294,12 +300,13 @@ impl Node {
         true
     }
 
-    /// Returns the source to use for records received directly from `peer`.
+    /// Returns how records received directly from `peer` are classified: as from a node on scheduled links,
+    /// from another zone, or from this zone.
     pub(super) fn record_source(&self, peer: NodeId) -> RecordSource {
         if self.links.is_scheduled(peer) {
-            RecordSource::Scheduled
+            RecordSource::ScheduledLink
         } else if self.links.is_remote(peer) {
-            RecordSource::Remote
+            RecordSource::RemoteZone
         } else {
             RecordSource::Direct
         }
@@ -325,24 +332,24 @@ impl Node {
 
     fn on_membership_event(&mut self, event: membership::Event) {
         use membership::Event as E;
-        self.zones.request_review();
+        self.zones.request_leader_review();
         match &event {
             E::Up { node, came, .. } => {
-                self.partition.on_found(*node);
+                self.partition_detector.clear_member_absence(*node);
                 if *came {
-                    self.partition.on_new_member(*node, self.ctx.now.mono);
+                    self.partition_detector.on_new_member(*node, self.ctx.now.mono);
                 }
-                self.enqueue_claims_of(*node);
+                self.enqueue_workloads_claimed_by(*node);
                 // A member that was only suspected or accused still has its slots.
                 if *came {
-                    self.on_newcomer(*node);
+                    self.on_member_joined(*node);
                 }
-                self.queue.enqueue_on_each_node(&self.catalogue);
+                self.reconcile_queue.enqueue_per_node_workloads(&self.catalogue);
             }
             E::Down { node, .. } | E::Left { node } => {
-                self.partition.on_lost(*node, self.ctx.now.mono);
-                self.enqueue_claims_of(*node);
-                self.queue.enqueue_on_each_node(&self.catalogue);
+                self.partition_detector.on_member_lost(*node, self.ctx.now.mono);
+                self.enqueue_workloads_claimed_by(*node);
+                self.reconcile_queue.enqueue_per_node_workloads(&self.catalogue);
             }
             E::SelfDoubt { .. } => self.enqueue_all(),
             // A suspect still counts as alive, and a renewal changes only the other nodes' views.
@@ -355,7 +362,7 @@ impl Node {
             E::Suspect { node } if self.membership.is_seen_indirectly(node) => {
                 Event::new(EventKind::MemberSuspect, format!("{} is unreachable", self.name(node)))
                     .about(node)
-                    .because("it responds through other members, but none of them relays traffic")
+                    .because("the node responds through other members, but none of them relays traffic")
             }
             E::Suspect { node } => {
                 Event::new(EventKind::MemberSuspect, format!("{} missed its probes", self.name(node)))
@@ -367,7 +374,7 @@ impl Node {
                         let names: Vec<_> = verdicts.iter().map(|n| self.name(*n)).collect();
                         format!("its watchers {} agree", names.join(", "))
                     }
-                    DownCause::Swim => "no member reached it before the timeout".to_owned(),
+                    DownCause::Swim => "no member reached the node before the timeout".to_owned(),
                 };
                 let text = format!("{} is down", self.name(node));
                 Event::new(EventKind::MemberDown, text).about(node).because(cause)
@@ -378,10 +385,10 @@ impl Node {
             }
             E::Renewed { generation } => {
                 // The mesh declared this node down. Catch up before placing any slots.
-                self.info.generation = generation;
-                self.placer.pause(self.ctx.now.mono, SETTLE_TIME_AFTER_DECLARED_DOWN);
+                self.local_info.generation = generation;
+                self.placer.pause(self.ctx.now.mono, PLACEMENT_PAUSE_AFTER_DECLARED_DOWN);
                 self.publish_node_record();
-                let peer = self.links.linked().next();
+                let peer = self.links.linked_local_peers().next();
                 if let Some(peer) = peer {
                     self.sync_with(peer);
                 }
@@ -390,28 +397,28 @@ impl Node {
             E::SelfDoubt { on } => Event::new(
                 if on { EventKind::SelfDoubt } else { EventKind::SelfDoubtOver },
                 if on {
-                    "lost contact with most other members, and suspects its own connectivity"
+                    "this node lost contact with most other members, and suspects its own connectivity"
                 } else {
-                    "regained contact with most other members"
+                    "this node regained contact with most other members"
                 },
             ),
         };
-        self.ctx.notify(event);
+        self.ctx.emit_event(event);
         self.ctx.emit(Output::RoutesChanged);
     }
 
     /// Returns a node's display name: the name in its certificate, or a prefix of its ID.
     pub fn name(&self, node: NodeId) -> String {
-        name_of(&self.certificates, node)
+        node_display_name(&self.certificates, node)
     }
 
     /// Returns a member's recently reported load. Members send their load to their watchers.
-    pub(crate) fn load_of(&self, node: NodeId) -> Option<Load> {
-        load_of(&self.membership, node, self.ctx.now.mono)
+    pub(crate) fn reported_load(&self, node: NodeId) -> Option<Load> {
+        reported_load(&self.membership, node, self.ctx.now.mono)
     }
 }
 
-struct NodeRefs<'a> {
+struct LinkNodeRefs<'a> {
     membership: &'a Membership,
     certificates: &'a BTreeMap<NodeId, Arc<Certificate>>,
     catalogue: &'a Catalogue,
@@ -419,12 +426,12 @@ struct NodeRefs<'a> {
     zone: &'a str,
 }
 
-impl LinkQueries for NodeRefs<'_> {
-    fn state(&self, node: NodeId) -> MemberState {
+impl LinkQueries for LinkNodeRefs<'_> {
+    fn member_state(&self, node: NodeId) -> MemberState {
         self.membership.state(node)
     }
 
-    fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
+    fn alive_members(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
         Box::new(self.membership.alive())
     }
 
@@ -432,8 +439,8 @@ impl LinkQueries for NodeRefs<'_> {
         self.membership.is_alive(node)
     }
 
-    fn name(&self, node: NodeId) -> String {
-        name_of(self.certificates, node)
+    fn display_name(&self, node: NodeId) -> String {
+        node_display_name(self.certificates, node)
     }
 
     fn links_across_zones(&self) -> bool {
@@ -446,13 +453,13 @@ impl LinkQueries for NodeRefs<'_> {
 }
 
 /// Returns a node's display name: the name in its certificate, or a prefix of its ID.
-pub(crate) fn name_of(certificates: &BTreeMap<NodeId, Arc<Certificate>>, node: NodeId) -> String {
+pub(crate) fn node_display_name(certificates: &BTreeMap<NodeId, Arc<Certificate>>, node: NodeId) -> String {
     certificates.get(&node).map_or_else(|| node.short(), |certificate| certificate.name.clone())
 }
 
-pub(crate) fn load_of(membership: &Membership, node: NodeId, now: Mono) -> Option<Load> {
+pub(crate) fn reported_load(membership: &Membership, node: NodeId, now: Mono) -> Option<Load> {
     let (bytes, at) = membership.load_of(node)?;
-    if at + LOAD_TTL <= now {
+    if at + LOAD_REPORT_TTL <= now {
         return None;
     }
     wire::decode_open("a load", bytes, limit::DATAGRAM_BYTES_MAX).ok()

@@ -5,11 +5,11 @@ use crate::catalogue::Catalogue;
 use crate::context::Context;
 use crate::cordon::Service;
 use crate::links::Links;
-use crate::messages::view::{MessagingQueries, View, WorkloadStatus};
+use crate::messages::view::{MessagingQueries, MessagingView, WorkloadStatus};
 use crate::messages::{MessageOptions, MessageOutput, Messages, Queue, Topic};
 use crate::node::Node;
-use crate::node::links::name_of;
-use crate::node::zones::gateways_to;
+use crate::node::links::node_display_name;
+use crate::node::zones::gateways_to_workload;
 use crate::node_info::NodeInfo;
 use crate::workload::CALL_TIME_MAX;
 use crate::zones::Zones;
@@ -26,11 +26,11 @@ impl Node {
     /// Calls `act` on the messaging state, with a view of the rest of the node.
     pub(crate) fn with_messages<T>(
         &mut self,
-        act: impl FnOnce(&mut Messages, &mut Context, &View<'_>) -> T,
+        act: impl FnOnce(&mut Messages, &mut Context, &MessagingView<'_>) -> T,
     ) -> T {
-        let refs = NodeRefs {
+        let refs = MessagingNodeRefs {
             me: self.ctx.me,
-            zone: &self.info.zone,
+            zone: &self.local_info.zone,
             nodes: &self.nodes,
             certificates: &self.certificates,
             membership: &self.membership,
@@ -39,10 +39,10 @@ impl Node {
             links: &self.links,
             zones: &self.zones,
         };
-        let view = View {
-            is_scheduled: self.info.is_scheduled(),
-            is_settled: self.placer.is_settled(),
-            is_drained: self.catalogue.service(self.ctx.me) == Service::Drained,
+        let view = MessagingView {
+            is_on_scheduled_links: self.local_info.is_scheduled(),
+            has_learned_members: self.placer.is_ready_to_place(),
+            is_drained: self.catalogue.service_state(self.ctx.me) == Service::Drained,
             queries: &refs,
         };
         act(&mut self.messages, &mut self.ctx, &view)
@@ -66,11 +66,11 @@ impl Node {
 
     /// Returns a summary of the messages queued on this node, grouped by receiving workload.
     pub fn message_queues(&self) -> Vec<Queue> {
-        self.messages.queues(self.ctx.now.mono)
+        self.messages.queue_summaries(self.ctx.now.mono)
     }
 }
 
-struct NodeRefs<'a> {
+struct MessagingNodeRefs<'a> {
     me: NodeId,
     zone: &'a str,
     nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
@@ -82,16 +82,20 @@ struct NodeRefs<'a> {
     zones: &'a Zones,
 }
 
-impl NodeRefs<'_> {
-    /// Returns whether the claims of another node in this zone count.
-    fn claims_count(&self, node: NodeId) -> bool {
-        let is_alive =
-            || self.links.is_lost(node).map_or_else(|| self.membership.is_alive(node), |lost| !lost);
+impl MessagingNodeRefs<'_> {
+    /// Returns whether the claims of another node in this zone are taken into account, which requires that
+    /// the node is known and alive.
+    fn has_effective_claims(&self, node: NodeId) -> bool {
+        let is_alive = || {
+            self.links
+                .is_scheduled_node_lost(node)
+                .map_or_else(|| self.membership.is_alive(node), |lost| !lost)
+        };
         self.nodes.contains_key(&node) && is_alive()
     }
 }
 
-impl MessagingQueries for NodeRefs<'_> {
+impl MessagingQueries for MessagingNodeRefs<'_> {
     fn workload_status(&self, workload: &WorkloadName) -> WorkloadStatus<'_> {
         match (self.catalogue.workloads().get(workload), self.catalogue.topics_of(workload)) {
             (None, _) => WorkloadStatus::Unknown,
@@ -104,8 +108,11 @@ impl MessagingQueries for NodeRefs<'_> {
         self.catalogue.subscribers(topic)
     }
 
-    fn instances(&self, workload: &WorkloadName) -> Vec<(u32, InstanceId)> {
-        self.agent.slots_of(workload).filter_map(|(slot, held)| Some((slot, held.running()?))).collect()
+    fn local_instances(&self, workload: &WorkloadName) -> Vec<(u32, InstanceId)> {
+        self.agent
+            .slots_of(workload)
+            .filter_map(|(slot, held)| Some((slot, held.running_instance_id()?)))
+            .collect()
     }
 
     fn call_timeout(&self, workload: &WorkloadName) -> Duration {
@@ -114,45 +121,47 @@ impl MessagingQueries for NodeRefs<'_> {
         time.min(CALL_TIME_MAX)
     }
 
-    fn concurrency(&self, workload: &WorkloadName) -> u32 {
+    fn concurrency_limit(&self, workload: &WorkloadName) -> u32 {
         self.catalogue.workloads().get(workload).map_or(0, |desired| desired.spec.concurrency)
     }
 
-    fn holders(&self, workload: &WorkloadName) -> Vec<NodeId> {
+    fn other_holders(&self, workload: &WorkloadName) -> Vec<NodeId> {
         let claims = self.catalogue.claims().get(workload).into_iter().flatten();
         let running =
             claims.filter(|(_, claim)| claim.ranges.iter().any(|range| range.phase == Phase::Running));
         let others = running
             .map(|(holder, _)| *holder)
-            .filter(|holder| *holder != self.me && self.claims_count(*holder));
+            .filter(|holder| *holder != self.me && self.has_effective_claims(*holder));
         let mut others: Vec<NodeId> = others.collect();
         others.sort_by_key(|holder| (self.links.rtt(*holder).unwrap_or(Duration::MAX), *holder));
         others
     }
 
     fn gateways(&self, workload: &WorkloadName) -> Vec<NodeId> {
-        let gateways = gateways_to(workload, self.me, self.zone, self.zones, self.links);
+        let gateways = gateways_to_workload(workload, self.me, self.zone, self.zones, self.links);
         gateways.into_iter().map(|(node, _)| node).collect()
     }
 
     fn neighbours(&self) -> Vec<NodeId> {
         let takes_work = |node: &NodeId| {
-            let is_open = self.catalogue.service(*node) == Service::Open;
-            is_open && self.claims_count(*node) && !self.links.is_scheduled(*node)
+            let is_open = self.catalogue.service_state(*node) == Service::Open;
+            is_open && self.has_effective_claims(*node) && !self.links.is_scheduled(*node)
         };
-        let mut nodes: Vec<NodeId> = self.links.linked().filter(takes_work).collect();
+        let mut nodes: Vec<NodeId> = self.links.linked_local_peers().filter(takes_work).collect();
         if nodes.is_empty() {
-            let is_open = |node: &NodeId| self.catalogue.service(*node) == Service::Open;
+            let is_open = |node: &NodeId| self.catalogue.service_state(*node) == Service::Open;
             nodes.extend(
-                self.links.linked_remote().filter(|node| is_open(node) && !self.links.is_scheduled(*node)),
+                self.links
+                    .linked_remote_peers()
+                    .filter(|node| is_open(node) && !self.links.is_scheduled(*node)),
             );
         }
         nodes.sort_by_key(|node| (self.links.rtt(*node).unwrap_or(Duration::MAX), *node));
         nodes
     }
 
-    fn hosts(&self) -> Vec<NodeId> {
-        self.links.hosts().to_vec()
+    fn attached_hosts(&self) -> Vec<NodeId> {
+        self.links.attached_hosts().to_vec()
     }
 
     fn is_linked(&self, node: NodeId) -> bool {
@@ -163,18 +172,18 @@ impl MessagingQueries for NodeRefs<'_> {
         self.links.is_scheduled(node)
     }
 
-    fn round_trip(&self, node: NodeId) -> Duration {
+    fn round_trip_time(&self, node: NodeId) -> Duration {
         self.links.rtt(node).unwrap_or_default()
     }
 
-    fn contacts(&self, node: NodeId, from: Wall) -> Vec<Contact<NodeId>> {
+    fn predict_contacts(&self, node: NodeId, from: Wall) -> Vec<Contact<NodeId>> {
         // Do not route messages to a drained host, where they would be queued.
-        let is_in_service = |host: &NodeId| self.catalogue.service(*host) != Service::Drained;
+        let is_in_service = |host: &NodeId| self.catalogue.service_state(*host) != Service::Drained;
         let alive: Vec<NodeId> = self.membership.alive().filter(is_in_service).collect();
-        self.links.contacts(node, from, &alive)
+        self.links.predict_contacts(node, from, &alive)
     }
 
-    fn name(&self, node: NodeId) -> String {
-        name_of(self.certificates, node)
+    fn display_name(&self, node: NodeId) -> String {
+        node_display_name(self.certificates, node)
     }
 }

@@ -1,26 +1,26 @@
 //! Reports which nodes store the objects of a `mesh` container, and how long the objects must be retained.
 
-use crate::catalogue::Desired;
+use crate::catalogue::DesiredWorkload;
 use crate::node::Node;
 use orbweave_model::{NodeId, Wall, WorkloadName};
 use std::time::Duration;
 
-/// Time allowed to a reader beyond its call timeout, since it may request an object at the very end of the
-/// call.
-const READ_MARGIN: Duration = Duration::from_secs(5);
+/// Extra time, beyond the workload's call timeout, for which a replaced or deleted object stays readable. It
+/// is needed because a guest may request an object at the very end of a call.
+const OBJECT_READ_MARGIN: Duration = Duration::from_secs(5);
 
 /// This node's view of an object container stored on the mesh's nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerReport {
-    /// When the workload's stores were created, or `None` if they were permanently deleted. A container
-    /// created afterwards is a different container.
+    /// The time at which the workload's stores were created, or `None` if they were permanently deleted. A
+    /// container with the same name but a later creation time is a different container.
     pub since: Option<Wall>,
     /// The nodes that store the container. A majority of them must have each object.
     pub voters: Vec<NodeId>,
-    /// Whether this node currently stores the container as a voter. After state loss this is false until the
-    /// node has copied the index.
+    /// Whether this node currently stores the container as a voter. After this node loses state, this is
+    /// false until it has copied the container's index again.
     pub is_kept_here: bool,
-    /// The container's size limit, or `None` if the manifest no longer names the container.
+    /// The container's size limit in bytes, or `None` if the manifest no longer names the container.
     pub bytes_max: Option<u64>,
     /// How long an object may still be read after it was replaced or deleted.
     pub read_time: Duration,
@@ -40,20 +40,20 @@ impl Node {
     /// Returns this node's view of a container, or `None` if its workload is not known yet.
     pub fn container(&self, workload: &WorkloadName, container: &str) -> Option<ContainerReport> {
         let desired = self.catalogue.workloads().get(workload)?;
-        let since = if desired.drops_stores { None } else { Some(desired.stores.as_ref()?.since) };
+        let since = if desired.drops_stores { None } else { Some(desired.store_voters.as_ref()?.since) };
         let voters = self.store_voters(workload).map(|voters| voters.lenders().to_vec());
         Some(ContainerReport {
             since,
             voters: voters.unwrap_or_default(),
             is_kept_here: self.votes_on_stores(workload),
             bytes_max: desired.uses.mesh_container_bytes(container),
-            read_time: longest_call_timeout(desired) + READ_MARGIN,
+            read_time: longest_call_timeout(desired) + OBJECT_READ_MARGIN,
         })
     }
 }
 
 /// Returns the longest call timeout of any revision that may still be running.
-fn longest_call_timeout(desired: &Desired) -> Duration {
+fn longest_call_timeout(desired: &DesiredWorkload) -> Duration {
     let previous = desired.spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
     let previous_ms = previous.map_or(0, |previous| previous.call_time_ms);
     Duration::from_millis(desired.spec.call_time_ms.max(previous_ms))

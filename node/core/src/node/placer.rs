@@ -1,9 +1,10 @@
-//! Connects the placer and the reconcile queue to the rest of the node, and applies their decisions.
+//! Connects the placer, which offers vacant slots to nodes, and the reconcile queue to the rest of the node,
+//! and applies their decisions.
 
 use crate::message::{Answer, Load};
 use crate::node::Node;
-use crate::placer::FLAP_WINDOW;
-use crate::placer::view::{Holders, LocalSlot, LocalSlots, Members, View};
+use crate::placer::MEMBER_FLAP_WINDOW;
+use crate::placer::view::{LocalSlot, LocalSlotLookup, MemberLookup, PlacerView, SlotHolderLookup};
 use crate::workload::WorkloadSpec;
 use orbweave_model::{NodeId, SlotRange, WorkloadName};
 use orbweave_scheduler::candidate::Candidate;
@@ -12,19 +13,19 @@ use orbweave_scheduler::rivals::{Holding, Phase};
 
 impl Node {
     /// Returns the placer's view of the rest of the node.
-    pub(crate) fn placer_view(&self) -> View<'_> {
-        View {
+    pub(crate) fn placer_view(&self) -> PlacerView<'_> {
+        PlacerView {
             me: self.ctx.me,
             now: self.ctx.now.mono,
-            info: &self.info,
-            is_leaving: self.leaving,
+            own_info: &self.local_info,
+            is_leaving: self.is_leaving,
             nodes: &self.nodes,
             catalogue: &self.catalogue,
             links: &self.links,
             zones: &self.zones,
             members: self,
             holders: self,
-            local: self,
+            local_slots: self,
         }
     }
 
@@ -41,45 +42,48 @@ impl Node {
 
     /// Queues all workloads for re-evaluation.
     pub(crate) fn enqueue_all(&mut self) {
-        self.queue.enqueue_each(self.catalogue.workloads().keys().cloned());
-        self.queue.enqueue_each(self.agent.slots().keys().map(|(name, _)| name.clone()));
+        self.reconcile_queue.enqueue_each(self.catalogue.workloads().keys().cloned());
+        self.reconcile_queue.enqueue_each(self.agent.slots().keys().map(|(name, _)| name.clone()));
     }
 
     /// Queues the workloads claimed by a member, because the validity of its claims may have changed.
-    pub(crate) fn enqueue_claims_of(&mut self, node: NodeId) {
-        self.queue.enqueue_claims_of(&self.catalogue, node);
+    pub(crate) fn enqueue_workloads_claimed_by(&mut self, node: NodeId) {
+        self.reconcile_queue.enqueue_workloads_claimed_by(&self.catalogue, node);
     }
 
-    /// Evaluates a workload: reconciles this node's slots of it, and finds its vacant slots.
-    pub(super) fn evaluate(&mut self, name: &WorkloadName) {
-        self.assign_to_zones(name);
+    /// Evaluates a workload: reconciles the slots that this node holds, and finds the workload's vacant
+    /// slots.
+    pub(super) fn evaluate_workload(&mut self, name: &WorkloadName) {
+        self.assign_slots_to_zones(name);
         self.reconcile_slots(name);
         if self.is_on_scheduled_links() {
             // A node on scheduled links does not know which members are alive, so it places no slots.
             return;
         }
         self.prepare_standby(name);
-        let review = self.placer.review(&self.placer_view(), name);
-        self.placer.apply_review(&mut self.ctx, name, review);
+        let review = self.placer.review_vacancies(&self.placer_view(), name);
+        self.placer.apply_vacancy_review(&mut self.ctx, name, review);
     }
 
-    /// Offers the vacant slots that are due.
-    pub(super) fn place_vacant(&mut self) {
+    /// Offers each vacant slot whose placement is due to the best candidate node.
+    pub(super) fn place_vacant_slots(&mut self) {
         let now = self.ctx.now.mono;
-        let Some(mut round) = self.placer.start_round(now) else { return };
+        let Some(mut round) = self.placer.start_offer_round(now) else { return };
         while let Some(batch) =
-            self.placer.next_batch(now, &mut round, |name| self.queue.postponed_until(name))
+            self.placer.next_batch(now, &mut round, |name| self.reconcile_queue.postponed_until(name))
         {
             let mut rng = self.ctx.rng.clone();
             let best = self.placer.choose_candidate(&self.placer_view(), &round, &batch, &mut rng);
             self.ctx.rng = rng;
             let best = best.filter(|best| {
                 // A satellite has no links to other zones.
-                let is_cut_off = self.links.is_scheduled(best.to) && self.has_remote_voters(&batch.0);
-                !is_cut_off && self.reaches_voters(&batch.0) && self.may_fetch(best.to, &batch.0)
+                let is_cut_off = self.links.is_scheduled(best.node) && self.has_remote_voters(&batch.0);
+                !is_cut_off
+                    && self.can_reach_voters(&batch.0)
+                    && self.can_fetch_component(best.node, &batch.0)
             });
             let Some(best) = best else {
-                round.on_unplaced(batch);
+                round.mark_unplaceable(batch);
                 continue;
             };
             if let Some(offer) = self.placer.send_offer(&mut self.ctx, &mut round, &batch, best) {
@@ -90,8 +94,8 @@ impl Node {
 
     /// Returns whether `node` can fetch a workload's component. A node on scheduled links can get it only
     /// from its host during a short contact, so the host prefetches it first.
-    fn may_fetch(&mut self, node: NodeId, name: &WorkloadName) -> bool {
-        !self.links.is_scheduled(node) || self.prefetch(name).first() == Some(&true)
+    fn can_fetch_component(&mut self, node: NodeId, name: &WorkloadName) -> bool {
+        !self.links.is_scheduled(node) || self.prefetch_for_other_nodes(name).first() == Some(&true)
     }
 
     /// Handles a candidate's response to an offer.
@@ -106,14 +110,14 @@ impl Node {
     }
 
     /// Notifies the placer that a member came up.
-    pub(super) fn on_newcomer(&mut self, node: NodeId) {
+    pub(super) fn on_member_joined(&mut self, node: NodeId) {
         let now = self.ctx.now.mono;
-        if let Some(times) = self.links.count_arrival(now, node, FLAP_WINDOW) {
-            self.placer.on_newcomer(now, node, times, !self.agent.slots().is_empty());
+        if let Some(times) = self.links.count_join(now, node, MEMBER_FLAP_WINDOW) {
+            self.placer.on_member_joined(now, node, times, !self.agent.slots().is_empty());
         }
     }
 
-    /// Hands a slot over to a new member, if rebalancing is due and this node is next to give one up.
+    /// Hands a slot over to a new member, if rebalancing is due and it is this node's turn to release a slot.
     pub(super) fn rebalance(&mut self) {
         if self.placer.start_rebalance(self.ctx.now.mono) {
             let balance = self.placer.decide_rebalance(&self.placer_view());
@@ -122,8 +126,8 @@ impl Node {
     }
 }
 
-impl Members for Node {
-    fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
+impl MemberLookup for Node {
+    fn live_members(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
         Box::new(self.membership.alive())
     }
 
@@ -135,30 +139,30 @@ impl Members for Node {
         self.membership.is_seen_indirectly(node)
     }
 
-    fn in_self_doubt(&self) -> bool {
+    fn is_isolation_suspected(&self) -> bool {
         self.membership.in_self_doubt()
     }
 
     fn load_of(&self, node: NodeId) -> Option<Load> {
-        Node::load_of(self, node)
+        Node::reported_load(self, node)
     }
 
     fn coordinate_of(&self, node: NodeId) -> Option<Coordinate> {
         Node::coordinate_of(self, node)
     }
 
-    fn name(&self, node: NodeId) -> String {
+    fn node_name(&self, node: NodeId) -> String {
         Node::name(self, node)
     }
 }
 
-impl Holders for Node {
+impl SlotHolderLookup for Node {
     fn claims_are_effective(&self, node: NodeId) -> bool {
         Node::counts(self, node)
     }
 
-    fn holdings(&self, name: &WorkloadName, slot: u32) -> Vec<Holding> {
-        Node::holdings(self, name, slot)
+    fn effective_claims(&self, name: &WorkloadName, slot: u32) -> Vec<Holding> {
+        Node::claims_on_slot(self, name, slot)
     }
 
     fn held_ranges<'a>(
@@ -167,7 +171,7 @@ impl Holders for Node {
     ) -> Box<dyn Iterator<Item = (NodeId, SlotRange)> + 'a> {
         let is_kept = |phase| phase != Phase::Draining;
         // Slots that this node has just claimed or released may not be published yet.
-        let own = self.agent.claim_of(name).ranges.into_iter().filter(move |range| is_kept(range.phase));
+        let own = self.agent.build_claim(name).ranges.into_iter().filter(move |range| is_kept(range.phase));
         Box::new(self.claimed_slots(name, is_kept).chain(own.map(|range| (self.ctx.me, range.slots))))
     }
 
@@ -180,26 +184,26 @@ impl Holders for Node {
         Node::split_by_yield(self, name, holder, slots).collect()
     }
 
-    fn standbys(&self, name: &WorkloadName) -> Vec<NodeId> {
+    fn standby_nodes(&self, name: &WorkloadName) -> Vec<NodeId> {
         Node::standbys(self, name)
     }
 
-    fn is_cut_off_from(&self, name: &WorkloadName) -> bool {
-        Node::is_cut_off_from(self, name)
+    fn is_cut_off_for_workload(&self, name: &WorkloadName) -> bool {
+        Node::is_cut_off_too_long_for(self, name)
     }
 }
 
-impl LocalSlots for Node {
+impl LocalSlotLookup for Node {
     fn load(&self) -> Load {
         self.current_load()
     }
 
-    fn held_here(&self, name: &WorkloadName) -> u32 {
+    fn held_slot_count(&self, name: &WorkloadName) -> u32 {
         Node::local_slot_count(self, name)
     }
 
-    fn draining_here(&self, name: &WorkloadName) -> u32 {
-        self.agent.draining_count(name)
+    fn draining_slot_count(&self, name: &WorkloadName) -> u32 {
+        self.agent.draining_slot_count(name)
     }
 
     fn is_backing_off(&self, name: &WorkloadName) -> bool {
@@ -210,10 +214,10 @@ impl LocalSlots for Node {
         Box::new(self.agent.slots().iter().map(|(key, held)| LocalSlot {
             key,
             epoch: held.epoch,
-            score: held.score,
+            placement_score: held.placement_score,
             phase: held.phase,
-            since: held.since,
-            is_staged: held.staged,
+            phase_started_at: held.phase_entered_at,
+            is_claim_unpersisted: held.is_claim_pending,
         }))
     }
 

@@ -1,32 +1,35 @@
-//! Inputs from the driver about the network: this node's addresses, peers that are alive without a link, and
-//! peers found by discovery. They are methods because [`Input`](crate::Input) is a released enum.
+//! Network inputs from the driver: this node's addresses, peers that are alive without a link, and peers
+//! found by discovery. These inputs are methods because [`Input`](crate::Input) is a released enum and cannot
+//! gain variants.
 
 use crate::node::Node;
 use orbweave_model::{Mono, NodeId, Now, limit};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The longest DNS name, a colon and a port.
+/// Maximum length of a node address: the longest DNS name, plus a colon and a port.
 const ADDRESS_BYTES_MAX: usize = 253 + 6;
 /// Number of address changes that are published immediately after a quiet period.
-const CHANGES_BURST: u32 = 3;
-/// The interval between further changes. Each one sends the node record to the whole zone.
-const CHANGE_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum interval between reconciliations while a member is seen only indirectly. Its records arrive only
-/// through other members, and a missed claim causes a duplicate replica.
-const RECONCILE_WITHIN: Duration = Duration::from_secs(2);
+const ADDRESS_CHANGE_BURST: u32 = 3;
+/// Minimum interval between published address changes once the burst is used up. Changes are limited because
+/// each sends the node record to the whole zone.
+const ADDRESS_CHANGE_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum interval between reconciliations while a member is alive but has no usable link to this node. The
+/// interval is short because that member's records arrive only through other members, and a missed claim
+/// causes a duplicate replica.
+const INDIRECT_RECONCILE_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
-/// Limits the rate at which new addresses are published.
+/// Rate limiter for publishing changes of this node's addresses.
 #[derive(Debug, Default)]
-pub(crate) struct AddressChanges {
+pub(crate) struct AddressChangeLimiter {
     /// The latest addresses, if they differ from the published ones.
-    pending: Option<Vec<String>>,
-    /// When the whole burst is available again.
-    refilled_at: Mono,
+    pending_addresses: Option<Vec<String>>,
+    /// Time at which the rate limiter again allows a full burst of address changes.
+    burst_refilled_at: Mono,
 }
 
-impl AddressChanges {
-    fn set(&mut self, addresses: Vec<String>, published: &[String]) {
+impl AddressChangeLimiter {
+    fn set_addresses(&mut self, addresses: Vec<String>, published: &[String]) {
         let mut valid: Vec<String> = Vec::new();
         for address in addresses.into_iter().filter(|address| address.len() <= ADDRESS_BYTES_MAX) {
             if valid.len() < limit::ADDRESSES_MAX && !valid.contains(&address) {
@@ -34,13 +37,13 @@ impl AddressChanges {
             }
         }
         let is_same = valid.len() == published.len() && valid.iter().all(|a| published.contains(a));
-        self.pending = (!is_same).then_some(valid);
+        self.pending_addresses = (!is_same).then_some(valid);
     }
 
-    fn take_due(&mut self, now: Mono) -> Option<Vec<String>> {
-        let is_allowed = self.refilled_at <= now + CHANGE_INTERVAL * (CHANGES_BURST - 1);
-        let addresses = self.pending.take_if(|_| is_allowed)?;
-        self.refilled_at = self.refilled_at.max(now) + CHANGE_INTERVAL;
+    fn take_publishable_addresses(&mut self, now: Mono) -> Option<Vec<String>> {
+        let is_allowed = self.burst_refilled_at <= now + ADDRESS_CHANGE_INTERVAL * (ADDRESS_CHANGE_BURST - 1);
+        let addresses = self.pending_addresses.take_if(|_| is_allowed)?;
+        self.burst_refilled_at = self.burst_refilled_at.max(now) + ADDRESS_CHANGE_INTERVAL;
         Some(addresses)
     }
 }
@@ -57,48 +60,51 @@ impl Node {
         self.zones.mark_seen_indirectly(now, peer);
         self.links.prioritize_dial(peer);
         if self.membership.is_seen_indirectly(peer) {
-            self.sync.reconcile_no_later_than(now + RECONCILE_WITHIN);
+            self.sync.reconcile_no_later_than(now + INDIRECT_RECONCILE_INTERVAL_MAX);
             self.idle_until = self.idle_until.min(self.sync.next_reconciliation());
         }
         self.run_pending_work(self.zones.is_gateway());
     }
 
-    /// Returns whether a proof from [`Node::heard_indirectly`] is still valid for a peer.
+    /// Returns whether a peer without a usable link is known to be alive, because of a recent call of
+    /// [`Node::heard_indirectly`].
     #[doc(hidden)]
     pub fn is_heard_indirectly(&self, peer: NodeId) -> bool {
         self.membership.is_seen_indirectly(peer) || self.zones.is_seen_indirectly(peer)
     }
 
     /// Replaces this node's addresses, each `ip:port` or `dns-name:port`, and publishes them if the set
-    /// changed: three changes immediately, then one in ten seconds. Drain [`Node::poll_output`] afterwards.
+    /// changed. Up to three changes are published immediately, and further ones at most every ten seconds.
+    /// Drain [`Node::poll_output`] afterwards.
     #[doc(hidden)]
     pub fn set_addresses(&mut self, now: Now, addresses: Vec<String>) {
         self.advance_clock(now);
-        self.address_changes.set(addresses, &self.info.addresses);
+        self.address_changes.set_addresses(addresses, &self.local_info.addresses);
         let is_published = self.publish_addresses();
         self.run_pending_work(is_published);
     }
 
-    /// Like [`Input::Found`](crate::Input::Found), for a peer that discovery found and that may belong to
-    /// another mesh. Unless it links or has a record, it is dialled only a few times for each new address.
-    /// Drain [`Node::poll_output`] afterwards.
+    /// Reports a peer that discovery found and that may belong to another mesh. Unlike with
+    /// [`Input::Found`](crate::Input::Found), the peer is dialled only a few times for each new address,
+    /// unless it connects or has a node record. Drain [`Node::poll_output`] afterwards.
     #[doc(hidden)]
-    pub fn discovered(&mut self, now: Now, peer: NodeId, addresses: Vec<SocketAddr>) {
+    pub fn on_peer_discovered(&mut self, now: Now, peer: NodeId, addresses: Vec<SocketAddr>) {
         self.advance_clock(now);
         if self.may_dial(peer) {
-            self.with_links(|links, ctx, view| links.on_discovered(ctx, view, peer, addresses));
+            self.with_links(|links, ctx, view| links.on_peer_discovered(ctx, view, peer, addresses));
         }
         self.run_pending_work(true);
     }
 
     /// Publishes pending addresses if the rate limit allows it, and returns whether it did.
     pub(super) fn publish_addresses(&mut self) -> bool {
-        let due = self.address_changes.take_due(self.ctx.now.mono).filter(|_| !self.leaving);
+        let due =
+            self.address_changes.take_publishable_addresses(self.ctx.now.mono).filter(|_| !self.is_leaving);
         let Some(addresses) = due else { return false };
-        self.info.addresses = addresses;
+        self.local_info.addresses = addresses;
         self.publish_node_record();
         // A gateway compares its summary with `info` during the review.
-        self.zones.request_review();
+        self.zones.request_leader_review();
         true
     }
 }
@@ -113,12 +119,14 @@ mod tests {
 
     #[test]
     fn flapping_addresses_are_published_at_a_limited_rate_and_the_last_ones_win() {
-        let (mut changes, mut published, mut seconds) = (AddressChanges::default(), list([0]), Vec::new());
+        let (mut changes, mut published, mut seconds) =
+            (AddressChangeLimiter::default(), list([0]), Vec::new());
         for second in 1..=60 {
             if second <= 25 {
-                changes.set(list([second]), &published);
+                changes.set_addresses(list([second]), &published);
             }
-            if let Some(addresses) = changes.take_due(Mono(0) + Duration::from_secs(second)) {
+            if let Some(addresses) = changes.take_publishable_addresses(Mono(0) + Duration::from_secs(second))
+            {
                 published = addresses;
                 seconds.push(second);
             }
@@ -129,16 +137,16 @@ mod tests {
 
     #[test]
     fn the_same_set_of_addresses_is_no_change_and_cancels_a_pending_one() {
-        let mut changes = AddressChanges::default();
-        changes.set(list([3]), &list([1, 2]));
-        changes.set(list([2, 1, 2]), &list([1, 2]));
-        assert_eq!(changes.take_due(Mono(0)), None);
+        let mut changes = AddressChangeLimiter::default();
+        changes.set_addresses(list([3]), &list([1, 2]));
+        changes.set_addresses(list([2, 1, 2]), &list([1, 2]));
+        assert_eq!(changes.take_publishable_addresses(Mono(0)), None);
     }
 
     #[test]
     fn addresses_are_limited_in_number_and_length() {
-        let mut changes = AddressChanges::default();
-        changes.set([vec!["a".repeat(ADDRESS_BYTES_MAX + 1)], list(0..40)].concat(), &[]);
-        assert_eq!(changes.take_due(Mono(0)), Some(list(0..16)));
+        let mut changes = AddressChangeLimiter::default();
+        changes.set_addresses([vec!["a".repeat(ADDRESS_BYTES_MAX + 1)], list(0..40)].concat(), &[]);
+        assert_eq!(changes.take_publishable_addresses(Mono(0)), Some(list(0..16)));
     }
 }

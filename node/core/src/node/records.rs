@@ -3,13 +3,13 @@
 use super::Node;
 use crate::allotment::Allotment;
 use crate::claim::Claim;
-use crate::context::{AfterCommit, Draft};
+use crate::context::{AfterCommit, RecordDraft};
 use crate::event::{Event, EventKind};
 use crate::io::Output;
 use crate::message::Message;
 use crate::protocol::body::{self, NodeBody};
 use crate::protocol::support::{has_roster_support, with_roster_support};
-use crate::records::{MergeOutcome, RightsError, StagedRecord, View, processing_order};
+use crate::records::{AuthorisationError, AuthorisationView, MergeOutcome, StagedRecord, processing_order};
 use crate::summary::Summary;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Hash, Namespace, NodeId, PublicKey, WorkloadName, limit};
@@ -18,15 +18,17 @@ use orbweave_state::record::{Record, RecordId, RecordKind, Scope};
 use orbweave_state::sync::WireVersion;
 use orbweave_trust::{Applied, TrustStatement};
 
-/// How a record reached this node. New records that did not arrive by gossip are passed on.
+/// The route by which a record reached this node. New records that did not arrive by gossip are forwarded to
+/// the zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RecordSource {
     Gossip,
     Direct,
-    /// From a node in another zone.
-    Remote,
-    /// From a node on scheduled links, which sends records only to its hosts.
-    Scheduled,
+    /// Received from a node in another zone.
+    RemoteZone,
+    /// Received from a node on scheduled links, such as a satellite, which sends records only to the members
+    /// that it contacts directly.
+    ScheduledLink,
 }
 
 /// Encodes a record as a datagram for immediate delivery. Returns `None` if it is too large.
@@ -36,7 +38,7 @@ pub(super) fn encode_datagram(record: &Record) -> Option<Vec<u8>> {
 }
 
 impl Node {
-    /// Verifies and ingests records from a peer. They may be in any order.
+    /// Verifies and ingests records from a peer. The records may be in any order.
     pub(super) fn ingest_records(&mut self, envelopes: Vec<Vec<u8>>, source: RecordSource) {
         let mut records: Vec<Record> = Vec::new();
         for bytes in envelopes {
@@ -44,7 +46,7 @@ impl Node {
             let is_unknown = |id: &RecordId, digest: &Hash| {
                 self.records.store().get(id).is_none_or(|held| held.digest() != *digest)
             };
-            match Record::open_if(&bytes, self.ctx.mesh, &*self.ctx.check, is_unknown) {
+            match Record::open_if(&bytes, self.ctx.mesh, &*self.ctx.signature_verifier, is_unknown) {
                 Ok(Some(record)) => records.push(record),
                 Ok(None) => {}
                 Err(error) => self.on_record_rejected(None, error.to_string()),
@@ -71,13 +73,15 @@ impl Node {
         if !self.records.is_newer_than_known(&self.ctx, &record) {
             return;
         }
-        if source == RecordSource::Remote && kind != RecordKind::NODE && kind.scope() == Scope::Zone {
+        if source == RecordSource::RemoteZone && kind != RecordKind::NODE && kind.scope() == Scope::Zone {
             return;
         }
-        if let Err(why) = self.authorise(&record) {
+        if let Err(why) = self.authorise_record(&record) {
             return self.on_record_rejected(Some(author), why.to_string());
         }
-        if self.intercept_remote_node_record(&record) || self.records.hold_back(&self.ctx, &record) {
+        if self.intercept_remote_node_record(&record)
+            || self.records.hold_back_if_future_dated(&self.ctx, &record)
+        {
             return;
         }
         // This node's own records from a lost incarnation would otherwise override newer ones.
@@ -91,7 +95,7 @@ impl Node {
             }
             if kind == RecordKind::CLAIM
                 && let Ok(name) = key.parse::<WorkloadName>()
-                && self.agent.claim_of(&name).encode() != record.body()
+                && self.agent.build_claim(&name).encode() != record.body()
             {
                 return self.agent.correct_claim(&self.ctx, &name);
             }
@@ -101,32 +105,34 @@ impl Node {
                 return;
             }
         }
-        if let Some(MergeOutcome { is_update: is_news, .. }) = self.records.accept(&mut self.ctx, &record) {
-            self.index(&record);
+        if let Some(MergeOutcome { is_update: is_news, .. }) =
+            self.records.accept_from_peer(&mut self.ctx, &record)
+        {
+            self.index_record(&record);
             if is_news && !self.is_on_scheduled_links() {
-                self.propagate(&record, source);
+                self.propagate_record(&record, source);
             }
         }
     }
 
     /// Checks that a record's author may publish it.
-    pub(super) fn authorise(&self, record: &Record) -> Result<(), RightsError> {
-        let view = View { authority: &self.authority, nodes: &self.nodes, zones: &self.zones };
+    pub(super) fn authorise_record(&self, record: &Record) -> Result<(), AuthorisationError> {
+        let view = AuthorisationView { authority: &self.authority, nodes: &self.nodes, zones: &self.zones };
         view.authorise(&self.ctx, record)
     }
 
     /// Propagates a newly received record to other nodes.
-    fn propagate(&mut self, record: &Record, source: RecordSource) {
-        self.with_sync(|sync, ctx, view| sync.spread_remote(ctx, view, record));
+    fn propagate_record(&mut self, record: &Record, source: RecordSource) {
+        self.with_sync(|sync, ctx, view| sync.announce_to_remote_zones(ctx, view, record));
         if source == RecordSource::Gossip {
             return;
         }
-        if source == RecordSource::Remote && self.gossip_enabled {
-            self.relay(record);
+        if source == RecordSource::RemoteZone && self.gossip_enabled {
+            self.relay_remote_record(record);
         }
-        self.with_sync(|sync, ctx, view| sync.spread(ctx, view, record));
-        if source == RecordSource::Scheduled {
-            self.push_to_placers(record);
+        self.with_sync(|sync, ctx, view| sync.announce_in_zone(ctx, view, record));
+        if source == RecordSource::ScheduledLink {
+            self.push_claim_to_placers(record);
         }
     }
 
@@ -137,7 +143,7 @@ impl Node {
             return false;
         }
         let Ok(body) = NodeBody::from_record(record) else { return false };
-        if body.info.zone == self.info.zone {
+        if body.info.zone == self.local_info.zone {
             return false;
         }
         self.on_remote_node_record(record.id().author.into(), &body.info.zone, &body.info.certificate);
@@ -145,7 +151,7 @@ impl Node {
     }
 
     /// Updates the node's derived state from a record that is now in effect.
-    pub(crate) fn index(&mut self, record: &Record) {
+    pub(crate) fn index_record(&mut self, record: &Record) {
         let RecordId { kind, key, author } = record.id();
         let node = NodeId::from(*author);
         match *kind {
@@ -156,20 +162,20 @@ impl Node {
                 }
             }
             RecordKind::CLAIM => {
-                if let (Ok(name), Ok(claim)) = (key.parse::<WorkloadName>(), body::claim(record)) {
+                if let (Ok(name), Ok(claim)) = (key.parse::<WorkloadName>(), body::decode_claim(record)) {
                     self.with_catalogue(|catalogue, ctx, _| catalogue.on_claim(ctx, name, node, claim));
                 }
             }
             RecordKind::TRUST => {
-                let applied = self.authority.apply(record.body(), &*self.ctx.check);
+                let applied = self.authority.apply(record.body(), &*self.ctx.signature_verifier);
                 if let Ok(Applied::Changed(TrustStatement::Revoke { key })) = applied {
-                    self.evict(key);
+                    self.evict_revoked_key(key);
                 }
             }
             RecordKind::SUMMARY => {
                 if let Ok(summary) = record.read(Summary::decode) {
                     self.set_roster_support(node, has_roster_support(record.body()));
-                    self.on_summary(node, summary);
+                    self.on_zone_summary(node, summary);
                 }
             }
             RecordKind::ALLOTMENT => {
@@ -177,21 +183,23 @@ impl Node {
                     self.with_zones(|zones, ctx, _| zones.on_assignment_record(ctx, &name, node, allotment));
                 }
             }
-            RecordKind::CERTIFICATE if *key == self.ctx.me.to_string() => self.adopt_renewal(record.body()),
+            RecordKind::CERTIFICATE if *key == self.ctx.me.to_string() => {
+                self.adopt_renewed_certificate(record.body())
+            }
             _ => self.resolve_conflicts(record.id()),
         }
     }
 
     /// Removes the derived state of a record that is no longer in effect.
-    pub(crate) fn unindex(&mut self, id: &RecordId) {
+    pub(crate) fn unindex_record(&mut self, id: &RecordId) {
         let node = NodeId::from(id.author);
         match id.kind {
             RecordKind::NODE => {
                 self.nodes.remove(&node);
                 self.legacy_nodes.remove(&node);
-                self.links.remove_plan(node);
-                self.partition.on_found(node);
-                self.enqueue_claims_of(node);
+                self.links.remove_link_plan(node);
+                self.partition_detector.clear_member_absence(node);
+                self.enqueue_workloads_claimed_by(node);
                 if node != self.ctx.me {
                     self.certificates.remove(&node);
                 }
@@ -199,7 +207,7 @@ impl Node {
             RecordKind::CLAIM => {
                 if let Ok(name) = id.key.parse::<WorkloadName>() {
                     self.catalogue.drop_claim(&name, node);
-                    self.queue.enqueue(name);
+                    self.reconcile_queue.enqueue(name);
                 }
             }
             RecordKind::SUMMARY => {
@@ -231,20 +239,22 @@ impl Node {
         match id.kind {
             RecordKind::WORKLOAD => {
                 if let Ok(name) = id.key.parse::<WorkloadName>() {
-                    self.with_catalogue(|catalogue, ctx, view| catalogue.review_workload(ctx, view, &name));
+                    self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_workload(ctx, view, &name));
                 }
             }
             RecordKind::CORDON => {
                 if let Ok(node) = id.key.parse::<NodeId>() {
-                    self.with_catalogue(|catalogue, ctx, view| catalogue.review_cordon(ctx, view, node));
+                    self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_cordon(ctx, view, node));
                 }
             }
             RecordKind::QUOTA => {
                 if let Ok(namespace) = id.key.parse::<Namespace>() {
-                    self.with_catalogue(|catalogue, ctx, view| catalogue.review_quota(ctx, view, &namespace));
+                    self.with_catalogue(|catalogue, ctx, view| {
+                        catalogue.resolve_quota(ctx, view, &namespace)
+                    });
                 }
             }
-            RecordKind::VOTE | RecordKind::ROSTER | RecordKind::VOTER_ORDER => {
+            RecordKind::VOTE | RecordKind::ROSTER | RecordKind::VOTER_CHANGE_REQUEST => {
                 if let Ok(name) = id.key.parse::<WorkloadName>() {
                     self.update_voters(&name);
                 }
@@ -255,15 +265,16 @@ impl Node {
         }
     }
 
-    /// Signs and stages a record. It becomes visible once it is durable.
+    /// Signs a record and stages it for writing to disk. The record takes effect once it is durable.
     pub(crate) fn publish(&mut self, kind: RecordKind, key: &str, body: Vec<u8>, after: Vec<AfterCommit>) {
-        if let Some(record) = self.sign(kind, key, body) {
-            self.stage(record, after);
+        if let Some(record) = self.sign_record(kind, key, body) {
+            self.stage_record(record, after);
         }
     }
 
-    /// Signs and stages this node's claim on a workload's slots. If `overrides_stale` is set, peers have a
-    /// different claim, so it is propagated even if this node published it before.
+    /// Signs this node's claim on a workload's slots and stages it for writing to disk. `overrides_stale`
+    /// indicates that peers store an outdated claim, so the claim is propagated even if this node published
+    /// it before.
     pub(crate) fn stage_claim(
         &mut self,
         name: &WorkloadName,
@@ -271,15 +282,16 @@ impl Node {
         after: Vec<AfterCommit>,
         overrides_stale: bool,
     ) {
-        if let Some(record) = self.sign(RecordKind::CLAIM, name.as_str(), claim.encode()) {
-            self.stage_with_override(record, after, overrides_stale);
+        if let Some(record) = self.sign_record(RecordKind::CLAIM, name.as_str(), claim.encode()) {
+            self.stage_record_with_override(record, after, overrides_stale);
         }
     }
 
-    /// Signs a record and opens it again. It needs no authorisation, but must be decodable.
-    fn sign(&mut self, kind: RecordKind, key: &str, body: Vec<u8>) -> Option<Record> {
-        let bytes = self.ctx.sign(kind, key, body);
-        match Record::open(&bytes, self.ctx.mesh, &*self.ctx.check) {
+    /// Signs a record with this node's key and decodes the result. Returns `None` if decoding fails.
+    /// Authorisation is not checked.
+    fn sign_record(&mut self, kind: RecordKind, key: &str, body: Vec<u8>) -> Option<Record> {
+        let bytes = self.ctx.sign_record(kind, key, body);
+        match Record::open(&bytes, self.ctx.mesh, &*self.ctx.signature_verifier) {
             Ok(record) => Some(record),
             Err(error) => {
                 self.on_record_rejected(Some(self.ctx.me.into()), error.to_string());
@@ -290,20 +302,25 @@ impl Node {
 
     /// Signs and stages the draft records produced by the node's subsystems.
     pub(super) fn publish_drafts(&mut self) {
-        while let Some(Draft { kind, key, body, after_commit: after, is_correction: overrides_stale }) =
+        while let Some(RecordDraft { kind, key, body, after_commit: after, is_correction: overrides_stale }) =
             self.ctx.next_draft()
         {
-            if let Some(record) = self.sign(kind, &key, body) {
-                self.stage_with_override(record, after, overrides_stale);
+            if let Some(record) = self.sign_record(kind, &key, body) {
+                self.stage_record_with_override(record, after, overrides_stale);
             }
         }
     }
 
-    pub(super) fn stage(&mut self, record: Record, after: Vec<AfterCommit>) {
-        self.stage_with_override(record, after, false);
+    pub(super) fn stage_record(&mut self, record: Record, after: Vec<AfterCommit>) {
+        self.stage_record_with_override(record, after, false);
     }
 
-    fn stage_with_override(&mut self, record: Record, mut after: Vec<AfterCommit>, overrides_stale: bool) {
+    fn stage_record_with_override(
+        &mut self,
+        record: Record,
+        mut after: Vec<AfterCommit>,
+        overrides_stale: bool,
+    ) {
         let early =
             if plant::on(Plant::PromiseBeforePersistence) { std::mem::take(&mut after) } else { Vec::new() };
         self.records.stage(&mut self.ctx, record, after, overrides_stale);
@@ -311,9 +328,9 @@ impl Node {
     }
 
     /// Applies a staged record that has become durable, and runs its post-commit actions.
-    pub(super) fn make_visible(&mut self, staged: StagedRecord) {
+    pub(super) fn apply_durable_record(&mut self, staged: StagedRecord) {
         if let Some(merged) = self.records.on_durable(&self.ctx, &staged) {
-            self.on_published(&staged.record, merged);
+            self.on_record_published(&staged.record, merged);
         }
         for action in staged.after_commit {
             self.run_after_commit(action);
@@ -321,8 +338,12 @@ impl Node {
     }
 
     /// Indexes and propagates a durable record that this node authored or that was submitted to it.
-    fn on_published(&mut self, record: &Record, MergeOutcome { is_update: is_news, is_first }: MergeOutcome) {
-        self.index(record);
+    fn on_record_published(
+        &mut self,
+        record: &Record,
+        MergeOutcome { is_update: is_news, is_first_version: is_first }: MergeOutcome,
+    ) {
+        self.index_record(record);
         let (horizon, is_own) = (self.ctx.max_plausible_time(), record.id().author == self.ctx.me.into());
         if is_own && record.hlc().wall > horizon && self.ctx.hlc.last().wall <= horizon {
             // The clock was corrected while the record was being persisted.
@@ -330,11 +351,12 @@ impl Node {
         }
         if is_own && is_first && record.id().kind == RecordKind::NODE {
             // Send the record to peers that linked before this node had one.
-            let linked: Vec<NodeId> = self.links.linked().chain(self.links.linked_remote()).collect();
+            let linked: Vec<NodeId> =
+                self.links.linked_local_peers().chain(self.links.linked_remote_peers()).collect();
             linked.into_iter().for_each(|peer| self.send_node_record(peer));
         }
         if self.is_on_scheduled_links() {
-            self.send_to_hosts(record);
+            self.send_claim_to_hosts(record);
             return self.schedule_exchange();
         }
         if !is_news {
@@ -343,22 +365,22 @@ impl Node {
         if self.gossip_enabled {
             self.ctx.emit(Output::Publish { bytes: record.bytes().to_vec() });
         }
-        self.push_to_placers(record);
-        self.push_to_voters(record);
-        self.with_sync(|sync, ctx, view| sync.spread(ctx, view, record));
-        self.with_sync(|sync, ctx, view| sync.spread_remote(ctx, view, record));
+        self.push_claim_to_placers(record);
+        self.push_record_to_voters(record);
+        self.with_sync(|sync, ctx, view| sync.announce_in_zone(ctx, view, record));
+        self.with_sync(|sync, ctx, view| sync.announce_to_remote_zones(ctx, view, record));
     }
 
     /// Sends a claim to the nodes that would place its slots next, so that they need not wait for gossip or
     /// reconciliation.
-    fn push_to_placers(&mut self, record: &Record) {
+    fn push_claim_to_placers(&mut self, record: &Record) {
         if record.id().kind != RecordKind::CLAIM {
             return;
         }
-        let Ok(claim) = body::claim(record) else { return };
+        let Ok(claim) = body::decode_claim(record) else { return };
         let Some(bytes) = encode_datagram(record) else { return };
         let Ok(name) = record.id().key.parse::<WorkloadName>() else { return };
-        let placers = self.placer_view().next_placers(&name, &claim);
+        let placers = self.placer_view().failover_placers(&name, &claim);
         #[cfg(feature = "plants")]
         let placers = crate::defects::maybe_shuffle(placers);
         for to in placers {
@@ -366,13 +388,14 @@ impl Node {
         }
     }
 
-    /// Sends a claim of this node, which is on scheduled links, to its hosts ahead of the next exchange.
-    /// Until they have it, other nodes keep offering the slot.
-    fn send_to_hosts(&mut self, record: &Record) {
+    /// Sends a claim of this node, which is on scheduled links, to the members that it contacts directly (its
+    /// hosts), without waiting for the next exchange of records. Until the hosts have the claim, other nodes
+    /// keep offering the slot.
+    fn send_claim_to_hosts(&mut self, record: &Record) {
         if record.id().kind == RecordKind::CLAIM
             && let Some(bytes) = encode_datagram(record)
         {
-            for to in self.links.hosts().to_vec() {
+            for to in self.links.attached_hosts().to_vec() {
                 self.ctx.emit(Output::Datagram { to, bytes: bytes.clone() });
             }
         }
@@ -385,28 +408,28 @@ impl Node {
 
     /// Ingests postponed records that are due, drops expired records, and refreshes this node's record.
     pub(super) fn tick_records(&mut self) {
-        for record in self.records.take_due(&self.ctx) {
+        for record in self.records.take_due_future_dated(&self.ctx) {
             self.ingest_record(record, RecordSource::Direct);
         }
-        self.drop_expired();
+        self.drop_expired_records();
         self.report_clock_status();
         if self.is_on_scheduled_links() {
             self.publish_liveness_if_due();
-        } else if self.ctx.now.mono >= self.next_refresh {
+        } else if self.ctx.now.mono >= self.next_record_refresh_at {
             self.publish_node_record();
         }
     }
 
     /// Publishes a new version of this node's record.
     pub(crate) fn publish_node_record(&mut self) {
-        self.next_refresh = self.refresh_due();
+        self.next_record_refresh_at = self.next_record_refresh();
         self.ctx.own_entry_dirty = true;
-        self.links.on_liveness_published(self.ctx.wall());
+        self.links.on_liveness_published(self.ctx.wall_time());
         if !self.is_on_scheduled_links() && self.wire_version == WireVersion::Current {
-            self.info.lives_ms = Some(self.record_ttl_ms());
+            self.local_info.lives_ms = Some(self.record_ttl_ms());
         }
-        self.info.coordinate = Some(self.links.coordinate()).filter(Coordinate::is_sure);
-        let body = self.info.encode_with(self.identity.own);
+        self.local_info.coordinate = Some(self.links.coordinate()).filter(Coordinate::is_sure);
+        let body = self.local_info.encode_with(self.identity.own_incarnation);
         let body = if self.supports_rosters() { with_roster_support(&body) } else { body };
         let body = self.with_admission_flag(&body);
         self.publish(RecordKind::NODE, &self.ctx.me.to_string(), body, Vec::new());
@@ -415,6 +438,6 @@ impl Node {
     fn on_record_rejected(&mut self, author: Option<PublicKey>, why: String) {
         let mut event = Event::new(EventKind::RecordRefused, "a record was refused").because(why);
         event.about = author.map(NodeId::from);
-        self.ctx.notify(event);
+        self.ctx.emit_event(event);
     }
 }

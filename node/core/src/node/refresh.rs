@@ -8,7 +8,7 @@ use orbweave_model::{Mono, NodeId};
 use orbweave_state::store::NODE_RECORD_LIFE;
 use std::time::Duration;
 
-/// The record TTL requested by a node that is not on scheduled links.
+/// Time to live of the node record of a node that is not on scheduled links.
 pub(crate) const RECORD_TTL: Duration = Duration::from_secs(45 * 60);
 /// Refresh interval of a node record: a third of its TTL.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(RECORD_TTL.as_secs() / 3);
@@ -18,7 +18,7 @@ const LEGACY_REFRESH_INTERVAL: Duration = Duration::from_secs(NODE_RECORD_LIFE.a
 
 impl Node {
     /// Returns when this node must next republish its record.
-    pub(crate) fn refresh_due(&self) -> Mono {
+    pub(crate) fn next_record_refresh(&self) -> Mono {
         let has_legacy_nodes = self.nodes.values().any(|info| info.lives_ms.is_none());
         next_refresh_after(
             self.ctx.now.mono,

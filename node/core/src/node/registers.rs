@@ -1,6 +1,6 @@
-//! Connects shared stores to the rest of the node.
+//! Connects the replicated key-value stores (shared stores) to the rest of the node.
 
-use crate::catalogue::Desired;
+use crate::catalogue::DesiredWorkload;
 use crate::context::Context;
 use crate::durability::extension::SourceState;
 use crate::durability::{FetchOutcome, StoreEvent};
@@ -9,9 +9,11 @@ use crate::io::{CommandId, Output};
 use crate::letter::Letter;
 use crate::links::Links;
 use crate::node::Node;
-use crate::node::voters::{Members, Sources, datagram_or_stream, extension_output, sources};
+use crate::node::voters::{
+    VoterSources, WorkloadVoterView, datagram_or_stream_output, extension_message_output, sources,
+};
 use crate::register::{STORE_BYTES, StoreRequest};
-use crate::registers::view::{StoreCreation, StoreLimits, StoreLookup, View, Voters};
+use crate::registers::view::{RegistersView, StoreCreation, StoreLimits, StoreLookup, VoterSet};
 use crate::registers::{Registers, StoreOutput};
 use crate::replica::plan::CopyResult;
 use crate::voters::voters_after_immediate_repair;
@@ -23,10 +25,10 @@ impl Node {
     /// Calls `act` on the shared stores, with a view of the rest of the node, then propagates the results.
     pub(crate) fn with_registers<T>(
         &mut self,
-        act: impl FnOnce(&mut Registers, &mut Context, &View<'_>) -> T,
+        act: impl FnOnce(&mut Registers, &mut Context, &RegistersView<'_>) -> T,
     ) -> T {
-        let refs = NodeRefs { sources: sources!(self), links: &self.links, voters: &self.voters };
-        let result = act(&mut self.registers, &mut self.ctx, &View { lookup: &refs });
+        let refs = NodeStoreLookup { sources: sources!(self), links: &self.links, voters: &self.voters };
+        let result = act(&mut self.registers, &mut self.ctx, &RegistersView { lookup: &refs });
         for (name, copied) in self.registers.take_copy_results() {
             match copied {
                 CopyResult::Prepared => self.leases.on_stores_copied(&mut self.ctx, &name, None),
@@ -35,7 +37,7 @@ impl Node {
                 }
                 CopyResult::CaughtUp => self.voters.on_caught_up(&mut self.ctx, &name),
             }
-            self.voters.touch(&name);
+            self.voters.mark_for_review(&name);
         }
         for (user, name) in self.registers.take_outdated_peers() {
             self.send_roster_to_client(user, &name);
@@ -43,7 +45,8 @@ impl Node {
         result
     }
 
-    /// Starts a store operation. When it finishes an upload, `holders` lists the nodes that have the bytes.
+    /// Starts an operation on a shared store. If the operation completes an object upload, `holders` lists
+    /// the nodes that have the object's bytes.
     pub(super) fn start_store_operation(
         &mut self,
         id: CommandId,
@@ -51,7 +54,7 @@ impl Node {
         holders: Option<Vec<NodeId>>,
     ) {
         let has_voters = self.leases.voters(&request.workload).is_some();
-        if has_voters && self.remote_voters.note_use(self.ctx.now.mono, &request.workload) {
+        if has_voters && self.remote_voters.record_store_use(self.ctx.now.mono, &request.workload) {
             self.link_remote_voters();
         }
         self.with_registers(|registers, ctx, view| {
@@ -63,7 +66,7 @@ impl Node {
     /// do not run.
     pub(crate) fn flush_registers(&mut self) {
         if self.ctx.has_writes() {
-            self.flush();
+            self.flush_writes();
         }
         if let Some(due) = self.registers.next_due() {
             self.idle_until = self.idle_until.min(due);
@@ -72,14 +75,16 @@ impl Node {
 
     pub(crate) fn poll_register_output(&mut self) -> Option<Output> {
         match self.registers.poll_messages() {
-            Some((to, messages)) => Some(datagram_or_stream(to, Letter::Registers(messages).encode())),
-            None => self.registers.poll_copy().map(|(to, message)| extension_output(to, &message)),
+            Some((to, messages)) => Some(datagram_or_stream_output(to, Letter::Registers(messages).encode())),
+            None => {
+                self.registers.poll_copy_message().map(|(to, message)| extension_message_output(to, &message))
+            }
         }
     }
 
     /// Returns the resources that jobs and stores use on this node.
-    pub(super) fn non_slot_usage(&self) -> Resources {
-        let jobs = self.worker.in_use();
+    pub(super) fn job_and_store_resources(&self) -> Resources {
+        let jobs = self.worker.resources_in_use();
         // In whole MiB, so that the reported load does not change with every write.
         let stores = self.registers.memory_bytes() >> 20 << 20;
         Resources { memory_bytes: jobs.memory_bytes.saturating_add(stores), ..jobs }
@@ -87,27 +92,28 @@ impl Node {
 
     /// Returns the voters of a workload's shared stores.
     pub fn store_voters(&self, workload: &WorkloadName) -> Option<&Exclusive> {
-        self.leases.voters(workload).filter(|_| self.leases.exclusive(workload).is_none())
+        self.leases.voters(workload).filter(|_| self.leases.exclusive_voters(workload).is_none())
     }
 
     /// Returns the nodes that should hold a workload's shared stores: the initial voters, or the current ones
     /// after a repair.
     pub fn choose_store_voters(&self, workload: &WorkloadName) -> Vec<NodeId> {
-        let repaired = self
-            .with_group(workload, |group| (!group.is_dropped).then(|| voters_after_immediate_repair(group)));
-        repaired.flatten().unwrap_or_else(|| self.first_voters(workload, false))
+        let repaired = self.with_voter_group(workload, |group| {
+            (!group.is_data_deleted).then(|| voters_after_immediate_repair(group))
+        });
+        repaired.flatten().unwrap_or_else(|| self.choose_initial_voters(workload, false))
     }
 
-    /// Returns whether this node currently votes on a workload's shared stores. After state loss it does not
-    /// until it has copied them.
+    /// Returns whether this node currently votes on a workload's shared stores. A node that has lost its
+    /// state does not vote until it has copied the stores again.
     pub fn votes_on_stores(&self, workload: &WorkloadName) -> bool {
-        self.leases.votes_on_stores((self.ctx.me, self.ctx.now.mono), workload).is_some()
+        self.leases.active_store_voter_set((self.ctx.me, self.ctx.now.mono), workload).is_some()
     }
 
     /// Returns the number of keys and bytes that this node holds of a workload's shared stores, if it holds
     /// any.
     pub fn store_size(&self, workload: &WorkloadName) -> Option<(usize, u64)> {
-        self.registers.size(workload)
+        self.registers.key_and_byte_counts(workload)
     }
 
     /// Returns the next shared store output for the driver. Drain it after [`Node::poll_output`].
@@ -126,20 +132,20 @@ impl Node {
     }
 }
 
-struct NodeRefs<'a> {
-    sources: Sources<'a>,
+struct NodeStoreLookup<'a> {
+    sources: VoterSources<'a>,
     links: &'a Links,
-    voters: &'a crate::voters::Voters,
+    voters: &'a crate::voters::VoterManager,
 }
 
-impl StoreLookup for NodeRefs<'_> {
-    fn voters(&self, workload: &WorkloadName) -> Option<Voters> {
+impl StoreLookup for NodeStoreLookup<'_> {
+    fn voters(&self, workload: &WorkloadName) -> Option<VoterSet> {
         let voters = self.sources.leases.voters(workload)?;
-        Some(Voters { change: voters.change(), nodes: voters.lenders().to_vec() })
+        Some(VoterSet { change: voters.change(), nodes: voters.lenders().to_vec() })
     }
 
-    fn local_voter_set(&self, workload: &WorkloadName) -> Option<Change> {
-        self.sources.leases.votes_on_stores((self.sources.me, self.sources.now), workload)
+    fn own_voter_set_id(&self, workload: &WorkloadName) -> Option<Change> {
+        self.sources.leases.active_store_voter_set((self.sources.me, self.sources.now), workload)
     }
 
     fn may_access_stores(&self, node: NodeId) -> bool {
@@ -147,23 +153,23 @@ impl StoreLookup for NodeRefs<'_> {
         node == self.sources.me || self.sources.nodes.contains_key(&node) || self.links.is_remote(node)
     }
 
-    fn source_status(
+    fn copy_source_status(
         &self,
         workload: &WorkloadName,
         to: NodeId,
         base: Change,
     ) -> Option<(SourceState, bool)> {
-        Members::new(self.sources, workload).group()?.as_source(
+        WorkloadVoterView::new(self.sources, workload).voter_group()?.copy_source_status(
             to,
             base,
             self.voters.discarded_term(workload),
         )
     }
 
-    fn may_copy(&self, workload: &WorkloadName, node: NodeId) -> bool {
-        let members = Members::new(self.sources, workload);
+    fn may_serve_legacy_copy(&self, workload: &WorkloadName, node: NodeId) -> bool {
+        let members = WorkloadVoterView::new(self.sources, workload);
         members
-            .group()
+            .voter_group()
             .is_some_and(|group| group.may_send_full_copy_to(node, self.voters.discarded_term(workload)))
     }
 
@@ -183,16 +189,18 @@ impl StoreLookup for NodeRefs<'_> {
         Some(StoreLimits { bytes_max: store.bytes_max.unwrap_or(STORE_BYTES), ttl: lifetime })
     }
 
-    fn is_replaced(&self, workload: &WorkloadName) -> bool {
+    fn is_replaced_as_voter(&self, workload: &WorkloadName) -> bool {
         // The voters may have changed since the last review.
         let is_other = |voters: &Exclusive| !voters.lenders().contains(&self.sources.me);
         self.voters.is_replaced(workload) && self.sources.leases.voters(workload).is_some_and(is_other)
     }
 
-    fn stores_created(&self, workload: &WorkloadName) -> StoreCreation {
+    fn store_creation(&self, workload: &WorkloadName) -> StoreCreation {
         match self.sources.catalogue.workloads().get(workload) {
             Some(desired) if desired.drops_stores => StoreCreation::Deleted,
-            Some(Desired { stores: Some(stores), .. }) => StoreCreation::Time(stores.since),
+            Some(DesiredWorkload { store_voters: Some(stores), .. }) => {
+                StoreCreation::CreatedAt(stores.since)
+            }
             _ => StoreCreation::Unknown,
         }
     }

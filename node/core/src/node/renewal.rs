@@ -16,35 +16,38 @@ use orbweave_state::sync::WireVersion;
 use orbweave_trust::{Certificate, Roles, SecretKey};
 use std::sync::Arc;
 
-/// The field of a node record that specifies whether the node can renew certificates. Older releases omit it.
+/// The field of a node record that specifies whether the node can renew certificates. Older releases omit the
+/// field.
 #[derive(Encode, Decode)]
 #[cbor(map)]
 struct AdmissionFlag {
     #[n(30)]
-    admits: Option<bool>,
+    can_admit: Option<bool>,
 }
 
 impl Node {
-    /// Returns the node record `body` extended with whether this node holds a valid admission key.
+    /// Returns the encoded node record `body` with an added flag that specifies whether this node holds a
+    /// valid admission key.
     pub(crate) fn with_admission_flag(&self, body: &[u8]) -> Vec<u8> {
         let admits = (self.wire_version == WireVersion::Current).then(|| self.can_admit());
-        concat_cbor_maps(body, &wire::encode(&AdmissionFlag { admits }))
+        concat_cbor_maps(body, &wire::encode(&AdmissionFlag { can_admit: admits }))
     }
 
     fn can_admit(&self) -> bool {
-        let is_valid = |key: &SecretKey| self.authority.may(&key.public(), Roles::ADMIT, self.ctx.wall());
+        let is_valid =
+            |key: &SecretKey| self.authority.may(&key.public(), Roles::ADMIT, self.ctx.wall_time());
         self.admission_key.as_ref().is_some_and(is_valid)
     }
 
-    /// Returns whether a node in this zone holds a valid admission key, or `None` if its version does not
-    /// report that.
+    /// Returns whether a node in this zone holds a valid admission key, or `None` if the node runs a version
+    /// that does not publish this information.
     #[doc(hidden)]
-    pub fn admits(&self, node: NodeId) -> Option<bool> {
+    pub fn has_admission_key(&self, node: NodeId) -> Option<bool> {
         if node == self.ctx.me {
             return Some(self.can_admit());
         }
         let body = self.records.own_node_record(node)?.body();
-        wire::decode_open::<AdmissionFlag>("a node record", body, limit::RECORD_BYTES_MAX).ok()?.admits
+        wire::decode_open::<AdmissionFlag>("a node record", body, limit::RECORD_BYTES_MAX).ok()?.can_admit
     }
 
     /// Returns the certificates of this zone's nodes.
@@ -56,10 +59,10 @@ impl Node {
     /// Renews the certificates that are due, if this node has a valid admission key.
     pub(crate) fn tick_renewals(&mut self) {
         // A certificate issued with a wrong clock would be valid never or far too long.
-        if !self.ctx.may_expire() {
+        if !self.ctx.may_expire_records() {
             return;
         }
-        let now = self.ctx.wall();
+        let now = self.ctx.wall_time();
         let Some(issuer) = self.admission_key.as_ref().map(|key| key.public()) else { return };
         // A renewal that cannot be persisted never becomes visible, and would be reissued endlessly.
         if !self.ctx.disk.is_writable() || !self.authority.may(&issuer, Roles::ADMIT, now) {
@@ -83,8 +86,8 @@ impl Node {
                 let hlc = self.ctx.hlc.tick(now);
                 let key_text = old.node.to_string();
                 let bytes = Record::sign(key, self.ctx.mesh, RecordKind::CERTIFICATE, &key_text, hlc, body);
-                if let Ok(record) = Record::open(&bytes, self.ctx.mesh, &*self.ctx.check) {
-                    self.stage(record, Vec::new());
+                if let Ok(record) = Record::open(&bytes, self.ctx.mesh, &*self.ctx.signature_verifier) {
+                    self.stage_record(record, Vec::new());
                 }
             }
         }
@@ -96,33 +99,40 @@ impl Node {
             .store()
             .rivals(RecordKind::CERTIFICATE, &node.to_string())
             .filter_map(|r| {
-                Certificate::verify(r.body(), &self.authority, self.ctx.wall(), &*self.ctx.check).ok()
+                Certificate::verify(
+                    r.body(),
+                    &self.authority,
+                    self.ctx.wall_time(),
+                    &*self.ctx.signature_verifier,
+                )
+                .ok()
             })
             .max_by_key(|c| c.serial)
     }
 
     /// Returns whether this node's certificate has expired, so that it may only request a renewal.
-    pub(crate) fn may_only_renew(&self) -> bool {
-        self.certificates.get(&self.ctx.me).is_some_and(|own| own.expires <= self.ctx.wall())
+    pub(crate) fn is_own_certificate_expired(&self) -> bool {
+        self.certificates.get(&self.ctx.me).is_some_and(|own| own.expires <= self.ctx.wall_time())
     }
 
     /// Handles the certificate that a peer sent in response to a renewal request.
-    pub(crate) fn on_certified(&mut self, certificate: &[u8]) {
-        self.adopt_renewal(certificate);
-        if !self.may_only_renew() {
+    pub(crate) fn on_renewal_response(&mut self, certificate: &[u8]) {
+        self.adopt_renewed_certificate(certificate);
+        if !self.is_own_certificate_expired() {
             self.with_links(Links::redial_all);
         }
     }
 
     /// Adopts a renewed certificate if it is valid, is for this node, and is newer than the current one.
-    pub(crate) fn adopt_renewal(&mut self, body: &[u8]) {
-        let Ok(renewed) = Certificate::verify(body, &self.authority, self.ctx.wall(), &*self.ctx.check)
+    pub(crate) fn adopt_renewed_certificate(&mut self, body: &[u8]) {
+        let Ok(renewed) =
+            Certificate::verify(body, &self.authority, self.ctx.wall_time(), &*self.ctx.signature_verifier)
         else {
             return;
         };
         let newer = self.certificates.get(&self.ctx.me).is_none_or(|own| renewed.serial > own.serial);
         if renewed.node == self.ctx.me && newer {
-            self.info.certificate = body.to_vec().into();
+            self.local_info.certificate = body.to_vec().into();
             self.certificates.insert(self.ctx.me, renewed.into());
             self.ctx.emit(Output::Renewed { certificate: body.to_vec() });
             self.publish_node_record();

@@ -1,6 +1,6 @@
 //! Restores a node's records from disk after a restart.
 
-use crate::catalogue::CatchUp;
+use crate::catalogue::InitialSync;
 use crate::io::Output;
 use crate::node::Node;
 use crate::protocol::body::NodeBody;
@@ -14,11 +14,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long a restarted node waits for a peer before it relies on the records on its disk.
-const CATCH_UP_TIME: Duration = Duration::from_secs(10);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Opens the persisted records, applies the trust documents to `authority`, and returns the records with
 /// trust documents first. A corrupt record is skipped; reconciliation fetches it again.
-pub(crate) fn restore(
+pub(crate) fn restore_records(
     envelopes: &[Vec<u8>],
     mesh: MeshId,
     authority: &mut Authority,
@@ -34,8 +34,8 @@ pub(crate) fn restore(
 }
 
 impl Node {
-    /// Loads the persisted records. They were authorised earlier, so a later expiry is ignored, but a
-    /// revocation is not.
+    /// Loads the persisted records. Each was authorised when it arrived, so it is loaded even if its author's
+    /// permission has since expired, but not if the author's key was revoked.
     pub(crate) fn load_records(&mut self, records: Vec<Record>) {
         for key in self.authority.revoked().copied().collect::<Vec<_>>() {
             self.records.ban_author(&mut self.ctx, key);
@@ -46,7 +46,7 @@ impl Node {
         let moved: BTreeSet<PublicKey> = others
             .iter()
             .filter(|r| r.id().kind == RecordKind::NODE && r.id().author != self.ctx.me.into())
-            .filter(|r| NodeBody::from_record(r).is_ok_and(|body| body.info.zone != self.info.zone))
+            .filter(|r| NodeBody::from_record(r).is_ok_and(|body| body.info.zone != self.local_info.zone))
             .map(|r| r.id().author)
             .collect();
         // Before other records of the same workloads, so that an older generation never wins in between.
@@ -70,43 +70,44 @@ impl Node {
                 continue;
             }
             if self.records.restore(&record) {
-                self.index(&record);
+                self.index_record(&record);
             }
         }
         for name in orphaned {
-            self.with_catalogue(|catalogue, ctx, view| catalogue.review_workload(ctx, view, &name));
+            self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_workload(ctx, view, &name));
         }
-        self.catalogue.mark_restored();
-        self.catalogue.set_catch_up(self.initial_catch_up());
+        self.catalogue.reset_received_times();
+        self.catalogue.set_initial_sync(self.initial_catch_up_state());
     }
 
-    fn initial_catch_up(&self) -> CatchUp {
+    fn initial_catch_up_state(&self) -> InitialSync {
         let has_peers = self.nodes.keys().any(|node| *node != self.ctx.me) || self.zones.is_multi_zone();
         let issuer = self.certificates.get(&self.ctx.me).map(|own| own.issuer);
         let is_founder = self.admission_key.as_ref().map(SecretKey::public) == issuer;
         match (has_peers, is_founder) {
-            (false, true) => CatchUp::Done,
-            (false, false) if self.catalogue.workloads().is_empty() => CatchUp::Pending,
-            _ => CatchUp::Until(self.ctx.now.mono + CATCH_UP_TIME),
+            (false, true) => InitialSync::Done,
+            (false, false) if self.catalogue.workloads().is_empty() => InitialSync::Pending,
+            _ => InitialSync::PendingUntil(self.ctx.now.mono + CATCH_UP_TIMEOUT),
         }
     }
 
     /// Marks this node as caught up after a reconciliation with `peer` has finished.
     pub(crate) fn on_reconciled(&mut self, peer: NodeId) {
         // A node on scheduled links has only some of the workloads.
-        if self.catalogue.catch_up() != CatchUp::Done && !self.links.is_scheduled(peer) {
-            self.catalogue.set_catch_up(CatchUp::Done);
+        if self.catalogue.initial_sync() != InitialSync::Done && !self.links.is_scheduled(peer) {
+            self.catalogue.set_initial_sync(InitialSync::Done);
             self.ctx.emit(Output::RoutesChanged);
         }
     }
 
-    /// Returns whether this node knows the mesh's workloads. Until then, an unknown route may still exist.
+    /// Returns whether this node has received the mesh's workloads since it started. Until it has, a route
+    /// that it cannot find may still exist in the mesh.
     #[doc(hidden)]
     pub fn has_caught_up(&self) -> bool {
-        match self.catalogue.catch_up() {
-            CatchUp::Pending => false,
-            CatchUp::Until(deadline) => self.ctx.now.mono >= deadline,
-            CatchUp::Done => true,
+        match self.catalogue.initial_sync() {
+            InitialSync::Pending => false,
+            InitialSync::PendingUntil(deadline) => self.ctx.now.mono >= deadline,
+            InitialSync::Done => true,
         }
     }
 }

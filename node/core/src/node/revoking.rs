@@ -1,6 +1,7 @@
-//! Revocation: the key's records and releases stop counting, and its workloads stay listed as stopped.
+//! Handles the revocation of a key: the records and releases that the key signed become invalid, and its
+//! workloads stay listed as stopped.
 
-use crate::catalogue::{Catalogue, Desired};
+use crate::catalogue::{Catalogue, DesiredWorkload};
 use crate::cordon::Cordon;
 use crate::io::Output;
 use crate::node::Node;
@@ -13,11 +14,11 @@ use std::collections::BTreeMap;
 
 impl Node {
     /// Bans a revoked key and removes all records that it signed.
-    pub(crate) fn evict(&mut self, key: PublicKey) {
+    pub(crate) fn evict_revoked_key(&mut self, key: PublicKey) {
         let store = self.records.store();
         let revoked_at = || {
             let revokes = |record: &&Record| {
-                TrustStatement::read_verified(record.body()) == Some(TrustStatement::Revoke { key })
+                TrustStatement::decode_unchecked(record.body()) == Some(TrustStatement::Revoke { key })
             };
             let dates = store.of_kind(RecordKind::TRUST).filter(revokes).map(|record| record.hlc().wall);
             dates.min().unwrap_or_default()
@@ -30,7 +31,7 @@ impl Node {
             if orphan.is_none_or(|orphan| *orphan.record.id() != id) {
                 self.ctx.drop_record(&id);
             }
-            self.unindex(&id);
+            self.unindex_record(&id);
         }
         let peer = NodeId::from(key);
         if peer == self.ctx.me {
@@ -39,30 +40,31 @@ impl Node {
         }
         self.membership.forget(peer);
         self.ctx.clock.remove_peer(peer);
-        self.links.evict(peer);
+        self.links.remove_revoked_peer(peer);
         self.ctx.emit(Output::Evict { peer });
         // Revoking a publisher stops the workloads that run its releases.
         for name in self.catalogue.workloads().keys().cloned().collect::<Vec<_>>() {
-            self.with_catalogue(|catalogue, ctx, view| catalogue.review_workload(ctx, view, &name));
+            self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_workload(ctx, view, &name));
         }
-        self.with_catalogue(Catalogue::review_cordons);
-        self.with_catalogue(Catalogue::review_quotas);
+        self.with_catalogue(Catalogue::resolve_all_cordons);
+        self.with_catalogue(Catalogue::resolve_all_quotas);
     }
 
     /// Returns why a revocation stopped a workload, and how to start it again.
     #[doc(hidden)]
-    pub fn stop_reason(&self, name: &WorkloadName) -> Option<&str> {
-        let desired = self.catalogue.workloads().get(name).filter(|desired| desired.revoked.is_some())?;
+    pub fn revocation_stop_reason(&self, name: &WorkloadName) -> Option<&str> {
+        let desired = self.catalogue.workloads().get(name).filter(|desired| desired.revoked_key.is_some())?;
         desired.release.as_ref().err().map(String::as_str)
     }
 
-    /// Returns whether the mesh holds stores or exclusive data for a workload.
+    /// Returns whether the mesh holds data for a workload: shared stores, or the slot stores of exclusive
+    /// work.
     #[doc(hidden)]
-    pub fn has_data(&self, name: &WorkloadName) -> bool {
-        self.catalogue.workloads().get(name).is_some_and(Desired::has_data)
+    pub fn workload_has_data(&self, name: &WorkloadName) -> bool {
+        self.catalogue.workloads().get(name).is_some_and(DesiredWorkload::has_data)
     }
 
-    /// Returns the winning record of each workload, cordon, quota and secret.
+    /// Returns the record that is in effect for each workload, cordon, quota and secret.
     #[doc(hidden)]
     pub fn winning_records(&self) -> Vec<&Record> {
         let mut best: BTreeMap<(RecordKind, &str), (u64, &Record)> = BTreeMap::new();

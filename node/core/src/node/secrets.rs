@@ -12,7 +12,7 @@ impl Node {
             store: self.records.store(),
             authority: &self.authority,
             catalogue: &self.catalogue,
-            own_info: &self.info,
+            own_info: &self.local_info,
             nodes: &self.nodes,
         }
     }

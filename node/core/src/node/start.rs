@@ -1,12 +1,12 @@
 //! Node startup: creates a node from its configuration and persisted state.
 
-use super::reachability::AddressChanges;
+use super::reachability::AddressChangeLimiter;
 use super::{Node, NodeConfig, PersistedNodeState, Restored, StartError, refresh, restoring};
 use crate::agent::Agent;
 use crate::catalogue::Catalogue;
 use crate::context::Context;
 use crate::context::clock::Clock;
-use crate::identity::{Identity, Life};
+use crate::identity::{IdentityTracker, Life};
 use crate::io::Write;
 use crate::jobs::Jobs;
 use crate::leases::Leases;
@@ -15,7 +15,7 @@ use crate::links::Links;
 use crate::messages::Messages;
 use crate::node_info::NodeInfo;
 use crate::partition::PartitionDetector;
-use crate::placer::{Placer, SETTLE_TIME};
+use crate::placer::{PLACEMENT_PAUSE, Placer};
 use crate::reconcile::ReconcileQueue;
 use crate::records::Records;
 use crate::registers::Registers;
@@ -40,8 +40,8 @@ impl Node {
         Self::with_entries(config, restored, &mut std::iter::empty(), now)
     }
 
-    /// Like [`Node::new`], with more entries after those of `restored`. They are decoded one at a time, so the
-    /// stored data is never in memory twice.
+    /// Like [`Node::new`], but also restores the persisted `entries`, after those in `restored`. The entries
+    /// are decoded one at a time, so that the stored data is never in memory twice.
     #[doc(hidden)]
     pub fn with_entries(
         config: NodeConfig,
@@ -58,30 +58,35 @@ impl Node {
             }
             None => PersistedNodeState::default(),
         };
-        let mut guard = match &own.guard {
+        let mut guard = match &own.legacy_rollback_guard {
             Some(bytes) => RollbackGuard::decode(bytes).map_err(StartError::Own)?,
             None => RollbackGuard::new(),
         };
         for entry in &restored.releases {
             guard.restore(entry).map_err(StartError::Own)?;
         }
-        let moved = own.guard.iter().flat_map(|_| guard.entries()).map(Write::from).collect::<Vec<_>>();
-        let records = restoring::restore(&restored.records, mesh, &mut authority, &*config.check);
+        let moved = own
+            .legacy_rollback_guard
+            .iter()
+            .flat_map(|_| guard.entries())
+            .map(Write::from)
+            .collect::<Vec<_>>();
+        let records = restoring::restore_records(&restored.records, mesh, &mut authority, &*config.check);
         // Everything that this node persisted lies in the past, even if its clock was reset.
         let written = records.iter().filter(|r| r.id().author == me.into()).map(|r| r.hlc()).max();
         let mut clock = Clock::new(written.map_or(own.hlc.wall, |w| w.wall.max(own.hlc.wall)));
         // An expired certificate is accepted: the node can then only renew it and resume its earlier work.
         let verify =
             |wall| Certificate::verify_for_renewal(&config.certificate, &authority, wall, &*config.check);
-        let certificate = match verify(clock.read(now.wall)) {
+        let certificate = match verify(clock.corrected_time(now.wall)) {
             Err(CertificateError::NotYetValid { not_before, .. }) => {
                 clock.raise_floor(not_before);
-                verify(clock.read(now.wall))?
+                verify(clock.corrected_time(now.wall))?
             }
             verified => verified?,
         };
         clock.set_joined_at(certificate.not_before);
-        clock.start(now.wall);
+        clock.resume_from_floor_if_behind(now.wall);
         if certificate.node != me {
             return Err(StartError::OtherNode(certificate.node));
         }
@@ -121,16 +126,17 @@ impl Node {
             left: None,
         };
         let incarnation = (config.speaks == WireVersion::Current)
-            .then(|| Life { number: rng.next_u64(), began: clock.read(now.wall) });
-        let identity = Identity::new(own.incarnations.clone().unwrap_or_default(), incarnation, generation);
+            .then(|| Life { number: rng.next_u64(), began: clock.corrected_time(now.wall) });
+        let identity =
+            IdentityTracker::new(own.incarnations.clone().unwrap_or_default(), incarnation, generation);
         let hlc = HlcClock::after(written.unwrap_or_default().max(own.hlc));
         let mut ctx = Context::new((config.key, mesh), config.check, rng, (now, clock, hlc));
-        moved.into_iter().for_each(|write| ctx.write(write));
+        moved.into_iter().for_each(|write| ctx.queue_write(write));
         let registers = Registers::new(&mut ctx);
         let mut node = Self {
             ctx,
             admission_key: config.admission,
-            info,
+            local_info: info,
             wire_version: config.speaks,
             gossip_enabled: config.gossip,
             authority,
@@ -138,8 +144,8 @@ impl Node {
             records: Records::new(store),
             nodes: BTreeMap::new(),
             certificates: BTreeMap::from([(me, Arc::new(certificate))]),
-            partition: PartitionDetector::new(now.mono),
-            leases: Leases::new(now.mono, own.loss.clone()),
+            partition_detector: PartitionDetector::new(now.mono),
+            leases: Leases::new(now.mono, own.state_loss.clone()),
             registers,
             voters: Default::default(),
             remote_voters: Default::default(),
@@ -147,18 +153,18 @@ impl Node {
             membership,
             links: Links::new(now.mono),
             zones: Zones::new(config.timing),
-            next_refresh: now.mono,
-            address_changes: AddressChanges::default(),
-            leaving: false,
+            next_record_refresh_at: now.mono,
+            address_changes: AddressChangeLimiter::default(),
+            is_leaving: false,
             catalogue: Catalogue::new(guard),
-            agent: Agent::new(now.mono, own.instances),
+            agent: Agent::new(now.mono, own.instances_started),
             sync: Sync::new(now.mono),
             jobs: Jobs::default(),
             worker: Worker::default(),
             messages: Messages::default(),
             placer: Placer::new(now.mono),
-            queue: ReconcileQueue::new(now.mono),
-            next_tick: now.mono,
+            reconcile_queue: ReconcileQueue::new(now.mono),
+            next_tick_at: now.mono,
             idle_until: now.mono,
         };
         node.load_records(records);
@@ -168,11 +174,11 @@ impl Node {
         node.links
             .set_coordinate(node.nodes.get(&me).and_then(|before| before.coordinate).unwrap_or_default());
         if node.nodes.keys().any(|n| *n != me) {
-            node.placer.pause(now.mono, SETTLE_TIME);
+            node.placer.pause(now.mono, PLACEMENT_PAUSE);
         }
         node.publish_node_record();
-        node.with_agent(|agent, ctx, catalogue| agent.resume(ctx, catalogue));
-        node.flush();
+        node.with_agent(|agent, ctx, catalogue| agent.restore_slots(ctx, catalogue));
+        node.flush_writes();
         Ok(node)
     }
 }

@@ -5,44 +5,49 @@ use crate::io::CommandId;
 use crate::leases::VoterChangeError;
 use crate::node::Node;
 use crate::protocol::body::WorkloadBody;
-use crate::records::{RightsError, View};
+use crate::records::{AuthorisationError, AuthorisationView};
 use crate::workload::{SpecError, WorkloadSpec};
 use orbweave_model::{IdError, Namespace, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordError, RecordKind};
 use orbweave_trust::{Release, ReleaseError, RollbackGuard};
 
-/// Why a submitted record is refused. Nothing was changed.
+/// The reason why a submitted record was rejected. A rejected record changes nothing.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SubmitError {
     #[error(
         "the record's timestamp is ahead of this node's clock: set the clock of the machine that signed it"
     )]
-    FromTheFuture,
-    #[error("{what} already exists: read it and try again")]
-    Outdated { what: &'static str },
-    #[error("a newer specification of this workload already exists: read it and try again")]
+    TimestampInFuture,
+    #[error("{newer_record_description} already exists: read the current version and try again")]
+    OutdatedRecord { newer_record_description: &'static str },
+    #[error("a newer specification of this workload already exists: read the current version and try again")]
     OldGeneration,
     #[error(
-        "the name {name} belongs to {what} in namespace {owner}, and names are unique in a mesh: choose another \
-             name{or_free}"
+        "the name {name} belongs to {holder_description} in namespace {owner_namespace}, and names are unique in a mesh: choose another \
+             name{delete_hint}"
     )]
-    NameTaken { name: WorkloadName, what: &'static str, owner: Namespace, or_free: String },
-    #[error("the previous revision: {error}")]
-    PreviousRelease { error: ReleaseError },
-    #[error("{name} cannot be stopped with a release that is not deployed: try again")]
+    NameTaken {
+        name: WorkloadName,
+        holder_description: &'static str,
+        owner_namespace: Namespace,
+        delete_hint: String,
+    },
+    #[error("the release of the previous revision is not valid: {error}")]
+    InvalidPreviousRelease { error: ReleaseError },
+    #[error("cannot stop {name}: the request names a release that is not the deployed one; try again")]
     StoppedWithOtherRelease { name: WorkloadName },
-    #[error("{name} is {why}")]
-    Revoked { name: WorkloadName, why: String },
+    #[error("{name} is {reason}")]
+    Revoked { name: WorkloadName, reason: String },
     #[error("{name} is exclusive and must remain so, even after deletion: choose another name")]
-    StaysExclusive { name: WorkloadName },
+    MustStayExclusive { name: WorkloadName },
     #[error(
-        "{name} was not exclusive, and some of its replicas may still be running, even after deletion: \
-         choose another name"
+        "{name} cannot become exclusive, because its non-exclusive replicas may still be running, even \
+         after deletion: choose another name"
     )]
-    WasNotExclusive { name: WorkloadName },
+    CannotBecomeExclusive { name: WorkloadName },
     #[error(
-        "this node has just started and cannot tell whether {name} has stores already: try again once it \
-                 has reached another node"
+        "this node has just started and cannot determine whether {name} already has stores: try again once \
+         the node has reached another node"
     )]
     NotCaughtUp { name: WorkloadName },
     #[error(
@@ -53,15 +58,15 @@ pub(crate) enum SubmitError {
     #[error(transparent)]
     Record(#[from] RecordError),
     #[error(transparent)]
-    Rights(#[from] RightsError),
+    Rights(#[from] AuthorisationError),
     #[error(transparent)]
-    Name(#[from] IdError),
+    InvalidName(#[from] IdError),
     #[error(transparent)]
     Spec(#[from] SpecError),
     #[error(transparent)]
     Release(#[from] ReleaseError),
     #[error(transparent)]
-    Voters(#[from] VoterChangeError),
+    VoterChange(#[from] VoterChangeError),
 }
 
 impl Node {
@@ -78,14 +83,14 @@ impl Node {
             return self.with_jobs(|jobs, ctx, view| jobs.submit(ctx, view, id, bytes));
         }
         match self.validate_submission(bytes) {
-            Ok(record) => self.stage(record, vec![AfterCommit::Reply(id)]),
+            Ok(record) => self.stage_record(record, vec![AfterCommit::Reply(id)]),
             Err(why) => self.ctx.reply(id, Err(why.to_string())),
         }
     }
 
-    /// Checks that a specification may replace the known one. Its generation must be higher, or an update
-    /// based on a stale read would undo later changes.
-    fn validate_update(&self, record: &Record, spec: &WorkloadSpec) -> Result<(), SubmitError> {
+    /// Checks that a workload specification may replace the stored one. The new generation must be higher,
+    /// because otherwise an update based on a stale read would undo later changes.
+    fn validate_spec_update(&self, record: &Record, spec: &WorkloadSpec) -> Result<(), SubmitError> {
         let name = record.id().key.parse::<WorkloadName>()?;
         let Some(known) = self.catalogue.workloads().get(&name).map(|desired| &desired.spec) else {
             return Ok(());
@@ -97,23 +102,31 @@ impl Node {
         self.validate_exclusivity(&name, spec)
     }
 
-    /// Refuses a specification that would take over a name, and its data, from another namespace.
+    /// Rejects a specification that would take over a workload name, and the data stored under it, from
+    /// another namespace.
     fn validate_name_ownership(&self, name: &WorkloadName, spec: &WorkloadSpec) -> Result<(), SubmitError> {
         let Some(known) = self.catalogue.workloads().get(name) else { return Ok(()) };
-        let Some(owner) = known.owner().filter(|owner| *owner != spec.namespace()) else { return Ok(()) };
+        let Some(owner) = known.owning_namespace().filter(|owner| *owner != spec.namespace()) else {
+            return Ok(());
+        };
         let what = if known.spec.deleted { "the kept data of a deleted workload" } else { "a workload" };
         let or_free = match known.spec.exclusive {
             Some(_) => String::new(),
-            None => format!(", or free this one with `orbweave delete {name} --data`"),
+            None => format!(", or free this name with `orbweave delete {name} --data`"),
         };
-        Err(SubmitError::NameTaken { name: name.clone(), what, owner: owner.clone(), or_free })
+        Err(SubmitError::NameTaken {
+            name: name.clone(),
+            holder_description: what,
+            owner_namespace: owner.clone(),
+            delete_hint: or_free,
+        })
     }
 
     /// Validates a submitted specification's name and release, and returns the release, or `None` if the
     /// workload is deleted or stopped.
     ///
     /// A release that is already deployed stays acceptable after it or its publisher's delegation expires.
-    pub(crate) fn release_to_run(
+    pub(crate) fn validate_submitted_release(
         &self,
         name: &WorkloadName,
         spec: &WorkloadSpec,
@@ -130,7 +143,7 @@ impl Node {
         };
         let previous_of =
             |spec: &WorkloadSpec| Some(spec.rollout.as_ref()?.previous.as_ref()?.release.clone());
-        let (authority, now, check) = (&self.authority, self.ctx.wall(), &*self.ctx.check);
+        let (authority, now, check) = (&self.authority, self.ctx.wall_time(), &*self.ctx.signature_verifier);
         // Otherwise an expired release could be deployed as the target of a rollback.
         if let Some(previous) = previous_of(spec)
             && !is_deployed(&previous)
@@ -138,7 +151,7 @@ impl Node {
             && Release::verify_for_resume(&previous, authority, &RollbackGuard::new(), now, check).is_ok()
         {
             Release::verify(&previous, authority, &RollbackGuard::new(), now, check)
-                .map_err(|error| SubmitError::PreviousRelease { error })?;
+                .map_err(|error| SubmitError::InvalidPreviousRelease { error })?;
         }
         if spec.stopping_key().is_some() {
             // The release in a stop marker counts as deployed from then on.
@@ -150,16 +163,18 @@ impl Node {
             };
         }
         if let Some(known) =
-            known.filter(|known| known.revoked.is_some() && known.spec.release == spec.release)
+            known.filter(|known| known.revoked_key.is_some() && known.spec.release == spec.release)
         {
             return known
                 .release
                 .clone()
                 .map(Some)
-                .map_err(|why| SubmitError::Revoked { name: name.clone(), why });
+                .map_err(|why| SubmitError::Revoked { name: name.clone(), reason: why });
         }
         let verify = if is_deployed(&spec.release) { Release::verify_for_resume } else { Release::verify };
-        verify(&spec.release, authority, self.catalogue.guard(), now, check).map(Some).map_err(Into::into)
+        verify(&spec.release, authority, self.catalogue.rollback_guard(), now, check)
+            .map(Some)
+            .map_err(Into::into)
     }
 
     /// Checks that a specification keeps a workload's exclusivity and lease duration, and changes its voters
@@ -179,53 +194,54 @@ impl Node {
             // The voters may have replaced themselves since the known specification.
             (Some(before), Some(after)) if before == after => Ok(()),
             (Some(_), Some(after)) => Ok(self.check_voter_change(name, after)?),
-            (Some(_), None) => Err(SubmitError::StaysExclusive { name: name.clone() }),
-            (None, Some(_)) => Err(SubmitError::WasNotExclusive { name: name.clone() }),
+            (Some(_), None) => Err(SubmitError::MustStayExclusive { name: name.clone() }),
+            (None, Some(_)) => Err(SubmitError::CannotBecomeExclusive { name: name.clone() }),
             _ => Ok(()),
         }
     }
 
-    /// Checks that a specification changes the voters of shared stores only by handover. Unrelated voters
-    /// would not have the data.
+    /// Checks that a specification changes the voters of shared stores only by a handover from the current
+    /// voters, because any other voters would not have the data.
     fn validate_store_voters(&self, record: &Record, spec: &WorkloadSpec) -> Result<(), SubmitError> {
         let body = WorkloadBody::from_record(record)?;
         let name = record.id().key.parse::<WorkloadName>()?;
-        // A second first generation would replace stores that this node does not know of yet.
-        if body.stores.is_some() && !self.wants(&name) && !self.has_caught_up() {
+        // A specification that creates stores would replace any existing stores that this node has not
+        // learned of yet.
+        if body.store_voters.is_some() && !self.wants(&name) && !self.has_caught_up() {
             return Err(SubmitError::NotCaughtUp { name });
         }
         let known = self.catalogue.workloads().get(&name).filter(|known| !known.drops_stores);
-        match (known.and_then(|known| known.stores.as_ref()), &body.stores) {
+        match (known.and_then(|known| known.store_voters.as_ref()), &body.store_voters) {
             (Some(known), Some(after)) if known == after => Ok(()),
             (Some(known), Some(after)) if known.since == after.since => {
                 Ok(self.check_voter_change(&name, &after.voters)?)
             }
-            (Some(_), _) if spec.deleted && body.drops_stores => Ok(()),
+            (Some(_), _) if spec.deleted && body.deletes_stores => Ok(()),
             (Some(_), _) => Err(SubmitError::StoresOmitted { name }),
             (None, _) => Ok(()),
         }
     }
 
     fn validate_submission(&mut self, bytes: &[u8]) -> Result<Record, SubmitError> {
-        let record = Record::open(bytes, self.ctx.mesh, &*self.ctx.check)?;
-        if record.hlc().wall > self.ctx.wall() + limit::CLOCK_AHEAD_MAX {
-            return Err(SubmitError::FromTheFuture);
+        let record = Record::open(bytes, self.ctx.mesh, &*self.ctx.signature_verifier)?;
+        if record.hlc().wall > self.ctx.wall_time() + limit::CLOCK_AHEAD_MAX {
+            return Err(SubmitError::TimestampInFuture);
         }
-        let view = View { authority: &self.authority, nodes: &self.nodes, zones: &self.zones };
+        let view = AuthorisationView { authority: &self.authority, nodes: &self.nodes, zones: &self.zones };
         view.authorise_submission(&self.ctx, &record)?;
         if record.id().kind == RecordKind::WORKLOAD {
             let spec = WorkloadBody::from_record(&record)?.spec.clone();
-            self.validate_update(&record, &spec)?;
+            self.validate_spec_update(&record, &spec)?;
             self.validate_store_voters(&record, &spec)?;
             let name = record.id().key.parse::<WorkloadName>()?;
-            self.release_to_run(&name, &spec)?;
+            self.validate_submitted_release(&name, &spec)?;
         }
         if self.records.is_outdated(&self.ctx, &record) {
             let what = match record.id().kind {
                 RecordKind::WORKLOAD => "a newer specification of this workload",
                 _ => "a newer version of this record",
             };
-            return Err(SubmitError::Outdated { what });
+            return Err(SubmitError::OutdatedRecord { newer_record_description: what });
         }
         // A client that got no response retries, so an identical record is accepted again.
         Ok(record)

@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::io::SyncId;
 use crate::links::Links;
 use crate::node::Node;
-use crate::sync::view::{PeerLinks, View};
+use crate::sync::view::{PeerLinks, SyncView};
 use crate::sync::{FrameOutcome, Sync};
 use crate::zone::GATEWAYS;
 use crate::zones::Zones;
@@ -14,17 +14,20 @@ use orbweave_state::record::Record;
 use orbweave_state::sync::Step;
 
 impl Node {
-    pub(crate) fn with_sync<T>(&mut self, act: impl FnOnce(&mut Sync, &mut Context, &View<'_>) -> T) -> T {
-        let refs = NodeRefs {
+    pub(crate) fn with_sync<T>(
+        &mut self,
+        act: impl FnOnce(&mut Sync, &mut Context, &SyncView<'_>) -> T,
+    ) -> T {
+        let refs = NodePeerLinks {
             links: &self.links,
             membership: &self.membership,
             zones: &self.zones,
-            zone: &self.info.zone,
+            zone: &self.local_info.zone,
         };
-        let view = View {
+        let view = SyncView {
             store: self.records.store(),
             wire_version: self.wire_version,
-            gossip: self.gossip_enabled,
+            is_gossip_enabled: self.gossip_enabled,
             is_scheduled: self.is_on_scheduled_links(),
             peers: &refs,
         };
@@ -36,7 +39,7 @@ impl Node {
         if self.is_on_scheduled_links() {
             return self.schedule_exchange();
         }
-        self.with_sync(|sync, ctx, view| sync.start(ctx, view, peer));
+        self.with_sync(|sync, ctx, view| sync.start_reconciliation(ctx, view, peer));
     }
 
     pub(crate) fn on_sync_frame(&mut self, id: SyncId, bytes: &[u8]) {
@@ -69,11 +72,11 @@ impl Node {
         }
         let received = std::mem::take(&mut step.received);
         #[cfg(feature = "plants")]
-        let checks = crate::defects::maybe_disable_verification(&mut self.ctx.check);
+        let checks = crate::defects::maybe_disable_verification(&mut self.ctx.signature_verifier);
         self.ingest_records(received, self.record_source(id.peer));
         #[cfg(feature = "plants")]
         {
-            self.ctx.check = checks;
+            self.ctx.signature_verifier = checks;
         }
         self.sync.finish_step(&mut self.ctx, id, &step);
         if step.finished {
@@ -83,26 +86,26 @@ impl Node {
         Some(step)
     }
 
-    /// Relays a record from another zone into this one. The first gateway publishes it immediately, and each
-    /// other gateway only if no higher-ranked one did. A node that has just started relays nothing, because
-    /// its zone already has the records that are new to it.
-    pub(crate) fn relay(&mut self, record: &Record) {
-        if self.placer.is_settled() {
+    /// Relays a record from another zone into this zone. The highest-ranked gateway publishes the record
+    /// immediately, and each other gateway only if no higher-ranked gateway did. A node that has just started
+    /// relays nothing, because its zone already has the records that are new to that node.
+    pub(crate) fn relay_remote_record(&mut self, record: &Record) {
+        if self.placer.is_ready_to_place() {
             let rank =
                 self.zones.ranked_gateways().iter().position(|node| *node == self.ctx.me).unwrap_or(GATEWAYS);
-            self.sync.relay(&mut self.ctx, record, rank);
+            self.sync.relay_remote_record(&mut self.ctx, record, rank);
         }
     }
 }
 
-struct NodeRefs<'a> {
+struct NodePeerLinks<'a> {
     links: &'a Links,
     membership: &'a Membership,
     zones: &'a Zones,
     zone: &'a str,
 }
 
-impl PeerLinks for NodeRefs<'_> {
+impl PeerLinks for NodePeerLinks<'_> {
     fn is_linked(&self, peer: NodeId) -> bool {
         self.links.is_linked(peer)
     }
@@ -115,18 +118,18 @@ impl PeerLinks for NodeRefs<'_> {
         self.links.is_remote(peer)
     }
 
-    fn linked(&self) -> Vec<NodeId> {
+    fn linked_local_peers(&self) -> Vec<NodeId> {
         // The link to a peer that is seen only indirectly carries no traffic. While there is such a peer, the
         // few working links are the only source of its records, so dead peers are skipped as well.
         let is_partial = self.membership.is_any_seen_indirectly();
         let works = |peer: &NodeId| {
             !self.membership.is_seen_indirectly(*peer) && self.membership.state(*peer) != MemberState::Down
         };
-        self.links.linked().filter(|peer| !is_partial || works(peer)).collect()
+        self.links.linked_local_peers().filter(|peer| !is_partial || works(peer)).collect()
     }
 
-    fn linked_remote(&self) -> Vec<NodeId> {
-        self.links.linked_remote().filter(|peer| !self.zones.is_seen_indirectly(*peer)).collect()
+    fn linked_remote_peers(&self) -> Vec<NodeId> {
+        self.links.linked_remote_peers().filter(|peer| !self.zones.is_seen_indirectly(*peer)).collect()
     }
 
     fn handles_cross_zone_traffic(&self) -> bool {

@@ -1,17 +1,17 @@
-//! Connects the choice of voters to the rest of the node.
+//! Connects voter selection and replacement to the rest of the node.
 
 mod api;
 mod members;
 
 use crate::context::Context;
 use crate::durability::VoterOrder;
-use crate::durability::extension::Extension;
+use crate::durability::extension::ExtensionMessage;
 use crate::durability::roster::Roster;
 use crate::exclusive::Exclusive;
 use crate::io::Output;
 use crate::message::Message;
 use crate::node::Node;
-use crate::voters::view::{Local, PublishedRecords};
+use crate::voters::view::{LocalVoterState, PublishedVoterRecords};
 use crate::voting::Votes;
 use orbweave_model::{NodeId, WorkloadName, limit, wire};
 use orbweave_state::record::{Record, RecordId, RecordKind};
@@ -20,89 +20,92 @@ use orbweave_state::sync::WireVersion;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-pub(super) use members::{Members, Sources, sources};
+pub(super) use members::{VoterSources, WorkloadVoterView, sources};
 
 impl Node {
-    /// Returns whether this node supports rosters, and therefore takes part in elections and copies.
+    /// Returns whether this node supports rosters, the records that coordinate a change of voters. Only such
+    /// nodes take part in electing new voters and copying stores to them.
     pub(super) fn supports_rosters(&self) -> bool {
         self.wire_version == WireVersion::Current && !self.is_on_scheduled_links()
     }
 
-    /// Takes the next step in every group that has changed.
+    /// Advances voter replacement for every workload whose voter group has changed.
     pub(super) fn review_voters(&mut self) {
-        let touched = self.voters.take_touched();
+        let touched = self.voters.take_groups_to_review();
         if touched.is_empty() || !self.supports_rosters() {
             return;
         }
         for name in &touched {
-            self.send_digest(name);
-            self.review_group(name);
+            self.send_store_digest(name);
+            self.review_voter_group(name);
         }
         self.publish_drafts();
         self.link_remote_voters();
     }
 
-    /// Returns the current voter set of a workload's stores, if this node votes in it.
+    /// Returns the current voter set of a workload's stores, if this node is an active voter in that set.
     fn own_voter_set(&self, name: &WorkloadName) -> Option<Exclusive> {
         self.store_voters(name).filter(|_| self.votes_on_stores(name)).cloned()
     }
 
-    fn send_digest(&mut self, name: &WorkloadName) {
+    fn send_store_digest(&mut self, name: &WorkloadName) {
         let Some(set) = self.own_voter_set(name) else { return };
         let digest = self.registers.digest(name);
         if self.voters.check_drift(self.ctx.now.mono, name, digest) {
             let supports_digests =
                 |voter: &&NodeId| self.links.is_linked(**voter) && !self.legacy_nodes.contains(voter);
             for voter in set.lenders().iter().filter(supports_digests) {
-                send_extension(
+                send_extension_message(
                     &mut self.ctx,
                     *voter,
-                    &Extension::Digest(name.clone(), set.change(), digest.sum),
+                    &ExtensionMessage::Digest(name.clone(), set.change(), digest.checksum),
                 );
             }
         }
     }
 
-    fn review_group(&mut self, name: &WorkloadName) {
-        let members = Members::new(sources!(self), name);
-        let Some(group) = members.group() else {
-            self.registers.plan_copy(&self.ctx, name, None);
-            return self.voters.forget(name);
+    fn review_voter_group(&mut self, name: &WorkloadName) {
+        let members = WorkloadVoterView::new(sources!(self), name);
+        let Some(group) = members.voter_group() else {
+            self.registers.set_copy_plan(&self.ctx, name, None);
+            return self.voters.clear_group(name);
         };
-        let local = |registers: &crate::registers::Registers| Local {
-            info: &self.info,
-            incarnation: self.identity.own,
-            copy: registers.copy_progress(name),
+        let local = |registers: &crate::registers::Registers| LocalVoterState {
+            info: &self.local_info,
+            incarnation: self.identity.own_incarnation,
+            copy_progress: registers.copy_progress(name),
             usage: group.stores_created_at.map(|since| registers.usage(name, since)).unwrap_or_default(),
-            lost_objects: registers.lost_objects(name),
+            lost_object_count: registers.lost_object_count(name),
         };
         let was_replaced = self.voters.is_replaced(name);
         // A new plan resets the progress, so it comes first. The review may make this node a learner.
-        self.registers.plan_copy(&self.ctx, name, self.voters.copy_plan(self.ctx.now.mono, &group));
-        self.voters.review(&mut self.ctx, &group, local(&self.registers));
-        self.registers.plan_copy(&self.ctx, name, self.voters.copy_plan(self.ctx.now.mono, &group));
+        self.registers.set_copy_plan(&self.ctx, name, self.voters.copy_plan(self.ctx.now.mono, &group));
+        self.voters.review_group(&mut self.ctx, &group, local(&self.registers));
+        self.registers.set_copy_plan(&self.ctx, name, self.voters.copy_plan(self.ctx.now.mono, &group));
         // Lost peers are dialled in rotation, one per minute. A quorum must not wait behind retired machines.
         let voters = group.voters.lenders();
-        for voter in voters.iter().filter(|_| voters.contains(&self.ctx.me) && !group.is_dropped) {
+        for voter in voters.iter().filter(|_| voters.contains(&self.ctx.me) && !group.is_data_deleted) {
             self.links.prioritize_dial(*voter);
         }
-        let is_unneeded = group.is_dropped || (self.voters.is_replaced(name) && !was_replaced);
+        let is_unneeded = group.is_data_deleted || (self.voters.is_replaced(name) && !was_replaced);
         if is_unneeded && self.registers.has_data(name) {
             self.registers.schedule_cleanup(&self.ctx);
         }
     }
 
-    /// Keeps links to the voters in other zones on which this node depends, and probes them.
+    /// Maintains links to the voters in other zones on which this node depends, and probes those voters.
     pub(super) fn link_remote_voters(&mut self) {
         if !self.zones.is_multi_zone()
-            && self.links.linked_remote().next().is_none()
-            && !self.links.has_pinned()
+            && self.links.linked_remote_peers().next().is_none()
+            && !self.links.has_pinned_peers()
         {
             return;
         }
         let mut wanted = BTreeSet::new();
-        for (name, voters) in self.leases.groups().filter(|(name, _)| self.leases.exclusive(name).is_none()) {
-            let is_user = self.remote_voters.is_used(name) || self.agent.held_count(name) > 0;
+        for (name, voters) in
+            self.leases.voter_groups().filter(|(name, _)| self.leases.exclusive_voters(name).is_none())
+        {
+            let is_user = self.remote_voters.is_store_in_use(name) || self.agent.held_slot_count(name) > 0;
             let used = voters.lenders().iter().copied().filter(|_| is_user);
             for node in used.chain(self.voters.peers(name)) {
                 let is_local = node == self.ctx.me || self.nodes.contains_key(&node);
@@ -114,40 +117,44 @@ impl Node {
                 let published = roster.iter().map(|roster| (&roster.zone, &roster.addresses));
                 let mut places =
                     summary.map(|s| (&s.zone, &s.addresses)).into_iter().chain(published).peekable();
-                if let Some((zone, _)) = places.peek().copied().filter(|(zone, _)| **zone != self.info.zone) {
+                if let Some((zone, _)) =
+                    places.peek().copied().filter(|(zone, _)| **zone != self.local_info.zone)
+                {
                     let addresses =
                         places.flat_map(|(_, all)| all).filter_map(|address| address.parse().ok());
-                    self.links.pin(&self.ctx, node, zone, addresses.collect());
+                    self.links.pin_peer(&self.ctx, node, zone, addresses.collect());
                     wanted.insert(node);
                 }
             }
         }
         self.links.retain_pinned(&wanted);
-        for node in self.remote_voters.probe(self.ctx.now.mono, &wanted) {
+        for node in self.remote_voters.take_due_probes(self.ctx.now.mono, &wanted) {
             if self.links.is_linked(node) {
-                send_extension(&mut self.ctx, node, &Extension::Ping);
+                send_extension_message(&mut self.ctx, node, &ExtensionMessage::Ping);
             }
         }
-        self.with_links(crate::links::Links::dial);
+        self.with_links(crate::links::Links::dial_unlinked_peers);
     }
 
     /// Handles a protocol extension message. Returns whether it affected anything other than shared stores.
-    pub(crate) fn on_extension(&mut self, from: NodeId, message: Extension) -> bool {
+    pub(crate) fn on_extension_message(&mut self, from: NodeId, message: ExtensionMessage) -> bool {
         if !self.supports_rosters() {
             return false;
         }
-        self.remote_voters.on_seen(self.ctx.now.mono, from);
+        self.remote_voters.on_message_received(self.ctx.now.mono, from);
         match message {
-            Extension::Copy(workload, session, message) => self.with_registers(|registers, ctx, view| {
-                registers.handle_copy(ctx, view, (from, workload, session), message);
-            }),
-            Extension::Record(bytes) => {
+            ExtensionMessage::Copy(workload, session, message) => {
+                self.with_registers(|registers, ctx, view| {
+                    registers.handle_copy_message(ctx, view, (from, workload, session), message);
+                })
+            }
+            ExtensionMessage::Record(bytes) => {
                 self.ingest_records(vec![bytes.into()], self.record_source(from));
                 return true;
             }
-            Extension::Ping => send_extension(&mut self.ctx, from, &Extension::Pong),
-            Extension::Pong => {}
-            Extension::Digest(name, change, sum) => {
+            ExtensionMessage::Ping => send_extension_message(&mut self.ctx, from, &ExtensionMessage::Pong),
+            ExtensionMessage::Pong => {}
+            ExtensionMessage::Digest(name, change, sum) => {
                 if let Some(set) = self.own_voter_set(&name).filter(|set| set.change() == change) {
                     let digests = (sum, self.registers.digest(&name));
                     self.voters.on_digest(self.ctx.now.mono, &name, (from, set.lenders()), digests);
@@ -157,8 +164,9 @@ impl Node {
         false
     }
 
-    /// Sends a new roster or seal of this node to the other voters: writes may be paused until they have it.
-    pub(super) fn push_to_voters(&mut self, record: &Record) {
+    /// Sends this node's new roster, or the vote record that seals its voter set, directly to the other
+    /// voters, because writes may be paused until they have the record.
+    pub(super) fn push_record_to_voters(&mut self, record: &Record) {
         let RecordId { kind, key, .. } = record.id();
         if ![RecordKind::ROSTER, RecordKind::VOTE].contains(kind) || !self.supports_rosters() {
             return;
@@ -169,27 +177,37 @@ impl Node {
         if *kind == RecordKind::VOTE {
             peers.retain(|peer| is_changing && self.nodes.contains_key(peer));
         } else if let Ok(roster) = record.read(Roster::decode) {
-            peers.extend(roster.invitation.iter().flat_map(|invitation| &invitation.voters));
+            peers.extend(roster.proposed_voters.iter().flat_map(|invitation| &invitation.voters));
         }
         for peer in peers.into_iter().filter(|peer| self.links.is_linked(*peer)) {
-            send_extension(&mut self.ctx, peer, &Extension::Record(record.bytes().to_vec().into()));
+            send_extension_message(
+                &mut self.ctx,
+                peer,
+                &ExtensionMessage::Record(record.bytes().to_vec().into()),
+            );
         }
     }
 
-    /// Sends this node's roster to a node that addressed a previous voter set.
+    /// Sends this node's roster to a node whose request was addressed to an outdated voter set, so that it
+    /// learns the current voters.
     pub(super) fn send_roster_to_client(&mut self, client: NodeId, name: &WorkloadName) {
         let id = RecordId { kind: RecordKind::ROSTER, key: name.to_string(), author: self.ctx.me.into() };
         if let Some(record) = self.records.store().get(&id)
             && self.remote_voters.may_send_roster(self.ctx.now.mono, client, name)
         {
-            send_extension(&mut self.ctx, client, &Extension::Record(record.bytes().to_vec().into()));
+            send_extension_message(
+                &mut self.ctx,
+                client,
+                &ExtensionMessage::Record(record.bytes().to_vec().into()),
+            );
         }
     }
 
-    /// Detects a lost or restored disk across zones, where node records are not replicated.
+    /// Uses a received roster to detect that its author's disk was lost or restored from a backup. This is
+    /// needed across zones, where node records are not replicated.
     ///
-    /// If a peer's roster conflicts with a stored one from another incarnation, the stored one is sent back.
-    /// A roster of this node is checked against the incarnations on its disk.
+    /// If a peer's roster conflicts with a stored roster from another incarnation, the stored roster is sent
+    /// back to the peer. A roster authored by this node is checked against the incarnations on its disk.
     pub(super) fn check_roster_incarnation(&mut self, record: &Record) {
         let incarnation_of = |record: &Record| record.read(Roster::decode).ok()?.incarnation;
         let (author, Some((incarnation, generation))) =
@@ -198,7 +216,7 @@ impl Node {
             return;
         };
         if author == self.ctx.me {
-            if Some(incarnation) != self.identity.own
+            if Some(incarnation) != self.identity.own_incarnation
                 && self.identity.record_incarnation(Some(incarnation), generation)
             {
                 self.on_state_lost();
@@ -208,20 +226,27 @@ impl Node {
                 .is_some_and(|(other, before)| other != incarnation && before >= generation)
             && !self.nodes.contains_key(&author)
         {
-            send_extension(&mut self.ctx, author, &Extension::Record(known.bytes().to_vec().into()));
+            send_extension_message(
+                &mut self.ctx,
+                author,
+                &ExtensionMessage::Record(known.bytes().to_vec().into()),
+            );
         }
     }
 
     /// Delays voting when the first link to another zone comes up, if no member of this zone is linked. This
     /// gives remote peers time to report that this node has lost its disk.
-    pub(super) fn await_remote_state_check(&mut self) {
+    pub(super) fn delay_voting_for_state_loss_check(&mut self) {
         let me = self.ctx.me;
         let is_remote = |node: &NodeId| *node != me && !self.nodes.contains_key(node);
-        let mut own = self.leases.groups().map(|(_, voters)| voters).filter(|voters| voters.names(&me));
+        let mut own = self.leases.voter_groups().map(|(_, voters)| voters).filter(|voters| voters.names(&me));
         let may_be_voter =
             self.catalogue.workloads().is_empty() || own.any(|voters| voters.all().iter().any(is_remote));
         drop(own);
-        if self.remote_voters.note_link() && may_be_voter && self.links.linked().next().is_none() {
+        if self.remote_voters.record_remote_link()
+            && may_be_voter
+            && self.links.linked_local_peers().next().is_none()
+        {
             self.leases.restart_loss_detection(self.ctx.now.mono);
         }
     }
@@ -243,13 +268,13 @@ impl Node {
     }
 }
 
-pub(super) fn extension_output(to: NodeId, message: &Extension) -> Output {
-    datagram_or_stream(to, wire::encode(message))
+pub(super) fn extension_message_output(to: NodeId, message: &ExtensionMessage) -> Output {
+    datagram_or_stream_output(to, wire::encode(message))
 }
 
-/// Returns the output that sends `payload`, as a datagram if it fits. A separate stream costs ten times as
-/// much.
-pub(super) fn datagram_or_stream(to: NodeId, payload: Vec<u8>) -> Output {
+/// Returns the output that sends `payload`: a datagram if the payload fits, and otherwise a stream, which
+/// costs ten times as much.
+pub(super) fn datagram_or_stream_output(to: NodeId, payload: Vec<u8>) -> Output {
     let datagram = (payload.len() < limit::DATAGRAM_BYTES_MAX).then(|| Message::Registers(&payload).encode());
     match datagram.filter(|datagram| datagram.len() <= limit::DATAGRAM_BYTES_MAX) {
         Some(bytes) => Output::Datagram { to, bytes },
@@ -257,8 +282,8 @@ pub(super) fn datagram_or_stream(to: NodeId, payload: Vec<u8>) -> Output {
     }
 }
 
-fn send_extension(ctx: &mut Context, to: NodeId, message: &Extension) {
-    ctx.emit(extension_output(to, message));
+fn send_extension_message(ctx: &mut Context, to: NodeId, message: &ExtensionMessage) {
+    ctx.emit(extension_message_output(to, message));
 }
 
 fn roster_of(store: &Store, name: &WorkloadName, node: NodeId) -> Option<Arc<Roster>> {
@@ -268,26 +293,32 @@ fn roster_of(store: &Store, name: &WorkloadName, node: NodeId) -> Option<Arc<Ros
 
 /// Returns the rosters and vote records of a workload.
 ///
-/// Vote records stay in their zone and expire with their author, so if `is_shared_stores` is set, a roster
-/// substitutes for a missing one. That is not possible for exclusive work, because rosters contain no grants.
-pub(super) fn voter_records(store: &Store, name: &WorkloadName, is_shared_stores: bool) -> PublishedRecords {
+/// Vote records stay in their zone and expire with their author's node record, so if `is_shared_stores` is
+/// set, a node's roster substitutes for its missing vote record. That is not possible for exclusive work,
+/// because rosters contain no lease grants.
+pub(super) fn voter_records(
+    store: &Store,
+    name: &WorkloadName,
+    is_shared_stores: bool,
+) -> PublishedVoterRecords {
     let read = |record: &Record| Some((record.id().author.into(), record.read(Roster::decode).ok()?));
     let rosters = store.rivals(RecordKind::ROSTER, name.as_str()).filter_map(read).collect();
     let read = |record: &Record| Some((record.id().author.into(), Votes::decode(record.body()).ok()?));
     let votes = store.rivals(RecordKind::VOTE, name.as_str()).filter_map(read).collect();
-    let mut seen = PublishedRecords { rosters, votes };
+    let mut seen = PublishedVoterRecords { rosters, votes };
     for (node, roster) in seen.rosters.iter().filter(|_| is_shared_stores) {
         let seals = roster.seal.clone().map(|seal| vec![seal]);
         if seen.votes.iter().all(|(voter, _)| voter != node) {
-            seen.votes.push((*node, Votes { votes: Vec::new(), change: Some(roster.term), seals }));
+            seen.votes
+                .push((*node, Votes { votes: Vec::new(), change: Some(roster.joined_voter_set), seals }));
         }
     }
     seen
 }
 
-/// Returns the newest voter order for a workload from any operator.
+/// Returns the newest request from any operator to change a workload's voters.
 fn latest_voter_order(store: &Store, name: &WorkloadName) -> Option<VoterOrder> {
     let read = |record: &Record| Some((VoterOrder::decode(record.body()).ok()?, record.hlc()));
-    let orders = store.rivals(RecordKind::VOTER_ORDER, name.as_str()).filter_map(read);
+    let orders = store.rivals(RecordKind::VOTER_CHANGE_REQUEST, name.as_str()).filter_map(read);
     orders.max_by_key(|(_, hlc)| *hlc).map(|(order, _)| order)
 }

@@ -1,4 +1,4 @@
-//! Connects zones to the rest of the node, and propagates their changes.
+//! Connects the zone subsystem to the rest of the node, and propagates the changes that the subsystem makes.
 
 use crate::allotment::Allotment;
 use crate::common::Quorum;
@@ -6,10 +6,10 @@ use crate::context::Context;
 use crate::links::Links;
 use crate::node::Node;
 use crate::summary::{Office, Summary};
-use crate::voters::view::Group;
+use crate::voters::view::VoterGroup;
 use crate::zone::ZoneReport;
-use crate::zones::view::{View, ZonePeers};
-use crate::zones::{Assignment, Changes, ClaimedSlots, Stage, Zones};
+use crate::zones::view::{LocalNodeView, ZonePeers};
+use crate::zones::{ClaimedSlots, SlotProgress, SlotZoneAssignment, ZoneChanges, Zones};
 use orbweave_model::{NodeId, SlotRange, WorkloadName};
 use orbweave_scheduler::rivals::{Holding, Phase};
 use orbweave_state::membership::Membership;
@@ -21,19 +21,26 @@ use std::time::Duration;
 
 impl Node {
     /// Calls `act` on the zones, with a view of the rest of the node, then propagates the resulting changes.
-    pub(crate) fn with_zones<T>(&mut self, act: impl FnOnce(&mut Zones, &mut Context, &View<'_>) -> T) -> T {
-        let refs = NodeRefs { membership: &self.membership, links: &self.links };
-        let view = View {
-            info: &self.info,
+    pub(crate) fn with_zones<T>(
+        &mut self,
+        act: impl FnOnce(&mut Zones, &mut Context, &LocalNodeView<'_>) -> T,
+    ) -> T {
+        let refs = NodeZonePeers { membership: &self.membership, links: &self.links };
+        let view = LocalNodeView {
+            info: &self.local_info,
             nodes: &self.nodes,
             catalogue: &self.catalogue,
-            is_scheduled: self.is_on_scheduled_links(),
-            may_be_gateway: self.placer.is_settled() && self.wire_version == WireVersion::Current,
+            has_scheduled_links: self.is_on_scheduled_links(),
+            may_be_gateway: self.placer.is_ready_to_place() && self.wire_version == WireVersion::Current,
             peers: &refs,
         };
         let result = act(&mut self.zones, &mut self.ctx, &view);
-        let Changes { touched, all_touched, dial_targets_changed: dials } = self.zones.take_changes();
-        self.queue.enqueue_each(touched);
+        let ZoneChanges {
+            workloads_to_evaluate: touched,
+            must_evaluate_all: all_touched,
+            dial_targets_changed: dials,
+        } = self.zones.take_changes();
+        self.reconcile_queue.enqueue_each(touched);
         if all_touched {
             self.enqueue_all();
         }
@@ -46,7 +53,7 @@ impl Node {
 
     /// Returns this node's zone.
     pub fn zone(&self) -> &str {
-        &self.info.zone
+        &self.local_info.zone
     }
 
     /// Handles the node record of a peer in another zone. Only its zone and certificate are kept, because the
@@ -55,15 +62,20 @@ impl Node {
         if !self.links.set_zone(node, Some(zone)) {
             return;
         }
-        self.zones.request_review();
+        self.zones.request_leader_review();
         self.store_remote_certificate(node, certificate);
-        if let Some(is_reconnect) = self.links.remove_zone_pending(node) {
-            self.on_remote_link(node, is_reconnect);
+        if let Some(is_reconnect) = self.links.remove_peer_awaiting_zone(node) {
+            self.on_remote_link_up(node, is_reconnect);
         }
     }
 
     fn store_remote_certificate(&mut self, node: NodeId, certificate: &[u8]) {
-        let verified = Certificate::verify(certificate, &self.authority, self.ctx.wall(), &*self.ctx.check);
+        let verified = Certificate::verify(
+            certificate,
+            &self.authority,
+            self.ctx.wall_time(),
+            &*self.ctx.signature_verifier,
+        );
         if let Ok(certificate) = verified
             && node != self.ctx.me
             && !self.nodes.contains_key(&node)
@@ -73,26 +85,26 @@ impl Node {
     }
 
     /// Handles a zone summary published by a gateway.
-    pub(crate) fn on_summary(&mut self, node: NodeId, summary: Arc<Summary>) {
+    pub(crate) fn on_zone_summary(&mut self, node: NodeId, summary: Arc<Summary>) {
         if self.with_zones(|zones, ctx, view| zones.on_summary(ctx, view, node, summary.clone())) {
             self.store_remote_certificate(node, &summary.certificate);
         }
         self.connect_to_gateway(node, &summary);
     }
 
-    /// Arranges a link to a gateway, if this node is a gateway of another zone, or is in the same zone but
-    /// has no node record of it.
+    /// Arranges a link to the gateway `node` in two cases: this node is a gateway of a different zone, or
+    /// this node is in the same zone but lacks the gateway's node record.
     fn connect_to_gateway(&mut self, node: NodeId, summary: &Summary) {
         if node == self.ctx.me {
             return;
         }
-        self.zones.on_gateway(node, summary);
-        let is_remote = summary.zone != self.info.zone;
+        self.zones.update_gateway_membership(node, summary);
+        let is_remote = summary.zone != self.local_info.zone;
         let should_dial = if is_remote { self.zones.is_gateway() } else { !self.nodes.contains_key(&node) };
         if !should_dial || summary.office == Office::None {
             return;
         }
-        let is_linked = self.links.on_published(&self.ctx, node, summary.socket_addresses().into());
+        let is_linked = self.links.on_addresses_published(&self.ctx, node, summary.socket_addresses().into());
         if is_remote && !self.links.is_remote(node) {
             self.links.set_zone(node, Some(&summary.zone));
         }
@@ -103,7 +115,7 @@ impl Node {
 
     /// Performs this node's gateway duties. Called once a second and after relevant changes.
     pub(crate) fn tick_gateway(&mut self) {
-        if self.is_on_scheduled_links() || self.leaving {
+        if self.is_on_scheduled_links() || self.is_leaving {
             return;
         }
         if self.with_zones(Zones::review_gateway_role) {
@@ -117,8 +129,8 @@ impl Node {
         }
         if let Some(names) = self.with_zones(Zones::review_leadership) {
             for name in names {
-                let claimed = self.zone_claims(&name);
-                self.with_zones(|zones, _, view| zones.take_over(view, &name, claimed));
+                let claimed = self.slots_claimed_in_zone(&name);
+                self.with_zones(|zones, _, view| zones.take_over_slots(view, &name, claimed));
             }
             // Publish the zone assignments before the summary announces this node as leader.
             self.advance_zone_assignments();
@@ -126,29 +138,31 @@ impl Node {
         self.with_zones(Zones::publish_summary);
     }
 
-    /// As zone leader, re-evaluates the zone assignments of changed workloads. A leader whose disk rejects
-    /// writes remains leader, but takes no new slots.
+    /// Re-evaluates the zone assignments of changed workloads, if this node leads its zone. A leader whose
+    /// disk rejects writes remains leader, but takes no new slots.
     pub(crate) fn advance_zone_assignments(&mut self) {
-        for name in self.zones.take_queue(&self.ctx) {
+        for name in self.zones.take_review_queue(&self.ctx) {
             self.review_zone_assignment(&name);
         }
     }
 
     fn review_zone_assignment(&mut self, name: &WorkloadName) {
-        self.assign_to_zones(name);
+        self.assign_slots_to_zones(name);
         let waits =
-            self.zones.first_unplaced_slot(name).is_some_and(|slot| self.waits_for_contact(name, slot));
-        let known = (self.zone_claims(name), waits);
+            self.zones.first_unplaced_slot(name).is_some_and(|slot| self.must_wait_for_contact(name, slot));
+        let known = (self.slots_claimed_in_zone(name), waits);
         let mut review = self.with_zones(|zones, ctx, view| zones.review_slots(ctx, view, name, known));
-        if let Some(slot) = review.next_slot().filter(|_| self.reaches_voters(name)) {
+        if let Some(slot) = review.next_slot_to_take().filter(|_| self.can_reach_voters(name)) {
             let capacity = self.replica_capacity(name, slot);
             if capacity == 0 {
                 self.zones.on_no_capacity(&self.ctx, name);
             }
             // Fetch the component before taking the slot, because the nodes in this zone get it from this
             // node.
-            if capacity > 0 && self.prefetch(name).contains(&true) {
-                self.with_zones(|zones, ctx, view| zones.take_vacant(ctx, view, name, &mut review, capacity));
+            if capacity > 0 && self.prefetch_for_other_nodes(name).contains(&true) {
+                self.with_zones(|zones, ctx, view| {
+                    zones.take_vacant_slots(ctx, view, name, &mut review, capacity)
+                });
             }
         }
         let desired = self.catalogue.workloads().get(name);
@@ -159,7 +173,7 @@ impl Node {
         // Data that survives the loss of a zone is useless without the component.
         let has_voter = self.store_voters(name).is_some() && !self.has_remote_voters(name);
         if is_of_this_zone || has_voter || !review.are_all_running(desired) {
-            self.prefetch(name);
+            self.prefetch_for_other_nodes(name);
         }
         self.with_zones(|zones, ctx, view| zones.publish_assignment(ctx, view, name, review));
     }
@@ -172,26 +186,28 @@ impl Node {
 
     /// Returns whether replicas in this zone can use a workload's voters. Voters of exclusive work, and
     /// voters of older releases, serve only their own zone.
-    pub(super) fn reaches_voters(&self, name: &WorkloadName) -> bool {
-        let serve_all_zones = |group: &Group<'_>| {
+    pub(super) fn can_reach_voters(&self, name: &WorkloadName) -> bool {
+        let serve_all_zones = |group: &VoterGroup<'_>| {
             let has_roster = |node: &NodeId| group.rosters.contains_key(node);
             group.stores_created_at.is_some() && Quorum(group.voters.lenders()).has_majority(has_roster)
         };
-        !self.has_remote_voters(name) || self.with_group(name, serve_all_zones) == Some(true)
+        !self.has_remote_voters(name) || self.with_voter_group(name, serve_all_zones) == Some(true)
     }
 
-    /// Returns the slots of a workload that nodes in this zone claim and retain.
-    fn zone_claims(&self, name: &WorkloadName) -> Vec<ClaimedSlots> {
+    /// Returns the slots of a workload that are claimed by nodes in this zone, omitting holders that are no
+    /// longer entitled to keep their slots.
+    fn slots_claimed_in_zone(&self, name: &WorkloadName) -> Vec<ClaimedSlots> {
         let claims = self.catalogue.claims().get(name).into_iter().flatten();
         let claims = claims.filter(|(holder, _)| self.retains_slots(name, **holder));
         let claimed = claims.flat_map(|(&holder, claim)| {
             let is_absent = !self.counts(holder);
             claim.ranges.iter().flat_map(move |range| {
-                let stage = if is_absent { Stage::NONE } else { Stage::from_range(range) };
+                let stage =
+                    if is_absent { SlotProgress::UNPLACED } else { SlotProgress::from_claim_range(range) };
                 let (epoch, phase, score) = (range.epoch, stage.phase, range.score);
                 self.split_by_yield(name, holder, range.slots).map(move |(slots, yields)| {
                     let holding = Holding { holder, epoch, phase, score, yields };
-                    ClaimedSlots { slots, holding, stage, is_absent }
+                    ClaimedSlots { slots, holding, stage, is_holder_absent: is_absent }
                 })
             })
         });
@@ -199,13 +215,13 @@ impl Node {
     }
 
     /// Recomputes the assignment of a workload's slots to zones, if the result may have changed.
-    pub(crate) fn assign_to_zones(&mut self, name: &WorkloadName) {
+    pub(crate) fn assign_slots_to_zones(&mut self, name: &WorkloadName) {
         self.zones.update_assignments(self.ctx.now.mono, &self.catalogue, name);
     }
 
     /// Returns the zone assignment of a slot. If there are no other zones, every slot is assigned to this
-    /// one.
-    pub(crate) fn assignment(&self, name: &WorkloadName, slot: u32) -> Assignment {
+    /// node's zone.
+    pub(crate) fn slot_zone_assignment(&self, name: &WorkloadName, slot: u32) -> SlotZoneAssignment {
         self.zones.assignment(&self.catalogue, name, slot)
     }
 
@@ -216,27 +232,33 @@ impl Node {
         name: &WorkloadName,
         in_this_zone: bool,
     ) -> impl Iterator<Item = SlotRange> {
-        let select = move |(slots, to)| ((to == Assignment::Here) == in_this_zone).then_some(slots);
+        let select =
+            move |(slots, to)| ((to == SlotZoneAssignment::ThisZone) == in_this_zone).then_some(slots);
         self.zones.assignments(&self.catalogue, name).filter_map(select)
     }
 
-    /// Returns the claim of the leader whose zone holds a slot.
+    /// Returns the winning claim on a slot among the zone leaders' claims, which determines the zone that
+    /// holds the slot.
     pub(crate) fn winning_zone_claim(&self, name: &WorkloadName, slot: u32) -> Option<Holding> {
         self.zones.winning_claim(&self.catalogue, name, slot)
     }
 
     /// Describes the other zone that holds a slot, if any.
     pub(crate) fn describe_remote_holder(&self, name: &WorkloadName, slot: u32) -> Option<String> {
-        if matches!(self.assignment(name, slot), Assignment::Vacant | Assignment::Here) {
+        if matches!(
+            self.slot_zone_assignment(name, slot),
+            SlotZoneAssignment::Vacant | SlotZoneAssignment::ThisZone
+        ) {
             return None;
         }
         let winner = self.winning_zone_claim(name, slot)?;
-        Some(format!("zone {} holds it", self.zones.zone_of(winner.holder)?))
+        Some(format!("zone {} holds the slot", self.zones.zone_of(winner.holder)?))
     }
 
-    /// Describes the other zone that runs a slot, if this zone therefore need not run it.
-    pub(crate) fn describe_remote_runner(&self, name: &WorkloadName, slot: u32) -> Option<String> {
-        if self.assignment(name, slot) != Assignment::RunsElsewhere {
+    /// Returns a message that names the other zone in which a slot is running, or `None` if no other zone has
+    /// taken over the slot and runs it.
+    pub(crate) fn describe_zone_running_slot(&self, name: &WorkloadName, slot: u32) -> Option<String> {
+        if self.slot_zone_assignment(name, slot) != SlotZoneAssignment::RunningInOtherZone {
             return None;
         }
         let winner = self.winning_zone_claim(name, slot)?;
@@ -244,16 +266,16 @@ impl Node {
         Some(format!("zone {zone} keeps the slot (epoch {})", winner.epoch))
     }
 
-    /// Returns further sources of a workload's component, most likely first: this zone's gateways and, on a
-    /// gateway, those of other zones.
+    /// Returns the gateways from which a workload's component can be fetched, most promising first: this
+    /// zone's gateways and, if this node is a gateway, those of other zones.
     pub(crate) fn remote_component_sources(&self, name: &WorkloadName) -> Vec<NodeId> {
         if !self.zones.is_multi_zone() {
             return Vec::new();
         }
         let own = self.zones.ranked_gateways().iter().copied().filter(|node| *node != self.ctx.me);
         let linked = |node: &NodeId| self.links.is_remote(*node) && self.links.is_linked(*node);
-        let leaders = self.zones.remote_records(name).map(|(leader, _)| leader);
-        let others = self.links.linked_remote();
+        let leaders = self.zones.remote_assignment_records(name).map(|(leader, _)| leader);
+        let others = self.links.linked_remote_peers();
         let mut providers: Vec<NodeId> = Vec::new();
         for node in own.chain(leaders.filter(linked)).chain(others) {
             if !providers.contains(&node) {
@@ -266,40 +288,41 @@ impl Node {
     /// Returns the gateways through which replicas in other zones are reached, with their round-trip times. A
     /// gateway uses the gateways of the target zone; other nodes use those of this zone.
     pub(crate) fn remote_routes(&self, name: &WorkloadName) -> Vec<(NodeId, Option<Duration>)> {
-        gateways_to(name, self.ctx.me, &self.info.zone, &self.zones, &self.links)
+        gateways_to_workload(name, self.ctx.me, &self.local_info.zone, &self.zones, &self.links)
     }
 
     /// Returns a report for every known zone: this zone first, then the others sorted by name.
     pub fn zones(&self) -> Vec<ZoneReport> {
         let claims = self.catalogue.claims().values().flatten().filter(|(holder, _)| self.counts(**holder));
         let claimed: Vec<_> = claims.flat_map(|(_, claim)| &claim.ranges).collect();
-        self.zones.reports(&self.info.zone, self.alive_count(), &claimed)
+        self.zones.zone_reports(&self.local_info.zone, self.alive_count(), &claimed)
     }
 
     /// Returns whether this node honours the zone assignments published by `leader`.
     pub fn counts_leader(&self, leader: NodeId) -> bool {
-        self.zones.is_recognized(leader)
+        self.zones.is_recognized_leader(leader)
     }
 
-    /// Returns the leader that this node's zone follows, if there are several zones.
+    /// Returns the node that this node recognizes as the leader of its own zone, if the mesh has several
+    /// zones.
     pub fn followed_leader(&self) -> Option<NodeId> {
         self.zones.followed_leader()
     }
 
-    /// Returns the leaders of other zones whose assignments no longer count, as published by the followed
-    /// leader when it last led.
+    /// Returns the leaders of other zones whose zone assignments are ignored because those leaders are gone.
+    /// The list is the one last published by the leader of this node's zone.
     pub fn gone_leaders(&self) -> &BTreeSet<NodeId> {
         self.zones.gone_leaders()
     }
 }
 
-struct NodeRefs<'a> {
+struct NodeZonePeers<'a> {
     membership: &'a Membership,
     links: &'a Links,
 }
 
-impl ZonePeers for NodeRefs<'_> {
-    fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
+impl ZonePeers for NodeZonePeers<'_> {
+    fn live_members(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
         Box::new(self.membership.alive())
     }
 
@@ -311,18 +334,18 @@ impl ZonePeers for NodeRefs<'_> {
         self.membership.generation_of(node)
     }
 
-    fn in_self_doubt(&self) -> bool {
+    fn is_isolation_suspected(&self) -> bool {
         self.membership.in_self_doubt()
     }
 
-    fn has_remote_link(&self) -> bool {
-        self.links.linked_remote().next().is_some()
+    fn has_link_to_other_zone(&self) -> bool {
+        self.links.linked_remote_peers().next().is_some()
     }
 }
 
 /// Returns the linked gateways through which a workload in another zone is reached, with their round-trip
 /// times, nearest first. A gateway uses the gateways of that zone; other nodes use those of this zone.
-pub(super) fn gateways_to(
+pub(super) fn gateways_to_workload(
     name: &WorkloadName,
     me: NodeId,
     zone: &str,
@@ -330,7 +353,7 @@ pub(super) fn gateways_to(
     links: &Links,
 ) -> Vec<(NodeId, Option<Duration>)> {
     let runs = |assignment: &Allotment| assignment.claim.ranges.iter().any(|r| r.phase == Phase::Running);
-    let running = zones.remote_records(name).filter(|(_, assignment)| runs(assignment));
+    let running = zones.remote_assignment_records(name).filter(|(_, assignment)| runs(assignment));
     let running: BTreeSet<&str> = running.filter_map(|(leader, _)| zones.zone_of(leader)).collect();
     if running.is_empty() {
         return Vec::new();

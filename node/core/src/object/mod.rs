@@ -17,7 +17,7 @@ use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Hash, UploadId, Wall};
 use std::time::Duration;
 
-/// Size of a chunk, the part of an object that has its own hash.
+/// Size in bytes of a chunk. Objects are split into chunks, each of which has its own hash.
 pub const PIECE_BYTES: usize = 256 * 1024;
 /// Maximum size of one object.
 pub const OBJECT_BYTES_MAX: u64 = 8 << 30;
@@ -25,24 +25,27 @@ pub const OBJECT_BYTES_MAX: u64 = 8 << 30;
 pub const CONTAINER_BYTES: u64 = 1 << 30;
 /// Largest container size limit that a manifest may specify.
 pub const CONTAINER_BYTES_MAX: u64 = 64 << 30;
-/// Factor by which an index entry is charged against the container's size limit. Voters keep the index in
-/// memory, so this limits it to 1/64 of the container.
+/// Multiplier applied to the size of an object's index entry when it is counted against the container's size
+/// limit. Voters keep the index in memory, and the multiplier limits the index to 1/64 of the container's
+/// limit.
 const INDEX_CHARGE_FACTOR: u64 = 64;
 /// Overhead of a register in addition to its name and value.
 const REGISTER_OVERHEAD_BYTES: usize = 64;
-/// Time after which an unfinished upload is aborted. It exceeds the duration of any call.
+/// Time after which an unfinished object upload is aborted. It is longer than any call to a component may
+/// last.
 pub const UPLOAD_TIME_MAX: Duration = Duration::from_secs(4_500);
 /// Maximum number of concurrent uploads of one object. A further upload displaces the oldest.
-const UPLOADS_MAX: usize = 16;
+const CONCURRENT_UPLOADS_MAX: usize = 16;
 /// Maximum size of the value in an object's register.
-const ENTRY_BYTES_MAX: usize = 4_096;
+const OBJECT_ENTRY_BYTES_MAX: usize = 4_096;
 /// Name prefix of the stores that hold container indexes. A manifest cannot use it for a store.
 const INDEX_STORE_PREFIX: &str = "blobstore/";
 
-const UPLOAD_ABORTED: &str =
+const UPLOAD_ABORTED_MESSAGE: &str =
     "the upload was aborted because it took too long or other uploads displaced it: write the object again";
 
-/// The value of an object's register.
+/// The metadata of an object: its current version and its uploads in progress. Stored as the value of the
+/// object's register (its key in the container's index).
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct ObjectEntry {
@@ -62,7 +65,7 @@ pub struct Version {
     /// The upload that created this version.
     #[n(0)]
     pub upload: UploadId,
-    /// The size in bytes.
+    /// The size of the object in bytes.
     #[n(1)]
     pub size: u64,
     /// The hash of the concatenated hashes of the object's [chunks](PIECE_BYTES).
@@ -85,13 +88,14 @@ pub struct Upload {
     pub begun: Wall,
 }
 
-/// A change to an object's register.
+/// A change to an object's metadata, the `ObjectEntry` in its register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub enum ObjectChange {
     /// Starts an upload.
     #[n(0)]
     Begin(#[n(0)] UploadId),
-    /// Makes an upload with this size and hash the current version. A quorum must already have its bytes.
+    /// Makes an upload, with the given size in bytes and hash, the current version of the object. A quorum
+    /// must already have the uploaded bytes.
     #[n(1)]
     Finish(#[n(0)] UploadId, #[n(1)] u64, #[n(2)] Hash),
     /// Aborts an upload. Has no effect if the upload has already become the object.
@@ -112,14 +116,17 @@ pub enum Verdict {
     UnderWay,
     /// The upload has timed out and should be [abandoned](ObjectChange::Abandon).
     Late,
-    /// The register does not list the upload. Only reads that have already started need the bytes.
+    /// The upload is neither the current version nor in progress. Only reads that have already started still
+    /// need its bytes.
     Unnamed,
 }
 
 impl ObjectEntry {
     /// Decodes a register's value. A register without a value yields an empty entry.
     pub fn decode(value: Option<&[u8]>) -> Result<Self, WireError> {
-        value.map_or(Ok(Self::default()), |value| wire::decode_open("an object", value, ENTRY_BYTES_MAX))
+        value.map_or(Ok(Self::default()), |value| {
+            wire::decode_open("an object", value, OBJECT_ENTRY_BYTES_MAX)
+        })
     }
 
     /// Encodes the entry as a register value, or returns `None` if it is empty.
@@ -127,19 +134,19 @@ impl ObjectEntry {
         (*self != Self::default()).then(|| wire::encode(self))
     }
 
-    /// Removes timed-out uploads, then applies `change`. On error the change is not applied.
+    /// Removes timed-out uploads from this entry, then applies `change`. On error the change is not applied.
     pub fn change(&mut self, change: ObjectChange, now: Wall) -> Result<(), String> {
         self.uploads.retain(|upload| !upload.is_expired(now));
         let position_of = |id| self.uploads.iter().position(|upload| upload.id == id);
         match change {
             ObjectChange::Begin(id) => {
-                if self.uploads.len() >= UPLOADS_MAX {
+                if self.uploads.len() >= CONCURRENT_UPLOADS_MAX {
                     self.uploads.remove(0);
                 }
                 self.uploads.push(Upload { id, begun: now });
             }
             ObjectChange::Finish(id, size, hash) => {
-                let index = position_of(id).ok_or(UPLOAD_ABORTED)?;
+                let index = position_of(id).ok_or(UPLOAD_ABORTED_MESSAGE)?;
                 self.uploads.remove(index);
                 self.current = Some(Version { upload: id, size, hash, written: now });
             }
@@ -169,8 +176,8 @@ impl Upload {
     }
 }
 
-/// Returns the bytes that an object counts against its container's size limit, given its name and register
-/// value.
+/// Returns the number of bytes that an object counts against its container's size limit, given the object's
+/// name and encoded `ObjectEntry`.
 pub fn counted(name: &str, value: &[u8]) -> u64 {
     let entry = (name.len() + value.len() + REGISTER_OVERHEAD_BYTES) as u64;
     let current = ObjectEntry::decode(Some(value)).ok().and_then(|entry| entry.current);
@@ -181,7 +188,8 @@ pub fn counted(name: &str, value: &[u8]) -> u64 {
 pub fn full(bytes_max: u64) -> String {
     let most = bytes_max >> 20;
     format!(
-        "the container is full: its manifest grants it {most} MiB. Delete objects, or grant more, as in `{{ mesh: 2Gi }}`"
+        "the container is full: the manifest limits it to {most} MiB. Delete objects, or raise the limit, \
+         as in `{{ mesh: 2Gi }}`"
     )
 }
 
@@ -238,12 +246,13 @@ mod tests {
     #[test]
     fn uploads_are_aborted_on_timeout_or_when_there_are_too_many() {
         let mut entry = ObjectEntry::default();
-        (0..=UPLOADS_MAX as u8).for_each(|n| entry.change(ObjectChange::Begin(id(n)), NOW).unwrap());
+        (0..=CONCURRENT_UPLOADS_MAX as u8)
+            .for_each(|n| entry.change(ObjectChange::Begin(id(n)), NOW).unwrap());
         assert_eq!(
             (entry.verdict(id(0), NOW), entry.verdict(id(1), NOW)),
             (Verdict::Unnamed, Verdict::UnderWay)
         );
-        assert!(entry.encode().unwrap().len() < ENTRY_BYTES_MAX);
+        assert!(entry.encode().unwrap().len() < OBJECT_ENTRY_BYTES_MAX);
         let late = NOW + UPLOAD_TIME_MAX;
         assert_eq!(entry.verdict(id(1), late), Verdict::Late);
         assert!(entry.change(ObjectChange::Finish(id(1), 3, HASH), late).is_err());

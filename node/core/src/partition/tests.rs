@@ -51,12 +51,12 @@ fn a_cut_off_workload_is_reported_once() {
 fn an_absence_counts_from_the_start_of_observation_at_the_earliest() {
     let mut detector = PartitionDetector::new(at(5));
     assert_eq!(detector.lost_since(NODE), at(5));
-    detector.on_lost(NODE, at(10));
-    detector.on_lost(NODE, at(20));
+    detector.on_member_lost(NODE, at(10));
+    detector.on_member_lost(NODE, at(20));
     assert_eq!(detector.lost_since(NODE), at(10));
-    detector.reset(at(30));
+    detector.reset_after_suspension(at(30));
     assert_eq!(detector.lost_since(NODE), at(30));
-    detector.on_found(NODE);
+    detector.clear_member_absence(NODE);
     assert_eq!(detector.lost_since(NODE), at(30));
 }
 
@@ -64,7 +64,7 @@ fn an_absence_counts_from_the_start_of_observation_at_the_earliest() {
 fn a_member_is_new_until_the_settle_time_has_elapsed() {
     let mut detector = PartitionDetector::new(at(0));
     detector.on_new_member(NODE, at(1));
-    assert!(detector.take_settled(at(2)).is_empty() && detector.is_new(NODE));
-    assert_eq!(detector.take_settled(at(3)), [NODE]);
-    assert!(!detector.is_new(NODE));
+    assert!(detector.take_settled_members(at(2)).is_empty() && detector.is_new_member(NODE));
+    assert_eq!(detector.take_settled_members(at(3)), [NODE]);
+    assert!(!detector.is_new_member(NODE));
 }

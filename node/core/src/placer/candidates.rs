@@ -1,11 +1,11 @@
 //! Builds the list of candidates for a slot from this node's view of its peers.
 
 use super::Placer;
-use super::view::View;
-use crate::common::microseconds;
+use super::view::PlacerView;
+use crate::common::saturating_micros;
 use crate::cordon::Service;
 use crate::message::{Answer, Load};
-use crate::workload::{WorkloadSpec, per_replica};
+use crate::workload::{WorkloadSpec, resources_per_replica};
 use orbweave_model::{Mono, NodeId, Resources, WorkloadName};
 use orbweave_scheduler::candidate::{Candidate, Choice};
 use orbweave_scheduler::coordinate::Coordinate;
@@ -25,9 +25,9 @@ pub(super) type OfferedSlotCounts = BTreeMap<(WorkloadName, NodeId), u32>;
 #[derive(Debug)]
 pub(super) struct CandidateReport {
     received_at: Mono,
-    free: Resources,
-    load: u32,
-    held_slots: BTreeMap<WorkloadName, u32>,
+    free_resources: Resources,
+    total_slot_count: u32,
+    slot_count_by_workload: BTreeMap<WorkloadName, u32>,
 }
 
 impl Placer {
@@ -39,10 +39,15 @@ impl Placer {
         response: &Answer,
     ) {
         let Answer { free, held, load, .. } = *response;
-        let new = || CandidateReport { received_at: now, free, load, held_slots: BTreeMap::new() };
+        let new = || CandidateReport {
+            received_at: now,
+            free_resources: free,
+            total_slot_count: load,
+            slot_count_by_workload: BTreeMap::new(),
+        };
         let report = self.candidate_reports.entry(from).or_insert_with(new);
-        (report.received_at, report.free, report.load) = (now, free, load);
-        report.held_slots.insert(name.clone(), held);
+        (report.received_at, report.free_resources, report.total_slot_count) = (now, free, load);
+        report.slot_count_by_workload.insert(name.clone(), held);
     }
 
     /// Removes expired candidate reports.
@@ -54,7 +59,7 @@ impl Placer {
     /// record are omitted.
     pub fn candidates<'a>(
         &self,
-        view: &View<'a>,
+        view: &PlacerView<'a>,
         nodes: &[NodeId],
         name: &WorkloadName,
         spec: &WorkloadSpec,
@@ -62,26 +67,27 @@ impl Placer {
         self.candidates_with_offers(view, nodes, name, spec, &OfferedSlotCounts::new())
     }
 
-    /// Like `candidates`, but also counts the slots in `offered` as held.
+    /// Like `candidates`, but counts the slots in `offered`, which are offered but not yet claimed, as held
+    /// by their candidates.
     pub(super) fn candidates_with_offers<'a>(
         &self,
-        view: &View<'a>,
+        view: &PlacerView<'a>,
         nodes: &[NodeId],
         name: &WorkloadName,
         spec: &WorkloadSpec,
         offered: &OfferedSlotCounts,
     ) -> Vec<Candidate<'a>> {
-        let standbys = view.holders.standbys(name);
-        let targets = view.near_targets(spec);
+        let standbys = view.holders.standby_nodes(name);
+        let targets = view.near_target_nodes(spec);
         let coordinates: Vec<Vec<Coordinate>> =
             targets.iter().map(|near| view.reliable_coordinates(near)).collect();
-        let has_conflicts = view.catalogue.apart_from(name, spec).next().is_some();
+        let has_conflicts = view.catalogue.anti_affine_workloads(name, spec).next().is_some();
         let candidate = |&node| {
             let ready = standbys.contains(&node);
-            let mut candidate = Candidate { ready, ..self.candidate(view, node, name, offered)? };
+            let mut candidate = Candidate { ready, ..self.base_candidate(view, node, name, offered)? };
             let near = targets.iter().zip(&coordinates);
             candidate.near_us =
-                near.map(|(near, coordinates)| view.round_trip(node, near, coordinates)).collect();
+                near.map(|(near, coordinates)| view.round_trip_to_nearest(node, near, coordinates)).collect();
             if has_conflicts {
                 candidate.conflict = view.conflicting_workload(node, name, spec);
             }
@@ -90,10 +96,11 @@ impl Placer {
         nodes.iter().filter_map(candidate).collect()
     }
 
-    /// Returns the parts of a candidate that do not depend on the workload's placement policy.
-    fn candidate<'a>(
+    /// Describes `node` as a candidate, filling in only the fields that do not depend on the workload's
+    /// placement policy.
+    fn base_candidate<'a>(
         &self,
-        view: &View<'a>,
+        view: &PlacerView<'a>,
         node: NodeId,
         name: &WorkloadName,
         offered: &OfferedSlotCounts,
@@ -108,17 +115,20 @@ impl Placer {
             .get(&node)
             .filter(|report| report.received_at + CANDIDATE_REPORT_TTL > view.now);
         let heartbeat_load = view.members.load_of(node);
-        let free = report.map(|a| a.free).or(heartbeat_load.map(|load| load.free)).unwrap_or(info.capacity);
-        let load = report.map(|a| a.load).or(heartbeat_load.map(|load| load.slots)).unwrap_or(0);
-        let held = report.and_then(|report| report.held_slots.get(name)).copied().unwrap_or(0);
+        let free = report
+            .map(|a| a.free_resources)
+            .or(heartbeat_load.map(|load| load.free))
+            .unwrap_or(info.capacity);
+        let load = report.map(|a| a.total_slot_count).or(heartbeat_load.map(|load| load.slots)).unwrap_or(0);
+        let held = report.and_then(|report| report.slot_count_by_workload.get(name)).copied().unwrap_or(0);
         Some(Candidate {
             // Values reported by a peer are untrusted and could overflow.
-            held: view.catalogue.held_by(name, node).max(held).saturating_add(offered),
-            ending: view.catalogue.draining_on(name, node),
+            held: view.catalogue.claimed_slot_count(name, node).max(held).saturating_add(offered),
+            ending: view.catalogue.draining_slot_count(name, node),
             load: load.saturating_add(offered),
-            rtt_us: view.links.rtt(node).map(microseconds),
+            rtt_us: view.links.rtt(node).map(saturating_micros),
             denies: info.denies.as_deref().unwrap_or_default(),
-            hindrance: if view.catalogue.service(node) != Service::Open {
+            hindrance: if view.catalogue.service_state(node) != Service::Open {
                 Some(Verdict::Cordoned)
             } else {
                 (!view.links.is_linked(node) || view.members.is_seen_indirectly(node))
@@ -130,7 +140,7 @@ impl Placer {
 
     /// Evaluates whether this node can take a slot, using its exact local state. If the policy restricts how
     /// replicas are spread, the other holders are considered too.
-    pub fn evaluate_local_node(&self, view: &View<'_>, name: &WorkloadName, slot: u32) -> Verdict {
+    pub fn evaluate_local_node(&self, view: &PlacerView<'_>, name: &WorkloadName, slot: u32) -> Verdict {
         let Some(desired) = view.catalogue.workloads().get(name) else { return Verdict::Unknown };
         let spec = &desired.spec;
         let mut candidates = Vec::new();
@@ -139,57 +149,57 @@ impl Placer {
             others.retain(|node| *node != view.me);
             candidates = self.candidates(view, &others, name, spec);
         }
-        view.remove_slot(&mut candidates, name, slot, spec);
-        let targets = view.near_targets(spec);
+        view.treat_slot_as_vacant(&mut candidates, name, slot, spec);
+        let targets = view.near_target_nodes(spec);
         candidates.push(Candidate {
-            near_us: targets.iter().map(|near| view.round_trip(view.me, near, &[])).collect(),
+            near_us: targets.iter().map(|near| view.round_trip_to_nearest(view.me, near, &[])).collect(),
             conflict: view.conflicting_workload(view.me, name, spec),
             ..view.local_candidate(name)
         });
-        let choice = Choice::new(desired.need(name, slot), &candidates);
+        let choice = Choice::new(desired.placement_requirements(name, slot), &candidates);
         candidates.last().map_or(Verdict::Unknown, |this| choice.judge(this))
     }
 }
 
-impl<'a> View<'a> {
+impl<'a> PlacerView<'a> {
     /// Returns this node as a candidate, built from its exact local state.
     fn local_candidate(&self, name: &WorkloadName) -> Candidate<'a> {
-        let Load { free, slots, .. } = self.local.load();
+        let Load { free, slots, .. } = self.local_slots.load();
         let hindrance = if self.is_leaving {
             Some(Verdict::Leaving)
-        } else if self.catalogue.service(self.me) != Service::Open {
+        } else if self.catalogue.service_state(self.me) != Service::Open {
             Some(Verdict::Cordoned)
         } else {
-            self.local.is_backing_off(name).then_some(Verdict::BackingOff)
+            self.local_slots.is_backing_off(name).then_some(Verdict::BackingOff)
         };
         Candidate {
-            held: self.local.held_here(name),
-            ending: self.local.draining_here(name),
+            held: self.local_slots.held_slot_count(name),
+            ending: self.local_slots.draining_slot_count(name),
             load: slots,
             rtt_us: Some(0),
-            denies: self.info.denies.as_deref().unwrap_or_default(),
+            denies: self.own_info.denies.as_deref().unwrap_or_default(),
             hindrance,
-            ..Candidate::new(self.me, &self.info.labels, free)
+            ..Candidate::new(self.me, &self.own_info.labels, free)
         }
     }
 
     /// Adjusts `candidates` as if `slot` were vacant, so that the slot neither counts against its holder nor
     /// excludes other nodes.
-    pub fn remove_slot(
+    pub fn treat_slot_as_vacant(
         &self,
         candidates: &mut [Candidate<'_>],
         name: &WorkloadName,
         slot: u32,
         spec: &WorkloadSpec,
     ) {
-        for holding in self.holders.holdings(name, slot) {
+        for holding in self.holders.effective_claims(name, slot) {
             if let Some(holder) = candidates.iter_mut().find(|c| c.node == holding.holder) {
                 holder.held = holder.held.saturating_sub(1);
                 if holding.phase == Phase::Draining {
                     holder.ending = holder.ending.saturating_sub(1);
                 }
                 holder.load = holder.load.saturating_sub(1);
-                holder.free = holder.free.regained(&per_replica(&spec.need));
+                holder.free = holder.free.regained(&resources_per_replica(&spec.need));
             }
         }
     }
@@ -198,18 +208,18 @@ impl<'a> View<'a> {
     fn conflicting_workload(&self, node: NodeId, name: &WorkloadName, spec: &WorkloadSpec) -> Option<String> {
         let holds = |other: &&WorkloadName| {
             let claims = || self.catalogue.claims().get(*other).is_some_and(|c| c.contains_key(&node));
-            (node == self.me && self.local.held_here(other) > 0) || claims()
+            (node == self.me && self.local_slots.held_slot_count(other) > 0) || claims()
         };
-        self.catalogue.apart_from(name, spec).find(holds).map(ToString::to_string)
+        self.catalogue.anti_affine_workloads(name, spec).find(holds).map(ToString::to_string)
     }
 
     /// Returns the nodes that can be offered a slot: live members and, if the workload requires labels, nodes
     /// on scheduled links that are in contact.
     pub fn eligible_nodes(&self, spec: &WorkloadSpec) -> Vec<NodeId> {
-        let mut nodes: Vec<NodeId> = self.members.alive().collect();
+        let mut nodes: Vec<NodeId> = self.members.live_members().collect();
         // Exclusive work stops as soon as its voters are unreachable.
         if !spec.requires.is_empty() && spec.exclusive.is_none() {
-            nodes.extend(self.links.linked_scheduled());
+            nodes.extend(self.links.linked_scheduled_peers());
         }
         nodes
     }

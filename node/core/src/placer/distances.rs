@@ -1,7 +1,7 @@
 //! Round-trip times between candidates and the `near` targets of a workload.
 
-use super::view::View;
-use crate::common::microseconds;
+use super::view::PlacerView;
+use crate::common::saturating_micros;
 use crate::workload::WorkloadSpec;
 use orbweave_model::NodeId;
 use orbweave_scheduler::candidate::RoundTrip;
@@ -10,17 +10,18 @@ use orbweave_scheduler::policy::Target;
 use orbweave_scheduler::rivals::Phase;
 use std::collections::BTreeSet;
 
-/// Maximum number of a target's nodes that are searched for the nearest one.
+/// Maximum number of network coordinates that are compared to find the nearest node of a `near` placement
+/// target.
 const TARGET_COORDINATES_MAX: usize = 64;
 
-impl View<'_> {
+impl PlacerView<'_> {
     /// Returns the nodes that match each `near` target of a workload.
-    pub(super) fn near_targets(&self, spec: &WorkloadSpec) -> Vec<BTreeSet<NodeId>> {
+    pub(super) fn near_target_nodes(&self, spec: &WorkloadSpec) -> Vec<BTreeSet<NodeId>> {
         let matching_nodes = |target: &Target| match target {
             Target::Node(node) => BTreeSet::from([*node]),
             Target::Labels(labels) => {
                 let meets = |node: &NodeId| self.nodes.get(node).is_some_and(|i| labels.matches(&i.labels));
-                self.members.alive().filter(meets).collect()
+                self.members.live_members().filter(meets).collect()
             }
             Target::Workload(name) => {
                 let claims = self.catalogue.claims().get(name).into_iter().flatten();
@@ -33,17 +34,17 @@ impl View<'_> {
         spec.policy().near.iter().map(|near| matching_nodes(&near.to)).collect()
     }
 
-    /// Returns the round-trip time from `node` to the nearest of `others`. It is measured for this node's own
-    /// links, and otherwise estimated from `coordinates`, which are those of `others`. In a new mesh, most
-    /// coordinates are missing until node records have been refreshed once. If distances are similar, an
-    /// estimate may select the wrong node.
-    pub(super) fn round_trip(
+    /// Returns the round-trip time from `node` to the nearest of `others`. The time is measured for this
+    /// node's own links, and otherwise estimated from `coordinates`, the network coordinates of `others`. In
+    /// a new mesh, most coordinates are missing until node records have been refreshed once. If distances are
+    /// similar, an estimate may select the wrong node.
+    pub(super) fn round_trip_to_nearest(
         &self,
         node: NodeId,
         others: &BTreeSet<NodeId>,
         coordinates: &[Coordinate],
     ) -> RoundTrip {
-        let measured = |peer: NodeId| self.links.rtt(peer).map(microseconds);
+        let measured = |peer: NodeId| self.links.rtt(peer).map(saturating_micros);
         if others.contains(&node) {
             RoundTrip::Measured(0)
         } else if node == self.me {

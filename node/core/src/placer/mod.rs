@@ -1,5 +1,6 @@
-//! The placer. It [finds vacant slots](review) and schedules them, [evaluates candidates](candidates),
-//! [offers](offers) the slots to them, and [rebalances](rebalancing) this node's slots to new members.
+//! Places replicas on nodes. The placer [finds vacant slots](review) and schedules them, [evaluates
+//! candidates](candidates), [offers](offers) the slots to the candidates, and [rebalances](rebalancing) this
+//! node's slots to new members.
 //!
 //! Methods that make a decision read the rest of the node through a [view](view) and have no side effects.
 //! Methods that mutate the placer take such a decision and the [`Context`]. Each decision can therefore be
@@ -13,106 +14,109 @@ mod review;
 mod vacancies;
 pub(crate) mod view;
 
-pub(crate) use rebalancing::FLAP_WINDOW;
+pub(crate) use rebalancing::MEMBER_FLAP_WINDOW;
 pub(crate) use vacancies::Vacancy;
 
-use crate::catalogue::{Catalogue, Desired};
+use crate::catalogue::{Catalogue, DesiredWorkload};
 use crate::context::Context;
 use candidates::CandidateReport;
 use orbweave_model::{Mono, NodeId, WorkloadName};
-use rebalancing::Rebalancing;
+use rebalancing::RebalanceState;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use vacancies::Vacancies;
 
 /// How long a node suspends placement when it first learns of other nodes, because its view of them is still
 /// unreliable.
-pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(4);
+pub(crate) const PLACEMENT_PAUSE: Duration = Duration::from_secs(4);
 /// How long a node that knows no other node suspends placement.
-const SETTLE_TIME_ALONE: Duration = Duration::from_secs(1);
+const PLACEMENT_PAUSE_WHEN_ALONE: Duration = Duration::from_secs(1);
 /// How long a node suspends placement after its peers declared it down.
-pub(crate) const SETTLE_TIME_AFTER_DECLARED_DOWN: Duration = Duration::from_secs(2);
+pub(crate) const PLACEMENT_PAUSE_AFTER_DECLARED_DOWN: Duration = Duration::from_secs(2);
 
 /// This node's placement state: vacant slots, pending offers and rebalancing.
 #[derive(Debug)]
 pub(crate) struct Placer {
     /// Whether this node knows enough about its peers to place slots.
-    is_settled: bool,
+    is_ready_to_place: bool,
     /// Earliest time at which placement may start.
-    settles_at: Mono,
+    paused_until: Mono,
     vacancies: Vacancies,
     /// The resources and load that each candidate reported in its last response.
     candidate_reports: BTreeMap<NodeId, CandidateReport>,
     /// Number of offers made since the process started. Used to assign offer IDs.
     offer_count: u64,
-    rebalancing: Rebalancing,
+    rebalancing: RebalanceState,
 }
 
 impl Placer {
     pub fn new(now: Mono) -> Self {
         Self {
-            is_settled: false,
-            settles_at: now + SETTLE_TIME_ALONE,
+            is_ready_to_place: false,
+            paused_until: now + PLACEMENT_PAUSE_WHEN_ALONE,
             vacancies: Vacancies::default(),
             candidate_reports: BTreeMap::new(),
             offer_count: 0,
-            rebalancing: Rebalancing::default(),
+            rebalancing: RebalanceState::default(),
         }
     }
 
-    /// Returns the time of the next scheduled action.
+    /// Returns the time at which the placer must next run, if it has any work scheduled.
     pub fn next_due(&self) -> Option<Mono> {
-        let settles = (!self.is_settled).then_some(self.settles_at);
+        let settles = (!self.is_ready_to_place).then_some(self.paused_until);
         [settles, self.vacancies.next_due(), self.rebalancing.next_due()].into_iter().flatten().min()
     }
 
     /// Returns whether this node knows its zone well enough to place slots.
-    pub fn is_settled(&self) -> bool {
-        self.is_settled
+    pub fn is_ready_to_place(&self) -> bool {
+        self.is_ready_to_place
     }
 
     /// Suspends placement for at least `time`.
     pub fn pause(&mut self, now: Mono, time: Duration) {
-        self.settles_at = self.settles_at.max(now + time);
-        self.is_settled = false;
+        self.paused_until = self.paused_until.max(now + time);
+        self.is_ready_to_place = false;
         // Placer ranks are meaningless while the membership is incomplete.
         self.vacancies.clear();
     }
 
     /// Resumes placement if the pause has elapsed. Returns `true` if this call resumed it, in which case
     /// every workload must be evaluated.
-    pub fn settle(&mut self, ctx: &Context) -> bool {
+    pub fn resume_if_due(&mut self, ctx: &Context) -> bool {
         let now = ctx.now.mono;
-        if self.is_settled || now < self.settles_at {
+        if self.is_ready_to_place || now < self.paused_until {
             return false;
         }
         if ctx.clock.is_disputed(now) {
             // While clocks disagree, two nodes may each consider the other down. Wait, so that neither
             // duplicates the other's replicas.
-            self.settles_at = now + SETTLE_TIME_ALONE;
+            self.paused_until = now + PLACEMENT_PAUSE_WHEN_ALONE;
             return false;
         }
-        self.is_settled = true;
+        self.is_ready_to_place = true;
         true
     }
 
-    /// Returns the vacancy of the batch that contains `slot`, if the batch has vacant slots.
+    /// Returns the placement state of the slot batch (a group of consecutive slots that are placed together)
+    /// that contains `slot`, if that batch has vacant slots.
     pub fn vacancy(&self, catalogue: &Catalogue, name: &WorkloadName, slot: u32) -> Option<&Vacancy> {
-        let batch_size = catalogue.workloads().get(name).map(Desired::batch_size)?;
+        let batch_size = catalogue.workloads().get(name).map(DesiredWorkload::batch_size)?;
         self.vacancies.get(&(name.clone(), slot - slot % batch_size))
     }
 
-    /// Returns the number of batches that have vacant slots.
+    /// Returns the number of slot batches (groups of consecutive slots that are placed together) that have
+    /// vacant slots.
     pub fn vacancy_count(&self) -> usize {
         self.vacancies.len()
     }
 
-    /// Returns the number of candidates that responded recently.
+    /// Returns the number of candidate nodes that recently responded to an offer.
     pub fn candidate_report_count(&self) -> usize {
         self.candidate_reports.len()
     }
 
-    /// Returns the workloads that have vacant slots, once per batch.
+    /// Returns the workloads that have vacant slots. A workload appears once for each of its slot batches
+    /// with a vacancy.
     pub fn vacant_workloads(&self) -> impl Iterator<Item = &WorkloadName> {
         self.vacancies.iter().map(|((name, _), _)| name)
     }

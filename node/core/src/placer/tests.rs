@@ -1,7 +1,7 @@
 //! Unit tests of the placer: when it offers a slot, and to which node.
 
-use super::view::{Holders, LocalSlot, LocalSlots, Members, View};
-use super::{Placer, SETTLE_TIME};
+use super::view::{LocalSlot, LocalSlotLookup, MemberLookup, PlacerView, SlotHolderLookup};
+use super::{PLACEMENT_PAUSE, Placer};
 use crate::catalogue::Catalogue;
 use crate::context::Context;
 use crate::io::Output;
@@ -40,8 +40,8 @@ impl MockNode {
     }
 }
 
-impl Members for MockNode {
-    fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
+impl MemberLookup for MockNode {
+    fn live_members(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
         Box::new(self.alive.iter().copied())
     }
 
@@ -53,7 +53,7 @@ impl Members for MockNode {
         false
     }
 
-    fn in_self_doubt(&self) -> bool {
+    fn is_isolation_suspected(&self) -> bool {
         false
     }
 
@@ -65,17 +65,17 @@ impl Members for MockNode {
         None
     }
 
-    fn name(&self, node: NodeId) -> String {
+    fn node_name(&self, node: NodeId) -> String {
         node.short()
     }
 }
 
-impl Holders for MockNode {
+impl SlotHolderLookup for MockNode {
     fn claims_are_effective(&self, node: NodeId) -> bool {
         self.alive.contains(&node)
     }
 
-    fn holdings(&self, _: &WorkloadName, _: u32) -> Vec<Holding> {
+    fn effective_claims(&self, _: &WorkloadName, _: u32) -> Vec<Holding> {
         Vec::new()
     }
 
@@ -87,25 +87,25 @@ impl Holders for MockNode {
         vec![(slots, false)]
     }
 
-    fn standbys(&self, _: &WorkloadName) -> Vec<NodeId> {
+    fn standby_nodes(&self, _: &WorkloadName) -> Vec<NodeId> {
         Vec::new()
     }
 
-    fn is_cut_off_from(&self, _: &WorkloadName) -> bool {
+    fn is_cut_off_for_workload(&self, _: &WorkloadName) -> bool {
         false
     }
 }
 
-impl LocalSlots for MockNode {
+impl LocalSlotLookup for MockNode {
     fn load(&self) -> Load {
         self.load_for(NodeId([0; 32]), self.local_slots.len() as u32)
     }
 
-    fn held_here(&self, _: &WorkloadName) -> u32 {
+    fn held_slot_count(&self, _: &WorkloadName) -> u32 {
         self.local_slots.len() as u32
     }
 
-    fn draining_here(&self, _: &WorkloadName) -> u32 {
+    fn draining_slot_count(&self, _: &WorkloadName) -> u32 {
         0
     }
 
@@ -118,10 +118,10 @@ impl LocalSlots for MockNode {
         Box::new(self.local_slots.iter().map(move |key| LocalSlot {
             key,
             epoch: 1,
-            score: 0,
+            placement_score: 0,
             phase,
-            since,
-            is_staged: false,
+            phase_started_at: since,
+            is_claim_unpersisted: false,
         }))
     }
 
@@ -164,7 +164,7 @@ impl Fixture {
         let alive: BTreeSet<NodeId> = (1..=count).map(node).collect();
         let mut links = Links::new(START_TIME.mono);
         for peer in alive.iter().filter(|node| **node != ctx.me) {
-            links.on_up(START_TIME.mono, *peer, Duration::from_millis(1));
+            links.on_link_up(START_TIME.mono, *peer, Duration::from_millis(1));
         }
         Self {
             credentials: papers,
@@ -184,7 +184,7 @@ impl Fixture {
     fn settled(number: u8, count: u8, replicas: u32) -> Self {
         let mut fixture = Self::new(number, count);
         fixture.advance_ms(1_000);
-        assert!(fixture.placer.settle(&fixture.ctx));
+        assert!(fixture.placer.resume_if_due(&fixture.ctx));
         fixture.deploy(replicas);
         fixture.evaluate();
         fixture
@@ -195,11 +195,11 @@ impl Fixture {
         self.credentials.submit_spec((&mut self.ctx, &mut self.catalogue), &workload(), &spec, false);
     }
 
-    fn view(&self) -> View<'_> {
-        View {
+    fn view(&self) -> PlacerView<'_> {
+        PlacerView {
             me: self.ctx.me,
             now: self.ctx.now.mono,
-            info: &self.info,
+            own_info: &self.info,
             is_leaving: self.is_leaving,
             nodes: &self.nodes,
             catalogue: &self.catalogue,
@@ -207,7 +207,7 @@ impl Fixture {
             zones: &self.zones,
             members: &self.mock,
             holders: &self.mock,
-            local: &self.mock,
+            local_slots: &self.mock,
         }
     }
 
@@ -216,19 +216,19 @@ impl Fixture {
     }
 
     fn evaluate(&mut self) {
-        let review = self.placer.review(&self.view(), &workload());
-        self.placer.apply_review(&mut self.ctx, &workload(), review);
+        let review = self.placer.review_vacancies(&self.view(), &workload());
+        self.placer.apply_vacancy_review(&mut self.ctx, &workload(), review);
     }
 
     /// Runs a round of offers, and returns the offers sent.
     fn run_round(&mut self) -> Vec<(NodeId, Offer)> {
         let now = self.ctx.now.mono;
-        if let Some(mut round) = self.placer.start_round(now) {
+        if let Some(mut round) = self.placer.start_offer_round(now) {
             while let Some(batch) = self.placer.next_batch(now, &mut round, |_| None) {
                 let mut rng = self.ctx.rng.clone();
                 match self.placer.choose_candidate(&self.view(), &round, &batch, &mut rng) {
                     Some(best) => drop(self.placer.send_offer(&mut self.ctx, &mut round, &batch, best)),
-                    None => round.on_unplaced(batch),
+                    None => round.mark_unplaceable(batch),
                 }
                 self.ctx.rng = rng;
             }
@@ -273,24 +273,24 @@ fn nothing_is_placed_before_the_node_has_settled() {
     let mut fixture = Fixture::new(1, 2);
     fixture.deploy(1);
     fixture.evaluate();
-    assert_eq!((fixture.placer.settle(&fixture.ctx), fixture.placer.vacancy_count()), (false, 0));
+    assert_eq!((fixture.placer.resume_if_due(&fixture.ctx), fixture.placer.vacancy_count()), (false, 0));
     // With only two clocks, it is impossible to determine which one is right.
     fixture.ctx.clock.on_peer_time(node(2), fixture.ctx.now, START_TIME.wall + Duration::from_secs(86_400));
     fixture.advance_ms(1_000);
-    assert!(!fixture.placer.settle(&fixture.ctx));
+    assert!(!fixture.placer.resume_if_due(&fixture.ctx));
     fixture.ctx.clock.remove_peer(node(2));
-    assert!(!fixture.placer.settle(&fixture.ctx), "the placer waits for one more period");
+    assert!(!fixture.placer.resume_if_due(&fixture.ctx), "the placer waits for one more period");
     fixture.advance_ms(1_000);
-    assert!(fixture.placer.settle(&fixture.ctx));
+    assert!(fixture.placer.resume_if_due(&fixture.ctx));
     fixture.evaluate();
     assert_eq!(fixture.placer.vacancy_count(), 1);
-    fixture.placer.pause(fixture.ctx.now.mono, SETTLE_TIME);
-    assert_eq!((fixture.placer.is_settled(), fixture.placer.vacancy_count()), (false, 0));
+    fixture.placer.pause(fixture.ctx.now.mono, PLACEMENT_PAUSE);
+    assert_eq!((fixture.placer.is_ready_to_place(), fixture.placer.vacancy_count()), (false, 0));
 }
 
 #[test]
 fn nodes_place_a_slot_in_order_of_rank() {
-    let order = Fixture::settled(1, 4, 1).view().first_placers(&workload(), 0, 4);
+    let order = Fixture::settled(1, 4, 1).view().top_ranked_placers(&workload(), 0, 4);
     for (rank, placer) in (0..).zip(order) {
         let number = (1..=4).find(|number| node(*number) == placer).unwrap();
         let mut fixture = Fixture::settled(number, 4, 1);
@@ -313,7 +313,7 @@ fn a_slot_that_has_a_holder_is_not_offered() {
 fn a_slot_is_offered_to_a_linked_node_with_free_capacity() {
     let mut fixture = Fixture::settled(1, 4, 1);
     fixture.mock.full.insert(node(2));
-    fixture.links.on_down(START_TIME.mono, node(3));
+    fixture.links.on_link_down(START_TIME.mono, node(3));
     assert_eq!(fixture.next_offer().1, node(4));
 }
 
@@ -411,7 +411,7 @@ fn a_node_hands_over_slots_to_a_new_member() {
     fixture.mock.held = vec![(node(1), SlotRange { start: 0, end: 4 })];
     fixture.evaluate();
     fixture.advance_ms(60_000);
-    fixture.placer.on_newcomer(fixture.ctx.now.mono, node(2), 1, true);
+    fixture.placer.on_member_joined(fixture.ctx.now.mono, node(2), 1, true);
     let next = |fixture: &mut Fixture| {
         let before = fixture.ctx.now.mono;
         loop {
@@ -440,7 +440,7 @@ fn a_flapping_member_waits_longer_for_slots_each_time() {
     let mut fixture = Fixture::settled(1, 2, 0);
     let now = fixture.ctx.now.mono;
     let waits = [1, 2, 3, 4, 9].map(|times| {
-        fixture.placer.on_newcomer(now, node(2), times, true);
+        fixture.placer.on_member_joined(now, node(2), times, true);
         let due = fixture.placer.rebalancing.next_due().unwrap();
         fixture.placer.rebalancing = Default::default();
         due.since(now).as_secs()

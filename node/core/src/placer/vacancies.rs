@@ -14,52 +14,52 @@ pub(crate) type SlotBatch = (WorkloadName, u32);
 pub(crate) struct Vacancy {
     pub(super) slots: SlotRange,
     /// Time of this node's next placement attempt.
-    pub(super) next_at: Mono,
+    pub(super) next_attempt_at: Mono,
     /// ID and recipient of the pending offer.
-    pub(super) offer: Option<(u64, NodeId)>,
+    pub(super) pending_offer: Option<(u64, NodeId)>,
     /// Whether the pending offer was accepted, so that a claim is expected.
-    pub(super) is_accepted: bool,
+    pub(super) is_offer_accepted: bool,
     /// Candidates to skip, each with the reason and the time until which it is skipped.
-    pub(super) refused: BTreeMap<NodeId, (Verdict, Mono)>,
-    /// The last candidate that refused because of a stale view on either side. It is skipped if that happens
-    /// again.
+    pub(super) refusals_by_node: BTreeMap<NodeId, (Verdict, Mono)>,
+    /// The last candidate that refused an offer because either it or this node had outdated records. If the
+    /// same candidate refuses for that reason again, it is skipped for a while.
     pub(super) last_stale_candidate: Option<NodeId>,
     /// Number of times that this node has searched for a candidate.
-    pub(super) attempts: u32,
+    pub(super) attempt_count: u32,
 }
 
 impl Vacancy {
     pub(super) fn new(slots: SlotRange, next_at: Mono) -> Self {
         Self {
             slots,
-            next_at,
-            offer: None,
-            is_accepted: false,
-            refused: BTreeMap::new(),
+            next_attempt_at: next_at,
+            pending_offer: None,
+            is_offer_accepted: false,
+            refusals_by_node: BTreeMap::new(),
             last_stale_candidate: None,
-            attempts: 0,
+            attempt_count: 0,
         }
     }
 
     /// Returns the time of this node's next placement attempt.
-    pub fn next_at(&self) -> Mono {
-        self.next_at
+    pub fn next_attempt_at(&self) -> Mono {
+        self.next_attempt_at
     }
 
     /// Returns the recipient of the pending offer.
     pub fn offered_to(&self) -> Option<NodeId> {
-        self.offer.map(|(_, to)| to)
+        self.pending_offer.map(|(_, to)| to)
     }
 
     /// Returns whether the slots were recently offered to `node`.
     pub(super) fn was_offered_to(&self, node: NodeId) -> bool {
-        self.refused.contains_key(&node) || self.offered_to() == Some(node)
+        self.refusals_by_node.contains_key(&node) || self.offered_to() == Some(node)
     }
 
     /// Marks each candidate that refused recently with the reason for its refusal.
     pub fn apply_refusals(&self, candidates: &mut [Candidate<'_>]) {
         for candidate in candidates {
-            let refused = self.refused.get(&candidate.node).map(|(verdict, _)| verdict.clone());
+            let refused = self.refusals_by_node.get(&candidate.node).map(|(verdict, _)| verdict.clone());
             candidate.hindrance = refused.or(candidate.hindrance.take());
         }
     }
@@ -92,19 +92,19 @@ impl Vacancies {
         all.map(|((_, batch), _)| *batch)
     }
 
-    pub fn open(&mut self, batch: SlotBatch, vacancy: Vacancy) {
-        self.close(&batch);
-        self.by_due_time.insert((vacancy.next_at, batch.clone()));
-        self.by_offer_id.extend(vacancy.offer.map(|(id, _)| (id, batch.clone())));
+    pub fn insert(&mut self, batch: SlotBatch, vacancy: Vacancy) {
+        self.remove(&batch);
+        self.by_due_time.insert((vacancy.next_attempt_at, batch.clone()));
+        self.by_offer_id.extend(vacancy.pending_offer.map(|(id, _)| (id, batch.clone())));
         self.by_batch.insert(batch, vacancy);
     }
 
-    pub fn close(&mut self, batch: &SlotBatch) {
+    pub fn remove(&mut self, batch: &SlotBatch) {
         if let Some((batch, vacancy)) = self.by_batch.remove_entry(batch) {
-            if let Some((id, _)) = vacancy.offer {
+            if let Some((id, _)) = vacancy.pending_offer {
                 self.by_offer_id.remove(&id);
             }
-            self.by_due_time.remove(&(vacancy.next_at, batch));
+            self.by_due_time.remove(&(vacancy.next_attempt_at, batch));
         }
     }
 
@@ -115,15 +115,15 @@ impl Vacancies {
     /// Modifies a vacancy and updates the indexes. Returns `None` if the batch has no vacancy.
     pub fn update<R>(&mut self, batch: &SlotBatch, change: impl FnOnce(&mut Vacancy) -> R) -> Option<R> {
         let vacancy = self.by_batch.get_mut(batch)?;
-        let (at, offer) = (vacancy.next_at, vacancy.offer);
+        let (at, offer) = (vacancy.next_attempt_at, vacancy.pending_offer);
         let result = change(vacancy);
-        if vacancy.next_at != at {
+        if vacancy.next_attempt_at != at {
             self.by_due_time.remove(&(at, batch.clone()));
-            self.by_due_time.insert((vacancy.next_at, batch.clone()));
+            self.by_due_time.insert((vacancy.next_attempt_at, batch.clone()));
         }
-        if vacancy.offer != offer {
+        if vacancy.pending_offer != offer {
             offer.iter().for_each(|(id, _)| drop(self.by_offer_id.remove(id)));
-            self.by_offer_id.extend(vacancy.offer.map(|(id, _)| (id, batch.clone())));
+            self.by_offer_id.extend(vacancy.pending_offer.map(|(id, _)| (id, batch.clone())));
         }
         Some(result)
     }
@@ -142,13 +142,13 @@ impl Vacancies {
     }
 
     /// Returns the vacancies that have a pending offer.
-    pub fn offered(&self) -> impl Iterator<Item = (&SlotBatch, &Vacancy)> {
+    pub fn with_pending_offer(&self) -> impl Iterator<Item = (&SlotBatch, &Vacancy)> {
         self.by_offer_id.values().filter_map(|batch| self.by_batch.get_key_value(batch))
     }
 
     /// Returns the batch that offer `id` to node `to` refers to, if the offer is still pending.
     pub fn batch_for_offer(&self, id: u64, to: NodeId) -> Option<&SlotBatch> {
         let batch = self.by_offer_id.get(&id)?;
-        self.by_batch.get(batch).filter(|vacancy| vacancy.offer == Some((id, to))).map(|_| batch)
+        self.by_batch.get(batch).filter(|vacancy| vacancy.pending_offer == Some((id, to))).map(|_| batch)
     }
 }

@@ -13,46 +13,46 @@ use std::sync::Arc;
 
 /// A read-only snapshot of the node state that the placer needs.
 #[derive(Clone, Copy)]
-pub(crate) struct View<'a> {
+pub(crate) struct PlacerView<'a> {
     pub me: NodeId,
     pub now: Mono,
     /// The contents of this node's own node record.
-    pub info: &'a NodeInfo,
+    pub own_info: &'a NodeInfo,
     pub is_leaving: bool,
     /// All nodes of this zone.
     pub nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
     pub catalogue: &'a Catalogue,
     pub links: &'a Links,
     pub zones: &'a Zones,
-    pub members: &'a dyn Members,
-    pub holders: &'a dyn Holders,
-    pub local: &'a dyn LocalSlots,
+    pub members: &'a dyn MemberLookup,
+    pub holders: &'a dyn SlotHolderLookup,
+    pub local_slots: &'a dyn LocalSlotLookup,
 }
 
 /// Queries about the members of this zone.
-pub(crate) trait Members {
+pub(crate) trait MemberLookup {
     /// Returns the live members, including this node.
-    fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_>;
+    fn live_members(&self) -> Box<dyn Iterator<Item = NodeId> + '_>;
     fn is_alive(&self, node: NodeId) -> bool;
     /// Returns whether a member is known to be alive even though this node has no working link to it.
     fn is_seen_indirectly(&self, node: NodeId) -> bool;
-    /// Returns whether this node is in self-doubt: it has lost contact with most of its zone and distrusts
-    /// its own view.
-    fn in_self_doubt(&self) -> bool;
+    /// Returns whether this node suspects that it is isolated: it has lost contact with most of its zone, so
+    /// its view of which members are alive is unreliable.
+    fn is_isolation_suspected(&self) -> bool;
     /// Returns the load that a member last reported.
     fn load_of(&self, node: NodeId) -> Option<Load>;
     /// Returns a node's network coordinate, which is used to estimate round-trip times.
     fn coordinate_of(&self, node: NodeId) -> Option<Coordinate>;
     /// Returns a node's display name.
-    fn name(&self, node: NodeId) -> String;
+    fn node_name(&self, node: NodeId) -> String;
 }
 
 /// Queries about the holders of slots, based on the claims that are in effect.
-pub(crate) trait Holders {
+pub(crate) trait SlotHolderLookup {
     /// Returns whether the claims of `node` are in effect.
     fn claims_are_effective(&self, node: NodeId) -> bool;
     /// Returns the claims on a slot that are in effect.
-    fn holdings(&self, name: &WorkloadName, slot: u32) -> Vec<Holding>;
+    fn effective_claims(&self, name: &WorkloadName, slot: u32) -> Vec<Holding>;
     /// Returns the slot ranges of a workload that are held and not draining, each with its holder.
     fn held_ranges<'a>(
         &'a self,
@@ -67,20 +67,20 @@ pub(crate) trait Holders {
         slots: SlotRange,
     ) -> Vec<(SlotRange, bool)>;
     /// Returns the nodes that have compiled a workload's component in advance.
-    fn standbys(&self, name: &WorkloadName) -> Vec<NodeId>;
+    fn standby_nodes(&self, name: &WorkloadName) -> Vec<NodeId>;
     /// Returns whether this node must leave the placement of a workload to nodes that can reach more of the
     /// zone.
-    fn is_cut_off_from(&self, name: &WorkloadName) -> bool;
+    fn is_cut_off_for_workload(&self, name: &WorkloadName) -> bool;
 }
 
 /// Queries about the slots that this node holds.
-pub(crate) trait LocalSlots {
+pub(crate) trait LocalSlotLookup {
     /// Returns this node's free resources and number of slots.
     fn load(&self) -> Load;
     /// Returns the number of a workload's slots on this node, including those whose claim is not durable yet.
-    fn held_here(&self, name: &WorkloadName) -> u32;
+    fn held_slot_count(&self, name: &WorkloadName) -> u32;
     /// Returns the number of a workload's slots that are draining on this node.
-    fn draining_here(&self, name: &WorkloadName) -> u32;
+    fn draining_slot_count(&self, name: &WorkloadName) -> u32;
     /// Returns whether this node temporarily refuses a workload's slots after failures.
     fn is_backing_off(&self, name: &WorkloadName) -> bool;
     /// Returns all slots that this node holds.
@@ -96,10 +96,10 @@ pub(crate) trait LocalSlots {
 pub(crate) struct LocalSlot<'a> {
     pub key: &'a (WorkloadName, u32),
     pub epoch: u64,
-    pub score: i64,
+    pub placement_score: i64,
     pub phase: Phase,
     /// Time at which the slot entered its current phase.
-    pub since: Mono,
+    pub phase_started_at: Mono,
     /// Whether the claim on the slot is not durable yet.
-    pub is_staged: bool,
+    pub is_claim_unpersisted: bool,
 }

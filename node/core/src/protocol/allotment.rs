@@ -17,7 +17,8 @@ pub struct Allotment {
     /// The slots that the zone holds.
     #[n(1)]
     pub claim: Claim,
-    /// The held slots that the zone is giving up. They keep running there until another zone runs them.
+    /// The slots that the zone holds but is handing over. They keep running in this zone until another zone
+    /// runs them.
     #[n(2)]
     pub yields: Slots,
 }
@@ -40,13 +41,13 @@ impl Allotment {
         Ok(assignment)
     }
 
-    /// Returns whether the zone holds `slot` and is not giving it up.
+    /// Returns whether the zone holds `slot` and is not handing it over to another zone.
     pub fn keeps(&self, slot: u32) -> bool {
         self.claim.at(slot).is_some() && !self.yields.contains(slot)
     }
 
-    /// Returns the zone's slots as ranges of uniform state, each with its claim range and whether the zone is
-    /// giving it up.
+    /// Returns the zone's slots as ranges of uniform state. Each item is a slot range, the claim range that
+    /// contains it, and whether the zone is handing those slots over to another zone.
     pub(crate) fn split_ranges(&self) -> impl Iterator<Item = (SlotRange, &ClaimRange, bool)> {
         let ranges = self.claim.ranges.iter();
         ranges.flat_map(|range| {

@@ -20,7 +20,7 @@ use std::sync::{Arc, OnceLock};
 pub(crate) struct NodeBody {
     pub info: Arc<NodeInfo>,
     pub incarnation: Option<Life>,
-    /// Whether the author takes part in voter elections.
+    /// Whether the record's author supports rosters, and so takes part in electing new voters.
     pub supports_rosters: bool,
     /// The node's well-formed addresses.
     pub addresses: Arc<[SocketAddr]>,
@@ -52,12 +52,12 @@ impl NodeBody {
 #[derive(Debug)]
 pub(crate) struct WorkloadBody {
     pub spec: Arc<WorkloadSpec>,
-    pub run_key: Hash,
+    pub run_config_hash: Hash,
     pub topics: Arc<Topics>,
-    pub uses: Arc<Uses>,
-    pub stores: Option<Arc<StoreVoters>>,
-    pub drops_stores: bool,
-    pub across_zones: bool,
+    pub external_resources: Arc<Uses>,
+    pub store_voters: Option<Arc<StoreVoters>>,
+    pub deletes_stores: bool,
+    pub stores_span_zones: bool,
     release: OnceLock<Release>,
 }
 
@@ -71,13 +71,13 @@ impl WorkloadBody {
             let WorkloadOptions { topics, uses, stores, drops_stores, across_zones } =
                 WorkloadOptions::decode_lenient(body);
             Ok(Self {
-                run_key: spec.run_key(),
+                run_config_hash: spec.run_key(),
                 spec,
                 topics: Arc::new(topics.unwrap_or_default()),
-                uses: Arc::new(uses.unwrap_or_default()),
-                stores: stores.map(Arc::new),
-                drops_stores: drops_stores.unwrap_or(false),
-                across_zones: across_zones.unwrap_or(false),
+                external_resources: Arc::new(uses.unwrap_or_default()),
+                store_voters: stores.map(Arc::new),
+                deletes_stores: drops_stores.unwrap_or(false),
+                stores_span_zones: across_zones.unwrap_or(false),
                 release: OnceLock::new(),
             })
         })
@@ -90,6 +90,6 @@ impl WorkloadBody {
 }
 
 /// Returns the decoded body of a claim record.
-pub(crate) fn claim(record: &Record) -> Result<Arc<Claim>, WireError> {
+pub(crate) fn decode_claim(record: &Record) -> Result<Arc<Claim>, WireError> {
     record.read(Claim::decode)
 }

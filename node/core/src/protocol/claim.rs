@@ -6,8 +6,9 @@ use orbweave_model::wire::{self, WireError};
 use orbweave_model::{SlotRange, limit};
 use orbweave_scheduler::rivals::Phase;
 
-/// Maximum valid epoch. An honest epoch counts replacements, so a higher one is forged to win every conflict.
-/// A claim just below the limit also wins, until its author is revoked.
+/// Maximum valid epoch of a claim. An epoch counts how often a slot's holder was replaced, so a value above
+/// this limit can only be forged, in order to win every conflict. A forged epoch just below the limit still
+/// wins, until its author is revoked.
 pub const EPOCH_MAX: u64 = 1 << 40;
 
 /// A range of claimed slots that are all in the same state.
@@ -26,10 +27,11 @@ pub struct ClaimRange {
     /// The holder's placement score at the time of the claim.
     #[n(3)]
     pub score: i64,
-    /// Generation of the specification that is serving, or `None` if none is serving yet.
+    /// Generation of the workload specification that the replicas are serving, or `None` if they are not
+    /// serving yet.
     #[n(4)]
     pub generation: Option<u64>,
-    /// Fingerprint of the revision that has run on the holder for its rollout's settle time.
+    /// Fingerprint of the revision that has run in these slots for at least the rollout's `settle` time.
     #[n(5)]
     pub settled: Option<u64>,
     /// Fingerprint of the revision whose rollout failed, if the holder knows of one.
@@ -57,7 +59,8 @@ impl ClaimRange {
         Self { generation: None, settled: None, ..self }
     }
 
-    /// Drops the revision and the startup progress, keeping only whether the slots are draining.
+    /// Returns this range without its revision and startup progress. Of the phase, only whether the slots are
+    /// draining is kept.
     fn without_progress(self) -> Self {
         let phase = if self.phase == Phase::Draining { Phase::Draining } else { Phase::Preparing };
         Self { phase, ..self.without_revision() }
@@ -69,9 +72,10 @@ impl ClaimRange {
 }
 
 impl Claim {
-    /// Builds a claim from sorted ranges, merging adjacent ones that are in the same state. If too many
-    /// ranges remain, drops detail: first the revision, then whether the slots are running, then the score.
-    /// Other zones then see the progress of an update late.
+    /// Builds a claim from sorted ranges, merging adjacent ranges that are in the same state. If too many
+    /// ranges remain, details are dropped so that more can be merged: first the revision, then whether the
+    /// slots are running, then the score. In that case, other zones see the progress of a rollout with a
+    /// delay.
     pub fn of(ranges: impl Iterator<Item = ClaimRange>) -> Self {
         let mut claim = Self::merge_adjacent(ranges);
         for coarser in [ClaimRange::without_revision, ClaimRange::without_progress, ClaimRange::without_score]
@@ -100,7 +104,8 @@ impl Claim {
         Self { ranges: joined }
     }
 
-    /// Returns a claim with the same slots and epochs, but without their progress.
+    /// Returns a claim with the same slots and epochs, but without the replicas' revision and startup
+    /// progress.
     pub fn which_slots(&self) -> Self {
         Self::merge_adjacent(self.ranges.iter().copied().map(ClaimRange::without_progress))
     }
@@ -156,13 +161,13 @@ impl Claim {
         let claim: Self = wire::decode_open("a claim", body, limit::RECORD_BYTES_MAX)?;
         let malformed = |why: &str| WireError::Malformed { what: "a claim", why: why.to_owned() };
         if claim.ranges.len() > limit::SLOT_RANGES_MAX {
-            return Err(malformed("too many ranges"));
+            return Err(malformed("too many slot ranges"));
         }
         let mut end = 0;
         for (i, range) in claim.ranges.iter().enumerate() {
             let SlotRange { start, end: next } = range.slots;
             if start >= next || next > limit::REPLICAS_MAX || (i > 0 && start < end) {
-                return Err(malformed("ranges out of order or out of bounds"));
+                return Err(malformed("the slot ranges are out of order or out of bounds"));
             }
             if range.epoch > EPOCH_MAX {
                 return Err(malformed("the epoch exceeds the maximum"));

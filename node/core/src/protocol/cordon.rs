@@ -38,21 +38,23 @@ pub struct Cordon {
 /// Fields of a cordon record in addition to [`Cordon`]. Older nodes preserve and ignore them.
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct MaintenanceFields {
+struct CordonExtraFields {
     #[n(2)]
     keeps_data: Option<bool>,
 }
 
 impl Cordon {
-    /// Encodes a record body that also keeps the node's copies of data in place.
+    /// Encodes the cordon as a record body, with a flag that keeps the node's copies of data in place instead
+    /// of moving them to other nodes.
     #[doc(hidden)]
     pub fn encode_keeping_data(&self) -> Vec<u8> {
-        concat_cbor_maps(&self.encode(), &wire::encode(&MaintenanceFields { keeps_data: Some(true) }))
+        concat_cbor_maps(&self.encode(), &wire::encode(&CordonExtraFields { keeps_data: Some(true) }))
     }
 
-    /// Returns whether a record body was encoded by [`Cordon::encode_keeping_data`].
-    pub(crate) fn keeps_data(body: &[u8]) -> bool {
-        let read = wire::decode_open::<MaintenanceFields>("a cordon record", body, limit::RECORD_BYTES_MAX);
+    /// Returns whether a cordon record's body has the flag that keeps the node's data in place, as set by
+    /// [`Cordon::encode_keeping_data`].
+    pub(crate) fn has_keep_data_flag(body: &[u8]) -> bool {
+        let read = wire::decode_open::<CordonExtraFields>("a cordon record", body, limit::RECORD_BYTES_MAX);
         read.is_ok_and(|read| read.keeps_data == Some(true))
     }
 

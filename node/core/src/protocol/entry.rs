@@ -14,13 +14,13 @@ pub enum Entry {
     /// State of a job.
     #[n(0)]
     Job(#[n(0)] job::Kept),
-    /// Data of a slot store, which belongs to a replica of exclusive work.
+    /// An entry of a slot store, which holds the data of one replica of exclusive work.
     #[n(1)]
     Vault(#[n(0)] vault::VaultEntry),
     /// State of a message in this node's custody.
     #[n(2)]
     Message(#[n(0)] CustodyEntry),
-    /// Data of a store that replicas share.
+    /// An entry of a key-value store that a workload's replicas share.
     #[n(3)]
     Store(#[n(0)] StoreEntry),
 }
@@ -28,10 +28,11 @@ pub enum Entry {
 /// An entry that a voter persists for a workload's shared stores.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum StoreEntry {
-    /// The state of one register.
+    /// The state of one register, that is, one key of a store.
     #[n(0)]
     Register(#[n(0)] RegisterEntry),
-    /// An upper limit on the ballots that the voter has promised for the workload, as a time in microseconds.
+    /// An upper limit on the Paxos ballots that the voter has promised for the workload's stores. Ballots are
+    /// timestamps, so the limit is a time in microseconds.
     #[n(1)]
     Promised(#[n(0)] WorkloadName, #[n(1)] u64),
 }

@@ -102,7 +102,7 @@ impl EventKind {
 pub struct Event {
     /// The kind of event.
     pub kind: EventKind,
-    /// A human-readable description.
+    /// A human-readable description of the event.
     pub text: String,
     /// The cause of the event, if known.
     pub cause: Option<String>,

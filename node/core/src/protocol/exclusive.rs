@@ -10,16 +10,17 @@ use std::time::Duration;
 pub const VOTERS_MAX: usize = 5;
 /// Maximum number of replicas of an exclusive workload. Each replica has its own lease.
 pub const EXCLUSIVE_REPLICAS_MAX: u32 = 128;
-/// Minimum and maximum lease duration.
+/// Minimum and maximum duration of a lease on a slot of exclusive work.
 pub const LEASE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(120));
 /// Maximum tolerated clock drift, in parts per million. The guarantees of exclusive work hold as long as no
-/// clock drifts more. Crystal oscillators are a hundred times more accurate.
+/// node's clock drifts more than this. Typical crystal oscillators drift a hundred times less.
 pub const DRIFT_MAX_PPM: u32 = 10_000;
 
-/// Number of change numbers that are skipped when the voter set is restarted.
-const RESTART_GAP: u64 = 1_024;
+/// Amount by which the sequence number of voter changes jumps when a voter set is replaced without the
+/// previous voters' consent. The jump skips any changes that those voters made unnoticed.
+const VOTER_RESTART_SEQUENCE_GAP: u64 = 1_024;
 
-/// A voter: the change that created its voter set, and its node ID.
+/// A voter, identified by the ID of its voter set (a [`Change`]) and its node ID.
 pub type Voter = (Change, NodeId);
 
 /// The settings of exclusive work. A slot runs only while a quorum of the voters grants its holder a lease.
@@ -37,14 +38,14 @@ pub struct Exclusive {
     pub next: Option<Successors>,
 }
 
-/// A voter set that succeeds another one.
+/// A voter set that replaces a previous voter set.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Successors {
-    /// The change that creates this voter set.
+    /// ID of this voter set, that is, of the voter change that creates it.
     #[n(0)]
     pub change: Change,
-    /// The change that created the previous voter set.
+    /// ID of the previous voter set, which this set replaces.
     #[n(1)]
     pub after: Change,
     /// The members of the new voter set.
@@ -52,9 +53,9 @@ pub struct Successors {
     pub voters: Vec<NodeId>,
 }
 
-/// Identifies a change of voters, and thus a voter set. The upper 32 bits are a sequence number and the lower
-/// 32 bits are part of a hash of the voters, so two concurrent changes share a number but are distinct. The
-/// initial voter set has the value 0.
+/// The ID of a change of voters, and of the voter set that it creates. The upper 32 bits are a sequence
+/// number and the lower 32 bits are part of a hash of the voters, so two concurrent changes have the same
+/// sequence number but different IDs. The initial voter set has the ID 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Change(#[n(0)] u64);
@@ -79,20 +80,22 @@ impl Exclusive {
         Self { voters: self.lenders().to_vec(), lease_ms: self.lease_ms, next: Some(next) }
     }
 
-    /// Returns these settings with `voters` as a new voter set that starts from its existing data, without
-    /// the consent of the previous voters. Used for stores that were deleted, and to recover from one
-    /// surviving copy.
+    /// Returns these settings with `voters` as a new voter set, which starts from whatever data its members
+    /// have, without the consent of the previous voters. Used for stores that were deleted, and to recover a
+    /// store from one surviving copy.
     #[doc(hidden)]
-    pub fn restarted_with(&self, voters: Vec<NodeId>) -> Self {
+    pub fn with_forced_voters(&self, voters: Vec<NodeId>) -> Self {
         // Skip past any change that the previous voters may have made unnoticed.
-        let after = Change((self.change().number() + RESTART_GAP).min(u64::from(u32::MAX - 1)) << 32);
+        let after =
+            Change((self.change().number() + VOTER_RESTART_SEQUENCE_GAP).min(u64::from(u32::MAX - 1)) << 32);
         let next = Successors { change: after.successor(&voters), after, voters: voters.clone() };
         Self { voters, lease_ms: self.lease_ms, next: Some(next) }
     }
 
-    /// Returns whether these settings were produced by [`Exclusive::restarted_with`].
+    /// Returns whether the latest voter set was installed without the previous voters' consent, by
+    /// [`Exclusive::with_forced_voters`].
     #[doc(hidden)]
-    pub fn is_restart(&self) -> bool {
+    pub fn has_forced_voters(&self) -> bool {
         let is_gap = |after: Change| after.number() > 0 && after.0 as u32 == 0;
         self.next.as_ref().is_some_and(|next| is_gap(next.after) && next.voters == self.voters)
     }
@@ -102,25 +105,25 @@ impl Exclusive {
         self.next.as_ref().map_or(&self.voters, |next| &next.voters)
     }
 
-    /// Returns the change that created the latest voter set.
+    /// Returns the ID of the latest voter set.
     pub fn change(&self) -> Change {
         self.next.as_ref().map_or(Change::default(), |next| next.change)
     }
 
-    /// Returns the voter set and its successor, if any, each with the change that created it.
+    /// Returns the voter set and its successor, if any, each with its ID.
     fn voter_sets(&self) -> impl Iterator<Item = (Change, &[NodeId])> {
         let first = self.next.as_ref().map_or(Change::default(), |next| next.after);
         std::iter::once((first, &*self.voters))
             .chain(self.next.as_ref().map(|next| (next.change, &*next.voters)))
     }
 
-    /// Returns `node` paired with the latest voter set that contains it.
+    /// Returns `node` paired with the ID of the latest voter set that contains it.
     pub fn voter(&self, node: NodeId) -> Voter {
         let last = self.voter_sets().filter(|(_, voters)| voters.contains(&node)).last();
         (last.map_or(Change::default(), |(change, _)| change), node)
     }
 
-    /// Returns whether `node` belongs to the voter set created by `change`.
+    /// Returns whether `node` belongs to the voter set whose ID is `change`.
     pub fn has(&self, (change, node): Voter) -> bool {
         self.voter_sets().any(|(set_change, voters)| set_change == change && voters.contains(&node))
     }
@@ -143,12 +146,14 @@ impl Exclusive {
             .any(|(change, voters)| Quorum(voters).has_majority(|node| predicate((change, *node))))
     }
 
-    /// Returns the lease duration. The holder measures it from the time of its request.
+    /// Returns the lease duration. A lease holder measures this duration from the time at which it requested
+    /// the lease.
     pub fn lease(&self) -> Duration {
         Duration::from_millis(self.lease_ms)
     }
 
-    /// Returns a description and the maximum value of the first limit that is exceeded, if any.
+    /// Checks the number of voters, the lease duration and `replicas` against their limits. Returns a
+    /// description and the maximum value of the first limit that is exceeded, if any.
     pub(crate) fn exceeded_limit(&self, replicas: u32) -> Option<(&'static str, u64)> {
         let (lease_min_ms, lease_max_ms) = (LEASE.0.as_millis() as u64, LEASE.1.as_millis() as u64);
         let has_count = |(_, voters): (Change, &[NodeId])| (1..=VOTERS_MAX).contains(&voters.len());
@@ -172,8 +177,8 @@ impl Exclusive {
     }
 }
 
-/// Returns how long a voter honours a lease by its own clock. This is the holder's duration plus a margin for
-/// the drift of both clocks, so that the lease always expires on the holder first.
+/// Returns how long a voter considers a lease valid, by its own clock: the holder's lease duration plus a
+/// margin for the drift of both clocks, so that the lease always expires on the holder first.
 pub(crate) fn voter_lease_duration(lease: Duration) -> Duration {
     lease + lease.saturating_mul(3 * DRIFT_MAX_PPM) / 1_000_000
 }

@@ -25,7 +25,7 @@ pub struct SyncId {
     pub number: u64,
 }
 
-/// Matches a command with its response. Chosen by the driver.
+/// An ID, chosen by the driver, that matches a command with its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommandId(pub u64);
 
@@ -57,26 +57,26 @@ pub enum ExecutorEvent {
 pub enum Input {
     /// A link to an admitted peer is up.
     LinkUp {
-        /// The peer.
+        /// The peer at the other end of the link.
         peer: NodeId,
         /// The measured round-trip time.
         rtt: Duration,
     },
     /// The link to a peer is down.
     LinkDown {
-        /// The peer.
+        /// The peer at the other end of the link.
         peer: NodeId,
     },
     /// A new round-trip measurement for a link.
     Rtt {
-        /// The peer.
+        /// The peer at the other end of the link.
         peer: NodeId,
         /// The measured round-trip time.
         rtt: Duration,
     },
-    /// Discovery or a user provided addresses for a node.
+    /// Addresses of another node were found by discovery or supplied by a user.
     Found {
-        /// The node.
+        /// The node to which the addresses belong.
         peer: NodeId,
         /// Addresses at which the node may be reachable.
         addresses: Vec<SocketAddr>,
@@ -100,14 +100,14 @@ pub enum Input {
     },
     /// A frame arrived on a reconciliation stream.
     Sync {
-        /// The stream.
+        /// The reconciliation stream on which the frame arrived.
         id: SyncId,
         /// The encoded frame.
         bytes: Vec<u8>,
     },
     /// A reconciliation stream was closed.
     SyncClosed {
-        /// The stream.
+        /// The reconciliation stream that was closed.
         id: SyncId,
     },
     /// A blob fetch finished.
@@ -119,14 +119,14 @@ pub enum Input {
     },
     /// The executor reported an event for an instance.
     Executor {
-        /// The instance.
+        /// The instance that the event concerns.
         instance: InstanceId,
         /// The reported event.
         event: ExecutorEvent,
     },
     /// A user submitted a signed record.
     Submit {
-        /// ID to use in the response.
+        /// ID of this command, repeated in the response.
         id: CommandId,
         /// The record's signed envelope.
         bytes: Vec<u8>,
@@ -140,25 +140,25 @@ pub enum Input {
     },
     /// An instance of exclusive work requested an operation on its slot store.
     Vault {
-        /// ID to use in the response.
+        /// ID of this operation, repeated in the response.
         id: CommandId,
-        /// The workload.
+        /// The workload that owns the slot store.
         workload: WorkloadName,
-        /// The slot.
+        /// The number of the slot whose store is accessed.
         slot: u32,
         /// The requested operation.
         operation: Operation,
     },
     /// An instance requested an operation on a store that its workload's replicas share.
     Store {
-        /// ID to use in the response, which is a [`StoreOutput`](crate::StoreOutput).
+        /// ID of this operation, repeated in the response, which is a [`StoreOutput`](crate::StoreOutput).
         id: CommandId,
         /// The store and the requested operation.
         request: Box<StoreRequest>,
     },
     /// A batch of a job finished on this node.
     Lot {
-        /// The job.
+        /// Name of the job that the batch belongs to.
         job: WorkloadName,
         /// The batch number.
         lot: u32,
@@ -167,29 +167,29 @@ pub enum Input {
     },
     /// An instance published a message.
     Publish {
-        /// ID to use in the response.
+        /// ID of this command, repeated in the response.
         id: CommandId,
-        /// The message.
+        /// The message that the instance published.
         publication: Box<Publication>,
     },
     /// An instance finished handling a delivered message, or the instance is gone.
     Delivered {
-        /// The delivery.
+        /// ID of the delivery that finished.
         id: DeliveryId,
         /// `Ok` if the message was handled, or the reason why it must be redelivered.
         outcome: Result<(), String>,
     },
-    /// A node with a certificate of this mesh reported its wall-clock time. This can happen even if its link
-    /// is rejected.
+    /// Another node with a certificate of this mesh reported its wall-clock time. The time may be reported
+    /// even if the link to that node is rejected.
     PeerTime {
-        /// The node.
+        /// The node that reported its time.
         peer: NodeId,
-        /// The reported time.
+        /// The wall-clock time that the peer reported.
         wall: Wall,
     },
     /// A batch of writes is durable.
     Persisted {
-        /// The batch.
+        /// ID of the batch of writes that became durable.
         batch: BatchId,
     },
     /// The disk started or stopped accepting writes. Sent on each change and after each failed attempt.
@@ -208,11 +208,12 @@ pub enum Input {
 pub struct Start {
     /// ID of the new instance.
     pub instance: InstanceId,
-    /// The workload.
+    /// The workload that the instance belongs to.
     pub workload: WorkloadName,
-    /// The slot.
+    /// The number of the slot in which the instance runs.
     pub slot: u32,
-    /// The release to run. A `Release` can only be obtained by verification.
+    /// The verified release of the component to run. A `Release` value can only be created by verifying a
+    /// signed release.
     pub release: Release,
     /// Environment variables of the guest.
     pub env: Vec<(String, String)>,
@@ -222,20 +223,20 @@ pub struct Start {
     pub call_time: Duration,
     /// Maximum number of concurrent calls.
     pub concurrency: u32,
-    /// Path of the health check, which must succeed before the instance counts as running, and keep
-    /// succeeding.
+    /// HTTP path of the health check, if any. The check must succeed before the instance counts as running,
+    /// and must keep succeeding afterwards.
     pub health: Option<String>,
-    /// Imports that are served by other workloads.
+    /// The component's imports that are served by other workloads.
     pub links: Vec<Link>,
-    /// Whether calls in progress are aborted when the instance stops, because another node may then run the
-    /// slot.
+    /// Whether the instance runs exclusive work. If so, calls in progress are aborted when the instance
+    /// stops, because another node may then run the slot.
     pub exclusive: bool,
 }
 
 /// The parameters with which the executor runs a batch of a job's tasks.
 #[derive(Debug, Clone)]
 pub struct RunLot {
-    /// The job.
+    /// Name of the job that the batch belongs to.
     pub job: WorkloadName,
     /// Hash that distinguishes the job from other jobs with the same name.
     pub identity: Hash,
@@ -243,15 +244,16 @@ pub struct RunLot {
     pub lot: u32,
     /// Indexes of the batch's tasks.
     pub tasks: Range<u32>,
-    /// The release to run. A `Release` can only be obtained by verification.
+    /// The verified release of the component to run. A `Release` value can only be created by verifying a
+    /// signed release.
     pub release: Release,
     /// The standard input of the tasks.
     pub input: LotInput,
     /// Nodes that may have the component and the input, most likely first.
     pub providers: Vec<NodeId>,
-    /// Arguments, without the program's name.
+    /// Command-line arguments of each task, without the program's name.
     pub args: Vec<String>,
-    /// Environment variables.
+    /// Environment variables of each task.
     pub env: Vec<(String, String)>,
     /// Memory limit per task, in bytes.
     pub memory_bytes: u64,
@@ -274,10 +276,10 @@ pub struct RunLot {
 pub enum LotInput {
     /// The tasks have no input.
     None,
-    /// A pack of [inputs](crate::job::pack::Inputs), with one input per task.
+    /// A blob that contains the submitted [inputs](crate::job::pack::Inputs), one per task.
     Given(Pack),
-    /// Packs of another job's [outputs](crate::job::pack::Outputs). Each task reads the output of one task of
-    /// that job, or a single task reads all of them.
+    /// Blobs that contain another job's [outputs](crate::job::pack::Outputs). Each task reads the output of
+    /// one task of that job, or a single task reads all of the outputs.
     Written(Vec<Pack>),
 }
 
@@ -290,7 +292,7 @@ pub struct LotOutput {
     pub failed: u32,
 }
 
-/// One write in a batch. All writes of a batch become durable atomically.
+/// One write to the node's database. All writes in a batch become durable atomically.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Write {
     /// Stores a record under its ID.
@@ -313,7 +315,7 @@ pub enum Write {
     /// Stores an accepted release, so that older releases are still rejected after a restart. Each release
     /// has its own entry, so a node with thousands does not rewrite them all each time.
     PutRelease {
-        /// The release's publisher and name.
+        /// The entry's key, which consists of the release's publisher and name.
         key: Vec<u8>,
         /// The encoded entry, opaque to the driver.
         value: Vec<u8>,
@@ -344,7 +346,7 @@ impl From<Noted> for Write {
 pub enum Output {
     /// Send a datagram; it may be lost.
     Datagram {
-        /// The recipient.
+        /// The node to send the datagram to.
         to: NodeId,
         /// The encoded datagram, at most `limit::DATAGRAM_BYTES_MAX` bytes.
         bytes: Vec<u8>,
@@ -352,7 +354,7 @@ pub enum Output {
     /// Send a message that may be longer than a datagram. It arrives complete or not at all, and may be
     /// reordered.
     Letter {
-        /// The recipient.
+        /// The node to send the message to.
         to: NodeId,
         /// The encoded message, at most `limit::LETTER_BYTES_MAX` bytes.
         bytes: Vec<u8>,
@@ -365,14 +367,14 @@ pub enum Output {
     /// Send a frame on a reconciliation stream. If this node initiates the reconciliation, the first frame
     /// opens the stream.
     Sync {
-        /// The stream.
+        /// The reconciliation stream on which to send the frame.
         id: SyncId,
         /// The encoded frame.
         bytes: Vec<u8>,
     },
     /// Close a reconciliation stream once its frames are sent.
     SyncClose {
-        /// The stream.
+        /// The reconciliation stream to close.
         id: SyncId,
     },
     /// Replace this node's certificate with a renewed one.
@@ -397,7 +399,7 @@ pub enum Output {
     },
     /// Disconnect a peer whose certificate was revoked.
     Evict {
-        /// The peer.
+        /// The peer to disconnect.
         peer: NodeId,
     },
     /// Fetch and verify a blob from the first provider that has it.
@@ -411,7 +413,8 @@ pub enum Output {
     },
     /// Compile a locally stored component in advance, so that it starts quickly later.
     Prepare {
-        /// The component's release. A `Release` can only be obtained by verification.
+        /// The verified release of the component to compile. A `Release` value can only be created by
+        /// verifying a signed release.
         release: Release,
     },
     /// Start an instance of a locally stored component.
@@ -420,7 +423,7 @@ pub enum Output {
     RunLot(Box<RunLot>),
     /// Abort a batch of a job whose result is not needed.
     StopLot {
-        /// The job.
+        /// Name of the job that the batch belongs to.
         job: WorkloadName,
         /// The batch number.
         lot: u32,
@@ -448,7 +451,7 @@ pub enum Output {
     Persist {
         /// ID of the batch.
         batch: BatchId,
-        /// The writes.
+        /// The writes to persist atomically.
         writes: Vec<Write>,
     },
     /// The response to a command.

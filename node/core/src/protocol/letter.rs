@@ -9,8 +9,8 @@ use minicbor::{Decode, Encode};
 use orbweave_model::limit;
 use orbweave_model::wire::{self, WireError};
 
-/// A message between nodes that may be longer than a datagram. Unknown variants from newer versions are
-/// safely rejected.
+/// A message between nodes that may be longer than a datagram. A variant that only a newer version knows
+/// fails to decode, without other effects.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Letter {
     /// A message about a job.
@@ -19,10 +19,10 @@ pub enum Letter {
     /// A message about the slot store of exclusive work.
     #[n(1)]
     Vault(#[n(0)] VaultMessage),
-    /// A message about the custody of workloads' messages.
+    /// A message of the custody protocol, which stores and forwards the messages that workloads publish.
     #[n(2)]
     Custody(#[n(0)] CustodyMessage),
-    /// Messages about stores that replicas share.
+    /// Messages of the protocol that replicates the key-value stores shared by a workload's replicas.
     #[n(3)]
     Registers(#[n(0)] Vec<RegisterMessage>),
 }

@@ -9,8 +9,8 @@ use orbweave_contact::{Elements, GroundStation, Satellite, Walker, WalkerKind};
 use orbweave_model::{NodeId, Wall};
 
 /// Maximum length of a line in a two-line element set.
-const LINE_BYTES_MAX: usize = 69;
-/// Maximum number of passes in a plan.
+const TLE_LINE_BYTES_MAX: usize = 69;
+/// Maximum number of passes (scheduled contacts) in a contact plan.
 pub const PASSES_MAX: usize = 64;
 
 /// The contact plan in a node record. A node with an orbit or passes is on scheduled links. A node with only
@@ -33,30 +33,31 @@ pub struct LinkPlan {
 /// rejects the whole node record, and therefore the node.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Orbit {
-    /// Two-line elements, for SGP4.
+    /// An orbit given as a two-line element set (TLE), which is propagated with the SGP4 model.
     #[n(0)]
     #[cbor(map)]
     Elements {
-        /// The first line.
+        /// The first line of the two-line element set.
         #[n(0)]
         line1: String,
-        /// The second line.
+        /// The second line of the two-line element set.
         #[n(1)]
         line2: String,
     },
-    /// A position in a Walker shell.
+    /// An orbit given as a position in a Walker constellation shell.
     #[n(1)]
     Walker(#[n(0)] WalkerSlot),
 }
 
-/// A satellite's position in a Walker shell, with the parameters of the shell.
+/// A satellite's position in a Walker constellation shell (evenly spaced satellites at one altitude and
+/// inclination), with the parameters of the shell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct WalkerSlot {
     /// Whether the planes are spread over 180 degrees (Walker star) rather than 360 degrees (Walker delta).
     #[n(0)]
     pub star: bool,
-    /// Inclination, in millionths of a degree.
+    /// Orbital inclination, in millionths of a degree.
     #[n(1)]
     pub inclination_microdeg: u32,
     /// Altitude above the equatorial radius, in metres.
@@ -68,7 +69,8 @@ pub struct WalkerSlot {
     /// Number of satellites in each plane.
     #[n(4)]
     pub satellites_per_plane: u32,
-    /// Walker's phasing parameter *f*.
+    /// The phasing parameter *f* of the Walker constellation, which sets the offset between satellites in
+    /// adjacent planes.
     #[n(5)]
     pub phasing: u32,
     /// Time at which the first satellite crosses the equator at right ascension zero.
@@ -123,7 +125,7 @@ impl LinkPlan {
 
     /// Validates the plan and converts it to the form used for computations.
     pub fn chart(&self, name: &str) -> Result<Chart, String> {
-        let satellite = self.orbit.as_ref().map(|orbit| orbit.satellite(name)).transpose()?;
+        let satellite = self.orbit.as_ref().map(|orbit| orbit.to_satellite(name)).transpose()?;
         let station = self.site.as_ref().map(|site| site.station(name)).transpose()?;
         let passes = self.passes.clone().unwrap_or_default();
         if passes.len() > PASSES_MAX {
@@ -131,7 +133,7 @@ impl LinkPlan {
         }
         let are_disjoint = passes.windows(2).all(|pair| pair[0].ends <= pair[1].begins);
         if !are_disjoint || passes.iter().any(|pass| pass.begins >= pass.ends) {
-            return Err("passes out of order".to_owned());
+            return Err("the passes are out of order, overlap, or do not end after they begin".to_owned());
         }
         Ok(Chart { satellite, station, passes })
     }
@@ -161,10 +163,10 @@ impl Chart {
 }
 
 impl Orbit {
-    fn satellite(&self, name: &str) -> Result<Satellite, String> {
+    fn to_satellite(&self, name: &str) -> Result<Satellite, String> {
         match self {
             Orbit::Elements { line1, line2 } => {
-                if line1.len() > LINE_BYTES_MAX || line2.len() > LINE_BYTES_MAX {
+                if line1.len() > TLE_LINE_BYTES_MAX || line2.len() > TLE_LINE_BYTES_MAX {
                     return Err("a TLE line is too long".to_owned());
                 }
                 if [line1, line2].iter().any(|line| line.contains(['\n', '\r'])) {

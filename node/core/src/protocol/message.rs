@@ -7,10 +7,11 @@ use orbweave_model::{Resources, WorkloadName, limit};
 use orbweave_scheduler::coordinate::Coordinate;
 use orbweave_scheduler::verdict::Verdict;
 
-/// A datagram between nodes. Unknown variants from newer versions are safely rejected.
+/// A datagram between nodes. A variant that only a newer version knows fails to decode, without other
+/// effects.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Message<'b> {
-    /// A membership message, which has its own framing.
+    /// An encoded message of the membership protocol, which has its own framing.
     #[n(0)]
     Membership(#[cbor(b(0), with = "minicbor::bytes")] &'b [u8]),
     /// A placer's offer of a slot.
@@ -46,10 +47,10 @@ pub enum Message<'b> {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct LeaseRequest {
-    /// The workload.
+    /// The workload that the slot belongs to.
     #[n(0)]
     pub workload: WorkloadName,
-    /// The slot.
+    /// The number of the slot for which the lease is requested.
     #[n(1)]
     pub slot: u32,
     /// The requester's ballot, which must be higher than that of the previous lease holder.
@@ -64,13 +65,13 @@ pub struct LeaseRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct LeaseAnswer {
-    /// The workload.
+    /// The workload that the slot belongs to.
     #[n(0)]
     pub workload: WorkloadName,
-    /// The slot.
+    /// The number of the slot for which the lease was requested.
     #[n(1)]
     pub slot: u32,
-    /// The `round` of the request.
+    /// ID of the request that this response belongs to, copied from the request's `round` field.
     #[n(2)]
     pub round: u64,
     /// The reason for a refusal, or `None` if the lease was granted and persisted.
@@ -79,7 +80,7 @@ pub struct LeaseAnswer {
     /// The ballot under which the lease was granted.
     #[n(4)]
     pub ballot: Option<u64>,
-    /// The change that created the sender's voter set, or `None` for the initial set.
+    /// ID of the sender's voter set, or `None` for the initial set.
     #[n(5)]
     pub change: Option<Change>,
 }
@@ -103,7 +104,7 @@ pub struct Offer {
     /// Offer ID, chosen by the placer and repeated in the response.
     #[n(0)]
     pub id: u64,
-    /// The workload.
+    /// The workload whose slots are offered.
     #[n(1)]
     pub workload: WorkloadName,
     /// The workload's generation, as known to the placer.
@@ -112,7 +113,8 @@ pub struct Offer {
     /// The first offered slot.
     #[n(3)]
     pub slot: u32,
-    /// The highest epoch of any claim on the slot that the placer has seen and considers dead.
+    /// The highest epoch among the claims on the slot that the placer has seen and considers no longer in
+    /// effect.
     #[n(4)]
     pub epoch_seen: u64,
     /// Number of the workload's slots that the candidate holds, as known to the placer.
@@ -121,8 +123,9 @@ pub struct Offer {
     /// The candidate's placement score, computed by the placer and recorded in the claim.
     #[n(6)]
     pub score: i64,
-    /// Number of consecutive slots, if more than one. A candidate that accepts takes as many as it has
-    /// capacity for, and at least the first. Nodes of the previous version take only the first.
+    /// Number of consecutive slots offered, or `None` for a single slot. A candidate that accepts takes as
+    /// many as it has capacity for, and at least the first. Nodes of the previous version take only the
+    /// first.
     #[n(7)]
     pub count: Option<u32>,
 }

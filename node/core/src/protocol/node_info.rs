@@ -9,15 +9,15 @@ use orbweave_model::{Labels, Resources, Wall, limit};
 use orbweave_scheduler::coordinate::Coordinate;
 use std::net::SocketAddr;
 
-/// Maximum number of interfaces that a node may deny.
+/// Maximum number of entries in a node's list of interfaces that it denies to components.
 pub const DENIES_MAX: usize = 64;
 
-/// An incarnation of a node: one run of its process. It is encoded after the [`NodeInfo`] in the node record,
-/// because nodes of the first release do not support it.
+/// An incarnation of a node: one run of its process. In the node record it is a separate field after the
+/// [`NodeInfo`], because nodes of the first Orbweave release do not support incarnations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Life {
-    /// A random number chosen at startup.
+    /// A random number, chosen at startup, that identifies this run of the process.
     #[n(0)]
     pub number: u64,
     /// Time at which the process started.
@@ -54,13 +54,15 @@ pub struct NodeInfo {
     /// The node's contact plan, if an orbit or a table of passes determines its connectivity.
     #[n(7)]
     pub plan: Option<LinkPlan>,
-    /// TTL of the node's records in milliseconds, if longer than the default. Read by the record store.
+    /// Time to live of the node's records in milliseconds, if longer than the default. The record store uses
+    /// it to expire the records.
     #[n(8)]
     pub lives_ms: Option<u64>,
-    /// Interfaces, or packages of interfaces, that the node grants to no guest.
+    /// Interfaces, or packages of interfaces, that no component may use on this node.
     #[n(9)]
     pub denies: Option<Vec<String>>,
-    /// The node's network coordinate for estimating round-trip times, if it was reliable.
+    /// The node's network coordinate for estimating round-trip times, or `None` if the coordinate was not yet
+    /// reliable when the record was published.
     #[n(10)]
     pub coordinate: Option<Coordinate>,
     /// Whether the node left gracefully, so that its absence is not treated as a failure.

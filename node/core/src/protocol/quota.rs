@@ -5,7 +5,7 @@ use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Namespace, Resources, Wall, limit};
 use orbweave_scheduler::quota::Bounds;
 
-/// The body of a quota record, with which an admission key limits the resources of a namespace.
+/// The body of a quota record, which limits the resources of a namespace. It is signed with an admission key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Quota {
@@ -32,7 +32,7 @@ impl Quota {
 /// The quota and resource usage of a namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NamespaceReport {
-    /// The namespace.
+    /// The namespace that the report describes.
     pub namespace: Namespace,
     /// Generation of the quota, or 0 if the namespace has never had one.
     pub generation: u64,

@@ -20,18 +20,19 @@ pub const STORE_BYTES_MAX: u64 = 1 << 30;
 pub const KEYS_AT_ONCE_MAX: usize = 1_000;
 /// Maximum total size of the values in one response, in bytes.
 pub const ANSWER_BYTES_MAX: usize = 16 << 20;
-/// Maximum number of writers whose last write a register remembers.
+/// Maximum number of writers for which a register keeps a mark of their last write.
 pub const WRITERS_MAX: usize = 16;
 
 /// The voters that hold a workload's shared stores.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct StoreVoters {
-    /// The voter set and its successor. The lease duration is unused.
+    /// The current voter set and its successor, if any. The lease duration in this value is not used for
+    /// stores.
     #[n(0)]
     pub voters: Exclusive,
-    /// Time at which the voters were first chosen. A node that lost its state after this time may have lost
-    /// data of the stores.
+    /// Time at which the stores' voters were first chosen. A node that lost its state after this time may
+    /// have lost some of the stores' data.
     #[n(1)]
     pub since: Wall,
 }
@@ -49,7 +50,8 @@ pub enum StoreOperation {
     Swap(String, Option<Vec<u8>>, Vec<u8>),
     /// Lists the keys after the given one, in sorted order.
     Keys(Option<String>),
-    /// Changes objects in a container's index. Each object is changed independently.
+    /// Applies changes to the metadata of objects in a container's index. Each object is changed
+    /// independently.
     Change(Vec<(String, ObjectChange)>),
 }
 
@@ -60,9 +62,10 @@ pub enum StoreOutcome {
     Values(Vec<Option<Vec<u8>>>),
     /// The write is complete and durable.
     Done,
-    /// The value after an addition or, at the start of an upload, the maximum size of the object in bytes.
+    /// A numeric result: the new value after an addition or, when an object upload starts, the maximum size
+    /// of the object in bytes.
     Number(i64),
-    /// Whether the key had the expected value and was set.
+    /// The result of a compare-and-swap: whether the key had the expected value and was set.
     Swapped(bool),
     /// A page of keys and, if there are more, the last key examined, from which to continue.
     Keys(Vec<String>, Option<String>),
@@ -77,7 +80,7 @@ pub struct StoreRequest {
     pub store: String,
     /// The requested operation.
     pub operation: StoreOperation,
-    /// Timeout within which a response is guaranteed.
+    /// Timeout of the request. A response, possibly an error, is guaranteed within this time.
     pub within: Duration,
 }
 
@@ -87,20 +90,21 @@ pub struct StoreRequest {
 #[cbor(array)]
 pub struct Ballot(#[n(0)] pub u64, #[n(1)] pub u64);
 
-/// The contents of a register.
+/// The contents of a register (one key of a shared store): its value, its expiry time and marks of recent
+/// writes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(array)]
 pub struct Content {
     /// The value, or `None` before the first write and after a deletion.
     #[n(0)]
     pub value: Option<ByteVec>,
-    /// Total number of write marks ever added. A write adds one mark for each node on whose behalf it was
-    /// made.
+    /// Total number of entries ever added to `marks`. A write adds one mark for each node on whose behalf it
+    /// was made.
     #[n(1)]
     pub writes: u64,
-    /// The last write of each recent writer, newest last, as a writer ID (chosen when the node starts) and a
-    /// sequence number. A writer that received no response looks for its mark here to learn whether the write
-    /// took effect.
+    /// Marks that identify the last write of each recent writer, newest last. Each is a writer ID (chosen
+    /// when the node starts) and a sequence number. A writer that received no response looks for its mark
+    /// here to learn whether its write took effect.
     #[n(2)]
     pub marks: Vec<(u64, u64)>,
     /// Time at which the value expires.
@@ -112,16 +116,16 @@ pub struct Content {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct Place {
-    /// The workload.
+    /// The workload that owns the store.
     #[n(0)]
     pub workload: WorkloadName,
-    /// The change that created the voter set being addressed.
+    /// ID of the voter set to which the request is addressed.
     #[n(1)]
     pub change: Change,
-    /// The store.
+    /// Name of the store that contains the register.
     #[n(2)]
     pub store: String,
-    /// The key.
+    /// The register's key within the store.
     #[n(3)]
     pub key: String,
 }
@@ -141,7 +145,7 @@ pub enum RegisterAct {
     /// Compare-and-swap: writes the second value if the register has the first.
     #[n(3)]
     Swap(#[n(0)] Option<ByteVec>, #[n(1)] ByteVec),
-    /// Changes the object that the register describes.
+    /// Applies a change to the object metadata that the register holds.
     #[n(4)]
     Change(#[n(0)] ObjectChange),
 }
@@ -158,7 +162,7 @@ pub enum RegisterPiece {
     /// The value after the addition.
     #[n(2)]
     Number(#[n(0)] i64),
-    /// Whether the register had the expected value and was written.
+    /// The result of a compare-and-swap: whether the register had the expected value and was written.
     #[n(3)]
     Swapped(#[n(0)] bool),
 }
@@ -167,12 +171,12 @@ pub enum RegisterPiece {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct ForwardedTask {
-    /// The write mark by which the sender can recognise the task in the register: its writer ID and a
-    /// sequence number.
+    /// The sender's writer ID and a sequence number. Executing the task records this mark in the register, so
+    /// that the sender can determine whether the task took effect.
     #[n(0)]
     pub mark: (u64, u64),
-    /// The highest ballot time under which the task may be executed. Above it, the sender may execute the
-    /// task itself.
+    /// Deadline for executing the task, as the highest permitted ballot time in microseconds. After the
+    /// deadline, the sender may execute the task itself.
     #[n(1)]
     pub until: u64,
     /// The operations, in execution order.
@@ -180,14 +184,15 @@ pub struct ForwardedTask {
     pub acts: Vec<RegisterAct>,
 }
 
-/// A message of the register protocol, with the round that it belongs to.
+/// A message of the protocol that replicates shared stores, with the ID of the request round that it belongs
+/// to.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct RegisterMessage {
     /// The round ID, chosen by the requester and repeated in the response.
     #[n(0)]
     pub round: u64,
-    /// The request or response.
+    /// The request or response that the message carries.
     #[n(1)]
     pub body: RegisterBody,
 }
@@ -201,18 +206,19 @@ pub enum RegisterBody {
     /// Requests a promise to reject all ballots below the given one.
     #[n(1)]
     Prepare(#[n(0)] Place, #[n(1)] Ballot),
-    /// Requests that the voter store the contents under the first ballot, and then reject ballots below the
-    /// second.
+    /// Requests that the voter store the contents under the first ballot. If a second ballot is given, the
+    /// voter also promises to reject all ballots below it.
     #[n(2)]
     Accept(#[n(0)] Place, #[n(1)] Ballot, #[n(2)] Content, #[n(3)] Option<Ballot>),
-    /// Notifies the voter that all voters have the deletion with this ballot, so the register can be removed.
+    /// Notifies the voter that all voters have accepted the deletion with this ballot, so the register can be
+    /// removed.
     #[n(3)]
     Forget(#[n(0)] Place, #[n(1)] Ballot),
     /// Requests the keys that follow the given one.
     #[n(4)]
     List(#[n(0)] Place),
-    /// Requests the registers that follow the given store and key. Sent by a future voter, or by one that
-    /// lost its state.
+    /// Requests a page of a workload's registers, starting after the given store and key. Sent by a node that
+    /// is becoming a voter, or by a voter that lost its state.
     #[n(5)]
     Copy(#[n(0)] WorkloadName, #[n(1)] Option<(String, String)>),
     /// Response to `Read`: the contents and the ballot under which they were accepted.
@@ -225,8 +231,8 @@ pub enum RegisterBody {
     /// Response to `Accept`: the contents are durable.
     #[n(8)]
     Accepted,
-    /// Response to `Prepare` or `Accept`: the given ballot was promised to another proposer. It is zero if
-    /// the node is not currently voting.
+    /// Response to `Prepare` or `Accept`: the request was refused because the given ballot was promised to
+    /// another proposer. The ballot is zero if the responding node is not currently voting.
     #[n(9)]
     Refused(#[n(0)] Ballot),
     /// Response to `List`: the keys, each with its ballot and whether it has a value, and whether more keys
@@ -236,7 +242,8 @@ pub enum RegisterBody {
     /// Response to `Copy`: the registers, the highest promised ballot, and whether more registers follow.
     #[n(11)]
     Copied(#[n(0)] Vec<RegisterEntry>, #[n(1)] Ballot, #[n(2)] bool),
-    /// Requests that the voter that coordinates a busy store's writes execute a task.
+    /// Forwards operations on a register to the voter that coordinates a busy store's writes, for that voter
+    /// to execute.
     #[n(12)]
     Forward(#[n(0)] Place, #[n(1)] ForwardedTask),
     /// Response to `Forward`: the result of each operation, or no results if the task was not executed. A
@@ -249,13 +256,13 @@ pub enum RegisterBody {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct RegisterEntry {
-    /// The workload.
+    /// The workload that owns the store.
     #[n(0)]
     pub workload: WorkloadName,
-    /// The store.
+    /// Name of the store that contains the register.
     #[n(1)]
     pub store: String,
-    /// The key.
+    /// The register's key within the store.
     #[n(2)]
     pub key: String,
     /// The ballot under which the contents were accepted.

@@ -8,23 +8,23 @@ use std::net::SocketAddr;
 
 /// Maximum number of node groups ([`Room`]) in a summary.
 pub const ROOMS_MAX: usize = 16;
-/// Maximum number of distinct values of a label that is used to group nodes. A label with more values in one
-/// zone identifies individual nodes rather than kinds of node.
+/// Maximum number of distinct values that a label may have in a zone and still be used to group nodes in the
+/// zone summary. A label with more values identifies individual nodes rather than kinds of node.
 pub const VALUES_MAX: usize = 8;
-/// Maximum number of gateways that a summary lists in `gone`, and in `apart`.
+/// Maximum length of each of the gateway lists in a zone summary, `Summary::gone` and `Summary::apart`.
 pub const NAMED_MAX: usize = 256;
 
 /// A node's role in communication between zones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Office {
-    /// A former gateway.
+    /// No role: the node was a gateway, but has stepped down.
     #[n(0)]
     None,
     /// A gateway, which has links to the gateways of other zones.
     #[n(1)]
     Gateway,
-    /// The gateway that leads its zone. Only its zone assignments are in effect.
+    /// The gateway that leads its zone. Only the leader's zone assignments are in effect.
     #[n(2)]
     Leader,
 }
@@ -39,7 +39,7 @@ pub struct Room {
     /// Number of nodes in the group.
     #[n(1)]
     pub nodes: u32,
-    /// The most free resources on any single node.
+    /// The largest free resources on any single node of the group.
     #[n(2)]
     pub most: Resources,
     /// Total free resources of the group.
@@ -55,13 +55,13 @@ pub struct Summary {
     /// Name of the zone.
     #[n(0)]
     pub zone: String,
-    /// The author's role.
+    /// The role of the node that published the summary: leader, gateway or neither.
     #[n(1)]
     pub office: Office,
     /// A number that increases each time the author becomes a gateway or is declared down by other gateways.
     #[n(2)]
     pub generation: u64,
-    /// The author's addresses.
+    /// Network addresses of the gateway that published the summary.
     #[n(3)]
     pub addresses: Vec<String>,
     /// The author's encoded certificate.
@@ -74,14 +74,16 @@ pub struct Summary {
     /// nodes count the slots themselves.
     #[n(6)]
     pub slots: u32,
-    /// Free capacity by node group. Only a leader sets it.
+    /// The zone's free capacity, for each group of nodes with common labels. Only the zone's leader fills
+    /// this in.
     #[n(7)]
     pub rooms: Vec<Room>,
-    /// Leaders of other zones whose records this zone ignores, because they are lost or were replaced.
+    /// Leaders of other zones whose records this zone ignores, because those leaders are unreachable or were
+    /// replaced.
     #[n(8)]
     pub gone: Vec<NodeId>,
-    /// Other leaders of the same zone that the author sees only through other zones, which means that the
-    /// zone is split.
+    /// Other leaders of the author's own zone, which the author knows of only through other zones. A
+    /// non-empty list means that the zone is partitioned.
     #[n(9)]
     pub apart: Vec<NodeId>,
     /// The generation of the author's node record when it wrote the summary. A summary from before the

@@ -1,25 +1,26 @@
-//! The flag with which a node announces that its version supports rosters.
+//! The flag with which a node announces that its version supports rosters, the records that coordinate a
+//! change of voters.
 
 use crate::common::concat_cbor_maps;
 use minicbor::{Decode, Encode};
 use orbweave_model::{limit, wire};
 
-/// An extra field in node records and summaries. It indicates that the author takes part in voter elections
-/// and incremental copies.
+/// An extra field in node records and zone summaries. It indicates that the author supports rosters, and so
+/// takes part in electing new voters and in copying stores incrementally.
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct RosterSupport {
+struct RosterSupportField {
     #[n(13)]
     supports_rosters: Option<bool>,
 }
 
 /// Adds the roster support flag to the body of a node record or summary.
 pub(crate) fn with_roster_support(body: &[u8]) -> Vec<u8> {
-    concat_cbor_maps(body, &wire::encode(&RosterSupport { supports_rosters: Some(true) }))
+    concat_cbor_maps(body, &wire::encode(&RosterSupportField { supports_rosters: Some(true) }))
 }
 
 /// Returns whether the body of a node record or summary has the roster support flag.
 pub(crate) fn has_roster_support(body: &[u8]) -> bool {
-    let support = wire::decode_open::<RosterSupport>("a record", body, limit::RECORD_BYTES_MAX);
+    let support = wire::decode_open::<RosterSupportField>("a record", body, limit::RECORD_BYTES_MAX);
     support.is_ok_and(|support| support.supports_rosters == Some(true))
 }

@@ -9,7 +9,7 @@ use orbweave_model::{NodeId, limit};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Vote {
-    /// The slot.
+    /// The number of the leased slot.
     #[n(0)]
     pub slot: u32,
     /// The lease's ballot, which increases with each new holder.
@@ -27,22 +27,23 @@ pub struct Votes {
     /// The granted leases, by slot.
     #[n(0)]
     pub votes: Vec<Vote>,
-    /// The change that created the author's voter set, or `None` for the initial set.
+    /// ID of the author's voter set, or `None` for the initial set.
     #[n(1)]
     pub change: Option<Change>,
-    /// The most recent voter changes that the author has sealed. For each, the author grants no more leases
-    /// as a member of the preceding set.
+    /// The most recent successor voter sets in whose favour the author has sealed. Sealing means that the
+    /// author grants no more leases as a member of the preceding set.
     #[n(2)]
     pub seals: Option<Vec<Successors>>,
 }
 
 impl Votes {
-    /// Returns whether the author has sealed its voter set in favour of `next`.
+    /// Returns whether the author has sealed its voter set, that is, stopped granting leases so that `next`
+    /// can take over.
     pub fn has_sealed(&self, next: &Successors) -> bool {
         self.seals.iter().flatten().any(|seal| seal == next)
     }
 
-    /// Returns the vote for `slot`.
+    /// Returns the lease that the voter granted on `slot`, if any.
     pub(crate) fn for_slot(&self, slot: u32) -> Option<Vote> {
         self.votes.iter().copied().find(|vote| vote.slot == slot)
     }

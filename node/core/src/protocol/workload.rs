@@ -22,7 +22,7 @@ pub const HEALTH_BYTES_MAX: usize = 1_024;
 /// Maximum timeout that can be set for a call or request.
 pub const CALL_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Maximum number of [`Growth`] steps that a specification records.
+/// Maximum number of [`Growth`] steps (increases in the replica count) that a specification records.
 pub const GROWTH_MAX: usize = 16;
 /// Maximum number of a component's imports that other workloads serve.
 pub const LINKS_MAX: usize = 32;
@@ -34,10 +34,10 @@ pub const IMPORT_BYTES_MAX: usize = 256;
 #[cbor(map)]
 #[serde(rename_all = "camelCase")]
 pub struct Route {
-    /// The host name, in lower case and without a port.
+    /// The host name that a request must match, in lower case and without a port.
     #[n(0)]
     pub host: Option<String>,
-    /// The path prefix.
+    /// The path prefix that a request must match.
     #[n(1)]
     pub path: Option<String>,
     /// Whether a request may be retried if its replica fails.
@@ -48,8 +48,8 @@ pub struct Route {
     pub deadline_ms: u64,
 }
 
-/// The desired state of a workload. A deletion is also a generation, so that a node that was offline at the
-/// time still learns of it.
+/// The desired state of a workload. Deleting a workload also creates a new generation of its specification,
+/// so that a node that was offline at the time still learns of the deletion.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct WorkloadSpec {
@@ -59,13 +59,13 @@ pub struct WorkloadSpec {
     /// Whether the workload is deleted.
     #[n(1)]
     pub deleted: bool,
-    /// The release's signed envelope. Empty if `deleted` is set.
+    /// The signed, encoded release of the workload's component. Empty if `deleted` is set.
     #[cbor(n(2), with = "minicbor::bytes")]
     pub release: Vec<u8>,
-    /// Number of replicas, and thus of slots.
+    /// Number of replicas. Each replica has its own slot.
     #[n(3)]
     pub replicas: u32,
-    /// Selector that a node's labels must match.
+    /// Label selector that a node must match to run the workload.
     #[n(4)]
     pub requires: Selector,
     /// Resources required by one replica.
@@ -98,11 +98,12 @@ pub struct WorkloadSpec {
     /// Path of the health check, which must succeed before an instance counts as running.
     #[n(14)]
     pub health: Option<String>,
-    /// The workload's namespace; see [`WorkloadSpec::namespace`].
+    /// The workload's namespace, or `None` for the default namespace. See [`WorkloadSpec::namespace`].
     #[n(15)]
     pub namespace: Option<Namespace>,
-    /// The history of increases in the replica count, oldest first. It determines which replicas fit in a
-    /// quota. Absent in specifications written by versions without quotas.
+    /// The history of increases in the replica count, oldest first. If a namespace exceeds its quota, the
+    /// replicas that were requested first have priority. Absent in specifications written by versions without
+    /// quotas.
     #[n(16)]
     pub growth: Option<Vec<Growth>>,
     /// Imports of the component that are served by other workloads rather than by the host.
@@ -123,7 +124,7 @@ pub struct WorkloadSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Link {
-    /// The interface as the component names it, such as `shop:prices/lookup@1.0.0`.
+    /// Name of the imported interface, such as `shop:prices/lookup@1.0.0`.
     #[n(0)]
     pub import: String,
     /// The workload that serves the import.
@@ -131,28 +132,29 @@ pub struct Link {
     pub workload: WorkloadName,
 }
 
-/// The application, and the generation of it, in which a workload last changed. Workloads that changed
-/// together are rolled back together.
+/// A workload's membership in an application: the application's name, and its generation when the workload
+/// last changed. Workloads that changed together are rolled back together.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct PartOf {
-    /// The application.
+    /// Name of the application.
     #[n(0)]
     pub application: WorkloadName,
     /// The application's generation, incremented with each change to any of its workloads and with each
-    /// retry. A failure holds back all workloads that are submitted under the same generation.
+    /// retry. If the rollout of one workload fails, all workloads submitted under the same generation are
+    /// held back.
     #[n(1)]
     pub generation: u64,
 }
 
-/// A step in the growth of a workload: a replica count, and the time at which it was requested.
+/// An increase in a workload's replica count: the new count, and the time at which it was requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct Growth {
     /// Time at which the replica count was requested.
     #[n(0)]
     pub since: Wall,
-    /// Total number of replicas.
+    /// Total number of replicas after the increase.
     #[n(1)]
     pub replicas: u32,
 }
@@ -162,10 +164,11 @@ pub struct Growth {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Rollout {
-    /// Maximum number of slots that may lack a settled instance at the same time. At least 1.
+    /// Maximum number of slots that may be unavailable at the same time, meaning that their instance has not
+    /// yet run for the settle time. At least 1.
     #[n(0)]
     pub max_unavailable: u32,
-    /// How long an instance must run to count as settled, in milliseconds.
+    /// How long a new instance must run, in milliseconds, before the rollout considers it stable (settled).
     #[n(1)]
     pub settle_ms: u64,
     /// Whether the rollout is paused, so that no further slot is updated.
@@ -177,8 +180,8 @@ pub struct Rollout {
     /// A counter that is incremented when a user retries a revision that was rolled back.
     #[n(4)]
     pub attempt: Option<u64>,
-    /// Whether the revision had already settled in all slots before this generation, which changes only other
-    /// settings. If so, new slots start with it directly.
+    /// Whether the revision was already fully rolled out before this generation, which changes only other
+    /// settings. If so, new slots start directly with this revision.
     #[n(5)]
     pub proven: Option<bool>,
 }
@@ -187,10 +190,10 @@ pub struct Rollout {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Revision {
-    /// The generation that introduced the revision.
+    /// The generation of the workload's specification that introduced the revision.
     #[n(0)]
     pub generation: u64,
-    /// The release's signed envelope.
+    /// The signed, encoded release of the workload's component.
     #[cbor(n(1), with = "minicbor::bytes")]
     pub release: Vec<u8>,
     /// Resources required by one replica.
@@ -235,8 +238,8 @@ impl Revision {
         exceeded.map_or(Ok(()), |(_, what, max)| Err(SpecError::Bound(what, max)))
     }
 
-    /// Returns a hash of all fields except the generation. A new generation with the same hash does not
-    /// restart instances.
+    /// Returns a hash of all of the revision's fields except the generation. Instances are not restarted for
+    /// a new generation whose revision has the same hash.
     pub fn run_key(&self) -> Hash {
         let run = (&self.release, &self.env, self.need, self.call_time_ms, self.concurrency);
         match (&self.health, &self.links) {
@@ -289,9 +292,10 @@ impl WorkloadSpec {
         self.namespace.clone().unwrap_or_default()
     }
 
-    /// Updates the growth history, which determines the workload's priority in its namespace's quota.
-    /// `before` is the previous specification and the time at which it was submitted. Demand up to that of
-    /// `before` keeps its original time, and additional demand is dated `now`.
+    /// Updates the history of increases in the replica count, which determines the workload's priority in its
+    /// namespace's quota. `before` is the previous specification and the time at which it was submitted.
+    /// Replicas that `before` already requested keep their original request time, and additional replicas are
+    /// dated `now`.
     pub fn grow_from(&mut self, before: Option<(&WorkloadSpec, Wall)>, now: Wall) {
         // Quotas do not limit power, so needing more of it takes nothing from other workloads.
         let need = Resources { power_milliwatt: None, ..self.need };
@@ -314,7 +318,8 @@ impl WorkloadSpec {
         self.growth = (!self.deleted).then_some(steps);
     }
 
-    /// Returns the growth history. `submitted_at`, the time of this specification, is used if it has none.
+    /// Returns the history of increases in the replica count. If the specification has no history, returns a
+    /// single step dated `submitted_at`, the time at which the specification was submitted.
     pub(crate) fn growth_steps(&self, submitted_at: Wall) -> Vec<Growth> {
         match &self.growth {
             Some(steps) => steps.clone(),
@@ -401,11 +406,11 @@ impl WorkloadSpec {
 }
 
 /// Returns the resources that one replica uses, counting at least one instance.
-pub(crate) fn per_replica(need: &Resources) -> Resources {
+pub(crate) fn resources_per_replica(need: &Resources) -> Resources {
     Resources { instances: need.instances.max(1), ..*need }
 }
 
-/// The reason why a record body is not a valid workload specification. No state was changed.
+/// The reason why a record body is not a valid workload specification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
     /// The body could not be decoded.

@@ -2,7 +2,7 @@
 //! inputs changes, and at least every five minutes in case a change was missed. The work done while idle
 //! therefore does not grow with the mesh.
 
-use crate::catalogue::{Catalogue, Desired};
+use crate::catalogue::{Catalogue, DesiredWorkload};
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use orbweave_scheduler::lots;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,33 +10,33 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
 /// Interval between two chunks of the periodic sweep over all workloads.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
-/// Number of chunks into which a sweep is divided.
-const SWEEP_CHUNKS: usize = 30;
+const SWEEP_CHUNK_INTERVAL: Duration = Duration::from_secs(10);
+/// Number of chunks into which the periodic re-evaluation of all workloads (the sweep) is divided.
+const SWEEP_CHUNK_COUNT: usize = 30;
 /// Minimum interval between two evaluations of a large workload, because many of its claims change together.
-const LARGE_WORKLOAD_INTERVAL: Duration = Duration::from_millis(100);
+const LARGE_WORKLOAD_EVALUATION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The queue of workloads that need to be evaluated.
 #[derive(Debug)]
 pub(crate) struct ReconcileQueue {
     queued: BTreeSet<WorkloadName>,
     /// Time of the last evaluation of each large workload.
-    last_evaluated: BTreeMap<WorkloadName, Mono>,
+    last_evaluated_at: BTreeMap<WorkloadName, Mono>,
     /// Large workloads whose evaluation is postponed, with their due times.
-    postponed: BTreeMap<WorkloadName, Mono>,
-    /// The last workload of the previous sweep chunk.
+    postponed_until_by_workload: BTreeMap<WorkloadName, Mono>,
+    /// The last workload that the periodic sweep enqueued. The next chunk starts after it.
     sweep_cursor: Option<WorkloadName>,
-    next_sweep: Mono,
+    next_sweep_at: Mono,
 }
 
 impl ReconcileQueue {
     pub fn new(now: Mono) -> Self {
         Self {
             queued: BTreeSet::new(),
-            last_evaluated: BTreeMap::new(),
-            postponed: BTreeMap::new(),
+            last_evaluated_at: BTreeMap::new(),
+            postponed_until_by_workload: BTreeMap::new(),
             sweep_cursor: None,
-            next_sweep: now,
+            next_sweep_at: now,
         }
     }
 
@@ -48,17 +48,19 @@ impl ReconcileQueue {
         self.queued.extend(names);
     }
 
-    /// Enqueues all workloads that `node` claims. Called when the validity of its claims may have changed.
-    pub fn enqueue_claims_of(&mut self, catalogue: &Catalogue, node: NodeId) {
-        self.queued.extend(catalogue.claimed_by(node).iter().cloned());
+    /// Enqueues all workloads in which `node` claims slots. Called when the validity of that node's claims
+    /// may have changed.
+    pub fn enqueue_workloads_claimed_by(&mut self, catalogue: &Catalogue, node: NodeId) {
+        self.queued.extend(catalogue.workloads_claimed_by(node).iter().cloned());
     }
 
     /// Enqueues the workloads that run one replica per node. Called when a node may have become eligible for
     /// work.
-    pub fn enqueue_on_each_node(&mut self, catalogue: &Catalogue) {
-        let is_on_each =
-            |name: &&WorkloadName| catalogue.workloads().get(*name).is_some_and(Desired::is_on_each_node);
-        self.queued.extend(catalogue.constrained().iter().filter(is_on_each).cloned());
+    pub fn enqueue_per_node_workloads(&mut self, catalogue: &Catalogue) {
+        let is_on_each = |name: &&WorkloadName| {
+            catalogue.workloads().get(*name).is_some_and(DesiredWorkload::is_on_each_node)
+        };
+        self.queued.extend(catalogue.constrained_workloads().iter().filter(is_on_each).cloned());
     }
 
     /// Returns whether the queue is empty, ignoring postponed workloads.
@@ -68,23 +70,23 @@ impl ReconcileQueue {
 
     /// Returns the time at which the first postponed workload is due.
     pub fn next_due(&self) -> Option<Mono> {
-        self.postponed.values().copied().min()
+        self.postponed_until_by_workload.values().copied().min()
     }
 
     /// Returns the time until which the evaluation of a workload is postponed.
     pub fn postponed_until(&self, name: &WorkloadName) -> Option<Mono> {
-        self.postponed.get(name).copied()
+        self.postponed_until_by_workload.get(name).copied()
     }
 
-    /// Removes the state of a workload whose specification is gone.
+    /// Removes the queue's state for a workload whose specification no longer exists.
     pub fn forget(&mut self, name: &WorkloadName) {
-        self.last_evaluated.remove(name);
+        self.last_evaluated_at.remove(name);
     }
 
     /// Removes and returns the workloads to evaluate, sorted by name. A large workload that was evaluated too
     /// recently is postponed.
     pub fn take_due(&mut self, now: Mono, catalogue: &Catalogue) -> Vec<WorkloadName> {
-        for (name, _) in self.postponed.extract_if(.., |_, at| *at <= now) {
+        for (name, _) in self.postponed_until_by_workload.extract_if(.., |_, at| *at <= now) {
             self.queued.insert(name);
         }
         let is_large = |name: &WorkloadName| {
@@ -93,25 +95,28 @@ impl ReconcileQueue {
         let mut due = Vec::new();
         for name in std::mem::take(&mut self.queued) {
             if is_large(&name) {
-                let next = self.last_evaluated.get(&name).map_or(now, |last| *last + LARGE_WORKLOAD_INTERVAL);
+                let next = self
+                    .last_evaluated_at
+                    .get(&name)
+                    .map_or(now, |last| *last + LARGE_WORKLOAD_EVALUATION_INTERVAL);
                 if next > now {
-                    self.postponed.insert(name, next);
+                    self.postponed_until_by_workload.insert(name, next);
                     continue;
                 }
-                self.last_evaluated.insert(name.clone(), now);
+                self.last_evaluated_at.insert(name.clone(), now);
             }
             due.push(name);
         }
         due
     }
 
-    /// Enqueues the next chunk of the periodic sweep, if it is due.
+    /// Enqueues the next chunk of the periodic sweep, which re-evaluates all workloads, if that chunk is due.
     pub fn sweep(&mut self, now: Mono, catalogue: &Catalogue) {
-        if now < self.next_sweep {
+        if now < self.next_sweep_at {
             return;
         }
-        self.next_sweep = now + SWEEP_INTERVAL;
-        let chunk_size = catalogue.workloads().len().div_ceil(SWEEP_CHUNKS);
+        self.next_sweep_at = now + SWEEP_CHUNK_INTERVAL;
+        let chunk_size = catalogue.workloads().len().div_ceil(SWEEP_CHUNK_COUNT);
         let after = self.sweep_cursor.take();
         let from = after.as_ref().map_or(Unbounded, Excluded);
         let names = catalogue.workloads().range::<WorkloadName, _>((from, Unbounded)).map(|(name, _)| name);

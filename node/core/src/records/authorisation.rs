@@ -1,7 +1,7 @@
-//! Authorisation of records. A delegation must be valid at the record's timestamp, so that a node that joins
-//! after the delegation expired accepts the same records as older nodes. The author chooses that timestamp,
-//! so a submission through the admin API also needs a delegation that is currently valid: see
-//! [`View::authorise_submission`].
+//! Decides whether a record's author may publish it. The author's delegation must be valid at the record's
+//! timestamp, so that a node that joins after the delegation expired accepts the same records as older nodes.
+//! Because the author chooses that timestamp, a submission through the admin API also needs a delegation that
+//! is currently valid: see [`AuthorisationView::authorise_submission`].
 
 use crate::allotment::Allotment;
 use crate::context::Context;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 /// The node state that authorisation depends on.
 #[derive(Clone, Copy)]
-pub(crate) struct View<'a> {
+pub(crate) struct AuthorisationView<'a> {
     pub authority: &'a Authority,
     /// All nodes of this zone.
     pub nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
@@ -35,10 +35,10 @@ pub(crate) struct View<'a> {
 
 /// Why a record is not authorised.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RightsError {
+pub(crate) enum AuthorisationError {
     #[error("the author's key was revoked")]
     AuthorRevoked,
-    #[error("the author has no node record on this node")]
+    #[error("the author is not a known member: this node has no node record for it")]
     NotAMember,
     #[error("the key {} no longer has the role {role}: its delegation has expired; renew it with `orbweave \
          grant {author} --role {role}`", .author.short())]
@@ -54,29 +54,29 @@ pub(crate) enum RightsError {
     #[error("the author is not authorised to choose voters")]
     MayNotChooseVoters,
     #[error("the node record describes a node other than its author")]
-    ForeignNodeRecord,
+    NodeRecordAuthorMismatch,
     #[error("the zone summary names a node other than its author")]
-    ForeignSummary,
+    SummaryAuthorMismatch,
     #[error("the certificate belongs to another node")]
-    ForeignCertificate,
+    CertificateNodeMismatch,
     #[error("the certificate does not match the record's node or author")]
-    ForeignRenewal,
+    RenewalMismatch,
     #[error("the author of the zone assignment is not a known gateway")]
     NotAGateway,
     #[error("the zone assignment is for a zone other than its author's")]
-    ForeignZone,
+    AssignmentZoneMismatch,
     #[error("invalid secret name")]
     InvalidSecretName,
     #[error("job tickets and receipts cannot be published as records")]
-    JobRecord,
+    JobRecordNotPublishable,
     #[error("the trust record's key is not the hash of its document")]
     TrustKeyMismatch,
     #[error("the trust record is not signed by a root key")]
     TrustNotFromRoot,
     #[error(transparent)]
-    Key(#[from] IdError),
+    InvalidRecordKey(#[from] IdError),
     #[error(transparent)]
-    Body(#[from] WireError),
+    InvalidBody(#[from] WireError),
     #[error(transparent)]
     Spec(#[from] SpecError),
     #[error(transparent)]
@@ -88,7 +88,7 @@ pub(crate) enum RightsError {
 /// Returns the role that the author of a record needs, for the record kinds that users sign.
 fn required_role(kind: RecordKind) -> Option<Roles> {
     match kind {
-        RecordKind::WORKLOAD | RecordKind::CORDON | RecordKind::SECRET | RecordKind::VOTER_ORDER => {
+        RecordKind::WORKLOAD | RecordKind::CORDON | RecordKind::SECRET | RecordKind::VOTER_CHANGE_REQUEST => {
             Some(Roles::OPERATE)
         }
         RecordKind::QUOTA | RecordKind::CERTIFICATE => Some(Roles::ADMIT),
@@ -96,24 +96,25 @@ fn required_role(kind: RecordKind) -> Option<Roles> {
     }
 }
 
-impl View<'_> {
+impl AuthorisationView<'_> {
     /// Checks that the author of a record may publish it. Returns the reason if not.
-    pub fn authorise(&self, ctx: &Context, record: &Record) -> Result<(), RightsError> {
+    pub fn authorise(&self, ctx: &Context, record: &Record) -> Result<(), AuthorisationError> {
         let RecordId { kind, key, author } = record.id();
         let node = NodeId::from(*author);
         // A trust document is valid regardless of which root key wrapped it in a record.
         if *kind != RecordKind::TRUST && self.authority.is_revoked(author) {
-            return Err(RightsError::AuthorRevoked);
+            return Err(AuthorisationError::AuthorRevoked);
         }
-        let signed_at = record.hlc().wall.min(ctx.wall());
-        let require_role = |role, refusal: RightsError| match self.authority.may(author, role, signed_at) {
-            true => Ok(()),
-            false => Err(refusal),
-        };
+        let signed_at = record.hlc().wall.min(ctx.wall_time());
+        let require_role =
+            |role, refusal: AuthorisationError| match self.authority.may(author, role, signed_at) {
+                true => Ok(()),
+                false => Err(refusal),
+            };
         match *kind {
             RecordKind::NODE => {
                 if *key != author.to_string() {
-                    return Err(RightsError::ForeignNodeRecord);
+                    return Err(AuthorisationError::NodeRecordAuthorMismatch);
                 }
                 let body = NodeBody::from_record(record)?;
                 self.check_node_certificate(ctx, node, &body.info.certificate)
@@ -121,17 +122,17 @@ impl View<'_> {
             RecordKind::CLAIM => {
                 self.check_member(node)?;
                 key.parse::<WorkloadName>()?;
-                body::claim(record).map(drop).map_err(Into::into)
+                body::decode_claim(record).map(drop).map_err(Into::into)
             }
             RecordKind::WORKLOAD => {
-                require_role(Roles::OPERATE, RightsError::MayNotDeploy)?;
+                require_role(Roles::OPERATE, AuthorisationError::MayNotDeploy)?;
                 key.parse::<WorkloadName>()?;
                 WorkloadBody::from_record(record).map(drop).map_err(Into::into)
             }
-            RecordKind::TRUST => self.authorise_trust(ctx, record),
+            RecordKind::TRUST => self.authorise_trust_record(ctx, record),
             RecordKind::SUMMARY => {
                 if *key != node.to_string() {
-                    return Err(RightsError::ForeignSummary);
+                    return Err(AuthorisationError::SummaryAuthorMismatch);
                 }
                 let summary = record.read(Summary::decode)?;
                 self.check_node_certificate(ctx, node, &summary.certificate)
@@ -140,40 +141,40 @@ impl View<'_> {
                 key.parse::<WorkloadName>()?;
                 let assignment = record.read(Allotment::decode)?;
                 match self.zones.zone_of(node) {
-                    None => Err(RightsError::NotAGateway),
+                    None => Err(AuthorisationError::NotAGateway),
                     Some(zone) if zone == assignment.zone => Ok(()),
-                    Some(_) => Err(RightsError::ForeignZone),
+                    Some(_) => Err(AuthorisationError::AssignmentZoneMismatch),
                 }
             }
             RecordKind::CERTIFICATE => {
                 // An expired renewal is stored too. It is verified again before any use.
                 let verify = |at| self.verify_certificate(ctx, record.body(), at);
-                let certificate = verify(ctx.wall()).or_else(|_| verify(signed_at))?;
+                let certificate = verify(ctx.wall_time()).or_else(|_| verify(signed_at))?;
                 if certificate.node.to_string() == *key && certificate.issuer == *author {
                     Ok(())
                 } else {
-                    Err(RightsError::ForeignRenewal)
+                    Err(AuthorisationError::RenewalMismatch)
                 }
             }
             RecordKind::CORDON => {
-                require_role(Roles::OPERATE, RightsError::MayNotCordon)?;
+                require_role(Roles::OPERATE, AuthorisationError::MayNotCordon)?;
                 key.parse::<NodeId>()?;
                 Cordon::decode(record.body()).map(drop).map_err(Into::into)
             }
             RecordKind::QUOTA => {
-                require_role(Roles::ADMIT, RightsError::MayNotSetQuotas)?;
+                require_role(Roles::ADMIT, AuthorisationError::MayNotSetQuotas)?;
                 key.parse::<Namespace>()?;
                 Quota::decode(record.body()).map(drop).map_err(Into::into)
             }
             RecordKind::SECRET => {
-                require_role(Roles::OPERATE, RightsError::MayNotSetSecrets)?;
+                require_role(Roles::OPERATE, AuthorisationError::MayNotSetSecrets)?;
                 if !is_plain_name(key) {
-                    return Err(RightsError::InvalidSecretName);
+                    return Err(AuthorisationError::InvalidSecretName);
                 }
                 Secret::decode(record.body()).map(drop).map_err(Into::into)
             }
-            RecordKind::VOTER_ORDER => {
-                require_role(Roles::OPERATE, RightsError::MayNotChooseVoters)?;
+            RecordKind::VOTER_CHANGE_REQUEST => {
+                require_role(Roles::OPERATE, AuthorisationError::MayNotChooseVoters)?;
                 key.parse::<WorkloadName>()?;
                 VoterOrder::decode(record.body()).map(drop).map_err(Into::into)
             }
@@ -187,45 +188,51 @@ impl View<'_> {
                 let presented = &record.read(Roster::decode)?.certificate;
                 // A roster outlives its certificate, because its history may be the only proof of the current
                 // voters.
-                let presented =
-                    Certificate::verify_for_renewal(presented, self.authority, ctx.wall(), &*ctx.check);
+                let presented = Certificate::verify_for_renewal(
+                    presented,
+                    self.authority,
+                    ctx.wall_time(),
+                    &*ctx.signature_verifier,
+                );
                 match presented?.node == node {
                     true => Ok(()),
-                    false => Err(RightsError::ForeignCertificate),
+                    false => Err(AuthorisationError::CertificateNodeMismatch),
                 }
             }
-            RecordKind::JOB | RecordKind::RECEIPT => Err(RightsError::JobRecord),
+            RecordKind::JOB | RecordKind::RECEIPT => Err(AuthorisationError::JobRecordNotPublishable),
             // A record kind from a newer version is stored and forwarded for nodes that understand it.
             _ if self.authority.may(author, Roles::OPERATE, signed_at) => Ok(()),
             _ => self.check_member(node),
         }
     }
 
-    /// Like [`View::authorise`], for a record from the admin API. Backdating does not revive an expired delegation.
-    pub fn authorise_submission(&self, ctx: &Context, record: &Record) -> Result<(), RightsError> {
+    /// Checks that the author of a record submitted through the admin API may publish it. Unlike
+    /// [`AuthorisationView::authorise`], this requires a delegation that is currently valid, so that
+    /// backdating the record cannot bypass an expiry.
+    pub fn authorise_submission(&self, ctx: &Context, record: &Record) -> Result<(), AuthorisationError> {
         let RecordId { kind, author, .. } = record.id();
         // Other kinds are signed by a node's key, wrapped by a root key, or from a newer version.
         let is_exempt = *kind == RecordKind::TRUST || self.check_member(NodeId::from(*author)).is_ok();
         if let Some(role) = required_role(*kind).or((!is_exempt).then_some(Roles::OPERATE))
             && self.authority.was_entrusted(author, role)
-            && !self.authority.may(author, role, ctx.wall().max(record.hlc().wall))
+            && !self.authority.may(author, role, ctx.wall_time().max(record.hlc().wall))
         {
-            return Err(RightsError::DelegationExpired { author: *author, role });
+            return Err(AuthorisationError::DelegationExpired { author: *author, role });
         }
         self.authorise(ctx, record)
     }
 
     /// Checks that a trust record is keyed by the hash of its document and signed by a root key, so that
     /// other keys cannot publish duplicates of it.
-    fn authorise_trust(&self, ctx: &Context, record: &Record) -> Result<(), RightsError> {
+    fn authorise_trust_record(&self, ctx: &Context, record: &Record) -> Result<(), AuthorisationError> {
         let genesis = self.authority.genesis();
         if record.id().key != Hash::of(record.body()).to_string() {
-            return Err(RightsError::TrustKeyMismatch);
+            return Err(AuthorisationError::TrustKeyMismatch);
         }
         if !genesis.roots.contains(&record.id().author) {
-            return Err(RightsError::TrustNotFromRoot);
+            return Err(AuthorisationError::TrustNotFromRoot);
         }
-        match TrustStatement::verify(record.body(), ctx.mesh, genesis, &*ctx.check) {
+        match TrustStatement::verify(record.body(), ctx.mesh, genesis, &*ctx.signature_verifier) {
             // A document from a newer version is stored for nodes that understand it.
             Ok(_) | Err(TrustError::UnknownKind { .. }) => Ok(()),
             Err(error) => Err(error.into()),
@@ -237,8 +244,8 @@ impl View<'_> {
         ctx: &Context,
         certificate: &[u8],
         at: Wall,
-    ) -> Result<Certificate, RightsError> {
-        Certificate::verify(certificate, self.authority, at, &*ctx.check).map_err(Into::into)
+    ) -> Result<Certificate, AuthorisationError> {
+        Certificate::verify(certificate, self.authority, at, &*ctx.signature_verifier).map_err(Into::into)
     }
 
     fn check_node_certificate(
@@ -246,15 +253,15 @@ impl View<'_> {
         ctx: &Context,
         node: NodeId,
         certificate: &[u8],
-    ) -> Result<(), RightsError> {
-        if self.verify_certificate(ctx, certificate, ctx.wall())?.node == node {
+    ) -> Result<(), AuthorisationError> {
+        if self.verify_certificate(ctx, certificate, ctx.wall_time())?.node == node {
             Ok(())
         } else {
-            Err(RightsError::ForeignCertificate)
+            Err(AuthorisationError::CertificateNodeMismatch)
         }
     }
 
-    fn check_member(&self, node: NodeId) -> Result<(), RightsError> {
-        if self.nodes.contains_key(&node) { Ok(()) } else { Err(RightsError::NotAMember) }
+    fn check_member(&self, node: NodeId) -> Result<(), AuthorisationError> {
+        if self.nodes.contains_key(&node) { Ok(()) } else { Err(AuthorisationError::NotAMember) }
     }
 }

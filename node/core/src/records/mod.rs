@@ -1,10 +1,11 @@
-//! This node's records: the newest version of each, plus those that are dated in the future or waiting for
-//! the disk. A record that this node signs is staged, and invisible even to this node, until it is durable.
-//! The [authorisation](authorisation) module decides whether an author may publish a record.
+//! Stores this node's records: the newest version of each, plus versions that are dated in the future or not
+//! yet written to disk. A record that this node signs is first staged, and takes no effect, even on this
+//! node, until it is durable. The [authorisation](authorisation) module decides whether an author may publish
+//! a record.
 
 mod authorisation;
 
-pub(crate) use authorisation::{RightsError, View};
+pub(crate) use authorisation::{AuthorisationError, AuthorisationView};
 
 use crate::context::{AfterCommit, Context};
 use crate::io::{BatchId, Write};
@@ -17,12 +18,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Maximum number of future-dated records that are held back until their timestamp is reached.
-pub(crate) const HELD_BACK_MAX: usize = 1_024;
+pub(crate) const FUTURE_DATED_RECORDS_MAX: usize = 1_024;
 /// Maximum number of expired node records that are retained on disk.
-pub(crate) const RETAINED_EXPIRED_MAX: usize = limit::MEMBERS_MAX;
-/// Maximum time for which a record is held back. A record dated further ahead is dropped; its author will
-/// publish it again.
-const HELD_BACK_FOR_MAX: Duration = Duration::from_secs(3_600);
+pub(crate) const RETAINED_EXPIRED_RECORDS_MAX: usize = limit::MEMBERS_MAX;
+/// Maximum time for which a future-dated record is held back. A record dated further ahead is dropped; its
+/// author will publish it again.
+const RECORD_HOLD_BACK_TIME_MAX: Duration = Duration::from_secs(3_600);
 
 /// The sort key that orders two versions of a record.
 type VersionKey = (Hlc, Hash);
@@ -31,37 +32,37 @@ pub(crate) struct Records {
     /// The records that are in effect.
     store: Store,
     /// Records that are dated in the future.
-    held_back: BTreeMap<RecordId, Record>,
+    future_dated: BTreeMap<RecordId, Record>,
     /// The newest version of each record that is being written to disk.
-    pending: BTreeMap<RecordId, VersionKey>,
+    versions_being_written: BTreeMap<RecordId, VersionKey>,
     /// Expired node records that are retained on disk.
     retained_expired: BTreeMap<RecordId, Record>,
-    /// Records to write with the next batch.
+    /// Records to write to disk with the next batch of writes.
     staged: Vec<StagedRecord>,
-    /// Records of submitted batches that are not durable yet.
-    batches: BTreeMap<BatchId, Vec<StagedRecord>>,
+    /// Records that were submitted to the disk but are not durable yet, by write batch.
+    unpersisted_by_batch: BTreeMap<BatchId, Vec<StagedRecord>>,
 }
 
-/// A record that is waiting for its batch to become durable.
+/// A record that takes effect once the batch of disk writes that contains it is durable.
 #[derive(Debug)]
 pub(crate) struct StagedRecord {
     pub record: Record,
     pub after_commit: Vec<AfterCommit>,
     /// Whether peers may hold a different version, so that the record must be propagated as an update even if
     /// its body is unchanged.
-    contradicts: bool,
-    /// Digest of the stored version when the record was staged, and the time above which records then counted
-    /// as future-dated.
-    staged_against: (Option<Hash>, Wall),
+    is_correction: bool,
+    /// The state when the record was staged: the digest of the version that was then stored, and the latest
+    /// timestamp that did not then count as future-dated.
+    digest_and_horizon_at_staging: (Option<Hash>, Wall),
 }
 
-/// The result of merging a record that took effect.
+/// Describes how a record that was merged into the store relates to its previous version.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct MergeOutcome {
     /// Whether the record changes the previous version, rather than only refreshing it.
     pub is_update: bool,
-    /// Whether there was no previous version.
-    pub is_first: bool,
+    /// Whether the store had no previous version of the record.
+    pub is_first_version: bool,
 }
 
 /// Returns the position of a record kind in the order of processing. Later kinds depend on earlier ones.
@@ -82,11 +83,11 @@ impl Records {
     pub fn new(store: Store) -> Self {
         Self {
             store,
-            held_back: BTreeMap::new(),
-            pending: BTreeMap::new(),
+            future_dated: BTreeMap::new(),
+            versions_being_written: BTreeMap::new(),
             retained_expired: BTreeMap::new(),
             staged: Vec::new(),
-            batches: BTreeMap::new(),
+            unpersisted_by_batch: BTreeMap::new(),
         }
     }
 
@@ -96,8 +97,8 @@ impl Records {
     }
 
     /// Returns the number of future-dated records that are held back.
-    pub fn held_back_count(&self) -> usize {
-        self.held_back.len()
+    pub fn future_dated_count(&self) -> usize {
+        self.future_dated.len()
     }
 
     /// Returns the number of expired records that are retained on disk.
@@ -111,7 +112,7 @@ impl Records {
         let corrects = |held: Hlc| is_corrected(held, record.hlc(), ctx.max_possible_time());
         let is_newer = |than: &VersionKey| version_key(record) > *than || corrects(than.0);
         self.store.get(record.id()).is_none_or(|held| record.supersedes(held) || corrects(held.hlc()))
-            && self.pending.get(record.id()).is_none_or(is_newer)
+            && self.versions_being_written.get(record.id()).is_none_or(is_newer)
             && self.retained_expired.get(record.id()).map(version_key).is_none_or(|kept| is_newer(&kept))
     }
 
@@ -121,12 +122,12 @@ impl Records {
         let corrects = |held: Hlc| is_corrected(held, record.hlc(), ctx.max_possible_time());
         let is_older = |than: &VersionKey| version_key(record) < *than && !corrects(than.0);
         self.store.get(record.id()).is_some_and(|held| held.supersedes(record) && !corrects(held.hlc()))
-            || self.pending.get(record.id()).is_some_and(is_older)
+            || self.versions_being_written.get(record.id()).is_some_and(is_older)
             || self.retained_expired.get(record.id()).map(version_key).is_some_and(|kept| is_older(&kept))
     }
 
-    /// Returns whether a record changes the stored version, rather than only refreshing it. A refresh can
-    /// take minutes to propagate, so it spreads only by reconciliation.
+    /// Returns whether a record's content differs from the stored version, rather than only refreshing it. A
+    /// mere refresh is not urgent, so it spreads only by reconciliation, which can take minutes.
     fn changes_content(&self, record: &Record) -> bool {
         let Some(held) = self.store.get(record.id()) else { return true };
         // A node's coordinates change constantly, so they do not count as a change.
@@ -139,44 +140,45 @@ impl Records {
 
     /// Holds back a future-dated record until its timestamp is reached. Returns whether the record is
     /// future-dated.
-    pub fn hold_back(&mut self, ctx: &Context, record: &Record) -> bool {
-        let ahead = Duration::from_millis(record.hlc().wall.0.saturating_sub(ctx.wall().0));
+    pub fn hold_back_if_future_dated(&mut self, ctx: &Context, record: &Record) -> bool {
+        let ahead = Duration::from_millis(record.hlc().wall.0.saturating_sub(ctx.wall_time().0));
         if ahead <= limit::CLOCK_AHEAD_MAX || plant::on(Plant::HoldBackOff) {
             return false;
         }
-        let has_capacity = self.held_back.len() < HELD_BACK_MAX || self.held_back.contains_key(record.id());
-        let is_newer = self.held_back.get(record.id()).is_none_or(|held| record.supersedes(held));
-        if has_capacity && is_newer && ahead <= HELD_BACK_FOR_MAX {
-            self.held_back.insert(record.id().clone(), record.clone());
+        let has_capacity =
+            self.future_dated.len() < FUTURE_DATED_RECORDS_MAX || self.future_dated.contains_key(record.id());
+        let is_newer = self.future_dated.get(record.id()).is_none_or(|held| record.supersedes(held));
+        if has_capacity && is_newer && ahead <= RECORD_HOLD_BACK_TIME_MAX {
+            self.future_dated.insert(record.id().clone(), record.clone());
         }
         true
     }
 
-    /// Removes and returns the held-back records that are due.
-    pub fn take_due(&mut self, ctx: &Context) -> Vec<Record> {
+    /// Removes and returns the held-back records whose timestamps are no longer in the future.
+    pub fn take_due_future_dated(&mut self, ctx: &Context) -> Vec<Record> {
         let horizon = ctx.max_plausible_time();
-        let due = self.held_back.extract_if(.., |_, record| record.hlc().wall <= horizon);
+        let due = self.future_dated.extract_if(.., |_, record| record.hlc().wall <= horizon);
         due.map(|(_, record)| record).collect()
     }
 
     /// Merges a record from a peer, unless it has expired or a newer version is stored.
-    pub fn accept(&mut self, ctx: &mut Context, record: &Record) -> Option<MergeOutcome> {
+    pub fn accept_from_peer(&mut self, ctx: &mut Context, record: &Record) -> Option<MergeOutcome> {
         // Reconciliation uses one expiry cutoff for both sides, but digest gossip has none. Without this
         // check, an expired record would circulate among nodes whose clocks differ.
-        if ctx.may_expire() && self.store.expires(record).is_some_and(|end| end <= ctx.wall()) {
+        if ctx.may_expire_records() && self.store.expires(record).is_some_and(|end| end <= ctx.wall_time()) {
             return None;
         }
         let merged = self.merge(ctx.max_possible_time(), record)?;
         self.retained_expired.remove(record.id());
         ctx.hlc.observe(record.hlc());
-        write(ctx, record);
+        persist_record(ctx, record);
         Some(merged)
     }
 
     fn merge(&mut self, horizon: Wall, record: &Record) -> Option<MergeOutcome> {
         let merged = MergeOutcome {
             is_update: self.changes_content(record),
-            is_first: self.store.get(record.id()).is_none(),
+            is_first_version: self.store.get(record.id()).is_none(),
         };
         let result = self.store.merge_before(horizon, record.clone());
         matches!(result, Merge::Applied { .. }).then_some(merged)
@@ -187,12 +189,18 @@ impl Records {
         matches!(self.store.merge(record.clone()), Merge::Applied { .. })
     }
 
-    /// Stages a record to be written with the next batch.
-    pub fn stage(&mut self, ctx: &mut Context, record: Record, after: Vec<AfterCommit>, contradicts: bool) {
-        write(ctx, &record);
-        self.pending.insert(record.id().clone(), version_key(&record));
+    /// Stages a record, so that it is written to disk with the next batch and takes effect once it is
+    /// durable.
+    pub fn stage(&mut self, ctx: &mut Context, record: Record, after: Vec<AfterCommit>, is_correction: bool) {
+        persist_record(ctx, &record);
+        self.versions_being_written.insert(record.id().clone(), version_key(&record));
         let over = (self.store.get(record.id()).map(Record::digest), ctx.max_plausible_time());
-        self.staged.push(StagedRecord { record, after_commit: after, contradicts, staged_against: over });
+        self.staged.push(StagedRecord {
+            record,
+            after_commit: after,
+            is_correction,
+            digest_and_horizon_at_staging: over,
+        });
     }
 
     pub fn has_staged(&self) -> bool {
@@ -200,32 +208,38 @@ impl Records {
     }
 
     /// Returns whether any record is waiting to become durable.
-    pub fn is_writing(&self) -> bool {
-        self.has_staged() || !self.pending.is_empty()
+    pub fn has_unpersisted_records(&self) -> bool {
+        self.has_staged() || !self.versions_being_written.is_empty()
     }
 
     /// Returns whether any submitted batch of records is not durable yet.
-    pub fn has_uncommitted(&self) -> bool {
-        !self.batches.is_empty()
+    pub fn has_unpersisted_batches(&self) -> bool {
+        !self.unpersisted_by_batch.is_empty()
     }
 
     /// Assigns all staged records to `batch`.
-    pub fn on_commit(&mut self, batch: BatchId) {
+    pub fn assign_staged_to_batch(&mut self, batch: BatchId) {
         if self.has_staged() {
-            self.batches.insert(batch, std::mem::take(&mut self.staged));
+            self.unpersisted_by_batch.insert(batch, std::mem::take(&mut self.staged));
         }
     }
 
     /// Removes and returns the records of a batch that has become durable.
-    pub fn take_committed(&mut self, batch: BatchId) -> Option<Vec<StagedRecord>> {
-        self.batches.remove(&batch)
+    pub fn take_persisted_batch(&mut self, batch: BatchId) -> Option<Vec<StagedRecord>> {
+        self.unpersisted_by_batch.remove(&batch)
     }
 
-    /// Merges a staged record that has become durable. It takes effect unless a newer version is stored.
+    /// Merges a staged record that has become durable into the store. The record takes effect unless a newer
+    /// version is stored.
     pub fn on_durable(&mut self, ctx: &Context, staged: &StagedRecord) -> Option<MergeOutcome> {
-        let StagedRecord { record, contradicts, staged_against: (over, horizon), .. } = staged;
-        if self.pending.get(record.id()) == Some(&version_key(record)) {
-            self.pending.remove(record.id());
+        let StagedRecord {
+            record,
+            is_correction: contradicts,
+            digest_and_horizon_at_staging: (over, horizon),
+            ..
+        } = staged;
+        if self.versions_being_written.get(record.id()) == Some(&version_key(record)) {
+            self.versions_being_written.remove(record.id());
         }
         // On disk, the record replaced the version that was stored when it was staged, according to the clock
         // at that time.
@@ -236,31 +250,32 @@ impl Records {
         Some(MergeOutcome { is_update: merged.is_update || *contradicts, ..merged })
     }
 
-    /// Drops pending records that a later pending version supersedes, while the disk rejects writes. They
-    /// would be outdated as soon as they became durable.
-    pub fn forget_superseded(&mut self) {
-        let pending = &self.pending;
-        for staged in self.batches.values_mut() {
+    /// Drops the records waiting for the disk that a later waiting version supersedes, because they would be
+    /// outdated as soon as they became durable. Called while the disk rejects writes.
+    pub fn drop_superseded_writes(&mut self) {
+        let pending = &self.versions_being_written;
+        for staged in self.unpersisted_by_batch.values_mut() {
             staged.retain(|staged| {
                 let last = pending.get(staged.record.id());
                 let is_last = last.is_none_or(|last| *last == version_key(&staged.record));
-                is_last || staged.contradicts || !staged.after_commit.is_empty()
+                is_last || staged.is_correction || !staged.after_commit.is_empty()
             });
         }
-        self.batches.retain(|_, staged| !staged.is_empty());
+        self.unpersisted_by_batch.retain(|_, staged| !staged.is_empty());
     }
 
     /// Removes and returns the expired records, except those for which `is_exempt` returns `true`.
     pub fn take_expired(&mut self, ctx: &Context, is_exempt: impl Fn(&Record) -> bool) -> Vec<Record> {
-        self.store.expire(ctx.wall(), &ctx.me.into(), is_exempt)
+        self.store.expire(ctx.wall_time(), &ctx.me.into(), is_exempt)
     }
 
-    /// Deletes an expired record from disk. A node record is retained for the maximum duration of a
-    /// partition, because after a restart it is the only source of that node's addresses.
+    /// Deletes an expired record from disk. A node record is instead retained for `partition_max`, the
+    /// maximum duration of a partition, because after a restart it is the only source of that node's
+    /// addresses.
     pub fn drop_expired(&mut self, ctx: &mut Context, record: &Record, partition_max: Duration) {
         let stays = record.id().kind == RecordKind::NODE
-            && record.hlc().wall + partition_max > ctx.wall()
-            && self.retained_expired.len() < RETAINED_EXPIRED_MAX;
+            && record.hlc().wall + partition_max > ctx.wall_time()
+            && self.retained_expired.len() < RETAINED_EXPIRED_RECORDS_MAX;
         if stays {
             self.retained_expired.insert(record.id().clone(), record.clone());
         } else {
@@ -270,7 +285,7 @@ impl Records {
 
     /// Restores and returns the retained records that expired only because the clock was ahead.
     pub fn restore_prematurely_expired(&mut self, ctx: &Context) -> Vec<Record> {
-        let (store, wall) = (&self.store, ctx.wall());
+        let (store, wall) = (&self.store, ctx.wall_time());
         let is_unexpired = |record: &Record| store.expires(record).is_none_or(|end| end > wall);
         let restored: Vec<Record> = self
             .retained_expired
@@ -283,7 +298,11 @@ impl Records {
     /// Returns the latest timestamp of any record up to `horizon`, including records that are being written
     /// to disk.
     pub fn latest_timestamp_before(&self, horizon: Wall) -> Option<Hlc> {
-        let all = self.store.iter().map(Record::hlc).chain(self.pending.values().map(|(hlc, _)| *hlc));
+        let all = self
+            .store
+            .iter()
+            .map(Record::hlc)
+            .chain(self.versions_being_written.values().map(|(hlc, _)| *hlc));
         all.filter(|hlc| hlc.wall <= horizon).max()
     }
 
@@ -306,8 +325,8 @@ fn version_key(record: &Record) -> VersionKey {
     (record.hlc(), record.digest())
 }
 
-fn write(ctx: &mut Context, record: &Record) {
-    ctx.write(Write::PutRecord { key: wire::encode(record.id()), value: record.bytes().to_vec() });
+fn persist_record(ctx: &mut Context, record: &Record) {
+    ctx.queue_write(Write::PutRecord { key: wire::encode(record.id()), value: record.bytes().to_vec() });
 }
 
 #[cfg(test)]

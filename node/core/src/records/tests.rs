@@ -1,6 +1,6 @@
 //! Unit tests of the rules by which a node accepts records.
 
-use super::{MergeOutcome, Records, View};
+use super::{AuthorisationView, MergeOutcome, Records};
 use crate::claim::Claim;
 use crate::context::Context;
 use crate::node_info::NodeInfo;
@@ -40,7 +40,7 @@ impl Fixture {
     fn record(&self, signer: &SecretKey, second: u64, kind: RecordKind, key: &str, body: Vec<u8>) -> Record {
         let hlc = Hlc { wall: START_TIME.wall + Duration::from_secs(second), count: 0 };
         let bytes = Record::sign(signer, self.credentials.mesh, kind, key, hlc, body);
-        Record::open(&bytes, self.credentials.mesh, &*self.ctx.check).unwrap()
+        Record::open(&bytes, self.credentials.mesh, &*self.ctx.signature_verifier).unwrap()
     }
 
     /// Returns a workload record signed by the operator, dated `second` seconds after the start of the test.
@@ -56,7 +56,7 @@ impl Fixture {
     }
 
     fn accept(&mut self, record: &Record) -> Option<MergeOutcome> {
-        self.records.accept(&mut self.ctx, record)
+        self.records.accept_from_peer(&mut self.ctx, record)
     }
 
     fn is_stored(&self, record: &Record) -> bool {
@@ -70,7 +70,11 @@ impl Fixture {
     }
 
     fn rejection_reason(&self, record: &Record) -> String {
-        let view = View { authority: &self.credentials.authority, nodes: &self.nodes, zones: &self.zones };
+        let view = AuthorisationView {
+            authority: &self.credentials.authority,
+            nodes: &self.nodes,
+            zones: &self.zones,
+        };
         view.authorise(&self.ctx, record).err().map(|error| error.to_string()).unwrap_or_default()
     }
 }
@@ -79,12 +83,12 @@ impl Fixture {
 fn the_newer_version_of_a_record_wins() {
     let mut fixture = Fixture::new();
     let (old, new) = (fixture.spec(1), fixture.spec(2));
-    assert_eq!(fixture.accept(&old), Some(MergeOutcome { is_update: true, is_first: true }));
+    assert_eq!(fixture.accept(&old), Some(MergeOutcome { is_update: true, is_first_version: true }));
     assert!(
         fixture.records.is_newer_than_known(&fixture.ctx, &new)
             && !fixture.records.is_outdated(&fixture.ctx, &new)
     );
-    assert_eq!(fixture.accept(&new), Some(MergeOutcome { is_update: true, is_first: false }));
+    assert_eq!(fixture.accept(&new), Some(MergeOutcome { is_update: true, is_first_version: false }));
     assert!(
         !fixture.records.is_newer_than_known(&fixture.ctx, &old)
             && fixture.records.is_outdated(&fixture.ctx, &old)
@@ -101,7 +105,7 @@ fn a_refresh_is_accepted_but_is_not_an_update() {
         fixture.record(&fixture.credentials.operator, second, RecordKind::WORKLOAD, "shop", body.clone())
     });
     fixture.accept(&first);
-    assert_eq!(fixture.accept(&again), Some(MergeOutcome { is_update: false, is_first: false }));
+    assert_eq!(fixture.accept(&again), Some(MergeOutcome { is_update: false, is_first_version: false }));
 }
 
 #[test]
@@ -113,13 +117,13 @@ fn a_staged_record_blocks_older_versions_and_takes_effect_once_durable() {
         fixture.records.store().get(new.id()).is_none()
             && !fixture.records.is_newer_than_known(&fixture.ctx, &old)
     );
-    let batch = fixture.ctx.commit();
-    fixture.records.on_commit(batch);
-    assert!(fixture.records.is_writing());
-    for staged in fixture.records.take_committed(batch).unwrap() {
+    let batch = fixture.ctx.commit_batch();
+    fixture.records.assign_staged_to_batch(batch);
+    assert!(fixture.records.has_unpersisted_records());
+    for staged in fixture.records.take_persisted_batch(batch).unwrap() {
         assert!(fixture.records.on_durable(&fixture.ctx, &staged).is_some());
     }
-    assert!(!fixture.records.is_writing());
+    assert!(!fixture.records.has_unpersisted_records());
     assert!(fixture.is_stored(&new));
 }
 
@@ -166,12 +170,18 @@ fn a_prematurely_expired_node_record_is_restored_when_the_clock_is_corrected() {
 fn a_future_dated_record_is_held_back_until_its_timestamp() {
     let mut fixture = Fixture::new();
     let (soon, later, never) = (fixture.spec(1), fixture.spec(600), fixture.spec(2 * 3_600));
-    assert!(!fixture.records.hold_back(&fixture.ctx, &soon));
-    assert!(fixture.records.hold_back(&fixture.ctx, &later));
-    assert!(fixture.records.hold_back(&fixture.ctx, &never), "the record is dropped");
-    assert_eq!((fixture.records.take_due(&fixture.ctx).len(), fixture.records.held_back_count()), (0, 1));
+    assert!(!fixture.records.hold_back_if_future_dated(&fixture.ctx, &soon));
+    assert!(fixture.records.hold_back_if_future_dated(&fixture.ctx, &later));
+    assert!(fixture.records.hold_back_if_future_dated(&fixture.ctx, &never), "the record is dropped");
+    assert_eq!(
+        (fixture.records.take_due_future_dated(&fixture.ctx).len(), fixture.records.future_dated_count()),
+        (0, 1)
+    );
     fixture.advance_secs(600);
-    assert_eq!((fixture.records.take_due(&fixture.ctx).len(), fixture.records.held_back_count()), (1, 0));
+    assert_eq!(
+        (fixture.records.take_due_future_dated(&fixture.ctx).len(), fixture.records.future_dated_count()),
+        (1, 0)
+    );
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! Garbage collection of deleted registers. Once all voters have a register's tombstone, each of them removes
 //! the register. Expired values are deleted in the same way.
 
-use super::view::View;
+use super::view::RegistersView;
 use super::{RegisterId, Registers};
 use crate::context::Context;
-use crate::replica::ballot_at;
+use crate::replica::ballot_time_at;
 use std::time::Duration;
 
 /// Interval between scans for deleted registers.
@@ -12,34 +12,33 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a tombstone is retained, so that an earlier writer that received no response can still learn the
 /// outcome of its write.
 const TOMBSTONE_RETENTION: Duration = Duration::from_secs(60);
-/// How long a tombstone is retained by voters other than the one that is primarily responsible for removing
-/// it.
+/// How long a voter retains a tombstone if another voter is primarily responsible for removing it.
 const FALLBACK_TOMBSTONE_RETENTION: Duration = Duration::from_secs(300);
-/// Maximum number of a workload's registers that one scan removes. If there are more, the next scan follows
-/// after `NEXT_SCAN_DELAY`.
+/// Maximum number of a workload's registers that one cleanup scan removes. If there are more, the next scan
+/// follows after `CLEANUP_CONTINUATION_DELAY`.
 const REMOVALS_PER_SCAN_MAX: usize = 256;
-const NEXT_SCAN_DELAY: Duration = Duration::from_millis(500);
+const CLEANUP_CONTINUATION_DELAY: Duration = Duration::from_millis(500);
 
 impl Registers {
-    /// Schedules an immediate cleanup. Called when this node can drop some stores.
+    /// Schedules an immediate cleanup. Called when this node holds stores that it no longer needs.
     pub fn schedule_cleanup(&mut self, ctx: &Context) {
-        self.next_cleanup = ctx.now.mono;
+        self.next_cleanup_at = ctx.now.mono;
     }
 
-    pub(super) fn run_cleanup(&mut self, ctx: &mut Context, view: &View<'_>) {
-        if ctx.now.mono < self.next_cleanup {
+    pub(super) fn run_cleanup(&mut self, ctx: &mut Context, view: &RegistersView<'_>) {
+        if ctx.now.mono < self.next_cleanup_at {
             return;
         }
-        self.next_cleanup = ctx.now.mono + CLEANUP_INTERVAL;
-        self.drop_stores(ctx, view);
+        self.next_cleanup_at = ctx.now.mono + CLEANUP_INTERVAL;
+        self.drop_obsolete_stores(ctx, view);
         self.copy_sessions.expire(ctx.now.mono);
         let (wall, time, may_forget) =
-            (ctx.wall(), ballot_at(ctx.wall()), ctx.now.mono >= self.keep_tombstones_until);
+            (ctx.wall_time(), ballot_time_at(ctx.wall_time()), ctx.now.mono >= self.keep_tombstones_until);
         let mut deleted: Vec<RegisterId> = Vec::new();
         for (workload, replica) in &mut self.replicas {
             replica.expire_promises(time.saturating_sub(TOMBSTONE_RETENTION.as_micros() as u64));
             let Some(voters) = view.lookup.voters(workload) else { continue };
-            if view.lookup.local_voter_set(workload).is_none() {
+            if view.lookup.own_voter_set_id(workload).is_none() {
                 continue;
             }
             let own_index = voters.nodes.iter().position(|node| *node == ctx.me).unwrap_or(0);
@@ -62,11 +61,11 @@ impl Registers {
                 && let Some((_, last)) = deleted.last()
             {
                 self.cleanup_cursors.insert(workload.clone(), last.clone());
-                self.next_cleanup = ctx.now.mono + NEXT_SCAN_DELAY;
+                self.next_cleanup_at = ctx.now.mono + CLEANUP_CONTINUATION_DELAY;
             }
         }
         for register in deleted {
-            if !self.proposals.is_busy(&register)
+            if !self.proposals.has_round_in_progress(&register)
                 && let Some(voters) = view.lookup.voters(&register.0)
             {
                 self.open_round(ctx, view, &register, voters, (Vec::new(), None));

@@ -1,6 +1,6 @@
 //! Pending store operations of local instances. Each operation consists of one or more tasks on registers.
 
-use super::draft::{Act, Piece, Result, TaskWork};
+use super::draft::{Act, Piece, Result, TaskOperations};
 use super::forwarding::ForwardedTasks;
 use crate::durability::StoreError::{self, Indeterminate, NotApplied, Refused};
 use crate::io::CommandId;
@@ -9,30 +9,30 @@ use orbweave_model::{Mono, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of pending operations on a node. Further operations are rejected.
-const COMMANDS_MAX: usize = 16_384;
-const TOO_MANY_OPERATIONS: &str = "too many mesh store operations are pending on this node";
+const PENDING_OPERATIONS_MAX: usize = 16_384;
+const TOO_MANY_OPERATIONS_MESSAGE: &str = "too many mesh store operations are pending on this node";
 /// Error message for an operation that timed out before any write was sent.
-const UNAVAILABLE: &str =
+const QUORUM_UNAVAILABLE_MESSAGE: &str =
     "unavailable: a quorum of this store's voters is not responding. Nothing was written";
-const OUTCOME_UNKNOWN: &str =
-    "timed out waiting for a quorum of this store's voters: it may have been written";
+const OUTCOME_UNKNOWN_MESSAGE: &str =
+    "timed out waiting for a quorum of this store's voters to confirm the value: it may have been written";
 
-pub(super) fn indeterminate() -> StoreError {
-    Indeterminate(OUTCOME_UNKNOWN.to_owned())
+pub(super) fn outcome_unknown_error() -> StoreError {
+    Indeterminate(OUTCOME_UNKNOWN_MESSAGE.to_owned())
 }
 
 /// A unit of work on one register.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Task {
     pub requester: Requester,
-    pub work: TaskWork,
+    pub work: TaskOperations,
 }
 
-/// The origin of a task, which is waiting for its result.
+/// The requester that is waiting for a task's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Requester {
     /// A local operation, and the index of the task within it.
-    Command(CommandId, usize),
+    LocalOperation(CommandId, usize),
     /// A peer that forwarded the task, and the peer's round ID.
     Peer(NodeId, u64),
 }
@@ -41,23 +41,23 @@ pub(super) enum Requester {
 type ForwardedResult = ((NodeId, u64), Vec<Result<Piece>>);
 
 #[derive(Debug)]
-struct Command {
+struct PendingOperation {
     results: Vec<Option<Piece>>,
-    remaining_tasks: usize,
+    remaining_task_count: usize,
     response_bytes: usize,
     deadline: Mono,
     /// Whether a write of this operation has been sent to the voters.
     may_be_written: bool,
-    /// For the commit of an upload, the nodes that have the object's bytes.
-    holders: Option<Vec<NodeId>>,
+    /// The nodes that have the object's bytes, if the operation commits an object upload.
+    upload_holders: Option<Vec<NodeId>>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Commands {
-    pending: BTreeMap<CommandId, Command>,
+pub(super) struct PendingOperations {
+    pending: BTreeMap<CommandId, PendingOperation>,
     deadlines: BTreeSet<(Mono, CommandId)>,
     responses: Vec<(CommandId, Result<StoreOutcome>)>,
-    pub forwards: ForwardedTasks,
+    pub forwarded_tasks: ForwardedTasks,
     /// Results of finished forwarded tasks. The list of results is empty for a task that was not executed.
     forwarded_results: Vec<ForwardedResult>,
 }
@@ -80,7 +80,7 @@ fn split_by_key(operation: StoreOperation) -> Vec<(String, Act)> {
     }
 }
 
-impl Commands {
+impl PendingOperations {
     /// Registers an operation, and returns its tasks with their keys.
     pub fn start(
         &mut self,
@@ -88,8 +88,8 @@ impl Commands {
         (operation, holders): (StoreOperation, Option<Vec<NodeId>>),
         deadline: Mono,
     ) -> Vec<(String, Task)> {
-        if self.pending.len() >= COMMANDS_MAX {
-            self.responses.push((command, Err(NotApplied(TOO_MANY_OPERATIONS.to_owned()))));
+        if self.pending.len() >= PENDING_OPERATIONS_MAX {
+            self.responses.push((command, Err(NotApplied(TOO_MANY_OPERATIONS_MESSAGE.to_owned()))));
             return Vec::new();
         }
         let (is_get, tasks) = (matches!(operation, StoreOperation::Get(_)), split_by_key(operation));
@@ -106,28 +106,41 @@ impl Commands {
         let (remaining_tasks, results) = (tasks.len(), vec![None; tasks.len()]);
         self.insert(
             command,
-            Command { results, remaining_tasks, response_bytes: 0, deadline, may_be_written: false, holders },
+            PendingOperation {
+                results,
+                remaining_task_count: remaining_tasks,
+                response_bytes: 0,
+                deadline,
+                may_be_written: false,
+                upload_holders: holders,
+            },
         );
         let task = |(index, (key, act))| {
-            (key, Task { requester: Requester::Command(command, index), work: TaskWork::Local(act) })
+            (
+                key,
+                Task {
+                    requester: Requester::LocalOperation(command, index),
+                    work: TaskOperations::Local(act),
+                },
+            )
         };
         tasks.into_iter().enumerate().map(task).collect()
     }
 
     /// Registers an operation that lists keys.
-    pub fn start_list(&mut self, command: CommandId, deadline: Mono) {
-        let list = Command {
+    pub fn start_key_listing(&mut self, command: CommandId, deadline: Mono) {
+        let list = PendingOperation {
             results: Vec::new(),
-            remaining_tasks: 1,
+            remaining_task_count: 1,
             response_bytes: 0,
             deadline,
             may_be_written: false,
-            holders: None,
+            upload_holders: None,
         };
         self.insert(command, list);
     }
 
-    fn insert(&mut self, id: CommandId, command: Command) {
+    fn insert(&mut self, id: CommandId, command: PendingOperation) {
         self.deadlines.insert((command.deadline, id));
         self.pending.insert(id, command);
     }
@@ -135,8 +148,8 @@ impl Commands {
     /// Returns whether the requester of a task is still waiting for its result.
     pub fn is_awaited(&self, task: &Task) -> bool {
         match task.requester {
-            Requester::Command(command, _) => self.is_pending(command),
-            Requester::Peer(node, round) => self.forwards.is_pending((node, round)),
+            Requester::LocalOperation(command, _) => self.is_pending(command),
+            Requester::Peer(node, round) => self.forwarded_tasks.is_pending((node, round)),
         }
     }
 
@@ -147,14 +160,14 @@ impl Commands {
 
     /// Returns the nodes that have the object's bytes, if the task commits an upload.
     pub fn upload_holders(&self, task: &Task) -> Option<&[NodeId]> {
-        let Requester::Command(command, _) = task.requester else { return None };
-        self.pending.get(&command)?.holders.as_deref()
+        let Requester::LocalOperation(command, _) = task.requester else { return None };
+        self.pending.get(&command)?.upload_holders.as_deref()
     }
 
     /// Records that a task's write is being sent to the voters.
     pub fn mark_write_sent(&mut self, task: &Task) {
-        if let Requester::Command(command, _) = task.requester
-            && task.work != TaskWork::Local(Act::Get)
+        if let Requester::LocalOperation(command, _) = task.requester
+            && task.work != TaskOperations::Local(Act::Get)
             && let Some(command) = self.pending.get_mut(&command)
         {
             command.may_be_written = true;
@@ -162,7 +175,7 @@ impl Commands {
     }
 
     pub fn respond(&mut self, command: CommandId, result: Result<StoreOutcome>) {
-        if let Some(Command { deadline, .. }) = self.pending.remove(&command) {
+        if let Some(PendingOperation { deadline, .. }) = self.pending.remove(&command) {
             self.deadlines.remove(&(deadline, command));
             self.responses.push((command, result));
         }
@@ -170,13 +183,13 @@ impl Commands {
 
     /// Completes a task with the result of each of its operations. `results` is empty if the task was not
     /// executed.
-    pub fn finish(&mut self, task: &Task, mut results: Vec<Result<Piece>>) {
+    pub fn finish_task(&mut self, task: &Task, mut results: Vec<Result<Piece>>) {
         match task.requester {
-            Requester::Command(command, index) => {
-                let result = results.pop().unwrap_or_else(|| Err(indeterminate()));
-                self.finish_part(command, index, result);
+            Requester::LocalOperation(command, index) => {
+                let result = results.pop().unwrap_or_else(|| Err(outcome_unknown_error()));
+                self.record_task_result(command, index, result);
             }
-            Requester::Peer(node, round) if self.forwards.finish((node, round)) => {
+            Requester::Peer(node, round) if self.forwarded_tasks.finish((node, round)) => {
                 self.forwarded_results.push(((node, round), results));
             }
             Requester::Peer(..) => {}
@@ -185,7 +198,7 @@ impl Commands {
 
     /// Records the result of one task of an operation. The operation completes with its last task or its
     /// first error.
-    fn finish_part(&mut self, id: CommandId, index: usize, result: Result<Piece>) {
+    fn record_task_result(&mut self, id: CommandId, index: usize, result: Result<Piece>) {
         let Some(command) = self.pending.get_mut(&id) else { return };
         match result {
             Ok(task_result) => {
@@ -193,12 +206,12 @@ impl Commands {
                     if let Piece::Value(Some(value)) = &task_result { value.len() } else { 0 };
                 if command.response_bytes > ANSWER_BYTES_MAX {
                     let most = ANSWER_BYTES_MAX >> 20;
-                    let why = format!("the values exceed {most} MiB: request fewer keys");
+                    let why = format!("the requested values exceed {most} MiB in total: request fewer keys");
                     return self.respond(id, Err(Refused(why)));
                 }
-                command.remaining_tasks -= usize::from(command.results[index].is_none());
+                command.remaining_task_count -= usize::from(command.results[index].is_none());
                 command.results[index] = Some(task_result);
-                if command.remaining_tasks == 0 {
+                if command.remaining_task_count == 0 {
                     let outcome = combine_results(std::mem::take(&mut command.results));
                     self.respond(id, Ok(outcome));
                 }
@@ -213,12 +226,16 @@ impl Commands {
 
     /// Fails the operations whose deadline has passed.
     pub fn expire(&mut self, now: Mono) {
-        self.forwards.expire(now);
+        self.forwarded_tasks.expire(now);
         while let Some((deadline, id)) = self.deadlines.first().copied()
             && deadline <= now
         {
             let may_be_written = self.pending.get(&id).is_some_and(|command| command.may_be_written);
-            let error = if may_be_written { indeterminate() } else { NotApplied(UNAVAILABLE.to_owned()) };
+            let error = if may_be_written {
+                outcome_unknown_error()
+            } else {
+                NotApplied(QUORUM_UNAVAILABLE_MESSAGE.to_owned())
+            };
             self.respond(id, Err(error));
         }
     }

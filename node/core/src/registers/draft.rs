@@ -5,15 +5,15 @@ mod object;
 use super::view::StoreLimits;
 use crate::durability::StoreError::{self, Refused};
 use crate::register::{Ballot, Content, ForwardedTask, KEY_BYTES_MAX, VALUE_BYTES_MAX, WRITERS_MAX};
-use crate::replica::ENTRY_BYTES;
+use crate::replica::ENTRY_OVERHEAD_BYTES;
 use minicbor::bytes::ByteVec;
 use orbweave_model::Wall;
 
 pub(super) use crate::register::{RegisterAct as Act, RegisterPiece as Piece};
 
-/// The operations of a task.
+/// The register operations that a task executes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum TaskWork {
+pub(super) enum TaskOperations {
     /// One operation that a local instance requested.
     Local(Act),
     /// Operations that another node forwarded.
@@ -23,7 +23,7 @@ pub(super) enum TaskWork {
 pub(super) type Result<T> = std::result::Result<T, StoreError>;
 
 /// A working copy of a register to which tasks are applied.
-pub(super) struct Draft<'a> {
+pub(super) struct RegisterDraft<'a> {
     pub content: Content,
     /// Whether any task has written the register.
     pub is_changed: bool,
@@ -31,33 +31,34 @@ pub(super) struct Draft<'a> {
     limits: StoreLimits,
     /// Size of the store in bytes, before any change to this register.
     store_bytes: u64,
-    wall: Wall,
-    /// Write marks of the forwarded tasks that have been applied.
+    now: Wall,
+    /// The IDs (writer ID and sequence number) of the forwarded tasks that have been applied. They are
+    /// recorded in the register as write marks.
     forwarded_marks: Vec<(u64, u64)>,
 }
 
-impl<'a> Draft<'a> {
-    pub fn new(base: &Content, key: &'a str, (terms, bytes): (StoreLimits, u64), wall: Wall) -> Self {
+impl<'a> RegisterDraft<'a> {
+    pub fn new(base: &Content, key: &'a str, (limits, bytes): (StoreLimits, u64), wall: Wall) -> Self {
         let mut draft = Self {
             content: base.clone(),
             is_changed: false,
             key,
-            limits: terms,
+            limits,
             store_bytes: bytes,
-            wall,
+            now: wall,
             forwarded_marks: Vec::new(),
         };
         if base.expires.is_some_and(|expires| expires <= wall) {
             // Write the expiry as a deletion, so that a node whose clock is behind cannot see the value
             // again.
-            draft.write(None);
+            draft.set_value(None);
         }
         draft
     }
 
-    fn write(&mut self, value: Option<ByteVec>) {
+    fn set_value(&mut self, value: Option<ByteVec>) {
         self.is_changed = true;
-        self.content.expires = self.limits.ttl.filter(|_| value.is_some()).map(|time| self.wall + time);
+        self.content.expires = self.limits.ttl.filter(|_| value.is_some()).map(|time| self.now + time);
         self.content.value = value;
     }
 
@@ -73,28 +74,32 @@ impl<'a> Draft<'a> {
             )));
         }
         // The key counts towards the size too.
-        let before =
-            self.content.value.as_ref().map_or(0, |value| value.len() + self.key.len() + ENTRY_BYTES);
-        let grown = (value.len() + self.key.len() + ENTRY_BYTES).saturating_sub(before) as u64;
+        let before = self
+            .content
+            .value
+            .as_ref()
+            .map_or(0, |value| value.len() + self.key.len() + ENTRY_OVERHEAD_BYTES);
+        let grown = (value.len() + self.key.len() + ENTRY_OVERHEAD_BYTES).saturating_sub(before) as u64;
         if grown > 0 && self.store_bytes.saturating_add(grown) > self.limits.bytes_max {
             let most = self.limits.bytes_max;
-            return Err(Refused(format!("the store is full: its manifest limits it to {most} bytes")));
+            return Err(Refused(format!("the store is full: the manifest limits it to {most} bytes")));
         }
         Ok(())
     }
 
-    /// Applies a task under `ballot`, and returns the result of each operation. A forwarded task is atomic,
-    /// because its mark records only that it was applied. It returns no results if the ballot is past its
-    /// deadline or any of its operations fails.
-    pub fn apply_task(&mut self, work: &TaskWork, ballot: Ballot) -> Vec<Result<Piece>> {
+    /// Applies a task to the register under `ballot`, and returns the result of each operation. A forwarded
+    /// task is applied atomically, because its write mark can record only that the whole task was applied. It
+    /// is skipped, and no results are returned, if the ballot is past the task's deadline or any of its
+    /// operations fails.
+    pub fn apply_task(&mut self, work: &TaskOperations, ballot: Ballot) -> Vec<Result<Piece>> {
         match work {
-            TaskWork::Local(act) => vec![self.apply_operation(act)],
-            TaskWork::Forwarded(forwarded)
-                if ballot.0 > forwarded.until || self.is_outdated(forwarded.mark) =>
+            TaskOperations::Local(act) => vec![self.apply_operation(act)],
+            TaskOperations::Forwarded(forwarded)
+                if ballot.0 > forwarded.until || self.is_mark_outdated(forwarded.mark) =>
             {
                 Vec::new()
             }
-            TaskWork::Forwarded(forwarded) => {
+            TaskOperations::Forwarded(forwarded) => {
                 let before = (self.content.value.clone(), self.content.expires, self.is_changed);
                 let results: Vec<_> = forwarded.acts.iter().map(|act| self.apply_operation(act)).collect();
                 if results.iter().any(Result::is_err) {
@@ -107,9 +112,9 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Returns whether this write mark, or a later one of the same writer, is already present. The task is
-    /// then not awaited, and its mark would hide the later one.
-    fn is_outdated(&self, (writer, number): (u64, u64)) -> bool {
+    /// Returns whether the register already has this write mark, or a later mark of the same writer. If so,
+    /// the writer is no longer waiting for the task, and applying the task would overwrite the later mark.
+    fn is_mark_outdated(&self, (writer, number): (u64, u64)) -> bool {
         let mut marks = self.content.marks.iter().chain(&self.forwarded_marks);
         marks.any(|(other, later)| *other == writer && *later >= number)
     }
@@ -119,13 +124,13 @@ impl<'a> Draft<'a> {
             Act::Get => Ok(Piece::Value(self.content.value.clone())),
             Act::Set(None) => {
                 if self.content.value.is_some() {
-                    self.write(None);
+                    self.set_value(None);
                 }
                 Ok(Piece::Done)
             }
             Act::Set(Some(value)) => {
                 self.check_limits(value)?;
-                self.write(Some(value.clone()));
+                self.set_value(Some(value.clone()));
                 Ok(Piece::Done)
             }
             Act::Add(delta) => {
@@ -139,7 +144,7 @@ impl<'a> Draft<'a> {
                 })?;
                 let digits = sum.to_string().into_bytes();
                 self.check_limits(&digits)?;
-                self.write(Some(digits.into()));
+                self.set_value(Some(digits.into()));
                 Ok(Piece::Number(sum))
             }
             Act::Swap(expected, value) => {
@@ -147,7 +152,7 @@ impl<'a> Draft<'a> {
                     return Ok(Piece::Swapped(false));
                 }
                 self.check_limits(value)?;
-                self.write(Some(value.clone()));
+                self.set_value(Some(value.clone()));
                 Ok(Piece::Swapped(true))
             }
             Act::Change(change) => self.change_object(*change),
@@ -181,10 +186,10 @@ mod tests {
     #[test]
     fn a_failed_forwarded_write_leaves_no_mark_and_no_partial_changes() {
         let (terms, wall) = (StoreLimits { bytes_max: 1_000, ttl: None }, Wall(1));
-        let mut draft = Draft::new(&Content::default(), "a", (terms, 0), wall);
+        let mut draft = RegisterDraft::new(&Content::default(), "a", (terms, 0), wall);
         let set = |value: &[u8]| Act::Set(Some(value.to_vec().into()));
         let forwarded =
-            |number, acts| TaskWork::Forwarded(ForwardedTask { mark: (7, number), until: 9, acts });
+            |number, acts| TaskOperations::Forwarded(ForwardedTask { mark: (7, number), until: 9, acts });
         let full = forwarded(1, vec![set(b"small"), set(&[0; 2_000])]);
         assert_eq!(draft.apply_task(&full, Ballot(5, 0)), []);
         assert!(!draft.is_changed && draft.content.value.is_none());

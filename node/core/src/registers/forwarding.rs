@@ -2,41 +2,43 @@
 //! batches them and so avoids conflicts between proposers.
 //!
 //! The coordinator is not a leader: a node that gets no response proposes the write itself. A forwarded task
-//! specifies the highest ballot under which it may be executed, and the mark that it leaves in the register.
-//! After a timeout, the sender uses a higher ballot and first checks for that mark.
+//! specifies the highest ballot under which it may be executed, and the write mark that it leaves in the
+//! register. After a timeout, the sender uses a higher ballot, and first checks for that mark to learn
+//! whether the task was executed.
 
-use super::commands::{Requester, Task, indeterminate};
-use super::draft::{Act, Piece, TaskWork};
-use super::proposing::TASKS_MAX;
-use super::round::Stage;
-use super::view::{View, Voters};
-use super::{RegisterId, Registers, is_current, register_address};
+use super::commands::{Requester, Task, outcome_unknown_error};
+use super::draft::{Act, Piece, TaskOperations};
+use super::proposing::TASKS_PER_ROUND_MAX;
+use super::round::RoundStage;
+use super::view::{RegistersView, VoterSet};
+use super::{RegisterId, Registers, is_current_store, register_address};
 use crate::context::Context;
 use crate::durability::StoreError::Indeterminate;
 use crate::object::ObjectChange;
 use crate::register::{Ballot, ForwardedTask, Place, RegisterBody};
-use crate::replica::ballot_at;
+use crate::replica::ballot_time_at;
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Number of writes in one batch that marks a store as busy, for `BUSY_DURATION`.
-const BUSY_THRESHOLD: usize = 4;
-const BUSY_DURATION: Duration = Duration::from_secs(10);
+/// Number of writes in one batch from which a store counts as busy, so that its writes are forwarded to a
+/// coordinator for `BUSY_STORE_DURATION`.
+const BUSY_STORE_WRITE_THRESHOLD: usize = 4;
+const BUSY_STORE_DURATION: Duration = Duration::from_secs(10);
 /// Timeout for a forwarded task, after which the sender proposes the task itself.
 const FORWARD_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a voter that did not respond is skipped as coordinator.
+/// How long a voter is not chosen as write coordinator after it failed to respond to a forwarded task.
 const COORDINATOR_COOLDOWN: Duration = Duration::from_secs(10);
-/// Maximum number of forwarded tasks that a coordinator tracks. `PENDING_BYTES_MAX` limits the size of the
-/// pending ones.
-const FORWARDS_MAX: usize = 16_384;
-const PENDING_BYTES_MAX: usize = 64 << 20;
+/// Maximum number of forwarded tasks that a write coordinator tracks. The separate `FORWARDED_BYTES_MAX`
+/// limits the total size of the pending tasks.
+const FORWARDED_TASKS_MAX: usize = 16_384;
+const FORWARDED_BYTES_MAX: usize = 64 << 20;
 
 /// Tasks that other nodes have forwarded to this node.
 #[derive(Debug, Default)]
 pub(super) struct ForwardedTasks {
-    /// Size of each pending task, or `None` once it has finished. Finished tasks are kept until they expire,
-    /// to reject duplicates.
+    /// Size in bytes of each pending task, or `None` once the task has finished, by sender and round ID.
+    /// Finished tasks are kept until they expire, to reject duplicates.
     task_sizes: BTreeMap<(NodeId, u64), Option<usize>>,
     expirations: VecDeque<(Mono, (NodeId, u64))>,
     pending_bytes: usize,
@@ -47,7 +49,7 @@ impl ForwardedTasks {
     fn try_add(&mut self, now: Mono, id: (NodeId, u64), bytes: usize) -> bool {
         self.expire(now);
         let has_capacity =
-            self.task_sizes.len() < FORWARDS_MAX && self.pending_bytes + bytes <= PENDING_BYTES_MAX;
+            self.task_sizes.len() < FORWARDED_TASKS_MAX && self.pending_bytes + bytes <= FORWARDED_BYTES_MAX;
         if !has_capacity || self.task_sizes.contains_key(&id) {
             return false;
         }
@@ -76,63 +78,70 @@ impl ForwardedTasks {
     }
 }
 
-/// State for choosing coordinators: the busy stores, and the voters that did not respond.
+/// State for choosing the voter to which writes are forwarded (the coordinator): the workloads whose stores
+/// are busy, and the voters that did not respond.
 #[derive(Debug, Default)]
-pub(super) struct Coordinators {
-    busy_until: BTreeMap<WorkloadName, Mono>,
-    avoided_until: BTreeMap<NodeId, Mono>,
+pub(super) struct CoordinatorSelector {
+    busy_until_by_workload: BTreeMap<WorkloadName, Mono>,
+    avoided_until_by_voter: BTreeMap<NodeId, Mono>,
 }
 
-impl Coordinators {
-    /// Marks a workload's stores as busy after a conflict between proposers.
+impl CoordinatorSelector {
+    /// Marks a workload's stores as busy, so that their writes are forwarded to a coordinator. Called after a
+    /// conflict between proposers.
     pub fn mark_busy(&mut self, now: Mono, workload: &WorkloadName) {
-        self.busy_until.insert(workload.clone(), now + BUSY_DURATION);
+        self.busy_until_by_workload.insert(workload.clone(), now + BUSY_STORE_DURATION);
     }
 
     pub fn record_writes<'r>(&mut self, now: Mono, registers: impl ExactSizeIterator<Item = &'r RegisterId>) {
-        if registers.len() >= BUSY_THRESHOLD {
+        if registers.len() >= BUSY_STORE_WRITE_THRESHOLD {
             registers.for_each(|(workload, _)| {
-                if self.busy_until.get(workload).is_none_or(|until| *until < now + BUSY_DURATION / 2) {
+                if self
+                    .busy_until_by_workload
+                    .get(workload)
+                    .is_none_or(|until| *until < now + BUSY_STORE_DURATION / 2)
+                {
                     self.mark_busy(now, workload);
                 }
             });
         }
     }
 
-    /// Returns the coordinator to which writes to a workload's stores are currently forwarded, unless it is
-    /// this node.
+    /// Returns the voter to which writes to a workload's stores are currently forwarded. Returns `None` if
+    /// the stores are not busy, or if this node is the coordinator.
     fn remote_coordinator(
         &mut self,
         ctx: &Context,
         workload: &WorkloadName,
-        voters: &Voters,
+        voters: &VoterSet,
     ) -> Option<NodeId> {
         let now = ctx.now.mono;
-        if self.busy_until.get(workload).is_none_or(|until| *until <= now) {
-            self.busy_until.remove(workload);
+        if self.busy_until_by_workload.get(workload).is_none_or(|until| *until <= now) {
+            self.busy_until_by_workload.remove(workload);
             return None;
         }
-        self.avoided_until.retain(|_, until| *until > now);
-        let first = voters.nodes.iter().find(|node| !self.avoided_until.contains_key(node))?;
+        self.avoided_until_by_voter.retain(|_, until| *until > now);
+        let first = voters.nodes.iter().find(|node| !self.avoided_until_by_voter.contains_key(node))?;
         (*first != ctx.me).then_some(*first)
     }
 }
 
 impl Registers {
-    /// Forwards the tasks of a round if another node is the coordinator. Returns whether it did.
+    /// Forwards the tasks of a register's current round to the write coordinator, if that is another node.
+    /// Returns whether the tasks were forwarded.
     pub(super) fn try_forward(&mut self, ctx: &mut Context, register: &RegisterId) -> bool {
-        let round = self.proposals.round_of(register);
+        let round = self.proposals.current_round_mut(register);
         // An earlier attempt by this node could still take effect.
-        let Some(round) = round.filter(|round| !round.is_cleanup() && !round.has_attempts()) else {
+        let Some(round) = round.filter(|round| !round.is_cleanup() && !round.has_write_attempts()) else {
             return false;
         };
         let acts = round.tasks.iter().map(|task| match &task.work {
             // Only this node knows which voters have the bytes of its upload.
-            TaskWork::Local(_) if self.commands.upload_holders(task).is_some() => None,
+            TaskOperations::Local(_) if self.operations.upload_holders(task).is_some() => None,
             // Never execute a write after reporting that nothing was written.
-            TaskWork::Local(act) => self.commands.is_awaited(task).then(|| act.clone()),
+            TaskOperations::Local(act) => self.operations.is_awaited(task).then(|| act.clone()),
             // A forwarded task is not forwarded again.
-            TaskWork::Forwarded(_) => None,
+            TaskOperations::Forwarded(_) => None,
         });
         let Some(acts) = acts.collect::<Option<Vec<Act>>>() else { return false };
         let Some(coordinator) = self.coordinators.remote_coordinator(ctx, &register.0, &round.voters) else {
@@ -140,20 +149,21 @@ impl Registers {
         };
         self.write_seq += 1;
         let (mark, until) = ((self.writer_id, self.write_seq), ctx.now.mono + FORWARD_TIMEOUT);
-        let forwarded = ForwardedTask { mark, until: ballot_at(ctx.wall() + FORWARD_TIMEOUT), acts };
+        let forwarded =
+            ForwardedTask { mark, until: ballot_time_at(ctx.wall_time() + FORWARD_TIMEOUT), acts };
         if !round.is_read_only() {
-            round.tasks.iter().for_each(|task| self.commands.mark_write_sent(task));
+            round.tasks.iter().for_each(|task| self.operations.mark_write_sent(task));
             // If the response is lost, the mark proves that the write happened, but any return value is
             // unknown.
             let result = |act: &Act| match act {
                 Act::Set(_) | Act::Change(ObjectChange::Abandon(_) | ObjectChange::Delete) => Ok(Piece::Done),
-                _ => Err(indeterminate()),
+                _ => Err(outcome_unknown_error()),
             };
             round.record_attempt(mark, 0, forwarded.acts.iter().map(|act| vec![result(act)]).collect());
         }
         self.proposals.raise_ballot_floor(&register.0, forwarded.until);
         let Some((number, voters)) =
-            self.proposals.enter_stage(ctx, register, Stage::Forwarded(coordinator), until)
+            self.proposals.enter_stage(ctx, register, RoundStage::Forwarded(coordinator), until)
         else {
             return false;
         };
@@ -172,37 +182,37 @@ impl Registers {
         register: &RegisterId,
         coordinator: NodeId,
     ) {
-        self.coordinators.avoided_until.insert(coordinator, ctx.now.mono + COORDINATOR_COOLDOWN);
-        self.prepare(ctx, register);
+        self.coordinators.avoided_until_by_voter.insert(coordinator, ctx.now.mono + COORDINATOR_COOLDOWN);
+        self.start_prepare_phase(ctx, register);
     }
 
     pub(super) fn on_forward_response(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &RegistersView<'_>,
         register: &RegisterId,
         results: Vec<std::result::Result<Piece, String>>,
     ) {
         if results.is_empty() {
-            return self.prepare(ctx, register);
+            return self.start_prepare_phase(ctx, register);
         }
-        let Some(round) = self.proposals.round_of(register) else { return };
+        let Some(round) = self.proposals.current_round_mut(register) else { return };
         let tasks = std::mem::take(&mut round.tasks);
         self.end_round(register);
         // The response contains only the error's text, so treat the outcome as indeterminate.
         let mut results = results.into_iter().map(|result| result.map_err(Indeterminate));
         for task in &tasks {
-            let result = results.next().unwrap_or_else(|| Err(indeterminate()));
-            self.commands.finish(task, vec![result]);
+            let result = results.next().unwrap_or_else(|| Err(outcome_unknown_error()));
+            self.operations.finish_task(task, vec![result]);
         }
         self.start_next_round(ctx, view, register, None);
     }
 
     /// Handles a task that another node forwarded.
-    pub(super) fn on_forwarded(
+    pub(super) fn on_forwarded_task(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &RegistersView<'_>,
         (from, round): (NodeId, u64),
         (place, forwarded): (Place, ForwardedTask),
     ) {
@@ -218,18 +228,19 @@ impl Registers {
             + key.len()
             + size_of::<ForwardedTask>()
             + forwarded.acts.len() * size_of::<Act>();
-        let is_acceptable = view.lookup.local_voter_set(&workload).is_some()
+        let is_acceptable = view.lookup.own_voter_set_id(&workload).is_some()
             && view.lookup.may_access_stores(from)
-            && is_current(&store, view.lookup.stores_created(&workload))
-            && forwarded.acts.len() <= TASKS_MAX
+            && is_current_store(&store, view.lookup.store_creation(&workload))
+            && forwarded.acts.len() <= TASKS_PER_ROUND_MAX
             && ctx.disk.is_writable();
-        if !is_acceptable || !self.commands.forwards.try_add(ctx.now.mono, (from, round), bytes) {
+        if !is_acceptable || !self.operations.forwarded_tasks.try_add(ctx.now.mono, (from, round), bytes) {
             return self.outbox.send(Some(from), round, RegisterBody::Refused(Ballot::default()));
         }
         let register = (workload, (store, key));
         self.batching.add(ctx.now.mono, false, register.clone());
-        let task = Task { requester: Requester::Peer(from, round), work: TaskWork::Forwarded(forwarded) };
-        self.proposals.add(register, task);
+        let task =
+            Task { requester: Requester::Peer(from, round), work: TaskOperations::Forwarded(forwarded) };
+        self.proposals.enqueue_task(register, task);
     }
 }
 
@@ -244,10 +255,10 @@ mod tests {
         assert!(!forwards.try_add(now, (peer, 1), 10), "duplicate of a pending task");
         assert!(forwards.finish((peer, 1)) && !forwards.finish((peer, 1)));
         assert!(!forwards.try_add(now, (peer, 1), 10), "duplicate of a finished task");
-        assert!(!forwards.try_add(now, (peer, 2), PENDING_BYTES_MAX + 1));
+        assert!(!forwards.try_add(now, (peer, 2), FORWARDED_BYTES_MAX + 1));
         let accepted = (2..).take_while(|round| forwards.try_add(now, (peer, *round), 1)).count();
-        assert_eq!(accepted, FORWARDS_MAX - 1);
+        assert_eq!(accepted, FORWARDED_TASKS_MAX - 1);
         let later = now + 2 * FORWARD_TIMEOUT;
-        assert!(forwards.try_add(later, (peer, 1), PENDING_BYTES_MAX), "all earlier tasks have expired");
+        assert!(forwards.try_add(later, (peer, 1), FORWARDED_BYTES_MAX), "all earlier tasks have expired");
     }
 }

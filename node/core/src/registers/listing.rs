@@ -1,9 +1,9 @@
 //! Lists the keys of a store by merging the listings of a quorum of voters. A key that is added or deleted
 //! concurrently may be missed.
 
-use super::proposing::NO_VOTERS;
-use super::view::{View, Voters};
-use super::{RETRY_AFTER, Registers};
+use super::proposing::NO_VOTERS_MESSAGE;
+use super::view::{RegistersView, VoterSet};
+use super::{REQUEST_RESEND_DELAY, Registers};
 use crate::common::Quorum;
 use crate::context::Context;
 use crate::durability::StoreError::Refused;
@@ -16,15 +16,15 @@ use std::collections::BTreeMap;
 type KeyPage = (Vec<(String, Ballot, bool)>, bool);
 
 #[derive(Debug)]
-pub(super) struct Listing {
-    command: CommandId,
-    place: Place,
-    voters: Voters,
-    pages: BTreeMap<NodeId, KeyPage>,
+pub(super) struct KeyListing {
+    operation_id: CommandId,
+    start_address: Place,
+    voters: VoterSet,
+    pages_by_voter: BTreeMap<NodeId, KeyPage>,
     retry_at: Mono,
 }
 
-impl Listing {
+impl KeyListing {
     pub fn next_due(&self) -> Mono {
         self.retry_at
     }
@@ -34,28 +34,40 @@ impl Registers {
     pub(super) fn start_listing(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &RegistersView<'_>,
         command: CommandId,
         (workload, store, after): (WorkloadName, String, String),
     ) {
         let Some(voters) = view.lookup.voters(&workload) else {
-            return self.commands.respond(command, Err(Refused(NO_VOTERS.to_owned())));
+            return self.operations.respond(command, Err(Refused(NO_VOTERS_MESSAGE.to_owned())));
         };
         let place = Place { workload, change: voters.change, store, key: after };
         let (number, retry_at) = (ctx.rng.next_u64(), ctx.now.mono);
-        self.listings.insert(number, Listing { command, place, voters, pages: BTreeMap::new(), retry_at });
+        self.key_listings_by_round.insert(
+            number,
+            KeyListing {
+                operation_id: command,
+                start_address: place,
+                voters,
+                pages_by_voter: BTreeMap::new(),
+                retry_at,
+            },
+        );
         self.advance_listings(ctx);
     }
 
     /// Sends list requests that are due to the voters that have not responded.
     pub(super) fn advance_listings(&mut self, ctx: &Context) {
-        let (now, commands) = (ctx.now.mono, &self.commands);
-        self.listings.retain(|_, listing| commands.is_pending(listing.command));
-        for (number, listing) in self.listings.iter_mut().filter(|(_, listing)| listing.retry_at <= now) {
-            listing.retry_at = now + RETRY_AFTER;
-            for node in listing.voters.nodes.iter().filter(|node| !listing.pages.contains_key(node)) {
+        let (now, commands) = (ctx.now.mono, &self.operations);
+        self.key_listings_by_round.retain(|_, listing| commands.is_pending(listing.operation_id));
+        for (number, listing) in
+            self.key_listings_by_round.iter_mut().filter(|(_, listing)| listing.retry_at <= now)
+        {
+            listing.retry_at = now + REQUEST_RESEND_DELAY;
+            for node in listing.voters.nodes.iter().filter(|node| !listing.pages_by_voter.contains_key(node))
+            {
                 let to = (*node != ctx.me).then_some(*node);
-                self.outbox.send(to, *number, RegisterBody::List(listing.place.clone()));
+                self.outbox.send(to, *number, RegisterBody::List(listing.start_address.clone()));
             }
         }
     }
@@ -67,19 +79,21 @@ impl Registers {
         keys: Vec<(String, Ballot, bool)>,
         has_more: bool,
     ) {
-        let Some(listing) = self.listings.get_mut(&number) else { return };
-        listing.pages.insert(from, (keys, has_more));
-        if Quorum(&listing.voters.nodes).has_majority(|node| listing.pages.contains_key(node))
-            && let Some(Listing { command, pages, .. }) = self.listings.remove(&number)
+        let Some(listing) = self.key_listings_by_round.get_mut(&number) else { return };
+        listing.pages_by_voter.insert(from, (keys, has_more));
+        if Quorum(&listing.voters.nodes).has_majority(|node| listing.pages_by_voter.contains_key(node))
+            && let Some(KeyListing { operation_id: command, pages_by_voter: pages, .. }) =
+                self.key_listings_by_round.remove(&number)
         {
             let (keys, next) = merge_pages(pages.into_values());
-            self.commands.respond(command, Ok(StoreOutcome::Keys(keys, next)));
+            self.operations.respond(command, Ok(StoreOutcome::Keys(keys, next)));
         }
     }
 }
 
-/// Merges the voters' pages. Returns the keys whose newest version has a value, up to the last key that all
-/// pages cover, and that last key if more follow.
+/// Merges the pages of keys that the voters returned. Returns the keys whose newest version has a value, up
+/// to the last key that all pages cover. If more keys follow, also returns that last key, from which to
+/// continue.
 fn merge_pages(pages: impl Iterator<Item = KeyPage>) -> (Vec<String>, Option<String>) {
     let (mut newest, mut end) = (BTreeMap::<String, (Ballot, bool)>::new(), None::<String>);
     for (keys, has_more) in pages {

@@ -34,29 +34,29 @@ pub use voting::STORE_ENTRIES;
 
 use crate::context::Context;
 use crate::durability::StoreEvent;
-use crate::durability::extension::Extension;
-use crate::durability::roster::Usage;
+use crate::durability::extension::ExtensionMessage;
+use crate::durability::roster::RosterStoreUsage;
 use crate::exclusive::Change;
 use crate::io::{BatchId, CommandId};
 use crate::register::{Place, RegisterBody, RegisterMessage, StoreOperation, StoreOutcome, StoreRequest};
 use crate::replica::outbox::RegisterOutbox;
 use crate::replica::plan::CopyResult;
-use crate::replica::{self, Digest, Replica};
-use batching::Batching;
-use commands::Commands;
+use crate::replica::{self, Replica, ReplicaDigest};
+use batching::RoundBatcher;
+use commands::PendingOperations;
 use copying::{CopySessions, CopyState};
-use draft::{Act, TaskWork};
-use forwarding::Coordinators;
-use listing::Listing;
+use draft::{Act, TaskOperations};
+use forwarding::CoordinatorSelector;
+use listing::KeyListing;
 use orbweave_model::{Mono, NodeId, UploadId, Wall, WorkloadName};
-use proposals::Proposals;
+use proposals::ProposerState;
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
-use view::{StoreCreation, View};
+use view::{RegistersView, StoreCreation};
 
 /// Delay before a request is resent to voters that have not responded.
-const RETRY_AFTER: Duration = Duration::from_millis(500);
+const REQUEST_RESEND_DELAY: Duration = Duration::from_millis(500);
 /// How long the removal of tombstones pauses after a voter failed to acknowledge a deletion.
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(60);
 
@@ -64,7 +64,7 @@ const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreOutput {
-    /// The response to an operation.
+    /// The response to a store operation.
     Answered {
         /// ID of the operation.
         id: CommandId,
@@ -73,83 +73,89 @@ pub enum StoreOutput {
     },
 }
 
-/// This node's state for shared stores, both as a proposer and as a voter.
+/// This node's state for the replicated key-value stores, in both of its Paxos roles: proposer and voter.
 #[derive(Debug)]
 pub(crate) struct Registers {
     /// Time at which this node's process started.
     started_at: Wall,
-    /// Random ID of this process as a writer. A write mark consists of this ID and the value of `write_seq`.
+    /// Random ID that identifies this process as a writer. Each write leaves a mark in its register, which
+    /// consists of this ID and the value of `write_seq`.
     writer_id: u64,
     write_seq: u64,
-    commands: Commands,
-    batching: Batching,
-    coordinators: Coordinators,
-    proposals: Proposals,
-    listings: BTreeMap<u64, Listing>,
+    operations: PendingOperations,
+    batching: RoundBatcher,
+    coordinators: CoordinatorSelector,
+    proposals: ProposerState,
+    key_listings_by_round: BTreeMap<u64, KeyListing>,
     /// This node's replica of each workload's stores.
     replicas: BTreeMap<WorkloadName, Replica>,
-    copies: BTreeMap<WorkloadName, CopyState>,
+    copies_by_workload: BTreeMap<WorkloadName, CopyState>,
     copy_results: Vec<(WorkloadName, CopyResult)>,
     copy_sessions: CopySessions,
-    /// The objects that no voter had during the last copy.
+    /// For each workload, the objects whose bytes no voter had when this node last copied the workload's
+    /// stores.
     lost_uploads: BTreeMap<WorkloadName, Vec<(replica::Key, UploadId)>>,
-    /// Nodes that addressed a previous voter set.
+    /// Nodes whose requests were addressed to an outdated voter set, each with the workload concerned.
     outdated_peers: BTreeSet<(NodeId, WorkloadName)>,
-    next_cleanup: Mono,
+    next_cleanup_at: Mono,
     /// For each workload, the key after which the next cleanup scan continues.
     cleanup_cursors: BTreeMap<WorkloadName, replica::Key>,
     /// Time before which no tombstones are removed.
     keep_tombstones_until: Mono,
     outbox: RegisterOutbox,
-    outputs: VecDeque<StoreEvent>,
+    pending_events: VecDeque<StoreEvent>,
 }
 
 impl Registers {
     /// Creates the state for a node that is starting.
     pub fn new(ctx: &mut Context) -> Self {
         Self {
-            started_at: ctx.wall(),
+            started_at: ctx.wall_time(),
             writer_id: ctx.rng.next_u64(),
             write_seq: 0,
-            commands: Commands::default(),
-            batching: Batching::default(),
-            coordinators: Coordinators::default(),
-            proposals: Proposals::default(),
-            listings: BTreeMap::new(),
+            operations: PendingOperations::default(),
+            batching: RoundBatcher::default(),
+            coordinators: CoordinatorSelector::default(),
+            proposals: ProposerState::default(),
+            key_listings_by_round: BTreeMap::new(),
             replicas: BTreeMap::new(),
-            copies: BTreeMap::new(),
+            copies_by_workload: BTreeMap::new(),
             copy_results: Vec::new(),
             copy_sessions: CopySessions::default(),
             lost_uploads: BTreeMap::new(),
             outdated_peers: BTreeSet::new(),
-            next_cleanup: Mono(0),
+            next_cleanup_at: Mono(0),
             cleanup_cursors: BTreeMap::new(),
             keep_tombstones_until: Mono(0),
             outbox: RegisterOutbox::default(),
-            outputs: VecDeque::new(),
+            pending_events: VecDeque::new(),
         }
     }
 
-    /// Starts an operation. For the commit of an upload, `holders` lists the nodes that have the object's
-    /// bytes.
+    /// Starts a store operation. If the operation commits an object upload, `holders` lists the nodes that
+    /// have the object's bytes.
     pub fn start_operation(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &RegistersView<'_>,
         id: CommandId,
         (request, holders): (StoreRequest, Option<Vec<NodeId>>),
     ) {
         let StoreRequest { workload, store, operation, within: timeout } = request;
-        let store = store_id(&store, view.lookup.stores_created(&workload));
+        let store = store_id(&store, view.lookup.store_creation(&workload));
         let deadline = ctx.now.mono + timeout;
         if let StoreOperation::Keys(after) = operation {
-            self.commands.start_list(id, deadline);
+            self.operations.start_key_listing(id, deadline);
             self.start_listing(ctx, view, id, (workload, store, after.unwrap_or_default()));
         } else {
-            for (key, task) in self.commands.start(id, (operation, holders), deadline) {
+            for (key, task) in self.operations.start(id, (operation, holders), deadline) {
                 let register = (workload.clone(), (store.clone(), key));
-                self.batching.add(ctx.now.mono, task.work == TaskWork::Local(Act::Get), register.clone());
-                self.proposals.add(register, task);
+                self.batching.add(
+                    ctx.now.mono,
+                    task.work == TaskOperations::Local(Act::Get),
+                    register.clone(),
+                );
+                self.proposals.enqueue_task(register, task);
             }
         }
         self.process_pending(ctx, view);
@@ -159,7 +165,7 @@ impl Registers {
     pub fn handle_messages(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &RegistersView<'_>,
         from: NodeId,
         messages: Vec<RegisterMessage>,
     ) {
@@ -169,7 +175,13 @@ impl Registers {
         self.process_pending(ctx, view);
     }
 
-    fn handle_message(&mut self, ctx: &mut Context, view: &View<'_>, from: NodeId, message: RegisterMessage) {
+    fn handle_message(
+        &mut self,
+        ctx: &mut Context,
+        view: &RegistersView<'_>,
+        from: NodeId,
+        message: RegisterMessage,
+    ) {
         let RegisterMessage { round, body } = message;
         match body {
             RegisterBody::Read(_)
@@ -177,14 +189,14 @@ impl Registers {
             | RegisterBody::Accept(..)
             | RegisterBody::Forget(..)
             | RegisterBody::List(_)
-            | RegisterBody::Copy(..) => self.on_request(ctx, view, from, round, body),
+            | RegisterBody::Copy(..) => self.on_proposer_request(ctx, view, from, round, body),
             RegisterBody::Held(..)
             | RegisterBody::Promised(..)
             | RegisterBody::Accepted
             | RegisterBody::Answered(_)
-            | RegisterBody::Refused(_) => self.on_response(ctx, view, from, round, body),
+            | RegisterBody::Refused(_) => self.on_voter_response(ctx, view, from, round, body),
             RegisterBody::Forward(place, forwarded) => {
-                self.on_forwarded(ctx, view, (from, round), (place, forwarded))
+                self.on_forwarded_task(ctx, view, (from, round), (place, forwarded))
             }
             RegisterBody::Listed(keys, is_more) => self.on_list_response(from, round, keys, is_more),
             RegisterBody::Copied(page, highest, is_more) => {
@@ -195,7 +207,7 @@ impl Registers {
 
     /// Starts the rounds that are ready, delivers this node's messages to itself, and emits the results of
     /// completed operations.
-    fn process_pending(&mut self, ctx: &mut Context, view: &View<'_>) {
+    fn process_pending(&mut self, ctx: &mut Context, view: &RegistersView<'_>) {
         loop {
             if let Some(message) = self.outbox.poll_loopback() {
                 self.handle_message(ctx, view, ctx.me, message);
@@ -208,17 +220,17 @@ impl Registers {
                 break;
             }
         }
-        for ((node, round), results) in self.commands.take_forwarded_results() {
+        for ((node, round), results) in self.operations.take_forwarded_results() {
             let results = results.into_iter().map(|result| result.map_err(|error| error.to_string()));
             self.outbox.send(Some(node), round, RegisterBody::Answered(results.collect()));
         }
-        let responses = self.commands.take_responses().into_iter();
-        self.outputs.extend(responses.map(|(id, result)| StoreEvent::Completed { id, result }));
+        let responses = self.operations.take_responses().into_iter();
+        self.pending_events.extend(responses.map(|(id, result)| StoreEvent::Completed { id, result }));
     }
 
     /// Performs the retries, timeouts and cleanup that are due.
-    pub fn advance(&mut self, ctx: &mut Context, view: &View<'_>) {
-        self.commands.expire(ctx.now.mono);
+    pub fn advance(&mut self, ctx: &mut Context, view: &RegistersView<'_>) {
+        self.operations.expire(ctx.now.mono);
         self.advance_rounds(ctx, view);
         self.advance_listings(ctx);
         self.advance_copies(ctx);
@@ -226,13 +238,13 @@ impl Registers {
         self.process_pending(ctx, view);
     }
 
-    /// Returns the time of the next scheduled action.
+    /// Returns the time at which the next retry, timeout or cleanup is due.
     pub fn next_due(&self) -> Option<Mono> {
-        let listings = self.listings.values().map(Listing::next_due).min();
-        let copies = self.copies.values().map(CopyState::next_due).min();
-        let cleaning = (!self.replicas.is_empty()).then_some(self.next_cleanup);
+        let listings = self.key_listings_by_round.values().map(KeyListing::next_due).min();
+        let copies = self.copies_by_workload.values().map(CopyState::next_due).min();
+        let cleaning = (!self.replicas.is_empty()).then_some(self.next_cleanup_at);
         let parts = [
-            self.commands.next_due(),
+            self.operations.next_due(),
             self.batching.next_due(),
             self.proposals.next_due(),
             listings,
@@ -242,8 +254,9 @@ impl Registers {
         parts.into_iter().flatten().min()
     }
 
-    /// Handles a batch that has become durable, and sends the responses that were waiting for it.
-    pub fn on_persisted(&mut self, ctx: &mut Context, view: &View<'_>, batch: BatchId) {
+    /// Handles a batch of disk writes that has become durable, and sends the responses that were waiting for
+    /// it.
+    pub fn on_persisted(&mut self, ctx: &mut Context, view: &RegistersView<'_>, batch: BatchId) {
         self.on_copies_persisted(ctx, batch);
         if self.outbox.on_persisted(batch) {
             self.process_pending(ctx, view);
@@ -256,36 +269,39 @@ impl Registers {
     }
 
     /// Returns the next outgoing message of the copy protocol.
-    pub fn poll_copy(&mut self) -> Option<(NodeId, Extension)> {
-        self.outbox.poll_copy()
+    pub fn poll_copy_message(&mut self) -> Option<(NodeId, ExtensionMessage)> {
+        self.outbox.poll_copy_message()
     }
 
     /// Returns the next event for the driver.
     pub fn poll_event(&mut self) -> Option<StoreEvent> {
-        self.outputs.pop_front()
+        self.pending_events.pop_front()
     }
 
-    /// Returns the copies that have finished or caught up since the last call.
+    /// Removes and returns the results of the store copies that have finished or caught up since the last
+    /// call.
     pub fn take_copy_results(&mut self) -> Vec<(WorkloadName, CopyResult)> {
         std::mem::take(&mut self.copy_results)
     }
 
-    /// Returns the nodes that have addressed a previous voter set since the last call.
+    /// Removes and returns the nodes that have sent requests to an outdated voter set since the last call,
+    /// each with the workload concerned.
     pub fn take_outdated_peers(&mut self) -> BTreeSet<(NodeId, WorkloadName)> {
         std::mem::take(&mut self.outdated_peers)
     }
 
-    /// Returns the local size of each of a workload's current stores.
-    pub fn usage(&self, workload: &WorkloadName, since: Wall) -> Vec<Usage> {
-        let suffix = store_id("", StoreCreation::Time(since));
+    /// Returns the number of keys and bytes that this node holds in each of a workload's stores. `created_at`
+    /// is the creation time of the current stores; data of earlier stores is ignored.
+    pub fn usage(&self, workload: &WorkloadName, created_at: Wall) -> Vec<RosterStoreUsage> {
+        let suffix = store_id("", StoreCreation::CreatedAt(created_at));
         let stores = self.replicas.get(workload).into_iter().flat_map(Replica::usage);
         let usage = |(store, keys, bytes): (&str, u64, u64)| {
-            Some(Usage { store: store.strip_suffix(&suffix)?.to_owned(), keys, bytes })
+            Some(RosterStoreUsage { store: store.strip_suffix(&suffix)?.to_owned(), key_count: keys, bytes })
         };
         stores.filter_map(usage).collect()
     }
 
-    pub fn digest(&self, workload: &WorkloadName) -> Digest {
+    pub fn digest(&self, workload: &WorkloadName) -> ReplicaDigest {
         self.replicas.get(workload).map(Replica::digest).unwrap_or_default()
     }
 
@@ -294,29 +310,33 @@ impl Registers {
         self.replicas.values().map(Replica::memory_bytes).sum()
     }
 
-    /// Returns whether this node has any data of a workload.
+    /// Returns whether this node holds any data of a workload's stores.
     pub fn has_data(&self, workload: &WorkloadName) -> bool {
         self.replicas.get(workload).is_some_and(|replica| replica.usage().next().is_some())
     }
 
     /// Returns the number of keys and bytes that this node stores for a workload.
-    pub fn size(&self, workload: &WorkloadName) -> Option<(usize, u64)> {
-        self.replicas.get(workload).map(Replica::size)
+    pub fn key_and_byte_counts(&self, workload: &WorkloadName) -> Option<(usize, u64)> {
+        self.replicas.get(workload).map(Replica::key_and_byte_counts)
     }
 }
 
-/// Returns the ID under which voters know a store. It includes the creation time, because a voter that was
-/// offline may still hold an earlier store with the same name that was since deleted.
+/// Returns the ID by which voters identify a store. The ID includes the store's creation time, because a
+/// voter that was offline may still hold an earlier store with the same name that was since deleted.
 fn store_id(store: &str, since: StoreCreation) -> String {
-    if let StoreCreation::Time(since) = since { format!("{store}@{}", since.0) } else { store.to_owned() }
+    if let StoreCreation::CreatedAt(since) = since {
+        format!("{store}@{}", since.0)
+    } else {
+        store.to_owned()
+    }
 }
 
 /// Returns whether a store ID belongs to the workload's current stores, whose creation time is `since`.
-fn is_current(store: &str, since: StoreCreation) -> bool {
+fn is_current_store(store: &str, since: StoreCreation) -> bool {
     match since {
         StoreCreation::Unknown => true,
         StoreCreation::Deleted => false,
-        StoreCreation::Time(_) => store.ends_with(&store_id("", since)),
+        StoreCreation::CreatedAt(_) => store.ends_with(&store_id("", since)),
     }
 }
 

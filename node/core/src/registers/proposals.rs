@@ -1,14 +1,14 @@
-//! Proposer state for each register: its queued tasks, its current round, and the cached promise while it is
-//! idle.
+//! Paxos proposer state for each register: its queued tasks, its current round and, while the register is
+//! idle, the cached promise from its last write.
 
 use super::RegisterId;
 use super::commands::Task;
-use super::round::{Round, Stage};
-use super::view::Voters;
+use super::round::{PaxosRound, RoundStage};
+use super::view::VoterSet;
 use crate::context::Context;
 use crate::exclusive::Change;
 use crate::register::{Ballot, Content};
-use crate::replica::ballot_at;
+use crate::replica::ballot_time_at;
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,111 +17,114 @@ use std::time::Duration;
 /// Maximum number of idle registers whose last write this node caches.
 const CACHED_REGISTERS_MAX: usize = 16_384;
 
-/// A promise that a quorum made together with the last write. It lets the next write skip the prepare phase.
+/// A Paxos promise for a future ballot, which a quorum gave when it accepted this node's last write. It lets
+/// the next write skip the prepare phase.
 #[derive(Debug)]
-pub(super) struct Promise {
+pub(super) struct CachedPromise {
     pub ballot: Ballot,
-    pub change: Change,
+    pub voter_set: Change,
     pub content: Content,
     pub store_bytes: u64,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Proposal {
-    pub waiting: VecDeque<Task>,
+pub(super) struct RegisterProposer {
+    pub waiting_tasks: VecDeque<Task>,
     /// The round in progress. Boxed because most registers have none.
-    pub round: Option<Box<Round>>,
-    pub promise: Option<Promise>,
-    /// The register's key in the LRU list of idle registers.
+    pub round: Option<Box<PaxosRound>>,
+    pub promise: Option<CachedPromise>,
+    /// Sequence number under which the register is listed in the LRU list of idle registers.
     idle_seq: u64,
 }
 
 /// This node's state for choosing ballots for a workload's stores.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct BallotState {
-    /// The time that the next ballot must exceed.
-    pub floor: u64,
+    /// Lower limit for ballots, as a time in microseconds. The time of the next ballot must exceed it.
+    pub ballot_floor_us: u64,
     /// Whether the voters consider this node's clock to be far ahead.
     pub is_clock_ahead: bool,
     /// Moving average of the duration of a write.
-    pub write_time: Duration,
+    pub average_write_time: Duration,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Proposals {
-    pub by_register: BTreeMap<RegisterId, Proposal>,
+pub(super) struct ProposerState {
+    pub by_register: BTreeMap<RegisterId, RegisterProposer>,
     /// The register of each round in progress, by round ID.
-    pub rounds: BTreeMap<u64, RegisterId>,
+    pub register_by_round_id: BTreeMap<u64, RegisterId>,
     /// The timeout and ID of each round in progress.
-    pub timers: BTreeSet<(Mono, u64)>,
-    pub ballots: BTreeMap<WorkloadName, BallotState>,
-    /// Voters that delayed a read. Other voters are queried first.
+    pub round_timeouts: BTreeSet<(Mono, u64)>,
+    pub ballot_state_by_workload: BTreeMap<WorkloadName, BallotState>,
+    /// Voters that were slow to respond to a read. Later reads query other voters first.
     pub slow_voters: BTreeSet<NodeId>,
     /// Registers without a round, least recently used first.
-    idle: BTreeMap<u64, RegisterId>,
+    idle_registers: BTreeMap<u64, RegisterId>,
     last_idle_seq: u64,
 }
 
-impl Proposals {
-    pub fn add(&mut self, register: RegisterId, task: Task) {
-        self.by_register.entry(register).or_default().waiting.push_back(task);
+impl ProposerState {
+    pub fn enqueue_task(&mut self, register: RegisterId, task: Task) {
+        self.by_register.entry(register).or_default().waiting_tasks.push_back(task);
     }
 
     pub fn next_due(&self) -> Option<Mono> {
-        self.timers.first().map(|(at, _)| *at)
+        self.round_timeouts.first().map(|(at, _)| *at)
     }
 
     /// Returns the round with the given ID, and its register.
-    pub fn round_by_id(&mut self, number: u64) -> Option<(&RegisterId, &mut Round)> {
-        let register = self.rounds.get(&number)?;
+    pub fn round_by_id(&mut self, number: u64) -> Option<(&RegisterId, &mut PaxosRound)> {
+        let register = self.register_by_round_id.get(&number)?;
         let round = self.by_register.get_mut(register)?.round.as_mut()?;
         Some((register, round))
     }
 
-    pub fn is_busy(&self, register: &RegisterId) -> bool {
+    pub fn has_round_in_progress(&self, register: &RegisterId) -> bool {
         self.by_register.get(register).is_some_and(|proposal| proposal.round.is_some())
     }
 
-    /// Returns whether a register's round only removes a tombstone while tasks are waiting for the register.
+    /// Returns whether tasks are waiting for a register whose current round is only a cleanup round, which
+    /// removes a tombstone.
     pub fn cleanup_blocks_tasks(&self, register: &RegisterId) -> bool {
         self.by_register.get(register).is_some_and(|proposal| {
-            !proposal.waiting.is_empty() && proposal.round.as_deref().is_some_and(Round::is_cleanup)
+            !proposal.waiting_tasks.is_empty()
+                && proposal.round.as_deref().is_some_and(PaxosRound::is_cleanup)
         })
     }
 
-    pub fn round_of(&mut self, register: &RegisterId) -> Option<&mut Round> {
+    pub fn current_round_mut(&mut self, register: &RegisterId) -> Option<&mut PaxosRound> {
         self.by_register.get_mut(register)?.round.as_deref_mut()
     }
 
     /// Ensures that the next ballot for a workload's registers is above `time`.
     pub fn raise_ballot_floor(&mut self, workload: &WorkloadName, time: u64) {
-        let ballots = self.ballots.entry(workload.clone()).or_default();
-        ballots.floor = ballots.floor.max(time);
+        let ballots = self.ballot_state_by_workload.entry(workload.clone()).or_default();
+        ballots.ballot_floor_us = ballots.ballot_floor_us.max(time);
     }
 
-    /// Moves a register's round to `stage`, and returns its new ID and the voters to contact. Responses to
-    /// the previous stage are ignored from then on.
+    /// Moves a register's round to `stage`, and returns the round's new ID and the voters to contact.
+    /// Responses to the previous stage are ignored from then on.
     pub fn enter_stage(
         &mut self,
         ctx: &mut Context,
         register: &RegisterId,
-        stage: Stage,
+        stage: RoundStage,
         due: Mono,
-    ) -> Option<(u64, Voters)> {
+    ) -> Option<(u64, VoterSet)> {
         let round = self.by_register.get_mut(register)?.round.as_mut()?;
-        self.rounds.remove(&round.id);
+        self.register_by_round_id.remove(&round.id);
         round.id = ctx.rng.next_u64();
-        self.rounds.insert(round.id, register.clone());
+        self.register_by_round_id.insert(round.id, register.clone());
         round.enter_stage(stage, due);
-        self.timers.insert((due, round.id));
+        self.round_timeouts.insert((due, round.id));
         Some((round.id, round.voters.clone()))
     }
 
     pub fn next_ballot(&self, ctx: &mut Context, workload: &WorkloadName) -> Ballot {
-        let BallotState { floor: above, is_clock_ahead: is_ahead, .. } =
-            self.ballots.get(workload).copied().unwrap_or_default();
+        let BallotState { ballot_floor_us: above, is_clock_ahead: is_ahead, .. } =
+            self.ballot_state_by_workload.get(workload).copied().unwrap_or_default();
         let next = above.saturating_add(1);
-        let time = if is_ahead { next } else { ballot_at(ctx.wall()).max(next) };
+        let time = if is_ahead { next } else { ballot_time_at(ctx.wall_time()).max(next) };
         Ballot(time, ctx.rng.next_u64())
     }
 
@@ -129,14 +132,15 @@ impl Proposals {
     pub fn mark_idle(&mut self, register: RegisterId) {
         let Some(proposal) = self.by_register.get_mut(&register) else { return };
         self.last_idle_seq += 1;
-        self.idle.remove(&std::mem::replace(&mut proposal.idle_seq, self.last_idle_seq));
-        self.idle.insert(self.last_idle_seq, register);
-        if self.idle.len() <= CACHED_REGISTERS_MAX {
+        self.idle_registers.remove(&std::mem::replace(&mut proposal.idle_seq, self.last_idle_seq));
+        self.idle_registers.insert(self.last_idle_seq, register);
+        if self.idle_registers.len() <= CACHED_REGISTERS_MAX {
             return;
         }
-        let Some((_, oldest)) = self.idle.pop_first() else { return };
+        let Some((_, oldest)) = self.idle_registers.pop_first() else { return };
         // Tasks may be queued even though no round has started yet.
-        let is_unused = |proposal: &Proposal| proposal.round.is_none() && proposal.waiting.is_empty();
+        let is_unused =
+            |proposal: &RegisterProposer| proposal.round.is_none() && proposal.waiting_tasks.is_empty();
         if self.by_register.get(&oldest).is_some_and(is_unused) {
             self.by_register.remove(&oldest);
         }

@@ -1,42 +1,43 @@
-//! The proposer: runs the rounds that execute the tasks queued for each register.
+//! The Paxos proposer: runs the rounds that execute the tasks queued for each register.
 
 use super::batching::RoundBatch;
 use super::commands::Task;
-use super::draft::{Draft, Piece, Result};
-use super::proposals::Promise;
-use super::round::{Accepting, AttemptOutcome, Round, Stage};
-use super::view::{StoreLimits, View, Voters};
-use super::{CLEANUP_RETRY_DELAY, RETRY_AFTER, RegisterId, Registers, register_address};
+use super::draft::{Piece, RegisterDraft, Result};
+use super::proposals::CachedPromise;
+use super::round::{AcceptPhase, AttemptOutcome, PaxosRound, RoundStage};
+use super::view::{RegistersView, StoreLimits, VoterSet};
+use super::{CLEANUP_RETRY_DELAY, REQUEST_RESEND_DELAY, RegisterId, Registers, register_address};
 use crate::common::{Backoff, Quorum};
 use crate::context::Context;
 use crate::durability::StoreError::{NotApplied, Refused};
 use crate::register::{Ballot, Content, RegisterBody};
-use crate::replica::ballot_at;
+use crate::replica::ballot_time_at;
 use orbweave_model::NodeId;
 use orbweave_model::plant::{self, Plant};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Backoff after a conflict with another proposer. The delay is a random fraction of it. It starts at twice
-/// the duration of a write, if that is longer.
+/// Backoff after a conflict with another proposer. The actual delay is a random fraction of the backoff. For
+/// slow writes, the backoff starts at twice the average duration of a write instead.
 const CONFLICT_BACKOFF: Backoff = Backoff { initial: Duration::from_millis(4), max: Duration::from_secs(1) };
 /// Timeout for the first responses to a read, which initially goes to only a quorum of voters. The remaining
 /// voters are queried after this time, or as soon as the first ones disagree.
 const INITIAL_READ_TIMEOUT: Duration = Duration::from_millis(50);
-/// How long a read waits for the remaining voters after the first quorum disagreed.
+/// How long a read waits for the remaining voters after the first quorum of voters returned different values.
 const REMAINING_VOTERS_TIMEOUT: Duration = Duration::from_millis(20);
 /// Maximum number of tasks that one round executes.
-pub(super) const TASKS_MAX: usize = 1_024;
+pub(super) const TASKS_PER_ROUND_MAX: usize = 1_024;
 /// Maximum size of a value that this node caches after writing it.
 const CACHED_VALUE_BYTES_MAX: usize = 1_024;
-/// How far ahead of this node's clock a ballot may be, in microseconds, to be trusted when only one voter
-/// reports it.
-const CREDIBLE_AHEAD_US: u64 = 40_000_000;
+/// Maximum time, in microseconds, by which a ballot that only one voter reports may be ahead of this node's
+/// clock. A ballot further ahead is ignored.
+const BALLOT_AHEAD_MAX_US: u64 = 40_000_000;
 
-const VOTERS_CHANGED: &str = "the voters changed during the upload, and too few of them have the object";
-pub(super) const NO_VOTERS: &str =
-    "this store has no voters: deploy the workload again, so that nodes are chosen for it";
+const VOTERS_CHANGED_MESSAGE: &str =
+    "the voters changed during the upload, and too few of them have the object";
+pub(super) const NO_VOTERS_MESSAGE: &str =
+    "this store has no voters: deploy the workload again, so that nodes are chosen to hold the store";
 
 impl Registers {
     fn send_request(
@@ -55,7 +56,7 @@ impl Registers {
     pub(super) fn start_next_round(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &RegistersView<'_>,
         register: &RegisterId,
         batch: Option<RoundBatch>,
     ) {
@@ -66,10 +67,10 @@ impl Registers {
         if proposal.round.is_some() {
             return;
         }
-        let commands = &self.commands;
-        proposal.waiting.retain(|task| commands.is_awaited(task));
-        let count = proposal.waiting.len().min(TASKS_MAX);
-        let tasks: Vec<Task> = proposal.waiting.drain(..count).collect();
+        let commands = &self.operations;
+        proposal.waiting_tasks.retain(|task| commands.is_awaited(task));
+        let count = proposal.waiting_tasks.len().min(TASKS_PER_ROUND_MAX);
+        let tasks: Vec<Task> = proposal.waiting_tasks.drain(..count).collect();
         if tasks.is_empty() {
             if proposal.promise.is_none() {
                 self.proposals.by_register.remove(register);
@@ -77,9 +78,9 @@ impl Registers {
             return;
         }
         let Some(voters) = view.lookup.voters(&register.0) else {
-            tasks
-                .iter()
-                .for_each(|task| self.commands.finish(task, vec![Err(Refused(NO_VOTERS.to_owned()))]));
+            tasks.iter().for_each(|task| {
+                self.operations.finish_task(task, vec![Err(Refused(NO_VOTERS_MESSAGE.to_owned()))])
+            });
             return;
         };
         batch.into_iter().for_each(|batch| self.batching.on_round_started(batch));
@@ -90,17 +91,17 @@ impl Registers {
     pub(super) fn open_round(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &RegistersView<'_>,
         register: &RegisterId,
-        voters: Voters,
+        voters: VoterSet,
         (tasks, batch): (Vec<Task>, Option<RoundBatch>),
     ) {
         let (now, change) = (ctx.now.mono, voters.change);
         let proposal = self.proposals.by_register.entry(register.clone()).or_default();
         let round =
-            proposal.round.insert(Box::new(Round::new(ctx.rng.next_u64(), voters, (tasks, batch), now)));
+            proposal.round.insert(Box::new(PaxosRound::new(ctx.rng.next_u64(), voters, (tasks, batch), now)));
         if round.is_read_only() {
-            let stage = Stage::Reading(BTreeMap::new());
+            let stage = RoundStage::Reading(BTreeMap::new());
             let entered = self.proposals.enter_stage(ctx, register, stage, now + INITIAL_READ_TIMEOUT);
             let Some((round_id, mut voters)) = entered else { return };
             let quorum_size = Quorum(&voters.nodes).size();
@@ -120,20 +121,20 @@ impl Registers {
         let promise = self.proposals.by_register.get_mut(register).and_then(|proposal| {
             let needs_prepare =
                 proposal.round.as_ref().is_some_and(|round| round.is_cleanup() || round.needs_store_size());
-            proposal.promise.take().filter(|promise| promise.change == change && !needs_prepare)
+            proposal.promise.take().filter(|promise| promise.voter_set == change && !needs_prepare)
         });
         match promise {
-            Some(Promise { ballot, content, store_bytes: bytes, .. }) => {
-                self.accept(ctx, view, register, (ballot, content, bytes), None);
+            Some(CachedPromise { ballot, content, store_bytes: bytes, .. }) => {
+                self.start_accept_phase(ctx, view, register, (ballot, content, bytes), None);
             }
-            None => self.prepare(ctx, register),
+            None => self.start_prepare_phase(ctx, register),
         }
     }
 
     /// Starts the write phase of a round, either by forwarding it or by proposing locally.
     fn start_write(&mut self, ctx: &mut Context, register: &RegisterId) {
         if !self.try_forward(ctx, register) {
-            self.prepare(ctx, register);
+            self.start_prepare_phase(ctx, register);
         }
     }
 
@@ -141,8 +142,8 @@ impl Registers {
         let Some(proposal) = self.proposals.by_register.get_mut(register) else { return };
         let Some(round) = proposal.round.take() else { return };
         round.batch.into_iter().for_each(|batch| self.batching.on_round_finished(batch));
-        self.proposals.rounds.remove(&round.id);
-        let is_idle = proposal.waiting.is_empty();
+        self.proposals.register_by_round_id.remove(&round.id);
+        let is_idle = proposal.waiting_tasks.is_empty();
         if is_idle && proposal.promise.is_none() {
             self.proposals.by_register.remove(register);
         } else if is_idle {
@@ -150,11 +151,12 @@ impl Registers {
         }
     }
 
-    pub(super) fn prepare(&mut self, ctx: &mut Context, register: &RegisterId) {
+    pub(super) fn start_prepare_phase(&mut self, ctx: &mut Context, register: &RegisterId) {
         let ballot = self.proposals.next_ballot(ctx, &register.0);
         let round = self.proposals.by_register.get_mut(register).and_then(|p| p.round.as_mut());
         round.into_iter().for_each(|round| round.prepare_started_at = Some(ctx.now.mono));
-        let (stage, due) = (Stage::Preparing(ballot, BTreeMap::new()), ctx.now.mono + RETRY_AFTER);
+        let (stage, due) =
+            (RoundStage::Preparing(ballot, BTreeMap::new()), ctx.now.mono + REQUEST_RESEND_DELAY);
         let Some((round_id, voters)) = self.proposals.enter_stage(ctx, register, stage, due) else { return };
         let body = RegisterBody::Prepare(register_address(register, voters.change), ballot);
         self.send_request(ctx, voters.nodes, round_id, &body);
@@ -163,10 +165,10 @@ impl Registers {
     /// Applies the tasks to the register's contents, and sends the new contents to all voters. If `results`
     /// is given, an earlier attempt already took effect with those results, and the tasks are not applied
     /// again.
-    fn accept(
+    fn start_accept_phase(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &RegistersView<'_>,
         register: &RegisterId,
         (ballot, base, bytes): (Ballot, Content, u64),
         results: Option<Vec<Vec<Result<Piece>>>>,
@@ -179,24 +181,24 @@ impl Registers {
         let (content, results) = match results {
             Some(results) => (base, results),
             None => {
-                if !round.has_attempts() && !round.is_cleanup() {
+                if !round.has_write_attempts() && !round.is_cleanup() {
                     // Never execute a write after reporting that nothing was written.
-                    let commands = &self.commands;
+                    let commands = &self.operations;
                     round.tasks.retain(|task| commands.is_awaited(task));
                     if round.tasks.is_empty() {
                         self.end_round(register);
                         return self.start_next_round(ctx, view, register, None);
                     }
                 }
-                let mut draft = Draft::new(&base, &register.1.1, (terms, bytes), ctx.wall());
+                let mut draft = RegisterDraft::new(&base, &register.1.1, (terms, bytes), ctx.wall_time());
                 let lacks_bytes = |task: &Task| {
                     let is_quorum = |holders: &[NodeId]| {
                         Quorum(&round.voters.nodes).has_majority(|n| holders.contains(n))
                     };
-                    self.commands.upload_holders(task).is_some_and(|holders| !is_quorum(holders))
+                    self.operations.upload_holders(task).is_some_and(|holders| !is_quorum(holders))
                 };
                 let apply = |task: &Task| match lacks_bytes(task) {
-                    true => vec![Err(NotApplied(VOTERS_CHANGED.to_owned()))],
+                    true => vec![Err(NotApplied(VOTERS_CHANGED_MESSAGE.to_owned()))],
                     false => draft.apply_task(&task.work, ballot),
                 };
                 let results: Vec<_> = round.tasks.iter().map(apply).collect();
@@ -205,14 +207,14 @@ impl Registers {
                     let mark = (self.writer_id, self.write_seq);
                     let content = draft.into_marked_content(mark);
                     round.record_attempt(mark, content.writes, results.clone());
-                    round.tasks.iter().for_each(|task| self.commands.mark_write_sent(task));
+                    round.tasks.iter().for_each(|task| self.operations.mark_write_sent(task));
                     (content, results)
-                } else if round.quorum_has_newest() && !round.is_cleanup() && !round.has_attempts() {
+                } else if round.quorum_has_newest() && !round.is_cleanup() && !round.has_write_attempts() {
                     // Nothing is to be written, and no earlier attempt has to be superseded.
                     let tasks = std::mem::take(&mut round.tasks);
                     self.end_round(register);
                     for (task, result) in tasks.iter().zip(results) {
-                        self.commands.finish(task, result);
+                        self.operations.finish_task(task, result);
                     }
                     return self.start_next_round(ctx, view, register, None);
                 } else {
@@ -233,7 +235,7 @@ impl Registers {
             content.clone(),
             next,
         );
-        let accepting = Accepting {
+        let accepting = AcceptPhase {
             ballot,
             next_ballot: next,
             content,
@@ -241,16 +243,16 @@ impl Registers {
             accepted_by: BTreeSet::new(),
             results,
         };
-        let (stage, due) = (Stage::Accepting(Box::new(accepting)), ctx.now.mono + RETRY_AFTER);
+        let (stage, due) = (RoundStage::Accepting(Box::new(accepting)), ctx.now.mono + REQUEST_RESEND_DELAY);
         let Some((round_id, voters)) = self.proposals.enter_stage(ctx, register, stage, due) else { return };
         self.send_request(ctx, voters.nodes, round_id, &body);
     }
 
     /// Handles a voter's response.
-    pub(super) fn on_response(
+    pub(super) fn on_voter_response(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &RegistersView<'_>,
         from: NodeId,
         round_id: u64,
         body: RegisterBody,
@@ -264,39 +266,40 @@ impl Registers {
         }
         let register = register.clone();
         match (body, &mut round.stage) {
-            (RegisterBody::Held(ballot, content), Stage::Reading(held)) => {
+            (RegisterBody::Held(ballot, content), RoundStage::Reading(held)) => {
                 held.insert(from, (ballot, content));
                 self.try_finish_read(ctx, view, &register);
             }
-            (RegisterBody::Promised(ballot, content, bytes), Stage::Preparing(_, promised)) => {
+            (RegisterBody::Promised(ballot, content, bytes), RoundStage::Preparing(_, promised)) => {
                 promised.insert(from, (ballot, content, bytes));
                 let Some((ballot, content, bytes)) = round.prepare_result() else { return };
-                let results = match round.earlier_outcome(&content) {
+                let results = match round.earlier_attempt_outcome(&content) {
                     AttemptOutcome::NotApplied => None,
                     AttemptOutcome::Applied(results) => Some(results),
                 };
-                self.accept(ctx, view, &register, (ballot, content, bytes), results);
+                self.start_accept_phase(ctx, view, &register, (ballot, content, bytes), results);
             }
-            (RegisterBody::Accepted, Stage::Accepting(accepting)) => {
+            (RegisterBody::Accepted, RoundStage::Accepting(accepting)) => {
                 accepting.accepted_by.insert(from);
                 if round.is_accepted() {
                     self.finish_write(ctx, view, &register);
                 }
             }
-            (RegisterBody::Answered(results), Stage::Forwarded(_)) => {
+            (RegisterBody::Answered(results), RoundStage::Forwarded(_)) => {
                 self.on_forward_response(ctx, view, &register, results);
             }
-            (RegisterBody::Refused(_), Stage::Forwarded(coordinator)) => {
+            (RegisterBody::Refused(_), RoundStage::Forwarded(coordinator)) => {
                 let coordinator = *coordinator;
                 self.on_forward_failed(ctx, &register, coordinator);
             }
             (RegisterBody::Refused(ballot), stage) => {
-                let has_unqueried_voters = matches!(stage, Stage::Reading(_)) && !round.queried_all;
-                if matches!(stage, Stage::BackingOff) {
+                let has_unqueried_voters =
+                    matches!(stage, RoundStage::Reading(_)) && !round.has_queried_all_voters;
+                if matches!(stage, RoundStage::BackingOff) {
                     return;
                 }
                 if round.record_refusal(from, ballot) {
-                    self.retry(ctx, &register);
+                    self.schedule_retry(ctx, &register);
                 } else if has_unqueried_voters {
                     // The node is not currently voting, and will not be at the next read either.
                     self.proposals.slow_voters.insert(from);
@@ -307,25 +310,28 @@ impl Registers {
         }
     }
 
-    fn try_finish_read(&mut self, ctx: &mut Context, view: &View<'_>, register: &RegisterId) {
+    fn try_finish_read(&mut self, ctx: &mut Context, view: &RegistersView<'_>, register: &RegisterId) {
         let Some(round) = self.proposals.by_register.get_mut(register).and_then(|p| p.round.as_mut()) else {
             return;
         };
         let agreed = match (&round.stage, plant::on(Plant::ReadFromOne)) {
-            (Stage::Reading(held), true) => held.values().next().map(|(_, content)| content),
+            (RoundStage::Reading(held), true) => held.values().next().map(|(_, content)| content),
             _ => round.agreed_content(),
         };
         // An expired value must be deleted first.
-        let is_expired = |content: &Content| content.expires.is_some_and(|expires| expires <= ctx.wall());
+        let is_expired =
+            |content: &Content| content.expires.is_some_and(|expires| expires <= ctx.wall_time());
         if let Some(content) = agreed.filter(|content| !is_expired(content)) {
             let value = content.value.clone();
             let tasks = std::mem::take(&mut round.tasks);
             self.end_round(register);
-            tasks.iter().for_each(|task| self.commands.finish(task, vec![Ok(Piece::Value(value.clone()))]));
+            tasks
+                .iter()
+                .for_each(|task| self.operations.finish_task(task, vec![Ok(Piece::Value(value.clone()))]));
             self.start_next_round(ctx, view, register, None);
-        } else if agreed.is_some() || round.cannot_agree() {
+        } else if agreed.is_some() || round.is_read_agreement_impossible() {
             self.start_write(ctx, register);
-        } else if round.has_read_quorum() && !round.queried_all {
+        } else if round.has_read_quorum() && !round.has_queried_all_voters {
             self.read_remaining_voters(ctx, register);
         }
     }
@@ -337,10 +343,11 @@ impl Registers {
         };
         let (has_quorum, unresponsive, round_id) =
             (round.has_read_quorum(), round.pending_voters(), round.id);
-        round.queried_all = true;
+        round.has_queried_all_voters = true;
         // Some voters may be unreachable.
-        round.due = ctx.now.mono + if has_quorum { REMAINING_VOTERS_TIMEOUT } else { RETRY_AFTER };
-        self.proposals.timers.insert((round.due, round_id));
+        round.stage_deadline =
+            ctx.now.mono + if has_quorum { REMAINING_VOTERS_TIMEOUT } else { REQUEST_RESEND_DELAY };
+        self.proposals.round_timeouts.insert((round.stage_deadline, round_id));
         let body = RegisterBody::Read(register_address(register, round.voters.change));
         if !has_quorum {
             self.proposals.slow_voters.extend(unresponsive.iter().copied());
@@ -348,22 +355,28 @@ impl Registers {
         self.send_request(ctx, unresponsive, round_id, &body);
     }
 
-    fn finish_write(&mut self, ctx: &mut Context, view: &View<'_>, register: &RegisterId) {
+    fn finish_write(&mut self, ctx: &mut Context, view: &RegistersView<'_>, register: &RegisterId) {
         let Some(proposal) = self.proposals.by_register.get_mut(register) else { return };
         let Some(round) = &mut proposal.round else { return };
         let (is_cleanup, change, round_id) = (round.is_cleanup(), round.voters.change, round.id);
         if let Some(started_at) = round.prepare_started_at.take() {
-            let ballots = self.proposals.ballots.entry(register.0.clone()).or_default();
-            ballots.write_time = (ballots.write_time * 7 + ctx.now.mono.since(started_at)) / 8;
+            let ballots = self.proposals.ballot_state_by_workload.entry(register.0.clone()).or_default();
+            ballots.average_write_time =
+                (ballots.average_write_time * 7 + ctx.now.mono.since(started_at)) / 8;
         }
         let (nodes, tasks) = (round.voters.nodes.clone(), std::mem::take(&mut round.tasks));
-        let Stage::Accepting(accepting) = std::mem::replace(&mut round.stage, Stage::BackingOff) else {
+        let RoundStage::Accepting(accepting) = std::mem::replace(&mut round.stage, RoundStage::BackingOff)
+        else {
             return;
         };
-        let Accepting { ballot, next_ballot: next, content, store_bytes: bytes, results, .. } = *accepting;
+        let AcceptPhase { ballot, next_ballot: next, content, store_bytes: bytes, results, .. } = *accepting;
         let is_small = content.value.as_ref().is_none_or(|value| value.len() <= CACHED_VALUE_BYTES_MAX);
-        proposal.promise =
-            next.filter(|_| is_small).map(|ballot| Promise { ballot, change, content, store_bytes: bytes });
+        proposal.promise = next.filter(|_| is_small).map(|ballot| CachedPromise {
+            ballot,
+            voter_set: change,
+            content,
+            store_bytes: bytes,
+        });
         self.end_round(register);
         if is_cleanup {
             self.send_request(
@@ -374,30 +387,35 @@ impl Registers {
             );
         }
         for (task, result) in tasks.iter().zip(results) {
-            self.commands.finish(task, result);
+            self.operations.finish_task(task, result);
         }
         self.start_next_round(ctx, view, register, None);
     }
 
     /// Schedules another attempt with a higher ballot, after a conflict with another proposer.
-    fn retry(&mut self, ctx: &mut Context, register: &RegisterId) {
+    fn schedule_retry(&mut self, ctx: &mut Context, register: &RegisterId) {
         let Some(round) = self.proposals.by_register.get_mut(register).and_then(|p| p.round.as_mut()) else {
             return;
         };
         if round.is_cleanup() {
             return self.end_round(register);
         }
-        let refused = round.ballot_to_exceed(ballot_at(ctx.wall()).saturating_add(CREDIBLE_AHEAD_US)).0;
+        let refused =
+            round.ballot_to_exceed(ballot_time_at(ctx.wall_time()).saturating_add(BALLOT_AHEAD_MAX_US)).0;
         let tried = match &round.stage {
-            Stage::Preparing(ballot, _) => ballot.0,
-            Stage::Accepting(accepting) => accepting.ballot.0,
+            RoundStage::Preparing(ballot, _) => ballot.0,
+            RoundStage::Accepting(accepting) => accepting.ballot.0,
             _ => 0,
         };
-        round.failures += 1;
-        let failures = round.failures;
-        let write_time = self.proposals.ballots.get(&register.0).map_or(Duration::ZERO, |b| b.write_time);
+        round.failed_attempt_count += 1;
+        let failures = round.failed_attempt_count;
+        let write_time = self
+            .proposals
+            .ballot_state_by_workload
+            .get(&register.0)
+            .map_or(Duration::ZERO, |b| b.average_write_time);
         let pause = Backoff { initial: CONFLICT_BACKOFF.initial.max(write_time), ..CONFLICT_BACKOFF };
-        let longest = pause.delay(failures);
+        let longest = pause.delay_after_failures(failures);
         // The nodes are not voting yet, or do not yet recognise this node as a client. This is not a
         // conflict.
         let pause = if refused == 0 {
@@ -406,31 +424,32 @@ impl Registers {
             ctx.jitter(Duration::ZERO, longest)
         };
         let until = ctx.now.mono + pause;
-        self.proposals.enter_stage(ctx, register, Stage::BackingOff, until);
+        self.proposals.enter_stage(ctx, register, RoundStage::BackingOff, until);
         // A single refusal may come from a voter that has just started.
         if refused > 0 && failures > 1 {
             self.coordinators.mark_busy(ctx.now.mono, &register.0);
         }
         if refused > 0 {
-            let ballots = self.proposals.ballots.entry(register.0.clone()).or_default();
+            let ballots = self.proposals.ballot_state_by_workload.entry(register.0.clone()).or_default();
             ballots.is_clock_ahead = refused < tried;
-            ballots.floor = if ballots.is_clock_ahead { refused } else { ballots.floor.max(refused) };
+            ballots.ballot_floor_us =
+                if ballots.is_clock_ahead { refused } else { ballots.ballot_floor_us.max(refused) };
         }
     }
 
     /// Resumes rounds whose backoff has elapsed, and resends requests to voters that have not responded.
-    pub(super) fn advance_rounds(&mut self, ctx: &mut Context, view: &View<'_>) {
+    pub(super) fn advance_rounds(&mut self, ctx: &mut Context, view: &RegistersView<'_>) {
         let now = ctx.now.mono;
-        while let Some((at, round_id)) = self.proposals.timers.first().copied()
+        while let Some((at, round_id)) = self.proposals.round_timeouts.first().copied()
             && at <= now
         {
-            self.proposals.timers.pop_first();
+            self.proposals.round_timeouts.pop_first();
             let Some((register, round)) = self.proposals.round_by_id(round_id) else { continue };
             let register = register.clone();
-            if round.due > now {
+            if round.stage_deadline > now {
                 continue;
             }
-            if !round.tasks.iter().any(|task| self.commands.is_awaited(task)) {
+            if !round.tasks.iter().any(|task| self.operations.is_awaited(task)) {
                 // The tasks are not awaited, or some voters have not acknowledged a deletion.
                 if round.is_cleanup() {
                     self.keep_tombstones_until = now + CLEANUP_RETRY_DELAY;
@@ -441,20 +460,21 @@ impl Registers {
             }
             // The voter set may have changed.
             let voters = view.lookup.voters(&register.0).filter(|voters| *voters != round.voters);
-            let (is_paused, is_refused) = (matches!(round.stage, Stage::BackingOff), round.has_refusals());
-            if let Stage::Forwarded(coordinator) = round.stage {
+            let (is_paused, is_refused) =
+                (matches!(round.stage, RoundStage::BackingOff), round.has_refusals());
+            if let RoundStage::Forwarded(coordinator) = round.stage {
                 self.on_forward_failed(ctx, &register, coordinator);
                 continue;
             }
             if let Some(voters) = voters {
                 round.voters = voters;
-                self.prepare(ctx, &register);
-            } else if matches!(round.stage, Stage::Reading(_)) && !round.queried_all {
+                self.start_prepare_phase(ctx, &register);
+            } else if matches!(round.stage, RoundStage::Reading(_)) && !round.has_queried_all_voters {
                 self.read_remaining_voters(ctx, &register);
-            } else if is_paused || matches!(round.stage, Stage::Reading(_)) {
+            } else if is_paused || matches!(round.stage, RoundStage::Reading(_)) {
                 self.start_write(ctx, &register);
             } else if is_refused {
-                self.retry(ctx, &register);
+                self.schedule_retry(ctx, &register);
             } else {
                 self.resend_request(ctx, &register);
             }
@@ -467,8 +487,8 @@ impl Registers {
         };
         let place = register_address(register, round.voters.change);
         let body = match &round.stage {
-            Stage::Preparing(ballot, _) => RegisterBody::Prepare(place, *ballot),
-            Stage::Accepting(accepting) => RegisterBody::Accept(
+            RoundStage::Preparing(ballot, _) => RegisterBody::Prepare(place, *ballot),
+            RoundStage::Accepting(accepting) => RegisterBody::Accept(
                 place,
                 accepting.ballot,
                 accepting.content.clone(),
@@ -476,9 +496,9 @@ impl Registers {
             ),
             _ => return,
         };
-        round.due = ctx.now.mono + RETRY_AFTER;
+        round.stage_deadline = ctx.now.mono + REQUEST_RESEND_DELAY;
         let (unresponsive, round_id) = (round.pending_voters(), round.id);
-        self.proposals.timers.insert((ctx.now.mono + RETRY_AFTER, round_id));
+        self.proposals.round_timeouts.insert((ctx.now.mono + REQUEST_RESEND_DELAY, round_id));
         self.send_request(ctx, unresponsive, round_id, &body);
     }
 }

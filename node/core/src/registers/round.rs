@@ -8,9 +8,9 @@
 //! that it had no effect.
 
 use super::batching::RoundBatch;
-use super::commands::{Task, indeterminate};
-use super::draft::{Act, Piece, Result, TaskWork};
-use super::view::Voters;
+use super::commands::{Task, outcome_unknown_error};
+use super::draft::{Act, Piece, Result, TaskOperations};
+use super::view::VoterSet;
 use crate::common::Quorum;
 use crate::register::{Ballot, Content, WRITERS_MAX};
 use orbweave_model::{Mono, NodeId};
@@ -18,20 +18,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The phase of a round, with the responses received so far.
 #[derive(Debug)]
-pub(super) enum Stage {
-    /// Waiting for the backoff before the next attempt.
+pub(super) enum RoundStage {
+    /// Waiting for the backoff delay to elapse before the next attempt.
     BackingOff,
     /// Waiting for the coordinator to which the tasks were forwarded.
     Forwarded(NodeId),
     Reading(BTreeMap<NodeId, (Ballot, Content)>),
     Preparing(Ballot, BTreeMap<NodeId, (Ballot, Content, u64)>),
-    Accepting(Box<Accepting>),
+    Accepting(Box<AcceptPhase>),
 }
 
 #[derive(Debug)]
-pub(super) struct Accepting {
+pub(super) struct AcceptPhase {
     pub ballot: Ballot,
-    /// The ballot that is promised along with this write, for this node's next write.
+    /// The ballot that the voters are requested to promise when they accept this write, so that this node's
+    /// next write can skip the prepare phase.
     pub next_ballot: Option<Ballot>,
     pub content: Content,
     /// Size of the store in bytes.
@@ -43,32 +44,32 @@ pub(super) struct Accepting {
 
 /// A write attempt that may have taken effect.
 #[derive(Debug)]
-struct Attempt {
-    mark: (u64, u64),
+struct WriteAttempt {
+    write_mark: (u64, u64),
     /// The register's write count including this attempt.
     write_count: u64,
     results: Vec<Vec<Result<Piece>>>,
 }
 
 #[derive(Debug)]
-pub(super) struct Round {
+pub(super) struct PaxosRound {
     /// ID of the round. It changes with each stage.
     pub id: u64,
-    pub voters: Voters,
-    pub stage: Stage,
+    pub voters: VoterSet,
+    pub stage: RoundStage,
     /// The tasks to execute. Empty if the round removes a tombstone.
     pub tasks: Vec<Task>,
     /// The batch in which the round was started.
     pub batch: Option<RoundBatch>,
-    attempts: Vec<Attempt>,
+    attempts: Vec<WriteAttempt>,
     refusals: BTreeMap<NodeId, Ballot>,
     /// Whether all voters were queried, rather than only a quorum.
-    pub queried_all: bool,
+    pub has_queried_all_voters: bool,
     /// Start of the prepare phase of the write in progress.
     pub prepare_started_at: Option<Mono>,
     /// Time at which the current stage times out.
-    pub due: Mono,
-    pub failures: u32,
+    pub stage_deadline: Mono,
+    pub failed_attempt_count: u32,
 }
 
 /// The outcome of a round's earlier write attempts.
@@ -80,10 +81,10 @@ pub(super) enum AttemptOutcome {
     Applied(Vec<Vec<Result<Piece>>>),
 }
 
-impl Round {
+impl PaxosRound {
     pub fn new(
         number: u64,
-        voters: Voters,
+        voters: VoterSet,
         (tasks, batch): (Vec<Task>, Option<RoundBatch>),
         now: Mono,
     ) -> Self {
@@ -91,20 +92,20 @@ impl Round {
         Self {
             id: number,
             voters,
-            stage: Stage::BackingOff,
+            stage: RoundStage::BackingOff,
             tasks,
             batch,
             attempts,
             refusals: refused,
-            queried_all: false,
+            has_queried_all_voters: false,
             prepare_started_at: None,
-            due: now,
-            failures: 0,
+            stage_deadline: now,
+            failed_attempt_count: 0,
         }
     }
 
     pub fn is_read_only(&self) -> bool {
-        !self.tasks.is_empty() && self.tasks.iter().all(|task| task.work == TaskWork::Local(Act::Get))
+        !self.tasks.is_empty() && self.tasks.iter().all(|task| task.work == TaskOperations::Local(Act::Get))
     }
 
     /// Returns whether the round removes a tombstone, which requires all voters to accept the deletion.
@@ -112,20 +113,20 @@ impl Round {
         self.tasks.is_empty()
     }
 
-    /// Returns whether the round needs the store's current size, because a single object can fill a
-    /// container.
+    /// Returns whether the round needs the store's current size rather than a cached size. That is the case
+    /// if it changes an object, because a single object can fill a container.
     pub fn needs_store_size(&self) -> bool {
         let is_change = |act: &Act| matches!(act, Act::Change(_));
         self.tasks.iter().any(|task| match &task.work {
-            TaskWork::Local(act) => is_change(act),
-            TaskWork::Forwarded(forwarded) => forwarded.acts.iter().any(is_change),
+            TaskOperations::Local(act) => is_change(act),
+            TaskOperations::Forwarded(forwarded) => forwarded.acts.iter().any(is_change),
         })
     }
 
     /// Moves the round to `stage`, which times out at `due`.
-    pub fn enter_stage(&mut self, stage: Stage, due: Mono) {
+    pub fn enter_stage(&mut self, stage: RoundStage, due: Mono) {
         self.refusals.clear();
-        (self.stage, self.due) = (stage, due);
+        (self.stage, self.stage_deadline) = (stage, due);
     }
 
     /// Returns the voters that have not responded in the current stage.
@@ -133,10 +134,10 @@ impl Round {
         let has_responded = |node: &NodeId| {
             self.refusals.contains_key(node)
                 || match &self.stage {
-                    Stage::BackingOff | Stage::Forwarded(_) => true,
-                    Stage::Reading(held) => held.contains_key(node),
-                    Stage::Preparing(_, promised) => promised.contains_key(node),
-                    Stage::Accepting(accepting) => accepting.accepted_by.contains(node),
+                    RoundStage::BackingOff | RoundStage::Forwarded(_) => true,
+                    RoundStage::Reading(held) => held.contains_key(node),
+                    RoundStage::Preparing(_, promised) => promised.contains_key(node),
+                    RoundStage::Accepting(accepting) => accepting.accepted_by.contains(node),
                 }
         };
         self.voters.nodes.iter().copied().filter(|node| !has_responded(node)).collect()
@@ -145,7 +146,7 @@ impl Round {
     /// Returns the contents that a quorum reported under the same ballot, or `None` if there is no such
     /// quorum yet.
     pub fn agreed_content(&self) -> Option<&Content> {
-        let Stage::Reading(held) = &self.stage else { return None };
+        let RoundStage::Reading(held) = &self.stage else { return None };
         let has_quorum = |ballot: Ballot| {
             Quorum(&self.voters.nodes)
                 .has_majority(|node| held.get(node).is_some_and(|(reported, _)| *reported == ballot))
@@ -155,13 +156,14 @@ impl Round {
 
     /// Returns whether a quorum has responded to the read.
     pub fn has_read_quorum(&self) -> bool {
-        let Stage::Reading(held) = &self.stage else { return false };
+        let RoundStage::Reading(held) = &self.stage else { return false };
         Quorum(&self.voters.nodes).has_majority(|node| held.contains_key(node))
     }
 
-    /// Returns whether the read cannot reach agreement, regardless of the outstanding responses.
-    pub fn cannot_agree(&self) -> bool {
-        let Stage::Reading(held) = &self.stage else { return false };
+    /// Returns whether it is no longer possible for a quorum of voters to report the same ballot in this
+    /// read, regardless of the outstanding responses.
+    pub fn is_read_agreement_impossible(&self) -> bool {
+        let RoundStage::Reading(held) = &self.stage else { return false };
         let missing = self.pending_voters().len();
         let count = |ballot: Ballot| held.values().filter(|(reported, _)| *reported == ballot).count();
         let largest_group = held.values().map(|(ballot, _)| count(*ballot)).max().unwrap_or(0);
@@ -171,7 +173,7 @@ impl Round {
     /// Returns the round's ballot, the newest reported contents and the store's size, once a quorum has
     /// promised.
     pub fn prepare_result(&self) -> Option<(Ballot, Content, u64)> {
-        let Stage::Preparing(ballot, promised) = &self.stage else { return None };
+        let RoundStage::Preparing(ballot, promised) = &self.stage else { return None };
         if !Quorum(&self.voters.nodes).has_majority(|node| promised.contains_key(node)) {
             return None;
         }
@@ -181,44 +183,45 @@ impl Round {
         Some((*ballot, content.clone(), bytes))
     }
 
-    /// Returns whether a quorum already has the newest contents.
+    /// Returns whether a quorum of voters reported the newest contents in the prepare phase.
     pub fn quorum_has_newest(&self) -> bool {
-        let Stage::Preparing(_, promised) = &self.stage else { return false };
+        let RoundStage::Preparing(_, promised) = &self.stage else { return false };
         let newest = promised.values().map(|(ballot, ..)| *ballot).max();
         let holds = |node: &NodeId| promised.get(node).map(|(ballot, ..)| *ballot) == newest;
         newest.is_some() && Quorum(&self.voters.nodes).has_majority(holds)
     }
 
-    /// Determines the outcome of earlier attempts from the register's current contents.
-    pub fn earlier_outcome(&self, content: &Content) -> AttemptOutcome {
-        let done = self.attempts.iter().find(|attempt| content.marks.contains(&attempt.mark));
+    /// Determines whether an earlier write attempt of this round took effect, by looking for its write mark
+    /// in the register's current contents.
+    pub fn earlier_attempt_outcome(&self, content: &Content) -> AttemptOutcome {
+        let done = self.attempts.iter().find(|attempt| content.marks.contains(&attempt.write_mark));
         if let Some(attempt) = done {
             return AttemptOutcome::Applied(attempt.results.clone());
         }
         // So many other nodes have written since that the attempt's mark may have been evicted.
-        let may_be_evicted = |attempt: &Attempt| {
+        let may_be_evicted = |attempt: &WriteAttempt| {
             let since = content.writes.saturating_sub(attempt.write_count);
             content.marks.len() == WRITERS_MAX && since >= WRITERS_MAX as u64
         };
         if self.attempts.iter().any(may_be_evicted) {
-            return AttemptOutcome::Applied(vec![vec![Err(indeterminate())]; self.tasks.len()]);
+            return AttemptOutcome::Applied(vec![vec![Err(outcome_unknown_error())]; self.tasks.len()]);
         }
         AttemptOutcome::NotApplied
     }
 
-    /// Returns whether an earlier attempt may have taken effect.
-    pub fn has_attempts(&self) -> bool {
+    /// Returns whether this round has sent an earlier write attempt, which may have taken effect.
+    pub fn has_write_attempts(&self) -> bool {
         !self.attempts.is_empty()
     }
 
     /// Records a write attempt, which may take effect from this point on.
     pub fn record_attempt(&mut self, mark: (u64, u64), write_count: u64, results: Vec<Vec<Result<Piece>>>) {
-        self.attempts.push(Attempt { mark, write_count, results });
+        self.attempts.push(WriteAttempt { write_mark: mark, write_count, results });
     }
 
     /// Returns whether enough voters have accepted the write: a quorum, or all of them for a cleanup.
     pub fn is_accepted(&self) -> bool {
-        let Stage::Accepting(accepting) = &self.stage else { return false };
+        let RoundStage::Accepting(accepting) = &self.stage else { return false };
         let holds = |node: &NodeId| accepting.accepted_by.contains(node);
         if self.is_cleanup() {
             self.voters.nodes.iter().all(holds)
@@ -239,13 +242,18 @@ impl Round {
         !self.refusals.is_empty()
     }
 
-    /// Returns the ballot that the next attempt must exceed. A ballot that only a minority reports counts
-    /// only if it is at most `credible`.
-    pub fn ballot_to_exceed(&self, credible: u64) -> Ballot {
+    /// Returns the ballot that the next attempt must exceed, based on the ballots in the voters' refusals. A
+    /// ballot that only a minority reports is ignored if its time is above `max_credible_us`.
+    pub fn ballot_to_exceed(&self, max_credible_us: u64) -> Ballot {
         let refused = |node: &NodeId| self.refusals.get(node).copied().unwrap_or_default();
         let mut refused: Vec<Ballot> = self.voters.nodes.iter().map(refused).collect();
         refused.sort_unstable();
         let quorum_ballot = refused.get(Quorum(&self.voters.nodes).size() - 1).copied().unwrap_or_default();
-        refused.into_iter().filter(|ballot| ballot.0 <= credible).max().unwrap_or_default().max(quorum_ballot)
+        refused
+            .into_iter()
+            .filter(|ballot| ballot.0 <= max_credible_us)
+            .max()
+            .unwrap_or_default()
+            .max(quorum_ballot)
     }
 }

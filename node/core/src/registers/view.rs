@@ -1,4 +1,4 @@
-//! The registers' read-only view of the rest of the node.
+//! The read-only view of the rest of the node that the shared stores use.
 
 use crate::durability::extension::SourceState;
 use crate::exclusive::Change;
@@ -6,14 +6,14 @@ use orbweave_model::{NodeId, Wall, WorkloadName};
 use std::time::Duration;
 
 /// A read-only snapshot of the node state that the registers need.
-pub(crate) struct View<'a> {
+pub(crate) struct RegistersView<'a> {
     pub lookup: &'a dyn StoreLookup,
 }
 
 /// The voters of a workload's stores.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Voters {
-    /// The change that created this voter set.
+pub(crate) struct VoterSet {
+    /// ID of this voter set.
     pub change: Change,
     pub nodes: Vec<NodeId>,
 }
@@ -30,30 +30,35 @@ pub(crate) struct StoreLimits {
 /// Queries about the voters and settings of workloads' stores.
 pub(crate) trait StoreLookup {
     /// Returns the current voters of a workload's stores.
-    fn voters(&self, workload: &WorkloadName) -> Option<Voters>;
-    /// Returns the change that created the voter set in which this node currently votes for a workload's
-    /// stores, if any.
-    fn local_voter_set(&self, workload: &WorkloadName) -> Option<Change>;
+    fn voters(&self, workload: &WorkloadName) -> Option<VoterSet>;
+    /// Returns the ID of the voter set in which this node currently votes for a workload's stores, if any.
+    fn own_voter_set_id(&self, workload: &WorkloadName) -> Option<Change>;
     /// Returns whether a node may read and write shared stores.
     fn may_access_stores(&self, node: NodeId) -> bool;
-    /// Returns this node's voter status as the source of a copy from the voter set `base`, and whether it has
-    /// data of that set. Returns `None` if it must not serve a copy to `to`.
-    fn source_status(&self, workload: &WorkloadName, to: NodeId, base: Change)
-    -> Option<(SourceState, bool)>;
-    /// Returns whether a legacy node may copy all of this node's data for a workload.
-    fn may_copy(&self, workload: &WorkloadName, node: NodeId) -> bool;
+    /// Returns this node's voter status for serving a copy of the voter set `base` to the node `to`, and
+    /// whether this node has data of that set. Returns `None` if this node must not serve the copy.
+    fn copy_source_status(
+        &self,
+        workload: &WorkloadName,
+        to: NodeId,
+        base: Change,
+    ) -> Option<(SourceState, bool)>;
+    /// Returns whether `node`, which runs an older release, may copy all of this node's store data for a
+    /// workload.
+    fn may_serve_legacy_copy(&self, workload: &WorkloadName, node: NodeId) -> bool;
     /// Returns the limits of a store, or `None` if the workload's manifest does not declare it.
     fn store_limits(&self, workload: &WorkloadName, store: &str) -> Option<StoreLimits>;
     /// Returns whether other voters have replaced this node for a workload's stores and have all the data.
-    fn is_replaced(&self, workload: &WorkloadName) -> bool;
-    fn stores_created(&self, workload: &WorkloadName) -> StoreCreation;
+    fn is_replaced_as_voter(&self, workload: &WorkloadName) -> bool;
+    fn store_creation(&self, workload: &WorkloadName) -> StoreCreation;
 }
 
 /// The creation time of a workload's stores, if they exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoreCreation {
-    /// The stores are unknown, but the workload's specification may still arrive.
+    /// It is not known whether the stores exist, because the workload's specification may not have arrived
+    /// yet.
     Unknown,
     Deleted,
-    Time(Wall),
+    CreatedAt(Wall),
 }

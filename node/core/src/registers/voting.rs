@@ -1,8 +1,8 @@
-//! The acceptor: handles the requests that this node receives as a voter.
+//! The Paxos acceptor: handles the register requests that this node receives as a voter.
 
 use super::Registers;
-use super::is_current;
-use super::view::{StoreCreation, View};
+use super::is_current_store;
+use super::view::{RegistersView, StoreCreation};
 use crate::context::Context;
 use crate::entry::{Entry, StoreEntry};
 use crate::io::{BatchId, Write};
@@ -18,10 +18,10 @@ const CONTAINER_OVERSHOOT_BYTES_MAX: u64 = CONTAINER_BYTES_MAX;
 
 impl Registers {
     /// Handles a request to the local replica from a proposer, which may be this node.
-    pub(super) fn on_request(
+    pub(super) fn on_proposer_request(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &RegistersView<'_>,
         from: NodeId,
         round: u64,
         body: RegisterBody,
@@ -39,9 +39,9 @@ impl Registers {
             _ => return,
         };
         let Place { workload, change, store, key } = place;
-        let is_known = is_current(&store, view.lookup.stores_created(&workload));
+        let is_known = is_current_store(&store, view.lookup.store_creation(&workload));
         if !is_known
-            || view.lookup.local_voter_set(&workload) != Some(change)
+            || view.lookup.own_voter_set_id(&workload) != Some(change)
             || !view.lookup.may_access_stores(from)
         {
             let is_outdated = view.lookup.voters(&workload).is_some_and(|voters| voters.change > change);
@@ -52,7 +52,7 @@ impl Registers {
             // store or the proposer yet.
             return self.outbox.send(to, round, RegisterBody::Refused(Ballot::default()));
         }
-        let (wall, batch, key) = (ctx.wall(), ctx.next_batch(), (store, key));
+        let (wall, batch, key) = (ctx.wall_time(), ctx.next_batch_id(), (store, key));
         let is_disk_writable = ctx.disk.is_writable();
         let started = self.started_at;
         let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
@@ -65,7 +65,7 @@ impl Registers {
             && (terms.is_some() || replica.accepts_undeclared_store(&key.0));
         let response = match body {
             RegisterBody::Read(_) => replica.read(&key),
-            RegisterBody::List(_) => (replica.list(&key), BatchId(0)),
+            RegisterBody::List(_) => (replica.list_keys(&key), BatchId(0)),
             // Nothing can be persisted, so behave as if this node were unreachable.
             _ if !is_disk_writable => return,
             // No honest node sends such a request.
@@ -73,17 +73,17 @@ impl Registers {
             RegisterBody::Accept(_, _, ref content, _) if !is_valid_content(content) => return,
             RegisterBody::Prepare(_, ballot) => match replica.prepare(key, ballot, wall) {
                 (body @ RegisterBody::Promised(..), held_in) => {
-                    if let Some(reserved) = replica.reserve(ballot, (wall, batch)) {
-                        ctx.write(put_promise(&workload, reserved));
+                    if let Some(reserved) = replica.reserve_promise_limit(ballot, (wall, batch)) {
+                        ctx.queue_write(promise_disk_write(&workload, reserved));
                     }
-                    (body, held_in.max(replica.reservation_batch(ballot, wall)))
+                    (body, held_in.max(replica.promise_limit_batch(ballot, wall)))
                 }
                 refused => refused,
             },
             RegisterBody::Accept(_, ballot, content, next) => {
                 match replica.accept(&key, (ballot, next), &content, (wall, batch)) {
                     Ok(()) => {
-                        ctx.write(put_register(&workload, &key, ballot, content));
+                        ctx.queue_write(register_disk_write(&workload, &key, ballot, content));
                         self.copy_sessions.record_write(&workload, &key);
                         (RegisterBody::Accepted, batch)
                     }
@@ -92,10 +92,10 @@ impl Registers {
             }
             RegisterBody::Forget(_, ballot) => {
                 // A copy in progress could miss the deletion, or bring the value back.
-                let is_copying =
-                    self.copy_sessions.is_serving(&workload) || self.copies.contains_key(&workload);
-                if !is_copying && replica.forget(&key, ballot) {
-                    ctx.write(Write::DropEntry { key: disk_key(&workload, &key) });
+                let is_copying = self.copy_sessions.is_serving(&workload)
+                    || self.copies_by_workload.contains_key(&workload);
+                if !is_copying && replica.remove_tombstone(&key, ballot) {
+                    ctx.queue_write(Write::DropEntry { key: register_disk_key(&workload, &key) });
                 }
                 return;
             }
@@ -104,7 +104,7 @@ impl Registers {
         self.outbox.send_when_durable(to, round, response);
     }
 
-    /// Restores an entry that was loaded from disk.
+    /// Restores a register or a persisted promise that was loaded from disk.
     pub fn restore(&mut self, entry: StoreEntry) {
         let workload = match &entry {
             StoreEntry::Register(register) => register.workload.clone(),
@@ -114,17 +114,18 @@ impl Registers {
         let replica = self.replicas.entry(workload).or_insert_with(|| Replica::new(started));
         match entry {
             StoreEntry::Register(register) => replica.restore(register),
-            StoreEntry::Promised(_, reserved) => replica.restore_reserved(reserved),
+            StoreEntry::Promised(_, reserved) => replica.restore_promise_limit(reserved),
         }
     }
 
     /// Removes the stores that were permanently deleted or have moved to other voters.
-    pub(super) fn drop_stores(&mut self, ctx: &mut Context, view: &View<'_>) {
+    pub(super) fn drop_obsolete_stores(&mut self, ctx: &mut Context, view: &RegistersView<'_>) {
         for (workload, replica) in &mut self.replicas {
             let (since, is_replaced) =
-                (view.lookup.stores_created(workload), view.lookup.is_replaced(workload));
-            let is_gone =
-                |store: &str| is_replaced || since == StoreCreation::Deleted || !is_current(store, since);
+                (view.lookup.store_creation(workload), view.lookup.is_replaced_as_voter(workload));
+            let is_gone = |store: &str| {
+                is_replaced || since == StoreCreation::Deleted || !is_current_store(store, since)
+            };
             let removed = replica.remove_stores(is_gone);
             if !removed.is_empty() {
                 // Copies in progress may have listed these keys.
@@ -132,32 +133,37 @@ impl Registers {
                 self.lost_uploads.remove(workload);
             }
             for key in removed {
-                ctx.write(Write::DropEntry { key: disk_key(workload, &key) });
+                ctx.queue_write(Write::DropEntry { key: register_disk_key(workload, &key) });
             }
         }
     }
 }
 
-pub(super) fn put_promise(workload: &WorkloadName, ballot: u64) -> Write {
+pub(super) fn promise_disk_write(workload: &WorkloadName, ballot: u64) -> Write {
     let value = wire::encode(&Entry::Store(StoreEntry::Promised(workload.clone(), ballot)));
-    Write::PutEntry { key: promise_key(workload), value }
+    Write::PutEntry { key: promise_disk_key(workload), value }
 }
 
 /// Key prefix of all database entries of shared stores.
 pub const STORE_ENTRIES: &str = "store ";
 
-fn promise_key(workload: &WorkloadName) -> Vec<u8> {
+fn promise_disk_key(workload: &WorkloadName) -> Vec<u8> {
     format!("{STORE_ENTRIES}{workload}").into_bytes()
 }
 
-pub(super) fn disk_key(workload: &WorkloadName, (store, key): &Key) -> Vec<u8> {
+pub(super) fn register_disk_key(workload: &WorkloadName, (store, key): &Key) -> Vec<u8> {
     format!("{STORE_ENTRIES}{workload}/{store} {key}").into_bytes()
 }
 
-pub(super) fn put_register(workload: &WorkloadName, key: &Key, ballot: Ballot, content: Content) -> Write {
+pub(super) fn register_disk_write(
+    workload: &WorkloadName,
+    key: &Key,
+    ballot: Ballot,
+    content: Content,
+) -> Write {
     let entry = register_entry(workload, key, ballot, &content);
     Write::PutEntry {
-        key: disk_key(workload, key),
+        key: register_disk_key(workload, key),
         value: wire::encode(&Entry::Store(StoreEntry::Register(entry))),
     }
 }

@@ -3,8 +3,8 @@
 //!
 //! Promises are kept only in memory, so that a write waits for one disk flush rather than two. This is safe
 //! because ballots are timestamps: after a restart, a voter rejects every ballot that its clock would have
-//! allowed it to promise earlier. The few promises that are further ahead are persisted
-//! ([`Replica::reserve`]).
+//! allowed it to promise earlier. The few promises for ballots further ahead of the clock are persisted
+//! ([`Replica::reserve_promise_limit`]).
 
 mod copies;
 pub(crate) mod objects;
@@ -22,27 +22,30 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Unbounded};
 
 /// How far ahead of its clock a voter may promise a ballot without persisting the promise, in microseconds.
-const UNPERSISTED_AHEAD_US: u64 = 5_000_000;
-/// How far ahead of its clock a voter that lost its state rejects all ballots, in microseconds. It may have
-/// promised more than its sources report.
-const LOST_STATE_AHEAD_US: u64 = 30_000_000;
-/// How far a ballot may be ahead of both the voter's clock and its previous promises, in microseconds. No
-/// honest node requests more.
-const PROMISE_AHEAD_US: u64 = 2 * LOST_STATE_AHEAD_US;
+const UNPERSISTED_PROMISE_AHEAD_MAX_US: u64 = 5_000_000;
+/// Margin in microseconds for a voter that lost its state: it rejects all ballots up to this far ahead of its
+/// clock, because it may have promised higher ballots than the voters that it copied from report.
+const LOST_STATE_BALLOT_MARGIN_US: u64 = 30_000_000;
+/// Maximum time, in microseconds, by which a requested ballot may be ahead of both the voter's clock and its
+/// previous promises. A ballot further ahead is refused, because no honest node would choose it.
+const PROMISE_AHEAD_MAX_US: u64 = 2 * LOST_STATE_BALLOT_MARGIN_US;
 /// Margin in microseconds that is added to a persisted promise, so that one disk write also covers the
 /// following ballots.
-const RESERVATION_MARGIN_US: u64 = 1_000_000;
+const PERSISTED_PROMISE_MARGIN_US: u64 = 1_000_000;
 /// Maximum distance between an accepted ballot and the next ballot that is promised along with it, in
 /// microseconds.
-const NEXT_AHEAD_MAX: u64 = 1_000;
+const NEXT_BALLOT_AHEAD_MAX_US: u64 = 1_000;
 /// Fixed number of bytes that each entry counts towards a store's size, in addition to its key and value.
-pub(crate) const ENTRY_BYTES: usize = 64;
-/// Additional memory used by each entry, for ballots, marks, allocations and its tree node.
-const OVERHEAD_BYTES: u64 = 256;
-/// Encoded size of a write mark. `NAMES_BYTES` is the allowance for a register's workload and store names.
-const MARK_BYTES: usize = 20;
-const NAMES_BYTES: u64 = 160;
-/// Maximum number of keys in a page. `PAGE_BYTES_MAX` limits its size, which the last item may exceed.
+pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 64;
+/// Estimated additional bytes of memory that each store entry uses, for ballots, write marks, allocations and
+/// its tree node.
+const ENTRY_MEMORY_OVERHEAD_BYTES: u64 = 256;
+/// Encoded size in bytes of a write mark. The separate `ENCODED_NAMES_BYTES` is the allowance for a
+/// register's workload and store names.
+const ENCODED_WRITE_MARK_BYTES: usize = 20;
+const ENCODED_NAMES_BYTES: u64 = 160;
+/// Maximum number of keys in one page of a key listing. The separate `PAGE_BYTES_MAX` limits a page's size in
+/// bytes, which its last item may exceed.
 const PAGE_KEYS_MAX: usize = 1_000;
 const PAGE_BYTES_MAX: usize = 256 * 1024;
 
@@ -50,29 +53,30 @@ const PAGE_BYTES_MAX: usize = 256 * 1024;
 pub(crate) type Key = (String, String);
 
 /// Converts a wall-clock time to a ballot time in microseconds.
-pub(crate) fn ballot_at(wall: Wall) -> u64 {
+pub(crate) fn ballot_time_at(wall: Wall) -> u64 {
     wall.0.saturating_mul(1_000)
 }
 
 #[derive(Debug)]
 struct Register {
-    promised: Ballot,
-    ballot: Ballot,
+    promised_ballot: Ballot,
+    accepted_ballot: Ballot,
     content: Content,
-    /// The batch that makes the contents durable.
-    written_in: BatchId,
-    /// During a copy, the bitmask of the sources that listed the key. `confirmed_by` has those that listed
-    /// the same ballot.
-    listed_by: u16,
-    confirmed_by: u16,
+    /// The batch of disk writes that makes the register's contents durable.
+    write_batch: BatchId,
+    /// During a store copy, the bitmask of the source nodes that listed this register's key.
+    /// `confirmed_by_mask` is the subset that listed the same ballot.
+    listed_by_mask: u16,
+    confirmed_by_mask: u16,
 }
 
-/// A borrowed view of a written register, for use in a copy.
+/// A borrowed view of a register that has been written, used when serving a copy of the store to another
+/// node.
 pub(crate) struct RegisterRef<'a> {
     pub ballot: Ballot,
     pub content: &'a Content,
-    pub written_in: BatchId,
-    pub bytes: u64,
+    pub write_batch: BatchId,
+    pub size_bytes: u64,
     /// Upper limit on the register's encoded size in a message.
     pub wire_bytes: u64,
 }
@@ -80,42 +84,43 @@ pub(crate) struct RegisterRef<'a> {
 /// Size statistics of one store.
 #[derive(Debug, Clone, Copy, Default)]
 struct StoreStats {
-    registers: usize,
+    register_count: usize,
     /// Number of registers that have a value.
-    values: u64,
+    value_count: u64,
     memory_bytes: u64,
     /// Bytes that count towards the size limit in the manifest.
-    bytes: u64,
-    /// The store's contribution to the [`Digest`].
+    accounted_bytes: u64,
+    /// The store's contribution to the checksum in the replica's [`ReplicaDigest`].
     checksum: u64,
 }
 
-/// A summary of the values in a replica.
+/// A checksum and key count of a replica, which voters compare to detect differences in their data.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Digest {
+pub(crate) struct ReplicaDigest {
     /// Checksum of the values' ballots, which are partly random. It is equal on voters that have the same
     /// data.
-    pub sum: u64,
-    pub keys: usize,
+    pub checksum: u64,
+    pub key_count: usize,
 }
 
-/// The registers of one workload.
+/// A voter's copy of all registers in one workload's stores.
 #[derive(Debug)]
 pub(crate) struct Replica {
     registers: BTreeMap<Key, Register>,
-    /// Ballots below this one are rejected for all registers.
-    floor: Ballot,
-    /// An additional floor derived from the clock at startup. It is ignored if that clock turns out to have
-    /// been far ahead.
-    startup_floor: Ballot,
+    /// Lowest acceptable ballot. Lower ballots are rejected for all registers.
+    ballot_floor: Ballot,
+    /// An additional lower limit on ballots, derived from the clock at startup. It is ignored if that clock
+    /// turns out to have been far ahead.
+    startup_ballot_floor: Ballot,
     /// The highest ballot ever promised.
     highest_promised: Ballot,
-    /// The ballot time up to which promises are persisted, and the batch that persists it.
-    reserved: (u64, BatchId),
+    /// The ballot time up to which promises are persisted, and the batch of disk writes that persists this
+    /// limit.
+    persisted_promise_limit: (u64, BatchId),
     store_stats: BTreeMap<String, StoreStats>,
 }
 
-/// A response, and the batch that must be durable before it is sent.
+/// A response, and the batch of disk writes that must be durable before the response is sent.
 pub(crate) type DeferredResponse = (RegisterBody, BatchId);
 
 impl Replica {
@@ -123,10 +128,13 @@ impl Replica {
     pub fn new(started: Wall) -> Self {
         Self {
             registers: BTreeMap::new(),
-            floor: Ballot::default(),
-            startup_floor: Ballot(ballot_at(started).saturating_add(UNPERSISTED_AHEAD_US), 0),
+            ballot_floor: Ballot::default(),
+            startup_ballot_floor: Ballot(
+                ballot_time_at(started).saturating_add(UNPERSISTED_PROMISE_AHEAD_MAX_US),
+                0,
+            ),
             highest_promised: Ballot::default(),
-            reserved: (0, BatchId(0)),
+            persisted_promise_limit: (0, BatchId(0)),
             store_stats: BTreeMap::new(),
         }
     }
@@ -134,68 +142,92 @@ impl Replica {
     /// Restores a register that was loaded from disk.
     pub fn restore(&mut self, entry: RegisterEntry) {
         let RegisterEntry { store, key, ballot, content, .. } = entry;
-        self.raise_floor(Ballot(ballot.0.saturating_add(NEXT_AHEAD_MAX + 1), 0));
+        self.raise_ballot_floor(Ballot(ballot.0.saturating_add(NEXT_BALLOT_AHEAD_MAX_US + 1), 0));
         self.put((store, key), ballot, ballot, content, BatchId(0));
     }
 
-    /// Restores the promise limit that was persisted before the restart.
-    pub fn restore_reserved(&mut self, reserved: u64) {
-        self.raise_floor(Ballot(reserved.saturating_add(1), 0));
+    /// Restores the limit on promised ballots that was persisted before the restart, so that all ballots up
+    /// to it are rejected.
+    pub fn restore_promise_limit(&mut self, reserved: u64) {
+        self.raise_ballot_floor(Ballot(reserved.saturating_add(1), 0));
     }
 
-    fn raise_floor(&mut self, floor: Ballot) {
-        self.floor = self.floor.max(floor);
+    fn raise_ballot_floor(&mut self, floor: Ballot) {
+        self.ballot_floor = self.ballot_floor.max(floor);
         self.highest_promised = self.highest_promised.max(floor);
     }
 
     fn put(&mut self, key: Key, ballot: Ballot, promised: Ballot, content: Content, written_in: BatchId) {
         let new = accounted_bytes(&key, &content);
         let size = self.store_stats.entry(key.0.clone()).or_default();
-        (size.registers, size.bytes) = (size.registers + 1, size.bytes.saturating_add(new));
+        (size.register_count, size.accounted_bytes) =
+            (size.register_count + 1, size.accounted_bytes.saturating_add(new));
         self.highest_promised = self.highest_promised.max(promised);
-        size.values += u64::from(content.value.is_some());
-        size.memory_bytes += estimate_memory(&key, &content);
+        size.value_count += u64::from(content.value.is_some());
+        size.memory_bytes += estimate_memory_bytes(&key, &content);
         size.checksum = size.checksum.wrapping_add(digest_contribution(ballot, &content));
         match self.registers.get_mut(&key) {
             Some(register) => {
-                let listed = register.listed_by;
-                let new =
-                    Register { promised, ballot, content, written_in, listed_by: listed, confirmed_by: 0 };
+                let listed = register.listed_by_mask;
+                let new = Register {
+                    promised_ballot: promised,
+                    accepted_ballot: ballot,
+                    content,
+                    write_batch: written_in,
+                    listed_by_mask: listed,
+                    confirmed_by_mask: 0,
+                };
                 let old = std::mem::replace(register, new);
                 self.subtract_from_stats(&key, &old);
             }
             None => {
                 self.registers.insert(
                     key,
-                    Register { promised, ballot, content, written_in, listed_by: 0, confirmed_by: 0 },
+                    Register {
+                        promised_ballot: promised,
+                        accepted_ballot: ballot,
+                        content,
+                        write_batch: written_in,
+                        listed_by_mask: 0,
+                        confirmed_by_mask: 0,
+                    },
                 );
             }
         }
     }
 
-    fn subtract_from_stats(&mut self, key: &Key, Register { ballot, content, .. }: &Register) {
+    fn subtract_from_stats(
+        &mut self,
+        key: &Key,
+        Register { accepted_ballot: ballot, content, .. }: &Register,
+    ) {
         if let Some(size) = self.store_stats.get_mut(&key.0) {
             size.checksum = size.checksum.wrapping_sub(digest_contribution(*ballot, content));
-            size.bytes = size.bytes.saturating_sub(accounted_bytes(key, content));
-            size.values -= u64::from(content.value.is_some());
-            size.memory_bytes -= estimate_memory(key, content);
-            size.registers -= 1;
-            if size.registers == 0 {
+            size.accounted_bytes = size.accounted_bytes.saturating_sub(accounted_bytes(key, content));
+            size.value_count -= u64::from(content.value.is_some());
+            size.memory_bytes -= estimate_memory_bytes(key, content);
+            size.register_count -= 1;
+            if size.register_count == 0 {
                 self.store_stats.remove(&key.0);
             }
         }
     }
 
     fn promised_ballot(&self, key: &Key, wall: Wall) -> Ballot {
-        let was_clock_wrong = self.startup_floor.0 > ballot_at(wall).saturating_add(PROMISE_AHEAD_US);
-        let floor = if was_clock_wrong { self.floor } else { self.floor.max(self.startup_floor) };
-        self.registers.get(key).map_or(floor, |register| register.promised.max(floor))
+        let was_clock_wrong =
+            self.startup_ballot_floor.0 > ballot_time_at(wall).saturating_add(PROMISE_AHEAD_MAX_US);
+        let floor = if was_clock_wrong {
+            self.ballot_floor
+        } else {
+            self.ballot_floor.max(self.startup_ballot_floor)
+        };
+        self.registers.get(key).map_or(floor, |register| register.promised_ballot.max(floor))
     }
 
     pub fn read(&self, key: &Key) -> DeferredResponse {
         match self.registers.get(key) {
             Some(register) => {
-                (RegisterBody::Held(register.ballot, register.content.clone()), register.written_in)
+                (RegisterBody::Held(register.accepted_ballot, register.content.clone()), register.write_batch)
             }
             None => (RegisterBody::Held(Ballot::default(), Content::default()), BatchId(0)),
         }
@@ -203,33 +235,38 @@ impl Replica {
 
     pub fn prepare(&mut self, key: Key, ballot: Ballot, wall: Wall) -> DeferredResponse {
         let promised = self.promised_ballot(&key, wall);
-        if ballot <= promised || is_far_ahead(ballot, promised, wall) {
+        if ballot <= promised || is_ballot_too_far_ahead(ballot, promised, wall) {
             return (RegisterBody::Refused(promised), BatchId(0));
         }
         let bytes = self.store_bytes(&key.0);
         if let Some(register) = self.registers.get_mut(&key) {
-            register.promised = ballot;
+            register.promised_ballot = ballot;
             self.highest_promised = self.highest_promised.max(ballot);
-            let (content, batch) = (register.content.clone(), register.written_in);
-            return (RegisterBody::Promised(register.ballot, content, bytes), batch);
+            let (content, batch) = (register.content.clone(), register.write_batch);
+            return (RegisterBody::Promised(register.accepted_ballot, content, bytes), batch);
         }
         self.put(key, Ballot::default(), ballot, Content::default(), BatchId(0));
         (RegisterBody::Promised(Ballot::default(), Content::default(), bytes), BatchId(0))
     }
 
-    /// Returns the promise limit that must be persisted in `batch` before `ballot` is promised, if any.
-    pub fn reserve(&mut self, ballot: Ballot, (wall, batch): (Wall, BatchId)) -> Option<u64> {
-        if ballot.0 <= ballot_at(wall).saturating_add(UNPERSISTED_AHEAD_US).max(self.reserved.0) {
+    /// Raises the persisted limit on promised ballots to cover `ballot`, if necessary. Returns the new limit,
+    /// which must be written in `batch` before `ballot` is promised, or `None` if no write is needed.
+    pub fn reserve_promise_limit(&mut self, ballot: Ballot, (wall, batch): (Wall, BatchId)) -> Option<u64> {
+        if ballot.0
+            <= ballot_time_at(wall)
+                .saturating_add(UNPERSISTED_PROMISE_AHEAD_MAX_US)
+                .max(self.persisted_promise_limit.0)
+        {
             return None;
         }
-        self.reserved = (ballot.0.saturating_add(RESERVATION_MARGIN_US), batch);
-        Some(self.reserved.0)
+        self.persisted_promise_limit = (ballot.0.saturating_add(PERSISTED_PROMISE_MARGIN_US), batch);
+        Some(self.persisted_promise_limit.0)
     }
 
-    /// Returns the batch that must be durable before a promise for `ballot` is sent.
-    pub fn reservation_batch(&self, ballot: Ballot, wall: Wall) -> BatchId {
-        let is_unwritten = ballot.0 <= ballot_at(wall).saturating_add(UNPERSISTED_AHEAD_US);
-        if is_unwritten { BatchId(0) } else { self.reserved.1 }
+    /// Returns the batch of disk writes that must be durable before a promise for `ballot` is sent.
+    pub fn promise_limit_batch(&self, ballot: Ballot, wall: Wall) -> BatchId {
+        let is_unwritten = ballot.0 <= ballot_time_at(wall).saturating_add(UNPERSISTED_PROMISE_AHEAD_MAX_US);
+        if is_unwritten { BatchId(0) } else { self.persisted_promise_limit.1 }
     }
 
     /// Accepts `content` under `ballot`, and promises the ballot `next`. On refusal, returns the ballot that
@@ -243,21 +280,25 @@ impl Replica {
     ) -> Result<(), Ballot> {
         let promised = self.promised_ballot(key, wall);
         // A proposer that received no response repeats its request.
-        let is_duplicate = self.registers.get(key).is_some_and(|register| register.ballot == ballot);
+        let is_duplicate = self.registers.get(key).is_some_and(|register| register.accepted_ballot == ballot);
         let is_outbid = ballot < promised && !plant::on(Plant::PromiseBroken);
-        if !is_duplicate && (is_outbid || is_far_ahead(ballot, promised, wall)) {
+        if !is_duplicate && (is_outbid || is_ballot_too_far_ahead(ballot, promised, wall)) {
             return Err(promised);
         }
-        let next = next.filter(|next| !is_duplicate && next.0 <= ballot.0.saturating_add(NEXT_AHEAD_MAX));
+        let next =
+            next.filter(|next| !is_duplicate && next.0 <= ballot.0.saturating_add(NEXT_BALLOT_AHEAD_MAX_US));
         let promised = promised.max(ballot).max(next.unwrap_or_default());
         self.put(key.clone(), ballot, promised, content.clone(), batch);
         Ok(())
     }
 
-    /// Removes a register whose tombstone all voters have. Returns whether it was removed.
-    pub fn forget(&mut self, key: &Key, ballot: Ballot) -> bool {
+    /// Removes a deleted register, once all voters have its tombstone under `ballot`. Returns whether the
+    /// register was removed.
+    pub fn remove_tombstone(&mut self, key: &Key, ballot: Ballot) -> bool {
         let is_tombstone = |register: &Register| {
-            register.ballot == ballot && register.promised == ballot && register.content.value.is_none()
+            register.accepted_ballot == ballot
+                && register.promised_ballot == ballot
+                && register.content.value.is_none()
         };
         if !self.registers.get(key).is_some_and(is_tombstone) {
             return false;
@@ -266,12 +307,12 @@ impl Replica {
             self.subtract_from_stats(key, &old);
         }
         // A delayed message must not restore the old value.
-        self.raise_floor(ballot);
+        self.raise_ballot_floor(ballot);
         true
     }
 
     /// Returns a page of a store's keys that follow `after`.
-    pub fn list(&self, (store, after): &Key) -> RegisterBody {
+    pub fn list_keys(&self, (store, after): &Key) -> RegisterBody {
         let bounds = (Excluded((store.clone(), after.clone())), Unbounded);
         // The empty string means "from the start" but is also a valid key, so include it.
         let first = after.is_empty().then(|| self.registers.get_key_value(&(store.clone(), String::new())));
@@ -286,7 +327,7 @@ impl Replica {
             // In a container, an entry that expires is an uncommitted upload rather than an object.
             let is_upload = register.content.expires.is_some() && object::container_of(store).is_some();
             let is_present = register.content.value.is_some() && !is_upload;
-            keys.push((key.clone(), register.ballot, is_present));
+            keys.push((key.clone(), register.accepted_ballot, is_present));
         }
         RegisterBody::Listed(keys, rest.peek().is_some())
     }
@@ -305,31 +346,36 @@ impl Replica {
         while bytes < PAGE_BYTES_MAX as u64
             && let Some((key, register)) = rest.next()
         {
-            bytes += wire_bytes(key, &register.content);
-            batch = batch.max(register.written_in);
-            page.push(entry(key, register.ballot, &register.content));
+            bytes += estimate_wire_bytes(key, &register.content);
+            batch = batch.max(register.write_batch);
+            page.push(entry(key, register.accepted_ballot, &register.content));
         }
         (
-            RegisterBody::Copied(page, self.highest_promised.max(self.startup_floor), rest.peek().is_some()),
+            RegisterBody::Copied(
+                page,
+                self.highest_promised.max(self.startup_ballot_floor),
+                rest.peek().is_some(),
+            ),
             batch,
         )
     }
 
     /// Removes the registers that were never written and whose promise is older than `before`.
     pub fn expire_promises(&mut self, before: u64) {
-        let is_old =
-            |register: &Register| register.ballot == Ballot::default() && register.promised.0 < before;
+        let is_old = |register: &Register| {
+            register.accepted_ballot == Ballot::default() && register.promised_ballot.0 < before
+        };
         let mut floor = Ballot::default();
         let old: Vec<(Key, Register)> =
             self.registers.extract_if(.., |_, register| is_old(register)).collect();
         for (key, register) in old {
-            floor = floor.max(register.promised);
+            floor = floor.max(register.promised_ballot);
             self.subtract_from_stats(&key, &register);
         }
-        self.raise_floor(floor);
+        self.raise_ballot_floor(floor);
     }
 
-    /// Returns the registers after `after` that are deleted or expired, each with its highest ballot and
+    /// Returns the deleted or expired registers whose keys follow `after`, each with its highest ballot and
     /// whether it has a value.
     pub fn deleted_or_expired(
         &self,
@@ -344,11 +390,11 @@ impl Replica {
         let registers = self.registers.range::<Key, (Bound<&Key>, Bound<&Key>)>(bounds);
         let deleted = registers.filter(move |(_, register)| is_dead(register));
         deleted.map(|(key, register)| {
-            (key, register.ballot.max(register.promised), register.content.value.is_some())
+            (key, register.accepted_ballot.max(register.promised_ballot), register.content.value.is_some())
         })
     }
 
-    /// Removes the stores for which `is_gone` returns `true`, and returns their keys.
+    /// Removes the stores for which `is_gone` returns `true`, and returns the keys of the removed registers.
     pub fn remove_stores(&mut self, is_gone: impl Fn(&str) -> bool) -> Vec<Key> {
         if !self.store_stats.keys().any(|store| is_gone(store)) {
             return Vec::new();
@@ -365,17 +411,17 @@ impl Replica {
 
     /// Returns the size of one store, in bytes.
     pub fn store_bytes(&self, store: &str) -> u64 {
-        self.store_stats.get(store).map_or(0, |size| size.bytes)
+        self.store_stats.get(store).map_or(0, |size| size.accounted_bytes)
     }
 
     /// Returns the name, number of values and size in bytes of each store.
     pub fn usage(&self) -> impl Iterator<Item = (&str, u64, u64)> {
-        self.store_stats.iter().map(|(store, size)| (store.as_str(), size.values, size.bytes))
+        self.store_stats.iter().map(|(store, size)| (store.as_str(), size.value_count, size.accounted_bytes))
     }
 
-    pub fn digest(&self) -> Digest {
+    pub fn digest(&self) -> ReplicaDigest {
         let sum = self.store_stats.values().fold(0, |sum: u64, size| sum.wrapping_add(size.checksum));
-        Digest { sum, keys: self.registers.len() }
+        ReplicaDigest { checksum: sum, key_count: self.registers.len() }
     }
 
     pub fn memory_bytes(&self) -> u64 {
@@ -383,15 +429,17 @@ impl Replica {
     }
 
     /// Returns the total number of keys and bytes in all key-value stores.
-    pub fn size(&self) -> (usize, u64) {
+    pub fn key_and_byte_counts(&self) -> (usize, u64) {
         let stores = self.store_stats.iter().filter(|(store, _)| object::container_of(store).is_none());
-        stores.fold((0, 0), |(keys, bytes), (_, size)| (keys + size.registers, bytes + size.bytes))
+        stores.fold((0, 0), |(keys, bytes), (_, size)| {
+            (keys + size.register_count, bytes + size.accounted_bytes)
+        })
     }
 }
 
 /// Returns whether a ballot is too far ahead to have been chosen by an honest node.
-fn is_far_ahead(ballot: Ballot, promised: Ballot, wall: Wall) -> bool {
-    ballot.0 > ballot_at(wall).max(promised.0).saturating_add(PROMISE_AHEAD_US)
+fn is_ballot_too_far_ahead(ballot: Ballot, promised: Ballot, wall: Wall) -> bool {
+    ballot.0 > ballot_time_at(wall).max(promised.0).saturating_add(PROMISE_AHEAD_MAX_US)
 }
 
 /// Returns a register's contribution to the digest. Tombstones contribute nothing, because voters remove them
@@ -409,17 +457,19 @@ fn accounted_bytes(key: &Key, content: &Content) -> u64 {
 }
 
 /// Estimates the memory that a register uses on a voter.
-fn estimate_memory(key: &Key, content: &Content) -> u64 {
-    register_size(key, content) + OVERHEAD_BYTES
+fn estimate_memory_bytes(key: &Key, content: &Content) -> u64 {
+    register_size(key, content) + ENTRY_MEMORY_OVERHEAD_BYTES
 }
 
-fn wire_bytes(key: &Key, content: &Content) -> u64 {
-    register_size(key, content) + (MARK_BYTES * content.marks.len()) as u64 + NAMES_BYTES
+fn estimate_wire_bytes(key: &Key, content: &Content) -> u64 {
+    register_size(key, content)
+        + (ENCODED_WRITE_MARK_BYTES * content.marks.len()) as u64
+        + ENCODED_NAMES_BYTES
 }
 
 /// Returns the size of a register in a key-value store, in bytes.
 pub(crate) fn register_size((_, key): &Key, content: &Content) -> u64 {
-    (key.len() + content.value.as_ref().map_or(0, |value| value.len()) + ENTRY_BYTES) as u64
+    (key.len() + content.value.as_ref().map_or(0, |value| value.len()) + ENTRY_OVERHEAD_BYTES) as u64
 }
 
 /// Returns whether the value and the number of write marks are within their limits.
@@ -437,9 +487,14 @@ mod tests {
         let mut replica = Replica::new(Wall(0));
         for (ballot, value) in writes {
             let content = Content { value: value.map(|byte| vec![byte].into()), ..Content::default() };
-            replica.adopt(("store".into(), "key".into()), Ballot(*ballot, 99), content, BatchId(0));
+            replica.store_copied_register(
+                ("store".into(), "key".into()),
+                Ballot(*ballot, 99),
+                content,
+                BatchId(0),
+            );
         }
-        replica.digest().sum
+        replica.digest().checksum
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! Fetches the bytes of objects during a copy. Each pass fetches every object that the indexes list when the
-//! pass starts.
+//! Fetches the bytes of objects while a workload's stores are copied to this node. The work is done in
+//! passes, each of which fetches every missing object that the container indexes list when the pass starts.
 
-use super::plan::{CopyPlan, Stash};
+use super::plan::{CopyPlan, RegisterStash};
 use crate::common::{Backoff, Quorum};
 use crate::context::Context;
 use crate::durability::{FetchOutcome, ObjectFetch};
@@ -12,59 +12,61 @@ use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-const IN_FLIGHT_MAX: usize = 16;
-const RETRY_BACKOFF: Backoff = Backoff { initial: Duration::from_millis(200), max: Duration::from_secs(5) };
+const CONCURRENT_OBJECT_FETCHES_MAX: usize = 16;
+const OBJECT_FETCH_BACKOFF: Backoff =
+    Backoff { initial: Duration::from_millis(200), max: Duration::from_secs(5) };
 /// Number of consecutive attempts in which all voters must report an object absent before it is considered
 /// lost.
-const ABSENT_MAX: u32 = 6;
-/// A pass shorter than this indicates that the final pass will be short too, so the copy is ready. After
-/// `PASSES_MAX` passes, it is ready regardless.
-const SHORT_PASS: Duration = Duration::from_millis(500);
-const PASSES_MAX: u32 = 4;
-/// Pause between two passes: a fixed part, and a part per object, because listing the objects blocks the
-/// node's thread.
-const PASS_PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_micros(50));
+const ABSENT_ATTEMPTS_UNTIL_LOST: u32 = 6;
+/// Pass duration below which an object copy counts as ready, because a short pass indicates that the final
+/// pass will be short too. After `PASSES_UNTIL_READY_MAX` passes, the copy counts as ready regardless.
+const READY_PASS_DURATION_MAX: Duration = Duration::from_millis(500);
+const PASSES_UNTIL_READY_MAX: u32 = 4;
+/// Pause between two passes over the objects to copy, as a fixed duration and a duration per object. The
+/// pause grows with the number of objects because listing them blocks the node's thread.
+const PAUSE_BETWEEN_PASSES: (Duration, Duration) = (Duration::from_millis(200), Duration::from_micros(50));
 
 /// The local replica, and the newer registers that are waiting to be merged into it.
-type LocalData<'a> = (&'a Replica, &'a Stash);
+type LocalData<'a> = (&'a Replica, &'a RegisterStash);
 
 #[derive(Debug, Default)]
 pub(crate) struct ObjectCopy {
     /// Uploads that need no further fetch, because they are on this node's disk or lost.
-    resolved: BTreeSet<UploadId>,
-    lost: Vec<(Key, UploadId)>,
+    resolved_uploads: BTreeSet<UploadId>,
+    lost_uploads: Vec<(Key, UploadId)>,
     copied_bytes: u64,
     /// Objects to fetch, ordered by the time of the next attempt.
-    waiting: BTreeMap<(Mono, Key), Attempts>,
-    in_flight: BTreeMap<u64, (Key, Version, Attempts)>,
+    fetch_queue: BTreeMap<(Mono, Key), FetchAttempts>,
+    in_flight: BTreeMap<u64, (Key, Version, FetchAttempts)>,
     /// Start time of the pass in progress.
     pass_started_at: Option<Mono>,
-    passes: u32,
-    next_pass: Mono,
-    last_pass: LastPass,
+    completed_pass_count: u32,
+    next_pass_at: Mono,
+    last_pass: FinalPassState,
     is_ready: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Attempts {
-    failed: u32,
-    absent: u32,
+struct FetchAttempts {
+    failure_count: u32,
+    consecutive_absent_count: u32,
 }
 
-/// The state of the last pass, which runs over the final indexes.
+/// The state of the final pass of an object copy, which starts once the container indexes have been
+/// completely copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-enum LastPass {
+enum FinalPassState {
     #[default]
-    NotYet,
+    NotScheduled,
     Due,
     Running,
     Done,
 }
 
 impl ObjectCopy {
-    /// Schedules the last pass. Called once all keys have been copied.
+    /// Schedules the final pass over the objects to fetch. Called once all keys have been copied.
     pub fn schedule_last_pass(&mut self) {
-        self.last_pass = LastPass::Due;
+        self.last_pass = FinalPassState::Due;
     }
 
     pub fn is_ready(&self) -> bool {
@@ -72,18 +74,18 @@ impl ObjectCopy {
     }
 
     pub fn is_complete(&self) -> bool {
-        self.last_pass == LastPass::Done
+        self.last_pass == FinalPassState::Done
     }
 
     pub fn copied_bytes(&self) -> u64 {
         self.copied_bytes
     }
 
-    pub fn into_lost(self) -> Vec<(Key, UploadId)> {
-        self.lost
+    pub fn into_lost_uploads(self) -> Vec<(Key, UploadId)> {
+        self.lost_uploads
     }
 
-    /// Advances the copy, and returns the fetches to start.
+    /// Advances the copying of objects, and returns the object fetches to start.
     pub fn advance(
         &mut self,
         ctx: &mut Context,
@@ -91,41 +93,45 @@ impl ObjectCopy {
         local: LocalData<'_>,
     ) -> Vec<ObjectFetch> {
         let now = ctx.now.mono;
-        let is_due =
-            self.last_pass == LastPass::NotYet && self.pass_started_at.is_none() && now >= self.next_pass;
-        if is_due || self.last_pass == LastPass::Due {
+        let is_due = self.last_pass == FinalPassState::NotScheduled
+            && self.pass_started_at.is_none()
+            && now >= self.next_pass_at;
+        if is_due || self.last_pass == FinalPassState::Due {
             self.start_pass(now, local);
         }
         let mut fetches = Vec::new();
-        while self.in_flight.len() < IN_FLIGHT_MAX
-            && let Some(next) = self.waiting.first_entry().filter(|next| next.key().0 <= now)
+        while self.in_flight.len() < CONCURRENT_OBJECT_FETCHES_MAX
+            && let Some(next) = self.fetch_queue.first_entry().filter(|next| next.key().0 <= now)
         {
             let ((_, key), attempts) = next.remove_entry();
             // The object may have been replaced or deleted since the pass started.
-            let version =
-                newest_version(local, &key).filter(|version| !self.resolved.contains(&version.upload));
+            let version = newest_version(local, &key)
+                .filter(|version| !self.resolved_uploads.contains(&version.upload));
             let Some((version, container)) = version.zip(container_name(&key.0)) else { continue };
             let id = ctx.rng.next_u64();
             fetches.push(ObjectFetch {
                 id,
                 workload: workload.clone(),
                 container: container.to_owned(),
-                since: plan.since,
+                stores_created_at: plan.stores_created_at,
                 name: key.1.clone(),
                 version,
-                sources: plan.holders.clone(),
+                sources: plan.object_holders.clone(),
             });
             self.in_flight.insert(id, (key, version, attempts));
         }
-        if self.waiting.is_empty()
+        if self.fetch_queue.is_empty()
             && self.in_flight.is_empty()
             && let Some(started_at) = self.pass_started_at.take()
         {
-            self.passes += 1;
-            self.is_ready |= now.since(started_at) < SHORT_PASS || self.passes >= PASSES_MAX;
-            self.next_pass = now + PASS_PAUSE.0 + PASS_PAUSE.1.saturating_mul(self.resolved.len() as u32);
-            if self.last_pass == LastPass::Running {
-                self.last_pass = LastPass::Done;
+            self.completed_pass_count += 1;
+            self.is_ready |= now.since(started_at) < READY_PASS_DURATION_MAX
+                || self.completed_pass_count >= PASSES_UNTIL_READY_MAX;
+            self.next_pass_at = now
+                + PAUSE_BETWEEN_PASSES.0
+                + PAUSE_BETWEEN_PASSES.1.saturating_mul(self.resolved_uploads.len() as u32);
+            if self.last_pass == FinalPassState::Running {
+                self.last_pass = FinalPassState::Done;
             }
         }
         fetches
@@ -137,14 +143,14 @@ impl ObjectCopy {
             newest_version(local, key).is_some_and(|version| {
                 let is_in_flight =
                     self.in_flight.values().any(|(_, other, _)| other.upload == version.upload);
-                !self.resolved.contains(&version.upload) && !is_in_flight
+                !self.resolved_uploads.contains(&version.upload) && !is_in_flight
             })
         };
-        let missing = replica.index_keys().chain(stashed).filter(is_missing);
-        self.waiting = missing.map(|key| ((now, key.clone()), Attempts::default())).collect();
+        let missing = replica.container_index_keys().chain(stashed).filter(is_missing);
+        self.fetch_queue = missing.map(|key| ((now, key.clone()), FetchAttempts::default())).collect();
         self.pass_started_at = Some(now);
-        if self.last_pass == LastPass::Due {
-            self.last_pass = LastPass::Running;
+        if self.last_pass == FinalPassState::Due {
+            self.last_pass = FinalPassState::Running;
         }
     }
 
@@ -153,28 +159,30 @@ impl ObjectCopy {
         let Some((key, version, attempts)) = self.in_flight.remove(&id) else { return false };
         let FetchOutcome::Failed { absent_on } = outcome else {
             self.copied_bytes = self.copied_bytes.saturating_add(version.size);
-            self.resolved.insert(version.upload);
+            self.resolved_uploads.insert(version.upload);
             return true;
         };
         // A majority stored the object, so it is lost only if a majority lacks it.
-        let is_absent = Quorum(&plan.base.1)
+        let is_absent = Quorum(&plan.base_voter_set.1)
             .has_majority(|voter| *voter == ctx.me || absent_on.contains(voter))
-            && plan.holders.iter().all(|holder| absent_on.contains(holder));
-        let absent = if is_absent { attempts.absent + 1 } else { 0 };
-        if absent >= ABSENT_MAX {
-            self.resolved.insert(version.upload);
-            self.lost.push((key, version.upload));
+            && plan.object_holders.iter().all(|holder| absent_on.contains(holder));
+        let absent = if is_absent { attempts.consecutive_absent_count + 1 } else { 0 };
+        if absent >= ABSENT_ATTEMPTS_UNTIL_LOST {
+            self.resolved_uploads.insert(version.upload);
+            self.lost_uploads.push((key, version.upload));
         } else {
-            let failed = attempts.failed.saturating_add(1);
-            self.waiting
-                .insert((ctx.now.mono + RETRY_BACKOFF.delay(failed), key), Attempts { failed, absent });
+            let failed = attempts.failure_count.saturating_add(1);
+            self.fetch_queue.insert(
+                (ctx.now.mono + OBJECT_FETCH_BACKOFF.delay_after_failures(failed), key),
+                FetchAttempts { failure_count: failed, consecutive_absent_count: absent },
+            );
         }
         true
     }
 }
 
 /// Returns the number of lost objects that have not since been replaced or deleted.
-pub(crate) fn count_still_listed(lost: &[(Key, UploadId)], replica: &Replica) -> u64 {
+pub(crate) fn count_remaining_lost_objects(lost: &[(Key, UploadId)], replica: &Replica) -> u64 {
     let stash = BTreeMap::new();
     let is_listed = |(key, upload): &&(Key, UploadId)| {
         newest_version((replica, &stash), key).is_some_and(|version| version.upload == *upload)
@@ -190,7 +198,7 @@ fn newest_version((replica, stash): LocalData<'_>, key: &Key) -> Option<Version>
     ObjectEntry::decode(content.value.as_ref().map(|value| value.as_slice())).ok()?.current
 }
 
-/// Returns the name of an index's container, without the suffix that distinguishes its incarnations.
+/// Returns the name of the container whose index has the store ID `store`, without the creation time suffix.
 fn container_name(store: &str) -> Option<&str> {
     object::container_of(store)?.split('@').next()
 }

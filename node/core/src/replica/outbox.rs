@@ -1,43 +1,47 @@
 //! The outbox for register messages to other nodes and to this node itself. Messages to the same node are
 //! coalesced. A response that reports durable state waits for the disk.
 
-use crate::durability::extension::{CopyMessage, Extension};
+use crate::durability::extension::{CopyMessage, ExtensionMessage};
 use crate::io::BatchId;
 use crate::register::{Content, RegisterAct, RegisterBody, RegisterMessage, RegisterPiece};
 use crate::replica::DeferredResponse;
 use orbweave_model::{NodeId, WorkloadName};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Size limit for coalesced messages, chosen so that they fit in a datagram if the first message does.
+/// Maximum total size in bytes of register messages that are coalesced into one message to a node. Chosen so
+/// that the result fits in a datagram if the first message does.
 const COALESCED_BYTES_MAX: usize = 1_000;
-/// Estimated size of the ballots, marks and names in a message. `RESPONSE_BYTES` is the size of a message
-/// without them.
-const REQUEST_BYTES: usize = 160;
-const RESPONSE_BYTES: usize = 32;
+/// Estimated size in bytes of the ballots, write marks and names in a register message. The separate
+/// `SHORT_RESPONSE_BYTES` is the size of a message without them.
+const MESSAGE_OVERHEAD_BYTES: usize = 160;
+const SHORT_RESPONSE_BYTES: usize = 32;
 
 #[derive(Debug, Default)]
 pub(crate) struct RegisterOutbox {
     by_peer: BTreeMap<NodeId, VecDeque<RegisterMessage>>,
     loopback: VecDeque<RegisterMessage>,
-    /// Responses, by the batch that must be durable before they are sent.
-    waiting: BTreeMap<BatchId, Vec<(Option<NodeId>, RegisterMessage)>>,
-    last_durable: BatchId,
-    /// Messages of the copy protocol, each with the batch that it waits for.
-    copies: VecDeque<(BatchId, NodeId, Extension)>,
+    /// Responses that wait for the disk, by the batch of writes that must be durable before they are sent.
+    deferred_by_batch: BTreeMap<BatchId, Vec<(Option<NodeId>, RegisterMessage)>>,
+    last_durable_batch: BatchId,
+    /// Messages of the copy protocol, each with the batch of disk writes that must be durable before it is
+    /// sent, and its recipient.
+    copy_messages: VecDeque<(BatchId, NodeId, ExtensionMessage)>,
 }
 
 /// Estimates the encoded size of a message.
 fn estimate_size(message: &RegisterMessage) -> usize {
     let value = |content: &Content| content.value.as_ref().map_or(0, |value| value.len());
     match &message.body {
-        RegisterBody::Accept(place, _, content, _) => REQUEST_BYTES + place.key.len() + value(content),
+        RegisterBody::Accept(place, _, content, _) => {
+            MESSAGE_OVERHEAD_BYTES + place.key.len() + value(content)
+        }
         RegisterBody::Held(_, content) | RegisterBody::Promised(_, content, _) => {
-            REQUEST_BYTES + value(content)
+            MESSAGE_OVERHEAD_BYTES + value(content)
         }
         RegisterBody::Read(place)
         | RegisterBody::Prepare(place, _)
         | RegisterBody::Forget(place, _)
-        | RegisterBody::List(place) => REQUEST_BYTES / 2 + place.key.len(),
+        | RegisterBody::List(place) => MESSAGE_OVERHEAD_BYTES / 2 + place.key.len(),
         RegisterBody::Listed(..) | RegisterBody::Copied(..) | RegisterBody::Copy(..) => COALESCED_BYTES_MAX,
         RegisterBody::Forward(place, forwarded) => {
             let value = |act: &RegisterAct| match act {
@@ -47,7 +51,7 @@ fn estimate_size(message: &RegisterMessage) -> usize {
                 }
                 _ => 0,
             };
-            REQUEST_BYTES + place.key.len() + forwarded.acts.iter().map(value).sum::<usize>()
+            MESSAGE_OVERHEAD_BYTES + place.key.len() + forwarded.acts.iter().map(value).sum::<usize>()
         }
         RegisterBody::Answered(results) => {
             let value = |result: &Result<RegisterPiece, String>| match result {
@@ -55,9 +59,9 @@ fn estimate_size(message: &RegisterMessage) -> usize {
                 Err(why) => why.len(),
                 _ => 0,
             };
-            results.iter().map(|result| RESPONSE_BYTES + value(result)).sum()
+            results.iter().map(|result| SHORT_RESPONSE_BYTES + value(result)).sum()
         }
-        RegisterBody::Accepted | RegisterBody::Refused(_) => RESPONSE_BYTES,
+        RegisterBody::Accepted | RegisterBody::Refused(_) => SHORT_RESPONSE_BYTES,
     }
 }
 
@@ -71,38 +75,42 @@ impl RegisterOutbox {
         }
     }
 
-    /// Queues a response, to be sent once its batch is durable.
+    /// Queues a response, to be sent once the batch of disk writes that it depends on is durable.
     pub fn send_when_durable(&mut self, to: Option<NodeId>, round: u64, (body, batch): DeferredResponse) {
-        if batch <= self.last_durable {
+        if batch <= self.last_durable_batch {
             return self.send(to, round, body);
         }
-        self.waiting.entry(batch).or_default().push((to, RegisterMessage { round, body }));
+        self.deferred_by_batch.entry(batch).or_default().push((to, RegisterMessage { round, body }));
     }
 
     /// Queues a message of the copy protocol, to be sent once the batch `after` is durable. It replaces any
     /// unsent message of the same session.
-    pub fn send_copy(
+    pub fn send_copy_message(
         &mut self,
         (to, workload, session): (NodeId, WorkloadName, u64),
         message: CopyMessage,
         after: Option<BatchId>,
     ) {
-        self.copies.retain(|(_, node, unsent)| {
-            *node != to || !matches!(unsent, Extension::Copy(_, other, _) if *other == session)
+        self.copy_messages.retain(|(_, node, unsent)| {
+            *node != to || !matches!(unsent, ExtensionMessage::Copy(_, other, _) if *other == session)
         });
-        self.copies.push_back((after.unwrap_or(BatchId(0)), to, Extension::Copy(workload, session, message)));
+        self.copy_messages.push_back((
+            after.unwrap_or(BatchId(0)),
+            to,
+            ExtensionMessage::Copy(workload, session, message),
+        ));
     }
 
-    pub fn poll_copy(&mut self) -> Option<(NodeId, Extension)> {
-        let ready = self.copies.iter().position(|(after, ..)| *after <= self.last_durable)?;
-        self.copies.remove(ready).map(|(_, to, message)| (to, message))
+    pub fn poll_copy_message(&mut self) -> Option<(NodeId, ExtensionMessage)> {
+        let ready = self.copy_messages.iter().position(|(after, ..)| *after <= self.last_durable_batch)?;
+        self.copy_messages.remove(ready).map(|(_, to, message)| (to, message))
     }
 
     /// Releases the responses that were waiting for `batch`. Returns whether there were any.
     pub fn on_persisted(&mut self, batch: BatchId) -> bool {
-        self.last_durable = self.last_durable.max(batch);
-        let later = self.waiting.split_off(&BatchId(batch.0.saturating_add(1)));
-        let ready = std::mem::replace(&mut self.waiting, later);
+        self.last_durable_batch = self.last_durable_batch.max(batch);
+        let later = self.deferred_by_batch.split_off(&BatchId(batch.0.saturating_add(1)));
+        let ready = std::mem::replace(&mut self.deferred_by_batch, later);
         let had_any = !ready.is_empty();
         for (to, RegisterMessage { round, body }) in ready.into_values().flatten() {
             self.send(to, round, body);

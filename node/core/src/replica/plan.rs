@@ -7,38 +7,41 @@ use crate::register::{Ballot, Content};
 use orbweave_model::{NodeId, Wall};
 use std::collections::BTreeMap;
 
-/// The goal and the sources of a copy.
+/// The plan for copying a workload's stores to this node: the purpose of the copy, and the nodes to copy
+/// from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CopyPlan {
-    pub since: Wall,
-    /// The voter set to copy from, and its members.
-    pub base: (Change, Vec<NodeId>),
+    pub stores_created_at: Wall,
+    /// The ID and the members of the voter set to copy from (the base set).
+    pub base_voter_set: (Change, Vec<NodeId>),
     pub goal: CopyGoal,
-    /// Whether the local replica belongs to a voter of the base set, and so must be kept.
+    /// Whether this node is a voter of the set being copied from, so that its existing replica must be kept.
     pub keeps_local_replica: bool,
-    /// Whether this node has sealed the base set, so that its own state counts towards the majority.
-    pub counts_itself: bool,
+    /// Whether this node has sealed (stopped accepting writes in) the voter set being copied from, so that
+    /// its own data counts towards the required majority.
+    pub counts_own_replica: bool,
     /// Whether this node may have lost writes that it acknowledged.
     pub has_lost_state: bool,
-    /// The nodes to copy from. A legacy node is listed with its voter status, once that is final.
+    /// The nodes to copy from. A node of an older release cannot report its voter status, so its entry holds
+    /// that status once it is final.
     pub sources: BTreeMap<NodeId, Option<SourceState>>,
     /// The live voters, past and present, which may have the bytes of objects.
-    pub holders: Vec<NodeId>,
+    pub object_holders: Vec<NodeId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CopyGoal {
-    /// Keep up with the base voter set while it is still serving.
+    /// Copy ahead of a change of voters, and keep up with the current voters while they are still serving.
     Prepare,
-    /// Join the successor of the base voter set.
+    /// Finish the copy in order to join the given voter set, which succeeds the set being copied from.
     Join(Change),
-    /// Vote in the base set again after losing local state.
+    /// Restore this node's data after it lost its state, so that it can vote in the same voter set again.
     Repair,
     /// Fetch the writes that this voter missed, while it keeps voting.
     CatchUp,
 }
 
-/// The result of a copy.
+/// The outcome of copying a workload's stores to this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CopyResult {
     /// Only recent writes are left to copy.
@@ -48,6 +51,6 @@ pub(crate) enum CopyResult {
     CaughtUp,
 }
 
-/// Registers that are newer than those in the local replica, each with the bitmask of the sources that listed
-/// its ballot.
-pub(crate) type Stash = BTreeMap<Key, (Ballot, Content, u16)>;
+/// Copied registers that are newer than those in the local replica and not yet merged into it, each with the
+/// bitmask of the sources that listed its ballot.
+pub(crate) type RegisterStash = BTreeMap<Key, (Ballot, Content, u16)>;

@@ -3,7 +3,7 @@
 use super::is_valid_content;
 use super::plan::{CopyGoal, CopyPlan};
 use crate::context::Context;
-use crate::durability::extension::{CopyMessage, Page, SourceState};
+use crate::durability::extension::{CopyMessage, KeyListingPage, SourceState};
 use crate::object;
 use crate::register::{Ballot, KEY_BYTES_MAX, RegisterBody, RegisterEntry};
 use crate::replica::outbox::RegisterOutbox;
@@ -13,32 +13,35 @@ use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Interval between requests for recent writes. `FAST_POLL_INTERVAL` applies while writes are paused.
+/// Interval at which a copy polls a source for recent writes. `FAST_POLL_INTERVAL` applies instead while
+/// writes are paused for a change of voters.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) const FAST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Minimum and maximum request timeout. The timeout adapts to the observed response time.
-const TIMEOUT_RANGE: Backoff = Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(8) };
-/// Size limit for the registers in one fetch, which always includes at least one.
+const REQUEST_TIMEOUT_RANGE: Backoff =
+    Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(8) };
+/// Maximum total size in bytes of the registers requested in one fetch. A fetch always requests at least one
+/// register.
 const FETCH_BYTES_MAX: u64 = 256 * 1024;
 
 #[derive(Debug)]
 pub(crate) struct CopySource {
-    /// The bit that represents this source in the bitmasks of registers.
-    pub bit: u16,
-    pub session: u64,
-    /// The voter status of a legacy node, which cannot report it.
+    /// The bit that represents this source in the bitmasks that record which sources listed a register.
+    pub mask_bit: u16,
+    pub session_id: u64,
+    /// The voter status of the source, if it runs an older release that cannot report this status itself.
     pub legacy_status: Option<SourceState>,
     pub total_bytes: u64,
     pub copied_bytes: u64,
     nonce: u64,
-    next_page: u64,
-    /// The last key listed, after which a legacy node continues.
+    next_page_number: u64,
+    /// The last key that the source listed. A source that runs an older release continues after this key.
     last_key: Option<Key>,
     /// The keys of the last page that have not been copied yet, with their ballots and sizes.
-    needed: BTreeMap<Key, (Ballot, u64)>,
-    requested: Vec<Key>,
-    /// The voter status in the last page, if that page completed the listing. `synced_status` is the last
-    /// such status whose keys have all been copied.
+    needed_keys: BTreeMap<Key, (Ballot, u64)>,
+    requested_keys: Vec<Key>,
+    /// The voter status that the source reported in its last page, if that page completed the listing.
+    /// `synced_status` is the most recent such status for which all listed keys have been copied.
     listed_status: Option<SourceState>,
     synced_status: Option<SourceState>,
     /// Time at which the request in flight was sent.
@@ -46,28 +49,28 @@ pub(crate) struct CopySource {
     /// Time at which the last response arrived.
     received_at: Mono,
     timeout: Duration,
-    due: Mono,
+    next_request_at: Mono,
 }
 
 impl CopySource {
     pub fn new(ctx: &mut Context, bit: u16, legacy: Option<SourceState>) -> Self {
         Self {
-            bit,
-            session: ctx.rng.next_u64(),
+            mask_bit: bit,
+            session_id: ctx.rng.next_u64(),
             legacy_status: legacy,
             total_bytes: 0,
             copied_bytes: 0,
             nonce: 0,
-            next_page: 0,
+            next_page_number: 0,
             last_key: None,
-            needed: BTreeMap::new(),
-            requested: Vec::new(),
+            needed_keys: BTreeMap::new(),
+            requested_keys: Vec::new(),
             listed_status: None,
             synced_status: None,
             sent_at: None,
             received_at: Mono(0),
-            timeout: TIMEOUT_RANGE.initial,
-            due: ctx.now.mono,
+            timeout: REQUEST_TIMEOUT_RANGE.initial,
+            next_request_at: ctx.now.mono,
         }
     }
 
@@ -77,39 +80,40 @@ impl CopySource {
     }
 
     pub fn next_due(&self) -> Mono {
-        self.due
+        self.next_request_at
     }
 
     /// Makes the next request due immediately, unless one is in flight. Called when writes are paused.
     pub fn expedite(&mut self, now: Mono) {
         if self.sent_at.is_none() {
-            self.due = now;
+            self.next_request_at = now;
         }
     }
 
     /// Returns the keys that were requested from this source and have not timed out.
-    pub fn requested(&self, now: Mono) -> &[Key] {
-        if self.sent_at.is_some() && now < self.due { &self.requested } else { &[] }
+    pub fn keys_in_flight(&self, now: Mono) -> &[Key] {
+        if self.sent_at.is_some() && now < self.next_request_at { &self.requested_keys } else { &[] }
     }
 
-    pub fn needs(&self, entry: &RegisterEntry) -> bool {
+    pub fn needs_entry(&self, entry: &RegisterEntry) -> bool {
         is_valid_content(&entry.content)
-            && self.needed.contains_key(&(entry.store.clone(), entry.key.clone()))
+            && self.needed_keys.contains_key(&(entry.store.clone(), entry.key.clone()))
     }
 
     /// Handles a page of keys. Returns whether it is the page that was requested.
-    pub fn on_page(&mut self, now: Mono, page: Page) -> bool {
-        if page.number != self.next_page || !self.needed.is_empty() {
+    pub fn on_page(&mut self, now: Mono, page: KeyListingPage) -> bool {
+        if page.number != self.next_page_number || !self.needed_keys.is_empty() {
             return false;
         }
         let keys = page
             .keys
             .into_iter()
             .filter(|(_, key, ballot, _)| key.len() <= KEY_BYTES_MAX && *ballot != Ballot::default());
-        self.needed = keys.map(|(store, key, ballot, bytes)| ((store, key), (ballot, bytes))).collect();
-        self.last_key = self.needed.last_key_value().map(|(key, _)| key.clone()).or(self.last_key.take());
-        (self.nonce, self.next_page) = (page.nonce, page.number + 1);
-        (self.listed_status, self.total_bytes) = (page.end, page.total_bytes);
+        self.needed_keys = keys.map(|(store, key, ballot, bytes)| ((store, key), (ballot, bytes))).collect();
+        self.last_key =
+            self.needed_keys.last_key_value().map(|(key, _)| key.clone()).or(self.last_key.take());
+        (self.nonce, self.next_page_number) = (page.nonce, page.number + 1);
+        (self.listed_status, self.total_bytes) = (page.final_source_state, page.total_bytes);
         self.on_response(now);
         true
     }
@@ -117,14 +121,20 @@ impl CopySource {
     /// Records the response to the request in flight, and adapts the timeout.
     pub fn on_response(&mut self, now: Mono) {
         if let Some(sent) = self.sent_at.take() {
-            self.timeout =
-                (4 * now.since(sent)).max(self.timeout / 2).clamp(TIMEOUT_RANGE.initial, TIMEOUT_RANGE.max);
+            self.timeout = (4 * now.since(sent))
+                .max(self.timeout / 2)
+                .clamp(REQUEST_TIMEOUT_RANGE.initial, REQUEST_TIMEOUT_RANGE.max);
         }
-        (self.due, self.received_at) = (now, now);
+        (self.next_request_at, self.received_at) = (now, now);
     }
 
-    /// Converts a legacy node's response to a page. Returns `None` for a duplicate.
-    pub fn legacy_page(&self, entries: &[RegisterEntry], has_more: bool) -> Option<Page> {
+    /// Converts the response of a source that runs an older release to a page of keys. Returns `None` if the
+    /// response is a duplicate.
+    pub fn page_from_legacy_response(
+        &self,
+        entries: &[RegisterEntry],
+        has_more: bool,
+    ) -> Option<KeyListingPage> {
         let key = |entry: &RegisterEntry| (entry.store.clone(), entry.key.clone());
         let is_duplicate = entries.first().is_some_and(|first| Some(key(first)) <= self.last_key);
         let standing = self.legacy_status.filter(|_| !is_duplicate && self.listed_status.is_none())?;
@@ -132,13 +142,18 @@ impl CopySource {
             (entry.store.clone(), entry.key.clone(), entry.ballot, register_size(&key(entry), &entry.content))
         };
         let (keys, end) = (entries.iter().map(listed).collect(), (!has_more).then_some(standing));
-        Some(Page { number: self.next_page, keys, end, ..Page::default() })
+        Some(KeyListingPage {
+            number: self.next_page_number,
+            keys,
+            final_source_state: end,
+            ..KeyListingPage::default()
+        })
     }
 
     /// Removes the keys for which `is_copied` returns `true` from the needed keys.
-    pub fn drop_copied(&mut self, mut is_copied: impl FnMut(&Key, Ballot) -> bool) {
+    pub fn remove_copied_keys(&mut self, mut is_copied: impl FnMut(&Key, Ballot) -> bool) {
         let mut copied = 0_u64;
-        self.needed.retain(|key, (ballot, bytes)| {
+        self.needed_keys.retain(|key, (ballot, bytes)| {
             let is_copied = is_copied(key, *ballot);
             if is_copied && object::container_of(&key.0).is_none() {
                 copied = copied.saturating_add(*bytes);
@@ -146,7 +161,7 @@ impl CopySource {
             !is_copied
         });
         self.copied_bytes = self.copied_bytes.saturating_add(copied);
-        if self.needed.is_empty() {
+        if self.needed_keys.is_empty() {
             self.synced_status = self.listed_status.or(self.synced_status);
         }
     }
@@ -160,47 +175,51 @@ impl CopySource {
         requested: &mut BTreeSet<Key>,
         outbox: &mut RegisterOutbox,
     ) {
-        if self.sent_at.is_some() && now < self.due {
+        if self.sent_at.is_some() && now < self.next_request_at {
             return;
         }
         if self.sent_at.take().is_some() {
-            self.timeout = TIMEOUT_RANGE.next(self.timeout);
+            self.timeout = REQUEST_TIMEOUT_RANGE.next_delay(self.timeout);
         }
         let pause = if matches!(plan.goal, CopyGoal::Join(_)) { FAST_POLL_INTERVAL } else { POLL_INTERVAL };
-        let is_idle = self.needed.is_empty() && self.listed_status.is_some();
-        self.requested.clear();
-        self.due = now + POLL_INTERVAL;
+        let is_idle = self.needed_keys.is_empty() && self.listed_status.is_some();
+        self.requested_keys.clear();
+        self.next_request_at = now + POLL_INTERVAL;
         if self.legacy_status.is_some() {
             if self.listed_status.is_some() {
                 return;
             }
             outbox.send(
                 Some(node),
-                self.session,
+                self.session_id,
                 RegisterBody::Copy(workload.clone(), self.last_key.clone()),
             );
         } else if is_idle && now < self.received_at + pause {
-            self.due = self.received_at + pause;
+            self.next_request_at = self.received_at + pause;
             return;
-        } else if self.needed.is_empty() {
-            let scan = CopyMessage::Scan { base: plan.base.0, nonce: self.nonce, page: self.next_page };
-            outbox.send_copy((node, workload.clone(), self.session), scan, None);
+        } else if self.needed_keys.is_empty() {
+            let scan = CopyMessage::Scan {
+                source_voter_set: plan.base_voter_set.0,
+                nonce: self.nonce,
+                page_number: self.next_page_number,
+            };
+            outbox.send_copy_message((node, workload.clone(), self.session_id), scan, None);
         } else {
             let mut bytes = 0_u64;
-            for (key, (_, size)) in self.needed.iter().filter(|(key, _)| !requested.contains(*key)) {
+            for (key, (_, size)) in self.needed_keys.iter().filter(|(key, _)| !requested.contains(*key)) {
                 bytes = bytes.saturating_add(*size);
-                if bytes > FETCH_BYTES_MAX && !self.requested.is_empty() {
+                if bytes > FETCH_BYTES_MAX && !self.requested_keys.is_empty() {
                     break;
                 }
-                self.requested.push(key.clone());
+                self.requested_keys.push(key.clone());
             }
-            if self.requested.is_empty() {
+            if self.requested_keys.is_empty() {
                 return;
             }
-            requested.extend(self.requested.iter().cloned());
-            let fetch = CopyMessage::Fetch(self.requested.clone());
-            outbox.send_copy((node, workload.clone(), self.session), fetch, None);
+            requested.extend(self.requested_keys.iter().cloned());
+            let fetch = CopyMessage::Fetch(self.requested_keys.clone());
+            outbox.send_copy_message((node, workload.clone(), self.session_id), fetch, None);
         }
-        (self.sent_at, self.due) = (Some(now), now + self.timeout);
+        (self.sent_at, self.next_request_at) = (Some(now), now + self.timeout);
     }
 }

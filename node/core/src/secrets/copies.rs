@@ -1,44 +1,45 @@
 //! Replication of secrets: the mesh keeps three copies of every secret, whether or not a workload uses it.
 //!
-//! Each holder takes a [`Census`] of the other nodes' copies. If there are too few, it encrypts the value for
-//! the best candidates and sends it to them. If enough copies rank before its own, it deletes a copy that it
-//! does not need. All nodes use the same ranking, so the first three holders never delete theirs.
+//! Each holder of a secret queries other nodes for their copies, and collects the responses in a
+//! [`CopyCensus`]. If there are too few copies, the holder encrypts the value for the best candidates and
+//! sends it to them. If enough other holders rank before it, it deletes its own copy unless it needs the
+//! value. All nodes use the same ranking, so the first three holders never delete their copies.
 
 use super::{Keep, Secrets};
 use crate::cordon::Service;
-use crate::durability::COPIES;
+use crate::durability::TARGET_COPY_COUNT;
 use crate::zone::ZoneReport;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_model::{Hash, NodeId};
 use std::collections::BTreeSet;
 
-/// Maximum number of a zone's best-ranked nodes that a census queries. Also the maximum number of origin
-/// nodes that it adds to them.
-const QUERIED_MAX: usize = 16;
+/// Maximum number of a zone's best-ranked nodes that are queried for their copies of secrets. The same limit
+/// applies separately to the nodes on which secrets were set, which are queried too.
+const CENSUS_QUERIED_NODES_MAX: usize = 16;
 
-/// A message on a secret stream other than a [`Request`](super::Request). Older nodes close the stream when
-/// they receive one.
+/// A message about the replication of secrets, sent on a secret stream in place of a
+/// [`Request`](super::Request). Older nodes close the stream when they receive such a message.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub struct ControlMessage {
-    /// Requests the [`Inventory`] of each node in the given scope.
+pub struct SecretControlMessage {
+    /// Requests the [`SecretInventory`] of each node in the given scope.
     #[n(20)]
-    pub census: Option<CensusScope>,
-    /// Requests that the receiver store a copy. The response is one byte if the copy is on disk, and empty
-    /// otherwise.
+    pub census_scope: Option<CensusScope>,
+    /// Requests that the receiver store this copy of a secret. The response is one byte if the copy is on
+    /// disk, and empty otherwise.
     #[n(21)]
-    pub copy: Option<SealedCopy>,
+    pub copy_to_store: Option<EncryptedSecretCopy>,
 }
 
-/// The nodes that a census covers.
+/// The set of nodes that a query for copies of secrets (a census) covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(index_only)]
 pub enum CensusScope {
-    /// The queried node.
+    /// Only the node that receives the query.
     #[n(0)]
     Node,
-    /// The queried node's zone.
+    /// The zone of the node that receives the query.
     #[n(1)]
     Zone,
     /// All zones to which the queried node has links.
@@ -49,151 +50,172 @@ pub enum CensusScope {
 /// A secret's value, encrypted for a new holder. Gateways forward it but cannot read it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub struct SealedCopy {
-    /// The new holder.
+pub struct EncryptedSecretCopy {
+    /// The node that should store the copy, and for which it is encrypted.
     #[n(0)]
-    pub to: NodeId,
+    pub recipient: NodeId,
     /// The secret's name.
     #[n(1)]
     pub name: String,
     /// The value, encrypted for the new holder.
     #[n(2)]
-    pub sealed: ByteVec,
+    pub encrypted_value: ByteVec,
 }
 
 /// The secret values on one node, identified by their hashes.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub struct Inventory {
-    /// The node.
+pub struct SecretInventory {
+    /// The node whose secrets the inventory lists.
     #[n(0)]
     pub node: NodeId,
     /// The node's name.
     #[n(1)]
-    pub name: String,
+    pub node_name: String,
     /// The node's zone.
     #[n(2)]
     pub zone: String,
-    /// The values on the node's disk.
+    /// Hashes of the secret values on the node's disk.
     #[n(3)]
-    pub saved: BTreeSet<Hash>,
-    /// The values that the node keeps regardless of the number of copies, because it is their origin or a
-    /// workload needs them.
+    pub saved_hashes: BTreeSet<Hash>,
+    /// Hashes of the secret values that the node keeps regardless of the number of copies, because they were
+    /// set on it or a workload needs them.
     #[n(4)]
-    pub needed: BTreeSet<Hash>,
-    /// Whether the node can store further values.
+    pub needed_hashes: BTreeSet<Hash>,
+    /// Whether the node can store copies of further secrets.
     #[n(5)]
     pub accepts_copies: bool,
-    /// Whether the node's version is too old to report an inventory. It is then assumed to have the values
-    /// that were set on it.
+    /// Whether this inventory is assumed rather than reported, because the node's version is too old to
+    /// report one. Such a node is assumed to have the values of the secrets that were set on it.
     #[n(6)]
     pub is_assumed: bool,
 }
 
-/// The inventories of the nodes that responded.
+/// A survey of which nodes store which secret values, built from the inventories of the nodes that responded.
 #[derive(Debug, Clone, Default)]
-pub struct Census(Vec<CensusEntry>);
+pub struct CopyCensus(Vec<CensusEntry>);
 
 #[derive(Debug, Clone)]
 struct CensusEntry {
-    inventory: Inventory,
-    /// Whether the node is drained, other than for short maintenance. Its copies then do not count.
+    inventory: SecretInventory,
+    /// Whether the node is drained, other than for short maintenance. If so, its copies do not count towards
+    /// a secret's number of copies.
     is_leaving: bool,
-    /// Whether this node has verified the node's certificate. Values are sent only to verified nodes.
+    /// Whether the local node has verified the certificate of the node in this entry. Secret values are sent
+    /// only to verified nodes.
     is_verified: bool,
-    rank: Hash,
+    holder_rank: Hash,
 }
 
-/// The effect on one secret of stopping a node.
+/// The shortage of copies that one secret would have if a given node were stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Shortfall {
-    /// Number of copies that would remain.
-    pub other_copies: usize,
-    /// Whether the mesh will make another copy.
-    pub waiting_helps: bool,
+pub struct SecretCopyShortfall {
+    /// Number of copies of the secret that would remain on other nodes.
+    pub other_copy_count: usize,
+    /// Whether the mesh will make another copy of the secret if the node keeps running for a while.
+    pub is_another_copy_expected: bool,
 }
 
 impl CensusEntry {
     fn has_counted_copy(&self, value: &Hash) -> bool {
-        !self.is_leaving && self.inventory.saved.contains(value)
+        !self.is_leaving && self.inventory.saved_hashes.contains(value)
     }
 
-    fn is_candidate(&self, value: &Hash) -> bool {
-        !self.is_leaving && self.inventory.accepts_copies && !self.inventory.saved.contains(value)
+    fn can_receive_copy(&self, value: &Hash) -> bool {
+        !self.is_leaving && self.inventory.accepts_copies && !self.inventory.saved_hashes.contains(value)
     }
 
-    /// Returns the sort key of a holder. Nodes that need the value anyway come first, so that it reaches as
-    /// few other nodes as possible.
+    /// Returns the key by which holders of a secret value are ranked. Nodes that need the value anyway rank
+    /// first, so that it is stored on as few other nodes as possible.
     fn sort_key(&self, value: &Hash) -> (bool, bool, Hash) {
-        (self.is_leaving, !self.inventory.needed.contains(value), self.rank)
+        (self.is_leaving, !self.inventory.needed_hashes.contains(value), self.holder_rank)
     }
 }
 
-impl Census {
-    /// Returns the nodes that have a value on disk, including drained nodes.
-    pub fn holders(&self, value: Hash) -> impl Iterator<Item = &Inventory> {
-        self.0.iter().map(|entry| &entry.inventory).filter(move |inventory| inventory.saved.contains(&value))
+impl CopyCensus {
+    /// Returns the inventories of the nodes that have the secret value with the hash `value` on disk,
+    /// including drained nodes.
+    pub fn holders(&self, value: Hash) -> impl Iterator<Item = &SecretInventory> {
+        self.0
+            .iter()
+            .map(|entry| &entry.inventory)
+            .filter(move |inventory| inventory.saved_hashes.contains(&value))
     }
 
-    /// Returns the number of copies of a value that the mesh can keep with its current nodes.
+    /// Returns the number of copies of a secret value that the mesh can keep with its current nodes.
     pub fn target_copy_count(&self, value: Hash) -> usize {
         self.0
             .iter()
-            .filter(|entry| entry.has_counted_copy(&value) || entry.is_candidate(&value))
+            .filter(|entry| entry.has_counted_copy(&value) || entry.can_receive_copy(&value))
             .count()
-            .clamp(1, COPIES)
+            .clamp(1, TARGET_COPY_COUNT)
     }
 
-    /// Returns whether the target number of copies exists on nodes that are not leaving.
-    pub fn is_complete(&self, value: Hash) -> bool {
+    /// Returns whether a secret value has its target number of copies, not counting those on drained nodes.
+    pub fn is_fully_replicated(&self, value: Hash) -> bool {
         let copies = self.0.iter().filter(|entry| entry.has_counted_copy(&value)).count();
-        copies >= COPIES || !self.0.iter().any(|entry| entry.is_candidate(&value))
+        copies >= TARGET_COPY_COUNT || !self.0.iter().any(|entry| entry.can_receive_copy(&value))
     }
 
-    /// Returns the nodes that should receive a copy. Nodes in `home`, the zone where the value was set, are
-    /// preferred while it has enough of them.
-    pub fn targets(&self, value: Hash, home: &str) -> Vec<NodeId> {
+    /// Returns the nodes that should receive a copy of a secret value. Nodes in `home`, the zone where the
+    /// secret was set, are preferred as long as that zone has enough candidates.
+    pub fn copy_recipients(&self, value: Hash, home: &str) -> Vec<NodeId> {
         let mut chosen: Vec<&CensusEntry> =
             self.0.iter().filter(|entry| entry.has_counted_copy(&value)).collect();
         let present = chosen.len();
-        while chosen.len() < COPIES {
-            let is_new = |entry: &&CensusEntry| chosen.iter().all(|other| other.rank != entry.rank);
+        while chosen.len() < TARGET_COPY_COUNT {
+            let is_new =
+                |entry: &&CensusEntry| chosen.iter().all(|other| other.holder_rank != entry.holder_rank);
             let preference = |entry: &&CensusEntry| {
-                let Inventory { zone, needed, .. } = &entry.inventory;
+                let SecretInventory { zone, needed_hashes: needed, .. } = &entry.inventory;
                 let in_zone = chosen.iter().filter(|other| other.inventory.zone == *zone).count();
-                (!needed.contains(&value), zone != home, in_zone, entry.rank)
+                (!needed.contains(&value), zone != home, in_zone, entry.holder_rank)
             };
-            let candidates =
-                self.0.iter().filter(|entry| entry.is_verified && entry.is_candidate(&value)).filter(is_new);
+            let candidates = self
+                .0
+                .iter()
+                .filter(|entry| entry.is_verified && entry.can_receive_copy(&value))
+                .filter(is_new);
             let Some(best) = candidates.min_by_key(preference) else { break };
             chosen.push(best);
         }
         chosen[present..].iter().map(|entry| entry.inventory.node).collect()
     }
 
-    /// Returns whether `node` can delete its copy of a value.
-    pub fn is_surplus(&self, value: Hash, node: NodeId) -> bool {
-        let Some(own) = self.entry_for(node).filter(|own| !own.inventory.needed.contains(&value)) else {
+    /// Returns whether `node` can delete its copy of a secret value, because it does not need the value and
+    /// enough higher-ranked nodes have it.
+    pub fn is_surplus_copy(&self, value: Hash, node: NodeId) -> bool {
+        let Some(own) = self.entry_for(node).filter(|own| !own.inventory.needed_hashes.contains(&value))
+        else {
             return false;
         };
         let confirmed =
             self.0.iter().filter(|entry| entry.has_counted_copy(&value) && !entry.inventory.is_assumed);
-        confirmed.filter(|entry| entry.sort_key(&value) < own.sort_key(&value)).count() >= COPIES
+        confirmed.filter(|entry| entry.sort_key(&value) < own.sort_key(&value)).count() >= TARGET_COPY_COUNT
     }
 
-    /// Returns the effect on a value of stopping `node`, or `None` if at least one copy remains and the other
-    /// nodes have as many as they can keep.
-    pub fn shortfall(&self, value: Hash, origin: NodeId, node: NodeId) -> Option<Shortfall> {
+    /// Returns the shortage of copies that a secret value would have if `node` were stopped. Returns `None`
+    /// if at least one copy would remain and the other nodes already have as many copies as they can keep.
+    pub fn shortfall_if_stopped(
+        &self,
+        value: Hash,
+        origin: NodeId,
+        node: NodeId,
+    ) -> Option<SecretCopyShortfall> {
         let own = self.entry_for(node);
-        if !own.map_or(node == origin, |own| own.inventory.saved.contains(&value)) {
+        if !own.map_or(node == origin, |own| own.inventory.saved_hashes.contains(&value)) {
             return None;
         }
         let others = || self.0.iter().filter(|entry| entry.inventory.node != node);
         let other_copies = others().filter(|entry| entry.has_counted_copy(&value)).count();
         let has_source = self.holders(value).any(|holder| !holder.is_assumed);
-        let waiting_helps =
-            other_copies < COPIES && has_source && others().any(|entry| entry.is_candidate(&value));
-        (waiting_helps || other_copies == 0).then_some(Shortfall { other_copies, waiting_helps })
+        let waiting_helps = other_copies < TARGET_COPY_COUNT
+            && has_source
+            && others().any(|entry| entry.can_receive_copy(&value));
+        (waiting_helps || other_copies == 0).then_some(SecretCopyShortfall {
+            other_copy_count: other_copies,
+            is_another_copy_expected: waiting_helps,
+        })
     }
 
     fn entry_for(&self, node: NodeId) -> Option<&CensusEntry> {
@@ -203,13 +225,13 @@ impl Census {
 
 #[doc(hidden)]
 impl Secrets<'_> {
-    /// Returns a node's rank as a holder. It is the same for all secrets, so that a census of a large zone
-    /// queries few nodes.
-    fn rank(self, node: NodeId) -> Hash {
+    /// Returns a node's rank as a holder of copies of secrets. The rank is the same for all secrets, so that
+    /// finding the copies in a large zone requires querying only a few nodes.
+    fn holder_rank(self, node: NodeId) -> Hash {
         Hash::of(&[&b"secret copies"[..], &node.0].concat())
     }
 
-    /// Returns the nodes in this zone that a census queries, which may include this node.
+    /// Returns the nodes in this zone to query for their copies of secrets. The result may include this node.
     pub fn nodes_to_query(
         self,
         zones: &[ZoneReport],
@@ -219,53 +241,69 @@ impl Secrets<'_> {
             self.nodes.get(node).is_some_and(|info| !info.is_scheduled()) && is_reachable(*node)
         };
         let mut ranked: Vec<NodeId> = self.nodes.keys().copied().filter(is_usable).collect();
-        ranked
-            .sort_by_cached_key(|node| (self.catalogue.service(*node) == Service::Drained, self.rank(*node)));
-        let origins = self.stored().map(|stored| stored.secret.origin).filter(is_usable);
-        let origins = origins.collect::<BTreeSet<_>>().into_iter().take(QUERIED_MAX);
+        ranked.sort_by_cached_key(|node| {
+            (self.catalogue.service_state(*node) == Service::Drained, self.holder_rank(*node))
+        });
+        let origins = self.stored_secrets().map(|stored| stored.secret.origin).filter(is_usable);
+        let origins = origins.collect::<BTreeSet<_>>().into_iter().take(CENSUS_QUERIED_NODES_MAX);
         let gateways = zones.iter().filter(|zone| zone.own).flat_map(|zone| &zone.gateways).copied();
-        ranked.into_iter().take(QUERIED_MAX).chain(origins).chain(gateways.filter(is_usable)).collect()
+        ranked
+            .into_iter()
+            .take(CENSUS_QUERIED_NODES_MAX)
+            .chain(origins)
+            .chain(gateways.filter(is_usable))
+            .collect()
     }
 
-    /// Returns this node's inventory.
-    pub fn inventory(self, name: String, saved: BTreeSet<Hash>) -> Inventory {
-        let needed = self.stored().filter(|stored| stored.keep == Keep::Yes);
-        Inventory {
+    /// Returns the inventory of this node's secret values, given the node's `name` and the hashes of the
+    /// values on its disk.
+    pub fn inventory(self, name: String, saved: BTreeSet<Hash>) -> SecretInventory {
+        let needed = self.stored_secrets().filter(|stored| stored.retention == Keep::Yes);
+        SecretInventory {
             node: self.ctx.me,
-            name,
+            node_name: name,
             zone: self.own_info.zone.clone(),
-            saved,
-            needed: needed.filter_map(|stored| stored.secret.hash).collect(),
+            saved_hashes: saved,
+            needed_hashes: needed.filter_map(|stored| stored.secret.hash).collect(),
             accepts_copies: self.ctx.disk.is_writable() && !self.own_info.is_scheduled(),
             is_assumed: false,
         }
     }
 
-    /// Returns the assumed inventory of a node whose version is too old to report one.
-    pub fn assumed_inventory(self, node: NodeId, name: String, zone: String) -> Inventory {
-        let set_there =
-            self.stored().filter(|stored| stored.secret.origin == node && stored.revoked.is_none());
+    /// Returns an assumed inventory of secret values for a node whose version is too old to report one.
+    pub fn assumed_inventory(self, node: NodeId, name: String, zone: String) -> SecretInventory {
+        let set_there = self
+            .stored_secrets()
+            .filter(|stored| stored.secret.origin == node && stored.revoked_key.is_none());
         let saved: BTreeSet<Hash> = set_there.filter_map(|stored| stored.secret.hash).collect();
-        Inventory { node, name, zone, needed: saved.clone(), saved, accepts_copies: false, is_assumed: true }
+        SecretInventory {
+            node,
+            node_name: name,
+            zone,
+            needed_hashes: saved.clone(),
+            saved_hashes: saved,
+            accepts_copies: false,
+            is_assumed: true,
+        }
     }
 
-    /// Builds a census from `inventories` and this node's records. Only the first inventory of each node is
-    /// used.
-    pub fn census(self, inventories: Vec<Inventory>, zones: &[ZoneReport]) -> Census {
+    /// Builds a survey of the copies of secrets from `inventories` and this node's records. Only the first
+    /// inventory of each node is used.
+    pub fn build_census(self, inventories: Vec<SecretInventory>, zones: &[ZoneReport]) -> CopyCensus {
         let mut seen = BTreeSet::new();
-        let entry = |mut inventory: Inventory| {
+        let entry = |mut inventory: SecretInventory| {
             let node = inventory.node;
             if self.authority.is_revoked(&node.into()) || !seen.insert(node) {
                 return None;
             }
-            let is_drained = self.catalogue.service(node) == Service::Drained;
+            let is_drained = self.catalogue.service_state(node) == Service::Drained;
             let is_verified =
                 self.nodes.contains_key(&node) || zones.iter().any(|zone| zone.gateways.contains(&node));
             inventory.accepts_copies &= !is_drained;
             let is_leaving = is_drained && !self.catalogue.keeps_data(node);
-            Some(CensusEntry { inventory, is_leaving, is_verified, rank: self.rank(node) })
+            Some(CensusEntry { inventory, is_leaving, is_verified, holder_rank: self.holder_rank(node) })
         };
-        Census(inventories.into_iter().filter_map(entry).collect())
+        CopyCensus(inventories.into_iter().filter_map(entry).collect())
     }
 }
 
@@ -277,15 +315,15 @@ mod tests {
 
     /// Builds a census from nodes in order of rank, each given as a zone and flags: `h` for holder, `n` for
     /// needed, `l` for leaving, `a` for assumed.
-    fn census(nodes: &[(&str, &str)]) -> Census {
+    fn census(nodes: &[(&str, &str)]) -> CopyCensus {
         let entry = |(number, (zone, flags)): (u8, &(&str, &str))| {
             let set = |flag| flags.contains(flag).then_some(VALUE).into_iter().collect();
-            let inventory = Inventory {
+            let inventory = SecretInventory {
                 node: node(number),
-                name: String::new(),
+                node_name: String::new(),
                 zone: (*zone).to_owned(),
-                saved: set('h'),
-                needed: set('n'),
+                saved_hashes: set('h'),
+                needed_hashes: set('n'),
                 accepts_copies: !flags.contains('a'),
                 is_assumed: flags.contains('a'),
             };
@@ -293,10 +331,10 @@ mod tests {
                 inventory,
                 is_leaving: flags.contains('l'),
                 is_verified: true,
-                rank: Hash([number; 32]),
+                holder_rank: Hash([number; 32]),
             }
         };
-        Census((0..).zip(nodes).map(entry).collect())
+        CopyCensus((0..).zip(nodes).map(entry).collect())
     }
 
     fn node(number: u8) -> NodeId {
@@ -306,7 +344,7 @@ mod tests {
     #[test]
     fn copies_go_to_users_then_to_the_home_zone_then_across_zones() {
         let targets = |nodes: &[(&str, &str)]| {
-            census(nodes).targets(VALUE, "a").iter().map(|node| node.0[0]).collect::<Vec<_>>()
+            census(nodes).copy_recipients(VALUE, "a").iter().map(|node| node.0[0]).collect::<Vec<_>>()
         };
         assert_eq!(targets(&[("b", ""), ("a", ""), ("a", "hn"), ("a", ""), ("a", "")]), [1, 3]);
         assert_eq!(targets(&[("a", ""), ("a", ""), ("a", "hn"), ("b", "n")]), [3, 0]);
@@ -320,7 +358,7 @@ mod tests {
     fn three_copies_remain_when_all_holders_delete_their_surplus_concurrently() {
         let surplus = |flags: &[&str]| {
             let census = census(&flags.iter().map(|flags| ("a", *flags)).collect::<Vec<_>>());
-            (0..flags.len() as u8).filter(|n| census.is_surplus(VALUE, node(*n))).collect::<Vec<_>>()
+            (0..flags.len() as u8).filter(|n| census.is_surplus_copy(VALUE, node(*n))).collect::<Vec<_>>()
         };
         assert_eq!(surplus(&["h", "h", "h", "h", "hn"]), [2, 3]);
         assert_eq!(surplus(&["hl", "h", "h", "h"]), [0]);
@@ -332,7 +370,9 @@ mod tests {
     fn a_holder_can_stop_once_the_others_have_all_copies_that_they_can_keep() {
         let shortfall = |flags: &[&str]| {
             let census = census(&flags.iter().map(|flags| ("a", *flags)).collect::<Vec<_>>());
-            census.shortfall(VALUE, node(0), node(0)).map(|s| (s.other_copies, s.waiting_helps))
+            census
+                .shortfall_if_stopped(VALUE, node(0), node(0))
+                .map(|s| (s.other_copy_count, s.is_another_copy_expected))
         };
         assert_eq!(shortfall(&["hl"]), Some((0, false)));
         assert_eq!(shortfall(&["hl", "hl"]), Some((0, false)));

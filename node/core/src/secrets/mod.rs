@@ -25,8 +25,8 @@ use orbweave_model::{Hash, NodeId, PublicKey, limit};
 
 /// Maximum size of a secret's value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 32 * 1024;
-/// Length of the random salt that precedes a value. The salt is as secret as the value; without it, the hash
-/// could be used to confirm a guess.
+/// Length in bytes of the random salt that is hashed together with a secret's value. The salt is kept as
+/// secret as the value, because otherwise the published hash could be used to confirm a guess.
 pub const SALT_BYTES: usize = 32;
 
 /// The body of a secret's record.
@@ -42,7 +42,7 @@ pub struct Secret {
     /// The node on which the secret was set, which stores its value.
     #[n(2)]
     pub origin: NodeId,
-    /// The zone of the origin node.
+    /// The zone of the node on which the secret was set.
     #[n(3)]
     pub zone: String,
 }
@@ -52,42 +52,45 @@ pub struct Secret {
 pub enum Keep {
     /// The node stores the value, and fetches it if necessary.
     Yes,
-    /// The node does not need the value, but keeps a copy that is already on its disk, because the origin may
-    /// be lost and that copy may be the last.
+    /// The node does not need the value, but keeps a copy that is already on its disk, because the node on
+    /// which the secret was set may be lost, and this copy may then be the last.
     IfSaved,
     /// The node discards the value.
     No,
 }
 
-/// The extra fields of a secret's record that mark its value as withheld. Older nodes interpret such a record
-/// as a deletion.
+/// The extra fields of a secret's record that mark its value as withheld from workloads, because the key that
+/// set it was revoked. Older nodes interpret such a record as a deletion.
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct WithheldFields {
+struct WithheldSecretFields {
     #[n(10)]
-    revoked: PublicKey,
+    revoked_key: PublicKey,
     #[n(11)]
-    hash: Hash,
+    value_hash: Hash,
 }
 
 impl Secret {
-    /// Encodes a record body under which nodes keep the value but provide it to no workload, because the key
-    /// that set it is revoked.
+    /// Encodes a record body that marks the secret as withheld: nodes keep the value but provide it to no
+    /// workload, because `revoked`, the key that set it, was revoked.
     #[doc(hidden)]
     pub fn encode_withheld(&self, revoked: PublicKey) -> Vec<u8> {
         let Some(hash) = self.hash else { return self.encode() };
         concat_cbor_maps(
             &Self { hash: None, ..self.clone() }.encode(),
-            &wire::encode(&WithheldFields { revoked, hash }),
+            &wire::encode(&WithheldSecretFields { revoked_key: revoked, value_hash: hash }),
         )
     }
 
-    /// Like [`Secret::decode`], but for a withheld value also returns its hash and the revoked key.
+    /// Decodes the body of a secret's record. Unlike [`Secret::decode`], a withheld secret keeps its hash,
+    /// and is returned together with the revoked key that set it.
     #[doc(hidden)]
-    pub fn decode_stored(body: &[u8]) -> Result<(Self, Option<PublicKey>), WireError> {
+    pub fn decode_including_withheld(body: &[u8]) -> Result<(Self, Option<PublicKey>), WireError> {
         let secret = Self::decode(body)?;
         Ok(match wire::decode_open("a secret", body, limit::RECORD_BYTES_MAX) {
-            Ok(WithheldFields { revoked, hash }) => (Self { hash: Some(hash), ..secret }, Some(revoked)),
+            Ok(WithheldSecretFields { revoked_key: revoked, value_hash: hash }) => {
+                (Self { hash: Some(hash), ..secret }, Some(revoked))
+            }
             Err(_) => (secret, None),
         })
     }

@@ -1,5 +1,5 @@
-//! Routes a request to a node that holds the secret's value. The holders are unknown, so each attempt takes a
-//! different route.
+//! Routes a request for a secret to a node that holds its value. The requester does not know which nodes hold
+//! it, so each attempt takes a different route.
 
 use super::Secrets;
 use crate::zone::ZoneReport;
@@ -9,8 +9,8 @@ use orbweave_model::{Hash, NodeId};
 use orbweave_state::record::RecordKind;
 use std::collections::BTreeSet;
 
-/// Maximum number of hops of a request. It allows for a satellite, its ground station, two gateways and two
-/// likely holders.
+/// Maximum number of hops of a request for a secret. The limit allows for a satellite, its ground station,
+/// two gateways and two likely holders.
 pub const HOPS_MAX: usize = 6;
 
 /// A request for the value of a secret.
@@ -29,10 +29,10 @@ pub struct Request {
     /// The ticket of the job that needs the secret, if any.
     #[n(3)]
     pub ticket: Option<ByteVec>,
-    /// The zone in which to search for a holder.
+    /// The zone in which to search for a node that holds the secret's value.
     #[n(4)]
     pub zone: String,
-    /// Number of earlier attempts.
+    /// Number of earlier attempts that the requester has made to get the secret.
     #[n(5)]
     pub attempt: u32,
     /// The nodes that the request has passed through, starting with the requester.
@@ -56,7 +56,7 @@ impl Secrets<'_> {
         Some(Request { name, hash: secret.hash?, node, ticket: None, zone, attempt, path: Vec::new() })
     }
 
-    /// Returns the peer to which this node forwards a request that it cannot serve.
+    /// Returns the peer to which this node forwards a request for a secret that it cannot serve itself.
     pub fn next_hop(
         self,
         request: &Request,
@@ -81,7 +81,9 @@ impl Secrets<'_> {
         } else if request.zone == self.own_info.zone {
             let origin = self.get(&request.name).map(|(secret, _)| secret.origin);
             let qualifies = |peer: &NodeId| {
-                self.nodes.get(peer).is_some_and(|info| self.may_run_user_of(&request.name, &info.labels))
+                self.nodes
+                    .get(peer)
+                    .is_some_and(|info| self.may_run_workload_using(&request.name, &info.labels))
             };
             // Only the origin has a new value, but its link may stay up for a while after it has failed.
             let first = pick_peer(&|peer| Some(*peer) == origin && request.attempt.is_multiple_of(2));

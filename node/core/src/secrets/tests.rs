@@ -1,5 +1,5 @@
 use super::*;
-use crate::catalogue::{Catalogue, view::View};
+use crate::catalogue::{Catalogue, view::CatalogueView};
 use crate::context::Context;
 use crate::job::ticket::{JobOptions, JobSpec};
 use crate::node_info::NodeInfo;
@@ -53,9 +53,13 @@ impl Fixture {
             let record = papers.sign_record(&papers.operator, kind, key, body);
             store.merge(Record::open(&record, papers.mesh, &AcceptAllSignatures).unwrap());
         }
-        let view =
-            View { store: &store, authority: &papers.authority, is_multi_zone: false, names: &ShortIdNames };
-        catalogue.review_workload(&mut ctx, &view, &"shop".parse().unwrap());
+        let view = CatalogueView {
+            store: &store,
+            authority: &papers.authority,
+            is_multi_zone: false,
+            names: &ShortIdNames,
+        };
+        catalogue.resolve_workload(&mut ctx, &view, &"shop".parse().unwrap());
         Self {
             credentials: papers,
             ctx,
@@ -198,34 +202,45 @@ fn attempts_reach_every_likely_holder_and_other_zones_by_gateways() {
 
 #[test]
 fn copies_and_withheld_values_keep_their_encoding() {
-    use copies::{CensusScope, ControlMessage, Inventory, SealedCopy};
+    use copies::{CensusScope, EncryptedSecretCopy, SecretControlMessage, SecretInventory};
     use orbweave_golden::pinned;
     let (node, revoked) = (NodeId([4; 32]), PublicKey([5; 32]));
-    let copy = Some(SealedCopy { to: node, name: "token".into(), sealed: vec![1].into() });
-    let control =
-        pinned!("secret-control", &wire::encode(&ControlMessage { census: Some(CensusScope::Zone), copy }));
+    let copy =
+        Some(EncryptedSecretCopy { recipient: node, name: "token".into(), encrypted_value: vec![1].into() });
+    let control = pinned!(
+        "secret-control",
+        &wire::encode(&SecretControlMessage { census_scope: Some(CensusScope::Zone), copy_to_store: copy })
+    );
     assert!(wire::decode_open::<Request>("it", &control, 1_000).is_err(), "older nodes reject it");
     let (name, zone) = ("n1".to_owned(), "north".to_owned());
     let (saved, needed) = ([HASH].into(), BTreeSet::new());
-    let inventory = Inventory { node, name, zone, saved, needed, accepts_copies: true, is_assumed: false };
+    let inventory = SecretInventory {
+        node,
+        node_name: name,
+        zone,
+        saved_hashes: saved,
+        needed_hashes: needed,
+        accepts_copies: true,
+        is_assumed: false,
+    };
     pinned!("secret-inventory", &wire::encode(&inventory));
 
     let secret = Secret { version: 2, hash: Some(HASH), origin: node, zone: inventory.zone };
     let withheld = pinned!("secret-withheld", &secret.encode_withheld(revoked));
     assert_eq!(Secret::decode(&withheld).unwrap().hash, None);
-    assert_eq!(Secret::decode_stored(&withheld), Ok((secret, Some(revoked))));
+    assert_eq!(Secret::decode_including_withheld(&withheld), Ok((secret, Some(revoked))));
 }
 
 #[test]
 fn no_copy_is_sealed_to_a_node_that_only_a_peer_reports() {
     let mut fixture = Fixture::new();
     fixture.nodes.insert(key(2).node_id(), Arc::new(fixture.info(2, "edge")));
-    let inventory = |number| copies::Inventory {
+    let inventory = |number| copies::SecretInventory {
         node: key(number).node_id(),
         ..fixture.secrets().inventory(String::new(), BTreeSet::new())
     };
-    let census = fixture.secrets().census(vec![inventory(2), inventory(2), inventory(3)], &[]);
-    assert_eq!(census.targets(HASH, "north"), [key(2).node_id()]);
+    let census = fixture.secrets().build_census(vec![inventory(2), inventory(2), inventory(3)], &[]);
+    assert_eq!(census.copy_recipients(HASH, "north"), [key(2).node_id()]);
     assert_eq!(
         census.target_copy_count(HASH),
         2,

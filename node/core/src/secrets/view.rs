@@ -25,20 +25,22 @@ pub struct Secrets<'a> {
     pub(crate) nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
 }
 
-/// A secret as its holders store it.
+/// A secret's metadata, and whether this node stores its value.
 #[derive(Debug, Clone)]
 pub struct StoredSecret<'a> {
     /// The secret's name.
     pub name: &'a str,
-    /// The secret's record. It includes the hash even if the value is withheld.
+    /// The body of the secret's record. It includes the value's hash even if the value is withheld from
+    /// workloads.
     pub secret: Secret,
     /// Time at which the record was signed.
     pub signed_at: Wall,
-    /// Whether this node stores the value. A spare copy has [`Keep::IfSaved`], and stays until a census finds
-    /// it surplus.
-    pub keep: Keep,
-    /// The revoked key, if the value is withheld from workloads because that key set it.
-    pub revoked: Option<PublicKey>,
+    /// Whether this node should store the secret's value. A spare copy has [`Keep::IfSaved`], and is kept
+    /// until enough other nodes are found to have the value.
+    pub retention: Keep,
+    /// The revoked key that set the secret, if the value is withheld from workloads because of that
+    /// revocation.
+    pub revoked_key: Option<PublicKey>,
 }
 
 impl<'a> Secrets<'a> {
@@ -47,8 +49,8 @@ impl<'a> Secrets<'a> {
         self.store.of_kind(RecordKind::SECRET).map(|record| record.id().key.as_str()).collect()
     }
 
-    /// Returns the secret's record that is in effect, and the time at which it was signed. Records are ranked
-    /// by version, HLC and author.
+    /// Returns the secret's record that is in effect, and the time at which it was signed. Competing records
+    /// are ranked by version, then timestamp (hybrid logical clock), then author.
     pub fn get(self, name: &str) -> Option<(Secret, Wall)> {
         let record = self.winning_record(name)?;
         Some((Secret::decode(record.body()).ok()?, record.hlc().wall))
@@ -65,10 +67,11 @@ impl<'a> Secrets<'a> {
 
     /// Returns every secret, including deleted and withheld ones.
     #[doc(hidden)]
-    pub fn stored(self) -> impl Iterator<Item = StoredSecret<'a>> {
+    pub fn stored_secrets(self) -> impl Iterator<Item = StoredSecret<'a>> {
         self.duties(|_| false).filter_map(move |(name, _, signed, keep)| {
-            let (secret, revoked) = Secret::decode_stored(self.winning_record(name)?.body()).ok()?;
-            Some(StoredSecret { name, secret, signed_at: signed, keep, revoked })
+            let (secret, revoked) =
+                Secret::decode_including_withheld(self.winning_record(name)?.body()).ok()?;
+            Some(StoredSecret { name, secret, signed_at: signed, retention: keep, revoked_key: revoked })
         })
     }
 
@@ -104,45 +107,51 @@ impl<'a> Secrets<'a> {
         let workloads = self.catalogue.workloads().iter().filter(|(_, desired)| !desired.spec.deleted);
         let workloads = workloads.filter(|(name, desired)| {
             desired.spec.requires.matches(&self.own_info.labels)
-                || self.catalogue.held_by(name, self.ctx.me) > 0
+                || self.catalogue.claimed_slot_count(name, self.ctx.me) > 0
         });
         workloads.flat_map(|(_, desired)| desired.uses.secret_names()).map(String::as_str).collect()
     }
 
-    pub(super) fn may_run_user_of(self, name: &str, labels: &Labels) -> bool {
+    pub(super) fn may_run_workload_using(self, name: &str, labels: &Labels) -> bool {
         self.users(name).any(|(_, requires)| requires.matches(labels))
     }
 
-    /// Authorises a request. Returns the node for which the value may be encrypted, or `None` if the request
-    /// is refused.
+    /// Authorises a request for a secret. Returns the requesting node, for which the value may be encrypted,
+    /// or `None` if the request is refused.
     pub fn recipient(self, request: &Request) -> Option<NodeId> {
         let (secret, _) = self.get(&request.name).filter(|(secret, _)| secret.hash == Some(request.hash))?;
         let presented = self.verify_record(&request.node, RecordKind::NODE)?;
         let node = NodeId::from(presented.id().author);
         let info = &NodeBody::from_record(&presented).ok()?.info;
-        let certificate =
-            Certificate::verify(&info.certificate, self.authority, self.ctx.wall(), &*self.ctx.check).ok()?;
+        let certificate = Certificate::verify(
+            &info.certificate,
+            self.authority,
+            self.ctx.wall_time(),
+            &*self.ctx.signature_verifier,
+        )
+        .ok()?;
         // Prefer the local record, because another member may present an older record of that node.
         let labels = &self.nodes.get(&node).unwrap_or(info).labels;
         let may_run_job = || self.job_selector(request).is_some_and(|requires| requires.matches(labels));
         let is_authorised =
-            node == secret.origin || self.may_run_user_of(&request.name, labels) || may_run_job();
+            node == secret.origin || self.may_run_workload_using(&request.name, labels) || may_run_job();
         (certificate.node == node && is_authorised).then_some(node)
     }
 
-    /// Returns the node selector of the request's job, if the job may still run and uses the secret.
+    /// Returns the node selector of the job named in a request's ticket, if the job may still run and uses
+    /// the requested secret.
     fn job_selector(self, request: &Request) -> Option<Selector> {
         let ticket = self.verify_record(request.ticket.as_ref()?, RecordKind::JOB)?;
         let (spec, uses) = (JobSpec::of(&ticket).ok()?, JobOptions::of(&ticket).ok()?.uses?);
         let is_valid = self.authority.was_entrusted(&ticket.id().author, Roles::OPERATE)
             && !spec.cancelled
-            && spec.deadline > self.ctx.wall()
+            && spec.deadline > self.ctx.wall_time()
             && uses.secret_names().any(|name| *name == request.name);
         is_valid.then(|| spec.requires.clone())
     }
 
     fn verify_record(self, bytes: &[u8], kind: RecordKind) -> Option<Record> {
-        let record = Record::open(bytes, self.ctx.mesh, &*self.ctx.check).ok()?;
+        let record = Record::open(bytes, self.ctx.mesh, &*self.ctx.signature_verifier).ok()?;
         (record.id().kind == kind && !self.authority.is_revoked(&record.id().author)).then_some(record)
     }
 }

@@ -5,7 +5,7 @@
 //! Reconciliation reaches the nodes that were missed.
 
 use super::Sync;
-use super::view::View;
+use super::view::SyncView;
 use crate::context::Context;
 use crate::io::Output;
 use crate::message::Message;
@@ -18,14 +18,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Number of peers that receive an announcement in each round.
-const FANOUT: usize = 3;
+const GOSSIP_FANOUT: usize = 3;
 /// Number of rounds in which a record is announced.
-const ROUNDS: u8 = 2;
+const ANNOUNCE_ROUND_COUNT: u8 = 2;
 /// Minimum interval between two announcements from one queue. Records that arrive in the meantime are
 /// batched.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(50);
-/// Minimum and maximum delay between two rounds for the same record.
-const ROUND_DELAY: (Duration, Duration) = (Duration::from_millis(300), Duration::from_millis(500));
+/// Minimum and maximum delay between two rounds of announcing the same record.
+const ANNOUNCE_ROUND_DELAY: (Duration, Duration) = (Duration::from_millis(300), Duration::from_millis(500));
 /// Maximum number of digests in one datagram.
 const DIGESTS_PER_DATAGRAM_MAX: usize = 32;
 /// Maximum number of records that are being announced at a time. Further records spread by reconciliation.
@@ -34,26 +34,27 @@ const QUEUED_RECORDS_MAX: usize = 128;
 const OVERFLOW_SYNC_DELAY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(1_500));
 /// Minimum interval between two requests for the same record.
 const REQUEST_RETRY_DELAY: Duration = Duration::from_millis(250);
-/// Maximum number of outstanding record requests. A member that invents digests can exhaust it;
-/// reconciliation then delivers the missed records.
-const PENDING_REQUESTS_MAX: usize = 1_024;
-/// Time that a gateway waits for each gateway that ranks before it to publish a record from another zone.
+/// Maximum number of outstanding requests for announced records. A malicious member that announces invented
+/// digests can exhaust this limit; reconciliation then delivers the missed records.
+const PENDING_RECORD_REQUESTS_MAX: usize = 1_024;
+/// Time that a gateway waits, per higher-ranked gateway, before it publishes a record from another zone in
+/// its own zone.
 const RELAY_DELAY_PER_RANK: Duration = Duration::from_millis(150);
 /// Fixed cost that is charged to a peer's rate limit for each requested record, in addition to the record's
 /// size.
-const REQUEST_COST_BYTES: usize = 64;
+const RECORD_REQUEST_COST_BYTES: usize = 64;
 
 /// Digest gossip state: the records to announce, and the records requested from peers.
 #[derive(Debug, Default)]
 pub(crate) struct DigestGossip {
     /// Records to announce within the zone.
-    local: AnnouncementQueue,
+    local_queue: AnnouncementQueue,
     /// Records to announce to other zones.
-    remote: AnnouncementQueue,
+    remote_queue: AnnouncementQueue,
     /// Records from other zones, each with the time at which this node publishes it in its own zone unless
     /// another gateway does so first.
-    relays: BTreeMap<Key, Mono>,
-    requested: BTreeMap<(Wall, Vec<u8>), Mono>,
+    relay_due_by_record: BTreeMap<Key, Mono>,
+    requested_at_by_digest: BTreeMap<(Wall, Vec<u8>), Mono>,
 }
 
 /// The records to announce to either local or remote peers.
@@ -66,17 +67,18 @@ struct AnnouncementQueue {
 /// The progress of announcing one record.
 #[derive(Debug)]
 struct Announcement {
-    rounds: u8,
-    due: Mono,
+    completed_round_count: u8,
+    next_round_at: Mono,
 }
 
 impl DigestGossip {
     /// Returns the time at which the next announcement or relay is due.
     pub fn next_due(&self) -> Option<Mono> {
-        let due =
-            |queue: &AnnouncementQueue| queue.pending.values().map(|announcement| announcement.due).min();
-        let relay = self.relays.values().copied().min();
-        [due(&self.local), due(&self.remote), relay].into_iter().flatten().min()
+        let due = |queue: &AnnouncementQueue| {
+            queue.pending.values().map(|announcement| announcement.next_round_at).min()
+        };
+        let relay = self.relay_due_by_record.values().copied().min();
+        [due(&self.local_queue), due(&self.remote_queue), relay].into_iter().flatten().min()
     }
 }
 
@@ -87,26 +89,30 @@ impl AnnouncementQueue {
             return false;
         }
         let due = self.last_sent_at.map_or(now, |at| (at + ANNOUNCE_INTERVAL).max(now));
-        self.pending.insert(key, Announcement { rounds: 0, due });
+        self.pending.insert(key, Announcement { completed_round_count: 0, next_round_at: due });
         true
     }
 
     /// Returns the records to announce at `now`, and schedules their next round for `next_round_at`. Records
     /// that do not fit in one datagram wait for the next one.
     fn take_due(&mut self, now: Mono, next_round_at: Mono) -> Vec<Key> {
-        let due = self.pending.iter().filter(|(_, announcement)| announcement.due <= now);
+        let due = self.pending.iter().filter(|(_, announcement)| announcement.next_round_at <= now);
         let round: Vec<Key> = due.map(|(key, _)| *key).take(DIGESTS_PER_DATAGRAM_MAX).collect();
         if round.is_empty() {
             return round;
         }
         self.last_sent_at = Some(now);
-        for announcement in self.pending.values_mut().filter(|announcement| announcement.due <= now) {
-            announcement.due = now + ANNOUNCE_INTERVAL;
+        for announcement in self.pending.values_mut().filter(|announcement| announcement.next_round_at <= now)
+        {
+            announcement.next_round_at = now + ANNOUNCE_INTERVAL;
         }
         for key in &round {
             match self.pending.get_mut(key) {
-                Some(announcement) if announcement.rounds + 1 < ROUNDS => {
-                    *announcement = Announcement { rounds: announcement.rounds + 1, due: next_round_at }
+                Some(announcement) if announcement.completed_round_count + 1 < ANNOUNCE_ROUND_COUNT => {
+                    *announcement = Announcement {
+                        completed_round_count: announcement.completed_round_count + 1,
+                        next_round_at,
+                    }
                 }
                 _ => drop(self.pending.remove(key)),
             }
@@ -117,11 +123,11 @@ impl AnnouncementQueue {
 
 impl Sync {
     /// Queues a new record that did not arrive by libp2p gossip for announcement within the zone.
-    pub(crate) fn spread(&mut self, ctx: &mut Context, view: &View<'_>, record: &Record) {
-        if view.gossip || view.wire_version != WireVersion::Current {
+    pub(crate) fn announce_in_zone(&mut self, ctx: &mut Context, view: &SyncView<'_>, record: &Record) {
+        if view.is_gossip_enabled || view.wire_version != WireVersion::Current {
             return;
         }
-        if !self.digest_gossip.local.try_push(key_of(record), ctx.now.mono) {
+        if !self.digest_gossip.local_queue.try_push(record_key(record), ctx.now.mono) {
             let soon = ctx.now.mono + ctx.jitter(OVERFLOW_SYNC_DELAY.0, OVERFLOW_SYNC_DELAY.1);
             self.reconcile_no_later_than(soon);
         }
@@ -129,67 +135,82 @@ impl Sync {
 
     /// Queues a new record for announcement to other zones, if it has mesh-wide scope and this node has links
     /// to them.
-    pub(crate) fn spread_remote(&mut self, ctx: &mut Context, view: &View<'_>, record: &Record) {
+    pub(crate) fn announce_to_remote_zones(
+        &mut self,
+        ctx: &mut Context,
+        view: &SyncView<'_>,
+        record: &Record,
+    ) {
         let is_mesh_wide =
             record.id().kind.scope() == Scope::Mesh && view.wire_version == WireVersion::Current;
-        if !is_mesh_wide || !view.peers.handles_cross_zone_traffic() || view.peers.linked_remote().is_empty()
+        if !is_mesh_wide
+            || !view.peers.handles_cross_zone_traffic()
+            || view.peers.linked_remote_peers().is_empty()
         {
             return;
         }
-        if !self.digest_gossip.remote.try_push(key_of(record), ctx.now.mono) {
+        if !self.digest_gossip.remote_queue.try_push(record_key(record), ctx.now.mono) {
             let soon = ctx.now.mono + ctx.jitter(OVERFLOW_SYNC_DELAY.0, OVERFLOW_SYNC_DELAY.1);
-            self.next_remote = self.next_remote.min(soon);
+            self.next_remote_sync_at = self.next_remote_sync_at.min(soon);
         }
     }
 
-    /// Publishes a record from another zone in this zone. The first gateway does so immediately. The others
-    /// wait according to their `rank`, and publish only if no other gateway has.
-    pub(crate) fn relay(&mut self, ctx: &mut Context, record: &Record, rank: usize) {
+    /// Publishes a record from another zone in this zone. The gateway with `rank` 0 does so immediately.
+    /// Other gateways wait according to their rank, and publish only if no other gateway has.
+    pub(crate) fn relay_remote_record(&mut self, ctx: &mut Context, record: &Record, rank: usize) {
         let wait = RELAY_DELAY_PER_RANK.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX));
-        if wait.is_zero() || self.digest_gossip.relays.len() >= QUEUED_RECORDS_MAX {
+        if wait.is_zero() || self.digest_gossip.relay_due_by_record.len() >= QUEUED_RECORDS_MAX {
             ctx.emit(Output::Publish { bytes: record.bytes().to_vec() });
         } else {
-            self.digest_gossip.relays.insert(key_of(record), ctx.now.mono + wait);
+            self.digest_gossip.relay_due_by_record.insert(record_key(record), ctx.now.mono + wait);
         }
     }
 
     /// Cancels the pending relay of a record that arrived by libp2p gossip, because another node has already
     /// published it.
     pub(crate) fn cancel_relay(&mut self, bytes: &[u8]) {
-        if !self.digest_gossip.relays.is_empty() {
+        if !self.digest_gossip.relay_due_by_record.is_empty() {
             let digest = Hash::of(bytes);
-            self.digest_gossip.relays.retain(|key, _| key.digest != digest);
+            self.digest_gossip.relay_due_by_record.retain(|key, _| key.digest != digest);
         }
     }
 
-    /// Publishes the relays that are due, and sends the announcements that are due to a few randomly chosen
-    /// peers.
-    pub(crate) fn send_due_gossip(&mut self, ctx: &mut Context, view: &View<'_>) {
+    /// Publishes the records from other zones whose relay is due, and sends the announcements that are due to
+    /// a few randomly chosen peers.
+    pub(crate) fn send_due_gossip(&mut self, ctx: &mut Context, view: &SyncView<'_>) {
         let now = ctx.now.mono;
         if self.digest_gossip.next_due().is_none_or(|due| due > now) {
             return;
         }
-        for (key, _) in self.digest_gossip.relays.extract_if(.., |_, due| *due <= now) {
+        for (key, _) in self.digest_gossip.relay_due_by_record.extract_if(.., |_, due| *due <= now) {
             // Skip records that have been superseded in the meantime.
             if let Some(entry) = view.store.entry(&key) {
                 ctx.emit(Output::Publish { bytes: entry.record.bytes().to_vec() });
             }
         }
-        let again = now + ctx.jitter(ROUND_DELAY.0, ROUND_DELAY.1);
-        let (here, remote) =
-            (self.digest_gossip.local.take_due(now, again), self.digest_gossip.remote.take_due(now, again));
-        self.send_digests(ctx, view, &here, view.peers.linked());
-        self.send_digests(ctx, view, &remote, view.peers.linked_remote());
+        let again = now + ctx.jitter(ANNOUNCE_ROUND_DELAY.0, ANNOUNCE_ROUND_DELAY.1);
+        let (here, remote) = (
+            self.digest_gossip.local_queue.take_due(now, again),
+            self.digest_gossip.remote_queue.take_due(now, again),
+        );
+        self.send_digests(ctx, view, &here, view.peers.linked_local_peers());
+        self.send_digests(ctx, view, &remote, view.peers.linked_remote_peers());
     }
 
-    fn send_digests(&mut self, ctx: &mut Context, view: &View<'_>, round: &[Key], mut peers: Vec<NodeId>) {
+    fn send_digests(
+        &mut self,
+        ctx: &mut Context,
+        view: &SyncView<'_>,
+        round: &[Key],
+        mut peers: Vec<NodeId>,
+    ) {
         // Skip records that have been superseded in the meantime.
         let entries: Vec<&Entry> = round.iter().filter_map(|key| view.store.entry(key)).collect();
         if entries.is_empty() {
             return;
         }
         let bytes = Message::Rumour(&sync::write_offer(&entries)).encode();
-        for _ in 0..FANOUT.min(peers.len()) {
+        for _ in 0..GOSSIP_FANOUT.min(peers.len()) {
             let to = peers.swap_remove(ctx.rng.random_range(0..peers.len()));
             ctx.emit(Output::Datagram { to, bytes: bytes.clone() });
         }
@@ -199,20 +220,20 @@ impl Sync {
     pub(crate) fn on_gossip_digests(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &SyncView<'_>,
         from: NodeId,
         bytes: &[u8],
     ) {
         let Ok(offers) = sync::read_offer(bytes, DIGESTS_PER_DATAGRAM_MAX) else { return };
         let now = ctx.now.mono;
-        self.digest_gossip.requested.retain(|_, at| *at + REQUEST_RETRY_DELAY > now);
+        self.digest_gossip.requested_at_by_digest.retain(|_, at| *at + REQUEST_RETRY_DELAY > now);
         let mut lacking = Vec::new();
         for offer in offers {
             let key = (offer.wall, offer.prefix.to_vec());
-            let is_suppressed = self.digest_gossip.requested.contains_key(&key)
-                || self.digest_gossip.requested.len() >= PENDING_REQUESTS_MAX;
+            let is_suppressed = self.digest_gossip.requested_at_by_digest.contains_key(&key)
+                || self.digest_gossip.requested_at_by_digest.len() >= PENDING_RECORD_REQUESTS_MAX;
             if !is_suppressed && view.store.find(offer.wall, &offer.prefix).is_none() {
-                self.digest_gossip.requested.insert(key, now);
+                self.digest_gossip.requested_at_by_digest.insert(key, now);
                 lacking.push(offer);
             }
         }
@@ -223,11 +244,12 @@ impl Sync {
     }
 
     /// Sends a peer the announced records that it requested. Returns `true` if this node is on scheduled
-    /// links and a record is too large for a datagram, so that the caller must start an exchange.
+    /// links and a record is too large for a datagram, in which case the caller must start an exchange of
+    /// records.
     pub(crate) fn on_record_request(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &SyncView<'_>,
         from: NodeId,
         bytes: &[u8],
     ) -> bool {
@@ -237,7 +259,7 @@ impl Sync {
         for offer in offers {
             let Some(entry) = view.store.find_in(scope, offer.wall, &offer.prefix) else { continue };
             let bytes = Message::Record(entry.record.bytes()).encode();
-            if !self.charge_peer(ctx, from, bytes.len() + REQUEST_COST_BYTES) {
+            if !self.charge_peer(ctx, from, bytes.len() + RECORD_REQUEST_COST_BYTES) {
                 break;
             }
             if bytes.len() <= limit::DATAGRAM_BYTES_MAX {
@@ -247,7 +269,7 @@ impl Sync {
                 // any other new records.
                 is_large = true;
                 if !view.is_scheduled {
-                    self.start(ctx, view, from);
+                    self.start_reconciliation(ctx, view, from);
                 }
             }
         }
@@ -255,6 +277,6 @@ impl Sync {
     }
 }
 
-fn key_of(record: &Record) -> Key {
+fn record_key(record: &Record) -> Key {
     Key { wall: record.hlc().wall, digest: record.digest() }
 }

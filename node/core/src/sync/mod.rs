@@ -11,7 +11,7 @@ use crate::io::SyncId;
 use digest_gossip::DigestGossip;
 use orbweave_model::{Mono, NodeId};
 use orbweave_state::sync::{Cursors, Session};
-use sessions::{INITIAL_SYNCS, TokenBucket};
+use sessions::{INITIAL_SYNC_COUNT, TokenBucket};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -19,17 +19,18 @@ use std::time::Duration;
 pub(crate) struct Sync {
     /// Reconciliations in progress, each with its deadline.
     sessions: BTreeMap<SyncId, (Session, Mono)>,
-    sessions_started: u64,
-    /// Time of the next reconciliation within the zone. `next_remote` is the time of the next one with
-    /// another zone.
-    next_local: Mono,
-    next_remote: Mono,
-    /// Number of further new links that trigger an immediate reconciliation.
+    started_session_count: u64,
+    /// Time of the next reconciliation within the zone. `next_remote_sync_at` is the time of the next
+    /// reconciliation with another zone.
+    next_local_sync_at: Mono,
+    next_remote_sync_at: Mono,
+    /// Number of new links that will still trigger an immediate reconciliation. Only the first few links
+    /// after startup do.
     initial_syncs_left: u32,
     /// Peers whose link was re-established since the last reconciliation.
-    relinked: BTreeSet<NodeId>,
+    reconnected_peers: BTreeSet<NodeId>,
     cursors: Cursors,
-    allowances: BTreeMap<NodeId, TokenBucket>,
+    rate_limit_by_peer: BTreeMap<NodeId, TokenBucket>,
     digest_gossip: DigestGossip,
 }
 
@@ -37,29 +38,29 @@ impl Sync {
     pub fn new(now: Mono) -> Self {
         Self {
             sessions: BTreeMap::new(),
-            sessions_started: 0,
-            next_local: now + Duration::from_secs(5),
-            next_remote: now,
-            initial_syncs_left: INITIAL_SYNCS,
-            relinked: BTreeSet::new(),
+            started_session_count: 0,
+            next_local_sync_at: now + Duration::from_secs(5),
+            next_remote_sync_at: now,
+            initial_syncs_left: INITIAL_SYNC_COUNT,
+            reconnected_peers: BTreeSet::new(),
             cursors: Cursors::default(),
-            allowances: BTreeMap::new(),
+            rate_limit_by_peer: BTreeMap::new(),
             digest_gossip: DigestGossip::default(),
         }
     }
 
     /// Returns the time of the next reconciliation within the zone.
     pub fn next_reconciliation(&self) -> Mono {
-        self.next_local
+        self.next_local_sync_at
     }
 
     pub fn set_next_reconciliation(&mut self, at: Mono) {
-        self.next_local = at;
+        self.next_local_sync_at = at;
     }
 
     /// Ensures that the next reconciliation within the zone starts no later than `at`.
     pub fn reconcile_no_later_than(&mut self, at: Mono) {
-        self.next_local = self.next_local.min(at);
+        self.next_local_sync_at = self.next_local_sync_at.min(at);
     }
 
     /// Returns the next time at which digests must be gossiped or a record from another zone must be

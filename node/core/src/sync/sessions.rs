@@ -1,7 +1,7 @@
 //! Reconciliation sessions: scheduling, peer selection, rate limiting and frame handling.
 
 use super::Sync;
-use super::view::View;
+use super::view::SyncView;
 use crate::context::Context;
 use crate::io::{Output, SyncId};
 use orbweave_model::{Mono, NodeId, limit};
@@ -11,14 +11,14 @@ use orbweave_state::sync::{Begins, Opening, SESSION_BYTES_MAX, Session, Step, Sy
 use rand::{Rng, RngExt};
 use std::time::Duration;
 
-/// Range of the interval between reconciliations with a random peer.
+/// Minimum and maximum interval between reconciliations with a random peer.
 const SYNC_INTERVAL: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(30));
 /// Number of newly linked peers that a node reconciles with immediately after it starts.
-pub(super) const INITIAL_SYNCS: u32 = 3;
-/// Range of the delay between a reconnection and the next reconciliation. Links that reconnect within it
-/// share one reconciliation.
+pub(super) const INITIAL_SYNC_COUNT: u32 = 3;
+/// Minimum and maximum delay between a reconnection and the next reconciliation. Links that reconnect during
+/// the delay share one reconciliation.
 const RECONNECT_SYNC_DELAY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
-/// Maximum duration of a session, after which it is aborted.
+/// Maximum duration of a reconciliation session, after which the session is aborted.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of concurrent sessions started by one peer.
 const SESSIONS_PER_PEER_MAX: usize = 4;
@@ -28,10 +28,11 @@ const INBOUND_SESSIONS_MAX: usize = 64;
 const OUTBOUND_SESSIONS_MAX: usize = 16;
 /// Maximum number of concurrent sessions in both directions.
 pub(crate) const SESSIONS_MAX: usize = INBOUND_SESSIONS_MAX + OUTBOUND_SESSIONS_MAX;
-/// Rate limit per peer: the burst size in bytes, and the refill rate in bytes per second.
+/// Rate limit on the reconciliation traffic of each peer: the burst size in bytes, and the refill rate in
+/// bytes per second.
 const PEER_RATE_LIMIT: (usize, usize) = (2 * SESSION_BYTES_MAX, 1024 * 1024);
 /// Minimum number of bytes charged to a peer's rate limit for opening a session, and for each response in it.
-const MIN_COST_BYTES: usize = 16 * 1024;
+const RATE_LIMIT_CHARGE_MIN_BYTES: usize = 16 * 1024;
 
 /// Token bucket that limits the reconciliation traffic of one peer.
 ///
@@ -44,8 +45,8 @@ pub(crate) struct TokenBucket {
 }
 
 impl TokenBucket {
-    /// Refills the bucket and deducts `bytes`. Returns `false` if the bucket was empty; the last successful
-    /// call may exceed the balance.
+    /// Refills the bucket and deducts `bytes`. Returns `false` if the bucket was empty. A call succeeds as
+    /// long as any tokens remain, even if `bytes` exceeds them.
     fn try_consume(&mut self, now: Mono, bytes: usize) -> bool {
         // Fractions of a millisecond carry over to the next call.
         let elapsed_ms = u64::try_from(now.since(self.refilled_at).as_millis()).unwrap_or(u64::MAX);
@@ -66,14 +67,15 @@ pub(crate) enum FrameOutcome {
     Ignored,
     /// The session was aborted.
     Failed,
-    /// The responses have been sent. The caller must process the rest of the step.
+    /// The frame was handled and its responses were sent. The caller must process the rest of the step, such
+    /// as the received records.
     Step(Step),
 }
 
 impl Sync {
     /// Starts a reconciliation with `peer`, unless this node has already started one with it or is at its
     /// session limit.
-    pub(crate) fn start(&mut self, ctx: &mut Context, view: &View<'_>, peer: NodeId) {
+    pub(crate) fn start_reconciliation(&mut self, ctx: &mut Context, view: &SyncView<'_>, peer: NodeId) {
         let mut own = self.sessions.keys().filter(|id| id.ours);
         if own.clone().count() >= OUTBOUND_SESSIONS_MAX || own.any(|id| id.peer == peer) {
             return;
@@ -85,30 +87,36 @@ impl Sync {
         let opening = self.session_params(ctx, view, peer);
         // The local store always has a fingerprint, so an error would be a bug in the library.
         let session = self.with_local_time(ctx, Session::respond(opening));
-        let Ok((session, frame)) = session.begin_whole(view.store, ctx.wall()) else { return };
+        let Ok((session, frame)) = session.begin_whole(view.store, ctx.wall_time()) else { return };
         self.start_session(ctx, peer, session, frame);
     }
 
-    /// Starts a reconciliation of only the records relevant to this node, which is on scheduled links.
-    pub(crate) fn start_filtered(&mut self, ctx: &mut Context, view: &View<'_>, host: NodeId) {
+    /// Starts a reconciliation with `host` that covers only the records relevant to this node. Used by nodes
+    /// on scheduled links.
+    pub(crate) fn start_filtered_reconciliation(
+        &mut self,
+        ctx: &mut Context,
+        view: &SyncView<'_>,
+        host: NodeId,
+    ) {
         let session = self.with_local_time(ctx, Session::respond(Opening::default()));
-        let (session, frame) = session.begin_narrow(view.store, ctx.wall());
+        let (session, frame) = session.begin_narrow(view.store, ctx.wall_time());
         self.start_session(ctx, host, session, frame);
     }
 
     /// Configures `session` to report this machine's clock to the peer.
     fn with_local_time(&self, ctx: &Context, session: Session) -> Session {
-        session.telling(ctx.clock.time_for_peers(ctx.now.wall), ctx.wall())
+        session.telling(ctx.clock.time_for_peers(ctx.now.wall), ctx.wall_time())
     }
 
     fn start_session(&mut self, ctx: &mut Context, peer: NodeId, session: Session, frame: Vec<u8>) {
-        self.sessions_started += 1;
-        let id = SyncId { peer, ours: true, number: self.sessions_started };
+        self.started_session_count += 1;
+        let id = SyncId { peer, ours: true, number: self.started_session_count };
         self.sessions.insert(id, (session, ctx.now.mono + SESSION_TIMEOUT));
         ctx.emit(Output::Sync { id, bytes: frame });
     }
 
-    fn session_params(&mut self, ctx: &mut Context, view: &View<'_>, peer: NodeId) -> Opening {
+    fn session_params(&mut self, ctx: &mut Context, view: &SyncView<'_>, peer: NodeId) -> Opening {
         let begins = if view.is_scheduled {
             Begins::Called
         } else if view.peers.is_scheduled(peer) {
@@ -127,55 +135,57 @@ impl Sync {
 
     /// Charges `bytes` to the rate limit of `peer`. Returns `false` if the limit is exhausted.
     pub(crate) fn charge_peer(&mut self, ctx: &Context, peer: NodeId, bytes: usize) -> bool {
-        if self.allowances.len() >= limit::MEMBERS_MAX && !self.allowances.contains_key(&peer) {
-            self.allowances.pop_first();
+        if self.rate_limit_by_peer.len() >= limit::MEMBERS_MAX && !self.rate_limit_by_peer.contains_key(&peer)
+        {
+            self.rate_limit_by_peer.pop_first();
         }
         let now = ctx.now.mono;
         let full = TokenBucket { available_bytes: PEER_RATE_LIMIT.0, refilled_at: now };
-        self.allowances.entry(peer).or_insert(full).try_consume(now, bytes)
+        self.rate_limit_by_peer.entry(peer).or_insert(full).try_consume(now, bytes)
     }
 
-    /// Starts a reconciliation if one is due. After a partition, pairs of nodes that reconcile simultaneously
-    /// each transfer the whole difference.
-    pub(crate) fn start_if_due(&mut self, ctx: &mut Context, view: &View<'_>) {
-        if ctx.now.mono < self.next_local {
+    /// Starts a reconciliation with a random peer in this zone, if one is due. Reconciliations are not
+    /// coordinated, so after a partition, pairs of nodes that reconcile simultaneously each transfer the
+    /// whole difference.
+    pub(crate) fn reconcile_in_zone_if_due(&mut self, ctx: &mut Context, view: &SyncView<'_>) {
+        if ctx.now.mono < self.next_local_sync_at {
             return;
         }
-        self.next_local = ctx.now.mono + ctx.jitter(SYNC_INTERVAL.0, SYNC_INTERVAL.1);
+        self.next_local_sync_at = ctx.now.mono + ctx.jitter(SYNC_INTERVAL.0, SYNC_INTERVAL.1);
         // Prefer reconnected peers, which are the most likely to have new records. Otherwise use any linked
         // peer.
-        let mut peers: Vec<NodeId> = std::mem::take(&mut self.relinked).into_iter().collect();
+        let mut peers: Vec<NodeId> = std::mem::take(&mut self.reconnected_peers).into_iter().collect();
         peers.retain(|peer| view.peers.is_linked(*peer));
         if peers.is_empty() {
-            peers = view.peers.linked();
+            peers = view.peers.linked_local_peers();
         }
         if !peers.is_empty() {
             let peer = peers[ctx.rng.random_range(0..peers.len())];
-            self.start(ctx, view, peer);
+            self.start_reconciliation(ctx, view, peer);
         }
     }
 
     /// Starts a reconciliation with a linked node of another zone, if one is due.
-    pub(crate) fn start_remote_if_due(&mut self, ctx: &mut Context, view: &View<'_>) {
-        if ctx.now.mono < self.next_remote {
+    pub(crate) fn reconcile_across_zones_if_due(&mut self, ctx: &mut Context, view: &SyncView<'_>) {
+        if ctx.now.mono < self.next_remote_sync_at {
             return;
         }
         // A non-gateway that has a link to another zone reconciles less often, as a fallback.
         let interval_factor = if view.peers.handles_cross_zone_traffic() { 1 } else { 10 };
-        self.next_remote =
+        self.next_remote_sync_at =
             ctx.now.mono + ctx.jitter(SYNC_INTERVAL.0 * interval_factor, SYNC_INTERVAL.1 * interval_factor);
-        let peers: Vec<NodeId> = view.peers.linked_remote();
+        let peers: Vec<NodeId> = view.peers.linked_remote_peers();
         if !peers.is_empty() {
             let peer = peers[ctx.rng.random_range(0..peers.len())];
-            self.start(ctx, view, peer);
+            self.start_reconciliation(ctx, view, peer);
         }
     }
 
     /// Handles a new or restored link within the zone, and returns whether to start a reconciliation
     /// immediately.
     ///
-    /// Only the first few links start one: a node that links to a whole zone would receive the same records
-    /// from every peer.
+    /// Only the first few links start a reconciliation, because a node that links to a whole zone would
+    /// otherwise receive the same records from every peer.
     pub(crate) fn on_link(&mut self, ctx: &mut Context, peer: NodeId, is_reconnect: bool) -> bool {
         if !is_reconnect && self.initial_syncs_left > 0 {
             self.initial_syncs_left -= 1;
@@ -183,7 +193,7 @@ impl Sync {
         }
         if is_reconnect && ctx.me < peer {
             // A partition may have healed, so reconcile with one of the reconnected peers soon.
-            self.relinked.insert(peer);
+            self.reconnected_peers.insert(peer);
             let soon = ctx.now.mono + ctx.jitter(RECONNECT_SYNC_DELAY.0, RECONNECT_SYNC_DELAY.1);
             self.reconcile_no_later_than(soon);
         }
@@ -196,7 +206,7 @@ impl Sync {
     }
 
     /// Removes the session whose stream was closed. Returns whether it was still active.
-    pub(crate) fn on_closed(&mut self, id: SyncId) -> bool {
+    pub(crate) fn on_stream_closed(&mut self, id: SyncId) -> bool {
         self.sessions.remove(&id).is_some()
     }
 
@@ -206,18 +216,18 @@ impl Sync {
     }
 
     /// Closes the sessions that have timed out, and returns their ids.
-    pub(crate) fn close_stale(&mut self, ctx: &mut Context) -> Vec<SyncId> {
+    pub(crate) fn close_timed_out_sessions(&mut self, ctx: &mut Context) -> Vec<SyncId> {
         let now = ctx.now.mono;
         let stale = self.sessions.iter().filter(|(_, (_, end))| *end < now);
         let stale: Vec<SyncId> = stale.map(|(id, _)| *id).collect();
-        stale.iter().for_each(|id| self.close(ctx, *id));
+        stale.iter().for_each(|id| self.close_session(ctx, *id));
         stale
     }
 
     pub(crate) fn on_frame(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &SyncView<'_>,
         id: SyncId,
         bytes: &[u8],
     ) -> FrameOutcome {
@@ -226,7 +236,7 @@ impl Sync {
             let peer_sessions = inbound.clone().filter(|other| other.peer == id.peer).count();
             let has_capacity =
                 inbound.count() < INBOUND_SESSIONS_MAX && peer_sessions < SESSIONS_PER_PEER_MAX;
-            if !has_capacity || !self.charge_peer(ctx, id.peer, MIN_COST_BYTES) {
+            if !has_capacity || !self.charge_peer(ctx, id.peer, RATE_LIMIT_CHARGE_MIN_BYTES) {
                 ctx.emit(Output::SyncClose { id });
                 return FrameOutcome::Ignored;
             }
@@ -236,10 +246,10 @@ impl Sync {
         }
         // Parsing costs work too, so received bytes are charged like sent bytes.
         if !self.charge_peer(ctx, id.peer, bytes.len()) {
-            self.close(ctx, id);
+            self.close_session(ctx, id);
             return FrameOutcome::Ignored;
         }
-        let wall = ctx.wall();
+        let wall = ctx.wall_time();
         let Some((session, _)) = self.sessions.get_mut(&id) else { return FrameOutcome::Ignored };
         let step = session.handle(view.store, wall, bytes);
         self.send_step(ctx, id, step)
@@ -249,42 +259,46 @@ impl Sync {
     pub(crate) fn send_relevant_records(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &SyncView<'_>,
         id: SyncId,
         relevant_keys: &[Key],
     ) -> FrameOutcome {
-        let wall = ctx.wall();
+        let wall = ctx.wall_time();
         let Some((session, _)) = self.sessions.get_mut(&id) else { return FrameOutcome::Ignored };
         let step = session.give(view.store, wall, relevant_keys);
         self.send_step(ctx, id, step)
     }
 
-    /// Responds to the peer. Call this after merging the records that the peer sent.
-    pub(crate) fn respond(&mut self, ctx: &mut Context, view: &View<'_>, id: SyncId) -> FrameOutcome {
+    /// Sends the next response in the reconciliation session `id`. Call this after merging the records that
+    /// the peer sent.
+    pub(crate) fn respond(&mut self, ctx: &mut Context, view: &SyncView<'_>, id: SyncId) -> FrameOutcome {
         let Some((session, _)) = self.sessions.get_mut(&id) else { return FrameOutcome::Ignored };
         let step = session.answer(view.store);
         self.send_step(ctx, id, step)
     }
 
-    /// Completes a step whose records have been merged: advances the peer's cursor, so that the next
-    /// reconciliation starts after them, and closes a finished session.
+    /// Completes a reconciliation step whose records have been merged. Advances the peer's cursor, so that
+    /// the next reconciliation starts after those records, and closes the session if it has finished.
     pub(crate) fn finish_step(&mut self, ctx: &mut Context, id: SyncId, step: &Step) {
         if let Some(mark) = step.seen {
             self.cursors.advance(id.peer, mark);
         }
         if step.finished {
-            self.close(ctx, id);
+            self.close_session(ctx, id);
         }
     }
 
     fn send_step(&mut self, ctx: &mut Context, id: SyncId, step: Result<Step, SyncError>) -> FrameOutcome {
         let sent_bytes = step.as_ref().map_or(0, |step| step.send.iter().map(Vec::len).sum());
         let mut step = match step {
-            Ok(step) if sent_bytes == 0 || self.charge_peer(ctx, id.peer, sent_bytes.max(MIN_COST_BYTES)) => {
+            Ok(step)
+                if sent_bytes == 0
+                    || self.charge_peer(ctx, id.peer, sent_bytes.max(RATE_LIMIT_CHARGE_MIN_BYTES)) =>
+            {
                 step
             }
             _ => {
-                self.close(ctx, id);
+                self.close_session(ctx, id);
                 return FrameOutcome::Failed;
             }
         };
@@ -294,7 +308,7 @@ impl Sync {
         FrameOutcome::Step(step)
     }
 
-    fn close(&mut self, ctx: &mut Context, id: SyncId) {
+    fn close_session(&mut self, ctx: &mut Context, id: SyncId) {
         self.sessions.remove(&id);
         ctx.emit(Output::SyncClose { id });
     }

@@ -1,6 +1,6 @@
 //! Unit tests for reconciliation and gossip.
 
-use super::view::{PeerLinks, View};
+use super::view::{PeerLinks, SyncView};
 use super::{FrameOutcome, Sync};
 use crate::context::Context;
 use crate::io::{Output, SyncId};
@@ -35,11 +35,11 @@ impl PeerLinks for Links {
         false
     }
 
-    fn linked(&self) -> Vec<NodeId> {
+    fn linked_local_peers(&self) -> Vec<NodeId> {
         self.0.clone()
     }
 
-    fn linked_remote(&self) -> Vec<NodeId> {
+    fn linked_remote_peers(&self) -> Vec<NodeId> {
         Vec::new()
     }
 
@@ -72,17 +72,17 @@ impl Fixture {
         let hlc = Hlc { wall: START_TIME.wall, count: 0 };
         let operator = &self.mesh.operator;
         let bytes = Record::sign(operator, self.mesh.mesh, RecordKind::WORKLOAD, name, hlc, vec![1]);
-        Record::open(&bytes, self.mesh.mesh, &*self.members[0].ctx.check).unwrap()
+        Record::open(&bytes, self.mesh.mesh, &*self.members[0].ctx.signature_verifier).unwrap()
     }
 
-    fn with_sync<T>(&mut self, i: usize, act: impl FnOnce(&mut Sync, &mut Context, &View<'_>) -> T) -> T {
+    fn with_sync<T>(&mut self, i: usize, act: impl FnOnce(&mut Sync, &mut Context, &SyncView<'_>) -> T) -> T {
         let others = self.members.iter().map(|member| member.ctx.me).filter(|node| *node != self.id(i));
         let links = Links(others.collect());
         let TestNode { sync, ctx, store, .. } = &mut self.members[i];
-        let view = View {
+        let view = SyncView {
             store,
             wire_version: WireVersion::Current,
-            gossip: false,
+            is_gossip_enabled: false,
             is_scheduled: false,
             peers: &links,
         };
@@ -142,7 +142,7 @@ impl Fixture {
     }
 
     fn merge(&mut self, i: usize, bytes: &[u8]) {
-        let record = Record::open(bytes, self.mesh.mesh, &*self.members[i].ctx.check).unwrap();
+        let record = Record::open(bytes, self.mesh.mesh, &*self.members[i].ctx.signature_verifier).unwrap();
         self.members[i].store.merge(record);
     }
 
@@ -159,7 +159,7 @@ fn reconciliation_exchanges_missing_records() {
         fixture.members[i].store.merge(record);
     }
     let peer = fixture.id(1);
-    fixture.with_sync(0, |sync, ctx, view| sync.start(ctx, view, peer));
+    fixture.with_sync(0, |sync, ctx, view| sync.start_reconciliation(ctx, view, peer));
     fixture.advance(0);
     assert_eq!((fixture.record_count(0), fixture.record_count(1)), (3, 3));
     assert_eq!((fixture.members[0].sync.session_count(), fixture.members[1].sync.session_count()), (0, 0));
@@ -171,7 +171,7 @@ fn gossip_reaches_peers_that_lack_the_record() {
     let record = fixture.record("a");
     fixture.members[0].store.merge(record.clone());
     fixture.members[1].store.merge(record.clone());
-    fixture.with_sync(0, |sync, ctx, view| sync.spread(ctx, view, &record));
+    fixture.with_sync(0, |sync, ctx, view| sync.announce_in_zone(ctx, view, &record));
     fixture.advance(0);
     assert_eq!(fixture.record_count(2), 1);
     for _ in 0..10 {
@@ -186,7 +186,7 @@ fn gateway_relays_remote_record_unless_a_higher_ranked_gateway_did() {
     let record = fixture.record("a");
     for (i, member) in fixture.members.iter_mut().enumerate() {
         member.store.merge(record.clone());
-        member.sync.relay(&mut member.ctx, &record, i.min(1));
+        member.sync.relay_remote_record(&mut member.ctx, &record, i.min(1));
     }
     fixture.members[2].sync.cancel_relay(record.bytes());
     fixture.advance(0);

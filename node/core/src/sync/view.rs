@@ -5,12 +5,12 @@ use orbweave_state::store::Store;
 use orbweave_state::sync::WireVersion;
 
 /// A read-only view of the node's current state.
-pub(crate) struct View<'a> {
+pub(crate) struct SyncView<'a> {
     /// The record store.
     pub store: &'a Store,
     pub wire_version: WireVersion,
     /// Whether new records are broadcast by gossip.
-    pub gossip: bool,
+    pub is_gossip_enabled: bool,
     /// Whether this node is on scheduled links.
     pub is_scheduled: bool,
     pub peers: &'a dyn PeerLinks,
@@ -24,9 +24,9 @@ pub(crate) trait PeerLinks {
     /// Returns whether `peer` is in another zone.
     fn is_remote(&self, peer: NodeId) -> bool;
     /// Returns the linked peers in this zone.
-    fn linked(&self) -> Vec<NodeId>;
+    fn linked_local_peers(&self) -> Vec<NodeId>;
     /// Returns the linked peers in other zones.
-    fn linked_remote(&self) -> Vec<NodeId>;
+    fn linked_remote_peers(&self) -> Vec<NodeId>;
     /// Returns whether this node is responsible for communicating with other zones.
     fn handles_cross_zone_traffic(&self) -> bool;
 }

@@ -13,20 +13,25 @@ use orbweave_model::{Mono, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Interval between digests after the digest has changed. `IDLE_DIGEST_INTERVAL` applies otherwise.
+/// Interval at which a voter sends its store digest to the other voters after the digest has changed.
+/// `IDLE_DIGEST_INTERVAL` applies otherwise.
 const CHANGED_DIGEST_INTERVAL: Duration = Duration::from_secs(2);
 const IDLE_DIGEST_INTERVAL: Duration = Duration::from_secs(15);
-/// Number of times that a changed digest is sent at the shorter interval, because datagrams can be lost.
-const DIGEST_REPEATS: u8 = 4;
-/// Minimum pause between catch-ups: a base duration, and an additional duration per key.
+/// Number of times that a changed digest is sent at `CHANGED_DIGEST_INTERVAL`. It is repeated because
+/// datagrams can be lost.
+const CHANGED_DIGEST_SEND_COUNT: u8 = 4;
+/// Minimum pause between two checks for missed writes (catch-ups): a base duration, and an additional
+/// duration per stored key.
 const CATCH_UP_PAUSE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(2));
-/// Factor applied to the pause between catch-ups while a difference keeps changing.
-const CHANGING_PAUSE_FACTOR: u32 = 10;
+/// Multiplier for the pause between checks for missed writes, applied while the difference between two
+/// voters' digests keeps changing because writes are in flight.
+const CHANGING_DIFFERENCE_PAUSE_FACTOR: u32 = 10;
 
 #[derive(Debug, Default)]
-pub(super) struct Drift {
-    /// The last digest sent, the time it was sent, and the number of quick repeats remaining.
-    last_sent: (u64, Mono, u8),
+pub(super) struct DriftDetector {
+    /// The last digest sent, the time at which it was sent, and the number of times that it is still to be
+    /// sent at the shorter interval.
+    last_sent_digest: (u64, Mono, u8),
     peers: BTreeMap<NodeId, PeerDrift>,
     caught_up_at: Mono,
 }
@@ -34,22 +39,24 @@ pub(super) struct Drift {
 /// Differences between another voter's digest and the local one.
 #[derive(Debug, Default)]
 struct PeerDrift {
-    /// The difference that remained after a catch-up, and is therefore ignored.
+    /// The difference between the digests that remained after a check for missed writes, and is therefore
+    /// ignored.
     ignored_difference: u64,
-    /// The current unresolved difference, and the time at which it was first seen.
+    /// The current unresolved difference between the digests, and the time at which it was first seen.
     pending_difference: Option<(u64, Mono)>,
-    /// Factor applied to the pause before a catch-up. Set only if the previous digest also differed.
+    /// Multiplier for the pause before the next check for missed writes. `None`, so that no check is due,
+    /// unless two consecutive digests from this voter differed from the local digest.
     pause_factor: Option<u32>,
 }
 
-impl Drift {
+impl DriftDetector {
     /// Returns whether to send the local digest now, and if so records it as sent.
-    pub fn is_due(&mut self, now: Mono, digest: u64) -> bool {
-        let (last, at, repeats) = self.last_sent;
-        let repeats = if digest == last { repeats } else { DIGEST_REPEATS };
+    pub fn should_send_digest(&mut self, now: Mono, digest: u64) -> bool {
+        let (last, at, repeats) = self.last_sent_digest;
+        let repeats = if digest == last { repeats } else { CHANGED_DIGEST_SEND_COUNT };
         let is_due = now >= at + if repeats > 0 { CHANGED_DIGEST_INTERVAL } else { IDLE_DIGEST_INTERVAL };
         if is_due {
-            self.last_sent = (digest, now, repeats.saturating_sub(1));
+            self.last_sent_digest = (digest, now, repeats.saturating_sub(1));
         }
         is_due
     }
@@ -64,14 +71,15 @@ impl Drift {
         } else {
             peer.pause_factor = peer
                 .pending_difference
-                .map(|(known, _)| if known == difference { 1 } else { CHANGING_PAUSE_FACTOR });
+                .map(|(known, _)| if known == difference { 1 } else { CHANGING_DIFFERENCE_PAUSE_FACTOR });
             peer.pending_difference =
                 peer.pending_difference.filter(|(known, _)| *known == difference).or(Some((difference, now)));
         }
         self.peers.retain(|node, _| voters.contains(node));
     }
 
-    /// Returns whether this voter, which stores `keys` keys, should catch up now.
+    /// Returns whether this voter, which stores `keys` keys, should now check for and fetch writes that it
+    /// missed.
     pub fn needs_catch_up(&self, now: Mono, keys: usize) -> bool {
         let pause =
             CATCH_UP_PAUSE.0 + CATCH_UP_PAUSE.1.saturating_mul(u32::try_from(keys).unwrap_or(u32::MAX));
@@ -79,7 +87,7 @@ impl Drift {
         factor.is_some_and(|factor| now.since(self.caught_up_at) >= pause * factor)
     }
 
-    /// Records the completion of a catch-up that started at or after `started`.
+    /// Records the completion of a check for missed writes (a catch-up) that started at or after `started`.
     pub fn on_caught_up(&mut self, now: Mono, started: Mono) {
         self.caught_up_at = now;
         for peer in self.peers.values_mut() {
@@ -103,13 +111,13 @@ mod tests {
         Mono(0) + Duration::from_secs(seconds)
     }
 
-    fn receive_differing_digest(drift: &mut Drift, seconds: u64, by: u64) {
+    fn receive_differing_digest(drift: &mut DriftDetector, seconds: u64, by: u64) {
         drift.on_digest(at(seconds), (PEER, &[PEER]), 100 + by, 100);
     }
 
     #[test]
     fn only_a_difference_that_is_seen_twice_in_a_row_starts_a_catch_up() {
-        let mut drift = Drift::default();
+        let mut drift = DriftDetector::default();
         for (seconds, by, is_needed) in [(20, 1, false), (22, 0, false), (24, 2, false), (26, 2, true)] {
             receive_differing_digest(&mut drift, seconds, by);
             assert_eq!(drift.needs_catch_up(at(seconds), 10), is_needed, "at {seconds} s");
@@ -118,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_difference_that_keeps_changing_waits_longer() {
-        let mut drift = Drift::default();
+        let mut drift = DriftDetector::default();
         receive_differing_digest(&mut drift, 20, 1);
         receive_differing_digest(&mut drift, 22, 2);
         assert!(!drift.needs_catch_up(at(99), 0) && drift.needs_catch_up(at(100), 0));
@@ -126,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_difference_that_outlasts_a_catch_up_is_ignored_until_it_changes() {
-        let mut drift = Drift::default();
+        let mut drift = DriftDetector::default();
         receive_differing_digest(&mut drift, 20, 7);
         drift.on_caught_up(at(23), at(22));
         for (seconds, by, is_needed) in [(40, 7, false), (42, 7, false), (44, 8, false), (46, 8, true)] {
@@ -137,7 +145,7 @@ mod tests {
 
     #[test]
     fn a_write_missed_during_a_catch_up_starts_another_after_a_pause_that_grows_with_the_store() {
-        let mut drift = Drift::default();
+        let mut drift = DriftDetector::default();
         receive_differing_digest(&mut drift, 23, 7);
         drift.on_caught_up(at(24), at(22));
         receive_differing_digest(&mut drift, 26, 7);
@@ -148,8 +156,8 @@ mod tests {
 
     #[test]
     fn a_changed_digest_is_repeated_quickly_and_then_rarely() {
-        let mut drift = Drift::default();
-        let sent: Vec<u64> = (100..130).filter(|seconds| drift.is_due(at(*seconds), 5)).collect();
+        let mut drift = DriftDetector::default();
+        let sent: Vec<u64> = (100..130).filter(|seconds| drift.should_send_digest(at(*seconds), 5)).collect();
         assert_eq!(sent, [100, 102, 104, 106, 121]);
     }
 }

@@ -1,42 +1,48 @@
-//! Derives the current voters from those in the specification.
+//! Derives a workload's current voters from the voters in its specification and the signed changes since
+//! then.
 //!
 //! Each change needs the signatures of a majority of the previous set, so no single member can take over a
 //! workload's data or leases. A signature stays valid after its signer is revoked, because replacing a
 //! machine and then revoking its key is routine.
 
-use super::view::PublishedRecords;
+use super::view::PublishedVoterRecords;
 use crate::common::Quorum;
 use crate::context::Context;
-use crate::durability::roster::{Decision, EARLIER_DECISIONS_MAX, Round};
+use crate::durability::roster::{EARLIER_DECISIONS_MAX, ElectionBallot, VoterChangeDecision};
 use crate::exclusive::{Change, Exclusive};
 use crate::leases::sealed_successors;
 use orbweave_model::{NodeId, Signature, WorkloadName, wire};
 use std::collections::BTreeMap;
 
-/// The verified decisions that lead from the specification's voters to the current ones.
+/// The verified voter changes that lead from the voters in a workload's specification to its current voters.
 #[derive(Debug, Default)]
-pub(super) struct History {
-    /// The number of the specification's voter set.
+pub(super) struct VoterHistory {
+    /// Sequence number of the voter set in the workload's specification, at which the history starts.
     first_set_number: u64,
-    /// The decisions, each with the voter set that signed it.
-    decisions: Vec<(Vec<NodeId>, Decision)>,
+    /// The decided voter changes, each with the voter set that signed it.
+    decisions: Vec<(Vec<NodeId>, VoterChangeDecision)>,
 }
 
 /// Encodes the statement that a voter signs when it accepts `next` as the next voters.
-pub(super) fn statement(name: &WorkloadName, voters: &Exclusive, round: Round, next: &[NodeId]) -> Vec<u8> {
+pub(super) fn encode_acceptance_statement(
+    name: &WorkloadName,
+    voters: &Exclusive,
+    round: ElectionBallot,
+    next: &[NodeId],
+) -> Vec<u8> {
     wire::encode(&("next voters", name, voters.change(), voters.lenders(), round, next))
 }
 
-impl History {
+impl VoterHistory {
     pub fn len(&self) -> usize {
         self.decisions.len()
     }
 
-    pub fn resolve(
+    pub fn resolve_current_voters(
         &mut self,
         ctx: &Context,
         name: &WorkloadName,
-        seen: &PublishedRecords,
+        seen: &PublishedVoterRecords,
         mut voters: Exclusive,
     ) -> Exclusive {
         // After two concurrent changes, the specification may name the one that was not sealed.
@@ -48,8 +54,8 @@ impl History {
         self.first_set_number = voters.change().number();
         let known = std::mem::take(&mut self.decisions);
         loop {
-            let is_next = |(signers, decision): &&(Vec<NodeId>, Decision)| {
-                decision.after == voters.change() && signers == voters.lenders()
+            let is_next = |(signers, decision): &&(Vec<NodeId>, VoterChangeDecision)| {
+                decision.replaced_voter_set == voters.change() && signers == voters.lenders()
             };
             let decision = known.iter().find(is_next).map(|(_, decision)| decision.clone());
             let decision = decision.or_else(|| find_decision(ctx, name, seen, &voters));
@@ -69,63 +75,68 @@ impl History {
         }
     }
 
-    /// Returns the history to publish: the verified decisions, plus previously published ones that other
-    /// nodes may need.
-    pub fn merged_with(&self, published: &[Decision]) -> Vec<Decision> {
-        let is_needed = |decision: &&Decision| {
-            decision.after.number() + EARLIER_DECISIONS_MAX as u64 >= self.first_set_number
+    /// Returns the voter changes to publish in this node's roster: the verified ones, plus those in
+    /// `published` that other nodes may still need.
+    pub fn merged_with(&self, published: &[VoterChangeDecision]) -> Vec<VoterChangeDecision> {
+        let is_needed = |decision: &&VoterChangeDecision| {
+            decision.replaced_voter_set.number() + EARLIER_DECISIONS_MAX as u64 >= self.first_set_number
         };
         let all =
             self.decisions.iter().map(|(_, decision)| decision).chain(published.iter().filter(is_needed));
-        let mut merged = BTreeMap::<Change, &Decision>::new();
+        let mut merged = BTreeMap::<Change, &VoterChangeDecision>::new();
         for decision in all {
-            merged.entry(decision.after).or_insert(decision);
+            merged.entry(decision.replaced_voter_set).or_insert(decision);
         }
         merged.into_values().cloned().collect()
     }
 }
 
-/// Finds a valid decision on the successors of `voters`, in any roster's history or in their current
-/// election.
+/// Finds a validly signed decision on the successors of `voters`, either in the history of any roster or in
+/// the election that these voters are holding.
 fn find_decision(
     ctx: &Context,
     name: &WorkloadName,
-    seen: &PublishedRecords,
+    seen: &PublishedVoterRecords,
     voters: &Exclusive,
-) -> Option<Decision> {
+) -> Option<VoterChangeDecision> {
     let after = voters.change();
-    let published =
-        seen.rosters.values().filter_map(|roster| roster.history.iter().find(|d| d.after == after));
-    let mut accepted = BTreeMap::<(Round, &[NodeId]), Vec<(u8, Signature)>>::new();
+    let published = seen
+        .rosters
+        .values()
+        .filter_map(|roster| roster.history.iter().find(|d| d.replaced_voter_set == after));
+    let mut accepted = BTreeMap::<(ElectionBallot, &[NodeId]), Vec<(u8, Signature)>>::new();
     for (position, voter) in (0..).zip(voters.lenders()) {
         let election = seen.rosters.get(voter).and_then(|roster| roster.election.as_ref());
-        if let Some(vote) = election.filter(|e| e.after == after).and_then(|e| e.accepted.as_ref()) {
-            accepted.entry((vote.round, &vote.voters)).or_default().push((position, vote.signature));
+        if let Some(vote) =
+            election.filter(|e| e.replaced_voter_set == after).and_then(|e| e.accepted_proposal.as_ref())
+        {
+            accepted.entry((vote.ballot, &vote.voters)).or_default().push((position, vote.signature));
         }
     }
-    let elected = accepted.into_iter().map(|((round, next), signatures)| Decision {
-        after,
-        round,
+    let elected = accepted.into_iter().map(|((round, next), signatures)| VoterChangeDecision {
+        replaced_voter_set: after,
+        ballot: round,
         voters: next.to_vec(),
         signatures,
     });
     published.cloned().chain(elected).find_map(|decision| verify_decision(ctx, name, voters, decision))
 }
 
-/// Returns the decision with only a quorum of valid signatures, or `None` if no majority signed it.
+/// Verifies the signatures on a decision about the next voters. Returns the decision with its signatures
+/// reduced to exactly a quorum, or `None` if fewer than a majority of `voters` signed it.
 fn verify_decision(
     ctx: &Context,
     name: &WorkloadName,
     voters: &Exclusive,
-    mut decision: Decision,
-) -> Option<Decision> {
+    mut decision: VoterChangeDecision,
+) -> Option<VoterChangeDecision> {
     let quorum = Quorum(voters.lenders()).size();
     decision.signatures.sort_by_key(|(position, _)| *position);
     decision.signatures.dedup_by_key(|(position, _)| *position);
     if decision.signatures.len() < quorum {
         return None;
     }
-    let statement = statement(name, voters, decision.round, &decision.voters);
+    let statement = encode_acceptance_statement(name, voters, decision.ballot, &decision.voters);
     decision.signatures.retain(|(position, signature)| {
         let signer = voters.lenders().get(usize::from(*position));
         signer.is_some_and(|signer| ctx.is_signed_by(*signer, &statement, signature))

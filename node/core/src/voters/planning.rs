@@ -1,58 +1,62 @@
 //! Selects the nodes that should be voters.
 
-use super::view::{Group, Nodes, Reachability};
+use super::view::{Reachability, VoterGroup, VoterNodeLookup};
 use crate::common::Quorum;
-use crate::durability::{COPIES, Obstacle, VoterOrder};
+use crate::durability::{TARGET_COPY_COUNT, VoterChangeObstacle, VoterOrder};
 use orbweave_model::{Labels, NodeId, WorkloadName};
 use orbweave_scheduler::rank;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 /// Selects the voters for new stores: three, or one if there are fewer than three candidates.
-pub(crate) fn first_voters(
+pub(crate) fn choose_initial_voters(
     name: &WorkloadName,
-    nodes: &dyn Nodes,
+    nodes: &dyn VoterNodeLookup,
     (zone, across_zones): (&str, bool),
     candidates: &[NodeId],
 ) -> Vec<NodeId> {
-    let is_here = |node: &&NodeId| nodes.member(**node).zone == Some(zone);
-    let is_large = candidates.iter().filter(is_here).count() >= COPIES;
-    let spreads = across_zones || !nodes.has_large_zone();
-    let count = if candidates.len() < COPIES { 1 } else { COPIES };
+    let is_here = |node: &&NodeId| nodes.node_status(**node).zone == Some(zone);
+    let is_large = candidates.iter().filter(is_here).count() >= TARGET_COPY_COUNT;
+    let spreads = across_zones || !nodes.has_zone_for_all_copies();
+    let count = if candidates.len() < TARGET_COPY_COUNT { 1 } else { TARGET_COPY_COUNT };
     let home = (spreads || is_large || count == 1).then_some(zone);
     let choice = VoterSelector {
-        name,
+        workload: name,
         nodes,
-        spread_zones: spreads,
+        spreads_across_zones: spreads,
         home_zone: home,
-        required_bytes: 0,
-        invited: BTreeSet::new(),
+        required_memory_bytes: 0,
+        invited_nodes: BTreeSet::new(),
         is_avoided: &|_| false,
     };
     choice.add_best_candidates(Vec::new(), candidates, count)
 }
 
-/// Returns the voters after the next repair, ignoring the replacement delay for unreachable voters.
-pub(crate) fn voters_after_immediate_repair(group: &Group<'_>) -> Vec<NodeId> {
+/// Returns the voters that a group would have if its most urgent repair happened now, without waiting for the
+/// replacement delay of unreachable voters.
+pub(crate) fn voters_after_immediate_repair(group: &VoterGroup<'_>) -> Vec<NodeId> {
     let next = plan_repair(group, |_, _| true, &|_| false).ok().flatten();
     next.unwrap_or_else(|| group.voters.lenders().to_vec())
 }
 
 /// Returns the voters that should replace the current ones, or `None` if no change is needed.
-pub(super) fn next_voters(
-    group: &Group<'_>,
+pub(super) fn choose_next_voters(
+    group: &VoterGroup<'_>,
     is_overdue: impl Fn(NodeId, bool) -> bool,
     is_avoided: impl Fn(NodeId) -> bool,
-) -> Result<Option<Vec<NodeId>>, Obstacle> {
-    if group.is_dropped {
+) -> Result<Option<Vec<NodeId>>, VoterChangeObstacle> {
+    if group.is_data_deleted {
         return Ok(None);
     }
     let current = group.voters.lenders();
     let is_same =
         |next: &Vec<NodeId>| next.len() == current.len() && next.iter().all(|n| current.contains(n));
-    let is_open = |order: &VoterOrder| order.after == group.voters.change() && !is_same(&order.voters);
-    let wanted = match &group.order {
-        Some(order) if is_open(order) && is_feasible(group, &order.voters) => Some(order.voters.clone()),
+    let is_open =
+        |order: &VoterOrder| order.replaced_voter_set == group.voters.change() && !is_same(&order.voters);
+    let wanted = match &group.operator_order {
+        Some(order) if is_open(order) && is_voter_order_feasible(group, &order.voters) => {
+            Some(order.voters.clone())
+        }
         _ => plan_repair(group, is_overdue, &is_avoided)
             .or_else(|obstacle| check_quorum(group).and(Err(obstacle)))?,
     };
@@ -62,37 +66,38 @@ pub(super) fn next_voters(
 }
 
 /// Checks that a quorum of the voters can hold an election.
-fn check_quorum(group: &Group<'_>) -> Result<(), Obstacle> {
+fn check_quorum(group: &VoterGroup<'_>) -> Result<(), VoterChangeObstacle> {
     let voters = Quorum(group.voters.lenders());
     if !voters.has_majority(|voter| group.is_alive(*voter) && group.has_joined(*voter)) {
-        Err(Obstacle::NoQuorum)
-    } else if !voters.has_majority(|voter| group.can_elect(*voter)) {
-        Err(Obstacle::VotersTooOld)
+        Err(VoterChangeObstacle::NoQuorum)
+    } else if !voters.has_majority(|voter| group.can_vote_in_election(*voter)) {
+        Err(VoterChangeObstacle::VotersTooOld)
     } else {
         Ok(())
     }
 }
 
-/// Returns whether an operator's order for `voters` can be carried out. An order whose new voters are
-/// unavailable must not block repairs.
-fn is_feasible(group: &Group<'_>, voters: &[NodeId]) -> bool {
+/// Returns whether an operator's request to switch to `voters` can be carried out. A request whose new voters
+/// are unavailable is skipped, so that it does not block repairs.
+fn is_voter_order_feasible(group: &VoterGroup<'_>, voters: &[NodeId]) -> bool {
     let is_fine = |node: &NodeId| {
         group.voters.lenders().contains(node)
-            || (group.is_alive(*node) && !group.nodes.member(*node).is_drained)
+            || (group.is_alive(*node) && !group.nodes.node_status(*node).is_drained)
     };
     voters.iter().all(is_fine) && Quorum(voters).has_majority(|node| group.is_alive(*node))
 }
 
-/// Returns the voters after the most urgent repair, or `None` if no repair is needed.
+/// Returns the voters that a group would have after its most urgent repair, such as replacing a lost voter,
+/// or `None` if no repair is needed.
 fn plan_repair(
-    group: &Group<'_>,
+    group: &VoterGroup<'_>,
     is_overdue: impl Fn(NodeId, bool) -> bool,
     is_avoided: &dyn Fn(NodeId) -> bool,
-) -> Result<Option<Vec<NodeId>>, Obstacle> {
+) -> Result<Option<Vec<NodeId>>, VoterChangeObstacle> {
     let (current, nodes) = (group.voters.lenders(), group.nodes);
     // Restoring a missing copy takes priority over moving an available one.
     let urgency = |node: &NodeId| {
-        let member = nodes.member(*node);
+        let member = nodes.node_status(*node);
         let is_leaving = member.reachability == Reachability::Revoked
             || (member.is_drained && !member.keeps_data)
             || (member.reachability == Reachability::Unreachable && is_overdue(*node, member.keeps_data));
@@ -100,26 +105,25 @@ fn plan_repair(
     };
     let leaving = current.iter().filter(|node| urgency(node).is_some()).max_by_key(|node| urgency(node));
     let wait_reason =
-        current.iter().map(|node| nodes.member(*node)).find_map(|member| match member.reachability {
-            _ if member.keeps_data => Some(Obstacle::Maintenance),
+        current.iter().map(|node| nodes.node_status(*node)).find_map(|member| match member.reachability {
+            _ if member.keeps_data => Some(VoterChangeObstacle::Maintenance),
             Reachability::Alive => None,
-            _ => Some(Obstacle::WaitingForVoter),
+            _ => Some(VoterChangeObstacle::WaitingForVoter),
         });
     // The current voters were chosen explicitly by an operator.
-    let is_pinned = group
-        .order
-        .as_ref()
-        .zip(group.voters.next.as_ref())
-        .is_some_and(|(order, next)| order.after == next.after && order.voters == next.voters);
-    let grows = current.len() < COPIES && !is_pinned;
-    let zone_of = |node: &NodeId| nodes.member(*node).zone;
+    let is_pinned =
+        group.operator_order.as_ref().zip(group.voters.next.as_ref()).is_some_and(|(order, next)| {
+            order.replaced_voter_set == next.after && order.voters == next.voters
+        });
+    let grows = current.len() < TARGET_COPY_COUNT && !is_pinned;
+    let zone_of = |node: &NodeId| nodes.node_status(*node).zone;
     let crowded =
         (1..current.len()).rfind(|i| current[..*i].iter().any(|n| zone_of(n) == zone_of(&current[*i])));
     let is_stores = group.stores_created_at.is_some();
     // Voters that span zones stay spread, even if a zone temporarily has three nodes while one is being
     // replaced.
     let spans = current.iter().filter_map(zone_of).collect::<BTreeSet<_>>().len() > 1;
-    let spreads = || is_stores && (group.across_zones || spans || !nodes.has_large_zone());
+    let spreads = || is_stores && (group.spans_zones_by_request || spans || !nodes.has_zone_for_all_copies());
     let crowded = crowded.filter(|_| !is_pinned && wait_reason.is_none() && spreads());
     if leaving.is_none() && !grows && crowded.is_none() {
         return wait_reason.map_or(Ok(None), Err);
@@ -127,21 +131,22 @@ fn plan_repair(
     let home = current.iter().find_map(zone_of);
     let mut candidates = nodes.candidates();
     candidates.retain(|node| !current.contains(node) && (is_stores || zone_of(node) == home));
-    let bytes = group.rosters.values().map(|roster| required_memory(&roster.usage)).max().unwrap_or(0);
-    let invited = group.invited().collect();
+    let bytes =
+        group.rosters.values().map(|roster| required_memory_bytes(&roster.store_usage)).max().unwrap_or(0);
+    let invited = group.invited_nodes().collect();
     let choice = VoterSelector {
-        name: group.name,
+        workload: group.name,
         nodes,
-        spread_zones: spreads(),
+        spreads_across_zones: spreads(),
         home_zone: home,
-        required_bytes: bytes,
-        invited,
+        required_memory_bytes: bytes,
+        invited_nodes: invited,
         is_avoided,
     };
     let without = |gone: &NodeId| current.iter().copied().filter(|node| node != gone).collect::<Vec<_>>();
     let staying: Vec<NodeId> = current.iter().copied().filter(|node| urgency(node).is_none()).collect();
-    if grows && staying.len() + candidates.len() >= COPIES {
-        return Ok(Some(choice.add_best_candidates(staying, &candidates, COPIES)));
+    if grows && staying.len() + candidates.len() >= TARGET_COPY_COUNT {
+        return Ok(Some(choice.add_best_candidates(staying, &candidates, TARGET_COPY_COUNT)));
     }
     match (leaving, crowded) {
         (Some(gone), _) if !candidates.is_empty() => {
@@ -153,30 +158,30 @@ fn plan_repair(
             let next = choice.add_best_candidates(without(&current[position]), &candidates, current.len());
             Ok((next.len() == current.len()).then_some(next))
         }
-        (None, _) => Err(wait_reason.unwrap_or(Obstacle::NoSpareNode)),
-        _ => Err(Obstacle::NoSpareNode),
+        (None, _) => Err(wait_reason.unwrap_or(VoterChangeObstacle::NoSpareNode)),
+        _ => Err(VoterChangeObstacle::NoSpareNode),
     }
 }
 
-/// Returns the memory that a voter needs. Only key-value stores count, because objects are not held in
-/// memory.
-fn required_memory(usage: &[crate::durability::roster::Usage]) -> u64 {
+/// Returns the memory in bytes that a voter needs for stores of the given sizes. Only key-value stores count,
+/// because objects are not held in memory.
+fn required_memory_bytes(usage: &[crate::durability::roster::RosterStoreUsage]) -> u64 {
     let stores = usage.iter().filter(|usage| crate::object::container_of(&usage.store).is_none());
     stores.fold(0, |bytes, usage| bytes.saturating_add(usage.bytes))
 }
 
 /// The criteria for ranking voter candidates.
 struct VoterSelector<'a> {
-    name: &'a WorkloadName,
-    nodes: &'a dyn Nodes,
+    workload: &'a WorkloadName,
+    nodes: &'a dyn VoterNodeLookup,
     /// Whether to place voters in different zones rather than in the same zone.
-    spread_zones: bool,
+    spreads_across_zones: bool,
     /// The preferred zone of the first voter.
     home_zone: Option<&'a str>,
     /// The memory that a voter needs, in bytes.
-    required_bytes: u64,
-    /// Nodes that have started to copy.
-    invited: BTreeSet<NodeId>,
+    required_memory_bytes: u64,
+    /// Nodes that were already invited to become voters, and have started to copy the data.
+    invited_nodes: BTreeSet<NodeId>,
     is_avoided: &'a dyn Fn(NodeId) -> bool,
 }
 
@@ -188,25 +193,29 @@ impl VoterSelector<'_> {
         candidates: &[NodeId],
         count: usize,
     ) -> Vec<NodeId> {
-        let mut ranked = rank::placers(self.name.as_str(), 0, candidates.iter().copied(), candidates.len());
-        let in_zone =
-            |nodes: &[NodeId], zone| nodes.iter().filter(|n| self.nodes.member(**n).zone == zone).count();
+        let mut ranked =
+            rank::placers(self.workload.as_str(), 0, candidates.iter().copied(), candidates.len());
+        let in_zone = |nodes: &[NodeId], zone| {
+            nodes.iter().filter(|n| self.nodes.node_status(**n).zone == zone).count()
+        };
         while voters.len() < count {
             let cost = |node: &NodeId| {
-                let member = self.nodes.member(*node);
+                let member = self.nodes.node_status(*node);
                 let zone_cost = match in_zone(&voters, member.zone) {
                     _ if voters.is_empty() && self.home_zone.is_some() => {
                         usize::from(member.zone != self.home_zone)
                     }
-                    _ if voters.is_empty() => usize::from(in_zone(candidates, member.zone) < COPIES),
-                    together if self.spread_zones => together,
+                    _ if voters.is_empty() => {
+                        usize::from(in_zone(candidates, member.zone) < TARGET_COPY_COUNT)
+                    }
+                    together if self.spreads_across_zones => together,
                     together => voters.len() - together,
                 };
-                let is_invited = self.invited.contains(node);
-                let lacks_memory =
-                    !is_invited && member.free_memory.is_some_and(|free| free < self.required_bytes);
+                let is_invited = self.invited_nodes.contains(node);
+                let lacks_memory = !is_invited
+                    && member.free_memory_bytes.is_some_and(|free| free < self.required_memory_bytes);
                 // Different labels suggest different racks, sites or clouds.
-                let others = voters.iter().filter_map(|voter| self.nodes.member(*voter).labels);
+                let others = voters.iter().filter_map(|voter| self.nodes.node_status(*voter).labels);
                 let differs = others
                     .map(|other| member.labels.map_or(0, |own| count_differing_labels(own, other)))
                     .min();

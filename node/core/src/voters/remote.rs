@@ -6,35 +6,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const PING_INTERVAL: Duration = Duration::from_secs(2);
-/// Time without a response after which a voter is considered unreachable.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(7);
+/// Time without a response to probes after which a voter in another zone is considered unreachable.
+const PROBE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(7);
 /// Time for which this node stays linked to a store's voters after its last operation on the store.
 const STORE_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
-/// Minimum interval between rosters sent to a node that addresses an outdated voter set.
+/// Minimum interval at which this node sends its roster to a node whose requests are addressed to an outdated
+/// voter set.
 const ROSTER_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
-pub(crate) struct RemoteVoters {
+pub(crate) struct RemoteVoterTracker {
     /// The time at which this node last sent its roster to each node that addressed an outdated voter set.
     roster_sent_at: BTreeMap<(NodeId, WorkloadName), Mono>,
     probes: BTreeMap<NodeId, Probe>,
-    had_link: bool,
-    /// The time at which this node last used each store.
-    last_used: BTreeMap<WorkloadName, Mono>,
+    has_linked_to_remote_zone: bool,
+    /// The time at which this node last used each workload's stores.
+    last_used_by_workload: BTreeMap<WorkloadName, Mono>,
 }
 
 #[derive(Debug)]
 struct Probe {
     started_at: Mono,
     last_seen: Option<Mono>,
-    next_ping: Mono,
+    next_ping_at: Mono,
 }
 
-impl RemoteVoters {
-    /// Records a use of a store. Returns `true` if the store was not already in use.
-    pub fn note_use(&mut self, now: Mono, name: &WorkloadName) -> bool {
-        let known = self.last_used.get_mut(name).map(|last| *last = now);
-        known.is_none() && self.last_used.insert(name.clone(), now).is_none()
+impl RemoteVoterTracker {
+    /// Records that this node used a workload's stores. Returns `true` if they were not already in use.
+    pub fn record_store_use(&mut self, now: Mono, name: &WorkloadName) -> bool {
+        let known = self.last_used_by_workload.get_mut(name).map(|last| *last = now);
+        known.is_none() && self.last_used_by_workload.insert(name.clone(), now).is_none()
     }
 
     /// Returns whether a roster may be sent to `user` now, and if so records it as sent.
@@ -45,34 +46,34 @@ impl RemoteVoters {
     }
 
     /// Records a link to another zone. Returns `true` if it is the first since this node started.
-    pub fn note_link(&mut self) -> bool {
-        !std::mem::replace(&mut self.had_link, true)
+    pub fn record_remote_link(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_linked_to_remote_zone, true)
     }
 
-    pub fn is_used(&self, name: &WorkloadName) -> bool {
-        self.last_used.contains_key(name)
+    pub fn is_store_in_use(&self, name: &WorkloadName) -> bool {
+        self.last_used_by_workload.contains_key(name)
     }
 
-    /// Sets the nodes to probe, and returns those that are due.
-    pub fn probe(&mut self, now: Mono, nodes: &BTreeSet<NodeId>) -> Vec<NodeId> {
-        self.last_used.retain(|_, last| now < *last + STORE_IDLE_TIMEOUT);
+    /// Sets the remote voters to probe, and returns those that are due for a ping.
+    pub fn take_due_probes(&mut self, now: Mono, nodes: &BTreeSet<NodeId>) -> Vec<NodeId> {
+        self.last_used_by_workload.retain(|_, last| now < *last + STORE_IDLE_TIMEOUT);
         self.probes.retain(|node, _| nodes.contains(node));
         let mut due = Vec::new();
         for node in nodes {
             let probe = self.probes.entry(*node).or_insert(Probe {
                 started_at: now,
                 last_seen: None,
-                next_ping: now,
+                next_ping_at: now,
             });
-            if probe.next_ping <= now {
-                probe.next_ping = now + PING_INTERVAL;
+            if probe.next_ping_at <= now {
+                probe.next_ping_at = now + PING_INTERVAL;
                 due.push(*node);
             }
         }
         due
     }
 
-    pub fn on_seen(&mut self, now: Mono, node: NodeId) {
+    pub fn on_message_received(&mut self, now: Mono, node: NodeId) {
         if let Some(probe) = self.probes.get_mut(&node) {
             probe.last_seen = Some(now);
         }
@@ -83,8 +84,8 @@ impl RemoteVoters {
     pub fn is_responsive(&self, now: Mono, node: NodeId) -> Option<bool> {
         let probe = self.probes.get(&node)?;
         match probe.last_seen {
-            Some(seen) => Some(now < seen + RESPONSE_TIMEOUT),
-            None => (now >= probe.started_at + RESPONSE_TIMEOUT).then_some(false),
+            Some(seen) => Some(now < seen + PROBE_RESPONSE_TIMEOUT),
+            None => (now >= probe.started_at + PROBE_RESPONSE_TIMEOUT).then_some(false),
         }
     }
 }

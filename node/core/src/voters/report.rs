@@ -1,29 +1,29 @@
 //! Reports the state of a voter group, and the risks of stopping one of its nodes.
 
-use super::Voters;
-use super::view::{Group, Reachability};
+use super::VoterManager;
+use super::view::{Reachability, VoterGroup};
 use crate::common::Quorum;
-use crate::durability::roster::Usage;
+use crate::durability::roster::RosterStoreUsage;
 use crate::durability::{
-    COPIES, ChangeReport, GroupKind, GroupReport, Health, Obstacle, Risk, RiskKind, StoreUsage, VoterReport,
-    VoterState,
+    GroupHealth, GroupKind, GroupReport, NodeStopRisk, RiskKind, StoreUsage, TARGET_COPY_COUNT,
+    VoterChangeObstacle, VoterChangeReport, VoterReport, VoterState,
 };
 use orbweave_model::{Mono, Namespace, NodeId};
 
-impl Group<'_> {
-    /// Builds the report for one voter. `is_decided` is whether the switch to the node's voter set has been
-    /// decided.
+impl VoterGroup<'_> {
+    /// Builds the report for one voter. `is_decided` specifies whether the switch to the voter set that
+    /// contains the node has been decided.
     fn voter_report(&self, node: NodeId, is_decided: bool) -> VoterReport {
-        let member = self.nodes.member(node);
-        let copy = self.rosters.get(&node).and_then(|roster| roster.copy);
+        let member = self.nodes.node_status(node);
+        let copy = self.rosters.get(&node).and_then(|roster| roster.copy_progress);
         let is_voter = self.voters.lenders().contains(&node);
         // A voter that is in both sets keeps its data during the switch.
-        let stays =
-            is_decided && self.voters.next.as_ref().is_some_and(|next| next.after == self.term_of(node));
+        let stays = is_decided
+            && self.voters.next.as_ref().is_some_and(|next| next.after == self.joined_voter_set(node));
         let stays = stays
             && self.previous_voters().contains(&node)
             && self.rosters.get(&node).is_none_or(|r| r.has_data);
-        let is_lost = node == self.me && self.tenure.has_lost_state;
+        let is_lost = node == self.me && self.own_status.has_lost_state;
         let state = match member.reachability {
             Reachability::Revoked => VoterState::Revoked,
             Reachability::Unreachable => VoterState::Unreachable,
@@ -34,26 +34,29 @@ impl Group<'_> {
         };
         VoterReport {
             node,
-            name: self.nodes.name(node),
+            name: self.nodes.node_name(node),
             zone: member.zone.map(str::to_owned),
             state,
             is_drained: member.is_drained,
-            is_too_old: member.is_legacy,
+            runs_outdated_release: member.is_legacy,
         }
     }
 
     /// Returns the store sizes published by the voter with the most data.
-    pub fn published_usage(&self) -> Vec<Usage> {
+    pub fn published_usage(&self) -> Vec<RosterStoreUsage> {
         let rosters = self.voters.all().into_iter().filter_map(|node| Some((node, self.rosters.get(&node)?)));
-        let bytes = |usage: &[Usage]| usage.iter().fold(0_u64, |sum, usage| sum.saturating_add(usage.bytes));
-        let best =
-            rosters.max_by_key(|(node, roster)| (self.is_alive(*node), roster.term, bytes(&roster.usage)));
-        best.map(|(_, roster)| roster.usage.clone()).unwrap_or_default()
+        let bytes = |usage: &[RosterStoreUsage]| {
+            usage.iter().fold(0_u64, |sum, usage| sum.saturating_add(usage.bytes))
+        };
+        let best = rosters.max_by_key(|(node, roster)| {
+            (self.is_alive(*node), roster.joined_voter_set, bytes(&roster.store_usage))
+        });
+        best.map(|(_, roster)| roster.store_usage.clone()).unwrap_or_default()
     }
 
-    /// Returns whether a decided switch is in progress and can finish: its sources and a majority of its
-    /// voters are alive.
-    fn is_switching(&self) -> bool {
+    /// Returns whether a decided change of voters is in progress and can finish, meaning that the nodes to
+    /// copy from and a majority of the new voters are alive.
+    fn is_voter_change_completing(&self) -> bool {
         let (voters, is_alive) = (self.voters.lenders(), |node: &NodeId| self.is_alive(*node));
         let has_source = Quorum(&self.voters.voters).has_majority(is_alive)
             || voters.iter().any(|voter| is_alive(voter) && self.has_joined(*voter));
@@ -61,25 +64,32 @@ impl Group<'_> {
     }
 }
 
-impl Voters {
+impl VoterManager {
     /// Returns the voter change in progress, or the obstacle that prevents one.
-    fn change_report(&self, now: Mono, group: &Group<'_>) -> Result<Option<ChangeReport>, Obstacle> {
+    fn change_report(
+        &self,
+        now: Mono,
+        group: &VoterGroup<'_>,
+    ) -> Result<Option<VoterChangeReport>, VoterChangeObstacle> {
         let voters = group.voters.lenders();
         let report = |from: &[NodeId], to: &[NodeId], is_decided| {
             let to = to.iter().map(|node| group.voter_report(*node, is_decided)).collect();
-            ChangeReport { from: from.to_vec(), to, is_decided }
+            VoterChangeReport { previous_voters: from.to_vec(), new_voters: to, is_decided }
         };
-        if !group.has_quorum_joined() && !group.is_switching() {
-            return Err(Obstacle::NoQuorum);
+        if !group.has_quorum_joined() && !group.is_voter_change_completing() {
+            return Err(VoterChangeObstacle::NoQuorum);
         }
         if !group.previous_voters().is_empty() {
             return Ok(Some(report(group.previous_voters(), voters, true)));
         }
-        let planned = self.plan(now, group);
+        let planned = self.plan_next_voters(now, group);
         let invited = voters.iter().find_map(|voter| group.invitation_of(*voter));
-        let is_ordered = group.order.as_ref().is_some_and(|order| order.after == group.voters.change());
+        let is_ordered = group
+            .operator_order
+            .as_ref()
+            .is_some_and(|order| order.replaced_voter_set == group.voters.change());
         let next = match (planned, invited) {
-            (Err(Obstacle::NoQuorum), _) => return Err(Obstacle::NoQuorum),
+            (Err(VoterChangeObstacle::NoQuorum), _) => return Err(VoterChangeObstacle::NoQuorum),
             (Ok(Some(ordered)), _) if is_ordered => Some(ordered),
             (_, Some(invited)) => Some(invited.to_vec()),
             (planned, None) => planned?,
@@ -87,10 +97,10 @@ impl Voters {
         Ok(next.map(|next| report(voters, &next, false)))
     }
 
-    pub fn report(
+    pub fn group_report(
         &self,
         now: Mono,
-        group: &Group<'_>,
+        group: &VoterGroup<'_>,
         (namespace, is_deleted): (Namespace, bool),
         stores: Vec<StoreUsage>,
     ) -> GroupReport {
@@ -98,50 +108,57 @@ impl Voters {
         let voters: Vec<VoterReport> = nodes.iter().map(|node| group.voter_report(*node, true)).collect();
         let copies = voters.iter().filter(|voter| voter.state == VoterState::Ready).count();
         let health = match copies {
-            _ if copies < Quorum(nodes).size() && !group.is_switching() => Health::Unavailable,
-            _ if copies < nodes.len() => Health::Degraded,
-            ..COPIES => Health::Unreplicated,
-            _ => Health::Healthy,
+            _ if copies < Quorum(nodes).size() && !group.is_voter_change_completing() => {
+                GroupHealth::Unavailable
+            }
+            _ if copies < nodes.len() => GroupHealth::Degraded,
+            ..TARGET_COPY_COUNT => GroupHealth::Unreplicated,
+            _ => GroupHealth::Healthy,
         };
         let change = self.change_report(now, group);
         let obstacle = change.as_ref().err().copied();
-        let lost = nodes.iter().filter_map(|node| group.rosters.get(node)).map(|roster| roster.lost_objects);
+        let lost =
+            nodes.iter().filter_map(|node| group.rosters.get(node)).map(|roster| roster.lost_object_count);
         GroupReport {
             workload: group.name.clone(),
             namespace,
             kind: if group.stores_created_at.is_some() { GroupKind::Stores } else { GroupKind::Exclusive },
             is_deleted,
-            set: group.voters.change(),
+            voter_set_id: group.voters.change(),
             voters,
-            copies,
-            wanted: nodes.len().max(COPIES),
+            available_copies: copies,
+            target_copies: nodes.len().max(TARGET_COPY_COUNT),
             health,
-            change: change.ok().flatten(),
-            obstacle: if health == Health::Unavailable { Some(Obstacle::NoQuorum) } else { obstacle },
+            voter_change: change.ok().flatten(),
+            obstacle: if health == GroupHealth::Unavailable {
+                Some(VoterChangeObstacle::NoQuorum)
+            } else {
+                obstacle
+            },
             stores,
-            lost_objects: lost.max().unwrap_or(0),
+            lost_object_count: lost.max().unwrap_or(0),
         }
     }
 
     /// Returns the risk to a group of stopping `node` now.
-    pub fn risk(&self, now: Mono, group: &Group<'_>, node: NodeId) -> Option<Risk> {
+    pub fn risk_of_stopping(&self, now: Mono, group: &VoterGroup<'_>, node: NodeId) -> Option<NodeStopRisk> {
         let voters = group.voters.lenders();
-        let risk = |kind, obstacle| Some(Risk { workload: group.name.clone(), kind, obstacle });
+        let risk = |kind, obstacle| Some(NodeStopRisk { workload: group.name.clone(), kind, obstacle });
         let change = self.change_report(now, group);
         if !voters.contains(&node) {
             // While cut off from the voters, this node cannot know whether they have elected `node`.
-            let (own, other) = (group.nodes.member(group.me), group.nodes.member(node));
+            let (own, other) = (group.nodes.node_status(group.me), group.nodes.node_status(node));
             let is_state_known = other.reachability == Reachability::Revoked
                 || (group.is_alive(node) && other.zone == own.zone);
-            if change == Err(Obstacle::NoQuorum)
+            if change == Err(VoterChangeObstacle::NoQuorum)
                 && !is_state_known
                 && !group.previous_voters().contains(&node)
             {
-                return risk(RiskKind::Unknown, Some(Obstacle::NoQuorum));
+                return risk(RiskKind::Unknown, Some(VoterChangeObstacle::NoQuorum));
             }
             // An invited node may be elected at any moment, until the voters have seen that it is drained.
             let is_needed = group.previous_voters().contains(&node) || group.is_learner(node);
-            return risk(RiskKind::Moving, change.err()).filter(|_| is_needed);
+            return risk(RiskKind::CopyBeingMoved, change.err()).filter(|_| is_needed);
         }
         let others = || voters.iter().copied().filter(|voter| *voter != node && group.is_alive(*voter));
         let ready = others().filter(|voter| group.has_joined(*voter)).count();
@@ -151,12 +168,12 @@ impl Voters {
             .err()
             .copied()
             .filter(|_| others().count() == ready || !group.has_quorum_joined());
-        let member = group.nodes.member(node);
+        let member = group.nodes.node_status(node);
         match change {
             _ if ready == 0 => risk(RiskKind::OnlyCopy, obstacle),
-            _ if ready < Quorum(voters).size() => risk(RiskKind::Quorum, obstacle),
-            Ok(Some(_)) => risk(RiskKind::Moving, None),
-            Err(obstacle) if member.is_drained => risk(RiskKind::Moving, Some(obstacle)),
+            _ if ready < Quorum(voters).size() => risk(RiskKind::QuorumLost, obstacle),
+            Ok(Some(_)) => risk(RiskKind::CopyBeingMoved, None),
+            Err(obstacle) if member.is_drained => risk(RiskKind::CopyBeingMoved, Some(obstacle)),
             _ => None,
         }
     }

@@ -1,110 +1,119 @@
 //! Determines this node's role in copying a workload's stores, as receiver or source.
 
-use super::view::Group;
+use super::view::VoterGroup;
 use crate::common::Quorum;
 use crate::durability::extension::SourceState;
 use crate::exclusive::Change;
 use crate::replica::plan::{CopyGoal, CopyPlan};
 use orbweave_model::NodeId;
 
-impl Group<'_> {
-    fn standing_of(&self, node: NodeId) -> SourceState {
+impl VoterGroup<'_> {
+    fn source_state_of(&self, node: NodeId) -> SourceState {
         let seal = self.votes.get(&node).and_then(|votes| votes.seals.as_ref()?.last());
-        SourceState { term: self.term_of(node), sealed_for: seal.map(|seal| seal.change) }
+        SourceState {
+            joined_voter_set: self.joined_voter_set(node),
+            sealed_for: seal.map(|seal| seal.change),
+        }
     }
 
-    /// Returns whether this node holds a voter's complete data for its term.
+    /// Returns whether this node holds the complete data of the voter set that it last joined.
     fn has_own_data(&self, discarded: Option<Change>) -> bool {
-        let term = self.tenure.term;
-        self.voters.has((term, self.me)) && discarded != Some(term) && !self.tenure.has_lost_state
+        let term = self.own_status.joined_voter_set;
+        self.voters.has((term, self.me)) && discarded != Some(term) && !self.own_status.has_lost_state
     }
 
-    /// Returns whether a majority of the voters, excluding this node, is available to supply the writes that
-    /// it missed.
+    /// Returns whether a majority of the voters, not counting this node, is available to supply the writes
+    /// that this node missed.
     fn can_catch_up(&self) -> bool {
-        Quorum(self.voters.lenders()).has_majority(|voter| *voter != self.me && self.can_elect(*voter))
+        Quorum(self.voters.lenders())
+            .has_majority(|voter| *voter != self.me && self.can_vote_in_election(*voter))
     }
 
-    /// Returns the plan for the data that this node needs to copy, if any. `discarded` is the term whose data
-    /// it has discarded, and `is_behind` indicates that it may have missed writes.
+    /// Returns the plan for the data that this node needs to copy, if any. `discarded` is the voter set whose
+    /// data this node has discarded, and `is_behind` indicates that this node may have missed writes.
     pub(super) fn copy_plan(&self, discarded: Option<Change>, is_behind: bool) -> Option<CopyPlan> {
-        let (me, tenure, current) = (self.me, self.tenure, self.voters.change());
+        let (me, tenure, current) = (self.me, self.own_status, self.voters.change());
         // Just after a start, this node does not yet know whether its disk is complete.
         let since = self
             .stores_created_at
-            .filter(|_| !self.is_dropped && (tenure.has_intact_state || tenure.has_lost_state))?;
+            .filter(|_| !self.is_data_deleted && (tenure.has_intact_state || tenure.has_lost_state))?;
         let voters = self.voters.lenders();
-        let is_joining = voters.contains(&me) && tenure.term.number() < current.number();
-        if is_joining && (tenure.has_copied || self.voters.is_restart()) {
+        let is_joining = voters.contains(&me) && tenure.joined_voter_set.number() < current.number();
+        if is_joining && (tenure.has_copied_stores || self.voters.has_forced_voters()) {
             return None;
         }
         // After losing its state, this node may already have voted in the current set.
-        let may_have_voted = !is_joining || voters.iter().any(|v| *v != me && self.term_of(*v) == current);
+        let may_have_voted =
+            !is_joining || voters.iter().any(|v| *v != me && self.joined_voter_set(*v) == current);
         let (base, goal) = match &self.voters.next {
             _ if voters.contains(&me) && tenure.has_lost_state && may_have_voted => {
                 ((current, voters), CopyGoal::Repair)
             }
             Some(next) if is_joining => ((next.after, &*self.voters.voters), CopyGoal::Join(current)),
-            _ if voters.contains(&me) && tenure.is_current && self.invited().any(|node| node == me) => {
+            _ if voters.contains(&me)
+                && tenure.is_active_voter
+                && self.invited_nodes().any(|node| node == me) =>
+            {
                 ((current, voters), CopyGoal::Prepare)
             }
-            _ if self.is_learner(me) && discarded == Some(tenure.term) => {
+            _ if self.is_learner(me) && discarded == Some(tenure.joined_voter_set) => {
                 ((current, voters), CopyGoal::Prepare)
             }
-            _ if is_behind && tenure.is_current && self.can_catch_up() => {
+            _ if is_behind && tenure.is_active_voter && self.can_catch_up() => {
                 ((current, voters), CopyGoal::CatchUp)
             }
             _ => return None,
         };
-        let keeps_own = tenure.term == base.0 && self.has_own_data(discarded);
+        let keeps_own = tenure.joined_voter_set == base.0 && self.has_own_data(discarded);
         // A voter that never joined the base set has accepted nothing in it.
-        let is_complete = keeps_own || (tenure.term.number() < base.0.number() && !tenure.has_lost_state);
-        let has_sealed = goal != CopyGoal::Repair && self.standing_of(me).sealed_for == Some(current);
+        let is_complete =
+            keeps_own || (tenure.joined_voter_set.number() < base.0.number() && !tenure.has_lost_state);
+        let has_sealed = goal != CopyGoal::Repair && self.source_state_of(me).sealed_for == Some(current);
         let is_source = |node: &&NodeId| {
             **node != me
                 && self.is_alive(**node)
-                && (base.1.contains(node) || self.term_of(**node) == current)
+                && (base.1.contains(node) || self.joined_voter_set(**node) == current)
         };
         let mut holders: Vec<NodeId> = base.1.iter().chain(voters).filter(is_source).copied().collect();
         holders.sort_unstable();
         holders.dedup();
         let source = |node: &NodeId| {
-            if !self.nodes.member(*node).is_legacy {
+            if !self.nodes.node_status(*node).is_legacy {
                 return Some((*node, None));
             }
             // A node on an older release sends its data only once, so the data must be final.
-            let standing = self.standing_of(*node);
-            let is_final = standing.term == current || standing.sealed_for == Some(current);
+            let standing = self.source_state_of(*node);
+            let is_final = standing.joined_voter_set == current || standing.sealed_for == Some(current);
             (!matches!(goal, CopyGoal::Prepare | CopyGoal::CatchUp) && is_final)
                 .then_some((*node, Some(standing)))
         };
         Some(CopyPlan {
-            since,
-            base: (base.0, base.1.to_vec()),
+            stores_created_at: since,
+            base_voter_set: (base.0, base.1.to_vec()),
             goal,
             keeps_local_replica: keeps_own,
-            counts_itself: matches!(goal, CopyGoal::Join(_))
+            counts_own_replica: matches!(goal, CopyGoal::Join(_))
                 && base.1.contains(&me)
                 && has_sealed
                 && is_complete,
             has_lost_state: tenure.has_lost_state,
             sources: holders.iter().filter_map(source).collect(),
-            holders,
+            object_holders: holders,
         })
     }
 
-    /// Returns this node's standing as a source for a copy from `base`, and whether it has the data of that
-    /// voter set.
-    pub fn as_source(
+    /// Returns this node's voter status for serving a copy of the voter set `base` to the node `to`, and
+    /// whether this node has the data of that set. Returns `None` if this node must not serve the copy.
+    pub fn copy_source_status(
         &self,
         to: NodeId,
         base: Change,
         discarded: Option<Change>,
     ) -> Option<(SourceState, bool)> {
-        if !self.tenure.has_intact_state || !(self.voters.names(&to) || self.is_learner(to)) {
+        if !self.own_status.has_intact_state || !(self.voters.names(&to) || self.is_learner(to)) {
             return None;
         }
-        let (term, standing) = (self.tenure.term, self.standing_of(self.me));
+        let (term, standing) = (self.own_status.joined_voter_set, self.source_state_of(self.me));
         let follows_base =
             self.voters.next.as_ref().is_some_and(|next| next.after == base && next.change == term);
         if term == base || follows_base {
@@ -116,12 +125,14 @@ impl Group<'_> {
         }
     }
 
-    /// Returns whether `to`, a node on an older release, may copy all of this node's data: it must be a
-    /// successor, or a voter that has lost its state.
+    /// Returns whether `to`, a node that runs an older release, may copy all of this node's data. It may if
+    /// it belongs to the next voter set, or is a voter that has lost its state.
     pub fn may_send_full_copy_to(&self, to: NodeId, discarded: Option<Change>) -> bool {
         let seals = self.votes.get(&self.me).and_then(|votes| votes.seals.as_deref()).unwrap_or_default();
         let follows = seals.iter().any(|seal| seal.voters.contains(&to));
-        let votes_too = self.tenure.is_current && self.voters.lenders().contains(&to);
-        (follows || votes_too) && self.tenure.has_intact_state && discarded != Some(self.tenure.term)
+        let votes_too = self.own_status.is_active_voter && self.voters.lenders().contains(&to);
+        (follows || votes_too)
+            && self.own_status.has_intact_state
+            && discarded != Some(self.own_status.joined_voter_set)
     }
 }

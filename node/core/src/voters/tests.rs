@@ -1,12 +1,12 @@
 //! Unit tests for voter selection and election.
 
-use super::election::Campaign;
-use super::history::History;
-use super::planning::{first_voters, next_voters};
-use super::view::{Group, Member, Nodes, PublishedRecords, Reachability};
+use super::election::ElectionProposer;
+use super::history::VoterHistory;
+use super::planning::{choose_initial_voters, choose_next_voters};
+use super::view::{PublishedVoterRecords, Reachability, VoterGroup, VoterNodeLookup, VoterNodeStatus};
 use crate::context::Context;
 use crate::durability::roster::{Election, Roster};
-use crate::durability::{Obstacle, VoterOrder};
+use crate::durability::{VoterChangeObstacle, VoterOrder};
 use crate::exclusive::Exclusive;
 use crate::leases::VoterStatus;
 use crate::testing::TestMesh;
@@ -34,7 +34,7 @@ impl Fleet {
         let papers = TestMesh::new();
         let context = |number: usize| {
             let mut ctx = papers.context(number as u8 + 1);
-            ctx.check = Arc::new(Strict);
+            ctx.signature_verifier = Arc::new(Strict);
             ctx
         };
         Self {
@@ -60,47 +60,55 @@ impl Fleet {
         Exclusive { voters: self.ids(numbers), lease_ms: 2_000, next: None }
     }
 
-    fn group<'a>(&'a self, voters: &'a Exclusive) -> Group<'a> {
-        Group {
+    fn group<'a>(&'a self, voters: &'a Exclusive) -> VoterGroup<'a> {
+        VoterGroup {
             name: &self.name,
             voters,
             stores_created_at: Some(Wall(1)),
-            is_dropped: false,
-            across_zones: false,
+            is_data_deleted: false,
+            spans_zones_by_request: false,
             is_known_to_legacy_nodes: true,
             rosters: BTreeMap::new(),
             votes: BTreeMap::new(),
-            order: None,
+            operator_order: None,
             me: voters.lenders()[0],
-            tenure: VoterStatus { is_current: true, has_intact_state: true, ..VoterStatus::default() },
+            own_status: VoterStatus {
+                is_active_voter: true,
+                has_intact_state: true,
+                ..VoterStatus::default()
+            },
             nodes: self,
         }
     }
 
     /// Returns the sorted indexes of the next voters.
-    fn plan(&self, group: &Group<'_>, is_overdue: bool) -> Result<Option<Vec<usize>>, Obstacle> {
+    fn plan(
+        &self,
+        group: &VoterGroup<'_>,
+        is_overdue: bool,
+    ) -> Result<Option<Vec<usize>>, VoterChangeObstacle> {
         let numbers =
             |next: Vec<NodeId>| next.into_iter().map(|node| self.number(node)).collect::<BTreeSet<_>>();
-        let next = next_voters(group, |_, _| is_overdue, |_| false)?;
+        let next = choose_next_voters(group, |_, _| is_overdue, |_| false)?;
         Ok(next.map(|next| numbers(next).into_iter().collect()))
     }
 
-    fn next(&self, voters: &[usize], is_overdue: bool) -> Result<Option<Vec<usize>>, Obstacle> {
+    fn next(&self, voters: &[usize], is_overdue: bool) -> Result<Option<Vec<usize>>, VoterChangeObstacle> {
         self.plan(&self.group(&self.voters(voters)), is_overdue)
     }
 
     fn first_zones(&self, zone: &str, across_zones: bool) -> Vec<&str> {
-        let first = first_voters(&self.name, self, (zone, across_zones), &self.candidates());
+        let first = choose_initial_voters(&self.name, self, (zone, across_zones), &self.candidates());
         let mut zones: Vec<&str> = first.into_iter().map(|node| self.zones[self.number(node)]).collect();
         zones.sort_unstable();
         zones
     }
 }
 
-impl Nodes for Fleet {
-    fn member(&self, node: NodeId) -> Member<'_> {
+impl VoterNodeLookup for Fleet {
+    fn node_status(&self, node: NodeId) -> VoterNodeStatus<'_> {
         let number = self.number(node);
-        Member {
+        VoterNodeStatus {
             reachability: if self.dead.contains(&number) {
                 Reachability::Unreachable
             } else {
@@ -108,7 +116,7 @@ impl Nodes for Fleet {
             },
             zone: Some(self.zones[number]),
             labels: Some(&self.labels[number]),
-            free_memory: None,
+            free_memory_bytes: None,
             is_legacy: self.legacy.contains(&number),
             is_drained: self.drained.contains(&number),
             keeps_data: false,
@@ -121,18 +129,18 @@ impl Nodes for Fleet {
         self.ids(&(0..self.zones.len()).filter(is_open).collect::<Vec<_>>())
     }
 
-    fn has_large_zone(&self) -> bool {
+    fn has_zone_for_all_copies(&self) -> bool {
         self.zones.iter().any(|zone| self.zones.iter().filter(|other| *other == zone).count() >= 3)
     }
 
-    fn name(&self, node: NodeId) -> String {
+    fn node_name(&self, node: NodeId) -> String {
         node.short()
     }
 }
 
 #[test]
 fn one_voter_grows_to_three_but_not_to_two() {
-    assert_eq!(Fleet::new(&["a", "a"]).next(&[0], false), Err(Obstacle::NoSpareNode));
+    assert_eq!(Fleet::new(&["a", "a"]).next(&[0], false), Err(VoterChangeObstacle::NoSpareNode));
     assert_eq!(Fleet::new(&["a", "a", "a"]).next(&[0], false), Ok(Some(vec![0, 1, 2])));
     let mut two = Fleet::new(&["a", "a"]);
     two.drained.insert(0);
@@ -144,14 +152,14 @@ fn a_drained_voter_is_replaced_immediately_and_a_dead_one_after_the_delay() {
     let mut fleet = Fleet::new(&["a"; 4]);
     assert_eq!(fleet.next(&[0, 1, 2], true), Ok(None));
     fleet.dead.insert(1);
-    assert_eq!(fleet.next(&[0, 1, 2], false), Err(Obstacle::WaitingForVoter));
+    assert_eq!(fleet.next(&[0, 1, 2], false), Err(VoterChangeObstacle::WaitingForVoter));
     fleet.drained.insert(2);
     assert_eq!(fleet.next(&[0, 1, 2], false), Ok(Some(vec![0, 1, 3])));
     assert_eq!(fleet.next(&[0, 1, 2], true), Ok(Some(vec![0, 2, 3])), "the missing copy comes first");
     fleet.legacy.insert(2);
-    assert_eq!(fleet.next(&[0, 1, 2], true), Err(Obstacle::VotersTooOld));
+    assert_eq!(fleet.next(&[0, 1, 2], true), Err(VoterChangeObstacle::VotersTooOld));
     fleet.dead.insert(2);
-    assert_eq!(fleet.next(&[0, 1, 2], true), Err(Obstacle::NoQuorum));
+    assert_eq!(fleet.next(&[0, 1, 2], true), Err(VoterChangeObstacle::NoQuorum));
 }
 
 #[test]
@@ -171,8 +179,8 @@ fn voters_stay_in_a_zone_that_has_three_nodes_unless_asked_to_spread() {
 fn the_voters_of_exclusive_work_stay_in_their_zone() {
     let fleet = Fleet::new(&["a", "b", "c"]);
     let voters = fleet.voters(&[0]);
-    let group = Group { stores_created_at: None, ..fleet.group(&voters) };
-    assert_eq!(fleet.plan(&group, true), Err(Obstacle::NoSpareNode));
+    let group = VoterGroup { stores_created_at: None, ..fleet.group(&voters) };
+    assert_eq!(fleet.plan(&group, true), Err(VoterChangeObstacle::NoSpareNode));
 }
 
 #[test]
@@ -181,7 +189,7 @@ fn no_site_gets_two_of_three_voters() {
     let sites = ["a", "a", "a", "b", "b", "c"];
     fleet.labels = sites.map(|site| [format!("site={site}").parse().unwrap()].into_iter().collect()).to_vec();
     for name in ["shop", "cart", "stock"] {
-        let first = first_voters(&name.parse().unwrap(), &fleet, ("a", false), &fleet.candidates());
+        let first = choose_initial_voters(&name.parse().unwrap(), &fleet, ("a", false), &fleet.candidates());
         assert_eq!(first.iter().map(|node| sites[fleet.number(*node)]).collect::<BTreeSet<_>>().len(), 3);
     }
 }
@@ -190,17 +198,20 @@ fn no_site_gets_two_of_three_voters() {
 fn an_order_for_one_voter_is_not_undone_by_growth() {
     let fleet = Fleet::new(&["a"; 3]);
     let three = fleet.voters(&[0, 1, 2]);
-    let order = Some(VoterOrder { after: three.change(), voters: fleet.ids(&[2]) });
-    assert_eq!(fleet.plan(&Group { order: order.clone(), ..fleet.group(&three) }, false), Ok(Some(vec![2])));
+    let order = Some(VoterOrder { replaced_voter_set: three.change(), voters: fleet.ids(&[2]) });
+    assert_eq!(
+        fleet.plan(&VoterGroup { operator_order: order.clone(), ..fleet.group(&three) }, false),
+        Ok(Some(vec![2]))
+    );
     let small = fleet.voters(&[2]);
-    let unchanged = Group { order: order.clone(), ..fleet.group(&small) };
+    let unchanged = VoterGroup { operator_order: order.clone(), ..fleet.group(&small) };
     assert_eq!(
         fleet.plan(&unchanged, false),
         Ok(Some(vec![0, 1, 2])),
         "an order that changes nothing is ignored"
     );
     let one = three.followed_by(fleet.ids(&[2]));
-    assert_eq!(fleet.plan(&Group { order, ..fleet.group(&one) }, false), Ok(None));
+    assert_eq!(fleet.plan(&VoterGroup { operator_order: order, ..fleet.group(&one) }, false), Ok(None));
 }
 
 /// Simulates an election among three voters, each with its own target and its own outdated view of the other
@@ -209,7 +220,7 @@ fn run_election(fleet: &Fleet, seed: u64, targets: [Option<[usize; 3]>; 3]) -> V
     let (papers, voters) = (TestMesh::new(), fleet.voters(&[0, 1, 2]));
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mut contexts = [1, 2, 3].map(|number| papers.context(number));
-    let mut campaigns = [(); 3].map(|()| Campaign::default());
+    let mut campaigns = [(); 3].map(|()| ElectionProposer::default());
     let mut views = [(); 3].map(|()| BTreeMap::new());
     let mut states: [Option<Election>; 3] = Default::default();
     let mut published = Vec::new();
@@ -219,7 +230,7 @@ fn run_election(fleet: &Fleet, seed: u64, targets: [Option<[usize; 3]>; 3]) -> V
         views[i].insert(voters.voters[other], Arc::new(roster));
         let ctx = &mut contexts[i];
         ctx.now.mono = ctx.now.mono + Duration::from_millis(rng.random_range(0..600));
-        let group = Group { rosters: views[i].clone(), ..fleet.group(&voters) };
+        let group = VoterGroup { rosters: views[i].clone(), ..fleet.group(&voters) };
         let target = targets[i].map(|target| fleet.ids(&target));
         let next = campaigns[i].step(ctx, &group, states[i].clone(), target.as_deref());
         published.extend(next.clone().filter(|_| next != states[i]).map(|next| (ctx.me, next)));
@@ -230,11 +241,15 @@ fn run_election(fleet: &Fleet, seed: u64, targets: [Option<[usize; 3]>; 3]) -> V
 
 /// Returns the distinct voter sets that a node resolves as each state is published.
 fn outcomes(fleet: &Fleet, published: Vec<(NodeId, Election)>) -> BTreeSet<Vec<NodeId>> {
-    let mut seen = PublishedRecords::default();
+    let mut seen = PublishedVoterRecords::default();
     let outcome = |(node, election)| {
         seen.rosters.insert(node, Arc::new(Roster { election: Some(election), ..Roster::default() }));
-        let found =
-            History::default().resolve(&fleet.contexts[0], &fleet.name, &seen, fleet.voters(&[0, 1, 2]));
+        let found = VoterHistory::default().resolve_current_voters(
+            &fleet.contexts[0],
+            &fleet.name,
+            &seen,
+            fleet.voters(&[0, 1, 2]),
+        );
         found.next.map(|next| next.voters)
     };
     published.into_iter().filter_map(outcome).collect()
@@ -266,18 +281,23 @@ fn a_history_proves_the_voters_without_its_signers_and_cannot_be_altered() {
     let (ctx, first) = (&fleet.contexts[0], fleet.voters(&[0, 1, 2]));
     let roster = |election| Arc::new(Roster { election: Some(election), ..Roster::default() });
     let published = run_election(&fleet, 1, [Some([0, 1, 3]), None, None]).into_iter();
-    let seen = PublishedRecords {
+    let seen = PublishedVoterRecords {
         rosters: published.map(|(node, e)| (node, roster(e))).collect(),
         votes: Vec::new(),
     };
-    let mut history = History::default();
-    history.resolve(ctx, &fleet.name, &seen, first.clone());
+    let mut history = VoterHistory::default();
+    history.resolve_current_voters(ctx, &fleet.name, &seen, first.clone());
     let decision = history.merged_with(&[]).remove(0);
     let found = |name: &str, decision| {
         let roster = Arc::new(Roster { history: vec![decision], ..Roster::default() });
-        let seen =
-            PublishedRecords { rosters: BTreeMap::from([(fleet.contexts[4].me, roster)]), votes: Vec::new() };
-        History::default().resolve(ctx, &name.parse().unwrap(), &seen, first.clone()).lenders().to_vec()
+        let seen = PublishedVoterRecords {
+            rosters: BTreeMap::from([(fleet.contexts[4].me, roster)]),
+            votes: Vec::new(),
+        };
+        VoterHistory::default()
+            .resolve_current_voters(ctx, &name.parse().unwrap(), &seen, first.clone())
+            .lenders()
+            .to_vec()
     };
     assert_eq!(found("shop", decision.clone()), fleet.ids(&[0, 1, 3]));
     assert_eq!(found("cart", decision.clone()), first.voters, "the decision is for another workload");

@@ -1,18 +1,18 @@
-//! Forwarding of batches by a gateway that lacks the capacity to run them.
+//! Forwarding of job batches by a gateway that lacks the capacity to run them.
 //!
 //! A batch from the gateway's own zone goes to another zone if no local node has capacity. A batch from
 //! another zone goes to a local node.
 //!
 //! The gateway appears to the requester as the batch's worker. It fetches the batch's inputs so that the
-//! actual worker can fetch them from it, later fetches the output, and signs its own receipt. Coordinators
-//! therefore never deal with nodes in other zones.
+//! actual worker can fetch them from the gateway, later fetches the output, and signs its own receipt. Job
+//! coordinators therefore never deal with nodes in other zones.
 
 use crate::context::Context;
 use crate::io::{LotOutput, Output};
 use crate::job::message::{JobMessage, Ran};
 use crate::job::outcome::Receipt;
 use crate::job::ticket::Pack;
-use crate::jobs::view::View;
+use crate::jobs::view::JobsView;
 use crate::worker::Worker;
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Hash, Mono, NodeId, WorkloadName};
@@ -21,20 +21,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Maximum number of batches that one node forwards concurrently.
-const FORWARDED_MAX: usize = 256;
-/// Time after which a request to a worker is repeated.
-const RETRY_AFTER: Duration = Duration::from_secs(2);
+const FORWARDED_BATCHES_MAX: usize = 256;
+/// Interval at which the run request for a forwarded batch is repeated, to poll the worker for its status.
+const WORKER_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Time without a response after which a worker is considered lost.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(20);
-/// Time for which no batch is forwarded to a node that rejected one.
-const BUSY_PAUSE: Duration = Duration::from_secs(2);
+/// How long no batches are forwarded to a node after it rejected a batch.
+const BUSY_NODE_COOLDOWN: Duration = Duration::from_secs(2);
 
-type Key = (WorkloadName, u32);
+type BatchKey = (WorkloadName, u32);
 
-/// The state of a batch that this node has forwarded to another.
+/// The state of a job batch that this node has forwarded to another node.
 #[derive(Debug)]
-pub(crate) struct Forwarded {
-    pub to: NodeId,
+pub(crate) struct ForwardedBatch {
+    pub worker: NodeId,
     /// Blobs that must be fetched before the batch is forwarded or its result is returned.
     missing_blobs: BTreeSet<Hash>,
     /// The output that the worker reported.
@@ -48,13 +48,13 @@ pub(crate) type BusyNodes = BTreeMap<NodeId, Mono>;
 
 impl Worker {
     /// Forwards a batch that cannot run locally to a node that may have capacity.
-    pub fn forward(&mut self, ctx: &mut Context, view: &View<'_>, key: &Key) {
+    pub fn forward_batch(&mut self, ctx: &mut Context, view: &JobsView<'_>, key: &BatchKey) {
         let now = ctx.now.mono;
         let (Some(batch), Some(known)) = (self.batches.get(key), self.known_jobs.get(&key.0)) else {
             return;
         };
         let forwarded = self.batches.values().filter(|batch| batch.forwarded.is_some()).count();
-        if !view.is_gateway || forwarded >= FORWARDED_MAX {
+        if !view.is_gateway || forwarded >= FORWARDED_BATCHES_MAX {
             return;
         }
         let (asked_by, spec) = (batch.requester, known.spec.clone());
@@ -70,7 +70,7 @@ impl Worker {
             // that have capacity.
             return;
         };
-        let is_busy = |node: &NodeId| self.busy_until.get(node).is_some_and(|until| *until > now);
+        let is_busy = |node: &NodeId| self.busy_until_by_node.get(node).is_some_and(|until| *until > now);
         let candidates: Vec<NodeId> = candidates.into_iter().filter(|node| !is_busy(node)).collect();
         if candidates.is_empty() {
             return;
@@ -79,8 +79,13 @@ impl Worker {
         let Some(needs) = self.required_blobs(ctx, view, key) else { return };
         let Some(batch) = self.batches.get_mut(key) else { return };
         let missing = needs.iter().map(|pack| pack.hash).collect();
-        batch.forwarded =
-            Some(Forwarded { to, missing_blobs: missing, output: None, requested_at: now, last_seen: now });
+        batch.forwarded = Some(ForwardedBatch {
+            worker: to,
+            missing_blobs: missing,
+            output: None,
+            requested_at: now,
+            last_seen: now,
+        });
         let mut providers = vec![asked_by];
         providers.extend(spec.stewards.iter().chain(spec.source.iter().flat_map(|source| &source.stewards)));
         for Pack { hash, size } in needs {
@@ -89,7 +94,12 @@ impl Worker {
     }
 
     /// Returns the blobs that a batch needs in order to run.
-    fn required_blobs(&self, ctx: &Context, view: &View<'_>, (name, number): &Key) -> Option<Vec<Pack>> {
+    fn required_blobs(
+        &self,
+        ctx: &Context,
+        view: &JobsView<'_>,
+        (name, number): &BatchKey,
+    ) -> Option<Vec<Pack>> {
         let (batch, known) = (self.batches.get(&(name.clone(), *number))?, self.known_jobs.get(name)?);
         let release = view.verify_job_release(ctx, known).ok()?;
         let component = Pack { hash: release.statement().blake3, size: release.statement().size };
@@ -98,7 +108,13 @@ impl Worker {
     }
 
     /// Handles a completed or failed blob fetch, and resumes the batches that were waiting for it.
-    pub fn on_blob(&mut self, ctx: &mut Context, view: &View<'_>, hash: Hash, is_fetched: bool) {
+    pub fn on_blob_fetch_finished(
+        &mut self,
+        ctx: &mut Context,
+        view: &JobsView<'_>,
+        hash: Hash,
+        is_fetched: bool,
+    ) {
         let now = ctx.now.mono;
         let waits =
             |batch: &&super::Batch| batch.forwarded.as_ref().is_some_and(|e| e.missing_blobs.contains(&hash));
@@ -117,36 +133,36 @@ impl Worker {
             forwarded.last_seen = now;
             match forwarded.output {
                 Some(output) => self.complete_forwarded(ctx, &key, output),
-                None => self.send_forwarded(ctx, view, &key),
+                None => self.send_forwarded_run_request(ctx, view, &key),
             }
         }
     }
 
     /// Sends the run request for a forwarded batch to its worker. Repeating the request polls the batch's
     /// status.
-    fn send_forwarded(&mut self, ctx: &mut Context, view: &View<'_>, key: &Key) {
+    fn send_forwarded_run_request(&mut self, ctx: &mut Context, view: &JobsView<'_>, key: &BatchKey) {
         let now = ctx.now.mono;
         let Some(needs) = self.required_blobs(ctx, view, key) else { return };
         // The worker fetches these blobs from this node.
-        needs.iter().for_each(|pack| ctx.share(pack.hash, true));
+        needs.iter().for_each(|pack| ctx.set_blob_shared(pack.hash, true));
         let Some(known) = self.known_jobs.get(&key.0) else { return };
         let ticket = Some(known.ticket.clone());
         let Some(batch) = self.batches.get_mut(key) else { return };
         let written = (!batch.upstream_outputs.is_empty()).then(|| batch.upstream_outputs.clone());
         let Some(forwarded) = &mut batch.forwarded else { return };
         forwarded.requested_at = now;
-        let to = forwarded.to;
+        let to = forwarded.worker;
         ctx.send(to, JobMessage::Run(key.0.clone(), key.1, ticket, written));
     }
 
-    /// Handles another node's response about a batch. Returns `true` if this node had forwarded the batch, so
-    /// that it need not process the response as a coordinator.
-    pub fn on_response(
+    /// Handles another node's response about a batch. Returns `true` if this node had forwarded the batch, in
+    /// which case the caller must not also process the response as a job coordinator.
+    pub fn on_batch_response(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
-        key: &Key,
+        key: &BatchKey,
         ran: &Ran,
         is_coordinator: bool,
     ) -> bool {
@@ -168,21 +184,21 @@ impl Worker {
     pub fn on_forwarded_response(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
-        key: &Key,
+        key: &BatchKey,
         ran: &Ran,
     ) -> Option<()> {
         let now = ctx.now.mono;
         let forwarded =
-            self.batches.get_mut(key)?.forwarded.as_mut().filter(|forwarded| forwarded.to == from)?;
+            self.batches.get_mut(key)?.forwarded.as_mut().filter(|forwarded| forwarded.worker == from)?;
         forwarded.last_seen = now;
         match ran {
             Ran::Working => {}
-            Ran::Unknown => self.send_forwarded(ctx, view, key),
+            Ran::Unknown => self.send_forwarded_run_request(ctx, view, key),
             Ran::Busy | Ran::Unable(_) => {
-                self.busy_until.retain(|_, until| *until > now);
-                self.busy_until.insert(from, now + BUSY_PAUSE);
+                self.busy_until_by_node.retain(|_, until| *until > now);
+                self.busy_until_by_node.insert(from, now + BUSY_NODE_COOLDOWN);
                 self.batches.get_mut(key)?.forwarded = None;
             }
             Ran::Receipt(bytes) => self.on_forwarded_receipt(ctx, from, key, bytes)?,
@@ -194,11 +210,11 @@ impl Worker {
         &mut self,
         ctx: &mut Context,
         from: NodeId,
-        key: &Key,
+        key: &BatchKey,
         bytes: &ByteVec,
     ) -> Option<()> {
         let known = self.known_jobs.get(&key.0)?;
-        let (worker, receipt) = Receipt::open(bytes, ctx.mesh, &key.0, &*ctx.check).ok()?;
+        let (worker, receipt) = Receipt::open(bytes, ctx.mesh, &key.0, &*ctx.signature_verifier).ok()?;
         let is_for = known.spec.is_valid_receipt(&receipt, known.identity, key.1);
         let forwarded = self.batches.get_mut(key)?.forwarded.as_mut()?;
         if worker == from && is_for && forwarded.output.is_none() {
@@ -211,33 +227,34 @@ impl Worker {
     }
 
     /// Completes a forwarded batch whose output has been fetched, as if this node had run it.
-    fn complete_forwarded(&mut self, ctx: &mut Context, key: &Key, output: LotOutput) {
+    fn complete_forwarded(&mut self, ctx: &mut Context, key: &BatchKey, output: LotOutput) {
         let forwarded = self.batches.get_mut(key).and_then(|batch| batch.forwarded.take());
         if let Some(forwarded) = forwarded {
-            ctx.send(forwarded.to, JobMessage::Over(key.0.clone(), key.1));
+            ctx.send(forwarded.worker, JobMessage::Over(key.0.clone(), key.1));
         }
         self.end_batch(ctx, key.0.clone(), key.1, Ok(output));
     }
 
     /// Polls the workers of forwarded batches, and requeues the batches whose worker has timed out.
-    pub fn tick_forwarded(&mut self, ctx: &mut Context, view: &View<'_>) {
+    pub fn tick_forwarded(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
         let now = ctx.now.mono;
         let (mut retries, mut lost) = (Vec::new(), Vec::new());
         for (key, batch) in &mut self.batches {
-            // Skip batches that are waiting for blobs: `on_blob` handles the result of each fetch.
+            // Skip batches that are waiting for blobs: `on_blob_fetch_finished` handles the result of each
+            // fetch.
             let Some(forwarded) =
                 batch.forwarded.as_ref().filter(|forwarded| forwarded.missing_blobs.is_empty())
             else {
                 continue;
             };
             if now >= forwarded.last_seen + WORKER_TIMEOUT {
-                lost.push((forwarded.to, JobMessage::Over(key.0.clone(), key.1)));
+                lost.push((forwarded.worker, JobMessage::Over(key.0.clone(), key.1)));
                 batch.forwarded = None;
-            } else if now >= forwarded.requested_at + RETRY_AFTER {
+            } else if now >= forwarded.requested_at + WORKER_POLL_INTERVAL {
                 retries.push(key.clone());
             }
         }
-        retries.iter().for_each(|key| self.send_forwarded(ctx, view, key));
+        retries.iter().for_each(|key| self.send_forwarded_run_request(ctx, view, key));
         for (worker, message) in lost {
             ctx.send(worker, message);
         }

@@ -1,7 +1,7 @@
 //! The job worker: runs batches up to this node's capacity, and signs a receipt for each.
 //!
-//! Receipts stay in memory until they are recorded. A repeated request for a finished batch returns the same
-//! receipt.
+//! A receipt stays in memory until a job coordinator has recorded it. A repeated request for a finished batch
+//! returns the same receipt.
 
 mod forwarded;
 
@@ -12,8 +12,8 @@ use crate::job::message::{JobMessage, Ran};
 use crate::job::outcome::Receipt;
 use crate::job::source::exceeds_input_limit;
 use crate::job::ticket::{JobOptions, JobSpec, LOTS_MAX, Pack};
-use crate::jobs::view::View;
-use forwarded::Forwarded;
+use crate::jobs::view::JobsView;
+use forwarded::ForwardedBatch;
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Hash, Mono, NodeId, PublicKey, Resources, WorkloadName};
 use orbweave_scheduler::zones::room;
@@ -23,14 +23,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum number of batches queued for capacity. The queue lets the next batch start as soon as one ends.
+/// Maximum number of job batches that wait on a worker for free capacity. The queue lets the next batch start
+/// as soon as a running batch ends.
 const QUEUED_BATCHES_MAX: usize = 2;
 /// Time after which a gateway forwards a batch that is still queued.
-const FORWARD_AFTER: Duration = Duration::from_secs(1);
+const BATCH_FORWARD_DELAY: Duration = Duration::from_secs(1);
 /// Time after which a batch that is still queued is returned to the requester.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(3);
+const BATCH_QUEUE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time after which an unacknowledged receipt is resent.
-const RECEIPT_RETRY_AFTER: Duration = Duration::from_secs(5);
+const RECEIPT_RESEND_DELAY: Duration = Duration::from_secs(5);
 /// Maximum time for which an unacknowledged receipt is kept, from the start of its batch.
 const RECEIPT_TTL: Duration = Duration::from_secs(3_600);
 /// Number of cached jobs at which a worker evicts those that have no batches.
@@ -41,7 +42,7 @@ const KNOWN_JOBS_MAX: usize = 1_024;
 pub(crate) struct Worker {
     known_jobs: BTreeMap<WorkloadName, KnownJob>,
     batches: BTreeMap<(WorkloadName, u32), Batch>,
-    busy_until: forwarded::BusyNodes,
+    busy_until_by_node: forwarded::BusyNodes,
 }
 
 /// A job whose ticket this worker has verified.
@@ -51,7 +52,7 @@ pub(crate) struct KnownJob {
     pub author: PublicKey,
     pub spec: Arc<JobSpec>,
     options: JobOptions,
-    /// The signed ticket, to be forwarded with a batch.
+    /// The job's signed ticket (its specification), which is sent along when a batch is forwarded.
     pub ticket: ByteVec,
 }
 
@@ -67,8 +68,8 @@ pub(crate) struct Batch {
     receipt_sent_at: Mono,
     /// Outputs of another job's tasks that are the input of this batch.
     pub upstream_outputs: Vec<Pack>,
-    /// Set while the batch is forwarded to another node.
-    pub forwarded: Option<Forwarded>,
+    /// The forwarding state, while the batch is forwarded to another node.
+    pub forwarded: Option<ForwardedBatch>,
 }
 
 impl Batch {
@@ -84,39 +85,42 @@ impl Worker {
     }
 
     /// Handles a job coordinator's request to run a batch on this node.
-    pub fn on_run(
+    pub fn on_run_request(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
         key: (WorkloadName, u32),
         ticket: Option<ByteVec>,
-        written: Option<Vec<Pack>>,
+        upstream_outputs: Option<Vec<Pack>>,
     ) {
-        let response = match self.accept_batch(ctx, view, from, &key, ticket, written.unwrap_or_default()) {
-            Ok(()) => {
-                self.start_batches(ctx, view);
-                Ran::Working
-            }
-            Err(response) => response,
-        };
+        let response =
+            match self.accept_batch(ctx, view, from, &key, ticket, upstream_outputs.unwrap_or_default()) {
+                Ok(()) => {
+                    self.start_batches(ctx, view);
+                    Ran::Working
+                }
+                Err(response) => response,
+            };
         ctx.send(from, JobMessage::Ran(key.0, key.1, response));
     }
 
     fn accept_batch(
         &mut self,
         ctx: &Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
         key: &(WorkloadName, u32),
         ticket: Option<ByteVec>,
-        written: Vec<Pack>,
+        upstream_outputs: Vec<Pack>,
     ) -> Result<(), Ran> {
         if let Some(ticket) = ticket {
             self.register_ticket(ctx, view, &key.0, &ticket).map_err(Ran::Unable)?;
         }
-        if written.len() > LOTS_MAX as usize || exceeds_input_limit(&written) {
-            return Err(Ran::Unable("the batch's input exceeds the limits".to_owned()));
+        if upstream_outputs.len() > LOTS_MAX as usize || exceeds_input_limit(&upstream_outputs) {
+            return Err(Ran::Unable(
+                "the batch's input exceeds the limit on its size or number of parts".to_owned(),
+            ));
         }
         let known = self.known_jobs.get(&key.0).ok_or(Ran::Unknown)?;
         if !view.may_dispatch(from, &known.spec) || key.1 >= known.spec.lots() {
@@ -136,7 +140,7 @@ impl Worker {
                 None => Ok(()),
             };
         }
-        if known.spec.cancelled || known.spec.deadline <= ctx.wall() {
+        if known.spec.cancelled || known.spec.deadline <= ctx.wall_time() {
             return Err(Ran::Unable("the job was cancelled or its deadline has passed".to_owned()));
         }
         let waiting = self.batches.values().filter(|batch| batch.is_queued()).count();
@@ -149,7 +153,7 @@ impl Worker {
             started_at: now,
             receipt: None,
             receipt_sent_at: now,
-            upstream_outputs: written,
+            upstream_outputs,
             forwarded: None,
         };
         self.batches.insert(key.clone(), batch);
@@ -159,7 +163,7 @@ impl Worker {
     fn register_ticket(
         &mut self,
         ctx: &Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         name: &WorkloadName,
         bytes: &[u8],
     ) -> Result<(), String> {
@@ -184,7 +188,7 @@ impl Worker {
     }
 
     /// Starts as many queued batches as there is capacity for.
-    fn start_batches(&mut self, ctx: &mut Context, view: &View<'_>) {
+    fn start_batches(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
         let waiting = self.batches.iter().filter(|(_, batch)| batch.is_queued());
         for key in waiting.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             let Some(known) = self.known_jobs.get(&key.0) else { continue };
@@ -199,11 +203,8 @@ impl Worker {
             let tasks = spec.tasks_of(key.1);
             // A gateway also receives batches that only other nodes can run.
             let is_fit = spec.requires.matches(view.labels);
-            let width = room(&view.mesh.local_free_capacity(&self.in_use()), &spec.need).min(if is_fit {
-                tasks.len() as u32
-            } else {
-                0
-            });
+            let width = room(&view.mesh.local_free_capacity(&self.resources_in_use()), &spec.need)
+                .min(if is_fit { tasks.len() as u32 } else { 0 });
             let Some(batch) = self.batches.get_mut(&key).filter(|_| width > 0) else { continue };
             (batch.concurrency, batch.started_at) = (width, ctx.now.mono);
             let mut providers = vec![batch.requester];
@@ -237,29 +238,32 @@ impl Worker {
     }
 
     /// Returns the output hashes of finished batches whose receipts have not been recorded yet.
-    pub fn outputs(&self) -> impl Iterator<Item = Hash> {
+    pub fn output_hashes(&self) -> impl Iterator<Item = Hash> {
         let receipts = self.batches.values().filter_map(|batch| batch.receipt.as_ref());
-        receipts.filter_map(|receipt| Some(Receipt::peek(receipt)?.output.hash))
+        receipts.filter_map(|receipt| Some(Receipt::decode_unverified(receipt)?.output.hash))
     }
 
     /// Returns the hashes of the components, inputs and outputs of the batches that this node runs or
     /// forwards.
-    pub fn blobs(&self, ctx: &Context) -> BTreeSet<Hash> {
-        let mut blobs: BTreeSet<Hash> = self.outputs().collect();
+    pub fn blob_hashes_in_use(&self, ctx: &Context) -> BTreeSet<Hash> {
+        let mut blobs: BTreeSet<Hash> = self.output_hashes().collect();
         let mut jobs = BTreeSet::new();
         for ((name, number), batch) in &self.batches {
             let Some(known) = self.known_jobs.get(name) else { continue };
             let inputs = known.spec.inputs.get(*number as usize).into_iter().chain(&batch.upstream_outputs);
             blobs.extend(inputs.map(|pack| pack.hash));
             if jobs.insert(name) {
-                blobs.extend(Release::read(&known.spec.release, &*ctx.check).map(|release| release.blake3));
+                blobs.extend(
+                    Release::read(&known.spec.release, &*ctx.signature_verifier)
+                        .map(|release| release.blake3),
+                );
             }
         }
         blobs
     }
 
     /// Returns the resources used by running batches. They do not count towards any quota.
-    pub fn in_use(&self) -> Resources {
+    pub fn resources_in_use(&self) -> Resources {
         let running =
             self.batches.iter().filter(|(_, batch)| batch.receipt.is_none() && batch.concurrency > 0);
         let usage = running.filter_map(|((job, _), batch)| {
@@ -272,7 +276,7 @@ impl Worker {
     pub fn on_batch_ended(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         name: WorkloadName,
         batch: u32,
         outcome: Result<LotOutput, String>,
@@ -297,9 +301,9 @@ impl Worker {
             Ok(LotOutput { output, failed }) => {
                 let took_ms = now.since(running.started_at).as_millis() as u64;
                 let receipt = Receipt { job: known.identity, lot: batch, output, failed, took_ms };
-                let bytes = ctx.sign(RecordKind::RECEIPT, key.0.as_str(), receipt.encode());
+                let bytes = ctx.sign_record(RecordKind::RECEIPT, key.0.as_str(), receipt.encode());
                 let bytes = ByteVec::from(bytes);
-                ctx.share(output.hash, true);
+                ctx.set_blob_shared(output.hash, true);
                 if let Some(running) = self.batches.get_mut(&key) {
                     (running.receipt, running.receipt_sent_at) = (Some(bytes.clone()), now);
                 }
@@ -309,18 +313,19 @@ impl Worker {
                 self.batches.remove(&key);
                 let event =
                     Event::new(EventKind::Failed, format!("batch {batch} of job {} did not run", key.0));
-                ctx.notify(event.because(why.clone()));
+                ctx.emit_event(event.because(why.clone()));
                 Ran::Unable(why)
             }
         };
         ctx.send(asked_by, JobMessage::Ran(key.0, batch, ran));
     }
 
-    /// Handles notice that a batch has concluded: stops it if it is running, and drops its receipt.
+    /// Handles a notification that a batch needs no further work: stops the batch if it is running, and drops
+    /// its receipt.
     pub fn on_batch_concluded(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
         name: WorkloadName,
         batch: u32,
@@ -333,7 +338,7 @@ impl Worker {
         }
         let Some(ended) = self.batches.remove(&key) else { return };
         if let Some(forwarded) = &ended.forwarded {
-            ctx.send(forwarded.to, JobMessage::Over(key.0.clone(), batch));
+            ctx.send(forwarded.worker, JobMessage::Over(key.0.clone(), batch));
         }
         if ended.receipt.is_none() && ended.concurrency > 0 {
             ctx.emit(Output::StopLot { job: key.0, lot: batch });
@@ -341,9 +346,9 @@ impl Worker {
         self.start_batches(ctx, view);
     }
 
-    /// Resends unacknowledged receipts to the coordinators in rotation, forwards or returns batches that have
-    /// been queued too long, and stops revoked batches.
-    pub fn tick(&mut self, ctx: &mut Context, view: &View<'_>) {
+    /// Resends unacknowledged receipts to the job coordinators in rotation, forwards or returns batches that
+    /// have been queued too long, and stops batches whose component or author was revoked.
+    pub fn tick(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
         let now = ctx.now.mono;
         let mut outgoing = Vec::new();
         self.start_batches(ctx, view);
@@ -351,10 +356,10 @@ impl Worker {
         let stuck = self
             .batches
             .iter()
-            .filter(|(_, batch)| batch.is_queued() && now >= batch.started_at + FORWARD_AFTER);
+            .filter(|(_, batch)| batch.is_queued() && now >= batch.started_at + BATCH_FORWARD_DELAY);
         for key in stuck.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            if self.batches.get(&key).is_some_and(|batch| now < batch.started_at + QUEUE_TIMEOUT) {
-                self.forward(ctx, view, &key);
+            if self.batches.get(&key).is_some_and(|batch| now < batch.started_at + BATCH_QUEUE_TIMEOUT) {
+                self.forward_batch(ctx, view, &key);
                 continue;
             }
             if let Some(batch) = self.batches.remove(&key) {
@@ -373,11 +378,16 @@ impl Worker {
             self.batches.iter().filter(|((job, _), batch)| is_running(batch) && revoked.contains(job));
         for (job, batch) in ended.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             ctx.emit(Output::StopLot { job: job.clone(), lot: batch });
-            self.end_batch(ctx, job, batch, Err("its component or its author was revoked".to_owned()));
+            self.end_batch(
+                ctx,
+                job,
+                batch,
+                Err("the job's component or the key of the job's author was revoked".to_owned()),
+            );
         }
         for ((name, number), batch) in &mut self.batches {
             let Some(receipt) =
-                batch.receipt.as_ref().filter(|_| now >= batch.receipt_sent_at + RECEIPT_RETRY_AFTER)
+                batch.receipt.as_ref().filter(|_| now >= batch.receipt_sent_at + RECEIPT_RESEND_DELAY)
             else {
                 continue;
             };
@@ -400,14 +410,20 @@ impl Worker {
     }
 }
 
-impl View<'_> {
+impl JobsView<'_> {
     /// Verifies a job's release against the current trust state, so that a revoked component stops running.
     fn verify_job_release(&self, ctx: &Context, known: &KnownJob) -> Result<Release, String> {
         if !self.authority.was_entrusted(&known.author, Roles::OPERATE) {
-            return Err("its author's key was revoked".to_owned());
+            return Err("the key of the job's author was revoked".to_owned());
         }
-        let (spec, guard) = (&known.spec, self.guard);
-        Release::verify_for_resume(&spec.release, self.authority, guard, ctx.wall(), &*ctx.check)
-            .map_err(|e| e.to_string())
+        let (spec, guard) = (&known.spec, self.rollback_guard);
+        Release::verify_for_resume(
+            &spec.release,
+            self.authority,
+            guard,
+            ctx.wall_time(),
+            &*ctx.signature_verifier,
+        )
+        .map_err(|e| e.to_string())
     }
 }

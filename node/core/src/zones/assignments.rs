@@ -3,7 +3,7 @@
 
 use super::Zones;
 use crate::allotment::Allotment;
-use crate::catalogue::{Catalogue, Desired};
+use crate::catalogue::{Catalogue, DesiredWorkload};
 use crate::context::Context;
 use crate::io::Output;
 use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName, pieces};
@@ -14,15 +14,15 @@ use std::sync::Arc;
 
 /// The zone to which a slot is assigned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Assignment {
+pub(crate) enum SlotZoneAssignment {
     /// No zone holds the slot, or its zone is releasing it.
     Vacant,
     /// The slot is assigned to this node's zone.
-    Here,
+    ThisZone,
     /// The slot is assigned to another zone, which is not running it yet.
-    Elsewhere,
+    PreparingInOtherZone,
     /// The slot is assigned to another zone, which is running it.
-    RunsElsewhere,
+    RunningInOtherZone,
 }
 
 impl Zones {
@@ -54,11 +54,11 @@ impl Zones {
 
     /// Updates a leader's slot count when an assignment of `slots` slots replaces `previous`.
     fn update_slot_count(&mut self, leader: NodeId, previous: Option<&Allotment>, slots: u32) {
-        let load = self.slot_counts.remove(&leader).unwrap_or(0);
+        let load = self.slot_count_by_leader.remove(&leader).unwrap_or(0);
         let load =
             load.saturating_sub(previous.map_or(0, |previous| previous.claim.len())).saturating_add(slots);
         if load > 0 {
-            self.slot_counts.insert(leader, load);
+            self.slot_count_by_leader.insert(leader, load);
         }
     }
 
@@ -67,37 +67,39 @@ impl Zones {
         self.assignment_records.get(name)?.get(&leader)
     }
 
-    /// Returns the zones that hold slots of a workload, or held some when they were lost.
+    /// Returns the zones that hold slots of a workload, including lost zones that held slots at the time when
+    /// they were lost.
     pub fn zones_holding(&self, name: &WorkloadName) -> BTreeSet<&str> {
         let is_led = |zone: &str| {
-            self.summaries().any(|(node, summary)| summary.zone == zone && self.is_recognized(node))
+            self.summaries().any(|(node, summary)| summary.zone == zone && self.is_recognized_leader(node))
         };
         let all = self.assignment_records.get(name).into_iter().flatten().filter(|(leader, record)| {
-            !record.claim.ranges.is_empty() && (self.is_recognized(**leader) || !is_led(&record.zone))
+            !record.claim.ranges.is_empty() && (self.is_recognized_leader(**leader) || !is_led(&record.zone))
         });
         all.map(|(_, record)| record.zone.as_str()).collect()
     }
 
     /// Returns a workload's zone assignments from recognized leaders.
-    fn recognized_records<'a>(
+    fn recognized_assignment_records<'a>(
         &'a self,
         name: &WorkloadName,
     ) -> impl Iterator<Item = (NodeId, &'a Arc<Allotment>)> {
         let all = self.assignment_records.get(name).into_iter().flatten();
-        all.map(|(leader, record)| (*leader, record)).filter(|(leader, _)| self.is_recognized(*leader))
+        all.map(|(leader, record)| (*leader, record)).filter(|(leader, _)| self.is_recognized_leader(*leader))
     }
 
     /// Returns a workload's zone assignments from the recognized leaders of other zones, and of other parts
     /// of this zone if it is split.
-    pub fn remote_records<'a>(
+    pub fn remote_assignment_records<'a>(
         &'a self,
         name: &WorkloadName,
     ) -> impl Iterator<Item = (NodeId, &'a Arc<Allotment>)> {
         let followed = self.followed_leader;
-        self.recognized_records(name).filter(move |(leader, _)| Some(*leader) != followed)
+        self.recognized_assignment_records(name).filter(move |(leader, _)| Some(*leader) != followed)
     }
 
-    /// Returns the winning claim on a slot among the zones. Its holder is the winning zone's leader.
+    /// Returns the winning claim on a slot among the claims of all zones. The holder in the returned claim is
+    /// the winning zone's leader.
     pub fn winning_claim(&self, catalogue: &Catalogue, name: &WorkloadName, slot: u32) -> Option<Holding> {
         let rule = catalogue.workloads().get(name)?.conflict_policy();
         let holding = |(holder, record): (NodeId, &Arc<Allotment>)| {
@@ -105,13 +107,13 @@ impl Zones {
             let (epoch, phase, score) = (range.epoch, range.phase, range.score);
             Some(Holding { holder, epoch, phase, score, yields: record.yields.contains(slot) })
         };
-        let holdings: Vec<Holding> = self.recognized_records(name).filter_map(holding).collect();
+        let holdings: Vec<Holding> = self.recognized_assignment_records(name).filter_map(holding).collect();
         rivals::keeper(rule, &holdings).copied()
     }
 
     /// Marks a workload's assignments for recomputation, and its slots and routes as changed.
     pub fn invalidate_assignments(&mut self, ctx: &mut Context, name: &WorkloadName) {
-        self.changes.touched.insert(name.clone());
+        self.pending_changes.workloads_to_evaluate.insert(name.clone());
         ctx.emit(Output::RoutesChanged);
         self.stale_assignments.insert(name.clone());
     }
@@ -122,8 +124,9 @@ impl Zones {
         self.stale_assignments.extend(names);
     }
 
-    /// Recomputes a workload's assignments if they are stale. One run covers all zone assignments received
-    /// since the last, because it is expensive for a large workload in many zones.
+    /// Recomputes the assignment of a workload's slots to zones if it is stale. One recomputation covers all
+    /// assignment records received since the previous one, because it is expensive for a large workload in
+    /// many zones.
     pub fn update_assignments(&mut self, now: Mono, catalogue: &Catalogue, name: &WorkloadName) {
         if !self.stale_assignments.remove(name) {
             return;
@@ -132,14 +135,14 @@ impl Zones {
             catalogue.workloads().get(name).filter(|_| self.is_divided_among_zones(catalogue, name));
         let Some(desired) = desired else { return drop(self.assignments.remove(name)) };
         let (rule, followed) = (desired.conflict_policy(), self.followed_leader);
-        let holdings = self.recognized_records(name).flat_map(|(holder, record)| {
+        let holdings = self.recognized_assignment_records(name).flat_map(|(holder, record)| {
             record.split_ranges().map(move |(slots, range, yields)| {
                 let (epoch, phase, score) = (range.epoch, range.phase, range.score);
                 (slots, Some(Holding { holder, epoch, phase, score, yields }))
             })
         });
         // Slots of a lost zone are not vacant while their workload waits for it.
-        let all = self.assignment_records.get(name).filter(|_| !catalogue.contracts().is_empty());
+        let all = self.assignment_records.get(name).filter(|_| !catalogue.partition_contracts().is_empty());
         let awaited = all
             .into_iter()
             .flatten()
@@ -149,21 +152,21 @@ impl Zones {
         let assign = |holdings: &[Option<Holding>]| {
             let keeper = rivals::keeper(rule, holdings.iter().flatten()).filter(|keeper| !keeper.yields);
             match keeper {
-                None if holdings.contains(&None) => Assignment::Elsewhere,
-                None => Assignment::Vacant,
-                Some(keeper) if Some(keeper.holder) == followed => Assignment::Here,
-                Some(keeper) if keeper.phase == Phase::Running => Assignment::RunsElsewhere,
-                Some(_) => Assignment::Elsewhere,
+                None if holdings.contains(&None) => SlotZoneAssignment::PreparingInOtherZone,
+                None => SlotZoneAssignment::Vacant,
+                Some(keeper) if Some(keeper.holder) == followed => SlotZoneAssignment::ThisZone,
+                Some(keeper) if keeper.phase == Phase::Running => SlotZoneAssignment::RunningInOtherZone,
+                Some(_) => SlotZoneAssignment::PreparingInOtherZone,
             }
         };
-        let assignments = pieces(desired.slots(), holdings.chain(awaited), assign);
+        let assignments = pieces(desired.slot_count(), holdings.chain(awaited), assign);
         self.assignments.insert(name.clone(), assignments);
     }
 
     /// Returns whether a workload's slots are divided among several zones. A workload with a replica on each
     /// node has separate slots in each zone instead.
     fn is_divided_among_zones(&self, catalogue: &Catalogue, name: &WorkloadName) -> bool {
-        self.is_multi_zone && !catalogue.workloads().get(name).is_some_and(Desired::is_on_each_node)
+        self.is_multi_zone && !catalogue.workloads().get(name).is_some_and(DesiredWorkload::is_on_each_node)
     }
 
     /// Returns a workload's slot ranges, each with the zone to which it is assigned. In a single-zone mesh,
@@ -172,11 +175,11 @@ impl Zones {
         &self,
         catalogue: &Catalogue,
         name: &WorkloadName,
-    ) -> impl Iterator<Item = (SlotRange, Assignment)> {
+    ) -> impl Iterator<Item = (SlotRange, SlotZoneAssignment)> {
         let is_divided = self.is_divided_among_zones(catalogue, name);
         let known = self.assignments.get(name).filter(|_| is_divided);
-        let slots = catalogue.workloads().get(name).map_or(0, Desired::slots);
-        let whole = if is_divided { Assignment::Vacant } else { Assignment::Here };
+        let slots = catalogue.workloads().get(name).map_or(0, DesiredWorkload::slot_count);
+        let whole = if is_divided { SlotZoneAssignment::Vacant } else { SlotZoneAssignment::ThisZone };
         let whole = (known.is_none() && slots > 0).then_some((SlotRange { start: 0, end: slots }, whole));
         known.into_iter().flatten().copied().chain(whole)
     }
@@ -188,27 +191,29 @@ impl Zones {
         name: &WorkloadName,
         excluded: impl Iterator<Item = SlotRange>,
     ) -> impl Iterator<Item = SlotRange> {
-        let slots = catalogue.workloads().get(name).map_or(0, Desired::slots);
+        let slots = catalogue.workloads().get(name).map_or(0, DesiredWorkload::slot_count);
         let assignments = self.assignments(catalogue, name);
-        let elsewhere = assignments.filter_map(|(slots, to)| (to != Assignment::Here).then_some(slots));
+        let elsewhere =
+            assignments.filter_map(|(slots, to)| (to != SlotZoneAssignment::ThisZone).then_some(slots));
         let taken = excluded.chain(elsewhere).map(|range| (range, ()));
         let pieces = pieces(slots, taken, <[()]>::is_empty).into_iter();
         pieces.filter_map(|(range, is_free)| is_free.then_some(range))
     }
 
-    /// Returns the zone to which a slot is assigned. In a single-zone mesh, that is always this zone.
-    pub fn assignment(&self, catalogue: &Catalogue, name: &WorkloadName, slot: u32) -> Assignment {
+    /// Returns the zone to which a slot is assigned. In a single-zone mesh, every slot is assigned to this
+    /// node's zone.
+    pub fn assignment(&self, catalogue: &Catalogue, name: &WorkloadName, slot: u32) -> SlotZoneAssignment {
         if !self.is_divided_among_zones(catalogue, name) {
-            return Assignment::Here;
+            return SlotZoneAssignment::ThisZone;
         }
         let assignments = self.assignments.get(name).map_or(&[][..], Vec::as_slice);
         let at = assignments.partition_point(|(range, _)| range.end <= slot);
-        assignments.get(at).map_or(Assignment::Vacant, |(_, assignment)| *assignment)
+        assignments.get(at).map_or(SlotZoneAssignment::Vacant, |(_, assignment)| *assignment)
     }
 
     /// Returns the time at which each lost zone was lost.
-    pub fn lost_since(&self) -> impl Iterator<Item = Mono> {
-        self.lost_leaders.values().copied()
+    pub fn zone_loss_times(&self) -> impl Iterator<Item = Mono> {
+        self.lost_at_by_leader.values().copied()
     }
 
     /// Returns whether a workload is waiting for the return of the lost zone whose last leader was `leader`.
@@ -219,15 +224,15 @@ impl Zones {
         name: &WorkloadName,
         leader: NodeId,
     ) -> bool {
-        let absence = self.lost_leaders.get(&leader).map(|since| Absence::Lost(now.since(*since)));
+        let absence = self.lost_at_by_leader.get(&leader).map(|since| Absence::Lost(now.since(*since)));
         catalogue
-            .contracts()
+            .partition_contracts()
             .get(name)
             .zip(absence)
             .is_some_and(|(contract, absence)| contract.keeps(absence))
     }
 
-    /// Returns the lost zone that a slot is waiting for, and the time at which it was lost.
+    /// Returns the lost zone whose return a slot is waiting for, and the time at which that zone was lost.
     pub fn awaited_zone(
         &self,
         now: Mono,
@@ -236,7 +241,7 @@ impl Zones {
         slot: u32,
     ) -> Option<(&str, Mono)> {
         let mut lost = self
-            .lost_leaders
+            .lost_at_by_leader
             .iter()
             .filter(|(leader, _)| self.waits_for_lost_zone(now, catalogue, name, **leader));
         let allotments = self.assignment_records.get(name)?;

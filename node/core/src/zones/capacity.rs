@@ -1,12 +1,13 @@
-//! Free capacity: computes it for this zone's summary, and looks it up for other zones.
+//! Computes this zone's free capacity for its summary, and looks up the free capacity of other zones in their
+//! summaries.
 
 use super::Zones;
-use super::view::View;
+use super::view::LocalNodeView;
 use crate::catalogue::Catalogue;
 use crate::cordon::Service;
 use crate::node_info::NodeInfo;
 use crate::summary::{ROOMS_MAX, Room, VALUES_MAX};
-use crate::workload::{WorkloadSpec, per_replica};
+use crate::workload::{WorkloadSpec, resources_per_replica};
 use orbweave_model::{Labels, NodeId, Resources, Selector};
 use orbweave_scheduler::zones::room;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,14 +30,16 @@ impl Zones {
     /// Formats the other zones that have capacity for a replica, as in "in zone a or b". Returns `None` if
     /// there are none.
     pub fn format_zones_with_capacity(&self, own_zone: &str, spec: &WorkloadSpec) -> Option<String> {
-        let need = per_replica(&spec.need);
+        let need = resources_per_replica(&spec.need);
         let fits = |place: &Room| {
             spec.requires.matches(&place.labels) && room(&place.total, &need) > 0 && place.most.fits(&need)
         };
         let zones: BTreeSet<&str> = self
             .gateways
             .iter()
-            .filter(|(leader, gateway)| gateway.summary.zone != own_zone && self.is_recognized(**leader))
+            .filter(|(leader, gateway)| {
+                gateway.summary.zone != own_zone && self.is_recognized_leader(**leader)
+            })
             .filter(|(_, gateway)| gateway.summary.rooms.iter().any(fits))
             .map(|(_, gateway)| gateway.summary.zone.as_str())
             .collect();
@@ -46,9 +49,9 @@ impl Zones {
 }
 
 /// Groups this zone's nodes by their labels, and returns the free capacity of each group.
-pub(super) fn capacity_by_labels(view: &View<'_>) -> Vec<Room> {
+pub(super) fn capacity_by_labels(view: &LocalNodeView<'_>) -> Vec<Room> {
     let mut values: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    let places = free_capacity_by_node(view.catalogue, view.nodes, view.peers.alive());
+    let places = free_capacity_by_node(view.catalogue, view.nodes, view.peers.live_members());
     for (key, value) in places.iter().flat_map(|(_, labels, _)| labels.iter()) {
         let values = values.entry(key).or_default();
         if values.len() <= VALUES_MAX {
@@ -85,14 +88,14 @@ pub(crate) fn free_capacity_by_node<'a>(
 ) -> Vec<(NodeId, &'a Labels, Resources)> {
     let mut used: BTreeMap<NodeId, Resources> = BTreeMap::new();
     for (name, holders) in catalogue.claims() {
-        let need = catalogue.need_of(name);
+        let need = catalogue.replica_resources(name);
         for (holder, claim) in holders {
             let used = used.entry(*holder).or_default();
             *used = used.plus(&need.times(claim.len()));
         }
     }
     let place = |node: NodeId| {
-        let info = nodes.get(&node).filter(|_| catalogue.service(node) == Service::Open)?;
+        let info = nodes.get(&node).filter(|_| catalogue.service_state(node) == Service::Open)?;
         let used = used.get(&node).copied().unwrap_or_default();
         Some((node, &info.labels, info.capacity.minus(&used)))
     };

@@ -1,7 +1,7 @@
-//! Selects the leader that this zone follows and the recognized leaders of other zones, based on gateway
-//! summaries and on this zone's live members.
+//! Selects the leader of this node's zone, and the leaders of other zones whose assignments are in effect,
+//! based on gateway summaries and on this zone's live members.
 
-use super::view::View;
+use super::view::LocalNodeView;
 use super::zone::GATEWAYS;
 use super::{Gateway, Zones};
 use crate::context::Context;
@@ -18,7 +18,7 @@ impl Zones {
     pub fn on_summary(
         &mut self,
         ctx: &Context,
-        view: &View<'_>,
+        view: &LocalNodeView<'_>,
         node: NodeId,
         summary: Arc<Summary>,
     ) -> bool {
@@ -49,17 +49,17 @@ impl Zones {
         }
     }
 
-    /// Selects the leaders again if an input has changed, and returns whether it did. Changes in other zones
-    /// are deferred until `is_deciding` indicates that a decision depends on them.
-    pub fn review(&mut self, ctx: &mut Context, view: &View<'_>, is_deciding: bool) -> bool {
+    /// Selects the zone leaders again if an input has changed, and returns whether it did. Changes in other
+    /// zones are deferred until `is_deciding` indicates that a decision depends on them.
+    pub fn review_leaders(&mut self, ctx: &mut Context, view: &LocalNodeView<'_>, is_deciding: bool) -> bool {
         if !(self.is_review_due || is_deciding && self.is_review_deferred) {
             return false;
         }
         (self.is_review_due, self.is_review_deferred) = (false, false);
         // This node's responsibility for dialling other zones may have changed.
-        self.changes.dial_targets_changed = true;
+        self.pending_changes.dial_targets_changed = true;
         let own_zone = view.info.zone.as_str();
-        let many = view.peers.has_remote_link()
+        let many = view.peers.has_link_to_other_zone()
             || self.gateways.values().any(|gateway| gateway.summary.zone != own_zone);
         if !many && !self.is_multi_zone {
             return false;
@@ -67,7 +67,7 @@ impl Zones {
         self.rank_gateways(view);
         // A gateway's generation is a timestamp. Ignore those far in the future, which would remain the
         // latest forever.
-        let horizon = (ctx.wall() + limit::CLOCK_AHEAD_MAX).0;
+        let horizon = (ctx.wall_time() + limit::CLOCK_AHEAD_MAX).0;
         let led = |(_, gateway): &(&NodeId, &Gateway)| {
             let Summary { zone, generation, .. } = &*gateway.summary;
             gateway.is_leader() && zone == own_zone && *generation <= horizon
@@ -93,29 +93,31 @@ impl Zones {
             != (many, followed, &counted);
         (self.is_multi_zone, self.followed_leader, self.recognized_leaders) = (many, followed, counted);
         self.update_lost_zones(ctx, view);
-        self.report_states(ctx, own_zone);
+        self.update_zone_states(ctx, own_zone);
         if differs {
             let names = self.assignment_records.keys().chain(self.assignments.keys()).cloned();
             for name in names.collect::<BTreeSet<_>>() {
                 self.invalidate_assignments(ctx, &name);
             }
-            self.changes.all_touched = true;
+            self.pending_changes.must_evaluate_all = true;
         }
         true
     }
 
-    /// Selects this zone's gateways: the first live members by rendezvous hashing.
+    /// Selects this zone's gateways: the top-ranked live members by rendezvous hashing.
     ///
     /// The first gateway that is already a leader stays the leader even if a higher-ranked node joins,
-    /// because a new leader must republish all zone assignments. A node in self-doubt changes nothing,
-    /// because it may see only part of the zone.
-    fn rank_gateways(&mut self, view: &View<'_>) {
-        if view.is_scheduled || (view.peers.in_self_doubt() && !self.ranked_gateways.is_empty()) {
+    /// because a new leader must republish all zone assignments. A node that suspects that it is isolated
+    /// keeps its previous selection, because it may see only part of the zone.
+    fn rank_gateways(&mut self, view: &LocalNodeView<'_>) {
+        if view.has_scheduled_links
+            || (view.peers.is_isolation_suspected() && !self.ranked_gateways.is_empty())
+        {
             return;
         }
         // Nodes of the previous version do not support zones.
         let supports_zones = |node: &NodeId| view.nodes.get(node).is_some_and(|info| info.lives_ms.is_some());
-        let members = view.peers.alive().filter(supports_zones);
+        let members = view.peers.live_members().filter(supports_zones);
         let mut ranks = rank::placers(&view.info.zone, 0, members, GATEWAYS);
         if let Some(leader) = ranks.iter().position(|node| self.leads_own_zone(view, *node)) {
             ranks[..=leader].rotate_right(1);
@@ -123,9 +125,9 @@ impl Zones {
         self.ranked_gateways = ranks;
     }
 
-    /// Returns whether `node` leads this zone according to a summary from its current incarnation. A
-    /// restarted node has no leader state.
-    pub(super) fn leads_own_zone(&self, view: &View<'_>, node: NodeId) -> bool {
+    /// Returns whether `node` leads this zone, according to a summary from its current incarnation. Summaries
+    /// from before a restart do not count, because a restarted node has lost its leader state.
+    pub(super) fn leads_own_zone(&self, view: &LocalNodeView<'_>, node: NodeId) -> bool {
         let incarnation = view.peers.generation_of(node);
         self.gateways.get(&node).is_some_and(|gateway| {
             let published_in = gateway.summary.life;
@@ -137,12 +139,13 @@ impl Zones {
         })
     }
 
-    /// Returns the leader to follow: the top-ranked gateway once it leads, and until then the previous
-    /// leader. A dead leader is skipped if another node has led since.
+    /// Chooses the node that this node treats as its zone's leader: the top-ranked gateway once that gateway
+    /// leads, and until then the previous leader. A dead leader is skipped if another node has led since.
     ///
-    /// A leader's summary and zone assignments outlive its restart, until it publishes new ones or another
-    /// node leads. So no slot moves because a leader restarts or is suspected.
-    fn choose_leader(&self, view: &View<'_>) -> Option<NodeId> {
+    /// A leader's summary and zone assignments stay in effect after it restarts, until it publishes new ones
+    /// or another node leads. As a result, no slot moves because a leader restarts or is suspected of having
+    /// failed.
+    fn choose_leader(&self, view: &LocalNodeView<'_>) -> Option<NodeId> {
         let leads = |node: &NodeId| {
             let leads = |gateway: &Gateway| gateway.is_leader() && gateway.summary.zone == view.info.zone;
             view.nodes.contains_key(node) && self.gateways.get(node).is_some_and(leads)
@@ -167,9 +170,9 @@ impl Zones {
         first.or_else(before).or_else(last).or_else(silent)
     }
 
-    /// Returns the leaders whose zone assignments are in effect. In this zone, these are the followed leader
-    /// and the leaders of split-off parts. In other zones, they are all leaders that the followed leader does
-    /// not report as gone.
+    /// Returns the leaders whose zone assignments are in effect. In this zone, these are the leader
+    /// `followed` and, if the zone is partitioned, the leaders of its other parts. In other zones, they are
+    /// all leaders that `followed` does not report as gone.
     fn choose_recognized_leaders(&self, own_zone: &str, followed: Option<NodeId>) -> BTreeSet<NodeId> {
         let summary = followed.and_then(|leader| self.gateways.get(&leader)).map(|gateway| &gateway.summary);
         let counts = |(node, gateway): (&NodeId, &Gateway)| {
@@ -198,22 +201,22 @@ impl Zones {
     }
 
     /// Records the last leader of each lost zone, because workloads may wait for those zones.
-    fn update_lost_zones(&mut self, ctx: &Context, view: &View<'_>) {
-        if view.catalogue.contracts().is_empty() {
-            return self.lost_leaders.clear();
+    fn update_lost_zones(&mut self, ctx: &Context, view: &LocalNodeView<'_>) {
+        if view.catalogue.partition_contracts().is_empty() {
+            return self.lost_at_by_leader.clear();
         }
         let mut last: BTreeMap<&str, Option<(u64, NodeId)>> = BTreeMap::new();
         let is_remote = |gateway: &Gateway| gateway.is_leader() && gateway.summary.zone != view.info.zone;
         for (node, gateway) in self.gateways.iter().filter(|(_, gateway)| is_remote(gateway)) {
             let leader = last.entry(&gateway.summary.zone).or_insert(Some((0, *node)));
-            if self.is_recognized(*node) {
+            if self.is_recognized_leader(*node) {
                 *leader = None;
             } else if let Some(leader) = leader {
                 *leader = (*leader).max((gateway.summary.generation, *node));
             }
         }
-        let since = |node: NodeId| self.lost_leaders.get(&node).copied().unwrap_or(ctx.now.mono);
+        let since = |node: NodeId| self.lost_at_by_leader.get(&node).copied().unwrap_or(ctx.now.mono);
         let lost = last.into_values().flatten().map(|(_, node)| (node, since(node))).collect();
-        self.lost_leaders = lost;
+        self.lost_at_by_leader = lost;
     }
 }

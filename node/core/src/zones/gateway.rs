@@ -5,7 +5,7 @@
 
 use super::capacity::capacity_by_labels;
 use super::slots::{HeldSlots, VacantSlots};
-use super::view::View;
+use super::view::LocalNodeView;
 use super::zone::{GATEWAYS, ZoneState};
 use super::{Gateway, Zones};
 use crate::context::Context;
@@ -24,23 +24,24 @@ use std::time::Duration;
 /// Time for which all gateways of a zone must be down before the zone is considered lost. It lets the zone's
 /// members detect the failure and replace the gateways.
 pub const ZONE_GRACE: Duration = Duration::from_secs(10);
-/// Time for a new leader to become known everywhere. After it, the previous leader's zone assignments are
-/// ignored.
-const HANDOVER_DELAY: Duration = Duration::from_secs(5);
-/// Generation increase above which a node is assumed to have become a gateway again. Refuting a death report
-/// adds one, whereas becoming a gateway again adds the elapsed milliseconds.
-const NEW_TERM_GENERATION_GAP: u64 = 100;
+/// Time allowed for all nodes to learn of a zone's new leader. After this time, the previous leader's zone
+/// assignments are ignored.
+const LEADER_HANDOVER_DELAY: Duration = Duration::from_secs(5);
+/// Increase in a gateway's generation above which the node is assumed to have become a gateway again.
+/// Refuting a false report of its failure adds only one to the generation, whereas becoming a gateway again
+/// adds the elapsed milliseconds.
+const GATEWAY_RESTART_GENERATION_GAP: u64 = 100;
 /// Time after which a gateway that has never been seen is considered down.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time within which a new leader is expected to have contacted the gateways of other zones.
 const GATEWAY_DISCOVERY_TIME: Duration = Duration::from_secs(30);
-/// Minimum time between becoming a gateway and leading, so that other nodes receive the summary before the
-/// zone assignments.
+/// Minimum time for which a node must be a gateway before it may lead its zone, so that other nodes receive
+/// its summary before its zone assignments.
 const LEADERSHIP_DELAY: Duration = Duration::from_secs(1);
-/// Minimum interval between summaries: first if the gateway itself changed, second if only the member count
-/// or free capacity changed.
+/// Minimum intervals between publishing two zone summaries. The first element applies if the gateway's own
+/// details changed, and the second if only the member count or free capacity changed.
 const SUMMARY_MIN_INTERVALS: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(30)];
-/// Interval at which an unchanged summary is republished: a third of its TTL.
+/// Interval at which an unchanged zone summary is republished: a third of the summary's time to live.
 const SUMMARY_REFRESH_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
 /// This node's state while it is a gateway.
@@ -60,28 +61,28 @@ pub(super) struct GatewayState {
     capacity_checked_at: Mono,
     /// The gateways that are down, each with the time at which it went down.
     down_since: BTreeMap<NodeId, Mono>,
-    /// Gateways of zones that were already lost when this node became a gateway. They count as lost until
-    /// they are seen.
-    initially_lost: BTreeSet<NodeId>,
-    /// Leaders of this zone that its own membership does not report as alive, each with the time at which
-    /// that began.
+    /// Gateways of zones that were already lost when this node became a gateway. Each counts as lost until
+    /// this node has contact with it.
+    initially_lost_gateways: BTreeSet<NodeId>,
+    /// Leaders of this zone that the zone's membership protocol does not report as alive, each with the time
+    /// since which it has been missing.
     leaders_missing_since: BTreeMap<NodeId, Mono>,
     /// Leaders of other zones whose zone assignments are to be ignored.
     gone_leaders: BTreeSet<NodeId>,
-    /// Leaders of other parts of this zone, if it is split.
+    /// Leaders of the other parts of this zone, if the zone is partitioned.
     pub split_leaders: BTreeSet<NodeId>,
     /// The slots that this zone holds. Maintained only while this node is the leader.
     pub held_slots: BTreeMap<WorkloadName, Vec<(SlotRange, HeldSlots)>>,
     /// Slots that no zone holds.
     pub vacant_slots: BTreeMap<WorkloadName, Vec<(SlotRange, VacantSlots)>>,
     /// Workloads that recently could not be placed in this zone, each with the time until which the zone
-    /// takes none of its slots.
+    /// takes no more of that workload's slots.
     pub backoff_until: BTreeMap<WorkloadName, Mono>,
     /// The time at which each workload's last zone assignment was published.
-    pub published_at: BTreeMap<WorkloadName, Mono>,
-    /// Workloads to review at `next_review`.
+    pub assignment_published_at: BTreeMap<WorkloadName, Mono>,
+    /// Workloads whose zone assignments are to be reviewed at `next_review_at`.
     pub review_queue: BTreeSet<WorkloadName>,
-    pub next_review: Mono,
+    pub next_review_at: Mono,
 }
 
 impl GatewayState {
@@ -99,7 +100,7 @@ impl Zones {
     /// gateway.
     pub fn next_timeout(&self) -> Option<Mono> {
         let gate = self.own_gateway.as_ref()?;
-        let review_at = (gate.is_leader && !gate.review_queue.is_empty()).then_some(gate.next_review);
+        let review_at = (gate.is_leader && !gate.review_queue.is_empty()).then_some(gate.next_review_at);
         [gate.membership.next_timeout(), review_at].into_iter().flatten().min()
     }
 
@@ -110,7 +111,7 @@ impl Zones {
     }
 
     /// Makes this node a gateway, or ends that role, as required. Returns `true` if it became a gateway.
-    pub fn review_gateway_role(&mut self, ctx: &mut Context, view: &View<'_>) -> bool {
+    pub fn review_gateway_role(&mut self, ctx: &mut Context, view: &LocalNodeView<'_>) -> bool {
         let wanted = self.is_multi_zone
             && view.may_be_gateway
             && (self.ranked_gateways.contains(&ctx.me) || self.is_interim_gateway(ctx, view));
@@ -127,13 +128,14 @@ impl Zones {
         }
     }
 
-    /// Returns whether this node should be a temporary gateway: it discovered another zone before its own
-    /// zone's gateways did, and substitutes for them until they have had time to connect.
-    fn is_interim_gateway(&self, ctx: &Context, view: &View<'_>) -> bool {
+    /// Returns whether this node should be a temporary gateway. That is the case if it discovered another
+    /// zone before its own zone's gateways did, until those gateways have had time to connect.
+    fn is_interim_gateway(&self, ctx: &Context, view: &LocalNodeView<'_>) -> bool {
         let now = ctx.now.mono;
         let own = |gateway: &&Gateway| gateway.summary.zone == view.info.zone;
         let mut leaders = self.gateways.values().filter(own).filter_map(|g| g.leader_since);
-        if leaders.any(|since| since + GATEWAY_DISCOVERY_TIME <= now) || !view.peers.has_remote_link() {
+        if leaders.any(|since| since + GATEWAY_DISCOVERY_TIME <= now) || !view.peers.has_link_to_other_zone()
+        {
             return false;
         }
         let others = self.gateways.iter().filter(|(node, g)| **node != ctx.me && own(g));
@@ -144,13 +146,13 @@ impl Zones {
         self.own_gateway.is_some() || (others < GATEWAYS && self.multi_zone_since + delay <= now)
     }
 
-    fn become_gateway(&mut self, ctx: &mut Context, view: &View<'_>) {
+    fn become_gateway(&mut self, ctx: &mut Context, view: &LocalNodeView<'_>) {
         let now = ctx.now.mono;
-        self.changes.dial_targets_changed = true;
-        let generation = ctx.wall().0;
+        self.pending_changes.dial_targets_changed = true;
+        let generation = ctx.wall_time().0;
         let mut seed = [0; 32];
         ctx.rng.fill_bytes(&mut seed);
-        let timing = self.timing.clone();
+        let timing = self.membership_timing.clone();
         let membership = Membership::new(MembershipConfig { me: ctx.me, generation, seed, timing }, now);
         self.own_gateway = Some(GatewayState {
             started_at: now,
@@ -162,24 +164,24 @@ impl Zones {
             conflicting_workloads: BTreeSet::new(),
             capacity_checked_at: now,
             down_since: BTreeMap::new(),
-            initially_lost: self.gateways_of_lost_zones(&view.info.zone),
+            initially_lost_gateways: self.gateways_of_lost_zones(&view.info.zone),
             leaders_missing_since: BTreeMap::new(),
             gone_leaders: BTreeSet::new(),
             split_leaders: BTreeSet::new(),
             held_slots: BTreeMap::new(),
             vacant_slots: BTreeMap::new(),
             backoff_until: BTreeMap::new(),
-            published_at: BTreeMap::new(),
+            assignment_published_at: BTreeMap::new(),
             review_queue: BTreeSet::new(),
-            next_review: now,
+            next_review_at: now,
         });
     }
 
-    fn resign_as_gateway(&mut self, ctx: &mut Context, view: &View<'_>) {
-        if let Some(generation) = self.leave(ctx) {
+    fn resign_as_gateway(&mut self, ctx: &mut Context, view: &LocalNodeView<'_>) {
+        if let Some(generation) = self.leave_gateway_membership(ctx) {
             let summary =
                 Summary { office: Office::None, ..self.build_summary(ctx, view, generation, false) };
-            ctx.publish(
+            ctx.publish_record(
                 RecordKind::SUMMARY,
                 &ctx.me.to_string(),
                 with_roster_support(&summary.encode()),
@@ -190,16 +192,16 @@ impl Zones {
 
     /// Leaves the gateway membership and notifies the other gateways. Returns this node's gateway generation,
     /// or `None` if it was not a gateway.
-    pub fn leave(&mut self, ctx: &mut Context) -> Option<u64> {
+    pub fn leave_gateway_membership(&mut self, ctx: &mut Context) -> Option<u64> {
         let mut gate = self.own_gateway.take()?;
         gate.membership.leave(ctx.now.mono);
-        flush_membership(ctx, &mut gate.membership);
+        flush_gateway_membership(ctx, &mut gate.membership);
         Some(gate.generation)
     }
 
     /// Updates the gateway membership from a node's summary, which may show that the node has stopped being a
     /// gateway.
-    pub fn on_gateway(&mut self, node: NodeId, summary: &Summary) {
+    pub fn update_gateway_membership(&mut self, node: NodeId, summary: &Summary) {
         let Some(gate) = &mut self.own_gateway else { return };
         if summary.office == Office::None {
             gate.membership.forget(node);
@@ -208,8 +210,9 @@ impl Zones {
         }
     }
 
-    /// Handles a summary or zone assignment under this node's key that the current incarnation did not
-    /// publish. It comes from an incarnation that is missing from the store, or from a clone.
+    /// Handles a summary or zone assignment that is signed with this node's key, but that the current process
+    /// did not publish. Such a record comes from an earlier run whose data is missing from this node's
+    /// database, or from a clone of this node.
     ///
     /// Returns `true` if this node will override the record by republishing its own. A node that does not
     /// represent its zone accepts the record, as all other nodes do.
@@ -234,7 +237,8 @@ impl Zones {
         }
     }
 
-    /// Records evidence that a peer, which may be a gateway, is alive although there is no usable link to it.
+    /// Records evidence that a peer is alive although there is no usable link to it, so that the gateway
+    /// membership protocol does not declare it down.
     pub fn mark_seen_indirectly(&mut self, now: Mono, peer: NodeId) {
         if let Some(gate) = &mut self.own_gateway {
             gate.membership.mark_seen_indirectly(now, peer);
@@ -244,7 +248,7 @@ impl Zones {
     /// Returns whether a node in another zone may be alive: its zone is not lost, and it is not a gateway
     /// that is down.
     pub fn may_be_alive(&self, zone: &str, node: NodeId) -> bool {
-        self.states.get(zone).is_some_and(|state| *state != ZoneState::Lost)
+        self.state_by_zone.get(zone).is_some_and(|state| *state != ZoneState::Lost)
             && !self.own_gateway.as_ref().is_some_and(|gate| gate.down_since.contains_key(&node))
     }
 
@@ -259,7 +263,7 @@ impl Zones {
     }
 
     /// Handles a datagram of the gateway membership protocol.
-    pub fn on_datagram(&mut self, now: Mono, from: NodeId, bytes: &[u8]) {
+    pub fn on_gateway_datagram(&mut self, now: Mono, from: NodeId, bytes: &[u8]) {
         let is_known = self.gateways.contains_key(&from);
         if let Some(gate) = self.own_gateway.as_mut().filter(|_| is_known) {
             // An invalid datagram affects only its sender, so the error is ignored.
@@ -268,17 +272,19 @@ impl Zones {
     }
 
     /// Processes the pending outputs of the gateway membership protocol.
-    pub fn drain_membership(&mut self, ctx: &mut Context) {
+    pub fn drain_gateway_membership(&mut self, ctx: &mut Context) {
         if let Some(gate) = &mut self.own_gateway
-            && let Some(generation) = flush_membership(ctx, &mut gate.membership)
+            && let Some(generation) = flush_gateway_membership(ctx, &mut gate.membership)
         {
-            let wall = ctx.wall().0;
+            let wall = ctx.wall_time().0;
             // A clone of this node's disk was a gateway more recently. Overtaking its generation one
             // refutation at a time would take minutes, so jump ahead. A malicious member can trigger this
             // too, but can advance the generation only to the current time.
-            if generation > gate.generation.saturating_add(NEW_TERM_GENERATION_GAP) && generation < wall {
+            if generation > gate.generation.saturating_add(GATEWAY_RESTART_GENERATION_GAP)
+                && generation < wall
+            {
                 gate.membership.outgrow(ctx.now.mono, wall - 1);
-                flush_membership(ctx, &mut gate.membership);
+                flush_gateway_membership(ctx, &mut gate.membership);
             }
             gate.generation = gate.membership.generation();
             self.is_review_due = true;
@@ -289,7 +295,7 @@ impl Zones {
     ///
     /// Until the gateways in one part of a split zone declare those in the other part down, each part uses
     /// its own view, and both may run the same slots.
-    fn update_gateway_liveness(&mut self, ctx: &Context, view: &View<'_>) {
+    fn update_gateway_liveness(&mut self, ctx: &Context, view: &LocalNodeView<'_>) {
         let now = ctx.now.mono;
         let Some(mut gate) = self.own_gateway.take() else { return };
         let mut down = BTreeMap::new();
@@ -298,7 +304,7 @@ impl Zones {
                 _ if node == ctx.me || !gateway.is_active() => false,
                 MemberState::Down | MemberState::Left => true,
                 MemberState::Unknown => {
-                    gate.initially_lost.contains(&node)
+                    gate.initially_lost_gateways.contains(&node)
                         || gateway.first_seen.max(gate.started_at) + FIRST_CONTACT_TIMEOUT <= now
                 }
                 _ => false,
@@ -306,7 +312,7 @@ impl Zones {
             if is_down {
                 down.insert(node, gate.down_since.get(&node).copied().unwrap_or(now));
             } else {
-                gate.initially_lost.remove(&node);
+                gate.initially_lost_gateways.remove(&node);
             }
         }
         gate.down_since = down;
@@ -328,12 +334,12 @@ impl Zones {
             };
             let is_successor = |(other, gateway): (&NodeId, &Gateway)| {
                 !gate.down_since.contains_key(other)
-                    && gateway.leader_since.is_some_and(|at| at + HANDOVER_DELAY <= now)
+                    && gateway.leader_since.is_some_and(|at| at + LEADER_HANDOVER_DELAY <= now)
             };
             // The leader is gone if all gateways of its zone are down, or if another node leads the zone.
             let all_down = others().all(|(other, _)| gate.down_since.contains_key(other));
             let last = others().filter_map(|(other, _)| gate.down_since.get(other)).max().max(Some(since))?;
-            let is_lost = gate.initially_lost.contains(node) || *last + ZONE_GRACE <= now;
+            let is_lost = gate.initially_lost_gateways.contains(node) || *last + ZONE_GRACE <= now;
             let is_gone = others().any(is_successor) || (all_down && is_lost);
             (gateway.is_leader() && *zone != view.info.zone && is_gone).then_some(*node)
         };
@@ -341,7 +347,7 @@ impl Zones {
         // this gateway has never seen it, the other zones' summaries decide: they would have reported it as
         // gone by now.
         let led_long = self.gateways.get(&ctx.me).and_then(|own| own.leader_since);
-        let led_long = led_long.is_some_and(|since| since + HANDOVER_DELAY * 3 <= now);
+        let led_long = led_long.is_some_and(|since| since + LEADER_HANDOVER_DELAY * 3 <= now);
         let is_split_off = |(node, gateway): (&NodeId, &Gateway)| {
             let remote = self.gateways.values().filter(|g| g.is_leader() && g.summary.zone != view.info.zone);
             let mut remote = remote.peekable();
@@ -355,7 +361,7 @@ impl Zones {
             let known_generation = gate.membership.generation_of(*node);
             let apart = gateway.is_leader()
                 && known_generation.is_none_or(|known| {
-                    known <= gateway.summary.generation.saturating_add(NEW_TERM_GENERATION_GAP)
+                    known <= gateway.summary.generation.saturating_add(GATEWAY_RESTART_GENERATION_GAP)
                 })
                 && gate
                     .leaders_missing_since
@@ -369,15 +375,16 @@ impl Zones {
         self.own_gateway = Some(gate);
     }
 
-    /// Returns the time within which other zones detect the failure of one of this zone's gateways. A gateway
-    /// that they consider alive for longer has not failed, but is partitioned from its zone.
+    /// Returns the time within which other zones detect the failure of one of this zone's gateways. If a
+    /// gateway is missing in its own zone but other zones consider it alive for longer than this, it has not
+    /// failed, but is partitioned from its zone.
     fn split_detection_delay(&self) -> Duration {
-        let Timing { wan, gossip_period, .. } = &self.timing;
+        let Timing { wan, gossip_period, .. } = &self.membership_timing;
         wan.patience + wan.timeout_min.saturating_mul(wan.attempts.into()) + gossip_period.saturating_mul(2)
     }
 
-    /// Returns whether it is still unknown if the previous leader failed or leads another part of the zone.
-    /// Its zone assignments stay in effect until that is known.
+    /// Returns whether it is still unknown if the previous leader has failed or leads another part of a
+    /// partitioned zone. The previous leader's zone assignments stay in effect until this is known.
     fn is_previous_leader_uncertain(&self, now: Mono, gate: &GatewayState) -> bool {
         let missing =
             self.followed_leader.and_then(|leader| Some((leader, *gate.leaders_missing_since.get(&leader)?)));
@@ -386,11 +393,15 @@ impl Zones {
         })
     }
 
-    /// Starts or stops leading. The top-ranked gateway leads once its summary has had time to spread, and
-    /// continues until its successor has taken over.
+    /// Makes this node start or stop leading its zone, as required. The top-ranked gateway leads once its
+    /// summary has had time to spread, and continues until its successor has taken over.
     ///
-    /// If this node starts leading, returns the workloads whose slots it must [take over](Self::take_over).
-    pub fn review_leadership(&mut self, ctx: &mut Context, view: &View<'_>) -> Option<Vec<WorkloadName>> {
+    /// If this node starts leading, returns the workloads whose slots it must [take over](Self::take_over_slots).
+    pub fn review_leadership(
+        &mut self,
+        ctx: &mut Context,
+        view: &LocalNodeView<'_>,
+    ) -> Option<Vec<WorkloadName>> {
         self.update_gateway_liveness(ctx, view);
         let now = ctx.now.mono;
         let first = self.ranked_gateways.first().copied();
@@ -407,7 +418,7 @@ impl Zones {
     }
 
     /// Publishes the zone's summary if it has changed or is due for a refresh.
-    pub fn publish_summary(&mut self, ctx: &mut Context, view: &View<'_>) {
+    pub fn publish_summary(&mut self, ctx: &mut Context, view: &LocalNodeView<'_>) {
         let now = ctx.now.mono;
         let Some(gate) = &self.own_gateway else { return };
         let (leads, generation, is_contradicted) =
@@ -417,7 +428,7 @@ impl Zones {
             None => true,
             Some((_, at)) if now.since(*at) < SUMMARY_MIN_INTERVALS[0] => false,
             // Rate-limited, because two processes with the same key would override each other indefinitely.
-            Some((_, at)) if is_contradicted && now.since(*at) >= self.progress_interval() => true,
+            Some((_, at)) if is_contradicted && now.since(*at) >= self.progress_publish_interval() => true,
             Some((last, at)) => {
                 // Computing free capacity requires a scan of all nodes.
                 let with_capacity =
@@ -443,7 +454,7 @@ impl Zones {
             if is_contradicted {
                 ctx.publish_correction(RecordKind::SUMMARY, &key, body);
             } else {
-                ctx.publish(RecordKind::SUMMARY, &key, body, Vec::new());
+                ctx.publish_record(RecordKind::SUMMARY, &key, body, Vec::new());
             }
             if let Some(gate) = &mut self.own_gateway {
                 (gate.last_summary, gate.has_conflicting_summary) = (Some((summary, now)), false);
@@ -451,7 +462,13 @@ impl Zones {
         }
     }
 
-    fn build_summary(&self, ctx: &Context, view: &View<'_>, generation: u64, with_capacity: bool) -> Summary {
+    fn build_summary(
+        &self,
+        ctx: &Context,
+        view: &LocalNodeView<'_>,
+        generation: u64,
+        with_capacity: bool,
+    ) -> Summary {
         let gate = self.own_gateway.as_ref();
         let named = |list: fn(&GatewayState) -> &BTreeSet<NodeId>| {
             gate.map(|gate| list(gate).iter().copied().collect()).unwrap_or_default()
@@ -463,8 +480,8 @@ impl Zones {
             generation,
             addresses: view.info.addresses.clone(),
             certificate: ByteVec::from(view.info.certificate.to_vec()),
-            members: u32::try_from(view.peers.alive().count()).unwrap_or(u32::MAX),
-            slots: self.slot_counts.get(&ctx.me).copied().unwrap_or(0),
+            members: u32::try_from(view.peers.live_members().count()).unwrap_or(u32::MAX),
+            slots: self.slot_count_by_leader.get(&ctx.me).copied().unwrap_or(0),
             rooms: if with_capacity { capacity_by_labels(view) } else { Vec::new() },
             // Only the leader reports these lists for the zone.
             gone: if leads { named(|gate| &gate.gone_leaders) } else { Vec::new() },
@@ -474,9 +491,9 @@ impl Zones {
     }
 }
 
-/// Sends the pending datagrams of the gateway membership. Returns this node's new generation if it had been
-/// declared down.
-fn flush_membership(ctx: &mut Context, gateways: &mut Membership) -> Option<u64> {
+/// Sends the pending datagrams of the gateway membership protocol. Returns this node's new generation if
+/// other gateways had declared this node down.
+fn flush_gateway_membership(ctx: &mut Context, gateways: &mut Membership) -> Option<u64> {
     let mut renewed = None;
     while let Some(output) = gateways.poll_output() {
         match output {

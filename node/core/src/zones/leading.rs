@@ -10,18 +10,18 @@
 
 use super::gateway::GatewayState;
 use super::slots::{
-    ClaimedSlots, HeldSlots, SlotDecision, SlotFact, Stage, VacantSlots, decide_slots, epoch_after,
+    ClaimedSlots, HeldSlots, SlotDecision, SlotFact, SlotProgress, VacantSlots, decide_slots, next_epoch,
     winning_local_claim,
 };
-use super::view::View;
+use super::view::LocalNodeView;
 use super::{Gateway, Zones};
 use crate::allotment::Allotment;
-use crate::catalogue::Desired;
+use crate::catalogue::DesiredWorkload;
 use crate::claim::{Claim, ClaimRange, EPOCH_MAX};
 use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::summary::{Room, Summary};
-use crate::workload::per_replica;
+use crate::workload::resources_per_replica;
 use orbweave_model::{Hash, NodeId, SlotRange, Slots, WorkloadName, limit, pieces};
 use orbweave_scheduler::candidate::{Candidate, Need};
 use orbweave_scheduler::policy::Policy;
@@ -33,63 +33,68 @@ use std::time::Duration;
 
 /// Delay per rank before a zone takes a vacant slot: the zone at rank n waits n times this. It gives the
 /// preceding zone time to fetch the component and publish its assignment.
-const DELAY_PER_RANK: Duration = Duration::from_secs(3);
-/// Additional delay before taking a slot that a zone has held before, because a newer zone assignment may be
-/// in transit.
+const CLAIM_DELAY_PER_ZONE_RANK: Duration = Duration::from_secs(3);
+/// Additional delay before a zone takes a slot that some zone has held before. The delay lets a newer zone
+/// assignment for the slot arrive, in case one is in transit.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(2);
 /// Time after which the zone releases a slot that it could not place on any node.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time for which a zone takes no slots of a workload after releasing some.
-const RELEASE_BACKOFF: Duration = Duration::from_secs(60);
+const SLOT_RELEASE_BACKOFF: Duration = Duration::from_secs(60);
 /// Time for which a zone takes no slots of a workload after finding that it has no capacity for any.
 const NO_CAPACITY_BACKOFF: Duration = Duration::from_secs(3);
 /// Minimum interval between reviews of zone assignments. Changes within it are processed together.
-const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
-/// Lower and upper limit of the interval between a workload's zone assignments that differ only in the
-/// progress of its slots. The interval grows with the number of zones, so that no node receives more than
-/// twenty per second. It is capped because a malicious member can invent zones.
-const PROGRESS_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
-const PROGRESS_INTERVAL_PER_ZONE: Duration = Duration::from_millis(50);
-/// Maximum time for which a leader continues while waiting for its successor to take over its slots.
+const ASSIGNMENT_REVIEW_INTERVAL: Duration = Duration::from_millis(250);
+/// Lower and upper limits of the interval at which a leader publishes progress-only updates to a workload's
+/// zone assignment. The interval grows with the number of zones, so that no node receives more than twenty
+/// updates per second. It is capped because a malicious member can invent zones.
+const PROGRESS_PUBLISH_INTERVAL_RANGE: (Duration, Duration) =
+    (Duration::from_secs(1), Duration::from_secs(10));
+const PROGRESS_PUBLISH_INTERVAL_PER_ZONE: Duration = Duration::from_millis(50);
+/// Maximum time for which an outgoing zone leader stays in its role while waiting for its successor to take
+/// over the zone's slots.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The slots of a workload that this zone holds, and those that it may take.
+/// The result of a leader's review of one workload: the slots that this zone holds, and the vacant slots that
+/// it may take.
 #[derive(Debug, Default)]
-pub(crate) struct Review {
-    held: Vec<(SlotRange, HeldSlots, Stage)>,
+pub(crate) struct SlotReview {
+    held_slots: Vec<(SlotRange, HeldSlots, SlotProgress)>,
     /// Vacant slots that this zone may take now, each with the highest epoch at which any zone held it.
-    due: Vec<(SlotRange, u64)>,
+    takeable_slots: Vec<(SlotRange, u64)>,
     /// Total number of vacant slots.
     vacant_count: u32,
     /// The first slot that this zone can take now, or is first in line for.
-    next_slot: Option<u32>,
+    next_slot_to_take: Option<u32>,
 }
 
-impl Review {
-    pub fn next_slot(&self) -> Option<u32> {
-        self.next_slot
+impl SlotReview {
+    pub fn next_slot_to_take(&self) -> Option<u32> {
+        self.next_slot_to_take
     }
 
     /// Returns whether all slots that this zone holds are running the current specification.
     ///
-    /// Until they are, the zone's nodes request the component from the leader: a rollout may introduce a new
-    /// component, nodes claim per-node replicas themselves, and the leader may have succeeded another.
-    pub fn are_all_running(&self, desired: Option<&Desired>) -> bool {
+    /// Until they are, the zone's nodes may request the component from the leader, because a rollout may
+    /// introduce a new component, nodes claim per-node replicas themselves, and the leader may have just
+    /// replaced another leader.
+    pub fn are_all_running(&self, desired: Option<&DesiredWorkload>) -> bool {
         let wanted = desired.map(|desired| desired.spec.generation);
-        let is_current = |stage: &Stage| stage.phase == Phase::Running && stage.generation == wanted;
-        self.held.iter().all(|(.., stage)| is_current(stage))
+        let is_current =
+            |stage: &SlotProgress| stage.phase == Phase::Running && stage.spec_generation == wanted;
+        self.held_slots.iter().all(|(.., stage)| is_current(stage))
     }
 }
 
 impl Zones {
-    /// Makes this node the leader. Returns the workloads of which the previous leader held slots, which must
-    /// be [taken over](Self::take_over).
-    pub(super) fn start_leading(&mut self, ctx: &Context, view: &View<'_>) -> Vec<WorkloadName> {
+    /// Makes this node its zone's leader. Returns the workloads in which the previous leader held slots. The
+    /// caller must [take over](Self::take_over_slots) those slots.
+    pub(super) fn start_leading(&mut self, ctx: &Context, view: &LocalNodeView<'_>) -> Vec<WorkloadName> {
         let Some(gate) = &mut self.own_gateway else { return Vec::new() };
         gate.is_leader = true;
         gate.held_slots.clear();
         gate.review_queue.extend(view.catalogue.workloads().keys().cloned());
-        gate.next_review = ctx.now.mono;
+        gate.next_review_at = ctx.now.mono;
         let Some((_, previous)) = self.last_leader else { return Vec::new() };
         let names = view.catalogue.workloads().keys();
         names.filter(|name| self.assignment_record(name, previous).is_some()).cloned().collect()
@@ -98,37 +103,51 @@ impl Zones {
     /// Takes over the previous leader's slots of a workload. `claimed` lists the slots that this zone's nodes
     /// claim.
     ///
-    /// If there were several previous leaders, the one that became a gateway last is used. This zone may not
-    /// have followed it, in which case other zones may count slots twice, or not at all, for a few seconds.
-    pub fn take_over(&mut self, view: &View<'_>, name: &WorkloadName, claimed: Vec<ClaimedSlots>) {
+    /// If there were several previous leaders, the slots come from the leader that most recently became a
+    /// gateway. This zone may have been following a different leader, in which case other zones may count
+    /// slots twice, or not at all, for a few seconds.
+    pub fn take_over_slots(
+        &mut self,
+        view: &LocalNodeView<'_>,
+        name: &WorkloadName,
+        claimed: Vec<ClaimedSlots>,
+    ) {
         let Some((_, previous)) = self.last_leader else { return };
         let record = self.assignment_records.get(name).and_then(|all| all.get(&previous));
         let (Some(record), Some(gate)) = (record, &mut self.own_gateway) else { return };
         let is_split_off = gate.split_leaders.contains(&previous);
         let desired = view.catalogue.workloads().get(name);
-        let rule = desired.map(Desired::conflict_policy).unwrap_or_default();
+        let rule = desired.map(DesiredWorkload::conflict_policy).unwrap_or_default();
         let held = record.split_ranges().map(|(slots, range, given_back)| {
             let epoch = (range.epoch + u64::from(is_split_off)).min(EPOCH_MAX);
-            let taken =
-                HeldSlots { epoch, score: range.score, unplaced_since: None, is_releasing: given_back };
+            let taken = HeldSlots {
+                claim_epoch: epoch,
+                placement_score: range.score,
+                unplaced_since: None,
+                is_releasing: given_back,
+            };
             (slots, SlotFact::Held(taken))
         });
         // Do not wait for absent nodes in a part of the zone that has its own leader.
-        let claimed = claimed.into_iter().filter(|claimed| !is_split_off || !claimed.is_absent);
-        let taken = pieces(desired.map_or(0, Desired::slots), held.chain(claimed.map(claim_fact)), |facts| {
-            // Slots that run in another part of a split zone stay with that part.
-            let is_mine = !is_split_off || winning_local_claim(rule, facts).is_some();
-            facts.iter().find_map(|fact| match fact {
-                SlotFact::Held(taken) if is_mine => Some(*taken),
-                _ => None,
-            })
-        });
+        let claimed = claimed.into_iter().filter(|claimed| !is_split_off || !claimed.is_holder_absent);
+        let taken = pieces(
+            desired.map_or(0, DesiredWorkload::slot_count),
+            held.chain(claimed.map(claim_to_slot_fact)),
+            |facts| {
+                // Slots that run in another part of a split zone stay with that part.
+                let is_mine = !is_split_off || winning_local_claim(rule, facts).is_some();
+                facts.iter().find_map(|fact| match fact {
+                    SlotFact::Held(taken) if is_mine => Some(*taken),
+                    _ => None,
+                })
+            },
+        );
         let taken = taken.into_iter().filter_map(|(slots, taken)| Some((slots, taken?)));
         gate.held_slots.insert(name.clone(), taken.collect());
     }
 
     /// Returns whether the successor `next` holds all of this leader's slots, or the handover has timed out.
-    pub(super) fn is_handover_complete(&self, ctx: &Context, view: &View<'_>, next: NodeId) -> bool {
+    pub(super) fn is_handover_complete(&self, ctx: &Context, view: &LocalNodeView<'_>, next: NodeId) -> bool {
         let (Some(gate), Some(gateway)) = (&self.own_gateway, self.gateways.get(&next)) else {
             return false;
         };
@@ -137,7 +156,7 @@ impl Zones {
         };
         let holds = |(name, taken): (&WorkloadName, &Vec<(SlotRange, HeldSlots)>)| {
             let record = self.assignment_record(name, next);
-            let end = view.catalogue.workloads().get(name).map_or(0, Desired::slots);
+            let end = view.catalogue.workloads().get(name).map_or(0, DesiredWorkload::slot_count);
             let mut kept = taken.iter().filter(|(_, taken)| !taken.is_releasing);
             kept.all(|(slots, _)| {
                 let wanted = SlotRange { end: slots.end.min(end), ..*slots };
@@ -158,14 +177,15 @@ impl Zones {
     }
 
     /// Queues a changed workload for review, if this node is the leader.
-    pub fn enqueue(&mut self, name: &WorkloadName) {
+    pub fn enqueue_review(&mut self, name: &WorkloadName) {
         if let Some(gate) = self.own_gateway.as_mut().filter(|gate| gate.is_leader) {
             gate.review_queue.insert(name.clone());
         }
     }
 
-    /// Queues the workloads whose vacant slots were waiting for `component`, which has been fetched.
-    pub fn on_component(&mut self, view: &View<'_>, component: Hash) {
+    /// Queues a review of each workload whose vacant slots were waiting for `component`. Called when the
+    /// component has been fetched.
+    pub fn on_component_fetched(&mut self, view: &LocalNodeView<'_>, component: Hash) {
         let Some(gate) = self.own_gateway.as_mut().filter(|gate| gate.is_leader) else { return };
         let needs = |name: &&WorkloadName| {
             view.catalogue.workloads().get(*name).is_some_and(|desired| desired.uses_component(component))
@@ -177,10 +197,10 @@ impl Zones {
     /// does nothing unless this node is the leader.
     pub fn tick(&mut self, ctx: &Context) {
         let now = ctx.now.mono;
-        let publish_interval = self.progress_interval();
+        let publish_interval = self.progress_publish_interval();
         let Some(gate) = self.own_gateway.as_mut().filter(|gate| gate.is_leader) else { return };
         gate.backoff_until.retain(|_, until| *until > now);
-        gate.published_at.retain(|_, at| *at + publish_interval > now);
+        gate.assignment_published_at.retain(|_, at| *at + publish_interval > now);
         gate.review_queue.extend(gate.vacant_slots.keys().cloned());
         let unplaced = |(_, taken): &(SlotRange, HeldSlots)| taken.unplaced_since.is_some();
         let waiting = gate.held_slots.iter().filter(|(_, taken)| taken.iter().any(unplaced));
@@ -188,13 +208,13 @@ impl Zones {
     }
 
     /// Removes and returns the queued workloads, if a review is due.
-    pub fn take_queue(&mut self, ctx: &Context) -> BTreeSet<WorkloadName> {
+    pub fn take_review_queue(&mut self, ctx: &Context) -> BTreeSet<WorkloadName> {
         let now = ctx.now.mono;
         let is_due = |gate: &&mut GatewayState| {
-            gate.is_leader && now >= gate.next_review && !gate.review_queue.is_empty()
+            gate.is_leader && now >= gate.next_review_at && !gate.review_queue.is_empty()
         };
         let Some(gate) = self.own_gateway.as_mut().filter(is_due) else { return BTreeSet::new() };
-        gate.next_review = now + REVIEW_INTERVAL;
+        gate.next_review_at = now + ASSIGNMENT_REVIEW_INTERVAL;
         std::mem::take(&mut gate.review_queue)
     }
 
@@ -204,30 +224,31 @@ impl Zones {
         taken.iter().find(|(_, taken)| taken.unplaced_since.is_some()).map(|(slots, _)| slots.start)
     }
 
-    /// Reviews all slots of a workload. `claimed` lists the slots that this zone's nodes claim, and
-    /// `awaits_contact` is whether the unplaced slots are waiting for a scheduled contact.
+    /// Decides which slots of a workload this zone keeps, releases or may take. `claimed` lists the slots
+    /// that this zone's nodes claim, and `awaits_contact` is whether the unplaced slots are waiting for a
+    /// scheduled contact.
     pub fn review_slots(
         &mut self,
         ctx: &Context,
-        view: &View<'_>,
+        view: &LocalNodeView<'_>,
         name: &WorkloadName,
         (claimed, awaits_contact): (Vec<ClaimedSlots>, bool),
-    ) -> Review {
-        let Some(mut gate) = self.own_gateway.take() else { return Review::default() };
+    ) -> SlotReview {
+        let Some(mut gate) = self.own_gateway.take() else { return SlotReview::default() };
         let verdicts = self.evaluate_slots(ctx, view, &mut gate, name, (claimed, awaits_contact));
-        let mut review = Review::default();
+        let mut review = SlotReview::default();
         let mut vacant: Vec<(SlotRange, VacantSlots)> = Vec::new();
         for (slots, verdict) in verdicts {
             match verdict {
-                SlotDecision::Held(taken, stage) => review.held.push((slots, taken, stage)),
+                SlotDecision::Held(taken, stage) => review.held_slots.push((slots, taken, stage)),
                 SlotDecision::Vacant(since) => vacant.push((slots, since)),
-                SlotDecision::Released | SlotDecision::Elsewhere => {}
+                SlotDecision::Released | SlotDecision::HeldByOtherZone => {}
             }
         }
         if vacant.is_empty() {
             gate.vacant_slots.remove(name);
         } else {
-            self.find_due_slots(ctx, view, &gate, name, &vacant, &mut review);
+            self.find_takeable_slots(ctx, view, &gate, name, &vacant, &mut review);
             gate.vacant_slots.insert(name.clone(), vacant);
         }
         self.own_gateway = Some(gate);
@@ -237,7 +258,7 @@ impl Zones {
     fn evaluate_slots(
         &self,
         ctx: &Context,
-        view: &View<'_>,
+        view: &LocalNodeView<'_>,
         gate: &mut GatewayState,
         name: &WorkloadName,
         (claimed, awaits_contact): (Vec<ClaimedSlots>, bool),
@@ -249,7 +270,7 @@ impl Zones {
         let assignments = self.assignments(view.catalogue, name);
         let leaders = self.assignment_records.get(name).filter(|_| !desired.is_on_each_node());
         let allotted = leaders.into_iter().flatten().flat_map(|(leader, record)| {
-            let elsewhere = self.is_recognized(*leader) && self.followed_leader != Some(*leader);
+            let elsewhere = self.is_recognized_leader(*leader) && self.followed_leader != Some(*leader);
             let parts = record.split_ranges();
             parts.map(move |(slots, range, back)| {
                 (slots, SlotFact::InAssignmentRecord(range.epoch, elsewhere && !back))
@@ -260,15 +281,15 @@ impl Zones {
             .chain(vacant.map(|(slots, vacant)| (*slots, SlotFact::Vacant(vacant.since))))
             .chain(assignments.map(|(slots, assignment)| (slots, SlotFact::Assigned(assignment))))
             .chain(allotted)
-            .chain(claimed.into_iter().map(claim_fact));
+            .chain(claimed.into_iter().map(claim_to_slot_fact));
         let rule = desired.conflict_policy();
         let placement_timeout = if awaits_contact { Duration::MAX } else { PLACEMENT_TIMEOUT };
         // Retry only after every other zone has had a chance to take the slots.
         let zones = u32::try_from(self.zone_count()).unwrap_or(u32::MAX);
-        let retry_after =
-            placement_timeout.saturating_add(RELEASE_BACKOFF.max(DELAY_PER_RANK.saturating_mul(zones)));
+        let retry_after = placement_timeout
+            .saturating_add(SLOT_RELEASE_BACKOFF.max(CLAIM_DELAY_PER_ZONE_RANK.saturating_mul(zones)));
         let mut placement_failed = false;
-        let verdicts = pieces(desired.slots(), facts, |facts| {
+        let verdicts = pieces(desired.slot_count(), facts, |facts| {
             let verdict = decide_slots(now, rule, (placement_timeout, retry_after), facts);
             let previous =
                 facts.iter().any(|fact| matches!(fact, SlotFact::Held(taken) if taken.is_releasing));
@@ -280,20 +301,20 @@ impl Zones {
             verdict
         });
         if placement_failed && !desired.is_on_each_node() {
-            gate.backoff_until.insert(name.clone(), now + RELEASE_BACKOFF);
+            gate.backoff_until.insert(name.clone(), now + SLOT_RELEASE_BACKOFF);
         }
         verdicts
     }
 
     /// Finds the vacant slots that this zone may take now, given its rank, and stores them in `review`.
-    fn find_due_slots(
+    fn find_takeable_slots(
         &self,
         ctx: &Context,
-        view: &View<'_>,
+        view: &LocalNodeView<'_>,
         gate: &GatewayState,
         name: &WorkloadName,
         vacant: &[(SlotRange, VacantSlots)],
-        review: &mut Review,
+        review: &mut SlotReview,
     ) {
         let now = ctx.now.mono;
         let all: Vec<SlotRange> = vacant.iter().map(|(slots, _)| *slots).collect();
@@ -301,15 +322,16 @@ impl Zones {
         let is_due = |(slots, rank): &(SlotRange, usize)| {
             let at = vacant.partition_point(|(range, _)| range.end <= slots.start);
             let vacant = vacant.get(at).map(|(_, vacant)| *vacant)?;
-            let guard = if vacant.epoch_seen > 0 { TAKEOVER_DELAY } else { Duration::ZERO };
-            let rank = DELAY_PER_RANK.saturating_mul(u32::try_from(*rank).unwrap_or(u32::MAX));
-            (vacant.since + guard + rank <= now).then_some((*slots, vacant.epoch_seen))
+            let guard = if vacant.highest_epoch > 0 { TAKEOVER_DELAY } else { Duration::ZERO };
+            let rank = CLAIM_DELAY_PER_ZONE_RANK.saturating_mul(u32::try_from(*rank).unwrap_or(u32::MAX));
+            (vacant.since + guard + rank <= now).then_some((*slots, vacant.highest_epoch))
         };
-        review.due = ranks.iter().filter_map(is_due).collect();
+        review.takeable_slots = ranks.iter().filter_map(is_due).collect();
         review.vacant_count = count_slots(&all);
-        let next = review.due.first().map(|(slots, _)| *slots);
+        let next = review.takeable_slots.first().map(|(slots, _)| *slots);
         let next = next.or_else(|| ranks.iter().find(|(_, rank)| *rank == 0).map(|(slots, _)| *slots));
-        review.next_slot = next.filter(|_| !gate.backoff_until.contains_key(name)).map(|slots| slots.start);
+        review.next_slot_to_take =
+            next.filter(|_| !gate.backoff_until.contains_key(name)).map(|slots| slots.start);
     }
 
     /// Starts a backoff for a workload because this zone has no capacity for its slots.
@@ -319,18 +341,20 @@ impl Zones {
         }
     }
 
-    /// Takes up to `capacity` of the vacant slots that are due. Slots taken from a dark satellite whose own
-    /// zone has no surrogate stay in this zone when the satellite returns.
-    pub fn take_vacant(
+    /// Assigns to this zone up to `capacity` of the vacant slots that `review` lists as takeable.
+    ///
+    /// If the slots belonged to an out-of-contact satellite whose own zone runs no surrogate for them, they
+    /// stay in this zone when the satellite returns.
+    pub fn take_vacant_slots(
         &self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &LocalNodeView<'_>,
         name: &WorkloadName,
-        review: &mut Review,
+        review: &mut SlotReview,
         mut capacity: u32,
     ) {
         let now = ctx.now.mono;
-        let mut mine = std::mem::take(&mut review.due);
+        let mut mine = std::mem::take(&mut review.takeable_slots);
         for (slots, _) in &mut mine {
             slots.end = slots.start + slots.len().min(capacity);
             capacity -= slots.len();
@@ -340,26 +364,32 @@ impl Zones {
             let count = mine.iter().map(|(slots, _)| slots.len()).sum::<u32>();
             let (zone, of) = (&view.info.zone, review.vacant_count);
             let text = format!("zone {zone} takes {count} of {of} vacant slots of {name}");
-            ctx.notify(Event::new(EventKind::Allotted, text).of(name));
+            ctx.emit_event(Event::new(EventKind::Allotted, text).of(name));
         }
-        review.held.extend(mine.into_iter().map(|(slots, epoch_seen)| {
-            let epoch = epoch_after(epoch_seen);
+        review.held_slots.extend(mine.into_iter().map(|(slots, epoch_seen)| {
+            let epoch = next_epoch(epoch_seen);
             (
                 slots,
-                HeldSlots { epoch, score: 0, unplaced_since: Some(now), is_releasing: false },
-                Stage::NONE,
+                HeldSlots {
+                    claim_epoch: epoch,
+                    placement_score: 0,
+                    unplaced_since: Some(now),
+                    is_releasing: false,
+                },
+                SlotProgress::UNPLACED,
             )
         }));
-        review.held.sort_unstable_by_key(|(slots, ..)| slots.start);
+        review.held_slots.sort_unstable_by_key(|(slots, ..)| slots.start);
     }
 
-    /// Returns this zone's rank for each vacant slot range: the number of zones that may take it first.
+    /// Returns this zone's rank for each vacant slot range: the number of zones that may take the range
+    /// first.
     ///
-    /// The rank depends only on summaries and zone assignments, so all leaders compute the same order. The
-    /// capacity of this zone's nodes is checked later, when the slots are due.
+    /// The rank depends only on zone summaries and zone assignments, so all leaders compute the same order.
+    /// The capacity of this zone's nodes is checked later, once this zone may take the slots.
     fn zone_ranks(
         &self,
-        view: &View<'_>,
+        view: &LocalNodeView<'_>,
         gate: &GatewayState,
         name: &WorkloadName,
         vacant: &[SlotRange],
@@ -370,9 +400,11 @@ impl Zones {
         };
         // Constraints between replicas are enforced within each zone.
         let policy = Policy { prefers: desired.spec.policy().prefers.clone(), ..Policy::default() };
-        let need = Need { policy: &policy, ..desired.need(name, first.start) };
+        let need = Need { policy: &policy, ..desired.placement_requirements(name, first.start) };
         let leaders = self.gateways.iter().filter(|(leader, gateway)| {
-            gateway.is_leader() && gateway.summary.zone != view.info.zone && self.is_recognized(**leader)
+            gateway.is_leader()
+                && gateway.summary.zone != view.info.zone
+                && self.is_recognized_leader(**leader)
         });
         // A replaced leader is recognized along with its successor until all nodes know that it is gone. Use
         // only the newest, so that each zone is ranked once.
@@ -389,25 +421,25 @@ impl Zones {
             .iter()
             .map(|(leader, summary)| self.to_scheduler_zone(name, desired, *leader, summary))
             .collect();
-        zones::turns(&need, &zones, 0, desired.slots(), vacant)
+        zones::turns(&need, &zones, 0, desired.slot_count(), vacant)
     }
 
     fn to_scheduler_zone<'a>(
         &self,
         name: &WorkloadName,
-        desired: &Desired,
+        desired: &DesiredWorkload,
         leader: Option<NodeId>,
         summary: &'a Summary,
     ) -> Zone<'a> {
         let leader = leader.or(self.followed_leader);
         let record = leader.and_then(|leader| self.assignment_record(name, leader));
         let held = record.map_or(0, |record| record.claim.len());
-        let need = per_replica(&desired.spec.need);
+        let need = resources_per_replica(&desired.spec.need);
         // Identify the zone by its name, because nodes may disagree about its leader.
         let node = NodeId(Hash::of(summary.zone.as_bytes()).0);
         let place = |room: &'a Room| Candidate {
             held,
-            load: leader.and_then(|leader| self.slot_counts.get(&leader)).copied().unwrap_or(0),
+            load: leader.and_then(|leader| self.slot_count_by_leader.get(&leader)).copied().unwrap_or(0),
             ..Candidate::new(node, &room.labels, room.most)
         };
         let fits = summary.rooms.iter().filter(|room| desired.spec.requires.matches(&room.labels));
@@ -415,30 +447,30 @@ impl Zones {
         Zone { places: summary.rooms.iter().map(place).collect(), room }
     }
 
-    /// Returns the minimum interval between a workload's zone assignments that differ only in the progress of
-    /// its slots.
-    pub(super) fn progress_interval(&self) -> Duration {
+    /// Returns the minimum interval between progress-only updates to a workload's zone assignment, that is,
+    /// updates that leave its set of slots unchanged.
+    pub(super) fn progress_publish_interval(&self) -> Duration {
         let zones = u32::try_from(self.zone_count()).unwrap_or(u32::MAX);
-        PROGRESS_INTERVAL_PER_ZONE
+        PROGRESS_PUBLISH_INTERVAL_PER_ZONE
             .saturating_mul(zones)
-            .clamp(PROGRESS_INTERVAL_RANGE.0, PROGRESS_INTERVAL_RANGE.1)
+            .clamp(PROGRESS_PUBLISH_INTERVAL_RANGE.0, PROGRESS_PUBLISH_INTERVAL_RANGE.1)
     }
 
     /// Publishes this zone's assignment for a workload, if it has changed.
     pub fn publish_assignment(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &LocalNodeView<'_>,
         name: &WorkloadName,
-        review: Review,
+        review: SlotReview,
     ) {
         let Some(mut gate) = self.own_gateway.take() else { return };
-        self.publish_if_changed(ctx, view, &mut gate, name, &review.held);
-        if review.held.is_empty() {
+        self.publish_if_changed(ctx, view, &mut gate, name, &review.held_slots);
+        if review.held_slots.is_empty() {
             // Keep no empty entry: any node can publish claims for workloads that do not exist.
             gate.held_slots.remove(name);
         } else {
-            let taken = review.held.into_iter().map(|(slots, taken, _)| (slots, taken)).collect();
+            let taken = review.held_slots.into_iter().map(|(slots, taken, _)| (slots, taken)).collect();
             gate.held_slots.insert(name.clone(), taken);
         }
         self.own_gateway = Some(gate);
@@ -447,14 +479,19 @@ impl Zones {
     fn publish_if_changed(
         &self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &LocalNodeView<'_>,
         gate: &mut GatewayState,
         name: &WorkloadName,
-        held: &[(SlotRange, HeldSlots, Stage)],
+        held: &[(SlotRange, HeldSlots, SlotProgress)],
     ) {
-        let range = |(slots, taken, stage): &(SlotRange, HeldSlots, Stage)| {
-            let Stage { phase, generation, settled, failed } = *stage;
-            let (slots, epoch, score) = (*slots, taken.epoch, taken.score);
+        let range = |(slots, taken, stage): &(SlotRange, HeldSlots, SlotProgress)| {
+            let SlotProgress {
+                phase,
+                spec_generation: generation,
+                settled_revision: settled,
+                failed_revision: failed,
+            } = *stage;
+            let (slots, epoch, score) = (*slots, taken.claim_epoch, taken.placement_score);
             ClaimRange { slots, epoch, phase, score, generation, settled, failed }
         };
         let claim = Claim::of(held.iter().map(range));
@@ -473,21 +510,24 @@ impl Zones {
             previous.yields == record.yields && previous.claim.which_slots() == record.claim.which_slots()
         });
         if has_same_slots
-            && gate.published_at.get(name).is_some_and(|at| *at + self.progress_interval() > now)
+            && gate
+                .assignment_published_at
+                .get(name)
+                .is_some_and(|at| *at + self.progress_publish_interval() > now)
         {
             gate.review_queue.insert(name.clone());
             return;
         }
-        gate.published_at.insert(name.clone(), now);
+        gate.assignment_published_at.insert(name.clone(), now);
         if gate.conflicting_workloads.remove(name) {
             ctx.publish_correction(RecordKind::ALLOTMENT, name.as_str(), record.encode());
         } else {
-            ctx.publish(RecordKind::ALLOTMENT, name.as_str(), record.encode(), Vec::new());
+            ctx.publish_record(RecordKind::ALLOTMENT, name.as_str(), record.encode(), Vec::new());
         }
     }
 }
 
-fn claim_fact(claimed: ClaimedSlots) -> (SlotRange, SlotFact) {
+fn claim_to_slot_fact(claimed: ClaimedSlots) -> (SlotRange, SlotFact) {
     (claimed.slots, SlotFact::Claimed(claimed.holding, claimed.stage))
 }
 

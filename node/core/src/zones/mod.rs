@@ -15,9 +15,9 @@ mod slots;
 pub(crate) mod view;
 pub mod zone;
 
-pub(crate) use assignments::Assignment;
+pub(crate) use assignments::SlotZoneAssignment;
 pub(crate) use capacity::free_capacity_by_node;
-pub(crate) use slots::{ClaimedSlots, Stage};
+pub(crate) use slots::{ClaimedSlots, SlotProgress};
 
 use crate::allotment::Allotment;
 use crate::summary::{Office, Summary};
@@ -36,37 +36,38 @@ pub(crate) struct Zones {
     /// The zone assignment that each leader has published, by workload.
     assignment_records: BTreeMap<WorkloadName, BTreeMap<NodeId, Arc<Allotment>>>,
     /// Total number of slots in each leader's zone assignments, over all workloads.
-    slot_counts: BTreeMap<NodeId, u32>,
+    slot_count_by_leader: BTreeMap<NodeId, u32>,
     /// The zone to which each slot range is assigned, by workload.
-    assignments: BTreeMap<WorkloadName, Vec<(SlotRange, Assignment)>>,
-    /// Workloads whose assignments must be recomputed.
+    assignments: BTreeMap<WorkloadName, Vec<(SlotRange, SlotZoneAssignment)>>,
+    /// Workloads for which the assignment of slots to zones must be recomputed.
     stale_assignments: BTreeSet<WorkloadName>,
     /// The nodes that should be this zone's gateways, leader first.
     ranked_gateways: Vec<NodeId>,
     /// This node's gateway state, if it is a gateway.
     own_gateway: Option<GatewayState>,
-    timing: Timing,
+    membership_timing: Timing,
     /// The last leader of each lost zone, with the time at which the zone was lost.
-    lost_leaders: BTreeMap<NodeId, Mono>,
-    /// Whether an input to leader selection has changed.
+    lost_at_by_leader: BTreeMap<NodeId, Mono>,
+    /// Whether leader selection must run again, because one of its inputs has changed.
     is_review_due: bool,
-    /// Whether an input to leader selection has changed, but the review can wait until a decision depends on
-    /// it.
+    /// Whether an input to leader selection has changed in a way that is not urgent, so that selection need
+    /// not run again until a decision depends on it.
     is_review_deferred: bool,
     is_multi_zone: bool,
     /// The time at which this node first detected another zone.
     multi_zone_since: Mono,
-    /// The leader that this zone follows.
+    /// The node that this node recognizes as the leader of its own zone.
     followed_leader: Option<NodeId>,
-    /// The most recent gateway to lead this zone, with its generation (a timestamp from its own clock). Its
-    /// successor takes over its slots.
+    /// The most recent gateway to lead this zone, with its generation (a timestamp from its own clock). The
+    /// next leader takes over that gateway's zone assignments.
     last_leader: Option<(u64, NodeId)>,
     /// Leaders whose zone assignments are in effect.
     recognized_leaders: BTreeSet<NodeId>,
-    /// Leaders of other zones that the followed leader last reported as gone.
+    /// Leaders of other zones that this zone's leader last reported as gone. Their zone assignments are
+    /// ignored.
     gone_leaders: BTreeSet<NodeId>,
-    states: BTreeMap<String, ZoneState>,
-    changes: Changes,
+    state_by_zone: BTreeMap<String, ZoneState>,
+    pending_changes: ZoneChanges,
 }
 
 /// A known gateway and its latest summary.
@@ -91,27 +92,27 @@ impl Gateway {
 
 /// Changes in zone state that the rest of the node must react to.
 #[derive(Debug, Default)]
-pub(crate) struct Changes {
+pub(crate) struct ZoneChanges {
     /// Workloads to re-evaluate.
-    pub touched: BTreeSet<WorkloadName>,
+    pub workloads_to_evaluate: BTreeSet<WorkloadName>,
     /// Whether all workloads must be re-evaluated.
-    pub all_touched: bool,
+    pub must_evaluate_all: bool,
     /// Whether the set of peers to dial may have changed.
     pub dial_targets_changed: bool,
 }
 
 impl Zones {
     pub fn new(timing: Timing) -> Self {
-        Self { timing, ..Self::default() }
+        Self { membership_timing: timing, ..Self::default() }
     }
 
     /// Returns and clears the changes accumulated since the last call.
-    pub fn take_changes(&mut self) -> Changes {
-        std::mem::take(&mut self.changes)
+    pub fn take_changes(&mut self) -> ZoneChanges {
+        std::mem::take(&mut self.pending_changes)
     }
 
-    /// Marks leader selection for review because one of its inputs changed.
-    pub fn request_review(&mut self) {
+    /// Requests that zone leaders be selected again, because an input to the selection has changed.
+    pub fn request_leader_review(&mut self) {
         self.is_review_due = true;
     }
 
@@ -122,21 +123,21 @@ impl Zones {
 
     /// Returns the number of known zones, including this node's own.
     fn zone_count(&self) -> usize {
-        self.states.len()
+        self.state_by_zone.len()
     }
 
-    /// Returns the leader that this zone follows.
+    /// Returns the node that this node recognizes as the leader of its own zone.
     pub fn followed_leader(&self) -> Option<NodeId> {
         self.followed_leader
     }
 
-    /// Returns the leaders of other zones that the followed leader last reported as gone.
+    /// Returns the leaders of other zones that this zone's leader last reported as gone.
     pub fn gone_leaders(&self) -> &BTreeSet<NodeId> {
         &self.gone_leaders
     }
 
     /// Returns whether the zone assignments of `leader` are in effect.
-    pub fn is_recognized(&self, leader: NodeId) -> bool {
+    pub fn is_recognized_leader(&self, leader: NodeId) -> bool {
         self.recognized_leaders.contains(&leader)
     }
 

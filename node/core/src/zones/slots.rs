@@ -1,7 +1,7 @@
 //! The leader's decision for a range of slots with identical state: hold them, release them, or treat them as
 //! vacant.
 
-use super::assignments::Assignment;
+use super::assignments::SlotZoneAssignment;
 use crate::claim::{ClaimRange, EPOCH_MAX};
 use orbweave_model::{Mono, SlotRange};
 use orbweave_scheduler::rivals::{self, Holding, Phase, Reconcile};
@@ -10,8 +10,8 @@ use std::time::Duration;
 /// The state of slots that this zone holds.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct HeldSlots {
-    pub epoch: u64,
-    pub score: i64,
+    pub claim_epoch: u64,
+    pub placement_score: i64,
     /// The time since which the slots have not been placed on a node of this zone.
     pub unplaced_since: Option<Mono>,
     /// Whether the zone is releasing the slots. They keep running here until another zone runs them.
@@ -22,19 +22,19 @@ pub(super) struct HeldSlots {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct VacantSlots {
     pub since: Mono,
-    /// The highest epoch at which any zone held the slots.
-    pub epoch_seen: u64,
+    /// The highest claim epoch at which any zone held the slots.
+    pub highest_epoch: u64,
 }
 
 /// One piece of information about a range of a workload's slots.
 pub(super) enum SlotFact {
     /// This zone holds the slots.
     Held(HeldSlots),
-    /// A node of this zone claims the slots, and has reached the given stage.
-    Claimed(Holding, Stage),
-    Assigned(Assignment),
-    /// A leader's zone assignment contains the slots: its epoch, and whether it is from another zone that is
-    /// keeping them.
+    /// A node of this zone claims the slots, and has made the given progress in running them.
+    Claimed(Holding, SlotProgress),
+    Assigned(SlotZoneAssignment),
+    /// The slots are listed in a leader's zone assignment. The fields are the slots' epoch, and whether the
+    /// assignment belongs to another zone that is not releasing them.
     InAssignmentRecord(u64, bool),
     /// The slots were vacant at the last review, and have been since the given time.
     Vacant(Mono),
@@ -44,40 +44,45 @@ pub(super) enum SlotFact {
 pub(crate) struct ClaimedSlots {
     pub slots: SlotRange,
     pub holding: Holding,
-    pub stage: Stage,
-    /// Whether the node is absent and the workload is waiting for it to return.
-    pub is_absent: bool,
+    pub stage: SlotProgress,
+    /// Whether the claiming node is absent and the workload is waiting for that node to return.
+    pub is_holder_absent: bool,
 }
 
 /// A node's progress in running the slots that it holds.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Stage {
+pub(crate) struct SlotProgress {
     pub phase: Phase,
-    pub generation: Option<u64>,
-    pub settled: Option<u64>,
-    pub failed: Option<u64>,
+    pub spec_generation: Option<u64>,
+    pub settled_revision: Option<u64>,
+    pub failed_revision: Option<u64>,
 }
 
-impl Stage {
-    /// The stage of slots that no node holds yet.
-    pub const NONE: Self = Self { phase: Phase::Preparing, generation: None, settled: None, failed: None };
+impl SlotProgress {
+    /// The progress of slots that no node holds yet.
+    pub const UNPLACED: Self = Self {
+        phase: Phase::Preparing,
+        spec_generation: None,
+        settled_revision: None,
+        failed_revision: None,
+    };
 
-    pub fn from_range(range: &ClaimRange) -> Self {
+    pub fn from_claim_range(range: &ClaimRange) -> Self {
         let ClaimRange { phase, generation, settled, failed, .. } = *range;
-        Self { phase, generation, settled, failed }
+        Self { phase, spec_generation: generation, settled_revision: settled, failed_revision: failed }
     }
 }
 
 /// The leader's decision for a range of slots.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum SlotDecision {
-    /// This zone holds the slots, and its node has reached the given stage.
-    Held(HeldSlots, Stage),
+    /// This zone holds the slots. The second field is the progress of the node that runs them.
+    Held(HeldSlots, SlotProgress),
     Vacant(VacantSlots),
     /// This zone could not place the slots, and releases them.
     Released,
     /// Another zone holds the slots.
-    Elsewhere,
+    HeldByOtherZone,
 }
 
 /// Decides what happens to the slots that `facts` describe. Unplaced slots are released after
@@ -89,7 +94,7 @@ pub(super) fn decide_slots(
     facts: &[SlotFact],
 ) -> SlotDecision {
     let held = winning_local_claim(rule, facts);
-    let (mut mine, mut assignment, mut vacant_since) = (None, Assignment::Vacant, None);
+    let (mut mine, mut assignment, mut vacant_since) = (None, SlotZoneAssignment::Vacant, None);
     let (mut epoch_seen, mut kept_elsewhere) = (0, false);
     for fact in facts {
         match fact {
@@ -103,23 +108,32 @@ pub(super) fn decide_slots(
             SlotFact::Claimed(..) => {}
         }
     }
-    let elsewhere = matches!(assignment, Assignment::Elsewhere | Assignment::RunsElsewhere);
+    let elsewhere = matches!(
+        assignment,
+        SlotZoneAssignment::PreparingInOtherZone | SlotZoneAssignment::RunningInOtherZone
+    );
     let Some(mut mine) = mine else {
         // Slots that this zone has just released may still be in its published assignment.
-        let elsewhere = elsewhere || (assignment == Assignment::Here && kept_elsewhere);
+        let elsewhere = elsewhere || (assignment == SlotZoneAssignment::ThisZone && kept_elsewhere);
         return match held {
             // A node claimed the slots before the mesh had several zones, or while this zone was split.
             Some((_, stage)) if !elsewhere => {
-                let epoch = epoch_after(epoch_seen);
+                let epoch = next_epoch(epoch_seen);
                 SlotDecision::Held(
-                    HeldSlots { epoch, score: 0, unplaced_since: None, is_releasing: false },
+                    HeldSlots {
+                        claim_epoch: epoch,
+                        placement_score: 0,
+                        unplaced_since: None,
+                        is_releasing: false,
+                    },
                     stage,
                 )
             }
-            _ if assignment == Assignment::Vacant => {
-                SlotDecision::Vacant(VacantSlots { since: vacant_since.unwrap_or(now), epoch_seen })
-            }
-            _ => SlotDecision::Elsewhere,
+            _ if assignment == SlotZoneAssignment::Vacant => SlotDecision::Vacant(VacantSlots {
+                since: vacant_since.unwrap_or(now),
+                highest_epoch: epoch_seen,
+            }),
+            _ => SlotDecision::HeldByOtherZone,
         };
     };
     let stays = held.is_some_and(|(holding, _)| !holding.yields);
@@ -136,14 +150,14 @@ pub(super) fn decide_slots(
     match held {
         Some((_, stage)) => SlotDecision::Held(mine, stage),
         None if mine.is_releasing => SlotDecision::Released,
-        None if elsewhere => SlotDecision::Elsewhere,
-        None => SlotDecision::Held(mine, Stage::NONE),
+        None if elsewhere => SlotDecision::HeldByOtherZone,
+        None => SlotDecision::Held(mine, SlotProgress::UNPLACED),
     }
 }
 
-/// Returns the winning claim among this zone's nodes on the slots that `facts` describe, unless it is
-/// draining.
-pub(super) fn winning_local_claim(rule: Reconcile, facts: &[SlotFact]) -> Option<(Holding, Stage)> {
+/// Returns the winning claim among this zone's nodes on the slots that `facts` describe. Returns `None` if
+/// there is no claim or the winning replica is draining.
+pub(super) fn winning_local_claim(rule: Reconcile, facts: &[SlotFact]) -> Option<(Holding, SlotProgress)> {
     let claims = || {
         facts.iter().filter_map(|f| if let SlotFact::Claimed(h, stage) = f { Some((h, stage)) } else { None })
     };
@@ -154,6 +168,6 @@ pub(super) fn winning_local_claim(rule: Reconcile, facts: &[SlotFact]) -> Option
 
 /// Returns the epoch at which a zone takes slots that were held at epoch `seen`. It saturates, because a
 /// malicious member may have claimed the maximum epoch.
-pub(super) fn epoch_after(seen: u64) -> u64 {
+pub(super) fn next_epoch(seen: u64) -> u64 {
     seen.saturating_add(1).min(EPOCH_MAX)
 }

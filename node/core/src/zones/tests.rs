@@ -1,8 +1,8 @@
 //! Unit tests for how a node processes gateway summaries and zone assignments.
 
 use super::slots::{HeldSlots, SlotDecision, SlotFact, decide_slots};
-use super::view::{View, ZonePeers};
-use super::{Assignment, ClaimedSlots, Stage, Zones};
+use super::view::{LocalNodeView, ZonePeers};
+use super::{ClaimedSlots, SlotProgress, SlotZoneAssignment, Zones};
 use crate::allotment::Allotment;
 use crate::catalogue::Catalogue;
 use crate::claim::{Claim, ClaimRange};
@@ -32,7 +32,7 @@ const REMOTE: NodeId = NodeId([99; 32]);
 struct Members(BTreeSet<NodeId>);
 
 impl ZonePeers for Members {
-    fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
+    fn live_members(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
         Box::new(self.0.iter().copied())
     }
 
@@ -44,11 +44,11 @@ impl ZonePeers for Members {
         None
     }
 
-    fn in_self_doubt(&self) -> bool {
+    fn is_isolation_suspected(&self) -> bool {
         false
     }
 
-    fn has_remote_link(&self) -> bool {
+    fn has_link_to_other_zone(&self) -> bool {
         true
     }
 }
@@ -75,12 +75,12 @@ impl Fixture {
         Self { mesh: papers, ctx, zones, info, nodes, catalogue, members: Members(members) }
     }
 
-    fn with_zones<T>(&mut self, act: impl FnOnce(&mut Zones, &mut Context, &View<'_>) -> T) -> T {
-        let view = View {
+    fn with_zones<T>(&mut self, act: impl FnOnce(&mut Zones, &mut Context, &LocalNodeView<'_>) -> T) -> T {
+        let view = LocalNodeView {
             info: &self.info,
             nodes: &self.nodes,
             catalogue: &self.catalogue,
-            is_scheduled: false,
+            has_scheduled_links: false,
             may_be_gateway: true,
             peers: &self.members,
         };
@@ -113,8 +113,8 @@ impl Fixture {
     }
 
     fn review(&mut self) {
-        self.zones.request_review();
-        self.with_zones(|zones, ctx, view| zones.review(ctx, view, true));
+        self.zones.request_leader_review();
+        self.with_zones(|zones, ctx, view| zones.review_leaders(ctx, view, true));
     }
 
     /// Delivers a zone assignment in which the zone of `leader` runs `slots`.
@@ -124,9 +124,9 @@ impl Fixture {
         self.zones.on_assignment_record(&mut self.ctx, name, leader, allotment);
     }
 
-    fn assignments(&mut self, name: &WorkloadName) -> Vec<Assignment> {
+    fn assignments(&mut self, name: &WorkloadName) -> Vec<SlotZoneAssignment> {
         self.zones.update_assignments(self.ctx.now.mono, &self.catalogue, name);
-        let slots = self.catalogue.workloads()[name].slots();
+        let slots = self.catalogue.workloads()[name].slot_count();
         (0..slots).map(|slot| self.zones.assignment(&self.catalogue, name, slot)).collect()
     }
 
@@ -177,7 +177,10 @@ fn a_zone_follows_a_dead_leader_until_another_one_leads() {
     assert_eq!(fixture.zones.followed_leader(), Some(one));
     fixture.announce_leader(other, "here", 2, &[]);
     assert_eq!(fixture.zones.followed_leader(), Some(other));
-    assert_eq!((fixture.zones.is_recognized(one), fixture.zones.is_recognized(REMOTE)), (false, true));
+    assert_eq!(
+        (fixture.zones.is_recognized_leader(one), fixture.zones.is_recognized_leader(REMOTE)),
+        (false, true)
+    );
 }
 
 #[test]
@@ -185,20 +188,23 @@ fn one_zone_wins_a_slot_that_two_zones_hold() {
     let (name, leader) = (workload(), NodeId([7; 32]));
     let mut fixture = Fixture::new(&[leader]);
     fixture.submit_workload(&name, 4, None);
-    assert_eq!(fixture.assignments(&name), [Assignment::Here; 4], "there is no other zone");
+    assert_eq!(fixture.assignments(&name), [SlotZoneAssignment::ThisZone; 4], "there is no other zone");
     fixture.announce_leader(REMOTE, "there", 1, &[]);
     fixture.announce_leader(leader, "here", 1, &[]);
-    assert_eq!(fixture.assignments(&name), [Assignment::Vacant; 4]);
+    assert_eq!(fixture.assignments(&name), [SlotZoneAssignment::Vacant; 4]);
     fixture.assign_slots(&name, leader, 0..2, 1);
     fixture.assign_slots(&name, REMOTE, 1..3, 2);
-    let (here, there) = (Assignment::Here, Assignment::RunsElsewhere);
-    assert_eq!(fixture.assignments(&name), [here, there, there, Assignment::Vacant]);
+    let (here, there) = (SlotZoneAssignment::ThisZone, SlotZoneAssignment::RunningInOtherZone);
+    assert_eq!(fixture.assignments(&name), [here, there, there, SlotZoneAssignment::Vacant]);
     assert_eq!(
         fixture.zones.winning_claim(&fixture.catalogue, &name, 1).map(|keeper| keeper.holder),
         Some(REMOTE)
     );
     fixture.zones.drop_assignment_record(&mut fixture.ctx, &name, REMOTE);
-    assert_eq!(fixture.assignments(&name), [here, here, Assignment::Vacant, Assignment::Vacant]);
+    assert_eq!(
+        fixture.assignments(&name),
+        [here, here, SlotZoneAssignment::Vacant, SlotZoneAssignment::Vacant]
+    );
 }
 
 #[test]
@@ -212,8 +218,8 @@ fn the_slots_of_a_lost_zone_are_vacant_unless_their_workload_waits_for_it() {
     fixture.assign_slots(&patient, REMOTE, 0..1, 1);
     fixture.assign_slots(&other, REMOTE, 0..1, 1);
     fixture.announce_leader(leader, "here", 1, &[REMOTE]);
-    assert_eq!(fixture.assignments(&other), [Assignment::Vacant]);
-    assert_eq!(fixture.assignments(&patient), [Assignment::Elsewhere]);
+    assert_eq!(fixture.assignments(&other), [SlotZoneAssignment::Vacant]);
+    assert_eq!(fixture.assignments(&patient), [SlotZoneAssignment::PreparingInOtherZone]);
     let awaited = fixture.zones.awaited_zone(fixture.ctx.now.mono, &fixture.catalogue, &patient, 0);
     assert_eq!(awaited, Some(("there", fixture.ctx.now.mono)));
 }
@@ -224,12 +230,12 @@ fn a_leader_takes_vacant_slots_up_to_its_capacity() {
     let mut fixture = Fixture::new(&[]);
     fixture.submit_workload(&name, 4, None);
     fixture.become_leader();
-    assert_eq!(fixture.zones.take_queue(&fixture.ctx), BTreeSet::from([name.clone()]));
+    assert_eq!(fixture.zones.take_review_queue(&fixture.ctx), BTreeSet::from([name.clone()]));
     fixture.zones.update_assignments(fixture.ctx.now.mono, &fixture.catalogue, &name);
     let mut review =
         fixture.with_zones(|zones, ctx, view| zones.review_slots(ctx, view, &name, (Vec::new(), false)));
-    assert_eq!(review.next_slot(), Some(0));
-    fixture.with_zones(|zones, ctx, view| zones.take_vacant(ctx, view, &name, &mut review, 3));
+    assert_eq!(review.next_slot_to_take(), Some(0));
+    fixture.with_zones(|zones, ctx, view| zones.take_vacant_slots(ctx, view, &name, &mut review, 3));
     fixture.with_zones(|zones, ctx, view| zones.publish_assignment(ctx, view, &name, review));
     let draft = fixture.ctx.next_draft().unwrap();
     let allotment = Allotment::decode(&draft.body).unwrap();
@@ -252,7 +258,7 @@ fn a_leader_overrides_records_published_by_its_clone() {
     while fixture.ctx.next_draft().is_some() {}
     assert!(is_contradicted(&mut fixture, RecordKind::ALLOTMENT));
     assert!(is_contradicted(&mut fixture, RecordKind::SUMMARY));
-    assert!(fixture.zones.take_queue(&fixture.ctx).contains(&name));
+    assert!(fixture.zones.take_review_queue(&fixture.ctx).contains(&name));
     let publish = |fixture: &mut Fixture| {
         let review =
             fixture.with_zones(|zones, ctx, view| zones.review_slots(ctx, view, &name, (Vec::new(), false)));
@@ -274,10 +280,10 @@ fn a_leader_reports_a_remote_leader_it_has_never_seen_as_gone() {
     fixture.become_leader();
     fixture.advance(35);
     assert!(fixture.tick().is_none_or(|summary| summary.gone.is_empty()));
-    assert!(fixture.zones.is_recognized(REMOTE));
+    assert!(fixture.zones.is_recognized_leader(REMOTE));
     fixture.advance(10);
     assert_eq!(fixture.tick().map(|summary| summary.gone), Some(vec![REMOTE]));
-    assert!(!fixture.zones.is_recognized(REMOTE));
+    assert!(!fixture.zones.is_recognized_leader(REMOTE));
     let events = std::iter::from_fn(|| fixture.ctx.poll_output());
     let texts = events.filter_map(|o| if let Output::Notify(event) = o { Some(event.text) } else { None });
     assert!(texts.into_iter().any(|text| text.starts_with("zone there is lost")));
@@ -287,8 +293,8 @@ fn a_leader_reports_a_remote_leader_it_has_never_seen_as_gone() {
 fn unplaced_slots_are_released_and_keep_running_until_another_zone_runs_them() {
     let (placement_timeout, retry_after) = (Duration::from_secs(15), Duration::from_secs(75));
     let taken = |unplaced, given_back| HeldSlots {
-        epoch: 1,
-        score: 0,
+        claim_epoch: 1,
+        placement_score: 0,
         unplaced_since: unplaced,
         is_releasing: given_back,
     };
@@ -302,11 +308,14 @@ fn unplaced_slots_are_released_and_keep_running_until_another_zone_runs_them() {
         )
     };
     let unplaced = SlotFact::Held(taken(Some(start), false));
-    assert_eq!(decide_at(14, &[unplaced]), SlotDecision::Held(taken(Some(start), false), Stage::NONE));
+    assert_eq!(
+        decide_at(14, &[unplaced]),
+        SlotDecision::Held(taken(Some(start), false), SlotProgress::UNPLACED)
+    );
     let unplaced = SlotFact::Held(taken(Some(start), false));
     assert_eq!(decide_at(15, &[unplaced]), SlotDecision::Released);
     // The node that holds the slot is drained.
-    let stage = Stage { phase: Phase::Running, ..Stage::NONE };
+    let stage = SlotProgress { phase: Phase::Running, ..SlotProgress::UNPLACED };
     let holding =
         Holding { holder: NodeId([7; 32]), epoch: 1, phase: Phase::Running, score: 0, yields: true };
     let leaves = |seconds| {
@@ -336,9 +345,9 @@ fn a_new_leader_takes_over_the_previous_leaders_slots() {
     let slots = SlotRange { start: 1, end: 3 };
     let holding =
         Holding { holder: fixture.ctx.me, epoch: 5, phase: Phase::Running, score: 0, yields: false };
-    let stage = Stage { phase: Phase::Running, ..Stage::NONE };
-    let claimed = || vec![ClaimedSlots { slots, holding, stage, is_absent: false }];
-    fixture.with_zones(|zones, _, view| zones.take_over(view, &name, claimed()));
+    let stage = SlotProgress { phase: Phase::Running, ..SlotProgress::UNPLACED };
+    let claimed = || vec![ClaimedSlots { slots, holding, stage, is_holder_absent: false }];
+    fixture.with_zones(|zones, _, view| zones.take_over_slots(view, &name, claimed()));
     let review =
         fixture.with_zones(|zones, ctx, view| zones.review_slots(ctx, view, &name, (claimed(), false)));
     fixture.with_zones(|zones, ctx, view| zones.publish_assignment(ctx, view, &name, review));
@@ -357,7 +366,7 @@ fn a_gateway_with_a_newer_clone_uses_the_current_time_as_its_generation() {
     let mut other = Membership::new(config, now);
     other.set_known_generation(me, before + 30_000);
     fixture.zones.on_link(now, REMOTE);
-    fixture.zones.drain_membership(&mut fixture.ctx);
+    fixture.zones.drain_gateway_membership(&mut fixture.ctx);
     while let Some(output) = fixture.ctx.poll_output() {
         if let Output::Datagram { bytes, .. } = output
             && let Ok(Message::Between(bytes)) = Message::decode(&bytes)
@@ -367,9 +376,9 @@ fn a_gateway_with_a_newer_clone_uses_the_current_time_as_its_generation() {
     }
     while let Some(output) = other.poll_output() {
         if let membership::Output::Send { bytes, .. } = output {
-            fixture.zones.on_datagram(now, REMOTE, &bytes);
+            fixture.zones.on_gateway_datagram(now, REMOTE, &bytes);
         }
     }
-    fixture.zones.drain_membership(&mut fixture.ctx);
-    assert_eq!(fixture.tick().unwrap().generation, fixture.ctx.wall().0);
+    fixture.zones.drain_gateway_membership(&mut fixture.ctx);
+    assert_eq!(fixture.tick().unwrap().generation, fixture.ctx.wall_time().0);
 }

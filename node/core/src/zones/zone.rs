@@ -8,11 +8,11 @@ use orbweave_model::NodeId;
 use orbweave_scheduler::rivals::Phase;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of regular gateways per zone.
+/// Maximum number of regular gateways per zone. A gateway is a member that connects its zone to other zones.
 pub const GATEWAYS: usize = 3;
 
-/// The state of a zone as seen by this node. If a zone's leaders imply different states, the greatest
-/// applies.
+/// The state of a zone as seen by this node. If a zone has several leaders that imply different states, the
+/// greatest state in declaration order applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ZoneState {
     /// The zone has been unreachable for so long that other zones take over its slots.
@@ -32,7 +32,7 @@ pub struct ZoneReport {
     pub own: bool,
     /// The zone's state.
     pub state: ZoneState,
-    /// The zone's leader, or one leader per part if it is split.
+    /// The zone's leader, or one leader per part if the zone is split.
     pub leaders: Vec<NodeId>,
     /// The zone's gateways, including its leaders.
     pub gateways: Vec<NodeId>,
@@ -46,7 +46,7 @@ pub struct ZoneReport {
 
 impl Zones {
     /// Returns the state of each known zone, including this node's own.
-    fn current_states<'a>(&'a self, own: &'a str) -> BTreeMap<&'a str, ZoneState> {
+    fn current_zone_states<'a>(&'a self, own: &'a str) -> BTreeMap<&'a str, ZoneState> {
         let mut states = BTreeMap::from([(own, None)]);
         for (node, gateway) in &self.gateways {
             let state = states.entry(gateway.summary.zone.as_str()).or_default();
@@ -57,12 +57,12 @@ impl Zones {
         states.into_iter().map(|(zone, state)| (zone, state.unwrap_or(ZoneState::Alive))).collect()
     }
 
-    /// Returns the state of a zone as implied by one of its leaders. With several leaders, the greatest state
-    /// applies.
+    /// Returns the state of a zone as implied by one of its leaders. If the zone has several leaders, the
+    /// caller uses the greatest of their states.
     fn state_from_leader(&self, own: &str, leader: NodeId, gateway: &Gateway) -> ZoneState {
-        if !self.is_recognized(leader) && gateway.summary.zone != own {
+        if !self.is_recognized_leader(leader) && gateway.summary.zone != own {
             ZoneState::Lost
-        } else if self.is_recognized(leader) && !gateway.summary.apart.is_empty() {
+        } else if self.is_recognized_leader(leader) && !gateway.summary.apart.is_empty() {
             ZoneState::Split
         } else {
             ZoneState::Alive
@@ -71,21 +71,21 @@ impl Zones {
 
     /// Returns the gateways of all lost zones.
     pub(super) fn gateways_of_lost_zones(&self, own: &str) -> BTreeSet<NodeId> {
-        let states = self.current_states(own);
+        let states = self.current_zone_states(own);
         let is_lost = |gateway: &Gateway| states.get(&*gateway.summary.zone) == Some(&ZoneState::Lost);
         self.gateways.iter().filter(|(_, g)| is_lost(g)).map(|(node, _)| *node).collect()
     }
 
     /// Updates the stored zone states, and emits an event for each change.
-    pub(super) fn report_states(&mut self, ctx: &mut Context, own: &str) {
-        let states = self.current_states(own);
-        let is_known = |(zone, state): (&&str, &ZoneState)| self.states.get(*zone) == Some(state);
-        if states.len() == self.states.len() && states.iter().all(is_known) {
+    pub(super) fn update_zone_states(&mut self, ctx: &mut Context, own: &str) {
+        let states = self.current_zone_states(own);
+        let is_known = |(zone, state): (&&str, &ZoneState)| self.state_by_zone.get(*zone) == Some(state);
+        if states.len() == self.state_by_zone.len() && states.iter().all(is_known) {
             return;
         }
         let states: BTreeMap<String, ZoneState> =
             states.into_iter().map(|(zone, state)| (zone.to_owned(), state)).collect();
-        let before = std::mem::replace(&mut self.states, states.clone());
+        let before = std::mem::replace(&mut self.state_by_zone, states.clone());
         for (name, state) in states {
             let previous_state = before.get(&name).copied();
             if previous_state == Some(state)
@@ -93,7 +93,7 @@ impl Zones {
             {
                 continue;
             }
-            ctx.notify(match state {
+            ctx.emit_event(match state {
                 ZoneState::Alive => Event::new(EventKind::ZoneUp, format!("zone {name} is reachable")),
                 ZoneState::Split => Event::new(EventKind::ZoneSplit, format!("zone {name} is split"))
                     .because("its parts can reach each other only through other zones"),
@@ -110,11 +110,11 @@ impl Zones {
     ///
     /// `alive` is the number of live members of this zone. In a single-zone mesh, the replica counts come
     /// from `claimed`.
-    pub fn reports(&self, own: &str, alive: usize, claimed: &[&ClaimRange]) -> Vec<ZoneReport> {
-        let states = self.current_states(own).into_iter();
+    pub fn zone_reports(&self, own: &str, alive: usize, claimed: &[&ClaimRange]) -> Vec<ZoneReport> {
+        let states = self.current_zone_states(own).into_iter();
         let mut reports: Vec<ZoneReport> = states
             .map(|(name, state)| {
-                let report = self.report(name, state, if name == own { claimed } else { &[] });
+                let report = self.build_zone_report(name, state, if name == own { claimed } else { &[] });
                 if name != own {
                     return report;
                 }
@@ -125,11 +125,11 @@ impl Zones {
         reports
     }
 
-    fn report(&self, name: &str, state: ZoneState, claimed: &[&ClaimRange]) -> ZoneReport {
+    fn build_zone_report(&self, name: &str, state: ZoneState, claimed: &[&ClaimRange]) -> ZoneReport {
         let zone_gateways = || self.gateways.iter().filter(|(_, gateway)| gateway.summary.zone == name);
         let gateways = zone_gateways().filter(|(_, gateway)| gateway.is_active());
         // A lost zone is reported from its last summaries.
-        let is_reported = |node: &NodeId| state == ZoneState::Lost || self.is_recognized(*node);
+        let is_reported = |node: &NodeId| state == ZoneState::Lost || self.is_recognized_leader(*node);
         let leaders = zone_gateways().filter(|(node, gateway)| gateway.is_leader() && is_reported(node));
         let members =
             leaders.clone().map(|(_, gateway)| gateway.summary.members).fold(0, u32::saturating_add);

@@ -7,20 +7,20 @@ mod tests;
 mod write;
 
 pub use read::Reader;
-pub use summary::{Section, Summary, entry_cost, object_cost};
+pub use summary::{BackupSection, Summary, entry_quota_bytes, object_quota_bytes};
 pub use write::Writer;
 
 /// Magic bytes at the start of a backup file, followed by the format version.
 const MAGIC: &[u8; 16] = b"orbweave backup\n";
-const VERSION: u32 = 1;
+const BACKUP_FORMAT_VERSION: u32 = 1;
 /// Maximum size of a record's payload.
-const PAYLOAD_BYTES_MAX: usize = 1 << 20;
+const RECORD_PAYLOAD_BYTES_MAX: usize = 1 << 20;
 
 type Checksum = [u8; 32];
 
 /// Record type tags, stored in the first byte of each record.
 mod tag {
-    pub const ORIGIN: u8 = b'H';
+    pub const HEADER: u8 = b'H';
     pub const STORE: u8 = b'S';
     pub const ENTRY: u8 = b'K';
     pub const CONTAINER: u8 = b'C';
@@ -60,31 +60,31 @@ pub enum ArchiveError {
     #[error("the file was not created by `orbweave store export`")]
     NotABackup,
     /// The file has an unsupported format version, written by a later release.
-    #[error("the file has format version {0}, but this program reads version {VERSION}")]
-    Version(u32),
+    #[error("the file has format version {0}, but this program reads version {BACKUP_FORMAT_VERSION}")]
+    UnsupportedVersion(u32),
     /// The file ends before its last record.
     #[error("the file is truncated: the record at byte {0} is incomplete or missing")]
     Truncated(u64),
     /// A record is invalid.
-    #[error("the file is damaged at byte {offset}: {why}")]
+    #[error("the file is damaged at byte {offset}: {reason}")]
     Damaged {
         /// Byte offset of the invalid record.
         offset: u64,
         /// The rule that the record violates.
-        why: &'static str,
+        reason: &'static str,
     },
     /// An I/O error occurred.
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }
 
-fn preamble() -> Vec<u8> {
-    [&MAGIC[..], &VERSION.to_be_bytes()].concat()
+fn file_preamble() -> Vec<u8> {
+    [&MAGIC[..], &BACKUP_FORMAT_VERSION.to_be_bytes()].concat()
 }
 
-/// Computes a record's checksum. The checksum covers the previous one, and therefore all preceding bytes of
-/// the file.
-fn checksum(previous: &Checksum, head: &[u8], payload: &[&[u8]]) -> Checksum {
+/// Computes a record's checksum. Each checksum includes the previous record's checksum, and therefore covers
+/// all preceding bytes of the file.
+fn record_checksum(previous: &Checksum, head: &[u8], payload: &[&[u8]]) -> Checksum {
     let mut hasher = blake3::Hasher::new();
     hasher.update(previous).update(head);
     for part in payload {

@@ -1,6 +1,9 @@
 //! Reads the records of a backup file and verifies each checksum.
 
-use super::{ArchiveError, Checksum, MAGIC, PAYLOAD_BYTES_MAX, Record, VERSION, checksum, preamble, tag};
+use super::{
+    ArchiveError, BACKUP_FORMAT_VERSION, Checksum, MAGIC, RECORD_PAYLOAD_BYTES_MAX, Record, file_preamble,
+    record_checksum, tag,
+};
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read};
 use std::os::unix::fs::FileExt;
@@ -9,18 +12,18 @@ use std::sync::Arc;
 /// A reader for backup files, positioned between two records. A clone reads independently from the same
 /// position.
 pub struct Reader {
-    input: BufReader<Cursor>,
+    input: BufReader<FileCursor>,
     /// Byte offset of the next record.
     offset: u64,
     previous_checksum: Checksum,
 }
 
-struct Cursor {
+struct FileCursor {
     file: Arc<File>,
     offset: u64,
 }
 
-impl Read for Cursor {
+impl Read for FileCursor {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.file.read_at(buffer, self.offset)?;
         self.offset += count as u64;
@@ -30,7 +33,7 @@ impl Read for Cursor {
 
 impl Clone for Reader {
     fn clone(&self) -> Self {
-        let cursor = Cursor { file: Arc::clone(&self.input.get_ref().file), offset: self.offset };
+        let cursor = FileCursor { file: Arc::clone(&self.input.get_ref().file), offset: self.offset };
         Self { input: BufReader::new(cursor), offset: self.offset, previous_checksum: self.previous_checksum }
     }
 }
@@ -38,14 +41,14 @@ impl Clone for Reader {
 impl Reader {
     /// Opens a backup file, checking its magic bytes and format version.
     pub fn open(file: File) -> Result<Self, ArchiveError> {
-        let mut input = BufReader::new(Cursor { file: Arc::new(file), offset: 0 });
-        let (expected, mut found) = (preamble(), Vec::new());
+        let mut input = BufReader::new(FileCursor { file: Arc::new(file), offset: 0 });
+        let (expected, mut found) = (file_preamble(), Vec::new());
         input.by_ref().take(expected.len() as u64).read_to_end(&mut found)?;
         match found.strip_prefix(MAGIC).and_then(|version| version.try_into().ok()).map(u32::from_be_bytes) {
-            Some(VERSION) => {
+            Some(BACKUP_FORMAT_VERSION) => {
                 Ok(Self { input, offset: found.len() as u64, previous_checksum: blake3::hash(&found).into() })
             }
-            Some(version) => Err(ArchiveError::Version(version)),
+            Some(version) => Err(ArchiveError::UnsupportedVersion(version)),
             None if expected.starts_with(&found) => Err(ArchiveError::Truncated(0)),
             None => Err(ArchiveError::NotABackup),
         }
@@ -57,20 +60,20 @@ impl Reader {
     }
 
     /// Reads the next record.
-    pub fn read(&mut self) -> Result<Record, ArchiveError> {
+    pub fn read_record(&mut self) -> Result<Record, ArchiveError> {
         let offset = self.offset;
-        let damaged = |why| ArchiveError::Damaged { offset, why };
+        let damaged = |why| ArchiveError::Damaged { offset, reason: why };
         let (mut head, mut stored_checksum) = ([0; 5], Checksum::default());
         self.read_exact(&mut head)?;
         let [tag, length @ ..] = head;
         let length = u32::from_be_bytes(length) as usize;
-        if length > PAYLOAD_BYTES_MAX {
+        if length > RECORD_PAYLOAD_BYTES_MAX {
             return Err(damaged("the record is too long"));
         }
         let mut payload = vec![0; length];
         self.read_exact(&mut payload)?;
         self.read_exact(&mut stored_checksum)?;
-        if checksum(&self.previous_checksum, &head, &[&payload]) != stored_checksum {
+        if record_checksum(&self.previous_checksum, &head, &[&payload]) != stored_checksum {
             return Err(damaged("the checksum does not match"));
         }
         self.offset += (head.len() + length + stored_checksum.len()) as u64;
@@ -79,7 +82,7 @@ impl Reader {
         if record == Record::End && self.input.read(&mut [0])? > 0 {
             return Err(ArchiveError::Damaged {
                 offset: self.offset,
-                why: "unexpected bytes after the last record",
+                reason: "unexpected bytes after the last record",
             });
         }
         Ok(record)
@@ -96,7 +99,7 @@ impl Reader {
 fn parse_record(tag: u8, payload: Vec<u8>) -> Option<Record> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
     Some(match tag {
-        tag::ORIGIN => {
+        tag::HEADER => {
             let (time, source) = payload.split_first_chunk()?;
             Record::Origin { created_ms: u64::from_be_bytes(*time), source: text(source)? }
         }

@@ -9,7 +9,8 @@ use orbweave_model::{Hash, UploadId, Wall};
 const SECTIONS_MAX: usize = 1_024;
 /// Maximum length of the name of a store, container or source workload.
 const NAME_BYTES_MAX: usize = 256;
-/// Per-entry overhead that voters count towards a store's size limit.
+/// Number of bytes that each key-value entry counts towards a store's size limit in addition to its key and
+/// value.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// Summary of the contents of a valid backup file.
@@ -19,34 +20,34 @@ pub struct Summary {
     /// The workload that was exported.
     pub source: String,
     /// The stores and containers in the file.
-    pub sections: Vec<Section>,
+    pub sections: Vec<BackupSection>,
 }
 
 /// One store or container in a backup file.
-pub struct Section {
+pub struct BackupSection {
     /// Name of the store or container.
     pub name: String,
     /// Whether the section is a container rather than a key-value store.
     pub is_container: bool,
     /// Number of keys or objects.
-    pub keys: u64,
+    pub key_count: u64,
     /// Total size of the values or objects, in bytes.
-    pub bytes: u64,
+    pub data_bytes: u64,
     /// Bytes that count towards the size limit, including overhead.
-    pub cost: u64,
+    pub quota_bytes: u64,
     /// A reader positioned at the section's first key.
-    pub start: Reader,
+    pub start_reader: Reader,
     /// Byte offset just past the section's last record.
-    pub end: u64,
+    pub end_offset: u64,
 }
 
 /// Returns the number of bytes that an entry counts towards a store's size limit.
-pub fn entry_cost(key: &str, value: &[u8]) -> u64 {
+pub fn entry_quota_bytes(key: &str, value: &[u8]) -> u64 {
     (key.len() + value.len() + ENTRY_OVERHEAD_BYTES) as u64
 }
 
 /// Returns the number of bytes that an object counts towards a container's size limit.
-pub fn object_cost(name: &str, size: u64) -> u64 {
+pub fn object_quota_bytes(name: &str, size: u64) -> u64 {
     let version = Version { upload: UploadId([0; 16]), size, hash: Hash([0; 32]), written: Wall(u64::MAX) };
     let entry = ObjectEntry { current: Some(version), uploads: Vec::new() };
     object::counted(name, &entry.encode().unwrap_or_default())
@@ -60,21 +61,21 @@ impl Summary {
     /// Reads and validates a whole file. `progress` is called with the number of bytes read so far.
     pub fn from_reader(mut reader: Reader, progress: &dyn Fn(u64)) -> Result<Self, ArchiveError> {
         let offset = reader.offset();
-        let mut summary = match reader.read()? {
+        let mut summary = match reader.read_record()? {
             Record::Origin { created_ms, source } if is_valid_name(&source) => {
                 Self { created_ms, source, sections: Vec::new() }
             }
-            _ => return Err(ArchiveError::Damaged { offset, why: "the header is invalid" }),
+            _ => return Err(ArchiveError::Damaged { offset, reason: "the header is invalid" }),
         };
         let mut last = None;
         loop {
-            let (offset, record) = (reader.offset(), reader.read()?);
+            let (offset, record) = (reader.offset(), reader.read_record()?);
             if record == Record::End {
                 return Ok(summary);
             }
             summary
                 .add_record(record, &reader, &mut last)
-                .map_err(|why| ArchiveError::Damaged { offset, why })?;
+                .map_err(|why| ArchiveError::Damaged { offset, reason: why })?;
             progress(reader.offset());
         }
     }
@@ -87,10 +88,10 @@ impl Summary {
         reader: &Reader,
         last: &mut Option<(String, u64)>,
     ) -> Result<(), &'static str> {
-        const MISPLACED: &str = "the record is out of place";
+        const MISPLACED_RECORD_ERROR: &str = "the record is out of place";
         if let Record::Store(name) | Record::Container(name) = &record {
             let is_container = matches!(record, Record::Container(_));
-            let is_same = |other: &Section| other.name == *name && other.is_container == is_container;
+            let is_same = |other: &BackupSection| other.name == *name && other.is_container == is_container;
             if !is_valid_name(name) || self.sections.iter().any(is_same) {
                 return Err("the name of a store is invalid or repeated");
             }
@@ -98,27 +99,35 @@ impl Summary {
                 return Err("there are too many stores");
             }
             let (name, start, end) = (name.clone(), reader.clone(), reader.offset());
-            self.sections.push(Section { name, is_container, keys: 0, bytes: 0, cost: 0, start, end });
+            self.sections.push(BackupSection {
+                name,
+                is_container,
+                key_count: 0,
+                data_bytes: 0,
+                quota_bytes: 0,
+                start_reader: start,
+                end_offset: end,
+            });
             *last = None;
             return Ok(());
         }
-        let section = self.sections.last_mut().ok_or(MISPLACED)?;
-        section.end = reader.offset();
+        let section = self.sections.last_mut().ok_or(MISPLACED_RECORD_ERROR)?;
+        section.end_offset = reader.offset();
         let (cost, key, size) = match (record, section.is_container) {
             (Record::Entry(_, value), false) if value.len() > VALUE_BYTES_MAX => {
                 return Err("a value is too large");
             }
-            (Record::Entry(key, value), false) => (entry_cost(&key, &value), key, value.len() as u64),
-            (Record::Object(name), true) => (object_cost(&name, 0), name, 0),
+            (Record::Entry(key, value), false) => (entry_quota_bytes(&key, &value), key, value.len() as u64),
+            (Record::Object(name), true) => (object_quota_bytes(&name, 0), name, 0),
             (Record::Data(bytes), true) => {
-                let (name, size) = last.as_mut().ok_or(MISPLACED)?;
-                let before = object_cost(name, *size);
+                let (name, size) = last.as_mut().ok_or(MISPLACED_RECORD_ERROR)?;
+                let before = object_quota_bytes(name, *size);
                 *size += bytes.len() as u64;
-                section.bytes += bytes.len() as u64;
-                section.cost += object_cost(name, *size) - before;
+                section.data_bytes += bytes.len() as u64;
+                section.quota_bytes += object_quota_bytes(name, *size) - before;
                 return if *size > OBJECT_BYTES_MAX { Err("an object is too large") } else { Ok(()) };
             }
-            _ => return Err(MISPLACED),
+            _ => return Err(MISPLACED_RECORD_ERROR),
         };
         if key.len() > KEY_BYTES_MAX {
             return Err("a key is too long");
@@ -126,9 +135,9 @@ impl Summary {
         if last.as_ref().is_some_and(|(last, _)| *last >= key) {
             return Err("the keys are not in ascending order");
         }
-        section.keys += 1;
-        section.bytes += size;
-        section.cost += cost;
+        section.key_count += 1;
+        section.data_bytes += size;
+        section.quota_bytes += cost;
         *last = Some((key, size));
         Ok(())
     }

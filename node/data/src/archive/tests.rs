@@ -34,12 +34,13 @@ fn sample() -> Vec<Record> {
 fn records_round_trip() {
     let summary = verify(&encode(&sample())).unwrap();
     assert_eq!((summary.created_ms, &*summary.source), (7, "shop"));
-    let sizes: Vec<_> = summary.sections.iter().map(|s| (s.is_container, s.keys, s.bytes, s.cost)).collect();
-    let objects = object_cost("empty", 0) + object_cost("o", 6);
+    let sizes: Vec<_> =
+        summary.sections.iter().map(|s| (s.is_container, s.key_count, s.data_bytes, s.quota_bytes)).collect();
+    let objects = object_quota_bytes("empty", 0) + object_quota_bytes("o", 6);
     assert_eq!(sizes, [(false, 2, 10, 139), (true, 2, 6, objects)]);
-    let mut reader = summary.sections[0].start.clone();
-    sample()[1..].iter().for_each(|record| assert_eq!(reader.read().unwrap(), *record));
-    assert_eq!(reader.offset(), summary.sections[1].end);
+    let mut reader = summary.sections[0].start_reader.clone();
+    sample()[1..].iter().for_each(|record| assert_eq!(reader.read_record().unwrap(), *record));
+    assert_eq!(reader.offset(), summary.sections[1].end_offset);
 }
 
 /// Builds the bytes as `docs/BACKUP.md` specifies them. Existing backups depend on this.
@@ -75,7 +76,7 @@ fn every_truncation_and_every_changed_byte_is_detected() {
         assert!(verify(&changed).is_err(), "changed at {at}");
     }
     assert!(matches!(verify(&[&bytes[..], b"x"].concat()), Err(ArchiveError::Damaged { .. })));
-    assert!(matches!(verify(b"orbweave backup\n\0\0\0\x02"), Err(ArchiveError::Version(2))));
+    assert!(matches!(verify(b"orbweave backup\n\0\0\0\x02"), Err(ArchiveError::UnsupportedVersion(2))));
     assert!(matches!(verify(b"PK"), Err(ArchiveError::NotABackup)));
 }
 

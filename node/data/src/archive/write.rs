@@ -1,9 +1,9 @@
 //! Writes a backup file sequentially.
 
-use super::{Checksum, PAYLOAD_BYTES_MAX, Record, checksum, preamble, tag};
+use super::{Checksum, RECORD_PAYLOAD_BYTES_MAX, Record, file_preamble, record_checksum, tag};
 use std::io::{self, BufWriter, Write};
 
-const BUFFER_BYTES: usize = 256 * 1024;
+const WRITE_BUFFER_BYTES: usize = 256 * 1024;
 
 /// Writes records to a backup file. The caller is responsible for their order.
 pub struct Writer<'a> {
@@ -14,7 +14,7 @@ pub struct Writer<'a> {
 impl<'a> Writer<'a> {
     /// Starts a backup file by writing the magic bytes and format version.
     pub fn new(out: &'a mut dyn Write) -> io::Result<Self> {
-        let (mut out, preamble) = (BufWriter::with_capacity(BUFFER_BYTES, out), preamble());
+        let (mut out, preamble) = (BufWriter::with_capacity(WRITE_BUFFER_BYTES, out), file_preamble());
         out.write_all(&preamble)?;
         Ok(Self { out, previous_checksum: blake3::hash(&preamble).into() })
     }
@@ -23,7 +23,7 @@ impl<'a> Writer<'a> {
     pub fn write(&mut self, record: &Record) -> io::Result<()> {
         match record {
             Record::Origin { created_ms, source } => {
-                self.write_frame(tag::ORIGIN, &[&created_ms.to_be_bytes(), source.as_bytes()])
+                self.write_frame(tag::HEADER, &[&created_ms.to_be_bytes(), source.as_bytes()])
             }
             Record::Store(name) => self.write_frame(tag::STORE, &[name.as_bytes()]),
             Record::Entry(key, value) => {
@@ -32,9 +32,9 @@ impl<'a> Writer<'a> {
             }
             Record::Container(name) => self.write_frame(tag::CONTAINER, &[name.as_bytes()]),
             Record::Object(name) => self.write_frame(tag::OBJECT, &[name.as_bytes()]),
-            Record::Data(bytes) => {
-                bytes.chunks(PAYLOAD_BYTES_MAX).try_for_each(|chunk| self.write_frame(tag::DATA, &[chunk]))
-            }
+            Record::Data(bytes) => bytes
+                .chunks(RECORD_PAYLOAD_BYTES_MAX)
+                .try_for_each(|chunk| self.write_frame(tag::DATA, &[chunk])),
             Record::End => {
                 self.write_frame(tag::END, &[])?;
                 self.out.flush()
@@ -46,7 +46,7 @@ impl<'a> Writer<'a> {
         let length: usize = payload.iter().map(|part| part.len()).sum();
         let mut head = [tag; 5];
         head[1..].copy_from_slice(&u32::try_from(length).map_err(io::Error::other)?.to_be_bytes());
-        self.previous_checksum = checksum(&self.previous_checksum, &head, payload);
+        self.previous_checksum = record_checksum(&self.previous_checksum, &head, payload);
         self.out.write_all(&head)?;
         payload.iter().try_for_each(|part| self.out.write_all(part))?;
         self.out.write_all(&self.previous_checksum)

@@ -4,7 +4,7 @@ use super::download::Download;
 use super::index::{INDEX_TIMEOUT, Index};
 use super::upload::Upload;
 use super::wire::node_has_upload;
-use crate::Driver;
+use crate::StoreDriver;
 use crate::files::Place;
 use crate::keyvalue::into_guest_future;
 use futures::{StreamExt, TryStreamExt, future, stream};
@@ -20,45 +20,46 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Semaphore;
 
 /// Maximum number of concurrent uploads per node. Each holds a few chunks in memory.
-const UPLOADS_MAX: usize = 64;
+const CONCURRENT_UPLOADS_MAX: usize = 64;
 /// Delay before retrying the commit of an upload.
 const COMMIT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Timeout for checking whether a new voter has an upload.
-const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum number of voter changes that one upload tolerates.
-const VOTER_CHANGES_MAX: usize = 4;
+const UPLOAD_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum number of times that an upload is sent to new voters because the container's voters changed before
+/// the commit.
+const VOTER_CHANGES_PER_UPLOAD_MAX: usize = 4;
 
-static UPLOAD_PERMITS: Semaphore = Semaphore::const_new(UPLOADS_MAX);
+static UPLOAD_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_UPLOADS_MAX);
 
 /// A handle to a workload's container that is replicated on voters in the mesh.
 #[derive(Clone)]
 pub struct MeshContainer {
-    driver: Driver,
+    driver: StoreDriver,
     workload: WorkloadName,
     name: String,
     index: Index,
 }
 
 /// A container's current identity, voters and size limit.
-struct Location {
+struct ContainerLocation {
     place: Place,
     quorum: UploadQuorum,
-    bytes_max: Option<u64>,
+    container_bytes_max: Option<u64>,
 }
 
 impl MeshContainer {
     /// Creates a handle to the container `name` of a workload.
-    pub fn new(driver: &Driver, workload: WorkloadName, name: String) -> Self {
+    pub fn new(driver: &StoreDriver, workload: WorkloadName, name: String) -> Self {
         let index = Index::new(driver, workload.clone(), &name);
         Self { driver: driver.clone(), workload, name, index }
     }
 
-    async fn locate(&self) -> Result<Location, StoreError> {
+    async fn locate(&self) -> Result<ContainerLocation, StoreError> {
         let (workload, container) = (self.workload.clone(), self.name.clone());
         let locate = move |node: &Node| {
             let (report, quorum) = (node.container(&workload, &container)?, node.upload_quorum(&workload)?);
             let place = Place { workload, container, since: report.since? };
-            Some(Location { place, quorum, bytes_max: report.bytes_max })
+            Some(ContainerLocation { place, quorum, container_bytes_max: report.bytes_max })
         };
         let found =
             self.driver.query_node(locate).await.ok_or_else(|| NotApplied("the node is stopping".into()))?;
@@ -74,11 +75,12 @@ impl MeshContainer {
         // start.
         let mut chunk = parts.next().await.map_err(NotApplied)?;
         let _permit = UPLOAD_PERMITS.acquire().await.map_err(|e| NotApplied(e.to_string()))?;
-        let Location { place, quorum, bytes_max } = self.locate().await?;
+        let ContainerLocation { place, quorum, container_bytes_max: bytes_max } = self.locate().await?;
         let bytes_max =
             bytes_max.ok_or_else(|| Refused("this container has been removed from the manifest".into()))?;
         let id = self.driver.host().new_upload_id().map_err(|e| NotApplied(e.to_string()))?;
-        let mut guard = PendingUpload { index: self.index.clone(), name: Some(name.clone()), upload: id };
+        let mut guard =
+            PendingUpload { index: self.index.clone(), object_name: Some(name.clone()), upload_id: id };
         let size_max = self.index.register_upload(name.clone(), id).await?;
         let mut upload = Upload::start(&self.driver, (&place, id, &name), (quorum, Vec::new()), bytes_max);
         let (mut size, mut hashes) = (0, Vec::new());
@@ -95,7 +97,7 @@ impl MeshContainer {
             }
             if !chunk.is_empty() {
                 hashes.extend(Hash::of(&chunk).0);
-                upload.send(&chunk).await?;
+                upload.send_chunk(&chunk).await?;
             }
             if chunk.len() < PIECE_BYTES {
                 break;
@@ -106,12 +108,12 @@ impl MeshContainer {
         let holders = upload.finish(hash).await?;
         let version = Version { upload: id, size, hash, written: self.driver.host().wall_time() };
         self.commit((&place, &name, version), holders, bytes_max).await?;
-        guard.name = None;
+        guard.object_name = None;
         Ok(())
     }
 
-    /// Commits a durable upload as the object's current version. If the voters have changed, first sends the
-    /// data to the new ones.
+    /// Commits a durable upload as the object's current version. If the container's voters have changed,
+    /// first sends the data to the new voters.
     async fn commit(
         &self,
         object @ (_, name, version): (&Place, &str, Version),
@@ -126,7 +128,7 @@ impl MeshContainer {
                 result => return result,
             };
             let quorum = self.locate().await?.quorum;
-            if !quorum.is_met_by(&holders) && changes < VOTER_CHANGES_MAX {
+            if !quorum.is_met_by(&holders) && changes < VOTER_CHANGES_PER_UPLOAD_MAX {
                 match self.replicate_upload(object, (quorum, holders.clone()), bytes_max).await {
                     Ok(more) => {
                         (holders, changes, deadline) = (more, changes + 1, Instant::now() + INDEX_TIMEOUT);
@@ -143,7 +145,8 @@ impl MeshContainer {
         }
     }
 
-    /// Sends an upload from its holders to the voters that lack it. Returns the updated list of holders.
+    /// Copies an upload from the nodes that have it (`holders`) to the voters that lack it. Returns the
+    /// updated list of holders.
     async fn replicate_upload(
         &self,
         (place, name, version): (&Place, &str, Version),
@@ -154,11 +157,11 @@ impl MeshContainer {
         let unknown: Vec<NodeId> =
             quorum.voters.iter().copied().filter(|node| !holders.contains(node)).collect();
         let checks = unknown.into_iter().map(|node| async move {
-            let has_upload = if node == driver.id() {
-                driver.files().claim(place, version.upload)
+            let has_upload = if node == driver.node_id() {
+                driver.files().claim_upload(place, version.upload)
             } else {
                 let check = tokio::time::timeout(
-                    CONFIRM_TIMEOUT,
+                    UPLOAD_CHECK_TIMEOUT,
                     node_has_upload(driver.net(), node, place, version.upload),
                 );
                 check.await.unwrap_or(false)
@@ -172,17 +175,17 @@ impl MeshContainer {
         let mut download = Download::new(driver, (place.clone(), version), &holders, 0..version.size);
         let mut upload = Upload::start(driver, (place, version.upload, name), (quorum, holders), bytes_max);
         while let Some(chunk) = download.next_chunk().await.map_err(NotApplied)? {
-            upload.send(&chunk).await?;
+            upload.send_chunk(&chunk).await?;
         }
         upload.finish(version.hash).await
     }
 
     /// Reads a byte range of an object. Returns `None` if the object does not exist.
     pub async fn read(&self, name: String, range: Range<u64>) -> Result<Option<Object>, StoreError> {
-        let Some(version) = self.index.entry(name).await?.current else { return Ok(None) };
+        let Some(version) = self.index.get_entry(name).await?.current else { return Ok(None) };
         let range = range.start.min(version.size)..range.end.min(version.size);
         let size_bytes = range.end.saturating_sub(range.start);
-        let Location { place, quorum, .. } = self.locate().await?;
+        let ContainerLocation { place, quorum, .. } = self.locate().await?;
         let sources: Vec<NodeId> = quorum.targets().collect();
         let chunks = Download::new(&self.driver, (place, version), &sources, range).into_stream().await?;
         Ok(Some(Object { size_bytes, chunks }))
@@ -195,7 +198,7 @@ impl MeshContainer {
         after: Option<String>,
     ) -> Result<(Vec<(String, u64)>, Option<String>), StoreError> {
         let (names, next) = self.index.list_names(after).await?;
-        let entries = self.index.entries(names.clone()).await?;
+        let entries = self.index.get_entries(names.clone()).await?;
         let sizes =
             names.into_iter().zip(entries).filter_map(|(name, entry)| Some((name, entry.current?.size)));
         Ok((sizes.collect(), next))
@@ -212,16 +215,16 @@ impl MeshContainer {
 struct PendingUpload {
     index: Index,
     /// The object's name, or `None` once the upload is committed.
-    name: Option<String>,
-    upload: UploadId,
+    object_name: Option<String>,
+    upload_id: UploadId,
 }
 
 impl Drop for PendingUpload {
     fn drop(&mut self) {
-        let Some(name) = self.name.take() else { return };
+        let Some(name) = self.object_name.take() else { return };
         // If the commit's outcome is unknown, the upload may already be the current version. Abandoning then
         // has no effect.
-        let (index, abandon) = (self.index.clone(), vec![(name, ObjectChange::Abandon(self.upload))]);
+        let (index, abandon) = (self.index.clone(), vec![(name, ObjectChange::Abandon(self.upload_id))]);
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move { index.apply_changes(abandon).await });
         }
@@ -245,7 +248,7 @@ impl Container for MeshContainer {
             size_bytes: size,
             written: SystemTime::UNIX_EPOCH + Duration::from_millis(written.0),
         };
-        into_guest_future(async move { Ok(index.entry(name).await?.current.map(info)) })
+        into_guest_future(async move { Ok(index.get_entry(name).await?.current.map(info)) })
     }
 
     fn list(&self) -> Names {

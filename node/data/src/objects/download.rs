@@ -4,8 +4,8 @@
 use super::wire::{
     ObjectResponse, RESPONSE_BYTES_MAX, Request, RequestKind, STALL_TIMEOUT, UPLOAD_NOT_FOUND, send_request,
 };
-use crate::Driver;
-use crate::files::{Place, Reading, chunk_length, chunk_matches_hash, hashes_bytes};
+use crate::StoreDriver;
+use crate::files::{Place, Reading, chunk_hashes_len, chunk_length, chunk_matches_hash};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use orbweave_core::durability::StoreError;
@@ -20,44 +20,44 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Time to wait for a node to confirm that it has an object before trying the next node.
+/// Time to wait for a node to confirm that it has an object, after which the download tries the next node.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of other peers to try if the container's voters lack the object, for example after a change
 /// of voters.
 const FALLBACK_PEERS_MAX: usize = 32;
 
-/// Why a node cannot be the source of a download.
+/// The reason why a node cannot be the source of an object download.
 #[derive(Debug, thiserror::Error)]
-enum SourceError {
+enum DownloadSourceError {
     /// The node does not have the upload.
     #[error("{UPLOAD_NOT_FOUND}")]
-    Absent,
-    /// The node's copy has another hash.
-    #[error("it has something else")]
-    Mismatch,
+    UploadNotFound,
+    /// The node's copy of the object does not have the expected hash.
+    #[error("the node's copy of the object has the wrong hash")]
+    HashMismatch,
     /// The request failed, so the node may still have the upload.
     #[error("{0}")]
-    Failed(String),
+    RequestFailed(String),
 }
 
 /// An object download in progress.
 pub struct Download {
-    driver: Driver,
+    driver: StoreDriver,
     place: Place,
     version: Version,
-    range: Range<u64>,
-    /// The nodes that remain to be tried, in order.
-    candidates: VecDeque<NodeId>,
-    source: Option<Source>,
-    failures: Vec<String>,
+    remaining_range: Range<u64>,
+    /// The nodes from which the download has not yet tried to read, in the order in which to try them.
+    candidate_nodes: VecDeque<NodeId>,
+    source: Option<DownloadSource>,
+    failure_reasons: Vec<String>,
     /// Remote nodes that responded but have no valid copy of the object.
-    pub absent_on: Vec<NodeId>,
+    pub nodes_without_copy: Vec<NodeId>,
 }
 
 /// The node from which the object is being read.
-struct Source {
+struct DownloadSource {
     node: NodeId,
-    hashes: Bytes,
+    chunk_hashes: Bytes,
     stream: SourceStream,
 }
 
@@ -67,27 +67,27 @@ enum SourceStream {
 }
 
 impl Download {
-    /// Creates a download of a byte range. It tries this node, then `sources` by round-trip time, then other
-    /// peers.
+    /// Creates a download of a byte range of an object. The download tries this node first, then `sources` in
+    /// order of round-trip time, then other peers.
     pub fn new(
-        driver: &Driver,
+        driver: &StoreDriver,
         (place, version): (Place, Version),
         sources: &[NodeId],
         range: Range<u64>,
     ) -> Self {
-        let (me, net) = (driver.id(), driver.net());
+        let (me, net) = (driver.node_id(), driver.net());
         let mut near: Vec<NodeId> = sources.iter().copied().filter(|node| *node != me).collect();
         near.sort_by_key(|node| net.rtt(*node).unwrap_or(Duration::MAX));
         let others = net.peers().into_iter().filter(|node| !sources.contains(node)).take(FALLBACK_PEERS_MAX);
         Self {
-            candidates: [me].into_iter().chain(near).chain(others).collect(),
+            candidate_nodes: [me].into_iter().chain(near).chain(others).collect(),
             driver: driver.clone(),
             place,
             version,
-            range,
+            remaining_range: range,
             source: None,
-            failures: Vec::new(),
-            absent_on: Vec::new(),
+            failure_reasons: Vec::new(),
+            nodes_without_copy: Vec::new(),
         }
     }
 
@@ -101,12 +101,12 @@ impl Download {
         Ok(stream::iter(first.map(Ok)).chain(rest).boxed())
     }
 
-    /// Returns the next chunk of the range, or `None` at the end.
+    /// Returns the next chunk of the requested byte range, or `None` at the end of the range.
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, String> {
-        if self.range.is_empty() {
+        if self.remaining_range.is_empty() {
             return Ok(None);
         }
-        let chunk_index = self.range.start / PIECE_BYTES as u64;
+        let chunk_index = self.remaining_range.start / PIECE_BYTES as u64;
         loop {
             let mut source = match self.source.take() {
                 Some(source) => source,
@@ -119,45 +119,58 @@ impl Download {
                     let offset_in_chunk = |at: u64| {
                         usize::try_from(at.saturating_sub(chunk_start)).unwrap_or(usize::MAX).min(chunk.len())
                     };
-                    let part =
-                        chunk.slice(offset_in_chunk(self.range.start)..offset_in_chunk(self.range.end));
-                    self.range.start += part.len() as u64;
+                    let part = chunk.slice(
+                        offset_in_chunk(self.remaining_range.start)
+                            ..offset_in_chunk(self.remaining_range.end),
+                    );
+                    self.remaining_range.start += part.len() as u64;
                     return Ok(Some(part));
                 }
-                Err(reason) => self.failures.push(format!("{}: {reason}", source.node.short())),
+                Err(reason) => self.failure_reasons.push(format!("{}: {reason}", source.node.short())),
             }
         }
     }
 
     /// Opens the object at the next node that has it, starting at `chunk_index`.
-    async fn open_next_source(&mut self, chunk_index: u64) -> Result<Source, String> {
-        let end = self.range.end.div_ceil(PIECE_BYTES as u64);
-        while let Some(node) = self.candidates.pop_front() {
+    async fn open_next_source(&mut self, chunk_index: u64) -> Result<DownloadSource, String> {
+        let end = self.remaining_range.end.div_ceil(PIECE_BYTES as u64);
+        while let Some(node) = self.candidate_nodes.pop_front() {
             match self.open_source(node, chunk_index..end).await {
                 Ok(source) => return Ok(source),
                 Err(reason) => {
-                    if node != self.driver.id()
-                        && matches!(reason, SourceError::Absent | SourceError::Mismatch)
+                    if node != self.driver.node_id()
+                        && matches!(
+                            reason,
+                            DownloadSourceError::UploadNotFound | DownloadSourceError::HashMismatch
+                        )
                     {
-                        self.absent_on.push(node);
+                        self.nodes_without_copy.push(node);
                     }
-                    self.failures.push(format!("{}: {reason}", node.short()));
+                    self.failure_reasons.push(format!("{}: {reason}", node.short()));
                 }
             }
         }
-        let reason = self.failures.join("; ");
+        let reason = self.failure_reasons.join("; ");
         Err(format!("no node can currently provide the object: try again in a moment ({reason})"))
     }
 
-    async fn open_source(&mut self, node: NodeId, chunk_range: Range<u64>) -> Result<Source, SourceError> {
+    async fn open_source(
+        &mut self,
+        node: NodeId,
+        chunk_range: Range<u64>,
+    ) -> Result<DownloadSource, DownloadSourceError> {
         let (place, upload) = (self.place.clone(), self.version.upload);
-        let (hashes, stream) = if node == self.driver.id() {
-            let reading = self.driver.files().read(place, upload).await.map_err(SourceError::Failed)?;
-            let reading = reading.ok_or(SourceError::Absent)?;
+        let (hashes, stream) = if node == self.driver.node_id() {
+            let reading =
+                self.driver.files().read(place, upload).await.map_err(DownloadSourceError::RequestFailed)?;
+            let reading = reading.ok_or(DownloadSourceError::UploadNotFound)?;
             (reading.hashes.clone(), SourceStream::Local(reading))
         } else {
-            let request =
-                Request { place, upload, kind: RequestKind::Get(chunk_range.start, chunk_range.end) };
+            let request = Request {
+                container: place,
+                upload_id: upload,
+                kind: RequestKind::Get(chunk_range.start, chunk_range.end),
+            };
             let net = self.driver.net();
             let exchange = async {
                 let (_, mut recv) = send_request(net, node, &request).await?;
@@ -165,28 +178,28 @@ impl Download {
                     frame::read_head("an object response", &mut recv, RESPONSE_BYTES_MAX).await?;
                 std::io::Result::Ok((response, recv))
             };
-            let result = timeout(RESPONSE_TIMEOUT, exchange)
-                .await
-                .map_err(|_| SourceError::Failed("timed out waiting for a response".to_owned()))?;
-            let (response, recv) = result.map_err(|e| SourceError::Failed(e.to_string()))?;
-            if let Some(reason) = response.failure {
+            let result = timeout(RESPONSE_TIMEOUT, exchange).await.map_err(|_| {
+                DownloadSourceError::RequestFailed("timed out waiting for a response".to_owned())
+            })?;
+            let (response, recv) = result.map_err(|e| DownloadSourceError::RequestFailed(e.to_string()))?;
+            if let Some(reason) = response.error_message {
                 return Err(if reason == UPLOAD_NOT_FOUND {
-                    SourceError::Absent
+                    DownloadSourceError::UploadNotFound
                 } else {
-                    SourceError::Failed(reason)
+                    DownloadSourceError::RequestFailed(reason)
                 });
             }
-            (response.hashes.map(Vec::from).unwrap_or_default().into(), SourceStream::Remote(recv))
+            (response.chunk_hashes.map(Vec::from).unwrap_or_default().into(), SourceStream::Remote(recv))
         };
-        let has_all_hashes = hashes.len() as u64 == hashes_bytes(self.version.size);
+        let has_all_hashes = hashes.len() as u64 == chunk_hashes_len(self.version.size);
         if !has_all_hashes || Hash::of(&hashes) != self.version.hash {
-            return Err(SourceError::Mismatch);
+            return Err(DownloadSourceError::HashMismatch);
         }
-        Ok(Source { node, hashes, stream })
+        Ok(DownloadSource { node, chunk_hashes: hashes, stream })
     }
 }
 
-impl Source {
+impl DownloadSource {
     /// Reads one chunk of an object of `size` bytes. Chunks from a remote node must be read in order.
     async fn read_chunk(&mut self, size: u64, chunk_index: u64) -> Result<Bytes, String> {
         let recv = match &mut self.stream {
@@ -198,11 +211,13 @@ impl Source {
         while filled < chunk.len() {
             let read = timeout(STALL_TIMEOUT, recv.read(&mut chunk[filled..]))
                 .await
-                .map_err(|_| "the transfer stalled")?;
-            filled +=
-                read.map_err(|e| e.to_string())?.filter(|read| *read > 0).ok_or("the stream ended early")?;
+                .map_err(|_| "the object transfer stalled")?;
+            filled += read
+                .map_err(|e| e.to_string())?
+                .filter(|read| *read > 0)
+                .ok_or("the stream ended before the whole chunk arrived")?;
         }
-        if chunk_matches_hash(&self.hashes, chunk_index, &chunk) {
+        if chunk_matches_hash(&self.chunk_hashes, chunk_index, &chunk) {
             Ok(chunk.into())
         } else {
             Err("received a chunk with the wrong hash".to_owned())

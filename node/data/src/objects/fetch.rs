@@ -1,7 +1,7 @@
 //! Copies an object from other nodes to this node's disk.
 
 use super::download::Download;
-use crate::Driver;
+use crate::StoreDriver;
 use crate::files::Place;
 use orbweave_core::durability::{FetchOutcome, ObjectFetch};
 use orbweave_core::object::Version;
@@ -9,16 +9,16 @@ use orbweave_model::NodeId;
 use tokio::sync::Semaphore;
 
 /// Maximum number of concurrent downloads across all containers. Each holds one chunk in memory.
-const FETCHES_MAX: usize = 32;
+const CONCURRENT_FETCHES_MAX: usize = 32;
 
-static FETCH_PERMITS: Semaphore = Semaphore::const_new(FETCHES_MAX);
+static FETCH_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_FETCHES_MAX);
 
-impl Driver {
-    /// Ensures that an object is durable on this node.
-    pub async fn fetch(&self, fetch: ObjectFetch) -> FetchOutcome {
-        let ObjectFetch { workload, container, since, name, version, sources, .. } = fetch;
+impl StoreDriver {
+    /// Ensures that an object is stored durably on this node, downloading it if there is no valid local copy.
+    pub async fn fetch_object(&self, fetch: ObjectFetch) -> FetchOutcome {
+        let ObjectFetch { workload, container, stores_created_at: since, name, version, sources, .. } = fetch;
         let place = Place { workload, container, since };
-        if self.files().claim(&place, version.upload)
+        if self.files().claim_upload(&place, version.upload)
             && let Ok(Some(reader)) = self.files().read(place.clone(), version.upload).await
             && reader.hash() == version.hash
         {
@@ -50,7 +50,7 @@ impl Driver {
             Ok(_) => FetchOutcome::Stored,
             Err(reason) => {
                 tracing::debug!("cannot copy an object of {}: {reason}", place.workload);
-                FetchOutcome::Failed { absent_on: download.absent_on }
+                FetchOutcome::Failed { absent_on: download.nodes_without_copy }
             }
         }
     }

@@ -1,33 +1,34 @@
 //! The index of a container: a shared store with one register for each object.
 
-use crate::Driver;
-use crate::keyvalue::{SharedStore, expect_done, unexpected_outcome};
+use crate::StoreDriver;
+use crate::keyvalue::{SharedStore, expect_done, unexpected_outcome_error};
 use orbweave_core::durability::StoreError;
 use orbweave_core::object::{self, ObjectChange, ObjectEntry};
 use orbweave_core::register::{KEYS_AT_ONCE_MAX, StoreOperation, StoreOutcome};
 use orbweave_model::{Hash, NodeId, UploadId, WorkloadName};
 use std::time::Duration;
 
-/// Timeout for an index operation. Most callers wait at least this long, so they receive the reason for a
-/// failure.
+/// Timeout for an operation on a container's index. Most callers wait at least this long, so that they
+/// receive the reason for a failure instead of timing out themselves.
 pub const INDEX_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The index of one container.
+/// A handle to a container's index, which maps each object name to its current version and pending uploads.
 #[derive(Clone)]
 pub struct Index(SharedStore);
 
 impl Index {
     /// Creates a handle to the index of a workload's container.
-    pub fn new(driver: &Driver, workload: WorkloadName, container: &str) -> Self {
+    pub fn new(driver: &StoreDriver, workload: WorkloadName, container: &str) -> Self {
         Self(SharedStore::new(driver, workload, object::index_of(container)))
     }
 
-    /// Registers an upload, and returns the maximum size that it may have.
+    /// Registers a new upload for the object `name`, and returns the maximum size in bytes that the upload
+    /// may have.
     pub async fn register_upload(&self, name: String, upload: UploadId) -> Result<u64, StoreError> {
         let begin = StoreOperation::Change(vec![(name, ObjectChange::Begin(upload))]);
         match self.0.execute(begin, None, INDEX_TIMEOUT).await? {
-            StoreOutcome::Number(size_max) => u64::try_from(size_max).map_err(|_| unexpected_outcome()),
-            _ => Err(unexpected_outcome()),
+            StoreOutcome::Number(size_max) => u64::try_from(size_max).map_err(|_| unexpected_outcome_error()),
+            _ => Err(unexpected_outcome_error()),
         }
     }
 
@@ -54,15 +55,15 @@ impl Index {
     }
 
     /// Returns the index entries of at most [`KEYS_AT_ONCE_MAX`] objects.
-    pub async fn entries(&self, names: Vec<String>) -> Result<Vec<ObjectEntry>, StoreError> {
+    pub async fn get_entries(&self, names: Vec<String>) -> Result<Vec<ObjectEntry>, StoreError> {
         let values = self.0.get_values(names, INDEX_TIMEOUT).await?;
         let entries = values.into_iter().map(|value| ObjectEntry::decode(value.as_deref()));
         entries.collect::<Result<_, _>>().map_err(|e| StoreError::Refused(e.to_string()))
     }
 
     /// Returns the index entry of one object.
-    pub async fn entry(&self, name: String) -> Result<ObjectEntry, StoreError> {
-        Ok(self.entries(vec![name]).await?.pop().unwrap_or_default())
+    pub async fn get_entry(&self, name: String) -> Result<ObjectEntry, StoreError> {
+        Ok(self.get_entries(vec![name]).await?.pop().unwrap_or_default())
     }
 
     /// Returns a page of the object names after `after`, and the cursor of the next page if there is one.

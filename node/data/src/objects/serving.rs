@@ -2,9 +2,9 @@
 
 use super::wire::{
     ObjectResponse, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, Request, RequestKind, STALL_TIMEOUT,
-    UPLOAD_NOT_FOUND, write_head,
+    UPLOAD_NOT_FOUND, write_header,
 };
-use crate::Driver;
+use crate::StoreDriver;
 use crate::files::Place;
 use futures::{StreamExt, stream};
 use orbweave_core::Node;
@@ -23,9 +23,9 @@ const CONCURRENT_REQUESTS_MAX: usize = 512;
 
 static REQUEST_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_REQUESTS_MAX);
 
-impl Driver {
-    /// Serves one request from a peer. `peer_permits` limits that peer's concurrent requests.
-    pub async fn serve(
+impl StoreDriver {
+    /// Serves one object request from a peer. `peer_permits` limits that peer's concurrent requests.
+    pub async fn serve_object_request(
         &self,
         peer: NodeId,
         peer_permits: Arc<Semaphore>,
@@ -41,13 +41,14 @@ impl Driver {
 }
 
 async fn handle_request(
-    driver: &Driver,
+    driver: &StoreDriver,
     peer_permits: Arc<Semaphore>,
     send: &mut SendStream,
     mut recv: RecvStream,
 ) -> io::Result<()> {
     let read_request = frame::read_head("a request for an object", &mut recv, REQUEST_BYTES_MAX);
-    let Request { place, upload, kind } = timeout(STALL_TIMEOUT, read_request).await??;
+    let Request { container: place, upload_id: upload, kind } =
+        timeout(STALL_TIMEOUT, read_request).await??;
     let (Ok(_global_permit), Ok(_peer_permit)) =
         (REQUEST_PERMITS.try_acquire(), peer_permits.try_acquire_owned())
     else {
@@ -68,7 +69,8 @@ async fn handle_request(
                 Some(bytes_max) => files.keep(place, (upload, name), body_chunks(recv), bytes_max).await,
                 None => Err("this node does not store the container".to_owned()),
             };
-            let hash = stored.map(|hash| ObjectResponse { hash: Some(hash), ..ObjectResponse::default() });
+            let hash =
+                stored.map(|hash| ObjectResponse { upload_hash: Some(hash), ..ObjectResponse::default() });
             send_final_response(send, &hash.unwrap_or_else(ObjectResponse::failure)).await
         }
         RequestKind::Get(from, to) => {
@@ -80,8 +82,12 @@ async fn handle_request(
                 Err(reason) => return send_final_response(send, &ObjectResponse::failure(reason)).await,
             };
             let hashes = Some(reader.hashes.to_vec().into());
-            write_head(send, &ObjectResponse { hashes, ..ObjectResponse::default() }, RESPONSE_BYTES_MAX)
-                .await?;
+            write_header(
+                send,
+                &ObjectResponse { chunk_hashes: hashes, ..ObjectResponse::default() },
+                RESPONSE_BYTES_MAX,
+            )
+            .await?;
             for chunk_index in from..to.min(reader.pieces()) {
                 let chunk = reader.piece(chunk_index).await.map_err(io::Error::other)?;
                 // No timeout: the peer may read as slowly as its own consumer does.
@@ -93,12 +99,12 @@ async fn handle_request(
 }
 
 async fn send_final_response(send: &mut SendStream, response: &ObjectResponse) -> io::Result<()> {
-    write_head(send, response, RESPONSE_BYTES_MAX).await?;
+    write_header(send, response, RESPONSE_BYTES_MAX).await?;
     send.finish()
 }
 
 /// Returns the size limit of a container, or `None` if this node does not accept uploads for it.
-async fn container_size_limit(driver: &Driver, place: &Place) -> Option<u64> {
+async fn container_size_limit(driver: &StoreDriver, place: &Place) -> Option<u64> {
     let Place { workload, container, since } = place.clone();
     let limit = move |node: &Node| {
         let report = node.container(&workload, &container)?;

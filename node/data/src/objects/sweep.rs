@@ -3,7 +3,7 @@
 
 use super::index::Index;
 use super::wire::node_has_upload;
-use crate::Driver;
+use crate::StoreDriver;
 use crate::files::Place;
 use futures::{TryStreamExt, future, stream};
 use orbweave_core::durability::{FetchOutcome, UploadQuorum};
@@ -17,41 +17,42 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
-/// Interval between checks for containers that are due for a sweep.
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Minimum delay between two sweeps of a container. The delay is also at least `DELAY_FACTOR` times the
+/// Interval between checks for containers that are due for a sweep, which copies missing objects and deletes
+/// unneeded ones.
+const SWEEP_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Minimum delay between two sweeps of a container. The delay is also at least `SWEEP_DELAY_FACTOR` times the
 /// duration of the previous sweep.
 const SWEEP_INTERVAL_MIN: Duration = Duration::from_secs(60);
-const DELAY_FACTOR: u32 = 100;
+const SWEEP_DELAY_FACTOR: u32 = 100;
 /// Delay before retrying an incomplete sweep.
-const RETRY_DELAY: Duration = Duration::from_secs(10);
-/// Delay between sweeps while a replaced voter still has objects, as a multiple of the previous sweep's
-/// duration.
-const REPLACED_DELAY_FACTOR: u32 = 10;
+const SWEEP_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Delay between sweeps of a container on a node that has been replaced as a voter but still has objects, as
+/// a multiple of the previous sweep's duration.
+const REPLACED_VOTER_DELAY_FACTOR: u32 = 10;
 /// Maximum number of containers swept concurrently.
-const SWEEPS_MAX: usize = 4;
+const CONCURRENT_SWEEPS_MAX: usize = 4;
 /// Maximum number of objects checked concurrently per container.
-const CHECKS_MAX: usize = 16;
+const CONCURRENT_OBJECT_CHECKS_MAX: usize = 16;
 
 /// This node's role for a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Role {
+enum ContainerRole {
     /// The node is a voter, and needs every object.
     Voter,
     /// The node is a future or previous voter, and retains its copies.
-    Holder,
-    /// The node has been replaced by other voters.
-    Replaced,
+    FutureOrPreviousVoter,
+    /// The node was a voter of the container, but other voters have replaced it.
+    ReplacedVoter,
     /// The container was deleted with its data.
-    Deleted,
+    ContainerDeleted,
 }
 
-/// The core's view of a container.
+/// A snapshot of a container's state, read from the node's core at the start of a sweep.
 struct ContainerState {
-    role: Role,
+    role: ContainerRole,
     report: ContainerReport,
     quorum: Option<UploadQuorum>,
-    wall: Wall,
+    wall_time: Wall,
 }
 
 /// Reads a container's state from the core. Returns `None` if the workload's specification has not arrived
@@ -59,26 +60,26 @@ struct ContainerState {
 fn container_state(node: &Node, place: &Place, wall: Wall) -> Option<ContainerState> {
     let report = node.container(&place.workload, &place.container)?;
     let role = if report.since != Some(place.since) {
-        Role::Deleted
+        ContainerRole::ContainerDeleted
     } else if report.is_kept_here {
-        Role::Voter
+        ContainerRole::Voter
     } else if node.holds_objects(&place.workload) {
-        Role::Holder
+        ContainerRole::FutureOrPreviousVoter
     } else {
-        Role::Replaced
+        ContainerRole::ReplacedVoter
     };
     Some(ContainerState {
         role,
         report,
         quorum: node.upload_quorum(&place.workload),
-        wall: node.corrected(wall),
+        wall_time: node.corrected(wall),
     })
 }
 
 /// Returns the containers with data for which this node is a voter, including those that have been removed
 /// from their manifest.
 fn stored_containers(node: &Node) -> Vec<(WorkloadName, String)> {
-    let groups = node.voter_groups().into_iter().filter(|group| node.holds_objects(&group.workload));
+    let groups = node.voter_group_reports().into_iter().filter(|group| node.holds_objects(&group.workload));
     let containers = groups.flat_map(|group| {
         let containers = group.stores.into_iter().filter(|store| store.is_container);
         containers.map(move |store| (group.workload.clone(), store.name))
@@ -90,20 +91,20 @@ fn stored_containers(node: &Node) -> Vec<(WorkloadName, String)> {
 struct LastSweep {
     finished_at: Instant,
     /// Delay until the next sweep.
-    delay: Duration,
-    role: Role,
+    next_sweep_delay: Duration,
+    role: ContainerRole,
 }
 
-impl Driver {
+impl StoreDriver {
     /// Sweeps containers periodically until the node stops. A long repair of one container does not delay the
     /// others.
     pub async fn run_sweeper(self) {
         let mut last_sweeps: BTreeMap<Place, LastSweep> = BTreeMap::new();
         let mut running: BTreeMap<Place, JoinHandle<LastSweep>> = BTreeMap::new();
-        let permits = Arc::new(Semaphore::new(SWEEPS_MAX));
+        let permits = Arc::new(Semaphore::new(CONCURRENT_SWEEPS_MAX));
         let (mut stored, mut refresh) = (Vec::new(), Instant::now());
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(SWEEP_POLL_INTERVAL).await;
             if Instant::now() >= refresh {
                 stored = self.query_node(stored_containers).await.unwrap_or_default();
                 refresh = Instant::now() + SWEEP_INTERVAL_MIN;
@@ -114,9 +115,13 @@ impl Driver {
             }
             last_sweeps.retain(|place, _| roles.contains_key(place));
             let is_over_limit = self.files().is_over_limit.swap(false, Relaxed);
-            let is_due = |place: &Place, role: Role| {
+            let is_due = |place: &Place, role: ContainerRole| {
                 last_sweeps.get(place).is_none_or(|last| {
-                    let delay = if is_over_limit { RETRY_DELAY.min(last.delay) } else { last.delay };
+                    let delay = if is_over_limit {
+                        SWEEP_RETRY_DELAY.min(last.next_sweep_delay)
+                    } else {
+                        last.next_sweep_delay
+                    };
                     last.finished_at.elapsed() >= delay || last.role != role
                 })
             };
@@ -125,8 +130,12 @@ impl Driver {
             for (place, role) in due {
                 let (driver, permits, key) = (self.clone(), Arc::clone(&permits), place.clone());
                 let sweep = async move {
-                    let _permit = if role == Role::Deleted { None } else { permits.acquire().await.ok() };
-                    driver.timed_sweep(&place, role).await
+                    let _permit = if role == ContainerRole::ContainerDeleted {
+                        None
+                    } else {
+                        permits.acquire().await.ok()
+                    };
+                    driver.sweep_and_schedule_next(&place, role).await
                 };
                 running.insert(key, tokio::spawn(sweep));
             }
@@ -134,22 +143,25 @@ impl Driver {
         running.values().for_each(JoinHandle::abort);
     }
 
-    async fn timed_sweep(&self, place: &Place, role: Role) -> LastSweep {
+    async fn sweep_and_schedule_next(&self, place: &Place, role: ContainerRole) -> LastSweep {
         let started = Instant::now();
-        let delay = match self.sweep(place).await {
-            Ok(()) if role == Role::Replaced => started.elapsed() * REPLACED_DELAY_FACTOR,
-            Ok(()) => SWEEP_INTERVAL_MIN.max(started.elapsed() * DELAY_FACTOR),
+        let delay = match self.sweep_container(place).await {
+            Ok(()) if role == ContainerRole::ReplacedVoter => started.elapsed() * REPLACED_VOTER_DELAY_FACTOR,
+            Ok(()) => SWEEP_INTERVAL_MIN.max(started.elapsed() * SWEEP_DELAY_FACTOR),
             Err(reason) => {
                 tracing::debug!("cannot check the objects of {}: {reason}", place.workload);
-                RETRY_DELAY
+                SWEEP_RETRY_DELAY
             }
         };
-        LastSweep { finished_at: Instant::now(), delay, role }
+        LastSweep { finished_at: Instant::now(), next_sweep_delay: delay, role }
     }
 
-    /// Returns this node's role for each container that it votes on or has files of. Returns `None` if the
-    /// node is stopping.
-    async fn container_roles(&self, stored: Vec<(WorkloadName, String)>) -> Option<BTreeMap<Place, Role>> {
+    /// Returns this node's role for each container for which it is a voter or has files on disk. Returns
+    /// `None` if the node is stopping.
+    async fn container_roles(
+        &self,
+        stored: Vec<(WorkloadName, String)>,
+    ) -> Option<BTreeMap<Place, ContainerRole>> {
         let (on_disk, wall) = (self.files().places(), self.host().wall_time());
         let roles = move |node: &Node| {
             let voted_on =
@@ -164,8 +176,9 @@ impl Driver {
         self.query_node(roles).await
     }
 
-    /// Repairs and cleans one container. An error means that the sweep is incomplete.
-    pub async fn sweep(&self, place: &Place) -> Result<(), String> {
+    /// Sweeps one container: copies the objects that this node lacks and deletes those it does not need. An
+    /// error means that the sweep is incomplete.
+    pub async fn sweep_container(&self, place: &Place) -> Result<(), String> {
         let (started, wall, queried_place) = (Instant::now(), self.host().wall_time(), place.clone());
         let Some(state) =
             self.query_node(move |node| container_state(node, &queried_place, wall)).await.flatten()
@@ -173,39 +186,39 @@ impl Driver {
             return Ok(());
         };
         let index = Index::new(self, place.workload.clone(), &place.container);
-        let sweep = Sweep { driver: self, place, state, index, started };
+        let sweep = ContainerSweep { driver: self, place, state, index, started_at: started };
         let (current, missing) = match sweep.state.role {
-            Role::Deleted => return self.files().remove_all(place.clone()).await,
-            Role::Voter => sweep.repair().await?,
-            Role::Holder | Role::Replaced => (BTreeSet::new(), 0),
+            ContainerRole::ContainerDeleted => return self.files().remove_all(place.clone()).await,
+            ContainerRole::Voter => sweep.copy_missing_objects().await?,
+            ContainerRole::FutureOrPreviousVoter | ContainerRole::ReplacedVoter => (BTreeSet::new(), 0),
         };
         let others = self.files().uploads(place).into_iter().filter(|upload| !current.contains(upload));
         let others: Vec<Result<_, String>> = others.map(Ok).collect();
         stream::iter(others)
-            .try_for_each_concurrent(CHECKS_MAX, |upload| sweep.remove_if_unneeded(upload))
+            .try_for_each_concurrent(CONCURRENT_OBJECT_CHECKS_MAX, |upload| sweep.remove_if_unneeded(upload))
             .await?;
         if missing == 0 { Ok(()) } else { Err(format!("{missing} objects cannot currently be copied")) }
     }
 }
 
-struct Sweep<'a> {
-    driver: &'a Driver,
+struct ContainerSweep<'a> {
+    driver: &'a StoreDriver,
     place: &'a Place,
     state: ContainerState,
     index: Index,
-    /// A time just before `state` was read.
-    started: Instant,
+    /// The time at which the sweep started, just before the container's state was read.
+    started_at: Instant,
 }
 
-impl Sweep<'_> {
-    /// Copies the objects that this node lacks. Returns the IDs of all current uploads, and the number of
-    /// failures that a prompt retry may fix.
-    async fn repair(&self) -> Result<(BTreeSet<UploadId>, usize), String> {
+impl ContainerSweep<'_> {
+    /// Copies the objects that this node lacks. Returns the upload IDs of all current objects, and the number
+    /// of failed copies that may succeed if retried soon.
+    async fn copy_missing_objects(&self) -> Result<(BTreeSet<UploadId>, usize), String> {
         let (mut current, mut missing, mut after) = (BTreeSet::new(), 0, None);
         let voters = &self.state.report.voters;
         loop {
             let (names, next) = self.index.list_names(after).await.map_err(|e| e.to_string())?;
-            let entries = self.index.entries(names.clone()).await.map_err(|e| e.to_string())?;
+            let entries = self.index.get_entries(names.clone()).await.map_err(|e| e.to_string())?;
             for (name, ObjectEntry { current: version, .. }) in names.into_iter().zip(entries) {
                 let Some(version) = version else { continue };
                 current.insert(version.upload);
@@ -213,7 +226,8 @@ impl Sweep<'_> {
                     && let FetchOutcome::Failed { absent_on } =
                         self.driver.download_to_disk(self.place, (name, version), voters).await
                 {
-                    let may_have = |node: &NodeId| *node != self.driver.id() && !absent_on.contains(node);
+                    let may_have =
+                        |node: &NodeId| *node != self.driver.node_id() && !absent_on.contains(node);
                     missing += usize::from(voters.iter().any(may_have));
                 }
             }
@@ -230,21 +244,23 @@ impl Sweep<'_> {
         let Some(reader) = files.read(place.clone(), upload).await? else { return Ok(()) };
         let name = reader.name.clone();
         drop(reader);
-        let entry = self.index.entry(name.clone()).await.map_err(|e| e.to_string())?;
-        let is_needed = match entry.verdict(upload, self.state.wall) {
+        let entry = self.index.get_entry(name.clone()).await.map_err(|e| e.to_string())?;
+        let is_needed = match entry.verdict(upload, self.state.wall_time) {
             Verdict::UnderWay => true,
             Verdict::Late => {
                 let abandon = vec![(name, ObjectChange::Abandon(upload))];
                 return self.index.apply_changes(abandon).await.map_err(|e| e.to_string());
             }
-            Verdict::Current => self.state.role != Role::Replaced || !self.is_on_quorum(upload).await,
+            Verdict::Current => {
+                self.state.role != ContainerRole::ReplacedVoter || !self.quorum_has_upload(upload).await
+            }
             Verdict::Unnamed => files.unnamed_for(&place, upload) < self.state.report.read_time,
         };
-        if is_needed { Ok(()) } else { files.remove_unclaimed(place, upload, self.started).await }
+        if is_needed { Ok(()) } else { files.remove_unclaimed(place, upload, self.started_at).await }
     }
 
     /// Returns whether a quorum of the current voters confirms having an upload.
-    async fn is_on_quorum(&self, upload: UploadId) -> bool {
+    async fn quorum_has_upload(&self, upload: UploadId) -> bool {
         let Some(quorum) = &self.state.quorum else { return false };
         let checks =
             quorum.voters.iter().map(|node| node_has_upload(self.driver.net(), *node, self.place, upload));

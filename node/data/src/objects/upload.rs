@@ -2,7 +2,7 @@
 //! behind is dropped from the upload and copies the object later.
 
 use super::wire::{ObjectResponse, RESPONSE_BYTES_MAX, Request, RequestKind, STALL_TIMEOUT, send_request};
-use crate::Driver;
+use crate::StoreDriver;
 use crate::files::Place;
 use bytes::Bytes;
 use futures::stream::FuturesUnordered;
@@ -19,12 +19,12 @@ use tokio::time::timeout;
 
 /// Maximum number of chunks queued for one voter.
 const VOTER_QUEUE_CHUNKS: usize = 4;
-/// Maximum number of chunks queued for one learner. An upload never waits for a learner, so this queue is
-/// longer.
+/// Maximum number of chunks queued for one learner (a future voter). This queue is longer than a voter's,
+/// because an upload never waits for a learner.
 const LEARNER_QUEUE_CHUNKS: usize = 16;
 /// Maximum total time that an upload waits for voters that are slower than the quorum.
-const LAG_MAX: Duration = Duration::from_secs(1);
-/// The timeout for making an upload durable.
+const SLOW_VOTER_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Timeout for a receiving node to write a finished upload durably to disk.
 const PERSIST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for receiving the error response of a node that stopped reading an upload.
 const ERROR_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,15 +34,15 @@ pub struct Upload {
     quorum: UploadQuorum,
     /// The nodes on which the upload is durable.
     holders: Vec<NodeId>,
-    voters: Vec<Target>,
-    learners: Vec<Target>,
-    lag_budget: Duration,
+    voters: Vec<UploadTarget>,
+    learners: Vec<UploadTarget>,
+    remaining_slow_voter_wait: Duration,
     /// The reasons why voters were dropped from the upload.
-    failures: BTreeSet<String>,
+    failure_reasons: BTreeSet<String>,
 }
 
 /// A node that is receiving an upload.
-struct Target {
+struct UploadTarget {
     node: NodeId,
     /// Queue of chunks to send. An empty chunk marks the end.
     chunk_sender: mpsc::Sender<Bytes>,
@@ -50,9 +50,9 @@ struct Target {
 }
 
 impl Upload {
-    /// Starts sending to all nodes of the quorum except `holders`, which have the upload already.
+    /// Starts sending an upload to all nodes of the quorum except `holders`, which already have the upload.
     pub fn start(
-        driver: &Driver,
+        driver: &StoreDriver,
         (place, upload, name): (&Place, UploadId, &str),
         (quorum, holders): (UploadQuorum, Vec<NodeId>),
         bytes_max: u64,
@@ -61,60 +61,74 @@ impl Upload {
             let (chunk_queue, receiver) = mpsc::channel(queue_len);
             let (driver, place, name) = (driver.clone(), place.clone(), name.to_owned());
             let task = tokio::spawn(async move {
-                if node == driver.id() {
+                if node == driver.node_id() {
                     let chunks = stream::try_unfold(receiver, |mut chunk_queue| async move {
                         let chunk = next_chunk(&mut chunk_queue).await?;
                         Ok(chunk.map(|chunk| (chunk, chunk_queue)))
                     });
                     return driver.files().keep(place, (upload, name), chunks.boxed(), bytes_max).await;
                 }
-                let request = Request { place, upload, kind: RequestKind::Put(name) };
+                let request = Request { container: place, upload_id: upload, kind: RequestKind::Put(name) };
                 send_to_node(&driver, node, &request, receiver).await
             });
-            Target { node, chunk_sender: chunk_queue, task }
+            UploadTarget { node, chunk_sender: chunk_queue, task }
         };
         let targets = |nodes: &[NodeId], queue_len| {
             nodes.iter().filter(|node| !holders.contains(node)).map(|node| target(*node, queue_len)).collect()
         };
         let voters = targets(&quorum.voters, VOTER_QUEUE_CHUNKS);
         let learners = targets(&quorum.learners, LEARNER_QUEUE_CHUNKS);
-        Self { quorum, holders, voters, learners, lag_budget: LAG_MAX, failures: BTreeSet::new() }
+        Self {
+            quorum,
+            holders,
+            voters,
+            learners,
+            remaining_slow_voter_wait: SLOW_VOTER_WAIT_MAX,
+            failure_reasons: BTreeSet::new(),
+        }
     }
 
-    /// Returns whether the holders and the voters that are keeping up form a quorum.
+    /// Returns whether the nodes that already have the upload and the voters that are still receiving it
+    /// together form a quorum.
     fn has_quorum(&self) -> bool {
         let voters = self.voters.iter().map(|target| target.node);
         self.quorum.is_met_by(&voters.chain(self.holders.iter().copied()).collect::<Vec<_>>())
     }
 
-    /// Sends the next chunk.
-    pub async fn send(&mut self, chunk: &Bytes) -> Result<(), StoreError> {
+    /// Sends the next chunk of the upload to all receiving nodes.
+    pub async fn send_chunk(&mut self, chunk: &Bytes) -> Result<(), StoreError> {
         self.learners.retain(|learner| learner.chunk_sender.try_send(chunk.clone()).is_ok());
         let voters = std::mem::take(&mut self.voters).into_iter();
         let mut sending: FuturesUnordered<_> = voters.map(|target| target.enqueue(chunk.clone())).collect();
         loop {
             let (has_quorum, started) = (self.has_quorum(), Instant::now());
-            match timeout(if has_quorum { self.lag_budget } else { STALL_TIMEOUT }, sending.next()).await {
+            match timeout(
+                if has_quorum { self.remaining_slow_voter_wait } else { STALL_TIMEOUT },
+                sending.next(),
+            )
+            .await
+            {
                 Ok(Some(Ok(target))) => self.voters.push(target),
                 Ok(Some(Err(reason))) => self.record_failure(reason),
                 Ok(None) => break,
                 Err(_) => {
-                    self.record_failure("a voter is too slow");
+                    self.record_failure("a voter is receiving the upload too slowly");
                     break;
                 }
             }
             if has_quorum {
-                self.lag_budget = self.lag_budget.saturating_sub(started.elapsed());
+                self.remaining_slow_voter_wait =
+                    self.remaining_slow_voter_wait.saturating_sub(started.elapsed());
             }
         }
         if self.has_quorum() { Ok(()) } else { Err(self.no_quorum_error()) }
     }
 
     /// Finishes the upload, and waits until a quorum has persisted it with the given hash. Returns the nodes
-    /// that have it.
+    /// that have the upload.
     pub async fn finish(mut self, hash: Hash) -> Result<Vec<NodeId>, StoreError> {
         // Spawn tasks, so that slower nodes still complete the upload after this function returns.
-        let end = |target: Target| tokio::spawn(target.finish());
+        let end = |target: UploadTarget| tokio::spawn(target.finish());
         let learners: Vec<_> = std::mem::take(&mut self.learners).into_iter().map(end).collect();
         let mut ending: FuturesUnordered<_> = std::mem::take(&mut self.voters).into_iter().map(end).collect();
         while !self.quorum.is_met_by(&self.holders) {
@@ -137,18 +151,18 @@ impl Upload {
     }
 
     fn record_failure(&mut self, reason: impl Into<String>) {
-        self.failures.insert(reason.into());
+        self.failure_reasons.insert(reason.into());
     }
 
     fn no_quorum_error(&self) -> StoreError {
-        let reason = self.failures.iter().map(String::as_str).collect::<Vec<_>>().join("; ");
+        let reason = self.failure_reasons.iter().map(String::as_str).collect::<Vec<_>>().join("; ");
         StoreError::NotApplied(format!(
             "too few of the container's voters accepted the object, so nothing was written: {reason}"
         ))
     }
 }
 
-impl Target {
+impl UploadTarget {
     async fn enqueue(self, chunk: Bytes) -> Result<Self, String> {
         if self.chunk_sender.send(chunk).await.is_ok() {
             Ok(self)
@@ -177,7 +191,7 @@ async fn next_chunk(chunk_queue: &mut mpsc::Receiver<Bytes>) -> Result<Option<By
 
 /// Sends an upload to another node, and returns the hash that the node computed.
 async fn send_to_node(
-    driver: &Driver,
+    driver: &StoreDriver,
     node: NodeId,
     request: &Request,
     mut chunk_queue: mpsc::Receiver<Bytes>,
@@ -207,7 +221,8 @@ async fn send_to_node(
 
 async fn read_upload_response(recv: &mut RecvStream) -> Result<Hash, String> {
     let response = frame::read_sole_head("an object response", recv, RESPONSE_BYTES_MAX).await;
-    let ObjectResponse { failure, hash, .. } = response.map_err(|e| e.to_string())?;
+    let ObjectResponse { error_message: failure, upload_hash: hash, .. } =
+        response.map_err(|e| e.to_string())?;
     if let Some(reason) = failure {
         Err(reason)
     } else {

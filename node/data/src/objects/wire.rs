@@ -1,6 +1,6 @@
 //! Wire protocol for transferring objects between nodes. Each stream carries one request and its response.
 
-use crate::files::{Place, hashes_bytes};
+use crate::files::{Place, chunk_hashes_len};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_core::object::OBJECT_BYTES_MAX;
@@ -11,27 +11,28 @@ use std::io;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Maximum size of an encoded request, which contains only names and numbers.
+/// Maximum size of an encoded object request. The limit is small because a request contains only names and
+/// numbers.
 pub const REQUEST_BYTES_MAX: usize = 4 * 1024;
 /// Maximum size of an encoded response, which may contain the chunk hashes of a whole object.
-pub const RESPONSE_BYTES_MAX: usize = hashes_bytes(OBJECT_BYTES_MAX) as usize + 1024;
+pub const RESPONSE_BYTES_MAX: usize = chunk_hashes_len(OBJECT_BYTES_MAX) as usize + 1024;
 /// Time after which a transfer is aborted if the peer makes no progress.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Error message with which a node reports that it lacks an upload. Released versions send this exact text.
 pub const UPLOAD_NOT_FOUND: &str = "it is not here";
-/// Stream priority of object transfers, which is lower than that of calls on the same link.
-const PRIORITY: i32 = -1;
+/// Stream priority of object transfers. It is lower than the priority of calls on the same link.
+const OBJECT_STREAM_PRIORITY: i32 = -1;
 
-/// A request concerning one upload.
+/// A request to another node to store, fetch or check for one upload of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Request {
-    /// The container.
+    /// The container to which the upload belongs.
     #[n(0)]
-    pub place: Place,
-    /// The upload.
+    pub container: Place,
+    /// The ID of the upload that the request concerns.
     #[n(1)]
-    pub upload: UploadId,
+    pub upload_id: UploadId,
     /// The requested operation.
     #[n(2)]
     pub kind: RequestKind,
@@ -43,7 +44,7 @@ pub enum RequestKind {
     /// Stores the request body as an upload for the object with the given name.
     #[n(0)]
     Put(#[n(0)] String),
-    /// Fetches the chunks from the first index (inclusive) to the second (exclusive). They follow the
+    /// Fetches the chunks from the first index (inclusive) to the second (exclusive). The chunks follow the
     /// response header.
     #[n(1)]
     Get(#[n(0)] u64, #[n(1)] u64),
@@ -58,19 +59,19 @@ pub enum RequestKind {
 pub struct ObjectResponse {
     /// The error message, if the request failed.
     #[n(0)]
-    pub failure: Option<String>,
+    pub error_message: Option<String>,
     /// For `Put`: the hash of the upload that was persisted.
     #[n(1)]
-    pub hash: Option<Hash>,
+    pub upload_hash: Option<Hash>,
     /// For `Get`: the concatenated hashes of all chunks.
     #[n(2)]
-    pub hashes: Option<ByteVec>,
+    pub chunk_hashes: Option<ByteVec>,
 }
 
 impl ObjectResponse {
     /// Creates an error response.
     pub fn failure(reason: impl Into<String>) -> Self {
-        Self { failure: Some(reason.into()), ..Self::default() }
+        Self { error_message: Some(reason.into()), ..Self::default() }
     }
 }
 
@@ -81,24 +82,27 @@ pub async fn send_request(
     request: &Request,
 ) -> io::Result<(SendStream, RecvStream)> {
     let (mut send, recv) = net.open(node, StreamKind::Object).await.map_err(io::Error::other)?;
-    send.set_priority(PRIORITY);
-    write_head(&mut send, request, REQUEST_BYTES_MAX).await?;
+    send.set_priority(OBJECT_STREAM_PRIORITY);
+    write_header(&mut send, request, REQUEST_BYTES_MAX).await?;
     Ok((send, recv))
 }
 
 /// Returns whether `node` confirms that it has an upload.
 pub async fn node_has_upload(net: &Net, node: NodeId, place: &Place, upload: UploadId) -> bool {
     let exchange = async {
-        let (_, mut recv) =
-            send_request(net, node, &Request { place: place.clone(), upload, kind: RequestKind::Exists })
-                .await?;
+        let (_, mut recv) = send_request(
+            net,
+            node,
+            &Request { container: place.clone(), upload_id: upload, kind: RequestKind::Exists },
+        )
+        .await?;
         frame::read_sole_head::<ObjectResponse, _>("an object response", &mut recv, RESPONSE_BYTES_MAX).await
     };
-    matches!(timeout(STALL_TIMEOUT, exchange).await, Ok(Ok(ObjectResponse { failure: None, .. })))
+    matches!(timeout(STALL_TIMEOUT, exchange).await, Ok(Ok(ObjectResponse { error_message: None, .. })))
 }
 
 /// Writes the header of a request or response.
-pub async fn write_head<T: Encode<()>>(send: &mut SendStream, head: &T, max: usize) -> io::Result<()> {
+pub async fn write_header<T: Encode<()>>(send: &mut SendStream, head: &T, max: usize) -> io::Result<()> {
     let bytes = frame::head_bytes(head, max).ok_or_else(|| io::Error::other("the header is too long"))?;
     timeout(STALL_TIMEOUT, send.write_all(&bytes)).await?
 }
@@ -113,8 +117,12 @@ mod tests {
     #[test]
     fn request_and_response_encoding_is_stable() {
         let request = |kind| Request {
-            place: Place { workload: "shop".parse().unwrap(), container: "images".into(), since: Wall(9) },
-            upload: UploadId([7; 16]),
+            container: Place {
+                workload: "shop".parse().unwrap(),
+                container: "images".into(),
+                since: Wall(9),
+            },
+            upload_id: UploadId([7; 16]),
             kind,
         };
         let place = "a3006473686f700166696d616765730209";
@@ -129,8 +137,11 @@ mod tests {
             assert_eq!(HEXLOWER.encode(&encoded), format!("a300{place}0150{upload}02{bytes}"));
             assert_eq!(wire::decode_open("a request", &encoded, REQUEST_BYTES_MAX), Ok(request));
         }
-        let response =
-            ObjectResponse { failure: None, hash: Some(Hash([8; 32])), hashes: Some(vec![1, 2].into()) };
+        let response = ObjectResponse {
+            error_message: None,
+            upload_hash: Some(Hash([8; 32])),
+            chunk_hashes: Some(vec![1, 2].into()),
+        };
         let bytes = format!("a2015820{}02420102", "08".repeat(32));
         assert_eq!(HEXLOWER.encode(&wire::encode(&response)), bytes);
         assert_eq!(HEXLOWER.encode(&wire::encode(&ObjectResponse::failure("no"))), "a100626e6f");

@@ -1,16 +1,16 @@
 //! The files of the short demo: the component and the real satellite image, both embedded in the executable,
 //! and the manifest as a user would write it.
 
-use crate::assets::{COMPONENT, IMAGE};
+use crate::assets::{SATELLITE_IMAGE, SEA_WATCH_COMPONENT};
 use crate::error::DemoError;
 use std::path::{Path, PathBuf};
 
-/// The workload's name.
-pub const WORKLOAD: &str = "sea-watch";
+/// The name of the workload that the short demo deploys.
+pub const WORKLOAD_NAME: &str = "sea-watch";
 /// The host name under which every node's ingress serves the workload.
-pub const HOST: &str = "sea-watch.mesh";
-/// The workload's number of replicas.
-pub const REPLICAS: u32 = 3;
+pub const INGRESS_HOST_NAME: &str = "sea-watch.mesh";
+/// The number of replicas of the short demo's workload.
+pub const REPLICA_COUNT: u32 = 3;
 
 const MANIFEST: &str = "\
 apiVersion: orbweave.dev/v1alpha1
@@ -35,9 +35,9 @@ spec:
 ";
 
 /// Writes the component, image and manifest into `root`, and returns the manifest's path.
-pub fn write(root: &Path) -> Result<PathBuf, DemoError> {
-    write_file(root, "sea-watch.wasm", COMPONENT)?;
-    write_file(root, "RGB.byte.tif", IMAGE)?;
+pub fn write_demo_files(root: &Path) -> Result<PathBuf, DemoError> {
+    write_file(root, "sea-watch.wasm", SEA_WATCH_COMPONENT)?;
+    write_file(root, "RGB.byte.tif", SATELLITE_IMAGE)?;
     write_file(root, "sea-watch.yaml", MANIFEST.as_bytes())
 }
 

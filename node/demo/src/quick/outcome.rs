@@ -1,11 +1,11 @@
 //! The measurements of the short demo, and the checks on them.
 
-use super::load::Exchange;
+use super::load::RequestRecord;
 use serde::Serialize;
 use std::time::Duration;
 
-/// Maximum recovery time. A slower recovery fails the demo.
-pub const RECOVERY_MAX: Duration = Duration::from_secs(30);
+/// Maximum time that the mesh may take to recover from an injected fault. A slower recovery fails the demo.
+pub const RECOVERY_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The measurements of one run, as printed in the last line of `--json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -14,27 +14,29 @@ pub struct Outcome {
     pub nodes: usize,
     /// Desired number of replicas.
     pub replicas: u32,
-    /// Number of requests counted.
+    /// Number of requests sent, capped at the demo's minimum request count.
     pub requests: usize,
     /// Number of requests without a correct response.
     pub failed: usize,
     /// Number of requests that succeeded after a retry on another replica.
     pub retried: usize,
-    /// Time from the kill until any node declared the killed node down.
+    /// Milliseconds from killing a node until any other node declared it down.
     pub detect_ms: Option<u64>,
-    /// Time from the kill until the replacement replica first responded.
+    /// Milliseconds from killing a replica's node until the replacement replica first responded.
     pub failover_ms: Option<u64>,
-    /// Time from the freeze until the replacement replica first responded.
+    /// Milliseconds from freezing a replica's node with SIGSTOP until the replacement replica first
+    /// responded.
     pub failover_stop_ms: Option<u64>,
-    /// Number of running replicas once the mesh had settled after the thaw.
+    /// Number of running replicas once the frozen node had been resumed and the mesh had settled.
     pub after_thaw_replicas: u32,
     /// Number of replicas restarted on nodes without an injected fault.
     pub healthy_restarts: u64,
-    /// Whether the altered component was refused.
+    /// Whether every node rejected the component that was altered after signing.
     pub tampered_refused: bool,
-    /// Whether the unsigned component was refused.
+    /// Whether every node rejected the unsigned component.
     pub unsigned_refused: bool,
-    /// Number of targets in the image, which must be the same in every response.
+    /// Number of targets (bright objects on water) found in the satellite image. Every response must report
+    /// the same number.
     pub targets: usize,
 }
 
@@ -49,13 +51,16 @@ impl Outcome {
         };
         check(self.failed == 0, format!("{} of the requests failed", self.failed));
         for (what, took) in [("the kill", self.failover_ms), ("the freeze", self.failover_stop_ms)] {
-            let in_time = took.is_some_and(|ms| Duration::from_millis(ms) <= RECOVERY_MAX);
-            check(in_time, format!("no replacement responded within {RECOVERY_MAX:?} after {what}"));
+            let in_time = took.is_some_and(|ms| Duration::from_millis(ms) <= RECOVERY_TIME_MAX);
+            check(in_time, format!("no replacement responded within {RECOVERY_TIME_MAX:?} after {what}"));
         }
-        check(self.detect_ms.is_some(), "no node detected the kill".to_owned());
+        check(self.detect_ms.is_some(), "no node declared the killed node down".to_owned());
         check(
             self.after_thaw_replicas == self.replicas,
-            format!("{} replicas ran after the thaw, not {}", self.after_thaw_replicas, self.replicas),
+            format!(
+                "{} replicas were running after the frozen node resumed, instead of {}",
+                self.after_thaw_replicas, self.replicas
+            ),
         );
         check(
             self.healthy_restarts == 0,
@@ -70,40 +75,43 @@ impl Outcome {
 
 /// Returns the send time and error of each request that failed or reported a number of targets other than
 /// `targets`.
-pub fn failures(exchanges: &[Exchange], targets: usize) -> Vec<(u64, String)> {
+pub fn find_failed_requests(exchanges: &[RequestRecord], targets: usize) -> Vec<(u64, String)> {
     exchanges
         .iter()
         .filter_map(|e| match &e.outcome {
-            Ok(response) if response.targets == targets => None,
-            Ok(response) => Some((e.sent_ms, format!("{} targets instead of {targets}", response.targets))),
-            Err(why) => Some((e.sent_ms, why.clone())),
+            Ok(response) if response.target_count == targets => None,
+            Ok(response) => Some((
+                e.sent_at_ms,
+                format!("the response reported {} targets instead of {targets}", response.target_count),
+            )),
+            Err(why) => Some((e.sent_at_ms, why.clone())),
         })
         .collect()
 }
 
-/// Returns the time and node of the first response since `since_ms` from the replacement in `slot`, that is,
-/// from a node other than `old_node`.
+/// Returns the time and node of the first response since `since_ms` from the replacement replica in `slot`,
+/// that is, from a node other than `old_node`.
 pub fn first_replacement_response(
-    exchanges: &[Exchange],
+    exchanges: &[RequestRecord],
     slot: u32,
     old_node: &str,
     since_ms: u64,
 ) -> Option<(u64, String)> {
     exchanges
         .iter()
-        .filter(|e| e.completed_ms >= since_ms)
+        .filter(|e| e.completed_at_ms >= since_ms)
         .filter_map(|e| {
             let response = e.outcome.as_ref().ok()?;
-            (response.slot == slot && response.node != old_node)
-                .then(|| (e.completed_ms, response.node.clone()))
+            (response.slot == slot && response.short_node_id != old_node)
+                .then(|| (e.completed_at_ms, response.short_node_id.clone()))
         })
         .min()
 }
 
 /// Returns the given percentile of the response times, in milliseconds.
-pub fn percentile(exchanges: &[Exchange], percent: usize) -> u64 {
+pub fn response_time_percentile_ms(exchanges: &[RequestRecord], percent: usize) -> u64 {
     let mut latencies: Vec<u64> =
-        exchanges.iter().map(|e| e.completed_ms.saturating_sub(e.sent_ms)).collect();
+        exchanges.iter().map(|e| e.completed_at_ms.saturating_sub(e.sent_at_ms)).collect();
     latencies.sort_unstable();
     let last = latencies.len().saturating_sub(1);
     latencies.get((latencies.len() * percent / 100).min(last)).copied().unwrap_or_default()
@@ -114,9 +122,10 @@ mod tests {
     use super::super::load::ReplicaResponse;
     use super::*;
 
-    fn exchange(answered_ms: u64, node: &str, slot: u32) -> Exchange {
-        let response = ReplicaResponse { node: node.to_owned(), slot, attempt: 1, targets: 4 };
-        Exchange { sent_ms: answered_ms - 50, completed_ms: answered_ms, outcome: Ok(response) }
+    fn exchange(answered_ms: u64, node: &str, slot: u32) -> RequestRecord {
+        let response =
+            ReplicaResponse { short_node_id: node.to_owned(), slot, attempt_number: 1, target_count: 4 };
+        RequestRecord { sent_at_ms: answered_ms - 50, completed_at_ms: answered_ms, outcome: Ok(response) }
     }
 
     fn outcome() -> Outcome {
@@ -181,14 +190,14 @@ mod tests {
     #[test]
     fn a_response_with_a_different_target_count_is_a_failure() {
         let mut exchanges = vec![exchange(100, "a", 0), exchange(200, "b", 1)];
-        assert_eq!(failures(&exchanges, 4), vec![]);
-        exchanges.push(Exchange { outcome: Err("503".to_owned()), ..exchange(300, "a", 0) });
-        assert_eq!(failures(&exchanges, 5).len(), 3);
+        assert_eq!(find_failed_requests(&exchanges, 4), vec![]);
+        exchanges.push(RequestRecord { outcome: Err("503".to_owned()), ..exchange(300, "a", 0) });
+        assert_eq!(find_failed_requests(&exchanges, 5).len(), 3);
     }
 
     #[test]
     fn percentile_handles_empty_and_single_element_input() {
-        assert_eq!(percentile(&[], 99), 0);
-        assert_eq!(percentile(&[exchange(100, "a", 0)], 99), 50);
+        assert_eq!(response_time_percentile_ms(&[], 99), 0);
+        assert_eq!(response_time_percentile_ms(&[exchange(100, "a", 0)], 99), 50);
     }
 }

@@ -16,8 +16,9 @@ pub const ALERT_SERVICE: &str = "alert-desk";
 /// Delay before a broken log stream is reopened.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
-/// Counts the alerts that arrive at a node, until the handle is dropped.
-pub fn follow(board: Arc<StatusBoard>, client: Client) -> AbortOnDropHandle<()> {
+/// Follows the alert service's log on a node and counts the alerts that arrive there, until the returned
+/// handle is dropped.
+pub fn follow_alerts(board: Arc<StatusBoard>, client: Client) -> AbortOnDropHandle<()> {
     AbortOnDropHandle::new(tokio::spawn(async move {
         loop {
             if let Ok(mut lines) =
@@ -25,7 +26,7 @@ pub fn follow(board: Arc<StatusBoard>, client: Client) -> AbortOnDropHandle<()> 
             {
                 while let Ok(Some(item)) = lines.next::<LogLine>().await {
                     if let Item::Value(line) = item {
-                        record_arrival(&board, &line);
+                        record_alert_arrival(&board, &line);
                     }
                 }
             }
@@ -34,15 +35,15 @@ pub fn follow(board: Arc<StatusBoard>, client: Client) -> AbortOnDropHandle<()> 
     }))
 }
 
-fn record_arrival(board: &StatusBoard, line: &LogLine) {
+fn record_alert_arrival(board: &StatusBoard, line: &LogLine) {
     let Some((route, number)) = parse_alert_line(&line.text) else { return };
     let at = board.sky.elapsed_ms(Wall(line.at_ms));
     let contact = |satellite| board.sky.last_pass(satellite, at).map_or(0, |pass| pass.start_ms);
     board.with_tally(|tally| tally.on_alert(route, number, at, contact));
 }
 
-/// Parses a log line of `print-message`, which has the message's ID, topic and text. Returns the route and
-/// the photo's number.
+/// Parses a log line of the `print-message` component, which consists of a message's ID, topic and text.
+/// Returns the alert's detection route and the photo's number.
 fn parse_alert_line(line: &str) -> Option<(DetectionRoute, u32)> {
     let mut words = line.splitn(3, ' ').skip(1);
     let route = match words.next()? {

@@ -2,9 +2,9 @@
 
 use super::files;
 use super::members::{self, MEMBERS};
-use super::orbits::{SPEED, SimulatedSky};
-use super::tally::{DetectionRoute, Tally};
-use crate::journal::Journal;
+use super::orbits::{SIMULATION_SPEEDUP, SimulatedSky};
+use super::tally::{DetectionRoute, PhotoTally};
+use crate::journal::EventJournal;
 use crate::timeline::{Timeline, now_ms};
 use orbweave_model::{NodeId, Wall};
 use serde::Serialize;
@@ -17,8 +17,9 @@ use tokio::sync::mpsc;
 /// Approximate duration of the demo, in real time.
 const DEMO_DURATION: Duration = Duration::from_secs(130);
 /// Maximum number of recent log lines sent to the page.
-const LOG_MAX: usize = 100;
-/// Time after its last request for which the page counts as open. An open page polls twice per second.
+const LOG_LINES_MAX: usize = 100;
+/// Time after the web page's last request for which the page still counts as open. An open page polls twice
+/// per second.
 const VIEWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of a demo node, as shown on the page.
@@ -42,9 +43,9 @@ pub enum FaultAction {
     LoseStation,
     /// A satellite fails while it processes a photo.
     KillSatellite,
-    /// A cloud loses its network.
+    /// A cloud node loses its network connection.
     CutOffCloud,
-    /// A forged release is offered to every node.
+    /// A forged release is submitted to every node.
     OfferForgery,
 }
 
@@ -76,16 +77,16 @@ impl FaultAction {
 /// Counters, measured from outside the mesh, that show whether its guarantees held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Guarantees {
-    /// Number of alerts that were acknowledged on board but never arrived.
+pub struct GuaranteeCounters {
+    /// Number of ship alerts that a satellite acknowledged but that never reached the ground.
     pub alerts_lost: u64,
-    /// Number of replicas of unverified code.
+    /// Number of replicas of forged components that nodes listed. It must be zero.
     pub unverified_run: u64,
     /// Number of replicas restarted on nodes without an injected fault.
     pub healthy_restarted: u64,
-    /// Number of forgeries that nodes rejected for the expected reason.
+    /// Number of forged releases that nodes rejected for the expected reason.
     pub forgeries_refused: u64,
-    /// Number of forgeries submitted to nodes.
+    /// Number of forged releases submitted to nodes.
     pub forgeries_offered: u64,
 }
 
@@ -94,9 +95,9 @@ pub struct StatusBoard {
     /// The simulated orbits and passes.
     pub sky: SimulatedSky,
     /// The IDs of all nodes, in the order of `MEMBERS`.
-    pub ids: Vec<NodeId>,
+    pub node_ids: Vec<NodeId>,
     timeline: Arc<Timeline>,
-    clicks: mpsc::Sender<FaultAction>,
+    action_sender: mpsc::Sender<FaultAction>,
     inner: Mutex<Inner>,
 }
 
@@ -104,21 +105,21 @@ struct Inner {
     phase: &'static str,
     headline: String,
     detail: String,
-    nodes: [NodeState; MEMBERS.len()],
-    tally: Tally,
-    guarantees: Guarantees,
-    log: Vec<(u64, String)>,
-    /// Whether viewers may trigger actions. Set once all services run.
+    node_states: [NodeState; MEMBERS.len()],
+    photo_tally: PhotoTally,
+    guarantees: GuaranteeCounters,
+    log_lines: Vec<(u64, String)>,
+    /// Whether viewers of the web page may trigger faults. Set once all services are running.
     actions_enabled: bool,
-    running: Option<FaultAction>,
-    done: Vec<FaultAction>,
+    running_action: Option<FaultAction>,
+    completed_actions: Vec<FaultAction>,
     /// Nodes into which a fault was injected.
-    faulted: BTreeSet<NodeId>,
-    last_viewed: Option<Instant>,
+    faulted_nodes: BTreeSet<NodeId>,
+    last_viewed_at: Option<Instant>,
 }
 
 impl StatusBoard {
-    /// Creates the initial state, and the receiver for actions that viewers click.
+    /// Creates the status board, and the receiver for the fault actions that viewers request on the web page.
     pub fn new(
         sky: SimulatedSky,
         ids: Vec<NodeId>,
@@ -130,20 +131,20 @@ impl StatusBoard {
             headline: "The mesh is starting".to_owned(),
             detail: "Clouds, ground stations, edge sites and satellites: each is a process on this machine."
                 .to_owned(),
-            nodes: [NodeState::Starting; MEMBERS.len()],
-            tally: Tally::default(),
-            guarantees: Guarantees::default(),
-            log: Vec::new(),
+            node_states: [NodeState::Starting; MEMBERS.len()],
+            photo_tally: PhotoTally::default(),
+            guarantees: GuaranteeCounters::default(),
+            log_lines: Vec::new(),
             actions_enabled: false,
-            running: None,
-            done: Vec::new(),
-            faulted: BTreeSet::new(),
-            last_viewed: None,
+            running_action: None,
+            completed_actions: Vec::new(),
+            faulted_nodes: BTreeSet::new(),
+            last_viewed_at: None,
         });
-        (Arc::new(Self { sky, ids, timeline, clicks, inner }), clicked)
+        (Arc::new(Self { sky, node_ids: ids, timeline, action_sender: clicks, inner }), clicked)
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
+    fn lock_inner(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -153,10 +154,15 @@ impl StatusBoard {
     }
 
     /// Sets the current phase with its headline and detail text, and logs the headline.
-    pub fn announce(&self, phase: &'static str, headline: impl Into<String>, detail: impl Into<String>) {
+    pub fn announce_phase(
+        &self,
+        phase: &'static str,
+        headline: impl Into<String>,
+        detail: impl Into<String>,
+    ) {
         let (headline, detail) = (headline.into(), detail.into());
         self.log_line(&headline);
-        let mut inner = self.inner();
+        let mut inner = self.lock_inner();
         (inner.phase, inner.headline, inner.detail) = (phase, headline, detail);
     }
 
@@ -164,86 +170,87 @@ impl StatusBoard {
     pub fn log_line(&self, text: &str) {
         self.timeline.print_line(text);
         let at = self.elapsed_ms();
-        let mut inner = self.inner();
-        if inner.log.len() == LOG_MAX {
-            inner.log.remove(0);
+        let mut inner = self.lock_inner();
+        if inner.log_lines.len() == LOG_LINES_MAX {
+            inner.log_lines.remove(0);
         }
-        inner.log.push((at, text.to_owned()));
+        inner.log_lines.push((at, text.to_owned()));
     }
 
     /// Sets the displayed state of a node.
-    pub fn set_node(&self, member: usize, state: NodeState) {
-        if let Some(node) = self.inner().nodes.get_mut(member) {
+    pub fn set_node_state(&self, member: usize, state: NodeState) {
+        if let Some(node) = self.lock_inner().node_states.get_mut(member) {
             *node = state;
         }
     }
 
     /// Marks a node as faulted, which excludes it from the count of restarts on healthy nodes.
     pub fn mark_faulted(&self, member: usize) {
-        let id = self.ids.get(member).copied();
-        self.inner().faulted.extend(id);
+        let id = self.node_ids.get(member).copied();
+        self.lock_inner().faulted_nodes.extend(id);
     }
 
     /// Updates the count of replicas restarted on nodes without an injected fault.
-    pub fn count_restarts(&self, journal: &Journal) {
-        let faulted = self.inner().faulted.clone();
+    pub fn update_restart_count(&self, journal: &EventJournal) {
+        let faulted = self.lock_inner().faulted_nodes.clone();
         let restarts = files::service_names().map(|service| journal.count_restarts(service, &faulted)).sum();
-        self.inner().guarantees.healthy_restarted = restarts;
+        self.lock_inner().guarantees.healthy_restarted = restarts;
     }
 
     /// Returns whether a node is running and reachable.
     pub fn is_up(&self, member: usize) -> bool {
-        self.inner().nodes.get(member) == Some(&NodeState::Up)
+        self.lock_inner().node_states.get(member) == Some(&NodeState::Up)
     }
 
     /// Calls `f` with exclusive access to the photo statistics.
-    pub fn with_tally<T>(&self, f: impl FnOnce(&mut Tally) -> T) -> T {
-        f(&mut self.inner().tally)
+    pub fn with_tally<T>(&self, f: impl FnOnce(&mut PhotoTally) -> T) -> T {
+        f(&mut self.lock_inner().photo_tally)
     }
 
     /// Calls `f` with exclusive access to the guarantee counters.
-    pub fn with_guarantees<T>(&self, f: impl FnOnce(&mut Guarantees) -> T) -> T {
-        f(&mut self.inner().guarantees)
+    pub fn with_guarantees<T>(&self, f: impl FnOnce(&mut GuaranteeCounters) -> T) -> T {
+        f(&mut self.lock_inner().guarantees)
     }
 
-    /// Allows viewers to trigger actions.
+    /// Allows viewers of the web page to trigger fault actions.
     pub fn enable_actions(&self) {
-        self.inner().actions_enabled = true;
+        self.lock_inner().actions_enabled = true;
     }
 
-    /// Sets the action in progress, and marks the previous one as done.
-    pub fn set_running(&self, action: Option<FaultAction>) {
-        let mut inner = self.inner();
-        let before = std::mem::replace(&mut inner.running, action);
-        inner.done.extend(before);
+    /// Sets the fault action that is in progress, and marks the previous action as done.
+    pub fn set_running_action(&self, action: Option<FaultAction>) {
+        let mut inner = self.lock_inner();
+        let before = std::mem::replace(&mut inner.running_action, action);
+        inner.completed_actions.extend(before);
     }
 
     /// Marks all actions as not done, so that they can be triggered again.
     pub fn reset_actions(&self) {
-        self.inner().done.clear();
+        self.lock_inner().completed_actions.clear();
     }
 
-    /// Queues an action that a viewer clicked. Returns whether it was accepted.
-    pub fn click(&self, action: FaultAction) -> bool {
-        let inner = self.inner();
-        inner.actions_enabled && inner.running.is_none() && self.clicks.try_send(action).is_ok()
+    /// Queues a fault action that a viewer requested on the web page. Returns whether the action was
+    /// accepted.
+    pub fn request_action(&self, action: FaultAction) -> bool {
+        let inner = self.lock_inner();
+        inner.actions_enabled && inner.running_action.is_none() && self.action_sender.try_send(action).is_ok()
     }
 
     /// Returns whether the page was polled recently.
     pub fn has_viewer(&self) -> bool {
-        self.inner().last_viewed.is_some_and(|at| at.elapsed() < VIEWER_TIMEOUT)
+        self.lock_inner().last_viewed_at.is_some_and(|at| at.elapsed() < VIEWER_TIMEOUT)
     }
 
     /// Returns the whole state as JSON for the page, and records that the page is open.
-    pub fn state(&self) -> Value {
+    pub fn poll_state_json(&self) -> Value {
         let now = Wall(now_ms());
-        let mut inner = self.inner();
-        inner.last_viewed = Some(Instant::now());
+        let mut inner = self.lock_inner();
+        inner.last_viewed_at = Some(Instant::now());
         let inner = &*inner;
         let nodes: Vec<Value> = MEMBERS
             .iter()
-            .zip(&self.ids)
-            .zip(&inner.nodes)
+            .zip(&self.node_ids)
+            .zip(&inner.node_states)
             .map(|((member, id), state)| {
                 json!({ "name": member.name, "tier": member.tier, "id": id.to_string(), "state": state })
             })
@@ -253,19 +260,19 @@ impl StatusBoard {
             .map(|action| json!({ "id": action.id(), "label": action.label(), "state": inner.action_state(*action) }))
             .collect();
         let log: Vec<Value> =
-            inner.log.iter().map(|(at, text)| json!({ "atMs": at, "text": text })).collect();
+            inner.log_lines.iter().map(|(at, text)| json!({ "atMs": at, "text": text })).collect();
         json!({
             "version": 1,
             "phase": inner.phase,
             "headline": inner.headline,
             "detail": inner.detail,
             "clock": {
-                "skyMs": self.sky.simulated_date(now).0, "speed": SPEED, "elapsedMs": self.sky.elapsed_ms(now),
+                "skyMs": self.sky.simulated_date(now).0, "speed": SIMULATION_SPEEDUP, "elapsedMs": self.sky.elapsed_ms(now),
                 "lengthMs": DEMO_DURATION.as_millis() as u64,
             },
             "nodes": nodes,
             "ways": {
-                "onBoard": inner.tally.stats(DetectionRoute::OnBoard), "bentPipe": inner.tally.stats(DetectionRoute::BentPipe),
+                "onBoard": inner.photo_tally.route_stats(DetectionRoute::OnBoard), "bentPipe": inner.photo_tally.route_stats(DetectionRoute::BentPipe),
             },
             "promises": inner.guarantees,
             "latest": inner.latest_photo(),
@@ -277,16 +284,16 @@ impl StatusBoard {
 
 impl Inner {
     fn action_state(&self, action: FaultAction) -> &'static str {
-        match self.running {
+        match self.running_action {
             Some(running) if running == action => "running",
-            _ if self.done.contains(&action) => "done",
+            _ if self.completed_actions.contains(&action) => "done",
             None if self.actions_enabled => "ready",
             _ => "unavailable",
         }
     }
 
     fn latest_photo(&self) -> Option<Value> {
-        let (number, photo) = self.tally.latest()?;
+        let (number, photo) = self.photo_tally.latest_processed_photo()?;
         let (alert, _) = photo.detection.as_ref()?;
         let state = match photo.has_arrived(DetectionRoute::OnBoard) {
             true => "arrived",
@@ -294,7 +301,7 @@ impl Inner {
             false => "found",
         };
         Some(json!({
-            "id": number.to_string(), "satellite": members::MEMBERS.get(photo.satellite)?.name, "ships": alert.count,
+            "id": number.to_string(), "satellite": members::MEMBERS.get(photo.satellite_index)?.name, "ships": alert.count,
             "width": alert.width, "height": alert.height, "boxes": alert.boxes, "state": state, "way": "on-board",
         }))
     }

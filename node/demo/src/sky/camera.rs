@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Interval between two photos of one satellite: ten minutes of simulated time.
 pub const PHOTO_INTERVAL: Duration = Duration::from_secs(10);
-/// Delay before a failed request is retried. The camera keeps the photo until then.
+/// Delay before the camera retries a failed request to a service. The camera keeps the photo until then.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Timeout of a request to a service.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -21,14 +21,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// A satellite's camera.
 pub struct Camera {
     board: Arc<StatusBoard>,
-    satellite: usize,
-    port: u16,
+    satellite_index: usize,
+    ingress_port: u16,
     photos: Arc<Vec<Bytes>>,
     /// Whether the satellite's node is currently processing a photo.
-    processing: AtomicBool,
+    is_processing: AtomicBool,
     /// Number of photos that have not been delivered to the services yet.
-    pending_photos: AtomicUsize,
-    paused: AtomicBool,
+    pending_photo_count: AtomicUsize,
+    is_paused: AtomicBool,
 }
 
 impl Camera {
@@ -36,7 +36,15 @@ impl Camera {
     pub fn new(board: Arc<StatusBoard>, satellite: usize, port: u16, photos: Arc<Vec<Bytes>>) -> Arc<Self> {
         let (processing, pending_photos, paused) =
             (AtomicBool::new(false), AtomicUsize::new(0), AtomicBool::new(false));
-        Arc::new(Self { board, satellite, port, photos, processing, pending_photos, paused })
+        Arc::new(Self {
+            board,
+            satellite_index: satellite,
+            ingress_port: port,
+            photos,
+            is_processing: processing,
+            pending_photo_count: pending_photos,
+            is_paused: paused,
+        })
     }
 
     /// Starts taking photos, the first one after `delay`.
@@ -48,40 +56,40 @@ impl Camera {
             for k in 0.. {
                 ticks.tick().await;
                 // A satellite without power takes no photos.
-                if !camera.paused.load(SeqCst) && camera.board.is_up(camera.satellite) {
-                    camera.pending_photos.fetch_add(1, SeqCst);
-                    camera.photograph(k).await;
-                    camera.pending_photos.fetch_sub(1, SeqCst);
+                if !camera.is_paused.load(SeqCst) && camera.board.is_up(camera.satellite_index) {
+                    camera.pending_photo_count.fetch_add(1, SeqCst);
+                    camera.take_and_post_photo(k).await;
+                    camera.pending_photo_count.fetch_sub(1, SeqCst);
                 }
             }
         }))
     }
 
     /// Returns the satellite's index in `MEMBERS`.
-    pub fn satellite(&self) -> usize {
-        self.satellite
+    pub fn satellite_index(&self) -> usize {
+        self.satellite_index
     }
 
     /// Returns whether the satellite's node is currently processing a photo.
     pub fn is_processing(&self) -> bool {
-        self.processing.load(SeqCst)
+        self.is_processing.load(SeqCst)
     }
 
     /// Pauses or resumes taking photos.
     pub fn set_paused(&self, paused: bool) {
-        self.paused.store(paused, SeqCst);
+        self.is_paused.store(paused, SeqCst);
     }
 
     /// Returns whether all photos taken so far have been delivered.
     pub fn is_idle(&self) -> bool {
-        self.pending_photos.load(SeqCst) == 0
+        self.pending_photo_count.load(SeqCst) == 0
     }
 
-    async fn photograph(&self, k: usize) {
-        let scene = (k + self.satellite) % self.photos.len().max(1);
+    async fn take_and_post_photo(&self, k: usize) {
+        let scene = (k + self.satellite_index) % self.photos.len().max(1);
         let Some(photo) = self.photos.get(scene) else { return };
         let taken_ms = self.board.elapsed_ms();
-        let number = self.board.with_tally(|tally| tally.add_photo(self.satellite, scene, taken_ms));
+        let number = self.board.with_tally(|tally| tally.add_photo(self.satellite_index, scene, taken_ms));
         let (response, took_ms) =
             self.post_with_retry("ships-on-board.mesh", &format!("/{number}"), photo).await;
         match serde_json::from_slice::<Alert>(&response) {
@@ -102,9 +110,10 @@ impl Camera {
     async fn post_with_retry(&self, host: &str, path: &str, photo: &Bytes) -> (Bytes, u64) {
         loop {
             let started = Instant::now();
-            self.processing.store(true, SeqCst);
-            let response = timeout(REQUEST_TIMEOUT, http::post(self.port, host, path, photo.clone())).await;
-            self.processing.store(false, SeqCst);
+            self.is_processing.store(true, SeqCst);
+            let response =
+                timeout(REQUEST_TIMEOUT, http::post(self.ingress_port, host, path, photo.clone())).await;
+            self.is_processing.store(false, SeqCst);
             if let Ok(Ok((_, response))) = response {
                 return (response, started.elapsed().as_millis() as u64);
             }

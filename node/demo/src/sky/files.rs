@@ -4,14 +4,17 @@ use super::alert_sink::ALERT_SERVICE;
 use crate::error::DemoError;
 use std::path::{Path, PathBuf};
 
-macro_rules! component {
+macro_rules! embed_component {
     ($name:literal) => {
         ($name, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../components/dist/", $name)))
     };
 }
 
-const COMPONENTS: [(&str, &[u8]); 3] =
-    [component!("sea-alert.wasm"), component!("publish-request.wasm"), component!("print-message.wasm")];
+const COMPONENTS: [(&str, &[u8]); 3] = [
+    embed_component!("sea-alert.wasm"),
+    embed_component!("publish-request.wasm"),
+    embed_component!("print-message.wasm"),
+];
 
 /// The name, component and manifest specification of each service.
 const SERVICES: [(&str, &str, &str); 4] = [
@@ -55,7 +58,7 @@ pub fn service_names() -> impl Iterator<Item = &'static str> {
 }
 
 /// Writes the components and manifests into `root`, and returns the manifests' paths.
-pub fn write(root: &Path) -> Result<Vec<PathBuf>, DemoError> {
+pub fn write_demo_files(root: &Path) -> Result<Vec<PathBuf>, DemoError> {
     for (name, bytes) in COMPONENTS {
         write_atomically(root, name, bytes)?;
     }

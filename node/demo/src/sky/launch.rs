@@ -3,7 +3,7 @@
 
 use super::board::{NodeState, StatusBoard};
 use super::files;
-use super::members::{MEMBERS, SATELLITE, tier_indices};
+use super::members::{MEMBERS, SATELLITE_TIER, tier_indices};
 use crate::error::DemoError;
 use crate::fleet::{Fleet, POLL_INTERVAL};
 use crate::timeline::Timeline;
@@ -13,14 +13,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Minimum time from restarting the satellites with their passes until the launch, during which other nodes
-/// must receive the passes.
+/// Minimum length of the launch countdown, which starts when the satellites are restarted with their contact
+/// plans. The other nodes must receive the satellites' passes within this time.
 const COUNTDOWN_MIN_MS: u64 = 6_000;
-/// Timeout of each wait during the launch.
+/// Timeout for each condition that the launch waits for, such as all services running.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Starts the mesh and launches its satellites.
-pub struct Launch<'a> {
+/// The startup phase of the demo, which starts the mesh and launches its satellites.
+pub struct Launcher<'a> {
     /// The node processes.
     pub fleet: &'a mut Fleet,
     /// The progress state to update.
@@ -29,77 +29,78 @@ pub struct Launch<'a> {
     pub timeline: &'a Timeline,
 }
 
-impl Launch<'_> {
+impl Launcher<'_> {
     /// Starts all nodes, deploys all services and launches the satellites. Returns the launch time, in
     /// milliseconds since the demo started.
     pub async fn run(&mut self, founder_is_up: impl FnOnce(&Fleet)) -> Result<u64, DemoError> {
-        let root = self.fleet.root().to_owned();
-        let links = write_links(&root, self.board, None, &[])?;
+        let root = self.fleet.root_dir().to_owned();
+        let links = write_links_file(&root, self.board, None, &[])?;
         for node in &mut self.fleet.nodes {
-            node.flags.push(format!("--links={}", links.display()));
+            node.extra_flags.push(format!("--links={}", links.display()));
         }
         if let Some(founder) = self.fleet.nodes.first_mut() {
-            founder.flags.push("--admin-tcp".to_owned());
+            founder.extra_flags.push("--admin-tcp".to_owned());
         }
         let ticket = self.fleet.create_mesh(self.timeline).await?;
-        self.board.set_node(0, NodeState::Up);
+        self.board.set_node_state(0, NodeState::Up);
         founder_is_up(self.fleet);
         for node in 1..MEMBERS.len() {
             self.fleet.join(node, &ticket)?;
         }
         for node in 1..MEMBERS.len() {
             self.fleet.wait_until_ready(node, self.timeline).await?;
-            self.board.set_node(node, NodeState::Up);
+            self.board.set_node_state(node, NodeState::Up);
         }
         self.fleet.wait_until_connected().await?;
         // Scale the countdown on a slow machine.
         let countdown = COUNTDOWN_MIN_MS.max(self.board.elapsed_ms() * 3 / 2);
-        self.board.announce(
+        self.board.announce_phase(
             "starting",
             "All nodes are connected",
             "The ship detection services are being deployed.",
         );
-        for manifest in files::write(&root)? {
+        for manifest in files::write_demo_files(&root)? {
             self.fleet.run_command(0, &["deploy", "-f", &manifest.display().to_string()]).await?;
         }
         self.wait_until_placed().await?;
-        self.launch(&root, countdown).await
+        self.launch_satellites(&root, countdown).await
     }
 
     /// Restarts the satellites with their contact files, and launches them once the ground nodes have
     /// received their passes.
-    async fn launch(&mut self, root: &Path, countdown: u64) -> Result<u64, DemoError> {
-        self.board.announce(
+    async fn launch_satellites(&mut self, root: &Path, countdown: u64) -> Result<u64, DemoError> {
+        self.board.announce_phase(
             "starting",
             "The satellites are launched",
-            "From now on, each is reachable only while it passes over a ground station.",
+            "From now on, each satellite is reachable only while it passes over a ground station.",
         );
         let launch = self.board.elapsed_ms() + countdown;
-        for satellite in tier_indices(SATELLITE) {
-            self.board.set_node(satellite, NodeState::Starting);
-            let contacts = write_passes(root, self.board, satellite, Some(launch))?;
+        for satellite in tier_indices(SATELLITE_TIER) {
+            self.board.set_node_state(satellite, NodeState::Starting);
+            let contacts = write_contacts_file(root, self.board, satellite, Some(launch))?;
             if let Some(node) = self.fleet.nodes.get_mut(satellite) {
-                node.flags.push(format!("--contacts={}", contacts.display()));
+                node.extra_flags.push(format!("--contacts={}", contacts.display()));
             }
             self.fleet.kill_and_wait(satellite).await?;
-            self.fleet.up(satellite)?;
+            self.fleet.start_member(satellite)?;
         }
-        for satellite in tier_indices(SATELLITE) {
+        for satellite in tier_indices(SATELLITE_TIER) {
             self.fleet.wait_until_ready(satellite, self.timeline).await?;
         }
         self.wait_for_pass_schedules().await?;
         let launch = launch.max(self.board.elapsed_ms());
-        write_links(root, self.board, Some(launch), &[])?;
+        write_links_file(root, self.board, Some(launch), &[])?;
         while self.board.elapsed_ms() < launch {
             sleep(POLL_INTERVAL).await;
         }
-        tier_indices(SATELLITE).for_each(|satellite| self.board.set_node(satellite, NodeState::Up));
+        tier_indices(SATELLITE_TIER)
+            .for_each(|satellite| self.board.set_node_state(satellite, NodeState::Up));
         Ok(launch)
     }
 
     /// Waits until all replicas of all services are running.
     async fn wait_until_placed(&self) -> Result<(), DemoError> {
-        let wanted = 2 * tier_indices(SATELLITE).count() + 4;
+        let wanted = 2 * tier_indices(SATELLITE_TIER).count() + 4;
         self.wait_for("the services to run", async |fleet| {
             let node = fleet.nodes.first()?;
             let instances: Vec<InstanceView> = node.client.get("/v1/instances").await.ok()?;
@@ -111,9 +112,9 @@ impl Launch<'_> {
 
     /// Waits until every ground node lists all satellites as being on scheduled links.
     async fn wait_for_pass_schedules(&self) -> Result<(), DemoError> {
-        let satellites: BTreeSet<_> = tier_indices(SATELLITE).map(|i| self.board.ids[i]).collect();
+        let satellites: BTreeSet<_> = tier_indices(SATELLITE_TIER).map(|i| self.board.node_ids[i]).collect();
         self.wait_for("the ground nodes to receive the satellites' passes", async |fleet| {
-            for node in fleet.nodes.iter().filter(|node| node.tier != SATELLITE) {
+            for node in fleet.nodes.iter().filter(|node| node.tier != SATELLITE_TIER) {
                 let nodes: Vec<NodeView> = node.client.get("/v1/nodes").await.ok()?;
                 let known = nodes.iter().filter(|n| n.scheduled && satellites.contains(&n.id)).count();
                 if known < satellites.len() {
@@ -141,23 +142,23 @@ impl Launch<'_> {
     }
 }
 
-/// Writes a satellite's contact file, which its node reads at startup.
-pub fn write_passes(
+/// Writes the contact file that lists a satellite's passes. The satellite's node reads the file at startup.
+pub fn write_contacts_file(
     root: &Path,
     board: &StatusBoard,
     satellite: usize,
     launch: Option<u64>,
 ) -> Result<PathBuf, DemoError> {
-    let text = board.sky.contacts_file(satellite, board.elapsed_ms(), launch, &board.ids);
+    let text = board.sky.format_contacts_file(satellite, board.elapsed_ms(), launch, &board.node_ids);
     files::write_atomically(root, &format!("{}.contacts.yaml", MEMBERS[satellite].name), text.as_bytes())
 }
 
 /// Writes the link emulation file, which all nodes reload.
-pub fn write_links(
+pub fn write_links_file(
     root: &Path,
     board: &StatusBoard,
     launch: Option<u64>,
     cut_off: &[&str],
 ) -> Result<PathBuf, DemoError> {
-    files::write_atomically(root, "links.yaml", board.sky.links_file(launch, cut_off).as_bytes())
+    files::write_atomically(root, "links.yaml", board.sky.format_links_file(launch, cut_off).as_bytes())
 }

@@ -22,14 +22,14 @@ mod tally;
 
 use super::error::DemoError;
 use super::fleet::Fleet;
-use super::journal::Journal;
+use super::journal::EventJournal;
 use super::timeline::{Timeline, now_ms};
 use crate::DemoArgs;
 use crate::signals::wait_for_interrupt;
 use board::StatusBoard;
 use camera::Camera;
-use launch::Launch;
-use members::{CLOUD, MEMBERS, SATELLITE, tier_indices};
+use launch::Launcher;
+use members::{CLOUD_TIER, MEMBERS, SATELLITE_TIER, tier_indices};
 use orbits::SimulatedSky;
 use orbweave_api::Client;
 use orbweave_dir::KeyFile;
@@ -48,10 +48,11 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Time after the script within which every alert must reach the ground, or counts as lost. A satellite
-/// passes a station at least once in three quarters of an orbit.
+/// Time after the end of the scripted faults within which every alert must reach the ground; an alert that
+/// takes longer counts as lost. The value is enough because a satellite passes a ground station at least once
+/// in three quarters of an orbit.
 const LAST_ALERTS_TIMEOUT: Duration = Duration::from_secs(75);
-/// Interval between checks for outstanding alerts.
+/// Interval between checks for alerts that have not reached the ground yet.
 const ALERT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs the full demo and prints the result. Stops the nodes and removes their files unless `--keep` is set.
@@ -88,7 +89,7 @@ fn print_access_instructions(fleet: &Fleet, timeline: &Timeline) {
     timeline.print_plain(
         "\nThe nodes keep running; the satellites have passes for a few more minutes. To reach them:",
     );
-    for (_, node) in fleet.healthy() {
+    for (_, node) in fleet.healthy_nodes() {
         timeline.print_plain(&format!("  {}  orbweave --dir {} ps", node.name, node.dir.path().display()));
     }
     timeline.print_plain("To stop them: orbweave --dir DIR down, for each directory above.");
@@ -112,51 +113,53 @@ async fn run_script(
     };
     let ids = fleet.nodes.iter().map(id).collect::<Result<Vec<_>, _>>()?;
     let (board, mut clicks) = StatusBoard::new(sky, ids, timeline.clone());
-    let photos = Arc::new(scenes::photos()?);
+    let photos = Arc::new(scenes::encode_photos()?);
     let node = Arc::new(OnceLock::new());
     let _page = match args.headless {
         true => None,
         false => {
-            let state = ServerState { board: board.clone(), photos: photos.clone(), node: node.clone() };
+            let state =
+                ServerState { board: board.clone(), photos: photos.clone(), node_client: node.clone() };
             Some(open_page(state, timeline).await?)
         }
     };
 
     let founder_is_up = |fleet: &Fleet| drop(read_only_client(fleet).map(|client| node.set(client)));
-    let launch = Launch { fleet, board: &board, timeline }.run(founder_is_up).await?;
-    let journal = Arc::new(Journal::default());
-    let _following: Vec<_> = fleet.nodes.iter().map(|n| journal.follow(n.client.clone(), None)).collect();
-    let _alert_watchers: Vec<_> = tier_indices(CLOUD)
+    let launch = Launcher { fleet, board: &board, timeline }.run(founder_is_up).await?;
+    let journal = Arc::new(EventJournal::default());
+    let _following: Vec<_> =
+        fleet.nodes.iter().map(|n| journal.follow_node_events(n.client.clone(), None)).collect();
+    let _alert_watchers: Vec<_> = tier_indices(CLOUD_TIER)
         .filter_map(|cloud| fleet.nodes.get(cloud))
-        .map(|cloud| alert_sink::follow(board.clone(), cloud.client.clone()))
+        .map(|cloud| alert_sink::follow_alerts(board.clone(), cloud.client.clone()))
         .collect();
-    let cameras: Vec<Arc<Camera>> = tier_indices(SATELLITE)
-        .filter_map(|i| Some((i, fleet.nodes.get(i)?.port)))
+    let cameras: Vec<Arc<Camera>> = tier_indices(SATELLITE_TIER)
+        .filter_map(|i| Some((i, fleet.nodes.get(i)?.first_port)))
         .map(|(i, port)| Camera::new(board.clone(), i, port, photos.clone()))
         .collect();
     let stagger = camera::PHOTO_INTERVAL / u32::try_from(cameras.len()).unwrap_or(1).max(1);
     let _photographing: Vec<_> = (0..).zip(&cameras).map(|(k, camera)| camera.start(stagger * k)).collect();
-    board.announce(
+    board.announce_phase(
         "watching",
         "Five satellites look for ships",
-        "Each detects ships on board and sends a few bytes. For comparison, the whole photo is also sent \
-         down.",
+        "Each satellite detects ships on board and sends a few bytes. For comparison, the whole photo is \
+         also sent down.",
     );
     board.enable_actions();
     let _progress = progress::spawn_reporter(board.clone(), journal.clone(), timeline.clone());
 
     let mut story = ScriptRunner { fleet, board: &board, timeline, cameras: &cameras, launch_ms: launch };
     story.run_script(&mut clicks).await?;
-    board.announce(
+    board.announce_phase(
         "well",
         "All nodes have recovered",
         "The last alerts are waiting for their satellites to pass a station.",
     );
     cameras.iter().for_each(|camera| camera.set_paused(true));
     wait_for_last_alerts(&board, &cameras).await;
-    board.count_restarts(&journal);
+    board.update_restart_count(&journal);
     // Alerts that a satellite acknowledged but that never arrived.
-    let lost = board.with_tally(|tally| tally.stats(DetectionRoute::OnBoard).waiting);
+    let lost = board.with_tally(|tally| tally.route_stats(DetectionRoute::OnBoard).waiting);
     let guarantees = board.with_guarantees(|guarantees| {
         guarantees.alerts_lost = lost;
         *guarantees
@@ -164,13 +167,13 @@ async fn run_script(
     let results = Outcome {
         nodes: MEMBERS.len(),
         took_ms: board.elapsed_ms(),
-        on_board: board.with_tally(|tally| tally.stats(DetectionRoute::OnBoard)),
-        bent_pipe: board.with_tally(|tally| tally.stats(DetectionRoute::BentPipe)),
+        on_board: board.with_tally(|tally| tally.route_stats(DetectionRoute::OnBoard)),
+        bent_pipe: board.with_tally(|tally| tally.route_stats(DetectionRoute::BentPipe)),
         promises: guarantees,
     };
     timeline.print_plain(&results.format_summary());
     let _ = outcome.set(results);
-    board.announce(
+    board.announce_phase(
         "over",
         "The scripted demo has finished",
         "The mesh keeps running while this page is open. Try injecting a fault.",
@@ -184,7 +187,7 @@ async fn run_script(
 }
 
 /// Serves the demo page, prints its address, and opens it in a browser if there is a desktop.
-async fn open_page(state: ServerState, timeline: &Timeline) -> Result<PageGuard, DemoError> {
+async fn open_page(state: ServerState, timeline: &Timeline) -> Result<PageServerGuard, DemoError> {
     let server = PageServer::bind().await.map_err(DemoError::io("open a port on loopback"))?;
     let (url, one_time_url) =
         (server.url(), server.url_once().map_err(DemoError::io("generate a login code"))?);
@@ -192,20 +195,20 @@ async fn open_page(state: ServerState, timeline: &Timeline) -> Result<PageGuard,
     let serving = AbortOnDropHandle::new(tokio::spawn(server::serve(server, state, stop.clone())));
     timeline.print_plain(&format!("Watch it in a browser:\n\n  {url}\n"));
     browser::open_on_desktop(&one_time_url);
-    Ok(PageGuard { _serving: serving, _stop: stop.drop_guard() })
+    Ok(PageServerGuard { _server_task: serving, _stop_guard: stop.drop_guard() })
 }
 
-/// A guard that keeps the demo page served until it is dropped.
-struct PageGuard {
-    _serving: AbortOnDropHandle<std::io::Result<()>>,
-    _stop: tokio_util::sync::DropGuard,
+/// A guard that keeps the demo's web server running until the guard is dropped.
+struct PageServerGuard {
+    _server_task: AbortOnDropHandle<std::io::Result<()>>,
+    _stop_guard: tokio_util::sync::DropGuard,
 }
 
 /// Returns a client for the first node that uses the read-only token.
 fn read_only_client(fleet: &Fleet) -> Option<Client> {
     let founder = fleet.nodes.first()?;
     let token = founder.dir.read(&founder.dir.read_token()).ok()?;
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, founder.port + 2));
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, founder.first_port + 2));
     Some(Client::over_tcp(address, String::from_utf8_lossy(&token).trim().to_owned()))
 }
 
@@ -214,7 +217,7 @@ async fn wait_for_last_alerts(board: &StatusBoard, cameras: &[Arc<Camera>]) {
     let deadline = Instant::now() + LAST_ALERTS_TIMEOUT;
     let are_idle = || cameras.iter().all(|camera| camera.is_idle());
     while Instant::now() < deadline
-        && !(are_idle() && board.with_tally(|tally| tally.stats(DetectionRoute::OnBoard).waiting) == 0)
+        && !(are_idle() && board.with_tally(|tally| tally.route_stats(DetectionRoute::OnBoard).waiting) == 0)
     {
         sleep(ALERT_POLL_INTERVAL).await;
     }

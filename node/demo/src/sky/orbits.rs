@@ -1,48 +1,53 @@
-//! Simulates real orbits at 60 times their speed, and computes their passes. The nodes receive the passes as
-//! plain tables, and are unaware of the acceleration.
+//! Simulates real satellite orbits at 60 times their speed, and computes their passes over ground stations.
+//! The nodes receive the passes as plain tables, and are unaware of the acceleration.
 
-use super::members::{GROUND, Location, MEMBERS, Member};
+use super::members::{GROUND_TIER, Location, MEMBERS, Member};
 use crate::error::DemoError;
 use orbweave_contact::{Elements, GroundStation, Moment, Satellite, Search};
 use orbweave_model::{NodeId, Wall};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Speed of simulated time relative to real time. An orbit takes a minute and a half.
-pub const SPEED: u64 = 60;
+/// Factor by which simulated time runs faster than real time. At this speed, an orbit takes a minute and a
+/// half.
+pub const SIMULATION_SPEEDUP: u64 = 60;
 /// Simulated date at the start of the demo. It is close to the epoch of the orbital elements, at an hour when
 /// the satellites pass one after another.
-const START_DATE: Wall = Wall(1_650_744_000_000);
+const SIMULATED_START_DATE: Wall = Wall(1_650_744_000_000);
 /// Maximum duration of the demo, in real time.
-pub const DURATION_MAX: Duration = Duration::from_secs(30 * 60);
-/// Period for which passes are computed, in real time. Longer than `DURATION_MAX`.
+pub const DEMO_DURATION_MAX: Duration = Duration::from_secs(30 * 60);
+/// Length of the period for which satellite passes are computed, in real time. It exceeds the maximum
+/// duration of the demo.
 const PASS_HORIZON: Duration = Duration::from_secs(40 * 60);
 /// Minimum elevation above the horizon at which a station reaches a satellite.
 const ELEVATION_MIN_DEG: f64 = 5.0;
 /// Minimum duration of a usable pass, in real time: four minutes of simulated time.
-const SHORTEST_PASS_MS: u64 = 4_000;
-/// Maximum number of passes in a satellite's contact file. With more, its record would not fit in a datagram,
-/// and no node would receive the passes before the first contact.
+const PASS_DURATION_MIN_MS: u64 = 4_000;
+/// Maximum number of passes in a satellite's contact file. With more passes, the record in which the
+/// satellite publishes them would not fit in a datagram, and no node would receive the passes before the
+/// first contact.
 const CONTACT_FILE_PASSES_MAX: usize = 8;
 /// Maximum time that a satellite needs to restart.
-const RESTART_MS: u64 = 5_000;
-/// Maximum number of passes sent to the page.
+const SATELLITE_RESTART_MAX_MS: u64 = 5_000;
+/// Maximum number of upcoming satellite passes sent to the demo's web page.
 const PASSES_SHOWN_MAX: usize = 60;
-/// A satellite's downlink rate per second of real time. Per simulated second it is a sixtieth of this.
-const DOWNLINK_BITS_S: u64 = 4_000_000;
+/// A satellite's downlink rate, in bits per second of real time. The rate per simulated second is a sixtieth
+/// of this.
+const DOWNLINK_BITS_PER_SECOND: u64 = 4_000_000;
 /// One-way latency from a satellite to the ground station's computers.
-const DELAY_MS: u64 = 8;
+const DOWNLINK_DELAY_MS: u64 = 8;
 /// Simulated time between two points of an orbit's track.
 const TRACK_STEP: Duration = Duration::from_secs(60);
-/// Simulated time by which a track extends past one orbit, so that the page can draw from an older response.
+/// Simulated time by which a satellite's plotted track extends past one full orbit, so that the web page can
+/// keep drawing from an older response.
 const TRACK_MARGIN: Duration = Duration::from_secs(30 * 60);
 
 /// A pass of a satellite over a station. Times are milliseconds of real time since the demo started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Pass {
-    /// Start of the pass.
+    /// Start of the pass, in milliseconds of real time since the demo started.
     pub start_ms: u64,
-    /// End of the pass.
+    /// End of the pass, in milliseconds of real time since the demo started.
     pub end_ms: u64,
     /// The satellite's index in `MEMBERS`.
     pub satellite: usize,
@@ -71,7 +76,7 @@ impl SimulatedSky {
                         satellites.push((i, Satellite::from_elements(&elements).map_err(|e| invalid(&e))?));
                     }
                 }
-                Location::Ground(north, east) if *tier == GROUND => {
+                Location::Ground(north, east) if *tier == GROUND_TIER => {
                     let station = GroundStation::new(*name, *north, *east, 0.0, ELEVATION_MIN_DEG);
                     stations.push((i, station.map_err(|e| invalid(&e))?));
                 }
@@ -80,11 +85,15 @@ impl SimulatedSky {
         }
         let without_indices =
             |all: &[(usize, Satellite)]| all.iter().map(|(_, one)| one.clone()).collect::<Vec<_>>();
-        let search = Search::new(START_DATE, PASS_HORIZON * SPEED as u32, Duration::from_secs(60))
-            .map_err(|e| invalid(&e))?;
+        let search = Search::new(
+            SIMULATED_START_DATE,
+            PASS_HORIZON * SIMULATION_SPEEDUP as u32,
+            Duration::from_secs(60),
+        )
+        .map_err(|e| invalid(&e))?;
         let all: Vec<GroundStation> = stations.iter().map(|(_, one)| one.clone()).collect();
         let found = search.passes(&without_indices(&satellites), &all).map_err(|e| invalid(&e))?;
-        let real = |sky: Wall| (sky.0 - START_DATE.0) / SPEED;
+        let real = |sky: Wall| (sky.0 - SIMULATED_START_DATE.0) / SIMULATION_SPEEDUP;
         let passes = found.iter().map(|pass| Pass {
             start_ms: real(pass.window.begins),
             end_ms: real(pass.window.ends),
@@ -103,7 +112,7 @@ impl SimulatedSky {
 
     /// Returns the simulated date at the real time `now`.
     pub fn simulated_date(&self, now: Wall) -> Wall {
-        START_DATE + Duration::from_millis(self.elapsed_ms(now)) * SPEED as u32
+        SIMULATED_START_DATE + Duration::from_millis(self.elapsed_ms(now)) * SIMULATION_SPEEDUP as u32
     }
 
     /// Returns a satellite's last pass that starts no later than `at`, in milliseconds since the demo
@@ -114,7 +123,13 @@ impl SimulatedSky {
 
     /// Returns the contents of a contact file with a satellite's passes after `from`. Until `launch`, the
     /// satellite is on the ground and reachable by all nodes.
-    pub fn contacts_file(&self, satellite: usize, from: u64, launch: Option<u64>, ids: &[NodeId]) -> String {
+    pub fn format_contacts_file(
+        &self,
+        satellite: usize,
+        from: u64,
+        launch: Option<u64>,
+        ids: &[NodeId],
+    ) -> String {
         let on_ground =
             launch.map(|launch| json!({ "begins": self.format_utc(0), "ends": self.format_utc(launch) }));
         let passes = self.passes_after(satellite, launch.unwrap_or(from)).map(|pass| {
@@ -125,20 +140,21 @@ impl SimulatedSky {
         json!({ "passes": passes }).to_string()
     }
 
-    /// Returns whether a satellite whose contact file was written at `written_at` needs a new one and can be
-    /// restarted to load it. It must be dark for long enough, and its old file must include the next contact,
-    /// during which other nodes receive the new passes.
-    pub fn needs_passes(&self, satellite: usize, written_at: u64, now: u64) -> bool {
+    /// Returns whether a satellite whose contact file was written at `written_at` needs a new file and can be
+    /// restarted to load it. The satellite must be out of contact for long enough to restart, and its old
+    /// file must include the next contact, during which other nodes receive the new passes.
+    pub fn needs_new_contacts_file(&self, satellite: usize, written_at: u64, now: u64) -> bool {
         let scheduled: Vec<Pass> =
             self.passes_after(satellite, written_at).take(CONTACT_FILE_PASSES_MAX).collect();
         let remaining = scheduled.iter().filter(|pass| pass.end_ms > now).count();
         let next = scheduled.iter().find(|pass| pass.end_ms > now);
-        (1..=2).contains(&remaining) && next.is_some_and(|pass| pass.start_ms > now + RESTART_MS)
+        (1..=2).contains(&remaining)
+            && next.is_some_and(|pass| pass.start_ms > now + SATELLITE_RESTART_MAX_MS)
     }
 
     /// Returns the contents of a link emulation file. After the launch, satellites are reachable only during
     /// their passes. The nodes in `cut_off` are never reachable.
-    pub fn links_file(&self, launch: Option<u64>, cut_off: &[&str]) -> String {
+    pub fn format_links_file(&self, launch: Option<u64>, cut_off: &[&str]) -> String {
         let hosts: Vec<Value> = MEMBERS
             .iter()
             .filter_map(|member| match member.location {
@@ -156,14 +172,14 @@ impl SimulatedSky {
                 let name = MEMBERS[*satellite].name;
                 links.push(json!({ "between": [name], "class": "orbit", "contacts": [on_ground] }));
                 for (station, Member { name: ground, .. }) in
-                    MEMBERS.iter().enumerate().filter(|(_, m)| m.tier == GROUND)
+                    MEMBERS.iter().enumerate().filter(|(_, m)| m.tier == GROUND_TIER)
                 {
                     let passes = self.passes_after(*satellite, launch).filter(|pass| pass.station == station);
                     let passes = passes.map(|pass| json!({ "from-ms": pass.start_ms, "to-ms": pass.end_ms }));
                     let contacts: Vec<Value> = std::iter::once(on_ground.clone()).chain(passes).collect();
                     links.push(json!({
                         "between": [name, ground], "class": "orbit", "contacts": contacts,
-                        "bits-per-s": DOWNLINK_BITS_S, "delay-ms": DELAY_MS,
+                        "bits-per-s": DOWNLINK_BITS_PER_SECOND, "delay-ms": DOWNLINK_DELAY_MS,
                     }));
                 }
             }
@@ -174,7 +190,7 @@ impl SimulatedSky {
     }
 
     /// Returns sites, orbits and passes in the admin API's format, with times on the nodes' clock.
-    pub fn view(&self, now: Wall, ids: &[NodeId]) -> Value {
+    pub fn to_api_json(&self, now: Wall, ids: &[NodeId]) -> Value {
         let id = |member: usize| ids.get(member).map(ToString::to_string);
         let sites: Vec<Value> = MEMBERS
             .iter()
@@ -193,8 +209,8 @@ impl SimulatedSky {
             let points: Vec<[i32; 3]> =
                 (0..=steps).map_while(point).map(|p| [p.x, p.y, p.z].map(|km| km.round() as i32)).collect();
             json!({
-                "node": id(*i), "periodMs": satellite.period().as_millis() as u64 / SPEED, "beginsMs": now.0,
-                "stepMs": TRACK_STEP.as_millis() as u64 / SPEED, "points": points,
+                "node": id(*i), "periodMs": satellite.period().as_millis() as u64 / SIMULATION_SPEEDUP, "beginsMs": now.0,
+                "stepMs": TRACK_STEP.as_millis() as u64 / SIMULATION_SPEEDUP, "points": points,
             })
         };
         let at = self.elapsed_ms(now);
@@ -209,13 +225,13 @@ impl SimulatedSky {
         json!({ "atMs": now.0, "sites": sites, "orbits": orbits, "passes": passes, "leftOut": 0 })
     }
 
-    /// Returns a satellite's passes, clipped to start no earlier than `after`, and without those that are
-    /// then too short.
+    /// Returns a satellite's passes, clipped to start no earlier than `after`. Passes that are too short
+    /// after clipping are omitted.
     fn passes_after(&self, satellite: usize, after: u64) -> impl Iterator<Item = Pass> {
         let own_passes = self.passes.iter().filter(move |pass| pass.satellite == satellite);
         own_passes
             .map(move |pass| Pass { start_ms: pass.start_ms.max(after), ..*pass })
-            .filter(is_long_enough)
+            .filter(is_pass_long_enough)
     }
 
     /// Formats a time in milliseconds since the demo started as a UTC timestamp for contact and link files.
@@ -225,18 +241,18 @@ impl SimulatedSky {
     }
 }
 
-fn is_long_enough(pass: &Pass) -> bool {
-    pass.end_ms >= pass.start_ms + SHORTEST_PASS_MS
+fn is_pass_long_enough(pass: &Pass) -> bool {
+    pass.end_ms >= pass.start_ms + PASS_DURATION_MIN_MS
 }
 
-/// Removes overlaps between the passes of a satellite, which has one antenna: the first station keeps the
-/// satellite until its pass ends. Returns the passes in chronological order.
+/// Removes overlaps between the passes of each satellite. A satellite has only one antenna, so it stays with
+/// the first station until that pass ends. Returns the passes in chronological order.
 fn remove_overlaps(mut passes: Vec<Pass>) -> Vec<Pass> {
     passes.sort_unstable();
     let mut free_at = [0; MEMBERS.len()];
     passes.retain_mut(|pass| {
         pass.start_ms = pass.start_ms.max(free_at[pass.satellite]);
-        let is_useful = is_long_enough(pass);
+        let is_useful = is_pass_long_enough(pass);
         if is_useful {
             free_at[pass.satellite] = pass.end_ms;
         }
@@ -249,14 +265,14 @@ fn remove_overlaps(mut passes: Vec<Pass>) -> Vec<Pass> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sky::members::{SATELLITE, tier_indices};
+    use crate::sky::members::{SATELLITE_TIER, tier_indices};
 
     const NOW: Wall = Wall(1_798_000_000_000);
 
     #[test]
     fn each_satellite_has_regular_passes_that_do_not_overlap() {
         let sky = SimulatedSky::starting_at(NOW).unwrap();
-        for satellite in tier_indices(SATELLITE) {
+        for satellite in tier_indices(SATELLITE_TIER) {
             let passes: Vec<Pass> = sky.passes_after(satellite, 0).collect();
             assert!(passes.windows(2).all(|pair| pair[0].end_ms <= pair[1].start_ms), "{passes:?}");
             // The duration of the script and of the wait for its last alerts.
@@ -279,10 +295,10 @@ mod tests {
         let ids: Vec<NodeId> = (0..MEMBERS.len() as u8).map(|i| NodeId([i; 32])).collect();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file.yaml");
-        std::fs::write(&path, sky.contacts_file(8, 0, Some(30_500), &ids)).unwrap();
+        std::fs::write(&path, sky.format_contacts_file(8, 0, Some(30_500), &ids)).unwrap();
         let passes = orbweave_input::manifest::contacts::read(&path).unwrap().passes.unwrap();
         assert_eq!((passes[0].begins, passes[0].ends, passes[0].host), (NOW, Wall(NOW.0 + 30_500), None));
-        std::fs::write(&path, sky.links_file(Some(30_500), &["oregon"])).unwrap();
+        std::fs::write(&path, sky.format_links_file(Some(30_500), &["oregon"])).unwrap();
         let plan = orbweave_input::manifest::links::read(&path).unwrap();
         let station = passes[1].host.and_then(|host| ids.iter().position(|id| *id == host)).unwrap();
         let is_theirs =
@@ -298,7 +314,7 @@ mod tests {
         let scheduled: Vec<Pass> = sky.passes_after(8, 20_000).take(CONTACT_FILE_PASSES_MAX).collect();
         let due = (20_000..scheduled[CONTACT_FILE_PASSES_MAX - 1].end_ms)
             .step_by(500)
-            .filter(|now| sky.needs_passes(8, 20_000, *now));
+            .filter(|now| sky.needs_new_contacts_file(8, 20_000, *now));
         let due: Vec<u64> = due.collect();
         let between =
             scheduled[CONTACT_FILE_PASSES_MAX - 3].end_ms..scheduled[CONTACT_FILE_PASSES_MAX - 1].start_ms;
@@ -311,7 +327,7 @@ mod tests {
     #[test]
     fn an_orbit_of_the_view_is_a_minute_and_a_half_long() {
         let sky = SimulatedSky::starting_at(NOW).unwrap();
-        let view = sky.view(NOW, &[NodeId([0; 32]); MEMBERS.len()]);
+        let view = sky.to_api_json(NOW, &[NodeId([0; 32]); MEMBERS.len()]);
         let orbit = &view["orbits"][0];
         let period = orbit["periodMs"].as_u64().unwrap();
         assert!((90_000..100_000).contains(&period), "{period}");

@@ -1,6 +1,6 @@
 //! The measurements of the full demo, and the checks of its guarantees.
 
-use super::board::Guarantees;
+use super::board::GuaranteeCounters;
 use super::tally::RouteStats;
 use serde::Serialize;
 
@@ -10,20 +10,21 @@ use serde::Serialize;
 pub struct Outcome {
     /// Number of node processes.
     pub nodes: usize,
-    /// Real time from the start of the demo to the end of the script.
+    /// Real time from the start of the demo to the end of the scripted faults, in milliseconds.
     pub took_ms: u64,
     /// Statistics of ship detection on the satellites.
     pub on_board: RouteStats,
-    /// Statistics of ship detection on the ground, on photos that were sent down.
+    /// Statistics of the bent-pipe route, on which satellites send whole photos down and ships are detected
+    /// on the ground.
     pub bent_pipe: RouteStats,
     /// The counters that show whether the mesh's guarantees held.
-    pub promises: Guarantees,
+    pub promises: GuaranteeCounters,
 }
 
 impl Outcome {
     /// Returns a message for each failed check.
     pub fn failed_checks(&self) -> Vec<String> {
-        let Guarantees {
+        let GuaranteeCounters {
             alerts_lost,
             unverified_run,
             healthy_restarted,
@@ -32,18 +33,21 @@ impl Outcome {
         } = self.promises;
         let rules = [
             (self.on_board.alerts > 0, "no alert from a satellite arrived".to_owned()),
-            (self.bent_pipe.alerts > 0, "no ship was found on a photo that was sent down".to_owned()),
+            (
+                self.bent_pipe.alerts > 0,
+                "no ship was detected in any photo that a satellite sent to the ground".to_owned(),
+            ),
             (alerts_lost == 0, format!("{alerts_lost} alerts were lost")),
             (unverified_run == 0, format!("{unverified_run} instances of unverified code ran")),
             (
                 healthy_restarted == 0,
                 format!("{healthy_restarted} instances were restarted on healthy nodes"),
             ),
-            (forgeries_offered > 0, "no forgery was offered".to_owned()),
+            (forgeries_offered > 0, "no forged release was submitted to the nodes".to_owned()),
             (
                 forgeries_refused == forgeries_offered,
                 format!(
-                    "{} of {forgeries_offered} forgeries were not refused",
+                    "{} of {forgeries_offered} forged releases were not refused",
                     forgeries_offered - forgeries_refused
                 ),
             ),
@@ -72,7 +76,7 @@ impl Outcome {
         row("detection and sending, p50 (real)", &|f| real(f.work_p50_ms));
         row("detection and sending, p95 (real)", &|f| real(f.work_p95_ms));
         row("bytes sent down", &|f| f.bytes.to_string());
-        let Guarantees {
+        let GuaranteeCounters {
             alerts_lost,
             unverified_run,
             healthy_restarted,
@@ -93,10 +97,14 @@ mod tests {
     #[test]
     fn every_violated_guarantee_is_reported() {
         let stats = RouteStats { alerts: 1, ..RouteStats::default() };
-        let promises = Guarantees { forgeries_offered: 26, forgeries_refused: 26, ..Guarantees::default() };
+        let promises = GuaranteeCounters {
+            forgeries_offered: 26,
+            forgeries_refused: 26,
+            ..GuaranteeCounters::default()
+        };
         let outcome = Outcome { nodes: 13, took_ms: 1, on_board: stats, bent_pipe: stats, promises };
         assert_eq!(outcome.failed_checks(), Vec::<String>::new());
-        let promises = Guarantees {
+        let promises = GuaranteeCounters {
             alerts_lost: 1,
             unverified_run: 1,
             healthy_restarted: 1,

@@ -2,34 +2,34 @@
 
 use super::board::StatusBoard;
 use super::tally::DetectionRoute;
-use crate::journal::Journal;
+use crate::journal::EventJournal;
 use crate::timeline::Timeline;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Number of status updates between two printed lines.
-const UPDATES_PER_LINE: u32 = 15;
+/// Number of spinner status updates after which the status is also printed as a permanent line.
+const STATUS_UPDATES_PER_PRINTED_LINE: u32 = 15;
 /// Interval between status updates.
-const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
+const STATUS_UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reports the number of photos and alerts periodically, until the returned handle is dropped.
 pub fn spawn_reporter(
     board: Arc<StatusBoard>,
-    journal: Arc<Journal>,
+    journal: Arc<EventJournal>,
     timeline: Arc<Timeline>,
 ) -> AbortOnDropHandle<()> {
     AbortOnDropHandle::new(tokio::spawn(async move {
         for tick in 1.. {
-            sleep(UPDATE_INTERVAL).await;
-            board.count_restarts(&journal);
-            let stats = board.with_tally(|tally| tally.stats(DetectionRoute::OnBoard));
+            sleep(STATUS_UPDATE_INTERVAL).await;
+            board.update_restart_count(&journal);
+            let stats = board.with_tally(|tally| tally.route_stats(DetectionRoute::OnBoard));
             let text = format!(
                 "{} photos, {} alerts on the ground, {} waiting for a station",
                 stats.images, stats.alerts, stats.waiting
             );
-            if tick % UPDATES_PER_LINE == 0 {
+            if tick % STATUS_UPDATES_PER_PRINTED_LINE == 0 {
                 timeline.print_line(&text);
             }
             timeline.set_status(text);

@@ -20,7 +20,8 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use tokio_util::sync::CancellationToken;
 
-/// The demo's assets, built by `ui/build`. All other assets are the dashboard's.
+/// The path, content type and gzip-compressed contents of each file of the demo's web page, as built by
+/// `ui/build`. All other files come from the dashboard.
 const DEMO_ASSETS: [(&str, &str, &[u8]); 3] = [
     ("/", "text/html; charset=utf-8", include_bytes!("../../../../ui/dist/demo.html.gz")),
     ("/demo.js", "text/javascript; charset=utf-8", include_bytes!("../../../../ui/dist/demo.js.gz")),
@@ -34,24 +35,28 @@ pub struct ServerState {
     pub board: Arc<StatusBoard>,
     /// The photos that the satellites take.
     pub photos: Arc<Vec<Bytes>>,
-    /// A read-only client for the node that serves mesh queries. Set once that node runs.
-    pub node: Arc<OnceLock<Client>>,
+    /// A read-only client for the node that serves the web page's queries about the mesh. Set once that node
+    /// is running.
+    pub node_client: Arc<OnceLock<Client>>,
 }
 
 /// Serves the page until `stop` is cancelled.
 pub async fn serve(server: PageServer, state: ServerState, stop: CancellationToken) -> io::Result<()> {
     let rest = Router::new()
-        .route("/demo/state", get(async |State(state): State<ServerState>| Json(state.board.state())))
-        .route("/demo/images/{id}", get(image))
+        .route(
+            "/demo/state",
+            get(async |State(state): State<ServerState>| Json(state.board.poll_state_json())),
+        )
+        .route("/demo/images/{id}", get(serve_photo))
         .route("/demo/actions/{id}", post(trigger_action))
-        .route("/v1/sky", get(sky))
+        .route("/v1/sky", get(serve_orbits_and_passes))
         .route("/v1/{*path}", get(proxy_to_node))
         .with_state(state);
-    let assets = Router::new().fallback(page);
+    let assets = Router::new().fallback(serve_asset);
     server.serve(assets, rest, stop).await
 }
 
-async fn page(request: Request) -> Response {
+async fn serve_asset(request: Request) -> Response {
     let path = request.uri().path();
     let own = DEMO_ASSETS
         .iter()
@@ -61,15 +66,15 @@ async fn page(request: Request) -> Response {
         Some((content_type, bytes)) => {
             ([(CONTENT_TYPE, content_type), (CONTENT_ENCODING, "gzip")], bytes).into_response()
         }
-        None => ApiError::not_found(format!("the demo has no {path}")).into_response(),
+        None => ApiError::not_found(format!("the demo's web server has no file at {path}")).into_response(),
     }
 }
 
-async fn image(State(state): State<ServerState>, Path(id): Path<u32>) -> Result<Response, ApiError> {
-    let scene = state.board.with_tally(|tally| tally.photo(id).map(|photo| photo.scene));
+async fn serve_photo(State(state): State<ServerState>, Path(id): Path<u32>) -> Result<Response, ApiError> {
+    let scene = state.board.with_tally(|tally| tally.photo(id).map(|photo| photo.scene_index));
     let photo = scene.and_then(|scene| state.photos.get(scene)).cloned();
     let photo = photo.ok_or_else(|| ApiError::not_found(format!("there is no photo {id}")))?;
-    Ok(([(CONTENT_TYPE, scenes::MEDIA_TYPE)], photo).into_response())
+    Ok(([(CONTENT_TYPE, scenes::PHOTO_MEDIA_TYPE)], photo).into_response())
 }
 
 async fn trigger_action(
@@ -78,20 +83,20 @@ async fn trigger_action(
 ) -> Result<StatusCode, ApiError> {
     let action = FaultAction::ALL.into_iter().find(|action| action.id() == id);
     let action = action.ok_or_else(|| ApiError::not_found(format!("the demo has no action {id}")))?;
-    if state.board.click(action) {
+    if state.board.request_action(action) {
         return Ok(StatusCode::ACCEPTED);
     }
     let why = "the demo is still starting, or another action is in progress";
     Err(ApiError::new(StatusCode::CONFLICT, why).fix("try again in a moment"))
 }
 
-async fn sky(State(state): State<ServerState>) -> Json<Value> {
-    Json(state.board.sky.view(Wall(now_ms()), &state.board.ids))
+async fn serve_orbits_and_passes(State(state): State<ServerState>) -> Json<Value> {
+    Json(state.board.sky.to_api_json(Wall(now_ms()), &state.board.node_ids))
 }
 
 /// Proxies a request to a node, using the read-only token.
 async fn proxy_to_node(State(state): State<ServerState>, request: Request) -> Result<Response, ApiError> {
-    let Some(node) = state.node.get() else {
+    let Some(node) = state.node_client.get() else {
         return Err(ApiError::unavailable("no node is up yet").fix("try again in a moment"));
     };
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str());

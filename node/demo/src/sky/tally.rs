@@ -1,18 +1,18 @@
-//! Tracks the delivery and latency of each photo. Waiting is reported in simulated time and processing in
-//! real time, so the two are never added.
+//! Tracks the delivery and latency of each photo. Time spent waiting for a ground station is reported in
+//! simulated time, and processing time in real time, so the two are never added.
 
-use super::orbits::SPEED;
+use super::orbits::SIMULATION_SPEEDUP;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A ship's bounding box: column, row, width and height.
-pub type Rectangle = [u32; 4];
+pub type BoundingBox = [u32; 4];
 
 /// The ships detected in a photo, as reported by the `sea-alert` component.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Alert {
-    /// The photo's number.
+    /// The number that identifies the photo, as a decimal string.
     pub image: String,
     /// The photo's width in pixels.
     pub width: u32,
@@ -20,8 +20,8 @@ pub struct Alert {
     pub height: u32,
     /// Number of ships detected.
     pub count: u32,
-    /// Bounding boxes of the first ships.
-    pub boxes: Vec<Rectangle>,
+    /// Bounding boxes of the detected ships. If there are many ships, only the first are included.
+    pub boxes: Vec<BoundingBox>,
 }
 
 /// The route by which a photo becomes an alert on the ground.
@@ -35,29 +35,31 @@ pub enum DetectionRoute {
 
 /// The progress of one photo on one route. Times are in milliseconds of real time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Delivery {
-    /// Size of the message, once the satellite's node has acknowledged it and so must not lose it.
+struct PhotoDelivery {
+    /// Size of the message in bytes. Set once the satellite's node has acknowledged the message, after which
+    /// the message must not be lost.
     sent_bytes: Option<u64>,
     /// The alert's latency, once it has arrived.
-    arrived: Option<AlertLatency>,
+    arrival_latency: Option<AlertLatency>,
 }
 
 /// The latency of an alert, split into waiting and processing. Both are in real time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AlertLatency {
-    /// Time from taking the photo until the start of the contact in which it was sent down.
+    /// Time from taking the photo until the start of the contact in which the photo or its alert was sent to
+    /// the ground.
     pub wait_ms: u64,
     /// Time spent on detection and transmission.
-    pub work_ms: u64,
+    pub processing_ms: u64,
 }
 
 impl AlertLatency {
-    /// Computes the latency of a photo that was taken at `taken_ms` and processed on board for `on_board_ms`.
+    /// Computes the latency of a photo that was taken at `taken_at_ms` and processed on board for `on_board_ms`.
     /// Its alert arrived at `arrived_ms`, during or soon after a contact that started at `contact_start_ms`.
     pub fn new(taken_ms: u64, on_board_ms: u64, contact_start_ms: u64, arrived_ms: u64) -> Self {
         let ready_ms = taken_ms + on_board_ms;
         let work_ms = on_board_ms + arrived_ms.saturating_sub(contact_start_ms.max(ready_ms));
-        Self { wait_ms: contact_start_ms.saturating_sub(taken_ms), work_ms }
+        Self { wait_ms: contact_start_ms.saturating_sub(taken_ms), processing_ms: work_ms }
     }
 }
 
@@ -65,21 +67,21 @@ impl AlertLatency {
 #[derive(Debug, Clone)]
 pub struct Photo {
     /// Index in `MEMBERS` of the satellite that took the photo.
-    pub satellite: usize,
+    pub satellite_index: usize,
     /// Index of the image crop that the photo shows.
-    pub scene: usize,
+    pub scene_index: usize,
     /// Time at which the photo was taken, in milliseconds since the demo started.
-    pub taken_ms: u64,
+    pub taken_at_ms: u64,
     /// The result of on-board detection and its duration in milliseconds, once it has run.
     pub detection: Option<(Alert, u64)>,
-    on_board: Delivery,
-    bent_pipe: Delivery,
+    on_board_delivery: PhotoDelivery,
+    bent_pipe_delivery: PhotoDelivery,
 }
 
-/// All photos, by number.
+/// A record of all photos that the satellites have taken and of their delivery, keyed by photo number.
 #[derive(Debug, Default)]
-pub struct Tally {
-    photos: BTreeMap<u32, Photo>,
+pub struct PhotoTally {
+    photos_by_number: BTreeMap<u32, Photo>,
 }
 
 /// The statistics of one detection route.
@@ -104,24 +106,33 @@ pub struct RouteStats {
     pub bytes: u64,
 }
 
-impl Tally {
+impl PhotoTally {
     /// Records that a satellite took a photo, and returns the photo's number.
     pub fn add_photo(&mut self, satellite: usize, scene: usize, taken_ms: u64) -> u32 {
-        let number = self.photos.last_key_value().map_or(1, |(last, _)| last + 1);
-        let (on_board, bent_pipe) = (Delivery::default(), Delivery::default());
-        self.photos
-            .insert(number, Photo { satellite, scene, taken_ms, detection: None, on_board, bent_pipe });
+        let number = self.photos_by_number.last_key_value().map_or(1, |(last, _)| last + 1);
+        let (on_board, bent_pipe) = (PhotoDelivery::default(), PhotoDelivery::default());
+        self.photos_by_number.insert(
+            number,
+            Photo {
+                satellite_index: satellite,
+                scene_index: scene,
+                taken_at_ms: taken_ms,
+                detection: None,
+                on_board_delivery: on_board,
+                bent_pipe_delivery: bent_pipe,
+            },
+        );
         number
     }
 
     /// Returns the photo with this number.
     pub fn photo(&self, number: u32) -> Option<&Photo> {
-        self.photos.get(&number)
+        self.photos_by_number.get(&number)
     }
 
     /// Returns the latest photo that has been processed on board, with its number.
-    pub fn latest(&self) -> Option<(u32, &Photo)> {
-        self.photos
+    pub fn latest_processed_photo(&self) -> Option<(u32, &Photo)> {
+        self.photos_by_number
             .iter()
             .rfind(|(_, photo)| photo.detection.is_some())
             .map(|(number, photo)| (*number, photo))
@@ -130,17 +141,17 @@ impl Tally {
     /// Records that a satellite processed a photo and published the result. The alert may already have
     /// reached the ground.
     pub fn on_detection(&mut self, number: u32, alert: Alert, took_ms: u64, bytes: u64) {
-        let Some(photo) = self.photos.get_mut(&number) else { return };
+        let Some(photo) = self.photos_by_number.get_mut(&number) else { return };
         if alert.count > 0 {
-            photo.on_board.sent_bytes = Some(bytes);
+            photo.on_board_delivery.sent_bytes = Some(bytes);
         }
         photo.detection = Some((alert, took_ms));
     }
 
-    /// Records that a satellite accepted the whole photo for sending.
+    /// Records that a satellite's node accepted a whole photo for sending to the ground.
     pub fn on_photo_sent(&mut self, number: u32, bytes: u64) {
-        if let Some(photo) = self.photos.get_mut(&number) {
-            photo.bent_pipe.sent_bytes = Some(bytes);
+        if let Some(photo) = self.photos_by_number.get_mut(&number) {
+            photo.bent_pipe_delivery.sent_bytes = Some(bytes);
         }
     }
 
@@ -153,38 +164,42 @@ impl Tally {
         at: u64,
         contact_start: impl Fn(usize) -> u64,
     ) {
-        let Some(photo) = self.photos.get_mut(&number) else { return };
+        let Some(photo) = self.photos_by_number.get_mut(&number) else { return };
         let on_board_ms = match (route, &photo.detection) {
             (DetectionRoute::OnBoard, Some((_, took_ms))) => *took_ms,
             _ => 0,
         };
-        let times = AlertLatency::new(photo.taken_ms, on_board_ms, contact_start(photo.satellite), at);
-        photo.delivery_mut(route).arrived.get_or_insert(times);
+        let times =
+            AlertLatency::new(photo.taken_at_ms, on_board_ms, contact_start(photo.satellite_index), at);
+        photo.delivery_mut(route).arrival_latency.get_or_insert(times);
     }
 
     /// Computes the statistics of one route.
-    pub fn stats(&self, route: DetectionRoute) -> RouteStats {
-        let tracks: Vec<Delivery> = self.photos.values().map(|photo| photo.delivery(route)).collect();
-        let arrived: Vec<AlertLatency> = tracks.iter().filter_map(|track| track.arrived).collect();
+    pub fn route_stats(&self, route: DetectionRoute) -> RouteStats {
+        let tracks: Vec<PhotoDelivery> =
+            self.photos_by_number.values().map(|photo| photo.delivery(route)).collect();
+        let arrived: Vec<AlertLatency> = tracks.iter().filter_map(|track| track.arrival_latency).collect();
         let times = |field: fn(&AlertLatency) -> u64| {
             let mut all: Vec<u64> = arrived.iter().map(field).collect();
             all.sort_unstable();
             all
         };
-        let (waits, works) = (times(|t| t.wait_ms * SPEED), times(|t| t.work_ms));
+        let (waits, works) = (times(|t| t.wait_ms * SIMULATION_SPEEDUP), times(|t| t.processing_ms));
         let images = match route {
-            DetectionRoute::OnBoard => self.photos.values().filter(|photo| photo.detection.is_some()).count(),
+            DetectionRoute::OnBoard => {
+                self.photos_by_number.values().filter(|photo| photo.detection.is_some()).count()
+            }
             DetectionRoute::BentPipe => tracks.iter().filter(|track| track.sent_bytes.is_some()).count(),
         };
         RouteStats {
             images: images as u64,
             alerts: arrived.len() as u64,
-            waiting: tracks.iter().filter(|track| track.is_waiting()).count() as u64,
+            waiting: tracks.iter().filter(|track| track.is_in_transit()).count() as u64,
             wait_p50_ms: percentile(&waits, 50),
             wait_p95_ms: percentile(&waits, 95),
             work_p50_ms: percentile(&works, 50),
             work_p95_ms: percentile(&works, 95),
-            bytes: tracks.iter().filter(|t| t.arrived.is_some()).filter_map(|t| t.sent_bytes).sum(),
+            bytes: tracks.iter().filter(|t| t.arrival_latency.is_some()).filter_map(|t| t.sent_bytes).sum(),
         }
     }
 }
@@ -192,27 +207,27 @@ impl Tally {
 impl Photo {
     /// Returns whether the photo's alert on this route has reached the ground.
     pub fn has_arrived(&self, route: DetectionRoute) -> bool {
-        self.delivery(route).arrived.is_some()
+        self.delivery(route).arrival_latency.is_some()
     }
 
-    fn delivery(&self, route: DetectionRoute) -> Delivery {
+    fn delivery(&self, route: DetectionRoute) -> PhotoDelivery {
         match route {
-            DetectionRoute::OnBoard => self.on_board,
-            DetectionRoute::BentPipe => self.bent_pipe,
+            DetectionRoute::OnBoard => self.on_board_delivery,
+            DetectionRoute::BentPipe => self.bent_pipe_delivery,
         }
     }
 
-    fn delivery_mut(&mut self, route: DetectionRoute) -> &mut Delivery {
+    fn delivery_mut(&mut self, route: DetectionRoute) -> &mut PhotoDelivery {
         match route {
-            DetectionRoute::OnBoard => &mut self.on_board,
-            DetectionRoute::BentPipe => &mut self.bent_pipe,
+            DetectionRoute::OnBoard => &mut self.on_board_delivery,
+            DetectionRoute::BentPipe => &mut self.bent_pipe_delivery,
         }
     }
 }
 
-impl Delivery {
-    fn is_waiting(&self) -> bool {
-        self.sent_bytes.is_some() && self.arrived.is_none()
+impl PhotoDelivery {
+    fn is_in_transit(&self) -> bool {
+        self.sent_bytes.is_some() && self.arrival_latency.is_none()
     }
 }
 
@@ -241,31 +256,34 @@ mod tests {
         // Detection took 200 ms between contacts, the next contact started at 30 s, and sending took 400 ms.
         assert_eq!(
             AlertLatency::new(10_000, 200, 30_000, 30_400),
-            AlertLatency { wait_ms: 20_000, work_ms: 600 }
+            AlertLatency { wait_ms: 20_000, processing_ms: 600 }
         );
         // During a contact, all time counts as processing.
-        assert_eq!(AlertLatency::new(10_000, 200, 9_000, 10_500), AlertLatency { wait_ms: 0, work_ms: 500 });
+        assert_eq!(
+            AlertLatency::new(10_000, 200, 9_000, 10_500),
+            AlertLatency { wait_ms: 0, processing_ms: 500 }
+        );
         // The contact started during detection.
         assert_eq!(
             AlertLatency::new(10_000, 200, 10_100, 10_500),
-            AlertLatency { wait_ms: 100, work_ms: 500 }
+            AlertLatency { wait_ms: 100, processing_ms: 500 }
         );
     }
 
     #[test]
     fn a_duplicate_alert_counts_once_and_an_undelivered_one_is_waiting() {
-        let mut tally = Tally::default();
+        let mut tally = PhotoTally::default();
         let (first, second) = (tally.add_photo(8, 0, 10_000), tally.add_photo(8, 1, 20_000));
         tally.on_detection(first, alert(2), 200, 300);
         tally.on_detection(second, alert(0), 200, 300);
         tally.on_photo_sent(first, 90_000);
-        assert_eq!(tally.stats(DetectionRoute::OnBoard).waiting, 1, "no ship, no alert");
+        assert_eq!(tally.route_stats(DetectionRoute::OnBoard).waiting, 1, "no ship, no alert");
         tally.on_alert(DetectionRoute::OnBoard, first, 30_400, |_| 30_000);
         tally.on_alert(DetectionRoute::OnBoard, first, 90_000, |_| 80_000);
-        let stats = tally.stats(DetectionRoute::OnBoard);
+        let stats = tally.route_stats(DetectionRoute::OnBoard);
         assert_eq!((stats.images, stats.alerts, stats.waiting, stats.bytes), (2, 1, 0, 300));
         assert_eq!((stats.wait_p50_ms, stats.work_p95_ms), (Some(1_200_000), Some(600)));
-        let pipe = tally.stats(DetectionRoute::BentPipe);
+        let pipe = tally.route_stats(DetectionRoute::BentPipe);
         assert_eq!((pipe.images, pipe.waiting, pipe.bytes, pipe.wait_p50_ms), (1, 1, 0, None));
     }
 }

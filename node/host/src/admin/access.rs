@@ -38,47 +38,47 @@ const SECURITY_HEADERS: [(HeaderName, &str); 6] = [
 
 /// The access level that a token grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Access {
+pub enum AccessLevel {
     /// Read-only access, excluding secrets and the environment variables of guests.
-    Read,
+    ReadOnly,
     /// Full access, equivalent to the Unix socket.
     Full,
 }
 
-/// The bearer tokens of a node.
+/// The two bearer tokens of a node's admin API: one for read-only access and one for full access.
 #[derive(Debug, Clone)]
-pub struct Tokens {
-    read: String,
-    full: String,
+pub struct AdminTokens {
+    read_only: String,
+    full_access: String,
 }
 
-impl Tokens {
+impl AdminTokens {
     /// Loads the tokens from a state directory, generating any that are missing.
     pub fn load_or_create(dir: &StateDir) -> Result<Self, BindError> {
         Ok(Self {
-            read: load_or_create_token(dir, &dir.read_token())?,
-            full: load_or_create_token(dir, &dir.token())?,
+            read_only: load_or_create_token(dir, &dir.read_token())?,
+            full_access: load_or_create_token(dir, &dir.token())?,
         })
     }
 
     /// Generates a single in-memory token for both access levels.
     pub fn ephemeral() -> io::Result<Self> {
         let token = data_encoding::HEXLOWER.encode(&random_bytes::<32>()?);
-        Ok(Self { read: token.clone(), full: token })
+        Ok(Self { read_only: token.clone(), full_access: token })
     }
 
     /// Returns the token for an access level.
-    pub fn token_for(&self, access: Access) -> &str {
+    pub fn token_for(&self, access: AccessLevel) -> &str {
         match access {
-            Access::Read => &self.read,
-            Access::Full => &self.full,
+            AccessLevel::ReadOnly => &self.read_only,
+            AccessLevel::Full => &self.full_access,
         }
     }
 
-    fn access_for(&self, given: &str) -> Option<Access> {
+    fn access_level_of_token(&self, given: &str) -> Option<AccessLevel> {
         // Compare hashes, so that timing reveals nothing about the token.
         let equals = |token: &str| blake3::hash(given.as_bytes()) == blake3::hash(token.as_bytes());
-        [Access::Full, Access::Read].into_iter().find(|access| equals(self.token_for(*access)))
+        [AccessLevel::Full, AccessLevel::ReadOnly].into_iter().find(|access| equals(self.token_for(*access)))
     }
 }
 
@@ -101,7 +101,11 @@ fn load_or_create_token(dir: &StateDir, path: &Path) -> Result<String, BindError
 
 /// Middleware for all TCP requests: rejects an invalid host or token, records the token's access level in the
 /// request, and adds the security headers.
-pub async fn authenticate(State(tokens): State<Arc<Tokens>>, mut request: Request, next: Next) -> Response {
+pub async fn authenticate(
+    State(tokens): State<Arc<AdminTokens>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let mut response = match check_request(&tokens, &request) {
         Ok(access) => {
             if let Some(access) = access {
@@ -117,7 +121,7 @@ pub async fn authenticate(State(tokens): State<Arc<Tokens>>, mut request: Reques
     response
 }
 
-fn check_request(tokens: &Tokens, request: &Request) -> Result<Option<Access>, ApiError> {
+fn check_request(tokens: &AdminTokens, request: &Request) -> Result<Option<AccessLevel>, ApiError> {
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
     if !host.is_some_and(is_loopback_host) {
         return Err(ApiError::new(
@@ -125,12 +129,15 @@ fn check_request(tokens: &Tokens, request: &Request) -> Result<Option<Access>, A
             "the admin API accepts only localhost or a loopback address as the host, but the request names \
              another host",
         )
-        .fix("open it as http://localhost:PORT; from another machine, forward the port with ssh -L"));
+        .fix(
+            "open the admin API as http://localhost:PORT; from another machine, forward the port with ssh \
+             -L",
+        ));
     }
     let Some(given) = request.headers().get(AUTHORIZATION) else { return Ok(None) };
     let given = given.to_str().ok().and_then(|value| value.strip_prefix("Bearer "));
-    let access = given.and_then(|given| tokens.access_for(given.trim()));
-    access.map(Some).ok_or_else(|| unauthorised("invalid token for"))
+    let access = given.and_then(|given| tokens.access_level_of_token(given.trim()));
+    access.map(Some).ok_or_else(|| unauthorised_error("invalid token for"))
 }
 
 /// Returns whether a `Host` header names loopback. Any port is accepted, because the port may be forwarded.
@@ -141,7 +148,7 @@ fn is_loopback_host(host: &str) -> bool {
     name.eq_ignore_ascii_case("localhost") || address.is_ok_and(|ip| ip.is_loopback())
 }
 
-fn unauthorised(problem: &str) -> ApiError {
+fn unauthorised_error(problem: &str) -> ApiError {
     ApiError::new(StatusCode::UNAUTHORIZED, format!("{problem} this node's admin API on TCP")).fix(
         "send `Authorization: Bearer …` with the contents of read.token in the state directory, or of \
          admin.token to make changes",
@@ -150,20 +157,20 @@ fn unauthorised(problem: &str) -> ApiError {
 
 /// Middleware that requires at least read-only access.
 pub async fn require_read_access(request: Request, next: Next) -> Response {
-    match request.extensions().get::<Access>() {
+    match request.extensions().get::<AccessLevel>() {
         Some(_) => next.run(request).await,
-        None => unauthorised("a token is needed for").into_response(),
+        None => unauthorised_error("a token is needed for").into_response(),
     }
 }
 
 /// Middleware that requires full access.
 pub async fn require_full_access(request: Request, next: Next) -> Response {
-    match request.extensions().get::<Access>() {
-        Some(Access::Full) => next.run(request).await,
-        Some(Access::Read) => ApiError::new(StatusCode::FORBIDDEN, "this token is read-only")
+    match request.extensions().get::<AccessLevel>() {
+        Some(AccessLevel::Full) => next.run(request).await,
+        Some(AccessLevel::ReadOnly) => ApiError::new(StatusCode::FORBIDDEN, "this token is read-only")
             .fix("use the contents of admin.token in the state directory")
             .into_response(),
-        None => unauthorised("a token is needed for").into_response(),
+        None => unauthorised_error("a token is needed for").into_response(),
     }
 }
 

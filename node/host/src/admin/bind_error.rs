@@ -1,4 +1,4 @@
-//! The error of opening the admin API's listeners.
+//! The error type for opening the admin API's listeners.
 
 use orbweave_dir::StateDirError;
 use orbweave_failure::Failure;
@@ -12,7 +12,7 @@ pub enum BindError {
     /// The state directory cannot be used.
     #[error(transparent)]
     StateDir(#[from] StateDirError),
-    /// The socket cannot be opened.
+    /// The admin API's Unix socket cannot be opened.
     #[error("the admin API cannot listen on {}: {source}", path.display())]
     Socket {
         /// The path of the socket.
@@ -20,7 +20,7 @@ pub enum BindError {
         /// The underlying I/O error.
         source: io::Error,
     },
-    /// The port cannot be opened.
+    /// The admin API's TCP port cannot be opened.
     #[error("the admin API cannot listen on {address}: {source}; choose another --port")]
     Port {
         /// The address that could not be bound.

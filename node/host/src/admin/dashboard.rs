@@ -1,9 +1,9 @@
-//! The web dashboard, which the node serves on loopback. If the admin API is not yet listening there, it
-//! starts to when the node's owner first opens the dashboard.
+//! The web dashboard, which the node serves on loopback. If the admin API is not yet listening on loopback,
+//! the node opens that listener when its owner first opens the dashboard.
 
-use super::access::{self, Access, Tokens};
+use super::access::{self, AccessLevel, AdminTokens};
 use super::codes::OneTimeCodes;
-use super::shared::Api;
+use super::shared::AdminStateExtractor;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use axum::routing::get;
@@ -56,17 +56,18 @@ pub fn asset(path: &str) -> Option<(&'static str, &'static [u8])> {
 }
 
 /// Returns the routes for the dashboard's static files. They contain no mesh data, so they require no token.
-pub(super) fn assets<S: Clone + Send + Sync + 'static>() -> Router<S> {
+pub(super) fn asset_routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     ASSETS.into_iter().fold(Router::new(), |router, (path, content_type, bytes)| {
         let headers = [(CONTENT_TYPE, content_type), (CONTENT_ENCODING, "gzip")];
         router.route(path, get(move || async move { (headers, bytes) }))
     })
 }
 
-/// `POST /v1/dashboard`
-pub(super) async fn open<B: Backend>(
-    State(api): Api<B>,
-    Extension(door): Extension<Arc<LoopbackHandle>>,
+/// Handles `POST /v1/dashboard`: opens the loopback listener if necessary, and returns its address, a token
+/// and a one-time code.
+pub(super) async fn open_dashboard<B: Backend>(
+    State(api): AdminStateExtractor<B>,
+    Extension(door): Extension<Arc<LoopbackListenerHandle>>,
     request: Result<Json<DashboardRequest>, JsonRejection>,
 ) -> Result<Json<DashboardResponse>, ApiError> {
     let Json(request) = request.map_err(|e| ApiError::bad_request(e.body_text()))?;
@@ -74,15 +75,15 @@ pub(super) async fn open<B: Backend>(
     let ip = if http.ip().is_loopback() { http.ip() } else { IpAddr::V4(Ipv4Addr::LOCALHOST) };
     // The port that `--admin-tcp` would use.
     let preferred = SocketAddr::new(ip, http.port().saturating_add(2));
-    let LoopbackEndpoint { address, tokens } = door.open(preferred).await?;
-    let access = if request.may_change { Access::Full } else { Access::Read };
+    let LoopbackEndpoint { address, tokens } = door.open_listener(preferred).await?;
+    let access = if request.may_change { AccessLevel::Full } else { AccessLevel::ReadOnly };
     let code = door.codes.issue(access, Instant::now()).map_err(|e| ApiError::internal(e.to_string()))?;
     Ok(Json(DashboardResponse::new(address, tokens.token_for(access).to_owned(), code)))
 }
 
 /// Handles `POST /v1/dashboard/token`: exchanges a one-time code for a token. Requires no token itself.
-pub(super) async fn redeem(
-    Extension(door): Extension<Arc<LoopbackHandle>>,
+pub(super) async fn redeem_code(
+    Extension(door): Extension<Arc<LoopbackListenerHandle>>,
     request: Result<Json<CodeRequest>, JsonRejection>,
 ) -> Result<Json<TokenResponse>, ApiError> {
     let Json(CodeRequest { code }) = request.map_err(|e| ApiError::bad_request(e.body_text()))?;
@@ -91,12 +92,12 @@ pub(super) async fn redeem(
             .fix("run `orbweave ui` again")
     })?;
     // A code is issued only after the listener is open, so this just returns its tokens.
-    let tokens = door.open(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0)).await?.tokens;
+    let tokens = door.open_listener(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0)).await?.tokens;
     Ok(Json(TokenResponse { token: tokens.token_for(access).to_owned() }))
 }
 
 /// A handle for opening the loopback listener on demand, and for issuing one-time codes.
-pub(super) struct LoopbackHandle {
+pub(super) struct LoopbackListenerHandle {
     requests: mpsc::Sender<ListenRequest>,
     codes: OneTimeCodes,
 }
@@ -110,17 +111,17 @@ struct ListenRequest {
 #[derive(Debug, Clone)]
 struct LoopbackEndpoint {
     address: SocketAddr,
-    tokens: Arc<Tokens>,
+    tokens: Arc<AdminTokens>,
 }
 
-impl LoopbackHandle {
-    /// Creates the handle, and the receiver to pass to [`serve`].
+impl LoopbackListenerHandle {
+    /// Creates the handle, and the receiver to pass to [`serve_on_loopback`].
     pub(super) fn new() -> (Self, ListenRequests) {
         let (sender, requests) = mpsc::channel(1);
         (Self { requests: sender, codes: OneTimeCodes::default() }, ListenRequests(requests))
     }
 
-    async fn open(&self, preferred: SocketAddr) -> Result<LoopbackEndpoint, ApiError> {
+    async fn open_listener(&self, preferred: SocketAddr) -> Result<LoopbackEndpoint, ApiError> {
         let stopping = || ApiError::unavailable("the node is stopping");
         let (reply, response) = oneshot::channel();
         self.requests
@@ -134,10 +135,10 @@ impl LoopbackHandle {
 /// The receiver for requests to open the loopback listener.
 pub(super) struct ListenRequests(mpsc::Receiver<ListenRequest>);
 
-/// Serves the API on loopback: immediately if a listener is given, and otherwise from the first request to
-/// open one.
-pub(super) async fn serve(
-    opened: Option<(TcpListener, Tokens)>,
+/// Serves the admin API on loopback. Starts immediately if `opened` contains a listener, and otherwise waits
+/// for the first request to open a listener.
+pub(super) async fn serve_on_loopback(
+    opened: Option<(TcpListener, AdminTokens)>,
     dir: StateDir,
     routes: Router,
     mut requests: ListenRequests,
@@ -170,7 +171,8 @@ pub(super) async fn serve(
     }
 }
 
-/// Waits until a request to open the listener succeeds. Returns `None` if the channel closes.
+/// Waits for requests to open the loopback listener, until one succeeds in binding it. Returns `None` if the
+/// request channel closes.
 async fn bind_on_first_request(
     dir: &StateDir,
     requests: &mut ListenRequests,
@@ -191,7 +193,7 @@ async fn bind_loopback(
     dir: &StateDir,
     preferred: SocketAddr,
 ) -> Result<(TcpListener, LoopbackEndpoint), ApiError> {
-    let tokens = Tokens::load_or_create(dir).map_err(|e| ApiError::internal(e.to_string()))?;
+    let tokens = AdminTokens::load_or_create(dir).map_err(|e| ApiError::internal(e.to_string()))?;
     let listener = match TcpListener::bind(preferred).await {
         // The preferred port is taken, so use any free port.
         Err(_) => TcpListener::bind(SocketAddr::new(preferred.ip(), 0)).await,

@@ -7,8 +7,8 @@
 //!
 //! All readers share one polling task, which uses only a small fraction of the node's time.
 
-use super::access::Access;
-use super::shared::Api;
+use super::access::AccessLevel;
+use super::shared::AdminStateExtractor;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -36,32 +36,34 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Maximum number of concurrent readers, which are typically browser tabs.
-const READERS_MAX: usize = 32;
-/// Maximum number of replicas reported. Replicas that are not running take priority.
-const INSTANCES_MAX: usize = 5_000;
+/// Maximum number of concurrent readers of the live stream, which are typically browser tabs.
+const LIVE_READERS_MAX: usize = 32;
+/// Maximum number of replicas in a snapshot of the live stream. Beyond this limit, running replicas are
+/// omitted first.
+const SNAPSHOT_REPLICAS_MAX: usize = 5_000;
 /// Maximum number of past events sent to a new reader.
 const INITIAL_EVENTS_MAX: usize = 500;
 /// Interval between snapshots while no events occur.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(500);
 /// Minimum pause after a snapshot, as a multiple of the time that the snapshot took.
-const PAUSE_FACTOR: u32 = 5;
+const SNAPSHOT_PAUSE_FACTOR: u32 = 5;
 
-/// Fields that change constantly, and are ignored when detecting changes.
+/// JSON fields that change constantly, and are therefore ignored when comparing snapshots.
 const VOLATILE_FIELDS: [&str; 5] = ["lastHeardMs", "sinceMs", "uptimeMs", "memoryBytes", "counters"];
-/// The round-trip time field. It is quantized when detecting changes, so that only significant ones are sent.
+/// The name of the JSON field that holds a round-trip time. Its value is quantized when comparing snapshots,
+/// so that only significant changes are sent.
 const RTT_FIELD: &str = "rttUs";
 
 /// State shared by all readers of the live stream.
-pub struct Live {
+pub struct LiveStream {
     reader_permits: Arc<Semaphore>,
     /// The channel that distributes snapshots. It is dropped while there are no readers.
-    snapshots: Mutex<Weak<watch::Sender<Arc<Snapshot>>>>,
+    snapshot_sender: Mutex<Weak<watch::Sender<Arc<Snapshot>>>>,
 }
 
-impl Default for Live {
+impl Default for LiveStream {
     fn default() -> Self {
-        Self { reader_permits: Arc::new(Semaphore::new(READERS_MAX)), snapshots: Mutex::default() }
+        Self { reader_permits: Arc::new(Semaphore::new(LIVE_READERS_MAX)), snapshot_sender: Mutex::default() }
     }
 }
 
@@ -69,21 +71,21 @@ impl Default for Live {
 #[derive(Debug, Default)]
 struct Snapshot {
     at_ms: u64,
-    /// The objects, keyed by kind and id.
+    /// The objects in the snapshot, such as nodes and workloads, keyed by kind and ID.
     entries: BTreeMap<(&'static str, String), SnapshotEntry>,
 }
 
 /// One object in a snapshot: its JSON line, and a hash of its significant fields for detecting changes.
 #[derive(Debug)]
 struct SnapshotEntry {
-    line: Bytes,
+    json_line: Bytes,
     fingerprint: Hash,
 }
 
-impl Live {
+impl LiveStream {
     /// Subscribes to snapshots of the node, and starts the polling task if it is not running.
     fn subscribe<B: Backend>(&self, backend: &B, stop: &CancellationToken) -> watch::Receiver<Arc<Snapshot>> {
-        let mut snapshots = self.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut snapshots = self.snapshot_sender.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = snapshots.upgrade() {
             let mut receiver = known.subscribe();
             // A new reader has not seen the existing snapshot.
@@ -110,7 +112,7 @@ async fn poll_snapshots<B: Backend>(
     loop {
         let started = Instant::now();
         snapshots.send_replace(Arc::new(take_snapshot(&backend).await));
-        let pause = started.elapsed() * PAUSE_FACTOR;
+        let pause = started.elapsed() * SNAPSHOT_PAUSE_FACTOR;
         // An event may indicate any change, so it ends the wait early.
         let wait = async {
             sleep(pause).await;
@@ -143,8 +145,8 @@ async fn take_snapshot<B: Backend>(backend: &B) -> Snapshot {
     let mut things = BTreeMap::new();
     let mut add = |kind: &'static str, id: String, value: Value| {
         let mark = Hash::of(significant_fields(value.clone()).to_string().as_bytes());
-        let line = line(&json!({ "kind": kind, "id": id, "value": value }));
-        things.insert((kind, id), SnapshotEntry { line, fingerprint: mark });
+        let line = to_json_line(&json!({ "kind": kind, "id": id, "value": value }));
+        things.insert((kind, id), SnapshotEntry { json_line: line, fingerprint: mark });
     };
     add("status", String::new(), json!(status));
     nodes.iter().for_each(|node| add("node", node.id.to_string(), json!(node)));
@@ -168,10 +170,10 @@ async fn take_snapshot<B: Backend>(backend: &B) -> Snapshot {
         instances.retain(|i| i.phase != Phase::Elsewhere || !slots.contains(&(i.workload.clone(), i.slot)));
         instances.extend(zone.instances);
     }
-    let left_out = instances.len().saturating_sub(INSTANCES_MAX);
+    let left_out = instances.len().saturating_sub(SNAPSHOT_REPLICAS_MAX);
     if left_out > 0 {
         instances.sort_by_key(|instance| instance.phase == Phase::Running);
-        instances.truncate(INSTANCES_MAX);
+        instances.truncate(SNAPSHOT_REPLICAS_MAX);
         add("leftOut", "instances".to_owned(), json!(left_out));
     }
     for instance in &instances {
@@ -195,14 +197,14 @@ fn significant_fields(mut value: Value) -> Value {
     value
 }
 
-fn line(value: &impl Serialize) -> Bytes {
+fn to_json_line(value: &impl Serialize) -> Bytes {
     let mut bytes = serde_json::to_vec(value).unwrap_or_default();
     bytes.push(b'\n');
     bytes.into()
 }
 
 /// The state of one client of the live stream.
-struct Reader {
+struct LiveStreamReader {
     snapshots: watch::Receiver<Arc<Snapshot>>,
     events: broadcast::Receiver<Event>,
     /// The fingerprint of each object as last sent to this reader.
@@ -211,34 +213,36 @@ struct Reader {
     _permit: OwnedSemaphorePermit,
 }
 
-/// `GET /v1/live`
-pub async fn live<B: Backend>(
-    State(api): Api<B>,
-    Extension(live): Extension<Arc<Live>>,
-    access: Option<Extension<Access>>,
+/// Handles `GET /v1/live`: streams the node's state and events as one JSON object per line.
+pub async fn stream_live_state<B: Backend>(
+    State(api): AdminStateExtractor<B>,
+    Extension(live): Extension<Arc<LiveStream>>,
+    access: Option<Extension<AccessLevel>>,
 ) -> Result<Response, ApiError> {
     let permit = live.reader_permits.clone().try_acquire_owned().map_err(|_| {
-        ApiError::unavailable(format!("this node already has the maximum of {READERS_MAX} live readers"))
-            .fix("close one of its dashboard tabs")
+        ApiError::unavailable(format!(
+            "this node's live stream already has the maximum of {LIVE_READERS_MAX} readers"
+        ))
+        .fix("close one of this node's dashboard tabs")
     })?;
     let (last, events) = api.backend.events();
-    let reader = Reader {
+    let reader = LiveStreamReader {
         snapshots: live.subscribe(&api.backend, &api.stop),
         events,
         sent_fingerprints: BTreeMap::new(),
         stop: api.stop.clone(),
         _permit: permit,
     };
-    let may_change = access.is_none_or(|Extension(access)| access == Access::Full);
+    let may_change = access.is_none_or(|Extension(access)| access == AccessLevel::Full);
     let mut first =
-        line(&json!({ "kind": "reader", "id": "", "value": { "mayChange": may_change } })).to_vec();
+        to_json_line(&json!({ "kind": "reader", "id": "", "value": { "mayChange": may_change } })).to_vec();
     last.iter()
         .skip(last.len().saturating_sub(INITIAL_EVENTS_MAX))
         .for_each(|event| first.extend(event_line(event)));
     let lines = stream::unfold((Some(Bytes::from(first)), reader), |(first, mut reader)| async move {
         let lines = match first {
             Some(first) => first,
-            None => reader.next().await?,
+            None => reader.next_lines().await?,
         };
         Some((Ok::<_, Infallible>(lines), (None, reader)))
     });
@@ -246,17 +250,17 @@ pub async fn live<B: Backend>(
 }
 
 fn event_line(event: &Event) -> Bytes {
-    line(&json!({ "kind": "event", "value": event }))
+    to_json_line(&json!({ "kind": "event", "value": event }))
 }
 
-impl Reader {
+impl LiveStreamReader {
     /// Returns the next lines to send, or `None` once the node stops.
-    async fn next(&mut self) -> Option<Bytes> {
+    async fn next_lines(&mut self) -> Option<Bytes> {
         tokio::select! {
-            changed = self.snapshots.changed() => changed.ok().map(|()| self.changes()),
+            changed = self.snapshots.changed() => changed.ok().map(|()| self.take_changed_lines()),
             event = self.events.recv() => match event {
                 Ok(event) => Some(event_line(&event)),
-                Err(RecvError::Lagged(skipped)) => Some(line(&Skipped { skipped })),
+                Err(RecvError::Lagged(skipped)) => Some(to_json_line(&Skipped { skipped })),
                 Err(RecvError::Closed) => None,
             },
             () = self.stop.cancelled() => None,
@@ -264,23 +268,23 @@ impl Reader {
     }
 
     /// Returns the lines for all changes since the last snapshot sent to this reader.
-    fn changes(&mut self) -> Bytes {
+    fn take_changed_lines(&mut self) -> Bytes {
         let snapshot = self.snapshots.borrow_and_update().clone();
         let mut lines = Vec::new();
         self.sent_fingerprints.retain(|key, _| {
             let is_there = snapshot.entries.contains_key(key);
             if !is_there {
-                lines.extend(line(&json!({ "kind": key.0, "id": key.1 })));
+                lines.extend(to_json_line(&json!({ "kind": key.0, "id": key.1 })));
             }
             is_there
         });
         for (key, entry) in &snapshot.entries {
             if self.sent_fingerprints.get(key) != Some(&entry.fingerprint) {
-                lines.extend_from_slice(&entry.line);
+                lines.extend_from_slice(&entry.json_line);
                 self.sent_fingerprints.insert(key.clone(), entry.fingerprint);
             }
         }
-        lines.extend(line(&json!({ "at": snapshot.at_ms })));
+        lines.extend(to_json_line(&json!({ "at": snapshot.at_ms })));
         lines.into()
     }
 }

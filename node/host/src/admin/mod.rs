@@ -1,4 +1,4 @@
-//! The admin API's HTTP server, and the server of other members' queries.
+//! The admin API's HTTP server, and the server that responds to queries from other members.
 
 mod access;
 mod bind_error;

@@ -1,7 +1,7 @@
-//! Serves a web page for a program that is not a node, with the dashboard's protections: loopback only,
-//! loopback host names only, and a token.
+//! Serves a web page for a program that is not a node, such as the demo. The page has the dashboard's
+//! protections: the server listens only on loopback, accepts only loopback host names, and requires a token.
 
-use super::access::{self, Access, Tokens};
+use super::access::{self, AccessLevel, AdminTokens};
 use super::codes::OneTimeCodes;
 use super::dashboard::{CodeRequest, TokenResponse};
 use axum::extract::State;
@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 pub struct PageServer {
     listener: TcpListener,
     address: SocketAddr,
-    tokens: Arc<Tokens>,
+    tokens: Arc<AdminTokens>,
     codes: Arc<OneTimeCodes>,
 }
 
@@ -31,24 +31,29 @@ impl PageServer {
     pub async fn bind() -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
-        Ok(Self { listener, address, tokens: Arc::new(Tokens::ephemeral()?), codes: Arc::default() })
+        Ok(Self { listener, address, tokens: Arc::new(AdminTokens::ephemeral()?), codes: Arc::default() })
     }
 
     /// Returns the page's URL. The token is in the fragment, which browsers do not send to servers.
     pub fn url(&self) -> String {
-        format!("http://{}/#token={}", self.address, self.tokens.token_for(Access::Read))
+        format!("http://{}/#token={}", self.address, self.tokens.token_for(AccessLevel::ReadOnly))
     }
 
-    /// Returns a one-time URL that is valid for a minute, for use where other users may see it.
+    /// Returns a one-time URL for the page that is valid for a minute. Use it where other users of the
+    /// machine may see the URL, such as on a command line.
     pub fn url_once(&self) -> io::Result<String> {
-        Ok(format!("http://{}/#code={}", self.address, self.codes.issue(Access::Read, Instant::now())?))
+        Ok(format!(
+            "http://{}/#code={}",
+            self.address,
+            self.codes.issue(AccessLevel::ReadOnly, Instant::now())?
+        ))
     }
 
     /// Serves requests until `stop` is cancelled. The `assets` routes need no token; the `rest` routes
-    /// require it.
+    /// require the page's token.
     pub async fn serve(self, assets: Router, rest: Router, stop: CancellationToken) -> io::Result<()> {
         let codes = Router::new()
-            .route("/v1/dashboard/token", post(redeem))
+            .route("/v1/dashboard/token", post(redeem_code))
             .with_state((self.codes, self.tokens.clone()));
         let routes = rest
             .route_layer(middleware::from_fn(access::require_read_access))
@@ -72,18 +77,18 @@ async fn replace_unauthorised_message(response: Response) -> Response {
     }
     let error = ApiError::new(StatusCode::UNAUTHORIZED, "this page requires the token in its URL");
     let (mut parts, _) = response.into_parts();
-    let (own, body) = error.fix("open the address that was printed").into_response().into_parts();
+    let (own, body) = error.fix("open the full URL that the command printed").into_response().into_parts();
     parts.headers.extend(own.headers);
     Response::from_parts(parts, body)
 }
 
-async fn redeem(
-    State((codes, tokens)): State<(Arc<OneTimeCodes>, Arc<Tokens>)>,
+async fn redeem_code(
+    State((codes, tokens)): State<(Arc<OneTimeCodes>, Arc<AdminTokens>)>,
     Json(request): Json<CodeRequest>,
 ) -> Result<Json<TokenResponse>, ApiError> {
     let access = codes.redeem(&request.code, Instant::now()).ok_or_else(|| {
         ApiError::new(StatusCode::UNAUTHORIZED, "this one-time link has already been used or has expired")
-            .fix("open the address that was printed")
+            .fix("open the full URL that the command printed")
     })?;
     Ok(Json(TokenResponse { token: tokens.token_for(access).to_owned() }))
 }

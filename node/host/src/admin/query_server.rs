@@ -4,9 +4,9 @@ use super::routes::drain::{self, DrainQueries};
 use crate::clock::MeshClock;
 use crate::diagnostics;
 use crate::diagnostics::diagnosis::{self, LINK_LIST_BYTES_MAX};
-use crate::journal::{self, EventLog, Journal};
+use crate::journal::{self, EventLog, GuestLogBuffer};
 use crate::peers::network::NetworkHandle;
-use crate::peers::query::{PATIENCE, REQUEST_BYTES_MAX, Request};
+use crate::peers::query::{QUERY_STEP_TIMEOUT, REQUEST_BYTES_MAX, Request};
 use crate::queries::jobs::{self, JobQueries};
 use crate::queries::logs::stream_entries;
 use crate::queries::replicas::{self, ReplicaQueries};
@@ -22,14 +22,15 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// Maximum number of queries that are served concurrently. A single member may use all permits.
-const READERS_MAX: usize = 32;
+/// Maximum number of queries from other members that are served concurrently. There is no separate limit per
+/// member.
+const CONCURRENT_QUERIES_MAX: usize = 32;
 
-static READERS: Semaphore = Semaphore::const_new(READERS_MAX);
+static QUERY_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_QUERIES_MAX);
 
-/// The sources of the responses.
+/// The server for other members' queries. It holds a handle to each subsystem that provides responses.
 pub struct QueryServer {
-    pub logs: Arc<Journal>,
+    pub logs: Arc<GuestLogBuffer>,
     pub events: EventLog,
     pub clock: MeshClock,
     pub network: NetworkHandle,
@@ -55,20 +56,25 @@ async fn handle_request(
     recv: &mut RecvStream,
 ) -> io::Result<()> {
     let request = frame::read_head("a query", recv, REQUEST_BYTES_MAX);
-    let Request { kind: what, workload, follow, node } = timeout(PATIENCE, request).await??;
+    let Request { kind: what, workload, follow, node } = timeout(QUERY_STEP_TIMEOUT, request).await??;
     // Wait for a permit instead of refusing, because the requester interprets a refusal as an older version.
     if what == 10 {
-        let _permit = timeout(PATIENCE, READERS.acquire()).await?;
-        return reply(send, diagnosis::link_list(&handle.network).await, LINK_LIST_BYTES_MAX).await;
+        let _permit = timeout(QUERY_STEP_TIMEOUT, QUERY_PERMITS.acquire()).await?;
+        return send_header_response(
+            send,
+            diagnosis::build_link_list(&handle.network).await,
+            LINK_LIST_BYTES_MAX,
+        )
+        .await;
     }
     if let (11, Some(drained)) = (what, node) {
-        let _permit = timeout(PATIENCE, READERS.acquire()).await?;
-        let report = drain::report(&handle.drain, drained)
+        let _permit = timeout(QUERY_STEP_TIMEOUT, QUERY_PERMITS.acquire()).await?;
+        let report = drain::build_stop_report(&handle.drain, drained)
             .await
             .ok_or_else(|| io::Error::other("this node is stopping"))?;
-        return reply(send, report, drain::REPORT_BYTES_MAX).await;
+        return send_header_response(send, report, drain::STOP_REPORT_BYTES_MAX).await;
     }
-    let Ok(_permit) = READERS.try_acquire() else { return frame::close_body(send, false).await };
+    let Ok(_permit) = QUERY_PERMITS.try_acquire() else { return frame::close_body(send, false).await };
     match what {
         1 => {
             let (history, live) = handle.logs.subscribe(Some(&workload));
@@ -76,7 +82,7 @@ async fn handle_request(
             stream_entries(send, history, live, follow, |entry| entry.line.workload == workload, notice).await
         }
         2 => {
-            let (mut history, live) = handle.events.listen();
+            let (mut history, live) = handle.events.subscribe();
             history.retain(|event| event.workload.as_ref() == Some(&workload));
             stream_entries(
                 send,
@@ -91,34 +97,46 @@ async fn handle_request(
         3 => jobs::send_reports(&handle.jobs, send, Some(&workload)).await,
         4 => jobs::send_reports(&handle.jobs, send, None).await,
         5 => {
-            reply(
+            send_header_response(
                 send,
                 diagnostics::handle_probe(&handle.network.net, &handle.clock, peer).await,
                 REQUEST_BYTES_MAX,
             )
             .await
         }
-        6 => replicas::send_report(&handle.replicas, send, &workload).await,
+        6 => replicas::send_replica_report(&handle.replicas, send, &workload).await,
         7 | 8 => {
-            reply(send, zones::build_response(&handle.zones, what == 8).await, zones::RESPONSE_BYTES_MAX)
-                .await
+            send_header_response(
+                send,
+                zones::build_response(&handle.zones, what == 8).await,
+                zones::RESPONSE_BYTES_MAX,
+            )
+            .await
         }
         9 => {
-            reply(send, migration::local_report(&handle.providers, &workload), migration::RESPONSE_BYTES_MAX)
-                .await
+            send_header_response(
+                send,
+                migration::local_migration_report(&handle.providers, &workload),
+                migration::RESPONSE_BYTES_MAX,
+            )
+            .await
         }
         12 | 13 => {
             let failing = outages::local_outages(&handle.providers, (what == 12).then_some(&workload)).await;
-            reply(send, failing, outages::RESPONSE_BYTES_MAX).await
+            send_header_response(send, failing, outages::RESPONSE_BYTES_MAX).await
         }
         _ => frame::close_body(send, false).await,
     }
 }
 
-/// Sends a response that consists of a single head.
-async fn reply(send: &mut SendStream, head: impl Encode<()>, bytes_max: usize) -> io::Result<()> {
+/// Sends a response that consists of a single header frame, with no body.
+async fn send_header_response(
+    send: &mut SendStream,
+    head: impl Encode<()>,
+    bytes_max: usize,
+) -> io::Result<()> {
     let head =
         frame::head_bytes(&head, bytes_max).ok_or_else(|| io::Error::other("the response is too long"))?;
-    timeout(PATIENCE, send.write_all(&head)).await??;
+    timeout(QUERY_STEP_TIMEOUT, send.write_all(&head)).await??;
     send.finish()
 }

@@ -1,11 +1,11 @@
 //! The admin API server. It listens on a Unix socket with mode 0600, and optionally on loopback TCP with a
 //! bearer token.
 
-use super::access::{self, Access, Tokens};
-use super::dashboard::{self, LoopbackHandle};
-use super::live::{self, Live};
+use super::access::{self, AccessLevel, AdminTokens};
+use super::dashboard::{self, LoopbackListenerHandle};
+use super::live::{self, LiveStream};
 use super::metrics;
-use super::shared::{Api, Shared};
+use super::shared::{AdminState, AdminStateExtractor};
 use super::streams;
 use axum::body::Body;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
@@ -39,9 +39,9 @@ use tokio_util::sync::CancellationToken;
 pub use super::bind_error::BindError;
 
 /// Maximum size of a JSON request body.
-const JSON_BYTES_MAX: usize = 1024 * 1024;
+const JSON_BODY_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum number of concurrent component uploads. Each is held in memory until it is stored.
-const UPLOADS_MAX: usize = 2;
+const CONCURRENT_UPLOADS_MAX: usize = 2;
 /// Maximum lifetime of a join ticket.
 const TICKET_TTL_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
@@ -49,9 +49,9 @@ const TICKET_TTL_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 /// bind them.
 #[derive(Debug)]
 pub struct AdminServer {
-    socket: UnixListener,
+    unix_listener: UnixListener,
     socket_path: PathBuf,
-    tcp: Option<(TcpListener, Tokens)>,
+    tcp_listener: Option<(TcpListener, AdminTokens)>,
     dir: StateDir,
 }
 
@@ -74,28 +74,33 @@ impl AdminServer {
             Some(address) => {
                 let failed = |source| BindError::Port { address, source };
                 let listener = TcpListener::bind(address).await.map_err(failed)?;
-                Some((listener, Tokens::load_or_create(dir)?))
+                Some((listener, AdminTokens::load_or_create(dir)?))
             }
         };
-        Ok(Self { socket, socket_path, tcp, dir: dir.clone() })
+        Ok(Self { unix_listener: socket, socket_path, tcp_listener: tcp, dir: dir.clone() })
     }
 
     /// Returns the address of the TCP listener, if there is one.
     #[cfg(test)]
     pub fn tcp_address(&self) -> Option<SocketAddr> {
-        self.tcp.as_ref()?.0.local_addr().ok()
+        self.tcp_listener.as_ref()?.0.local_addr().ok()
     }
 
     /// Serves requests until `stop` is cancelled. Streams are then closed, and other requests run to
     /// completion.
     pub async fn serve<B: Backend>(self, backend: B, stop: CancellationToken) -> io::Result<()> {
-        let (loopback, listen_requests) = LoopbackHandle::new();
-        let shared = Arc::new(Shared { backend, stop: stop.clone(), uploads: Semaphore::new(UPLOADS_MAX) });
-        let (live, loopback) = (Extension(Arc::new(Live::default())), Extension(Arc::new(loopback)));
-        let routes = |guarded| routes(shared.clone(), guarded).layer((live.clone(), loopback.clone()));
-        let unix =
-            axum::serve(self.socket, routes(false)).with_graceful_shutdown(stop.clone().cancelled_owned());
-        let tcp = dashboard::serve(self.tcp, self.dir, routes(true), listen_requests, stop);
+        let (loopback, listen_requests) = LoopbackListenerHandle::new();
+        let shared = Arc::new(AdminState {
+            backend,
+            stop: stop.clone(),
+            upload_permits: Semaphore::new(CONCURRENT_UPLOADS_MAX),
+        });
+        let (live, loopback) = (Extension(Arc::new(LiveStream::default())), Extension(Arc::new(loopback)));
+        let routes = |guarded| build_router(shared.clone(), guarded).layer((live.clone(), loopback.clone()));
+        let unix = axum::serve(self.unix_listener, routes(false))
+            .with_graceful_shutdown(stop.clone().cancelled_owned());
+        let tcp =
+            dashboard::serve_on_loopback(self.tcp_listener, self.dir, routes(true), listen_requests, stop);
         let served = tokio::try_join!(async { unix.await }, tcp).map(drop);
         // Remove the socket, so that clients can detect that no node is running.
         let _ = std::fs::remove_file(&self.socket_path);
@@ -104,8 +109,8 @@ impl AdminServer {
 }
 
 /// Builds the router. If `require_token` is set, each route requires a token with the matching access level.
-fn routes<B: Backend>(shared: Arc<Shared<B>>, require_token: bool) -> Router {
-    let own = shared.backend.routes();
+fn build_router<B: Backend>(shared: Arc<AdminState<B>>, require_token: bool) -> Router {
+    let own = shared.backend.extra_routes();
     let mut reading = read_only_routes().merge(own.read_only.with_state(()));
     let mut changing = full_access_routes().merge(own.full_access.with_state(()));
     if require_token {
@@ -114,90 +119,98 @@ fn routes<B: Backend>(shared: Arc<Shared<B>>, require_token: bool) -> Router {
     }
     reading
         .merge(changing)
-        .merge(dashboard::assets())
-        .route("/v1/dashboard/token", post(dashboard::redeem))
-        .fallback(unknown_route)
-        .method_not_allowed_fallback(unknown_route)
-        .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
+        .merge(dashboard::asset_routes())
+        .route("/v1/dashboard/token", post(dashboard::redeem_code))
+        .fallback(unknown_route_error)
+        .method_not_allowed_fallback(unknown_route_error)
+        .layer(DefaultBodyLimit::max(JSON_BODY_BYTES_MAX))
         .with_state(shared)
 }
 
 /// Returns the routes that accept the read-only token. They change nothing and expose no secrets.
-fn read_only_routes<B: Backend>() -> Router<Arc<Shared<B>>> {
+fn read_only_routes<B: Backend>() -> Router<Arc<AdminState<B>>> {
     Router::new()
-        .route("/v1/status", get(status::<B>))
-        .route("/v1/doctor", get(doctor::<B>))
-        .route("/v1/nodes", get(nodes::<B>))
-        .route("/v1/paths", get(paths::<B>))
-        .route("/v1/zones", get(zones::<B>))
-        .route("/v1/quotas", get(quotas::<B>))
-        .route("/v1/workloads", get(workloads::<B>))
-        .route("/v1/workloads/{name}", get(describe::<B>))
-        .route("/v1/workloads/{name}/why", get(why::<B>))
-        .route("/v1/workloads/{name}/store-voters", get(store_voters::<B>))
-        .route("/v1/workloads/{name}/migration", get(migration::<B>))
-        .route("/v1/secrets", get(secrets::<B>))
-        .route("/v1/instances", get(instances::<B>))
-        .route("/v1/messages", get(messages::<B>))
-        .route("/v1/jobs", get(jobs::<B>))
-        .route("/v1/jobs/{name}", get(job::<B>))
-        .route("/v1/logs", get(streams::logs::<B>))
-        .route("/v1/events", get(streams::events::<B>))
-        .route("/v1/live", get(live::live::<B>))
-        .route("/v1/sky", get(sky::<B>))
-        .route("/v1/links", get(links::<B>))
-        .route("/v1/rollouts", get(rollouts::<B>))
-        .route("/metrics", get(metrics::metrics::<B>))
+        .route("/v1/status", get(get_status::<B>))
+        .route("/v1/doctor", get(list_doctor_findings::<B>))
+        .route("/v1/nodes", get(list_nodes::<B>))
+        .route("/v1/paths", get(list_paths::<B>))
+        .route("/v1/zones", get(list_zones::<B>))
+        .route("/v1/quotas", get(list_quotas::<B>))
+        .route("/v1/workloads", get(list_workloads::<B>))
+        .route("/v1/workloads/{name}", get(describe_workload::<B>))
+        .route("/v1/workloads/{name}/why", get(explain_placement::<B>))
+        .route("/v1/workloads/{name}/store-voters", get(get_store_voters::<B>))
+        .route("/v1/workloads/{name}/migration", get(get_migration_status::<B>))
+        .route("/v1/secrets", get(list_secrets::<B>))
+        .route("/v1/instances", get(list_instances::<B>))
+        .route("/v1/messages", get(list_message_queues::<B>))
+        .route("/v1/jobs", get(list_jobs::<B>))
+        .route("/v1/jobs/{name}", get(get_job::<B>))
+        .route("/v1/logs", get(streams::stream_logs::<B>))
+        .route("/v1/events", get(streams::stream_events::<B>))
+        .route("/v1/live", get(live::stream_live_state::<B>))
+        .route("/v1/sky", get(get_orbits_and_passes::<B>))
+        .route("/v1/links", get(list_links::<B>))
+        .route("/v1/rollouts", get(list_rollouts::<B>))
+        .route("/metrics", get(metrics::serve_metrics::<B>))
 }
 
 /// Returns the routes that require the full-access token.
-fn full_access_routes<B: Backend>() -> Router<Arc<Shared<B>>> {
+fn full_access_routes<B: Backend>() -> Router<Arc<AdminState<B>>> {
     Router::new()
-        .route("/v1/workloads/{name}/spec", get(spec::<B>))
-        .route("/v1/plans/{name}", post(plan::<B>).layer(DefaultBodyLimit::max(limit::RECORD_BYTES_MAX)))
-        .route("/v1/records", post(submit::<B>).layer(DefaultBodyLimit::max(limit::RECORD_BYTES_MAX)))
-        .route("/v1/jobs/{name}/ticket", get(job_ticket::<B>))
-        .route("/v1/jobs/{name}/outputs/{lot}", get(output::<B>))
+        .route("/v1/workloads/{name}/spec", get(get_workload_spec::<B>))
+        .route(
+            "/v1/plans/{name}",
+            post(plan_deployment::<B>).layer(DefaultBodyLimit::max(limit::RECORD_BYTES_MAX)),
+        )
+        .route("/v1/records", post(submit_record::<B>).layer(DefaultBodyLimit::max(limit::RECORD_BYTES_MAX)))
+        .route("/v1/jobs/{name}/ticket", get(get_job_ticket::<B>))
+        .route("/v1/jobs/{name}/outputs/{lot}", get(get_batch_output::<B>))
         .route("/v1/secrets", post(set_secret::<B>))
-        .route("/v1/blobs", post(upload::<B>))
-        .route("/v1/tickets", post(ticket::<B>))
-        .route("/v1/calls", post(call::<B>))
-        .route("/v1/dashboard", post(dashboard::open::<B>))
-        .route("/v1/shutdown", post(shutdown::<B>))
+        .route("/v1/blobs", post(upload_component::<B>))
+        .route("/v1/tickets", post(create_join_ticket::<B>))
+        .route("/v1/calls", post(call_function::<B>))
+        .route("/v1/dashboard", post(dashboard::open_dashboard::<B>))
+        .route("/v1/shutdown", post(shut_down_node::<B>))
 }
 
-async fn unknown_route(request: Request) -> ApiError {
-    ApiError::not_found(format!("the admin API has no {} {}", request.method(), request.uri().path())).fix(
+async fn unknown_route_error(request: Request) -> ApiError {
+    ApiError::not_found(format!(
+        "the admin API has no route for {} {}",
+        request.method(),
+        request.uri().path()
+    ))
+    .fix(
         "the client and the node may have different versions: compare `orbweave --version` and \
              `orbweave status`",
     )
 }
 
-async fn status<B: Backend>(State(api): Api<B>) -> Response {
+async fn get_status<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
     Json(api.backend.status().await).into_response()
 }
 
-async fn doctor<B: Backend>(State(api): Api<B>) -> Response {
+async fn list_doctor_findings<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
     Json(api.backend.findings().await).into_response()
 }
 
-async fn nodes<B: Backend>(State(api): Api<B>) -> Response {
+async fn list_nodes<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
     Json(api.backend.nodes().await).into_response()
 }
 
-async fn paths<B: Backend>(State(api): Api<B>) -> Response {
+async fn list_paths<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
     Json(api.backend.paths().await).into_response()
 }
 
-async fn quotas<B: Backend>(State(api): Api<B>) -> Response {
+async fn list_quotas<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
     Json(api.backend.quotas().await).into_response()
 }
 
-async fn zones<B: Backend>(State(api): Api<B>) -> Response {
+async fn list_zones<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
     Json(api.backend.zones().await).into_response()
 }
 
-async fn workloads<B: Backend>(State(api): Api<B>) -> Response {
+async fn list_workloads<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
     Json(api.backend.workloads().await).into_response()
 }
 
@@ -208,8 +221,8 @@ struct EverywhereQuery {
     everywhere: bool,
 }
 
-async fn instances<B: Backend>(
-    State(api): Api<B>,
+async fn list_instances<B: Backend>(
+    State(api): AdminStateExtractor<B>,
     query: Result<Query<EverywhereQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let Query(EverywhereQuery { everywhere }) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
@@ -220,27 +233,27 @@ async fn instances<B: Backend>(
     .into_response())
 }
 
-async fn sky<B: Backend>(State(api): Api<B>) -> Response {
+async fn get_orbits_and_passes<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
     let (mut sky, beyond) = tokio::join!(api.backend.sky(), api.backend.beyond());
     beyond.into_iter().for_each(|zone| sky.add(zone.sky));
     Json(sky).into_response()
 }
 
-async fn links<B: Backend>(State(api): Api<B>) -> Response {
+async fn list_links<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
     Json(api.backend.links().await).into_response()
 }
 
-async fn rollouts<B: Backend>(State(api): Api<B>) -> Response {
+async fn list_rollouts<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
     Json(api.backend.rollouts().await).into_response()
 }
 
-async fn messages<B: Backend>(State(api): Api<B>) -> Response {
+async fn list_message_queues<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
     Json(api.backend.messages().await).into_response()
 }
 
-async fn describe<B: Backend>(
-    State(api): Api<B>,
-    access: Option<Extension<Access>>,
+async fn describe_workload<B: Backend>(
+    State(api): AdminStateExtractor<B>,
+    access: Option<Extension<AccessLevel>>,
     name: Result<Path<WorkloadName>, PathRejection>,
     query: Result<Query<EverywhereQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
@@ -251,7 +264,7 @@ async fn describe<B: Backend>(
         false => api.backend.describe(&name).await,
     };
     let mut all = all.ok_or_else(|| workload_not_found(&name))?;
-    if matches!(access, Some(Extension(Access::Read))) {
+    if matches!(access, Some(Extension(AccessLevel::ReadOnly))) {
         // The environment may contain passwords.
         all.env.clear();
     }
@@ -269,8 +282,8 @@ struct SlotQuery {
     slot: u32,
 }
 
-async fn why<B: Backend>(
-    State(api): Api<B>,
+async fn explain_placement<B: Backend>(
+    State(api): AdminStateExtractor<B>,
     name: Result<Path<WorkloadName>, PathRejection>,
     query: Result<Query<SlotQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
@@ -286,47 +299,50 @@ struct AcrossZonesQuery {
     across_zones: Option<bool>,
 }
 
-async fn store_voters<B: Backend>(
-    State(api): Api<B>,
+async fn get_store_voters<B: Backend>(
+    State(api): AdminStateExtractor<B>,
     name: Result<Path<WorkloadName>, PathRejection>,
     query: Result<Query<AcrossZonesQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let voters = match query.map_err(|e| ApiError::bad_request(e.body_text()))?.across_zones {
-        Some(across_zones) => api.backend.first_voters(&name, across_zones).await,
+        Some(across_zones) => api.backend.select_initial_voters(&name, across_zones).await,
         None => api.backend.store_voters(&name).await,
     };
     Ok(Json(voters).into_response())
 }
 
-async fn migration<B: Backend>(
-    State(api): Api<B>,
+async fn get_migration_status<B: Backend>(
+    State(api): AdminStateExtractor<B>,
     name: Result<Path<WorkloadName>, PathRejection>,
 ) -> Result<Response, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
     Ok(Json(api.backend.migration(&name).await).into_response())
 }
 
-async fn secrets<B: Backend>(State(api): Api<B>) -> Response {
+async fn list_secrets<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
     Json(api.backend.secrets().await).into_response()
 }
 
-async fn set_secret<B: Backend>(State(api): Api<B>, body: Bytes) -> Result<StatusCode, ApiError> {
+async fn set_secret<B: Backend>(
+    State(api): AdminStateExtractor<B>,
+    body: Bytes,
+) -> Result<StatusCode, ApiError> {
     let secret = wire::decode_open("a secret", &body, limit::RECORD_BYTES_MAX);
     api.backend.set_secret(secret.map_err(|e| ApiError::bad_request(e.to_string()))?).await?;
     Ok(StatusCode::CREATED)
 }
 
-async fn spec<B: Backend>(
-    State(api): Api<B>,
+async fn get_workload_spec<B: Backend>(
+    State(api): AdminStateExtractor<B>,
     name: Result<Path<WorkloadName>, PathRejection>,
 ) -> Result<Bytes, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
     api.backend.spec(&name).await.map(Bytes::from).ok_or_else(|| workload_not_found(&name))
 }
 
-async fn plan<B: Backend>(
-    State(api): Api<B>,
+async fn plan_deployment<B: Backend>(
+    State(api): AdminStateExtractor<B>,
     name: Result<Path<WorkloadName>, PathRejection>,
     body: Bytes,
 ) -> Result<Response, ApiError> {
@@ -336,17 +352,20 @@ async fn plan<B: Backend>(
     Ok(Json(plan.ok_or_else(|| ApiError::unavailable("the node is stopping"))?).into_response())
 }
 
-async fn submit<B: Backend>(State(api): Api<B>, record: Bytes) -> Result<StatusCode, ApiError> {
+async fn submit_record<B: Backend>(
+    State(api): AdminStateExtractor<B>,
+    record: Bytes,
+) -> Result<StatusCode, ApiError> {
     api.backend.submit(record.to_vec()).await?;
     Ok(StatusCode::CREATED)
 }
 
-async fn jobs<B: Backend>(State(api): Api<B>) -> Response {
+async fn list_jobs<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
     Json(api.backend.jobs(None).await).into_response()
 }
 
-async fn job<B: Backend>(
-    State(api): Api<B>,
+async fn get_job<B: Backend>(
+    State(api): AdminStateExtractor<B>,
     name: Result<Path<WorkloadName>, PathRejection>,
 ) -> Result<Response, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
@@ -360,16 +379,16 @@ fn job_not_found(name: &WorkloadName) -> ApiError {
     ApiError::not_found(format!("no job is called {name}")).fix("see `orbweave job ls`")
 }
 
-async fn job_ticket<B: Backend>(
-    State(api): Api<B>,
+async fn get_job_ticket<B: Backend>(
+    State(api): AdminStateExtractor<B>,
     name: Result<Path<WorkloadName>, PathRejection>,
 ) -> Result<Bytes, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
     api.backend.job_ticket(&name).await.ok_or_else(|| job_not_found(&name))
 }
 
-async fn output<B: Backend>(
-    State(api): Api<B>,
+async fn get_batch_output<B: Backend>(
+    State(api): AdminStateExtractor<B>,
     path: Result<Path<(WorkloadName, u32)>, PathRejection>,
 ) -> Result<Response, ApiError> {
     let Path((name, batch)) = path.map_err(|e| ApiError::bad_request(e.body_text()))?;
@@ -380,17 +399,18 @@ async fn output<B: Backend>(
     Ok((headers, Body::from_stream(pieces)).into_response())
 }
 
-async fn upload<B: Backend>(
-    State(api): Api<B>,
+async fn upload_component<B: Backend>(
+    State(api): AdminStateExtractor<B>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<BlobResponse>, ApiError> {
     let declared =
         headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok()).unwrap_or(0);
     if declared > limit::COMPONENT_BYTES_MAX {
-        return Err(too_large(declared));
+        return Err(component_too_large_error(declared));
     }
-    let _permit = api.uploads.acquire().await.map_err(|_| ApiError::unavailable("the node is stopping"))?;
+    let _permit =
+        api.upload_permits.acquire().await.map_err(|_| ApiError::unavailable("the node is stopping"))?;
     let bytes = read_component(body).await?;
     let size = bytes.len() as u64;
     let hash = api.backend.add_blob(bytes).await?;
@@ -406,14 +426,14 @@ async fn read_component(mut body: Body) -> Result<Bytes, ApiError> {
         let Ok(data) = frame.into_data() else { continue };
         let size = bytes.len() as u64 + data.len() as u64;
         if size > limit::COMPONENT_BYTES_MAX {
-            return Err(too_large(size));
+            return Err(component_too_large_error(size));
         }
         bytes.extend_from_slice(&data);
     }
     Ok(bytes.freeze())
 }
 
-fn too_large(size: u64) -> ApiError {
+fn component_too_large_error(size: u64) -> ApiError {
     let max = limit::COMPONENT_BYTES_MAX;
     ApiError::new(
         StatusCode::PAYLOAD_TOO_LARGE,
@@ -422,8 +442,8 @@ fn too_large(size: u64) -> ApiError {
     .fix("strip debug information from the component")
 }
 
-async fn ticket<B: Backend>(
-    State(api): Api<B>,
+async fn create_join_ticket<B: Backend>(
+    State(api): AdminStateExtractor<B>,
     request: Result<Json<TicketRequest>, JsonRejection>,
 ) -> Result<Json<TicketResponse>, ApiError> {
     let Json(TicketRequest { uses, ttl_ms }) = request.map_err(|e| ApiError::bad_request(e.body_text()))?;
@@ -437,8 +457,8 @@ async fn ticket<B: Backend>(
     Ok(Json(TicketResponse { ticket }))
 }
 
-async fn call<B: Backend>(
-    State(api): Api<B>,
+async fn call_function<B: Backend>(
+    State(api): AdminStateExtractor<B>,
     request: Result<Json<CallRequest>, JsonRejection>,
 ) -> Result<Response, ApiError> {
     let Json(request) = request.map_err(|e| ApiError::bad_request(e.body_text()))?;
@@ -449,7 +469,7 @@ async fn call<B: Backend>(
     Ok(Json(api.backend.call(request).await?).into_response())
 }
 
-async fn shutdown<B: Backend>(State(api): Api<B>) -> StatusCode {
+async fn shut_down_node<B: Backend>(State(api): AdminStateExtractor<B>) -> StatusCode {
     // Respond first, because shutting down the node also stops this server.
     let backend = api.backend.clone();
     tokio::spawn(async move { backend.shutdown().await });

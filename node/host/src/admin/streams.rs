@@ -1,7 +1,7 @@
-//! `GET /v1/logs` and `GET /v1/events`: recent lines from this node and optionally from others, followed by
-//! new lines on request.
+//! Handlers for `GET /v1/logs` and `GET /v1/events`. They return recent lines from this node and optionally
+//! from other nodes, and then stream new lines if the client requests that.
 
-use super::shared::Api;
+use super::shared::AdminStateExtractor;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::response::Response;
@@ -26,12 +26,13 @@ pub(super) struct StreamQuery {
     everywhere: bool,
     #[serde(default)]
     mark: bool,
-    /// Maximum number of past lines. It applies separately to this node and to the other nodes together.
+    /// Maximum number of past lines to return. The limit applies once to this node's lines, and once to the
+    /// combined lines of all other nodes.
     last: Option<usize>,
 }
 
 impl StreamQuery {
-    /// Returns a subscription to new values, if following was requested.
+    /// Wraps `receiver` in a subscription to new lines, if the client requested `follow`.
     fn subscription<T>(&self, receiver: Receiver<T>) -> Option<line::Following<T>> {
         self.follow.then_some(line::Following { receiver, is_marked: self.mark })
     }
@@ -45,8 +46,8 @@ impl StreamQuery {
         }
     }
 
-    /// Fetches the lines of other nodes, if they were requested.
-    async fn fetch_remote<B: Backend>(
+    /// Fetches the log or event lines of other nodes, if the client requested them.
+    async fn fetch_remote_lines<B: Backend>(
         &self,
         backend: &B,
         source: Source,
@@ -63,14 +64,14 @@ fn keep_newest<T>(lines: &mut Vec<T>, max_lines: Option<usize>) {
     lines.drain(..lines.len().saturating_sub(max_lines.unwrap_or(usize::MAX)));
 }
 
-pub(super) async fn logs<B: Backend>(
-    State(api): Api<B>,
+pub(super) async fn stream_logs<B: Backend>(
+    State(api): AdminStateExtractor<B>,
     query: Result<Query<StreamQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let Query(params) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let (mut last, receiver) = api.backend.log_entries(params.workload.as_ref());
     keep_newest(&mut last, params.last);
-    let elsewhere = params.fetch_remote(&api.backend, Source::Logs).await?;
+    let elsewhere = params.fetch_remote_lines(&api.backend, Source::Logs).await?;
     let (follow, stop) = (params.subscription(receiver), api.stop.clone());
     let keep =
         move |entry: &LogEntry| params.workload.as_ref().is_none_or(|name| entry.line.workload == *name);
@@ -83,13 +84,13 @@ pub(super) async fn logs<B: Backend>(
     })
 }
 
-pub(super) async fn events<B: Backend>(
-    State(api): Api<B>,
+pub(super) async fn stream_events<B: Backend>(
+    State(api): AdminStateExtractor<B>,
     query: Result<Query<StreamQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let Query(params) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let (mut last, receiver) = api.backend.events();
-    let elsewhere = params.fetch_remote(&api.backend, Source::Events).await?;
+    let elsewhere = params.fetch_remote_lines(&api.backend, Source::Events).await?;
     let (follow, stop, max_lines) = (params.subscription(receiver), api.stop.clone(), params.last);
     let keep =
         move |event: &Event| params.workload.as_ref().is_none_or(|n| event.workload.as_ref() == Some(n));

@@ -10,15 +10,16 @@ use orbweave_input::component::interfaces;
 use orbweave_net::Net;
 use orbweave_trust::{Release, Strict};
 
-/// Validates a workload before it is submitted. Its component must be on this node, match its release and
-/// support its route, and the route must be free. Otherwise the workload could never run or be reached.
+/// Validates a workload record before it is submitted. The workload's component must be on this node, match
+/// its release and support its route, and no other workload may use the route. Otherwise the workload could
+/// never run or be reached.
 pub async fn check_submission(actor: &ActorHandle, net: &Net, record: &[u8]) -> Result<(), ApiError> {
     let bytes = record.to_vec();
-    let lookup = actor.ask(move |node| {
+    let lookup = actor.query_node(move |node| {
         let submission = node.submission(&bytes)?;
         let conflict =
             submission.as_ref().and_then(|s| view::route_conflict(node, &s.name, s.route.clone()?));
-        let is_deployed = submission.as_ref().is_some_and(|s| is_deployed(node, s));
+        let is_deployed = submission.as_ref().is_some_and(|s| is_deployed_with_same_component(node, s));
         Ok::<_, String>((submission, conflict, is_deployed))
     });
     let (submission, conflict, is_deployed) = match lookup.await.transpose().map_err(ApiError::refused)? {
@@ -30,7 +31,7 @@ pub async fn check_submission(actor: &ActorHandle, net: &Net, record: &[u8]) -> 
     let found = net.blob(hash).await.map_err(|e| ApiError::internal(e.to_string()))?;
     let check_route = || match &conflict {
         Some((conflict, route)) => Err(ApiError::refused(format!(
-            "cannot use the route {route} for {name}: it is already used by {conflict}"
+            "cannot use the route {route} for {name}: the route is already used by {conflict}"
         ))
         .fix(format!("give {name} another host or path, or delete {conflict} first"))),
         None => Ok(()),
@@ -44,7 +45,7 @@ pub async fn check_submission(actor: &ActorHandle, net: &Net, record: &[u8]) -> 
             "the component named by the release of {name} (BLAKE3 {hash}) is not on this node: the \
              submitted component is a different one, or was tampered with"
         ))
-        .fix("submit the component that was signed, or sign this one"));
+        .fix("submit the component that was signed, or sign the submitted component"));
     };
     let checked = tokio::task::spawn_blocking(move || {
         // If the bytes cannot be parsed as a component, leave it to the compiler to reject them.
@@ -61,7 +62,7 @@ pub async fn check_submission(actor: &ActorHandle, net: &Net, record: &[u8]) -> 
 
 /// Returns whether the workload is already deployed with this component. If so, the component was validated
 /// at that time and need not be on this node.
-fn is_deployed(node: &Node, submission: &Submission) -> bool {
+fn is_deployed_with_same_component(node: &Node, submission: &Submission) -> bool {
     let Some(known) = node.workload(&submission.name).map(|known| known.spec) else { return false };
     let known = known.before_stop().unwrap_or(known);
     let new = submission.release.statement();

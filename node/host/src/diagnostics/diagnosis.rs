@@ -1,8 +1,9 @@
-//! Gathers the facts for the findings of [`crate::doctor::paths`] and [`crate::doctor::pairs`].
+//! Gathers the network information that the checks in [`crate::doctor::paths`] and [`crate::doctor::pairs`]
+//! evaluate.
 
 use crate::doctor::pairs::{self, LinkList, LinkSurvey};
 use crate::doctor::paths;
-use crate::peers::network::{self, LOOKUP_GRACE, Mapping, NetworkHandle};
+use crate::peers::network::{self, FIRST_LOOKUP_GRACE_PERIOD, NetworkHandle, PortMappingState};
 use crate::peers::query;
 use futures::future::join_all;
 use orbweave_api::finding::Finding;
@@ -19,89 +20,101 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Maximum encoded size of a [`LinkList`]. Each ID takes 34 bytes.
+/// Maximum encoded size of a [`LinkList`]. Each node ID in the list takes 34 bytes.
 pub const LINK_LIST_BYTES_MAX: usize = 34 * MEMBERS_MAX + 1_024;
-/// Maximum number of peers that one survey queries.
-const QUERIED_MAX: usize = 32;
-const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
-/// Delay after which a pair must still have no path to be reported, because a node that has just joined may
-/// still be connecting.
-const CONFIRM_AFTER: Duration = Duration::from_secs(3);
+/// Maximum number of peers that are queried for their links when searching for pairs of nodes that cannot
+/// reach each other.
+const SURVEYED_PEERS_MAX: usize = 32;
+const LINK_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// Delay before checking again that two nodes have no path to each other. The pair is reported only if both
+/// checks agree, because a node that has just joined may still be connecting.
+const UNREACHABLE_PAIR_RECHECK_DELAY: Duration = Duration::from_secs(3);
 /// Time for which a peer counts as alive after it was last seen, even if other members suspect it.
-const SEEN_WITHIN: Duration = Duration::from_secs(2);
+const RECENTLY_SEEN_WINDOW: Duration = Duration::from_secs(2);
 
 /// Returns the network findings that need no queries to peers.
 pub fn findings(handle: &NetworkHandle, view: &Paths) -> Vec<Finding> {
-    let (network, own) = (&handle.state, handle.state.own_state());
+    let (network, own) = (&handle.state, handle.state.own_addresses());
     let port = handle.net.local_address().map_or(0, |address| address.port());
-    let mut found = paths::indirect_paths(&view.peers);
-    found.extend(paths::nat(&view.network));
-    let dropped = handle.net.paths().relay_dropped_packets;
-    let limit = network.relay_bytes_per_s.filter(|_| network.is_dropping(dropped));
-    found.extend(limit.map(|limit| paths::relay_drops(dropped, limit)));
-    let is_overdue = network.started.elapsed() >= LOOKUP_GRACE;
+    let mut found = paths::indirect_path_findings(&view.peers);
+    found.extend(paths::nat_finding(&view.network));
+    let dropped = handle.net.path_report().relay_dropped_packets;
+    let limit = network.relay_bytes_per_s.filter(|_| network.has_relay_dropped_recently(dropped));
+    found.extend(limit.map(|limit| paths::relay_drops_finding(dropped, limit)));
+    let is_overdue = network.started_at.elapsed() >= FIRST_LOOKUP_GRACE_PERIOD;
     for name in &own.advertised {
         if name.error.is_some() || (name.addresses.is_empty() && is_overdue) {
-            found.push(paths::unresolved("advertise", &name.target.to_string(), name.error.as_deref()));
+            found.push(paths::unresolved_name_finding(
+                "advertise",
+                &name.target.to_string(),
+                name.error.as_deref(),
+            ));
         }
     }
     let advertised: Vec<_> = own.advertised.iter().flat_map(|name| name.addresses.iter().copied()).collect();
-    found.extend(paths::advertised_ip_mismatch(&advertised, &view.network.observed));
+    found.extend(paths::advertised_ip_mismatch_finding(&advertised, &view.network.observed));
     for (peer, name, error) in network.unresolved_peers() {
         if error.is_some() || is_overdue {
             found.push(if view.path_to(peer).is_none_or(|path| path.kind == PathKind::None) {
-                paths::unresolved("peer", &name.to_string(), error.as_deref())
+                paths::unresolved_name_finding("peer", &name.to_string(), error.as_deref())
             } else {
-                paths::unresolved_but_linked(&name.to_string())
+                paths::unresolved_but_linked_finding(&name.to_string())
             });
         }
     }
-    found.extend(match &own.mapping {
-        None | Some(Mapping::Pending) => None,
-        Some(Mapping::Mapped { udp, tcp }) => Some(paths::port_mapping(Ok((*udp, *tcp)), port)),
-        Some(Mapping::Failed(error)) => Some(paths::port_mapping(Err(error), port)),
+    found.extend(match &own.port_mapping {
+        None | Some(PortMappingState::Pending) => None,
+        Some(PortMappingState::Mapped { udp, tcp }) => {
+            Some(paths::port_mapping_finding(Ok((*udp, *tcp)), port))
+        }
+        Some(PortMappingState::Failed(error)) => Some(paths::port_mapping_finding(Err(error), port)),
     });
     found
 }
 
 /// Builds this node's response to a query for its links.
-pub async fn link_list(handle: &NetworkHandle) -> LinkList {
-    let report = handle.net.paths().peers.into_iter();
+pub async fn build_link_list(handle: &NetworkHandle) -> LinkList {
+    let report = handle.net.path_report().peer_paths.into_iter();
     let with_path: BTreeSet<NodeId> =
         report.filter(|path| !matches!(path.path, traversal::PathKind::None)).map(|path| path.peer).collect();
     // The link to a killed node of an older version keeps its path until it times out.
-    let alive = handle.actor.ask(move |node| {
+    let alive = handle.actor.query_node(move |node| {
         let members =
             node.members().into_iter().filter(|member| member.linked && with_path.contains(&member.node));
         let alive = members.filter(|member| {
-            member.state == MemberState::Alive || member.heard.is_some_and(|ago| ago < SEEN_WITHIN)
+            member.state == MemberState::Alive || member.heard.is_some_and(|ago| ago < RECENTLY_SEEN_WINDOW)
         });
         alive.map(|member| member.node).collect()
     });
-    LinkList { relays: handle.state.relay_bytes_per_s.is_some(), linked: alive.await.unwrap_or_default() }
+    LinkList {
+        is_relay: handle.state.relay_bytes_per_s.is_some(),
+        linked_peers: alive.await.unwrap_or_default(),
+    }
 }
 
-/// Queries peers for their links, and reports the pairs that have no path.
-pub async fn unreachable_pairs(handle: &NetworkHandle) -> Vec<Finding> {
-    let (me, names) = (handle.actor.id(), handle.actor.ask(linkable_members).await.unwrap_or_default());
+/// Queries peers for their links, and returns findings for the pairs of members that have no path to each
+/// other.
+pub async fn find_unreachable_pairs(handle: &NetworkHandle) -> Vec<Finding> {
+    let (me, names) =
+        (handle.actor.id(), handle.actor.query_node(linkable_members).await.unwrap_or_default());
     if !names.contains_key(&me) || names.len() < 3 {
         return Vec::new();
     }
     let name = |node: NodeId| names.get(&node).cloned().unwrap_or_else(|| node.short());
-    let first = survey(handle, &names).await;
+    let first = survey_links(handle, &names).await;
     let suspected = first.unreachable_pairs();
-    if suspected.is_empty() && first.older_relays(me, name).is_none() {
+    if suspected.is_empty() && first.older_peers_finding(me, name).is_none() {
         return Vec::new();
     }
-    sleep(CONFIRM_AFTER).await;
-    let (second, view) = tokio::join!(survey(handle, &names), network::paths(handle));
+    sleep(UNREACHABLE_PAIR_RECHECK_DELAY).await;
+    let (second, view) = tokio::join!(survey_links(handle, &names), network::report_paths(handle));
     let mut confirmed = second.unreachable_pairs();
     // `findings` reports this node's own pairs where a relay refused.
     let is_refused = |peer: NodeId| view.path_to(peer).is_some_and(|path| path.refused_by.is_some());
     confirmed.retain(|&(a, b), _| {
         suspected.contains_key(&(a, b)) && !(a == me && is_refused(b)) && !(b == me && is_refused(a))
     });
-    pairs::findings(&confirmed, me, name).into_iter().chain(second.older_relays(me, name)).collect()
+    pairs::findings(&confirmed, me, name).into_iter().chain(second.older_peers_finding(me, name)).collect()
 }
 
 /// Returns the names of the members that should all be linked to each other.
@@ -116,30 +129,32 @@ fn linkable_members(node: &Node) -> BTreeMap<NodeId, String> {
     linkable.map(|member| (member.node, member.name)).collect()
 }
 
-async fn survey(handle: &NetworkHandle, members: &BTreeMap<NodeId, String>) -> LinkSurvey {
-    let own = link_list(handle).await;
-    let peers = own.linked.iter().copied().filter(|peer| members.contains_key(peer)).take(QUERIED_MAX);
-    let query =
-        |peer: NodeId| async move { (peer, timeout(QUERY_TIMEOUT, ask_links(&handle.net, peer)).await) };
+async fn survey_links(handle: &NetworkHandle, members: &BTreeMap<NodeId, String>) -> LinkSurvey {
+    let own = build_link_list(handle).await;
+    let peers =
+        own.linked_peers.iter().copied().filter(|peer| members.contains_key(peer)).take(SURVEYED_PEERS_MAX);
+    let query = |peer: NodeId| async move {
+        (peer, timeout(LINK_QUERY_TIMEOUT, query_links(&handle.net, peer)).await)
+    };
     let mut survey = LinkSurvey { members: members.keys().copied().collect(), ..LinkSurvey::default() };
     for (peer, response) in join_all(peers.map(query)).await {
         match response {
             Ok(Ok(list)) => {
-                survey.links.insert(peer, list);
+                survey.links_by_node.insert(peer, list);
             }
             // An older version responds with an abort marker, which is not a valid head.
             Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => {
-                survey.older.insert(peer);
+                survey.older_version_peers.insert(peer);
             }
             Ok(Err(_)) | Err(_) => {}
         }
     }
-    survey.links.insert(handle.actor.id(), own);
+    survey.links_by_node.insert(handle.actor.id(), own);
     survey
 }
 
 /// Queries a node for its links.
-async fn ask_links(net: &Net, node: NodeId) -> io::Result<LinkList> {
+async fn query_links(net: &Net, node: NodeId) -> io::Result<LinkList> {
     let mut recv = query::send_query(net, node, 10, None).await?;
     frame::read_sole_head("a node's list of links", &mut recv, LINK_LIST_BYTES_MAX).await
 }

@@ -10,14 +10,14 @@ use crate::clock::{MeshClock, wall_now};
 use crate::doctor::links::{Sight, Sought};
 use crate::doctor::{clock, disk, identity, links, mesh, paths, providers, sorted, stores};
 use crate::inbox::ActorHandle;
-use crate::ingress::Routes;
+use crate::ingress::SharedRouteTable;
 use crate::journal::{EventLog, Fault};
-use crate::peers::network::{self, NetworkHandle, OTHER_MESH};
+use crate::peers::network::{self, NetworkHandle, OTHER_MESH_REFUSAL_PREFIX};
 use crate::peers::query;
 use crate::queries::{ProviderQueries, outages};
 use crate::secrets::{self, SecretsHandle};
 use crate::view;
-use expiry::Expiry;
+use expiry::ExpiringCredentials;
 use futures::future::join_all;
 use minicbor::{Decode, Encode};
 use orbweave_api::backend::StopReasons;
@@ -43,16 +43,19 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Interval at which the node checks for new problems to report as events.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum number of peers that are requested to test whether they can reach this node.
+const PROBLEM_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum number of peers from which one `doctor` run requests a test of whether they can connect to this
+/// node.
 const PROBE_PEERS_MAX: usize = 8;
-/// Time after which a peer's refusal is ignored, because the peer may have started to accept this node. Peers
-/// are dialled more often than this.
+/// Time after which the checks ignore that a peer refused this node's connection, because the peer may since
+/// have started to accept this node. Peers are redialled more often than this, so a refusal that persists is
+/// still reported.
 const REFUSAL_TTL: Duration = Duration::from_secs(300);
-/// Timeout of a reachability probe. The peer tries to connect for three seconds.
+/// Timeout for a peer's response to a reachability probe. It allows for the peer trying to connect to this
+/// node for three seconds.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The sources of the facts that the checks evaluate.
+/// Handles to the subsystems from which a running node's health checks gather their inputs.
 #[derive(Clone)]
 pub struct Diagnostics {
     pub actor: ActorHandle,
@@ -61,14 +64,14 @@ pub struct Diagnostics {
     pub secrets: SecretsHandle,
     pub providers: ProviderQueries,
     pub events: EventLog,
-    pub routes: Routes,
+    pub routes: SharedRouteTable,
     pub clock: MeshClock,
     /// The state directory.
-    pub folder: PathBuf,
+    pub state_dir: PathBuf,
     pub settings: NodeSettings,
-    /// Set while the database rejects writes.
+    /// The fault that is reported while the node's database rejects writes.
     pub disk_fault: Fault,
-    /// Set while the file of emulated links is invalid.
+    /// The fault that is reported while the link emulation file is invalid.
     pub links_fault: Fault,
 }
 
@@ -78,38 +81,38 @@ pub struct Diagnostics {
 #[cbor(map)]
 pub struct ProbeResponse {
     #[n(0)]
-    wall: Wall,
+    wall_time: Wall,
     #[n(1)]
-    address: String,
+    probed_address: String,
     #[n(2)]
-    udp: bool,
+    is_udp_reachable: bool,
     #[n(3)]
-    tcp: bool,
+    is_tcp_reachable: bool,
 }
 
-/// A snapshot of the node state that the checks need, taken between two inputs.
-struct Facts {
-    troubles: Vec<Trouble>,
-    names: BTreeMap<NodeId, String>,
+/// A consistent snapshot of the node state that the health checks need.
+struct HealthFacts {
+    problems: Vec<Trouble>,
+    member_names: BTreeMap<NodeId, String>,
     /// Names and versions of the other members that are not down and have not left.
-    versions: Vec<(String, String)>,
-    addresses: Vec<SocketAddr>,
-    certificate: Option<Result<Certificate, CertificateError>>,
+    member_versions: Vec<(String, String)>,
+    member_addresses: Vec<SocketAddr>,
+    own_certificate: Option<Result<Certificate, CertificateError>>,
     /// Members that have been declared down, and their last known addresses.
-    down: Vec<(NodeId, Vec<SocketAddr>)>,
+    down_members: Vec<(NodeId, Vec<SocketAddr>)>,
     /// Members that should be reachable at any time, and their addresses.
-    always_connected: BTreeMap<NodeId, Vec<SocketAddr>>,
-    /// Names of the satellites, if no ground station is known.
+    always_connected_members: BTreeMap<NodeId, Vec<SocketAddr>>,
+    /// Names of all satellites if no ground station is known, and otherwise empty.
     satellites_without_station: Vec<String>,
     /// The message queues on this node.
-    queues: Vec<Queue>,
-    is_scheduled: bool,
-    groups: Vec<GroupView>,
-    stopped: StopReasons,
-    expiry: Expiry,
+    message_queues: Vec<Queue>,
+    has_scheduled_links: bool,
+    voter_groups: Vec<GroupView>,
+    stop_reasons: StopReasons,
+    expiring_credentials: ExpiringCredentials,
 }
 
-impl Facts {
+impl HealthFacts {
     fn collect(node: &Node, now: Wall) -> Self {
         let members = node.members();
         let is_present = |state: MemberState| !matches!(state, MemberState::Down | MemberState::Left);
@@ -126,68 +129,74 @@ impl Facts {
             m.node != node.id() && !is_scheduled && !m.info.is_scheduled() && m.info.left != Some(true)
         });
         Self {
-            always_connected: always_connected.map(|m| (m.node, m.info.socket_addresses())).collect(),
+            always_connected_members: always_connected.map(|m| (m.node, m.info.socket_addresses())).collect(),
             satellites_without_station: orbits.filter(|_| !has_site).map(|(name, _)| name.clone()).collect(),
-            queues: node.message_queues(),
-            is_scheduled,
-            expiry: expiry::collect(node, now),
-            stopped: view::stop_reasons(node),
-            groups: view::groups::monitored(node),
-            down: down.map(|m| (m.node, m.info.socket_addresses())).collect(),
-            troubles: node.troubles(),
-            versions: others().map(|m| (m.name.clone(), m.info.version.clone())).collect(),
-            addresses: others().flat_map(|m| m.info.socket_addresses()).collect(),
-            certificate: own.map(|own| verify(&own.info.certificate)),
-            names: members.into_iter().map(|member| (member.node, member.name)).collect(),
+            message_queues: node.message_queues(),
+            has_scheduled_links: is_scheduled,
+            expiring_credentials: expiry::collect_expiring_credentials(node, now),
+            stop_reasons: view::stop_reasons(node),
+            voter_groups: view::groups::monitored_voter_groups(node),
+            down_members: down.map(|m| (m.node, m.info.socket_addresses())).collect(),
+            problems: node.troubles(),
+            member_versions: others().map(|m| (m.name.clone(), m.info.version.clone())).collect(),
+            member_addresses: others().flat_map(|m| m.info.socket_addresses()).collect(),
+            own_certificate: own.map(|own| verify(&own.info.certificate)),
+            member_names: members.into_iter().map(|member| (member.node, member.name)).collect(),
         }
     }
 
-    fn name(&self, node: NodeId) -> String {
-        self.names.get(&node).cloned().unwrap_or_else(|| node.short())
+    fn member_name(&self, node: NodeId) -> String {
+        self.member_names.get(&node).cloned().unwrap_or_else(|| node.short())
     }
 
     fn describe_peers(&self, peers: impl IntoIterator<Item = (NodeId, Vec<SocketAddr>)>) -> Vec<Sought> {
         let sought = |(node, addresses): (NodeId, Vec<SocketAddr>)| Sought {
             node,
-            name: self.name(node),
-            addresses: links::public_first(addresses),
+            name: self.member_name(node),
+            addresses: links::sort_public_first(addresses),
         };
         peers.into_iter().map(sought).collect()
     }
 }
 
-/// Returns the peers that recently refused this node, with their reasons.
+/// Returns the peers that recently refused this node's connections, with their reasons.
 fn recent_refusals(handle: &Diagnostics) -> BTreeMap<NodeId, String> {
     let since = wall_now() - REFUSAL_TTL;
-    let refusals = handle.events.events_that(|e| e.kind == EventKind::PeerRefused && e.at_ms >= since.0);
+    let refusals = handle.events.matching_events(|e| e.kind == EventKind::PeerRefused && e.at_ms >= since.0);
     let by_peer = |event: Event| Some((event.about?, event.cause?.strip_prefix(REFUSED_BY_PEER)?.to_owned()));
     // A node of another mesh refuses this one regardless of its key.
-    refusals.into_iter().filter_map(by_peer).filter(|(_, why)| !why.starts_with(OTHER_MESH)).collect()
+    refusals
+        .into_iter()
+        .filter_map(by_peer)
+        .filter(|(_, why)| !why.starts_with(OTHER_MESH_REFUSAL_PREFIX))
+        .collect()
 }
 
-/// Returns the findings that need no queries to peers. Cheap enough to run for each `status`.
+/// Runs the health checks that need no queries to peers, and returns their findings. Cheap enough to run for
+/// each `orbweave status`.
 pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     let now = handle.clock.corrected_wall();
-    let Some(facts) = handle.actor.ask(move |node| Facts::collect(node, now)).await else {
+    let Some(facts) = handle.actor.query_node(move |node| HealthFacts::collect(node, now)).await else {
         return Vec::new();
     };
-    let folder = &handle.folder;
+    let folder = &handle.state_dir;
     let mut found: Vec<Finding> = Vec::new();
     let disk_finding = disk::read(folder).ok().map(|disk| disk::judge(folder, disk));
     let mut sought = BTreeMap::new();
-    let view = network::paths(&handle.network).await;
+    let view = network::report_paths(&handle.network).await;
     found.extend(diagnosis::findings(&handle.network, &view));
     // `diagnosis` reports these.
     let refused = view.peers.iter().filter(|peer| peer.path.refused_by.is_some());
     let refused: BTreeSet<NodeId> = refused.map(|peer| peer.peer).collect();
     let mut blocked = handle.net.tcp_only();
     blocked.retain(|peer| {
-        let is_member = facts.names.contains_key(&peer.node) || handle.network.state.is_configured(peer.node);
+        let is_member =
+            facts.member_names.contains_key(&peer.node) || handle.network.state.is_configured(peer.node);
         is_member && !handle.net.is_up(peer.node)
     });
     let mut turned_away = recent_refusals(handle);
     handle.net.peers().iter().for_each(|linked| drop(turned_away.remove(linked)));
-    for trouble in &facts.troubles {
+    for trouble in &facts.problems {
         match trouble {
             Trouble::Twin { began } => found.push(identity::twin(*began)),
             Trouble::Disk => {
@@ -196,7 +205,7 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
             }
             Trouble::Clock { ahead_ms } => found.push(clock::off(*ahead_ms)),
             Trouble::ClockDisputed { peer, ahead_ms } => {
-                found.push(clock::disputed(&facts.name(*peer), *ahead_ms));
+                found.push(clock::disputed(&facts.member_name(*peer), *ahead_ms));
             }
             Trouble::Unreached { sought: unlinked, .. } => sought.extend(unlinked.iter().cloned()),
             // Variants that are added later provide their own descriptions.
@@ -206,7 +215,7 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     let linked = network::working_peers(&handle.network).len();
     if linked == 0 {
         // The remaining links have no path. The node dials these peers only after the links time out.
-        let lost = facts.always_connected.iter().filter(|(node, _)| handle.net.is_up(**node));
+        let lost = facts.always_connected_members.iter().filter(|(node, _)| handle.net.is_up(**node));
         sought.extend(lost.map(|(node, addresses)| (*node, addresses.clone())));
     }
     // Where the cause is known, that is reported instead.
@@ -221,41 +230,42 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     let is_cut_off = linked == 0 && unreached.is_some();
     let blocked = blocked.into_iter().map(|PeerAddress { node, addresses }| (node, addresses));
     found.extend(links::udp_blocked(&facts.describe_peers(blocked)));
-    let names: Vec<String> = turned_away.keys().map(|node| facts.name(*node)).collect();
+    let names: Vec<String> = turned_away.keys().map(|node| facts.member_name(*node)).collect();
     found.extend(turned_away.values().next().and_then(|why| links::turned_away(&names, why)));
     found.extend(unreached);
     if let (Some(emulated), Some(file)) = (handle.net.emulated(), &handle.settings.links) {
-        let members: Vec<&str> = facts.names.values().map(String::as_str).collect();
+        let members: Vec<&str> = facts.member_names.values().map(String::as_str).collect();
         found.extend(links::unmet(&emulated.unmet(), &members, file));
         found.extend(handle.links_fault.get().map(|why| links::unread(&why, file)));
     }
-    found.extend(trust::expiry_findings(&facts.expiry));
-    if !facts.is_scheduled {
+    found.extend(trust::expiry_findings(&facts.expiring_credentials));
+    if !facts.has_scheduled_links {
         found.extend(trust::secret_findings(&secrets::cached_copies(&handle.secrets)));
     }
-    found.extend(mesh::stopped_workloads(&facts.stopped));
-    found.extend(stores::findings(&facts.groups));
+    found.extend(mesh::stopped_workloads(&facts.stop_reasons));
+    found.extend(stores::findings(&facts.voter_groups));
     found.extend(providers::findings(outages::local_outages(&handle.providers, None).await));
     found.extend(links::stationless(&facts.satellites_without_station));
-    found.extend(mesh::crowded(&facts.queues, facts.is_scheduled));
+    found.extend(mesh::crowded(&facts.message_queues, facts.has_scheduled_links));
     // The link to a killed process stays up after the watchers have declared the node down. An isolated node
     // cannot determine whether other members are down.
-    let down = facts.down.iter().filter(|(node, _)| !is_cut_off && !named.contains(node)).cloned();
+    let down = facts.down_members.iter().filter(|(node, _)| !is_cut_off && !named.contains(node)).cloned();
     found.extend(links::down(&facts.describe_peers(down)));
-    found.extend(links::advertised(&handle.net.addresses().borrow(), &facts.addresses));
+    found.extend(links::advertised(&handle.net.watch_addresses().borrow(), &facts.member_addresses));
     found.extend(disk_finding);
     let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let offered = handle.settings.capacity.memory_bytes;
     found.extend(disk::memory(&meminfo).map(|memory| disk::judge_memory(memory, offered)));
-    found.extend(facts.certificate.as_ref().map(|own| identity::certificate(handle.actor.id(), own, now)));
-    found.push(mesh::versions(env!("CARGO_PKG_VERSION"), &facts.versions));
+    found
+        .extend(facts.own_certificate.as_ref().map(|own| identity::certificate(handle.actor.id(), own, now)));
+    found.push(mesh::versions(env!("CARGO_PKG_VERSION"), &facts.member_versions));
     found.extend(
         handle.routes.current().conflicts().into_iter().map(|c| mesh::conflict(&RouteConflict::from(c))),
     );
     sorted(found)
 }
 
-/// Returns all local findings, plus those that require querying peers.
+/// Runs all health checks, both the local checks and those that query peers, and returns their findings.
 pub async fn run_all_checks(handle: &Diagnostics) -> Vec<Finding> {
     let probes = network::working_peers(&handle.network)
         .into_iter()
@@ -263,18 +273,18 @@ pub async fn run_all_checks(handle: &Diagnostics) -> Vec<Finding> {
         .map(|peer| request_probe(handle, peer));
     let (outcomes, pairs, (), copies, mut failing) = tokio::join!(
         join_all(probes),
-        diagnosis::unreachable_pairs(&handle.network),
+        diagnosis::find_unreachable_pairs(&handle.network),
         handle.network.state.await_first_lookups(),
-        secrets::copies(&handle.secrets),
-        outages::remote_outages(&handle.providers, None)
+        secrets::list_copies(&handle.secrets),
+        outages::query_remote_outages(&handle.providers, None)
     );
     // After the queries, because a path may be found lost while they wait.
-    let (mut found, view) = tokio::join!(findings(handle), network::paths(&handle.network));
+    let (mut found, view) = tokio::join!(findings(handle), network::report_paths(&handle.network));
     found.extend(pairs);
     failing.extend(outages::local_outages(&handle.providers, None).await);
-    found.retain(|finding| finding.code != providers::CODE);
+    found.retain(|finding| finding.code != providers::PROVIDER_FAILING_CODE);
     found.extend(providers::findings(failing));
-    if handle.actor.ask(|node| node.is_scheduled(node.id())).await == Some(false) {
+    if handle.actor.query_node(|node| node.is_scheduled(node.id())).await == Some(false) {
         found.extend(trust::secret_findings(&copies));
     }
     let (mut attempts, mut clocks, mut silent) = (Vec::new(), Vec::new(), Vec::new());
@@ -288,19 +298,23 @@ pub async fn run_all_checks(handle: &Diagnostics) -> Vec<Finding> {
         };
         clocks.push((name.clone(), ahead_ms));
         // With emulated links, an unauthenticated connection attempt reveals nothing about the network.
-        if let Ok(address) = probed.address.parse()
+        if let Ok(address) = probed.probed_address.parse()
             && handle.net.emulated().is_none()
         {
-            attempts.push(Sight { peer: name, address, reach: Reach { udp: probed.udp, tcp: probed.tcp } });
+            attempts.push(Sight {
+                peer: name,
+                address,
+                reach: Reach { udp: probed.is_udp_reachable, tcp: probed.is_tcp_reachable },
+            });
         }
     }
     found.extend(links::silent(&silent));
     found.extend(clock::among(&clocks));
     let nat = view.network.nat;
-    let own = handle.net.addresses().borrow().clone();
+    let own = handle.net.watch_addresses().borrow().clone();
     let advertised: Vec<SocketAddr> =
-        handle.network.state.own_state().advertised.into_iter().flat_map(|name| name.addresses).collect();
-    found.extend(paths::without_nat_failures(&mut attempts, nat, &own, &advertised));
+        handle.network.state.own_addresses().advertised.into_iter().flat_map(|name| name.addresses).collect();
+    found.extend(paths::extract_nat_failures(&mut attempts, nat, &own, &advertised));
     found.extend(links::reached(&attempts));
     let linked = network::working_peers(&handle.network).len();
     if linked > 0 || found.iter().all(|finding| finding.code != "unreached") {
@@ -318,24 +332,24 @@ enum ProbeOutcome {
     TimedOut(NodeId, String),
 }
 
-/// Requests a reachability probe from a peer. A peer of an earlier version does not support the request,
-/// which yields `None`.
+/// Requests a reachability probe from a peer. Returns `None` if the request fails, for example because the
+/// peer's version does not support it, or if it times out and the peer is expected to be out of contact.
 async fn request_probe(handle: &Diagnostics, peer: NodeId) -> Option<ProbeOutcome> {
     let known = move |node: &Node| {
         let is_away = !matches!(node.member_state(peer), MemberState::Alive | MemberState::Suspect);
         (node.name(peer), is_away || node.is_scheduled(peer))
     };
-    let (name, may_be_silent) = handle.actor.ask(known).await?;
-    let Ok(response) = timeout(PROBE_TIMEOUT, ask_whether_reached(&handle.net, peer)).await else {
+    let (name, may_be_silent) = handle.actor.query_node(known).await?;
+    let Ok(response) = timeout(PROBE_TIMEOUT, send_probe_request(&handle.net, peer)).await else {
         return (!may_be_silent).then_some(ProbeOutcome::TimedOut(peer, name));
     };
     let (response, one_way_delay) = (response.ok()?, handle.net.rtt(peer).unwrap_or_default() / 2);
-    let ahead = i128::from(wall_now().0) - i128::from((response.wall + one_way_delay).0);
+    let ahead = i128::from(wall_now().0) - i128::from((response.wall_time + one_way_delay).0);
     Some(ProbeOutcome::Responded(name, i64::try_from(ahead).ok()?, response))
 }
 
-/// Handles a member's request to test whether it is reachable. Tries only the address from which the member
-/// is linked, so that the request cannot direct this node to another host.
+/// Handles a member's request to test whether that member is reachable. Tries only the address from which the
+/// member is linked, so that the request cannot direct this node to another host.
 pub async fn handle_probe(net: &Net, clock: &MeshClock, peer: NodeId) -> ProbeResponse {
     // A relayed or TCP link has no address to try, and the response has only the time.
     let (address, Reach { udp, tcp }) = match net.address(peer) {
@@ -343,31 +357,37 @@ pub async fn handle_probe(net: &Net, clock: &MeshClock, peer: NodeId) -> ProbeRe
         None => Default::default(),
     };
     // Read the time last, because the receiver compares it with the time of arrival.
-    ProbeResponse { wall: clock.corrected_wall(), address, udp, tcp }
+    ProbeResponse {
+        wall_time: clock.corrected_wall(),
+        probed_address: address,
+        is_udp_reachable: udp,
+        is_tcp_reachable: tcp,
+    }
 }
 
 /// Checks for problems periodically, and records an event each time a problem starts.
-pub async fn watch(handle: Diagnostics) {
+pub async fn monitor_problems(handle: Diagnostics) {
     let mut known = BTreeSet::new();
     loop {
         tokio::select! {
-            () = tokio::time::sleep(CHECK_INTERVAL) => {}
+            () = tokio::time::sleep(PROBLEM_CHECK_INTERVAL) => {}
             () = handle.actor.stopped() => return,
         }
         let mut problems = findings(&handle).await;
         // Findings about stored data and providers have their own events, each with its workload.
-        let has_own_event = |code: &str| code.starts_with(stores::CODE_PREFIX) || code == providers::CODE;
+        let has_own_event =
+            |code: &str| code.starts_with(stores::CODE_PREFIX) || code == providers::PROVIDER_FAILING_CODE;
         problems.retain(|finding| finding.is_wrong() && !has_own_event(&finding.code));
         problems
             .iter()
             .filter(|finding| !known.contains(&finding.code))
-            .for_each(|new| handle.events.found(new));
+            .for_each(|new| handle.events.record_finding(new));
         known = problems.into_iter().map(|finding| finding.code).collect();
     }
 }
 
 /// Requests that a peer test whether it can open a new connection to this node.
-async fn ask_whether_reached(net: &Net, node: NodeId) -> io::Result<ProbeResponse> {
+async fn send_probe_request(net: &Net, node: NodeId) -> io::Result<ProbeResponse> {
     let mut recv = query::send_query(net, node, 5, None).await?;
     frame::read_sole_head("a peer's reachability report", &mut recv, query::REQUEST_BYTES_MAX).await
 }

@@ -1,26 +1,26 @@
 //! Findings about credentials that expire soon, admission keys and secrets.
 
-use super::expiry::{Delegation, Expiry};
+use super::expiry::{ExpiringCredentials, ExpiringDelegation};
 use orbweave_api::finding::Finding;
 use orbweave_api::finding::format_names;
 use orbweave_api::secret::SecretCopies;
 use orbweave_trust::Roles;
 
-/// Maximum number of expiring delegations that are listed, the earliest first.
-const DELEGATIONS_MAX: usize = 10;
+/// Maximum number of expiring delegations that `doctor` lists. Those that expire first are listed.
+const LISTED_DELEGATIONS_MAX: usize = 10;
 
-pub fn expiry_findings(expiry: &Expiry) -> Vec<Finding> {
+pub fn expiry_findings(expiry: &ExpiringCredentials) -> Vec<Finding> {
     let mut found: Vec<Finding> =
-        expiry.delegations.iter().take(DELEGATIONS_MAX).map(delegation_finding).collect();
-    if let Some(first) = expiry.certificates.iter().map(|(_, expires)| expires).min() {
-        let names: Vec<String> = expiry.certificates.iter().map(|(name, _)| name.clone()).collect();
+        expiry.delegations.iter().take(LISTED_DELEGATIONS_MAX).map(delegation_finding).collect();
+    if let Some(first) = expiry.overdue_certificates.iter().map(|(_, expires)| expires).min() {
+        let names: Vec<String> = expiry.overdue_certificates.iter().map(|(name, _)| name.clone()).collect();
         let what = format!(
             "certificate renewal is overdue for {}; the first expires on {first} UTC",
             format_names(&names)
         );
         found.push(Finding::warning("certificate-renewal", what, restore_admission_fix(&[])));
     }
-    if let Some(dead) = &expiry.no_admission_holder {
+    if let Some(dead) = &expiry.unavailable_admission_holders {
         let what =
             "no live node holds a valid admission key: no node can join, and no certificate is renewed";
         found.push(Finding::warning("admission-key", what, restore_admission_fix(dead)));
@@ -38,7 +38,9 @@ fn restore_admission_fix(dead_holders: &[String]) -> String {
     )
 }
 
-fn delegation_finding(Delegation { key, roles, expires }: &Delegation) -> Finding {
+fn delegation_finding(
+    ExpiringDelegation { key, roles, expires_at: expires }: &ExpiringDelegation,
+) -> Finding {
     let certificates =
         if roles.contains(Roles::ADMIT) { ", and so do the certificates that it issued" } else { "" };
     let what =
@@ -58,20 +60,24 @@ pub fn secret_findings(all: &[SecretCopies]) -> Vec<Finding> {
     };
     let lost = matching(|secret| secret.copies == 0).map(|(names, set)| {
         let what = format!("no reachable node has a copy of the secret {names}");
-        Finding::error("secret-lost", what, format!("start a node that had it, or set it again: {set}"))
+        Finding::error(
+            "secret-lost",
+            what,
+            format!("start a node that had the secret, or set the secret again: {set}"),
+        )
     });
     let missing = matching(|secret| (1..secret.wanted).contains(&secret.copies)).map(|(names, set)| {
         let what = format!("a copy of the secret {names} is missing");
         let fix = format!(
-            "wait for the mesh to copy it; if it was set on a node of an older release, upgrade that node or \
-             set it again here: {set}"
+            "wait for the mesh to copy the secret; if it was set on a node of an older release, upgrade \
+             that node or set it again here: {set}"
         );
         Finding::warning("secret-copies", what, fix)
     });
     let revoked = matching(|secret| secret.revoked.is_some()).map(|(names, set)| {
         let what =
             format!("the secret {names} is withheld from workloads, because the key that set it was revoked");
-        Finding::warning("secret-revoked", what, format!("set it again: {set}"))
+        Finding::warning("secret-revoked", what, format!("set the secret again: {set}"))
     });
     [lost, missing, revoked].into_iter().flatten().collect()
 }

@@ -6,9 +6,11 @@ use orbweave_core::trouble::{span, span_in_words};
 use orbweave_model::Wall;
 use std::path::Path;
 
-/// Maximum clock offset that is not reported. The core tolerates the same offset.
-const TOLERANCE_MS: u64 = 5_000;
-/// Maximum amount by which a file's timestamp may be ahead of the clock that wrote it.
+/// Maximum offset between this machine's clock and a peer's that `doctor` does not report. The core tolerates
+/// the same offset.
+const CLOCK_OFFSET_TOLERANCE_MS: u64 = 5_000;
+/// Maximum amount by which a file's modification time may be ahead of this machine's clock before the clock
+/// is reported as wrong.
 const FILE_TIME_TOLERANCE_MS: u64 = 60_000;
 
 fn format_offset(ahead_ms: i64, reference: &str) -> String {
@@ -32,7 +34,8 @@ fn set_clock_command(systemd: bool, has_program: impl Fn(&str) -> bool) -> Strin
     }
 }
 
-/// Reports that this machine's clock differs from that of most peers. The node uses the peers' time.
+/// Returns the finding that this machine's clock is `ahead_ms` ahead of the clocks of most peers. The node
+/// then uses the peers' time.
 pub fn off(ahead_ms: i64) -> Finding {
     Finding::error("clock", format_offset(ahead_ms, "its peers'"), way_to_set())
 }
@@ -49,7 +52,7 @@ pub fn disputed(peer: &str, ahead_ms: i64) -> Finding {
 /// Compares this machine's clock with those of peers. Each entry is a peer's name and the number of
 /// milliseconds by which this machine is ahead of that peer.
 pub fn among(peers: &[(String, i64)]) -> Option<Finding> {
-    let differs = |(_, ahead): &&(String, i64)| ahead.unsigned_abs() > TOLERANCE_MS;
+    let differs = |(_, ahead): &&(String, i64)| ahead.unsigned_abs() > CLOCK_OFFSET_TOLERANCE_MS;
     if peers.is_empty() {
         return None;
     }
@@ -62,9 +65,12 @@ pub fn among(peers: &[(String, i64)]) -> Option<Finding> {
     let median = offsets[offsets.len() / 2];
     let differing: Vec<&(String, i64)> = peers.iter().filter(differs).collect();
     Some(match &differing[..] {
-        [] => Finding::ok("clock", format!("the clock agrees with that of {}", format_names(&names(peers)))),
+        [] => Finding::ok(
+            "clock",
+            format!("the clock agrees with that of {}", format_names(&peer_names(peers))),
+        ),
         [(name, ahead)] if peers.len() == 1 => disputed(name, *ahead),
-        [..] if median.unsigned_abs() > TOLERANCE_MS => off(median),
+        [..] if median.unsigned_abs() > CLOCK_OFFSET_TOLERANCE_MS => off(median),
         [(name, ahead), ..] => {
             let what = format!("the clock of {name} is {} the others'", span_in_words(-*ahead));
             Finding::warning("clock-of-peer", what, format!("on {name}: {}", way_to_set()))
@@ -72,7 +78,7 @@ pub fn among(peers: &[(String, i64)]) -> Option<Finding> {
     })
 }
 
-fn names(peers: &[(String, i64)]) -> Vec<String> {
+fn peer_names(peers: &[(String, i64)]) -> Vec<String> {
     peers.iter().map(|(name, _)| name.clone()).collect()
 }
 

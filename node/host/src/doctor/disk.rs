@@ -9,8 +9,9 @@ use std::path::Path;
 
 pub use crate::disk::{Disk, read};
 
-/// Free space below which the disk counts as full: the store cannot write a single batch.
-const FULL_BYTES: u64 = 4 << 20;
+/// Free disk space below which the disk counts as full, because the node's database cannot write a single
+/// batch.
+const DISK_FULL_THRESHOLD_BYTES: u64 = 4 << 20;
 
 fn free_space_fix(dir: &Path) -> String {
     format!("free up space: du -xh {} | sort -h | tail", dir.display())
@@ -29,7 +30,7 @@ pub fn judge(dir: &Path, disk: Disk) -> Finding {
             format!("the disk with {at} cannot hold more files (no inodes)"),
             free_space_fix(dir),
         )
-    } else if disk.free < FULL_BYTES {
+    } else if disk.free < DISK_FULL_THRESHOLD_BYTES {
         Finding::error("disk", format!("the disk with {at} is full: {free} left"), free_space_fix(dir))
     } else if disk.free < DISK_LEFT_BYTES_MIN {
         let minimum = words::bytes(DISK_LEFT_BYTES_MIN);
@@ -41,8 +42,8 @@ pub fn judge(dir: &Path, disk: Disk) -> Finding {
     }
 }
 
-/// Reports that the store cannot be written to. Returns `None` if the `disk` finding is an error, which
-/// already explains the failure.
+/// Reports that the node's database cannot be written to. Returns `None` if the `disk` finding is an error,
+/// which already explains the failure.
 pub fn store_takes_none(dir: &Path, why: &str, disk: Option<&Finding>) -> Option<Finding> {
     if disk.is_some_and(|disk| disk.level == Level::Error) {
         return None;
@@ -53,8 +54,8 @@ pub fn store_takes_none(dir: &Path, why: &str, disk: Option<&Finding>) -> Option
     Some(Finding::error("disk", what, fix))
 }
 
-/// Writes, syncs and removes a temporary file in the directory, as the store would. Returns a finding if that
-/// fails.
+/// Checks that the directory is writable by writing, syncing and removing a temporary file, as the node's
+/// database would. Returns a finding if that fails.
 pub fn writable(dir: &Path) -> Option<Finding> {
     let try_write = || -> io::Result<()> {
         let mut file = tempfile::NamedTempFile::new_in(dir)?;
@@ -78,7 +79,7 @@ pub struct Memory {
     pub available: u64,
 }
 
-/// Parses the contents of `/proc/meminfo`.
+/// Parses the total and available memory from the contents of `/proc/meminfo`.
 pub fn memory(meminfo: &str) -> Option<Memory> {
     let bytes = |name: &str| {
         let line = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
@@ -141,7 +142,7 @@ mod tests {
         let broken = finding_for(healthy).unwrap();
         assert!(broken.what.ends_with("store in /s: an IO error") && broken.fix.unwrap().contains("dmesg"));
         assert!(
-            finding_for(Disk { free: FULL_BYTES, ..healthy })
+            finding_for(Disk { free: DISK_FULL_THRESHOLD_BYTES, ..healthy })
                 .unwrap()
                 .fix
                 .unwrap()

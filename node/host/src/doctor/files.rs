@@ -14,10 +14,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-const KEYS: [KeyFile; 5] =
+const CHECKED_KEY_FILES: [KeyFile; 5] =
     [KeyFile::Node, KeyFile::Root, KeyFile::Admission, KeyFile::Publisher, KeyFile::Operator];
 
-/// The fix that is suggested for a damaged or lost store.
+/// The fix that is suggested when the node's database is damaged or lost.
 pub const FRESH_STORE: &str = "start once with `orbweave up -d --fresh-store`, which moves the store aside and creates an empty one. \
      The other nodes restore the data that they have; data that only this node had is lost: all deployments \
      in a single-node mesh, and data of exclusive work that no other voter has";
@@ -36,19 +36,19 @@ pub fn while_down(dir: &StateDir, now: Wall) -> Vec<Finding> {
     if !dir.path().exists() {
         return vec![identity::no_member(&at, &[], false)];
     }
-    let mut found = vec![not_running(dir)];
+    let mut found = vec![not_running_finding(dir)];
     found.extend(always(dir));
     if let Ok(disk) = disk::read(dir.path()) {
         found.push(disk::judge(dir.path(), disk));
     }
     found.extend(newest_file(dir).and_then(|(file, written)| clock::behind_files(now, written, &file)));
     found.push(check_membership(dir, now));
-    found.extend(check_store(dir));
+    found.extend(check_database(dir));
     found
 }
 
-/// Reports that no node is running, and why the previous one exited if it recorded a reason.
-fn not_running(dir: &StateDir) -> Finding {
+/// Reports that no node is running, and why the previous node process exited if it recorded a reason.
+fn not_running_finding(dir: &StateDir) -> Finding {
     let at = dir.path().display();
     if is_held(dir) {
         let process =
@@ -59,15 +59,15 @@ fn not_running(dir: &StateDir) -> Finding {
         };
         return Finding::error("node", format!("{process} holds the lock on {at} but does not respond"), fix);
     }
-    const START: &str = "orbweave up -d";
+    const START_COMMAND: &str = "orbweave up -d";
     match last_words::of(dir) {
         Some(LastWords { why, fix: Some(fix) }) => {
             Finding::error("node", format!("no node runs in {at}: {why}"), fix)
         }
         Some(LastWords { why, fix: None }) => {
-            Finding::warning("node", format!("no node runs in {at}: {why}"), START)
+            Finding::warning("node", format!("no node runs in {at}: {why}"), START_COMMAND)
         }
-        None => Finding::warning("node", format!("no node runs in {at}"), START),
+        None => Finding::warning("node", format!("no node runs in {at}"), START_COMMAND),
     }
 }
 
@@ -80,7 +80,7 @@ pub fn is_held(dir: &StateDir) -> bool {
 
 /// Reports key and token files that users other than the owner can access.
 fn check_secret_permissions(dir: &StateDir) -> Vec<Finding> {
-    let files = KEYS.map(|key| dir.key(key)).into_iter().chain([dir.token()]);
+    let files = CHECKED_KEY_FILES.map(|key| dir.key(key)).into_iter().chain([dir.token()]);
     let exposed = files.filter_map(|file| {
         let mode = fs::metadata(&file).ok()?.mode() & 0o777;
         (mode & 0o077 != 0).then(|| {
@@ -146,7 +146,8 @@ fn check_membership(dir: &StateDir, now: Wall) -> Finding {
     })
 }
 
-/// Returns whether the next start can restore the certificate from the store, or issue a new one.
+/// Returns whether the node's next start can restore its certificate from its database, or issue a new
+/// certificate.
 fn can_restore_certificate(dir: &StateDir) -> bool {
     fs::metadata(dir.database()).is_ok_and(|store| store.len() > 0) || dir.key(KeyFile::Admission).exists()
 }
@@ -169,8 +170,8 @@ fn verify_membership(dir: &StateDir, now: Wall) -> Result<Finding, String> {
     })
 }
 
-/// Checks that the store can be opened, without modifying or repairing it.
-fn check_store(dir: &StateDir) -> Option<Finding> {
+/// Checks that the node's database can be opened, without modifying or repairing it.
+fn check_database(dir: &StateDir) -> Option<Finding> {
     let path = dir.database();
     let at = path.display();
     let Ok(meta) = fs::metadata(&path) else {
@@ -194,7 +195,7 @@ fn check_store(dir: &StateDir) -> Option<Finding> {
         Err(DatabaseError::DatabaseAlreadyOpen) => return None,
         // An operating system error does not mean that the file is damaged.
         Err(DatabaseError::Storage(redb::StorageError::Io(error))) if error.raw_os_error().is_some() => {
-            let fix = "keep the file; `dmesg | tail` and `ls -l` show why the system cannot read it";
+            let fix = "keep the file; `dmesg | tail` and `ls -l` show why the system cannot read the file";
             Finding::error("store", format!("the store {at} cannot be read: {error}"), fix)
         }
         Err(error) => {
@@ -268,12 +269,12 @@ mod tests {
     fn empty_or_damaged_store_is_an_error() {
         let (_temp, dir) = temp_state_dir();
         dir.create().unwrap();
-        assert_eq!(check_store(&dir), None, "a node that has never run has no store");
+        assert_eq!(check_database(&dir), None, "a node that has never run has no store");
         drop(redb::Database::create(dir.database()).unwrap());
-        assert_eq!(check_store(&dir).unwrap().level, Level::Ok);
+        assert_eq!(check_database(&dir).unwrap().level, Level::Ok);
         for damaged in [&b""[..], &[7; 8_192]] {
             fs::write(dir.database(), damaged).unwrap();
-            let found = check_store(&dir).unwrap();
+            let found = check_database(&dir).unwrap();
             assert!(found.level == Level::Error && found.fix.unwrap().contains("--fresh-store"));
         }
     }

@@ -10,7 +10,8 @@ const RENEWAL_FIX: &str = "start the node that holds admission.key (`orbweave up
      certificate automatically";
 
 /// Reports a duplicate identity: another process, which started earlier, uses this node's key. Only a running
-/// node can detect this; before startup, a copy on the same machine appears as a port that is in use.
+/// node can detect this. Before startup, a duplicate on the same machine shows up only as a port that is in
+/// use.
 pub fn twin(started_at: Wall) -> Finding {
     let what = format!(
         "another process has been running with this node's key since {started_at} UTC: one of the two is a copy \

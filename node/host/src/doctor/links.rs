@@ -32,15 +32,15 @@ pub struct Sight {
 }
 
 /// Maximum number of addresses of one node that a finding shows.
-const ADDRESSES_SHOWN: usize = 3;
+const ADDRESSES_SHOWN_MAX: usize = 3;
 
-/// Maximum number of `--peer` flags in a suggested command. Equals the number of nodes that the finding
-/// shows.
+/// Maximum number of `--peer` flags in the command that a finding suggests. It equals the maximum number of
+/// nodes that the finding names.
 const PEER_FLAGS_MAX: usize = 3;
 
-/// Sorts a peer's addresses for display, public ones first. Keeps loopback addresses only if there are no
-/// others, because every node that listens on all interfaces publishes them.
-pub(crate) fn public_first(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+/// Sorts a peer's addresses for display, public addresses first. Keeps loopback addresses only if there are
+/// no others, because every node that listens on all interfaces publishes loopback addresses.
+pub(crate) fn sort_public_first(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     addresses.sort_unstable_by_key(|address| (is_private(address.ip()), *address));
     addresses.dedup();
     if addresses.iter().any(|address| !address.ip().is_loopback()) {
@@ -50,7 +50,7 @@ pub(crate) fn public_first(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
 }
 
 fn format_addresses(addresses: &[SocketAddr]) -> String {
-    let shown: Vec<String> = addresses.iter().take(ADDRESSES_SHOWN).map(ToString::to_string).collect();
+    let shown: Vec<String> = addresses.iter().take(ADDRESSES_SHOWN_MAX).map(ToString::to_string).collect();
     shown.join(" or ")
 }
 
@@ -109,7 +109,7 @@ pub fn turned_away(members: &[String], why: &str) -> Option<Finding> {
 pub fn down(members: &[Sought]) -> Option<Finding> {
     members.first()?;
     let what = format!("declared down by the failure detector: {}", format_members(members));
-    Some(Finding::warning("member-down", what, "on its machine: orbweave doctor"))
+    Some(Finding::warning("member-down", what, "on that member's machine: orbweave doctor"))
 }
 
 /// Reports members that respond over TCP but not over UDP.
@@ -163,12 +163,15 @@ pub fn reached(attempts: &[Sight]) -> Vec<Finding> {
         check_transport(
             "reach-udp",
             "udp",
-            "members that it cannot dial itself need hole punching or a relay",
+            "members that this node cannot dial itself need hole punching or a relay",
             |reach| reach.udp,
         ),
-        check_transport("reach-tcp", "tcp", "it discovers new members and receives updates later", |reach| {
-            reach.tcp
-        }),
+        check_transport(
+            "reach-tcp",
+            "tcp",
+            "this node is slower to discover new members and to receive updates",
+            |reach| reach.tcp,
+        ),
     ]
 }
 
@@ -196,7 +199,8 @@ pub fn silent(members: &[String]) -> Option<Finding> {
     Some(Finding::warning("silent", what, fix))
 }
 
-/// Reports satellites whose contacts cannot be predicted because no node has a ground station site.
+/// Reports satellites whose contacts cannot be predicted because no node has declared the location of a
+/// ground station.
 pub fn stationless(satellites: &[String]) -> Option<Finding> {
     satellites.first()?;
     let verb = if satellites.len() == 1 { "has an orbit" } else { "have orbits" };
@@ -208,13 +212,13 @@ pub fn stationless(satellites: &[String]) -> Option<Finding> {
     Some(Finding::warning("contacts", what, fix))
 }
 
-/// Reports that the emulated links file has changed and cannot be read.
+/// Reports that the link emulation file has changed and the new version cannot be read.
 pub fn unread(why: &str, file: &Path) -> Finding {
     let what = format!("the previous version of {} remains in effect: {why}", file.display());
     Finding::warning("emulated-links", what, "correct the file; it is reloaded automatically")
 }
 
-/// Reports names in the emulated links file that match no known member.
+/// Reports node names in the link emulation file that match no known member.
 pub fn unmet(names: &[String], members: &[&str], file: &Path) -> Option<Finding> {
     let name = names.first()?;
     let what = format!("{} names {}, but no known node has that name", file.display(), format_names(names));
@@ -263,7 +267,8 @@ mod tests {
 
     #[test]
     fn public_addresses_are_shown_first_and_loopback_only_alone() {
-        let shown = |addresses: &[&str]| format_addresses(&public_first(member_at("a", addresses).addresses));
+        let shown =
+            |addresses: &[&str]| format_addresses(&sort_public_first(member_at("a", addresses).addresses));
         assert_eq!(
             shown(&["10.0.0.1:1", "127.0.0.1:1", "10.0.0.2:1", "10.0.0.1:1", "172.17.0.1:1", "192.0.2.1:1"]),
             "192.0.2.1:1 or 10.0.0.1:1 or 10.0.0.2:1"

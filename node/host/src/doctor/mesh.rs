@@ -24,7 +24,7 @@ pub fn versions(own: &str, others: &[(String, String)]) -> Finding {
     )
 }
 
-/// Describes a route that several workloads declare, and which of them serves it.
+/// Describes a route that several workloads declare, and states which workload serves the route.
 pub fn conflict_text(route: &str, workloads: &[WorkloadName]) -> String {
     let names: Vec<_> = workloads.iter().map(WorkloadName::as_str).collect();
     let first = names.first().copied().unwrap_or_default();
@@ -46,13 +46,15 @@ pub(crate) fn stopped_workloads(reasons: &StopReasons) -> Option<Finding> {
     let names: Vec<String> = reasons.keys().map(ToString::to_string).collect();
     let first = names.first()?;
     let what = format!("the revocation of a key stopped {}", format_names(&names));
-    let fix =
-        format!("deploy again, re-sign or delete; `orbweave describe {first}` has the key and the command");
+    let fix = format!(
+        "deploy the workloads again, re-sign them or delete them; `orbweave describe {first}` has the \
+             key and the command"
+    );
     Some(Finding::warning("stopped", what, fix))
 }
 
-/// Reports a message queue that uses more than three quarters of the capacity that one publisher or peer has
-/// on this node.
+/// Reports a message queue that is nearly full: it uses more than three quarters of the queue space that this
+/// node allows one publisher or peer.
 pub fn crowded(queues: &[Queue], is_scheduled: bool) -> Option<Finding> {
     let share = MessageOptions::default().waiting_bytes_max / 4;
     let queue = queues.iter().filter(|queue| queue.bytes > share / 4 * 3).max_by_key(|queue| queue.bytes)?;
@@ -70,7 +72,8 @@ pub fn crowded(queues: &[Queue], is_scheduled: bool) -> Option<Finding> {
         None if is_scheduled => (
             "for a ground station".to_owned(),
             "further messages are refused",
-            "they will be sent during the next contacts; `orbweave messages` lists the topics".to_owned(),
+            "the messages will be sent during the next contacts; `orbweave messages` lists the topics"
+                .to_owned(),
         ),
         None => (
             "without a subscriber".to_owned(),

@@ -1,4 +1,4 @@
-//! Pairs of live members that cannot reach each other, found by comparing the links of several nodes.
+//! Finds pairs of live members that cannot reach each other, by comparing the links of several nodes.
 
 use super::{format_names, restart_command};
 use minicbor::{Decode, Encode};
@@ -6,8 +6,8 @@ use orbweave_api::finding::Finding;
 use orbweave_model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of causes for which a finding is reported.
-const CAUSES_SHOWN: usize = 5;
+/// Maximum number of findings about unreachable pairs of members. Each finding covers one cause.
+const CAUSES_SHOWN_MAX: usize = 5;
 
 /// A node's response to a query for its links.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -15,29 +15,31 @@ const CAUSES_SHOWN: usize = 5;
 pub struct LinkList {
     /// Whether the node relays for other members.
     #[n(0)]
-    pub relays: bool,
+    pub is_relay: bool,
     /// The peers to which the node has a working path.
     #[n(1)]
-    pub linked: BTreeSet<NodeId>,
+    pub linked_peers: BTreeSet<NodeId>,
 }
 
 /// The links of this node and of the peers that it queried.
 #[derive(Debug, Clone, Default)]
 pub struct LinkSurvey {
-    /// The members that should all be linked to each other: those of this zone that are always connected.
+    /// The members that should all be linked to each other: the members of this zone that are not on
+    /// scheduled links.
     pub members: BTreeSet<NodeId>,
     /// The link lists of the peers that responded and of this node.
-    pub links: BTreeMap<NodeId, LinkList>,
-    /// Peers of an older version that do not support the query. They neither relay nor use relays.
-    pub older: BTreeSet<NodeId>,
+    pub links_by_node: BTreeMap<NodeId, LinkList>,
+    /// Peers that run an older version, which does not support the link query. Such peers neither relay nor
+    /// use relays.
+    pub older_version_peers: BTreeSet<NodeId>,
 }
 
-/// Why no member relays between two nodes.
+/// The reason why no member relays traffic between two nodes that cannot reach each other directly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Cause {
+pub enum UnreachableCause {
     /// The given member reaches both nodes, but runs with `--no-relay`.
-    NoRelay(NodeId),
-    /// The given node of the pair runs an older version.
+    RelayDisabled(NodeId),
+    /// The given node, which is one of the pair, runs an older version that cannot use a relay.
     OlderVersion(NodeId),
     /// The given member reaches both nodes and has relaying enabled, so the cause is unknown.
     Unknown(NodeId),
@@ -46,17 +48,19 @@ pub enum Cause {
 impl LinkSurvey {
     /// Returns the pairs of members that have no path to each other although a third node reaches both. The
     /// lower ID of a pair comes first.
-    pub fn unreachable_pairs(&self) -> BTreeMap<(NodeId, NodeId), Cause> {
+    pub fn unreachable_pairs(&self) -> BTreeMap<(NodeId, NodeId), UnreachableCause> {
         let mut pairs = BTreeMap::new();
-        for (a, links_of_a) in self.links.iter().filter(|(node, _)| self.members.contains(node)) {
-            for b in self.members.iter().filter(|b| *b != a && !links_of_a.linked.contains(b)) {
-                let between =
-                    self.links.iter().filter(|(_, list)| list.linked.contains(a) && list.linked.contains(b));
-                let Some((third, list)) = between.max_by_key(|(_, list)| list.relays) else { continue };
-                let cause = match list.relays {
-                    _ if self.older.contains(b) => Cause::OlderVersion(*b),
-                    false => Cause::NoRelay(*third),
-                    true => Cause::Unknown(*third),
+        for (a, links_of_a) in self.links_by_node.iter().filter(|(node, _)| self.members.contains(node)) {
+            for b in self.members.iter().filter(|b| *b != a && !links_of_a.linked_peers.contains(b)) {
+                let between = self
+                    .links_by_node
+                    .iter()
+                    .filter(|(_, list)| list.linked_peers.contains(a) && list.linked_peers.contains(b));
+                let Some((third, list)) = between.max_by_key(|(_, list)| list.is_relay) else { continue };
+                let cause = match list.is_relay {
+                    _ if self.older_version_peers.contains(b) => UnreachableCause::OlderVersion(*b),
+                    false => UnreachableCause::RelayDisabled(*third),
+                    true => UnreachableCause::Unknown(*third),
                 };
                 pairs.insert((*a.min(b), *a.max(b)), cause);
             }
@@ -64,13 +68,14 @@ impl LinkSurvey {
         pairs
     }
 
-    /// Warns if some members are unreachable and `me` has peers of an older version. Those peers may reach
-    /// the members, but cannot report it.
-    pub fn older_relays(&self, me: NodeId, name: impl Fn(NodeId) -> String) -> Option<Finding> {
-        let is_linked = |node: &NodeId| self.links.values().any(|list| list.linked.contains(node));
+    /// Warns if some members are unreachable and the node `me` has peers of an older version. Those peers may
+    /// be able to reach the members, but can neither report their links nor relay.
+    pub fn older_peers_finding(&self, me: NodeId, name: impl Fn(NodeId) -> String) -> Option<Finding> {
+        let is_linked =
+            |node: &NodeId| self.links_by_node.values().any(|list| list.linked_peers.contains(node));
         let missing = self.members.iter().filter(|node| **node != me && !is_linked(node));
         let missing: Vec<String> = missing.map(|node| name(*node)).collect();
-        let older: Vec<String> = self.older.iter().map(|node| name(*node)).collect();
+        let older: Vec<String> = self.older_version_peers.iter().map(|node| name(*node)).collect();
         let (_, first) = (missing.first()?, older.first()?);
         let what = format!(
             "there is no path to {}, and {} cannot relay because of an older version",
@@ -78,22 +83,23 @@ impl LinkSurvey {
             format_names(&older)
         );
         let fix = format!(
-            "on {first}: if `orbweave nodes` lists them as alive, install this version and restart the node"
+            "on {first}: if `orbweave nodes` lists the unreachable members as alive, install this version \
+             and restart the node"
         );
         Some(Finding::warning("unreachable-pair", what, fix))
     }
 }
 
-/// Returns one finding for each cause of unreachable pairs.
+/// Returns findings for pairs of members that cannot reach each other, one finding per cause.
 pub fn findings(
-    pairs: &BTreeMap<(NodeId, NodeId), Cause>,
+    pairs: &BTreeMap<(NodeId, NodeId), UnreachableCause>,
     me: NodeId,
     name: impl Fn(NodeId) -> String,
 ) -> Vec<Finding> {
     let name = |node: NodeId| if node == me { "this node".to_owned() } else { name(node) };
-    let mut by_cause = BTreeMap::<Cause, Vec<(NodeId, NodeId)>>::new();
+    let mut by_cause = BTreeMap::<UnreachableCause, Vec<(NodeId, NodeId)>>::new();
     pairs.iter().for_each(|(pair, cause)| by_cause.entry(*cause).or_default().push(*pair));
-    let finding = |(cause, pairs): (Cause, Vec<(NodeId, NodeId)>)| {
+    let finding = |(cause, pairs): (UnreachableCause, Vec<(NodeId, NodeId)>)| {
         let (a, b) = pairs.first()?;
         let mut names = [*a, *b].map(|node| (node != me, name(node)));
         names.sort();
@@ -102,15 +108,15 @@ pub fn findings(
             all => format!(" (one of {all} such pairs)"),
         };
         let (why, fix) = match cause {
-            Cause::NoRelay(third) => (
+            UnreachableCause::RelayDisabled(third) => (
                 format!("{} reaches both but runs with --no-relay", name(third)),
                 enable_relay_fix((third != me).then(|| name(third)).as_deref()),
             ),
-            Cause::OlderVersion(node) => (
+            UnreachableCause::OlderVersion(node) => (
                 format!("{} runs an older version that cannot use a relay", name(node)),
                 format!("on {}: install this version, then orbweave down && orbweave up -d", name(node)),
             ),
-            Cause::Unknown(third) => (
+            UnreachableCause::Unknown(third) => (
                 format!("no relayed path is in use although {} reaches both", name(third)),
                 format!("on {}: orbweave doctor, which also detects a node of an older version", name(third)),
             ),
@@ -119,7 +125,7 @@ pub fn findings(
         let what = format!("{a} and {b} cannot reach each other{more}: there is no direct path, and {why}");
         Some(Finding::warning("unreachable-pair", what, fix))
     };
-    by_cause.into_iter().filter_map(finding).take(CAUSES_SHOWN).collect()
+    by_cause.into_iter().filter_map(finding).take(CAUSES_SHOWN_MAX).collect()
 }
 
 /// Returns the fix that enables relaying on `member`, or on this node if `member` is `None`.
@@ -143,10 +149,10 @@ mod tests {
     /// Builds a survey of the members a, b and c. Each response is a node, whether it relays, and its peers.
     fn survey(responses: &[(char, bool, &str)], older: &str) -> LinkSurvey {
         let ids = |names: &str| names.chars().map(id).collect();
-        let links = responses
-            .iter()
-            .map(|(node, relays, linked)| (id(*node), LinkList { relays: *relays, linked: ids(linked) }));
-        LinkSurvey { members: ids("abc"), links: links.collect(), older: ids(older) }
+        let links = responses.iter().map(|(node, relays, linked)| {
+            (id(*node), LinkList { is_relay: *relays, linked_peers: ids(linked) })
+        });
+        LinkSurvey { members: ids("abc"), links_by_node: links.collect(), older_version_peers: ids(older) }
     }
 
     fn findings_for(survey: &LinkSurvey, me: char) -> Vec<Finding> {
@@ -160,7 +166,7 @@ mod tests {
             []
         );
         let dead = survey(&[('a', true, "b"), ('b', false, "a")], "");
-        assert_eq!((findings_for(&dead, 'b'), dead.older_relays(id('b'), name)), (Vec::new(), None));
+        assert_eq!((findings_for(&dead, 'b'), dead.older_peers_finding(id('b'), name)), (Vec::new(), None));
     }
 
     #[test]
@@ -182,8 +188,8 @@ mod tests {
         assert!(
             findings_for(&at_end, 'b')[0].what.ends_with("c runs an older version that cannot use a relay")
         );
-        assert_eq!(at_end.older_relays(id('b'), name), None);
-        let in_middle = survey(&[('a', true, "b")], "b").older_relays(id('a'), name).unwrap();
+        assert_eq!(at_end.older_peers_finding(id('b'), name), None);
+        let in_middle = survey(&[('a', true, "b")], "b").older_peers_finding(id('a'), name).unwrap();
         assert_eq!(in_middle.what, "there is no path to c, and b cannot relay because of an older version");
     }
 

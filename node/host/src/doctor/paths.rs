@@ -8,22 +8,24 @@ use orbweave_input::address::is_private;
 use orbweave_input::words::bytes;
 use std::net::{IpAddr, SocketAddr};
 
-/// Reports a NAT. It is never a problem in itself.
-pub fn nat(network: &NetworkView) -> Option<Finding> {
+/// Returns an informational finding if this node is behind a NAT. A NAT alone is never reported as a problem.
+pub fn nat_finding(network: &NetworkView) -> Option<Finding> {
     let consequence = match network.nat {
         Nat::Consistent | Nat::Undetermined => {
-            "links use hole punching or a relay where peers cannot dial it"
+            "links use hole punching or a relay where peers cannot dial this node"
         }
         Nat::Symmetric => "links to other nodes behind NAT may need a relay",
         _ => return None,
     };
-    Some(Finding::ok("nat", format!("this node is behind NAT ({}); {consequence}", network.nat_text())))
+    Some(Finding::ok("nat", format!("this node is behind NAT ({}); {consequence}", network.describe_nat())))
 }
 
-/// Removes the failed attempts to reach this node that its NAT explains, because opening a port on this
-/// machine would not help. An address from `--advertise` is expected to work. `own` contains the published
-/// addresses.
-pub fn without_nat_failures(
+/// Removes from `attempts` the failed connection attempts that this node's NAT explains, because opening a
+/// port on this machine would not help. Returns an informational finding about them.
+///
+/// Failed attempts on an address from `--advertise` are kept, because such an address is expected to work.
+/// `own` contains this node's published addresses.
+pub fn extract_nat_failures(
     attempts: &mut Vec<Sight>,
     nat: Nat,
     own: &[SocketAddr],
@@ -63,7 +65,7 @@ pub fn without_nat_failures(
 }
 
 /// Reports the links that are not direct, and live members without a path.
-pub fn indirect_paths(peers: &[PeerPathView]) -> Vec<Finding> {
+pub fn indirect_path_findings(peers: &[PeerPathView]) -> Vec<Finding> {
     let peers_with = |kind: PathKind| peers.iter().filter(move |peer| peer.path.kind == kind);
     let mut found = Vec::new();
     let tcp: Vec<String> = peers_with(PathKind::Tcp).map(|peer| peer.name.clone()).collect();
@@ -75,7 +77,8 @@ pub fn indirect_paths(peers: &[PeerPathView]) -> Vec<Finding> {
         );
         found.push(Finding::ok("udp-blocked", what));
     }
-    let relayed = peers_with(PathKind::Relayed).map(|peer| format!("{} {}", peer.name, peer.path.summary()));
+    let relayed =
+        peers_with(PathKind::Relayed).map(|peer| format!("{} {}", peer.name, peer.path.format_summary()));
     let relayed: Vec<String> = relayed.collect();
     if !relayed.is_empty() {
         found.push(Finding::ok(
@@ -100,7 +103,7 @@ pub fn indirect_paths(peers: &[PeerPathView]) -> Vec<Finding> {
 }
 
 /// Reports that this node's relay dropped packets recently.
-pub fn relay_drops(dropped_packets: u64, limit_bytes_per_s: u64) -> Finding {
+pub fn relay_drops_finding(dropped_packets: u64, limit_bytes_per_s: u64) -> Finding {
     let what = format!(
         "this node's relay is dropping packets at its limit of {}/s for each peer ({dropped_packets} since the start)",
         bytes(limit_bytes_per_s)
@@ -112,9 +115,9 @@ pub fn relay_drops(dropped_packets: u64, limit_bytes_per_s: u64) -> Finding {
     Finding::warning("relay-limit", what, fix)
 }
 
-/// Reports that a name from `flag` (`--advertise` or `--peer`) does not resolve. `error` is `None` while the
-/// first lookup is still running.
-pub fn unresolved(flag: &str, name: &str, error: Option<&str>) -> Finding {
+/// Reports that a DNS name given with `flag` (`--advertise` or `--peer`) does not resolve. `error` is `None`
+/// while the first lookup is still running.
+pub fn unresolved_name_finding(flag: &str, name: &str, error: Option<&str>) -> Finding {
     let error = error.unwrap_or("the name server has not responded yet");
     let what = format!("{name}, from --{flag}, does not resolve: {error}");
     let fix = format!(
@@ -124,19 +127,19 @@ pub fn unresolved(flag: &str, name: &str, error: Option<&str>) -> Finding {
     Finding::warning("dns", what, fix)
 }
 
-/// Reports that a name from `--peer` did not resolve, although the link works. The name is not looked up
-/// again while the link is up.
-pub fn unresolved_but_linked(name: &str) -> Finding {
+/// Reports that a DNS name given with `--peer` did not resolve, although the link to that peer works. The
+/// name is not looked up again while the link is up.
+pub fn unresolved_but_linked_finding(name: &str) -> Finding {
     Finding::ok(
         "dns",
         format!("{name}, from --peer, did not resolve; that node is linked at another address"),
     )
 }
 
-/// Reports that peers observe this node at a public IP address, and that none observes the advertised address
-/// of the same family. This is only a note, because a load balancer or a separate gateway for outgoing
-/// traffic has the same effect.
-pub fn advertised_ip_mismatch(advertised: &[SocketAddr], observed: &[SocketAddr]) -> Option<Finding> {
+/// Reports that peers observe this node at a public IP address that differs from its advertised address of
+/// the same IP family. The finding is only informational, because a load balancer or a separate gateway for
+/// outgoing traffic has the same effect.
+pub fn advertised_ip_mismatch_finding(advertised: &[SocketAddr], observed: &[SocketAddr]) -> Option<Finding> {
     let public = |addresses: &[SocketAddr], is_ipv4: bool| -> Vec<IpAddr> {
         let ips = addresses.iter().map(|address| address.ip().to_canonical());
         ips.filter(|ip| !is_private(*ip) && ip.is_ipv4() == is_ipv4).collect()
@@ -152,14 +155,14 @@ pub fn advertised_ip_mismatch(advertised: &[SocketAddr], observed: &[SocketAddr]
     })
 }
 
-/// Returns whether loss of UDP packets can explain a missing response on this path. Other findings cover the
-/// other kinds of path.
+/// Returns whether loss of UDP packets can explain a missing response on this path, which holds for direct
+/// and relayed paths. Other findings cover the other kinds of path.
 pub fn may_lose_udp(path: Option<&PathView>) -> bool {
     path.is_some_and(|path| matches!(path.kind, PathKind::Direct | PathKind::Relayed))
 }
 
 /// Reports the result of `--port-mapping`: the router's addresses for UDP and TCP, or the error.
-pub fn port_mapping(
+pub fn port_mapping_finding(
     result: Result<(Option<SocketAddr>, Option<SocketAddr>), &str>,
     mesh_port: u16,
 ) -> Finding {
@@ -173,10 +176,12 @@ pub fn port_mapping(
         Err(error) => warning(format!("port mapping failed: {error}")),
         Ok((None, _)) => warning("port mapping failed for UDP".to_owned()),
         Ok((Some(udp), _)) if is_private(udp.ip()) => {
-            let what =
-                format!("the router mapped {udp}, a private address: there is another NAT in front of it");
+            let what = format!(
+                "the router mapped {udp}, a private address: there is another NAT in front of the \
+                     router"
+            );
             let fix = format!(
-                "the mapping helps only within that network; to remove it: {}",
+                "the mapping helps only within that private network; to remove the mapping: {}",
                 restart_command("--forget port-mapping")
             );
             Finding::warning("port-mapping", what, fix)
@@ -212,9 +217,9 @@ mod tests {
             observed: vec![address_of("203.0.113.2:4000")],
             ..NetworkView::default()
         };
-        assert_eq!((nat(&network(Nat::None)), nat(&network(Nat::Unknown))), (None, None));
+        assert_eq!((nat_finding(&network(Nat::None)), nat_finding(&network(Nat::Unknown))), (None, None));
         for (kind, text) in [(Nat::Consistent, "at 203.0.113.2:4000"), (Nat::Symmetric, "symmetric")] {
-            let found = nat(&network(kind)).unwrap();
+            let found = nat_finding(&network(kind)).unwrap();
             assert!(!found.is_wrong() && found.what.contains(text), "{found:?}");
         }
     }
@@ -224,7 +229,7 @@ mod tests {
         let (public, lan) = (address_of("203.0.113.2:8081"), address_of("192.168.1.20:8081"));
         let is_excused = |address, nat, own: &[SocketAddr], advertised: &[SocketAddr]| {
             let mut sights = vec![Sight { peer: "a".to_owned(), address, reach: Reach::default() }];
-            let note = without_nat_failures(&mut sights, nat, own, advertised);
+            let note = extract_nat_failures(&mut sights, nat, own, advertised);
             assert_eq!(note.is_some(), sights.is_empty());
             note.is_some()
         };
@@ -237,8 +242,8 @@ mod tests {
 
     #[test]
     fn a_working_tcp_fallback_is_a_note() {
-        assert_eq!(indirect_paths(&[peer("a", PathKind::Direct)]), []);
-        let [note] = &indirect_paths(&[peer("c", PathKind::Tcp)])[..] else { panic!("one finding") };
+        assert_eq!(indirect_path_findings(&[peer("a", PathKind::Direct)]), []);
+        let [note] = &indirect_path_findings(&[peer("c", PathKind::Tcp)])[..] else { panic!("one finding") };
         assert!(note.level == Level::Ok && note.what.starts_with("UDP is blocked"), "{note:?}");
     }
 
@@ -251,24 +256,26 @@ mod tests {
     #[test]
     fn an_advertised_ip_is_compared_with_observed_public_ones_of_its_family() {
         let (given, other) = (address_of("192.0.2.1:8081"), address_of("203.0.113.2:4000"));
-        let note = advertised_ip_mismatch(&[given], &[other]).unwrap();
+        let note = advertised_ip_mismatch_finding(&[given], &[other]).unwrap();
         assert!(note.what.contains("advertises 192.0.2.1, but peers see it at 203.0.113.2"), "{note:?}");
-        assert_eq!(advertised_ip_mismatch(&[given], &[other, address_of("192.0.2.1:4000")]), None);
+        assert_eq!(advertised_ip_mismatch_finding(&[given], &[other, address_of("192.0.2.1:4000")]), None);
         assert_eq!(
-            advertised_ip_mismatch(
+            advertised_ip_mismatch_finding(
                 &[given],
                 &[address_of("10.0.0.1:8081"), address_of("[2001:db8::1]:8081")]
             ),
             None
         );
-        assert_eq!(advertised_ip_mismatch(&[address_of("10.0.0.1:8081")], &[other]), None);
+        assert_eq!(advertised_ip_mismatch_finding(&[address_of("10.0.0.1:8081")], &[other]), None);
     }
 
     #[test]
     fn a_relayed_link_is_healthy_and_a_refused_one_names_the_relay() {
         let (mut relayed, mut refused) = (peer("c", PathKind::Relayed), peer("d", PathKind::None));
         (relayed.path.via_name, refused.path.refused_by) = (Some("a".to_owned()), Some("b".to_owned()));
-        let [note, warning] = &indirect_paths(&[relayed, refused])[..] else { panic!("two findings") };
+        let [note, warning] = &indirect_path_findings(&[relayed, refused])[..] else {
+            panic!("two findings")
+        };
         assert!(!note.is_wrong() && note.what.ends_with("c via a"), "{note:?}");
         assert!(warning.what.starts_with("this node and d") && warning.what.contains("and b, or a member"));
         assert!(warning.fix.as_ref().unwrap().starts_with("on b: "), "{warning:?}");
@@ -277,10 +284,10 @@ mod tests {
     #[test]
     fn a_port_mapping_is_healthy_only_with_a_public_udp_address() {
         let (public, private) = (Some(address_of("203.0.113.2:8081")), Some(address_of("100.64.0.2:8081")));
-        assert!(!port_mapping(Ok((public, None)), 8081).is_wrong());
+        assert!(!port_mapping_finding(Ok((public, None)), 8081).is_wrong());
         for result in [Ok((None, public)), Ok((private, private)), Err("no gateway")] {
-            assert!(port_mapping(result, 8081).is_wrong(), "{result:?}");
+            assert!(port_mapping_finding(result, 8081).is_wrong(), "{result:?}");
         }
-        assert!(relay_drops(7, 1 << 20).fix.unwrap().ends_with("--relay-limit 2Mi"));
+        assert!(relay_drops_finding(7, 1 << 20).fix.unwrap().ends_with("--relay-limit 2Mi"));
     }
 }

@@ -8,9 +8,9 @@ use orbweave_model::WorkloadName;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub const CODE: &str = "provider-failing";
+pub const PROVIDER_FAILING_CODE: &str = "provider-failing";
 /// Minimum interval between reports of a provider that fails repeatedly.
-const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+const OUTAGE_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 type ProviderKey = (WorkloadName, String);
 
@@ -34,10 +34,11 @@ pub fn findings(mut outages: Vec<OutageView>) -> Vec<Finding> {
         let nodes: Vec<String> = all.iter().map(|outage| outage.node.clone()).collect();
         let first = OutageView { node: format_names(&nodes), ..all.first()?.clone() };
         let fix = format!(
-            "check the server and its login; or change the provider: orbweave provider set {} {}=ADDRESS --secret NAME",
+            "check the provider's server and its login; or change the provider: orbweave provider set {} \
+             {}=ADDRESS --secret NAME",
             first.workload, first.name
         );
-        Some(Finding::error(CODE, format_outage(&first), fix))
+        Some(Finding::error(PROVIDER_FAILING_CODE, format_outage(&first), fix))
     };
     outages.chunk_by(|one, other| provider_key(one) == provider_key(other)).filter_map(finding).collect()
 }
@@ -48,24 +49,24 @@ pub enum Change {
     Ended(OutageView),
 }
 
-/// Derives events from successive lists of outages.
+/// A tracker that compares successive lists of provider outages, to detect when each outage starts and ends.
 #[derive(Debug, Default)]
-pub struct Tracker {
-    /// For each provider, the uptime at which the start of an outage was last reported, and that outage until
-    /// its end is reported.
-    reported: BTreeMap<ProviderKey, (Duration, Option<OutageView>)>,
+pub struct OutageTracker {
+    /// For each provider, the node's uptime when the start of an outage was last reported, and the outage
+    /// itself if its end has not been reported yet.
+    reported_outages: BTreeMap<ProviderKey, (Duration, Option<OutageView>)>,
 }
 
-impl Tracker {
+impl OutageTracker {
     pub fn update(&mut self, outages: Vec<OutageView>, uptime: Duration) -> Vec<Change> {
         let mut changes = Vec::new();
-        for (known, (_, open)) in &mut self.reported {
+        for (known, (_, open)) in &mut self.reported_outages {
             let has_ended = outages.iter().all(|outage| provider_key(outage) != *known);
             changes.extend(open.take_if(|_| has_ended).map(Change::Ended));
         }
-        self.reported.retain(|_, (at, open)| open.is_some() || uptime < *at + REPORT_INTERVAL);
+        self.reported_outages.retain(|_, (at, open)| open.is_some() || uptime < *at + OUTAGE_REPORT_INTERVAL);
         for outage in outages {
-            self.reported.entry(provider_key(&outage)).or_insert_with(|| {
+            self.reported_outages.entry(provider_key(&outage)).or_insert_with(|| {
                 changes.push(Change::Started(outage.clone()));
                 (uptime, Some(outage))
             });
@@ -91,7 +92,7 @@ mod tests {
 
     #[test]
     fn a_provider_that_flaps_is_reported_once_a_minute() {
-        let mut tracker = Tracker::default();
+        let mut tracker = OutageTracker::default();
         let mut update = |second: u64| {
             let outages = if second % 10 < 5 { vec![outage("a", 1)] } else { Vec::new() };
             tracker.update(outages, Duration::from_secs(second)).pop().map(|change| (second, change))

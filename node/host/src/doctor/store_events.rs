@@ -1,68 +1,70 @@
-//! Derives events about replicated data by comparing successive reports.
+//! Derives events about replicated data by comparing successive reports on the voter groups.
 //!
-//! The event kinds are a released enum, so this module reuses three of them: `trouble` for a problem,
-//! `handed-over` for the start and the end of a change of voters, and `member-up` when voters return.
+//! The event kinds are an enum in the released API, so this module reuses three of them: `trouble` for a
+//! problem, `handed-over` for the start and the end of a change of voters, and `member-up` when voters
+//! return.
 
 use super::format_names;
 use super::stores::{self, describe_data};
 use orbweave_api::event::{Event, EventKind};
 use orbweave_api::finding::Finding;
-use orbweave_api::voters::advice::names;
+use orbweave_api::voters::advice::matching_voter_names;
 use orbweave_api::voters::{GroupView, Health, NEARLY_FULL_PERCENT, VoterView};
 use orbweave_model::{NodeId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Period after startup in which health is not reported, because voters count as unreachable until they are
-/// first seen.
+/// Period after startup in which the health of stores is not reported, because voters count as unreachable
+/// until they are first seen.
 const STARTUP_GRACE_PERIOD: Duration = Duration::from_secs(10);
-/// Minimum time for which a health state must last to be reported.
-const STABLE_FOR: Duration = Duration::from_secs(2);
-/// Fill level below which a store must drop before it is reported as nearly full again.
-const REARM_PERCENT: u64 = NEARLY_FULL_PERCENT - 5;
+/// Minimum time for which a voter group's health state must last before it is reported.
+const HEALTH_STABLE_PERIOD: Duration = Duration::from_secs(2);
+/// Fill level, in percent, below which a nearly full store must drop before it can be reported as nearly full
+/// again.
+const NEARLY_FULL_RESET_PERCENT: u64 = NEARLY_FULL_PERCENT - 5;
 
-/// The reported state of all groups.
+/// A tracker of the last reported state of each voter group, used to emit an event when the state changes.
 #[derive(Debug, Default)]
-pub struct Tracker {
-    groups: BTreeMap<WorkloadName, ReportedState>,
+pub struct StoreEventTracker {
+    state_by_workload: BTreeMap<WorkloadName, ReportedGroupState>,
 }
 
 #[derive(Debug)]
-struct ReportedState {
-    health: Health,
-    /// The latest health state, and the uptime at which it started.
-    observed: (Health, Duration),
-    /// The voters after the last completed change.
+struct ReportedGroupState {
+    reported_health: Health,
+    /// The group's most recently observed health, and the node's uptime when the group entered that state.
+    observed_health: (Health, Duration),
+    /// The group's voters after the last completed change of voters.
     voters: BTreeSet<NodeId>,
-    /// The target of the change in progress.
-    target: Option<BTreeSet<NodeId>>,
+    /// The new set of voters, if a change of voters is in progress.
+    target_voters: Option<BTreeSet<NodeId>>,
     /// Whether the voters have changed since the health was last reported.
-    has_moved: bool,
-    lost_objects: u64,
-    has_old_voter: bool,
-    /// Nearly full stores, by name and whether they are containers.
-    full: BTreeSet<(String, bool)>,
+    have_voters_changed: bool,
+    lost_object_count: u64,
+    has_outdated_voter: bool,
+    /// The stores that have been reported as nearly full, each as its name and whether it is a container.
+    nearly_full_stores: BTreeSet<(String, bool)>,
 }
 
-/// An event without its time and origin.
-type Change = (EventKind, String, Option<String>);
+/// The kind, text and cause of an event, without its time and originating node.
+type EventParts = (EventKind, String, Option<String>);
 
 fn voter_ids(voters: &[VoterView]) -> BTreeSet<NodeId> {
     voters.iter().map(|voter| voter.id).collect()
 }
 
-fn trouble_event(finding: Finding) -> Change {
+fn trouble_event(finding: Finding) -> EventParts {
     (EventKind::Trouble, finding.what, finding.fix)
 }
 
-impl Tracker {
+impl StoreEventTracker {
     /// Returns the events that have occurred since the previous call.
     pub fn update(&mut self, groups: &[GroupView], node: NodeId, at_ms: u64, uptime: Duration) -> Vec<Event> {
-        let mut previous = std::mem::take(&mut self.groups);
+        let mut previous = std::mem::take(&mut self.state_by_workload);
         let mut events = Vec::new();
         for group in groups {
             let mut reported =
-                previous.remove(&group.workload).unwrap_or_else(|| ReportedState::new(group, uptime));
+                previous.remove(&group.workload).unwrap_or_else(|| ReportedGroupState::new(group, uptime));
             let changes =
                 reported.update_voters(group).into_iter().chain(reported.update_health(group, uptime));
             events.extend(changes.chain(reported.update_contents(group)).map(|(kind, text, cause)| Event {
@@ -70,39 +72,39 @@ impl Tracker {
                 cause,
                 ..Event::new(at_ms, node, kind, text)
             }));
-            self.groups.insert(group.workload.clone(), reported);
+            self.state_by_workload.insert(group.workload.clone(), reported);
         }
         events
     }
 }
 
-impl ReportedState {
+impl ReportedGroupState {
     fn new(group: &GroupView, uptime: Duration) -> Self {
         Self {
-            health: Health::Healthy,
-            observed: (group.health, uptime),
+            reported_health: Health::Healthy,
+            observed_health: (group.health, uptime),
             voters: voter_ids(&group.voters),
-            target: None,
-            has_moved: false,
-            lost_objects: 0,
-            has_old_voter: false,
-            full: BTreeSet::new(),
+            target_voters: None,
+            have_voters_changed: false,
+            lost_object_count: 0,
+            has_outdated_voter: false,
+            nearly_full_stores: BTreeSet::new(),
         }
     }
 
-    fn update_voters(&mut self, group: &GroupView) -> Option<Change> {
-        let format_voters = |voters: &[VoterView]| format_names(&names(voters, |_| true));
+    fn update_voters(&mut self, group: &GroupView) -> Option<EventParts> {
+        let format_voters = |voters: &[VoterView]| format_names(&matching_voter_names(voters, |_| true));
         let text = if let Some(change) = &group.change {
             let target = voter_ids(&change.to);
-            if self.target.replace(target.clone()) == Some(target) {
+            if self.target_voters.replace(target.clone()) == Some(target) {
                 return None;
             }
             format!("{} is moving to {}", describe_data(group), format_voters(&change.to))
         } else {
             // A small store can move between two reports.
-            let (was_moving, voters) = (self.target.take().is_some(), voter_ids(&group.voters));
+            let (was_moving, voters) = (self.target_voters.take().is_some(), voter_ids(&group.voters));
             if voters != self.voters {
-                (self.voters, self.has_moved) = (voters, true);
+                (self.voters, self.have_voters_changed) = (voters, true);
                 format!("{} has moved to {}", describe_data(group), format_voters(&group.voters))
             } else if was_moving {
                 format!("{} stays on {}", describe_data(group), format_voters(&group.voters))
@@ -113,15 +115,15 @@ impl ReportedState {
         Some((EventKind::HandedOver, text, None))
     }
 
-    fn update_health(&mut self, group: &GroupView, uptime: Duration) -> Option<Change> {
-        if self.observed.0 != group.health {
-            self.observed = (group.health, uptime);
+    fn update_health(&mut self, group: &GroupView, uptime: Duration) -> Option<EventParts> {
+        if self.observed_health.0 != group.health {
+            self.observed_health = (group.health, uptime);
         }
-        if uptime < STARTUP_GRACE_PERIOD || uptime < self.observed.1 + STABLE_FOR {
+        if uptime < STARTUP_GRACE_PERIOD || uptime < self.observed_health.1 + HEALTH_STABLE_PERIOD {
             return None;
         }
-        let has_moved = std::mem::take(&mut self.has_moved);
-        if std::mem::replace(&mut self.health, group.health) == group.health {
+        let has_moved = std::mem::take(&mut self.have_voters_changed);
+        if std::mem::replace(&mut self.reported_health, group.health) == group.health {
             return None;
         }
         if group.health != Health::Healthy {
@@ -131,23 +133,25 @@ impl ReportedState {
         Some((kind, format!("{} has all {} copies", describe_data(group), group.copies), None))
     }
 
-    fn update_contents(&mut self, group: &GroupView) -> Vec<Change> {
+    fn update_contents(&mut self, group: &GroupView) -> Vec<EventParts> {
         let mut found = Vec::new();
-        if std::mem::replace(&mut self.lost_objects, group.lost_objects) < group.lost_objects {
-            found.extend(stores::lost_objects(group));
+        if std::mem::replace(&mut self.lost_object_count, group.lost_objects) < group.lost_objects {
+            found.extend(stores::lost_objects_finding(group));
         }
-        let old = stores::old_voters(std::slice::from_ref(group));
-        if !std::mem::replace(&mut self.has_old_voter, old.is_some()) {
+        let old = stores::outdated_voters_finding(std::slice::from_ref(group));
+        if !std::mem::replace(&mut self.has_outdated_voter, old.is_some()) {
             found.extend(old);
         }
-        let was_full = std::mem::take(&mut self.full);
-        for store in group.stores.iter().filter(|store| store.fill_percent() >= Some(REARM_PERCENT)) {
+        let was_full = std::mem::take(&mut self.nearly_full_stores);
+        for store in
+            group.stores.iter().filter(|store| store.fill_percent() >= Some(NEARLY_FULL_RESET_PERCENT))
+        {
             let key = (store.name.clone(), store.container);
             if was_full.contains(&key) {
-                self.full.insert(key);
+                self.nearly_full_stores.insert(key);
             } else if store.is_nearly_full() && !group.deleted {
-                found.push(stores::nearly_full(group, store));
-                self.full.insert(key);
+                found.push(stores::nearly_full_finding(group, store));
+                self.nearly_full_stores.insert(key);
             }
         }
         found.into_iter().map(trouble_event).collect()
@@ -161,7 +165,7 @@ mod tests {
 
     /// Feeds each group for some seconds, and returns the events as `second kind text`.
     fn events(phases: &[(u64, &GroupView)]) -> Vec<String> {
-        let mut tracker = Tracker::default();
+        let mut tracker = StoreEventTracker::default();
         let reports = phases.iter().flat_map(|(seconds, group)| (0..*seconds).map(move |_| (*group).clone()));
         let step =
             |(second, group)| tracker.update(&[group], NodeId([1; 32]), second, Duration::from_secs(second));

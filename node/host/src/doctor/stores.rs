@@ -2,38 +2,40 @@
 
 use super::format_names;
 use orbweave_api::finding::{Finding, Level};
-use orbweave_api::voters::advice::{advice, names, upgrade};
+use orbweave_api::voters::advice::{advice_for_obstacle, matching_voter_names, upgrade_instructions};
 use orbweave_api::voters::{GroupKind, GroupView, Health, Obstacle, UsageView, VoterState};
 use orbweave_input::words::bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Finding code for data with too few copies because the mesh has too few nodes. It does not make `doctor`
-/// fail.
-pub const SINGLE_COPY: &str = "store-single-copy";
+/// The finding code for data that has too few copies because the mesh has too few nodes. A finding with this
+/// code does not make `doctor` fail.
+pub const SINGLE_COPY_CODE: &str = "store-single-copy";
 /// Prefix of all finding codes in this module.
 pub const CODE_PREFIX: &str = "store-";
 
-/// Maximum number of findings with the same code that are listed individually. One dead node can affect every
-/// store.
-const LISTED_MAX: usize = 5;
+/// Maximum number of findings with the same code that are listed individually. The rest are summarized,
+/// because one dead node can affect every store.
+const FINDINGS_PER_CODE_MAX: usize = 5;
 
-/// Returns a limited number of findings about all voter groups.
+/// Returns the findings about all voter groups. Findings with the same code are summarized if there are many.
 pub fn findings(groups: &[GroupView]) -> Vec<Finding> {
     let mut by_code = BTreeMap::<String, Vec<Finding>>::new();
-    for finding in groups.iter().flat_map(|group| problems(group).into_iter().chain(progress(group))) {
+    for finding in
+        groups.iter().flat_map(|group| group_problems(group).into_iter().chain(voter_change_finding(group)))
+    {
         by_code.entry(finding.code.clone()).or_default().push(finding);
     }
     let mut found = Vec::new();
     for mut same_code in by_code.into_values() {
-        let rest = same_code.split_off(same_code.len().min(LISTED_MAX));
+        let rest = same_code.split_off(same_code.len().min(FINDINGS_PER_CODE_MAX));
         found.extend(same_code);
         found.extend(rest.first().map(|first| Finding {
-            what: format!("the same applies to the data of {} more ({})", rest.len(), first.code),
+            what: format!("the same applies to the data of {} more workloads ({})", rest.len(), first.code),
             fix: first.is_wrong().then(|| "see `orbweave store ls`".to_owned()),
             ..first.clone()
         }));
     }
-    found.extend(old_voters(groups));
+    found.extend(outdated_voters_finding(groups));
     if !groups.is_empty() && found.iter().all(|finding| finding.level == Level::Ok) {
         found.push(Finding::ok("store-copies", "all stored data has all its copies"));
     }
@@ -41,16 +43,17 @@ pub fn findings(groups: &[GroupView]) -> Vec<Finding> {
 }
 
 /// Returns the problems of one voter group, the most severe first.
-pub fn problems(group: &GroupView) -> Vec<Finding> {
+pub fn group_problems(group: &GroupView) -> Vec<Finding> {
     let full = group.stores.iter().filter(|store| store.is_nearly_full() && !group.deleted);
-    let full = full.map(|store| nearly_full(group, store));
+    let full = full.map(|store| nearly_full_finding(group, store));
     let mut found: Vec<Finding> =
-        check_copies(group).into_iter().chain(lost_objects(group)).chain(full).collect();
+        check_copies(group).into_iter().chain(lost_objects_finding(group)).chain(full).collect();
     found.sort_by_key(|finding| std::cmp::Reverse(finding.level));
     found
 }
 
-/// Describes the group's data, for use as the subject of a sentence.
+/// Returns a phrase that names a voter group's data, such as "the data of NAME", for use as the subject of a
+/// sentence.
 pub fn describe_data(group: &GroupView) -> String {
     match group.kind {
         _ if group.deleted => format!("the kept data of {}", group.name),
@@ -65,12 +68,12 @@ pub(crate) fn check_copies(group: &GroupView) -> Option<Finding> {
     let (subject, copies, wanted) = (describe_data(group), group.copies, group.wanted);
     let missing = group.voters.iter().filter(|voter| voter.state != VoterState::Ready);
     let missing: Vec<String> =
-        missing.map(|voter| format!("{} is {}", voter.name, voter.state_text())).collect();
+        missing.map(|voter| format!("{} is {}", voter.name, voter.format_state())).collect();
     let missing = missing.join("; ");
     let (why, fix) = match (&group.change, group.obstacle) {
-        (_, Some(obstacle)) => (format!(", and {obstacle}"), advice(group, obstacle)),
+        (_, Some(obstacle)) => (format!(", and {obstacle}"), advice_for_obstacle(group, obstacle)),
         (Some(change), None) => {
-            (format!(", and a change of voters is at {} %", change.percent()), wait_advice(group))
+            (format!(", and a change of voters is at {} %", change.progress_percent()), wait_advice(group))
         }
         // Otherwise the set would be growing, or have an obstacle.
         (None, None) if group.health == Health::Unreplicated => (
@@ -87,7 +90,11 @@ pub(crate) fn check_copies(group: &GroupView) -> Option<Finding> {
             );
             let is_copying = group.voters.iter().filter(|voter| voter.state == VoterState::Copying).count();
             let is_temporary = copies + is_copying > group.voters.len() / 2;
-            let fix = if is_temporary { wait_advice(group) } else { advice(group, Obstacle::NoQuorum) };
+            let fix = if is_temporary {
+                wait_advice(group)
+            } else {
+                advice_for_obstacle(group, Obstacle::NoQuorum)
+            };
             Some(Finding::error("store-quorum", what, fix))
         }
         Health::Degraded => {
@@ -95,17 +102,17 @@ pub(crate) fn check_copies(group: &GroupView) -> Option<Finding> {
             Some(Finding::warning("store-degraded", what, fix))
         }
         Health::Unreplicated => {
-            let on = format_names(&names(&group.voters, |_| true));
+            let on = format_names(&matching_voter_names(&group.voters, |_| true));
             let count = if copies == 1 { "a single copy".to_owned() } else { format!("{copies} copies") };
             let is_expected = group.obstacle == Some(Obstacle::NoSpareNode) || copies >= wanted;
-            let code = if is_expected { SINGLE_COPY } else { "store-unreplicated" };
+            let code = if is_expected { SINGLE_COPY_CODE } else { "store-unreplicated" };
             Some(Finding::warning(code, format!("{subject} has only {count}, on {on}{why}"), fix))
         }
         Health::Healthy => {
-            let drained = names(&group.voters, |voter| voter.drained);
+            let drained = matching_voter_names(&group.voters, |voter| voter.drained);
             match group.obstacle? {
                 Obstacle::Maintenance => None,
-                // `old_voters` reports this once for all groups.
+                // `outdated_voters_finding` reports this once for all groups.
                 Obstacle::VotersTooOld if drained.is_empty() => None,
                 Obstacle::HistoryFull if drained.is_empty() => Some(Finding::warning(
                     "store-history",
@@ -127,24 +134,25 @@ fn wait_advice(group: &GroupView) -> String {
     format!("wait for the mesh to finish copying: `orbweave voters {}` shows the progress", group.name)
 }
 
-/// Reports the progress of a change of voters in a healthy group.
-fn progress(group: &GroupView) -> Option<Finding> {
+/// Reports the progress of a change of voters in a healthy voter group.
+fn voter_change_finding(group: &GroupView) -> Option<Finding> {
     let change = group.change.as_ref().filter(|_| group.health == Health::Healthy)?;
-    let to = format_names(&names(&change.to, |_| true));
+    let to = format_names(&matching_voter_names(&change.to, |_| true));
     Some(Finding::ok(
         "store-change",
-        format!("{} is moving to {to}: {} % copied", describe_data(group), change.percent()),
+        format!("{} is moving to {to}: {} % copied", describe_data(group), change.progress_percent()),
     ))
 }
 
-pub(crate) fn lost_objects(group: &GroupView) -> Option<Finding> {
+pub(crate) fn lost_objects_finding(group: &GroupView) -> Option<Finding> {
     let what =
         format!("{} lists {} object(s) whose bytes no voter has", describe_data(group), group.lost_objects);
-    let fix = "write them again or delete them, or restore them from an export with `orbweave store import`";
+    let fix = "write the objects again or delete them, or restore them from an export with `orbweave store \
+         import`";
     (group.lost_objects > 0).then(|| Finding::error("store-lost-objects", what, fix))
 }
 
-pub(crate) fn nearly_full(group: &GroupView, store: &UsageView) -> Finding {
+pub(crate) fn nearly_full_finding(group: &GroupView, store: &UsageView) -> Finding {
     let (kind, items) = if store.container { ("container", "objects") } else { ("store", "keys") };
     let subject = match group.kind {
         GroupKind::Stores => format!("the {kind} {:?} of {}", store.name, group.name),
@@ -156,15 +164,17 @@ pub(crate) fn nearly_full(group: &GroupView, store: &UsageView) -> Finding {
         format!("{subject} is {fill} % full ({} of {limit}); writes fail at the limit", bytes(store.bytes));
     let fix = match group.kind {
         GroupKind::Exclusive => format!("delete {items}"),
-        _ => format!("delete {items}, or raise its size in the manifest (`mesh: SIZE`) and deploy again"),
+        _ => {
+            format!("delete {items}, or raise the size limit in the manifest (`mesh: SIZE`) and deploy again")
+        }
     };
     Finding::warning("store-full", what, fix)
 }
 
-/// Reports voters whose release is too old to take part in automatic replacement.
-pub fn old_voters(groups: &[GroupView]) -> Option<Finding> {
+/// Reports voters that run a release of Orbweave that is too old to take part in automatic voter replacement.
+pub fn outdated_voters_finding(groups: &[GroupView]) -> Option<Finding> {
     let nodes: BTreeSet<String> =
-        groups.iter().flat_map(|group| names(&group.voters, |v| v.too_old)).collect();
+        groups.iter().flat_map(|group| matching_voter_names(&group.voters, |v| v.too_old)).collect();
     let nodes: Vec<String> = nodes.into_iter().collect();
     let affected = groups.iter().filter(|group| group.voters.iter().any(|voter| voter.too_old));
     let affected: Vec<String> = affected.map(|group| group.name.clone()).collect();
@@ -173,7 +183,7 @@ pub fn old_voters(groups: &[GroupView]) -> Option<Finding> {
         format_names(&nodes),
         format_names(&affected)
     );
-    (!nodes.is_empty()).then(|| Finding::warning("store-old-voter", what, upgrade(&nodes)))
+    (!nodes.is_empty()).then(|| Finding::warning("store-old-voter", what, upgrade_instructions(&nodes)))
 }
 
 #[cfg(test)]
@@ -260,7 +270,7 @@ pub(crate) mod tests {
         assert!(chosen.fix.unwrap().ends_with("orbweave voters ledger --replace"));
         assert_eq!(
             single_finding(group("a", Health::Unreplicated, Some(Obstacle::NoSpareNode))).code,
-            SINGLE_COPY
+            SINGLE_COPY_CODE
         );
         assert_eq!(
             single_finding(group("a", Health::Unreplicated, Some(Obstacle::HistoryFull))).code,
@@ -300,8 +310,10 @@ pub(crate) mod tests {
         let groups: Vec<_> =
             (0..100).map(|n| GroupView { name: format!("w{n}"), ..degraded.clone() }).collect();
         let found = findings(&groups);
-        assert_eq!(found.len(), LISTED_MAX + 2);
-        assert!(found[LISTED_MAX].what.contains("95 more") && found[LISTED_MAX].is_wrong());
-        assert!(found[LISTED_MAX + 1].what.starts_with("the release on a is too old"));
+        assert_eq!(found.len(), FINDINGS_PER_CODE_MAX + 2);
+        assert!(
+            found[FINDINGS_PER_CODE_MAX].what.contains("95 more") && found[FINDINGS_PER_CODE_MAX].is_wrong()
+        );
+        assert!(found[FINDINGS_PER_CODE_MAX + 1].what.starts_with("the release on a is too old"));
     }
 }

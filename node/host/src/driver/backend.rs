@@ -32,11 +32,11 @@ use std::time::Duration;
 use tokio::sync::broadcast;
 use tokio::time::timeout;
 
-/// Maximum number of events that `describe` shows.
+/// Maximum number of recent events that `orbweave describe` shows for a workload.
 const DESCRIBE_EVENTS_MAX: usize = 50;
-/// Maximum time to wait for a command to be persisted. A disk that takes longer is likely to block other
-/// commands too.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time that the admin API waits for a command to be written to disk. A disk that takes longer is
+/// likely to block other commands too.
+const DISK_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Backend for NodeHandle {
     async fn status(&self) -> Status {
@@ -49,7 +49,7 @@ impl Backend for NodeHandle {
         findings.retain(Finding::is_wrong);
         let conflicts = self.routes().conflicts().into_iter().map(RouteConflict::from).collect();
         let parts = &self.0;
-        let mut counters = self.counters();
+        let mut counters = self.status_counters();
         counters.insert("records".to_owned(), records as u64);
         counters.insert("messages.givenUp".to_owned(), abandoned);
         Status {
@@ -59,12 +59,12 @@ impl Backend for NodeHandle {
             mesh_name: parts.mesh_name.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             pid: std::process::id(),
-            uptime_ms: u64::try_from(parts.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+            uptime_ms: u64::try_from(parts.started_at.elapsed().as_millis()).unwrap_or(u64::MAX),
             peers: network::working_peers(&self.0.network).len() as u32,
             members,
             ports: parts.ports,
             settings: Some(self.settings().clone()),
-            memory_bytes: resident_bytes(),
+            memory_bytes: resident_memory_bytes(),
             conflicts,
             findings,
             counters,
@@ -76,57 +76,57 @@ impl Backend for NodeHandle {
     }
 
     async fn nodes(&self) -> Vec<NodeView> {
-        self.ask(view::nodes).await.unwrap_or_default()
+        self.ask(view::node_views).await.unwrap_or_default()
     }
 
     async fn paths(&self) -> Paths {
-        network::paths(&self.0.network).await
+        network::report_paths(&self.0.network).await
     }
 
-    fn routes(&self) -> orbweave_api::backend::Routes {
-        routes::of(&self.0.drain, &self.0.provider_queries, &self.0.stores, &self.0.clock)
+    fn extra_routes(&self) -> orbweave_api::backend::Routes {
+        routes::of(&self.0.drain_queries, &self.0.provider_queries, &self.0.store_driver, &self.0.clock)
     }
 
     async fn zones(&self) -> Vec<ZoneView> {
-        self.ask(zones::zones).await.unwrap_or_default()
+        self.ask(zones::zone_views).await.unwrap_or_default()
     }
 
     async fn quotas(&self) -> Vec<QuotaView> {
-        self.ask(view::quotas).await.unwrap_or_default()
+        self.ask(view::quota_views).await.unwrap_or_default()
     }
 
     async fn workloads(&self) -> Vec<WorkloadView> {
-        self.ask(view::workloads).await.unwrap_or_default()
+        self.ask(view::workload_views).await.unwrap_or_default()
     }
 
     async fn instances(&self) -> Vec<InstanceView> {
-        replicas::instances(&self.0.replicas).await
+        replicas::list_known_replicas(&self.0.replica_queries).await
     }
 
     async fn instances_everywhere(&self) -> Vec<InstanceView> {
         let mut instances = self.instances().await;
-        replicas::query_holders(&self.0.replicas, None, &mut instances).await;
+        replicas::query_holders(&self.0.replica_queries, None, &mut instances).await;
         instances
     }
 
     async fn sky(&self) -> Sky {
-        sky::sky(&self.0.actor, &self.0.clock).await
+        sky::compute_orbital_view(&self.0.actor, &self.0.clock).await
     }
 
     async fn beyond(&self) -> Vec<ZoneContent> {
-        queries::zones::cached_zones(&self.0.zones)
+        queries::zones::cached_zones(&self.0.zone_queries)
     }
 
     async fn links(&self) -> Vec<LinkView> {
-        self.ask(sky::links).await.unwrap_or_default()
+        self.ask(sky::link_views).await.unwrap_or_default()
     }
 
     async fn rollouts(&self) -> Vec<WorkloadRollout> {
-        self.ask(explain::rollouts).await.unwrap_or_default()
+        self.ask(explain::rollout_views).await.unwrap_or_default()
     }
 
     async fn messages(&self) -> Vec<QueueView> {
-        self.ask(queues::queues).await.unwrap_or_default()
+        self.ask(queues::queue_views).await.unwrap_or_default()
     }
 
     async fn describe(&self, workload: &WorkloadName) -> Option<Describe> {
@@ -135,28 +135,28 @@ impl Backend for NodeHandle {
             .ask(move |node| {
                 let report = node.workload(&name)?;
                 Some(Describe {
-                    workload: view::workload(node, &report, &view::route_table(node).conflicts()),
+                    workload: view::workload_view(node, &report, &view::route_table(node).conflicts()),
                     requires: report.spec.requires.clone(),
                     need: report.spec.need,
                     call_time_ms: report.spec.call_time_ms,
                     concurrency: report.spec.concurrency,
                     env: report.spec.env.clone(),
                     partition: report.spec.partition,
-                    messages: queues::topics(node, &name),
-                    uses: uses::view(node, &name),
-                    exclusive: view::groups::exclusive(node, &name),
-                    stores: view::groups::stores(node, &name),
-                    rollout: explain::rollout(node, &name, &report.spec),
-                    release: report.release.as_ref().ok().map(view::release),
-                    instances: view::instances(node, &report),
+                    messages: queues::topics_view(node, &name),
+                    uses: uses::allowed_resources_view(node, &name),
+                    exclusive: view::groups::exclusive_view(node, &name),
+                    stores: view::groups::stores_view(node, &name),
+                    rollout: explain::rollout_view(node, &name, &report.spec),
+                    release: report.release.as_ref().ok().map(view::release_view),
+                    instances: view::instance_views(node, &report),
                     functions: Vec::new(),
-                    verdicts: explain::verdicts(node, &name),
+                    verdicts: explain::placement_verdicts(node, &name),
                     events: Vec::new(),
                 })
             })
             .await??;
         described.functions = self.functions(workload);
-        replicas::add_local_failures(&self.0.replicas, &mut described.instances);
+        replicas::add_local_failures(&self.0.replica_queries, &mut described.instances);
         let events = self.events_that(|e| e.workload.as_ref() == Some(workload));
         described.events = events.into_iter().rev().take(DESCRIBE_EVENTS_MAX).rev().collect();
         Some(described)
@@ -165,7 +165,7 @@ impl Backend for NodeHandle {
     async fn describe_everywhere(&self, workload: &WorkloadName) -> Option<Describe> {
         let mut described = self.describe(workload).await?;
         let functions =
-            replicas::query_holders(&self.0.replicas, Some(workload), &mut described.instances).await;
+            replicas::query_holders(&self.0.replica_queries, Some(workload), &mut described.instances).await;
         if described.functions.is_empty() {
             described.functions = functions;
         }
@@ -177,13 +177,13 @@ impl Backend for NodeHandle {
         self.ask(move |node| node.choose_store_voters(&name)).await.unwrap_or_default()
     }
 
-    async fn first_voters(&self, workload: &WorkloadName, across_zones: bool) -> Vec<NodeId> {
+    async fn select_initial_voters(&self, workload: &WorkloadName, across_zones: bool) -> Vec<NodeId> {
         let name = workload.clone();
-        self.ask(move |node| node.first_voters(&name, across_zones)).await.unwrap_or_default()
+        self.ask(move |node| node.choose_initial_voters(&name, across_zones)).await.unwrap_or_default()
     }
 
     async fn voter_groups(&self) -> Vec<GroupView> {
-        self.ask(view::groups::monitored).await.unwrap_or_default()
+        self.ask(view::groups::monitored_voter_groups).await.unwrap_or_default()
     }
 
     async fn stop_reasons(&self) -> StopReasons {
@@ -191,27 +191,27 @@ impl Backend for NodeHandle {
     }
 
     async fn migration(&self, workload: &WorkloadName) -> Vec<MigrationView> {
-        migration::query_all_nodes(&self.0.provider_queries, workload).await
+        migration::query_migration_progress(&self.0.provider_queries, workload).await
     }
 
     async fn secrets(&self) -> Vec<SecretView> {
-        secrets::list(&self.0.secrets).await
+        secrets::list_secrets(&self.0.secrets).await
     }
 
     async fn set_secret(&self, secret: SetSecret) -> Result<(), ApiError> {
-        with_write_timeout(secrets::set(&self.0.secrets, secret)).await
+        with_write_timeout(secrets::set_secret(&self.0.secrets, secret)).await
     }
 
     async fn why(&self, workload: &WorkloadName, slot: u32) -> Option<Why> {
         let name = workload.clone();
-        let mut why = self.ask(move |node| explain::why(node, &name, slot)).await??;
-        replicas::add_local_failures(&self.0.replicas, &mut why.claims);
+        let mut why = self.ask(move |node| explain::explain_slot(node, &name, slot)).await??;
+        replicas::add_local_failures(&self.0.replica_queries, &mut why.claims);
         Some(why)
     }
 
     async fn plan(&self, workload: &WorkloadName, spec: WorkloadSpec) -> Option<Plan> {
         let name = workload.clone();
-        self.ask(move |node| explain::plan(node, &name, &spec)).await
+        self.ask(move |node| explain::plan_deployment(node, &name, &spec)).await
     }
 
     async fn spec(&self, workload: &WorkloadName) -> Option<Vec<u8>> {
@@ -223,23 +223,23 @@ impl Backend for NodeHandle {
         // Serialize submissions, so that the second of two records with the same host sees the first. Jobs
         // are exempt: a job waits for its coordinators, and names nothing that could conflict.
         if Record::peek_kind(&record) == Some(RecordKind::JOB) {
-            return Ok(self.0.actor.submit(record).await?);
+            return Ok(self.0.actor.submit_record(record).await?);
         }
-        let _guard = self.0.submitting.lock().await;
+        let _guard = self.0.submission_lock.lock().await;
         submission::check_submission(&self.0.actor, self.net(), &record).await?;
-        with_write_timeout(self.0.actor.submit(record).err_into()).await
+        with_write_timeout(self.0.actor.submit_record(record).err_into()).await
     }
 
     async fn jobs(&self, job: Option<&WorkloadName>) -> Vec<JobView> {
-        jobs::jobs(&self.0.jobs, job).await
+        jobs::query_job_statuses(&self.0.job_queries, job).await
     }
 
     async fn job_ticket(&self, job: &WorkloadName) -> Option<Bytes> {
-        jobs::newest_ticket(&self.0.jobs, job).await
+        jobs::newest_ticket(&self.0.job_queries, job).await
     }
 
     async fn output_in_pieces(&self, job: &WorkloadName, lot: u32) -> Result<Pieces, ApiError> {
-        jobs::batch_output(&self.0.jobs, job, lot).await
+        jobs::batch_output(&self.0.job_queries, job, lot).await
     }
 
     async fn add_blob(&self, bytes: Bytes) -> Result<Hash, ApiError> {
@@ -273,7 +273,7 @@ impl Backend for NodeHandle {
     }
 
     fn events(&self) -> (Vec<Event>, broadcast::Receiver<Event>) {
-        self.0.events.listen()
+        self.0.events.subscribe()
     }
 
     async fn elsewhere(&self, what: Source, workload: &WorkloadName, follow: bool) -> Elsewhere {
@@ -288,16 +288,17 @@ impl Backend for NodeHandle {
 
 /// Waits for a disk write, with a timeout in case the disk hangs.
 async fn with_write_timeout(write: impl Future<Output = Result<(), ApiError>>) -> Result<(), ApiError> {
-    timeout(WRITE_TIMEOUT, write).await.unwrap_or_else(|_| {
+    timeout(DISK_WRITE_TIMEOUT, write).await.unwrap_or_else(|_| {
         Err(ApiError::unavailable(
-            "the node has not yet written the change to its disk; it takes effect once it is written",
+            "the node has not yet written the change to its disk; the change takes effect once it is \
+             written",
         )
         .fix("check the disk with `orbweave doctor`, then see `orbweave get` for the current state"))
     })
 }
 
 /// Returns the resident memory of this process in bytes.
-fn resident_bytes() -> u64 {
+fn resident_memory_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix("kB"));
     kib.and_then(|kib| kib.trim().parse::<u64>().ok()).unwrap_or(0) * 1024

@@ -47,12 +47,12 @@ impl NodeHandle {
 
     /// Returns the files that hold the contents of this node's objects.
     pub fn objects(&self) -> &Arc<Files> {
-        self.0.stores.files()
+        self.0.store_driver.files()
     }
 
-    /// Returns the gate that authorizes peers.
+    /// Returns the authorizer, which decides which peers may connect to this node.
     pub fn gate(&self) -> &Arc<NodeGate> {
-        &self.0.gate
+        &self.0.authorizer
     }
 
     /// Returns the node's request routing state and counters.
@@ -60,9 +60,10 @@ impl NodeHandle {
         self.0.services.traffic()
     }
 
-    /// Returns the node's addresses at startup. `GET /v1/paths` returns the current ones.
+    /// Returns the addresses that the node advertised at startup. `GET /v1/paths` returns the current
+    /// addresses.
     pub fn advertised(&self) -> &[SocketAddr] {
-        &self.0.advertised
+        &self.0.advertised_addresses
     }
 
     /// Returns the settings with which the node was started.
@@ -72,7 +73,7 @@ impl NodeHandle {
 
     /// Returns the cache of reports from remote zones.
     pub fn beyond(&self) -> &Beyond {
-        &self.0.zones.beyond
+        &self.0.zone_queries.remote_zone_cache
     }
 
     /// Returns the current route table.
@@ -82,7 +83,7 @@ impl NodeHandle {
 
     /// Returns a receiver whose value changes whenever the route table does.
     pub fn route_changes(&self) -> watch::Receiver<u64> {
-        self.0.routes.changes()
+        self.0.routes.subscribe()
     }
 
     /// Replaces the route table and notifies subscribers.
@@ -95,19 +96,20 @@ impl NodeHandle {
         self.0.clock.corrected_wall()
     }
 
-    /// Updates the clock correction, given the node's current corrected time.
+    /// Updates the correction that is applied to the wall clock, given the node's current corrected time.
     pub fn set_corrected_wall(&self, wall: Wall) {
         self.0.clock.set_corrected_wall(wall);
     }
 
     /// Returns the time that this node reports to peers.
     pub fn told_wall(&self) -> Wall {
-        self.0.clock.told_wall()
+        self.0.clock.reported_wall()
     }
 
-    /// Updates the offset of the time that is reported to peers, given its current value.
+    /// Updates the clock offset of the time that this node reports to peers, given the current value of that
+    /// time.
     pub fn set_told_wall(&self, wall: Wall) {
-        self.0.clock.set_told_wall(wall);
+        self.0.clock.set_reported_wall(wall);
     }
 
     /// Returns the reason why the disk does not accept writes, if any.
@@ -120,34 +122,35 @@ impl NodeHandle {
         self.0.disk_fault.set(why);
     }
 
-    /// Returns the reason why the current contents of the emulated links file are not in effect, if any.
+    /// Returns the error that keeps the current contents of the link emulation file from taking effect, if
+    /// any.
     pub fn links_refusal(&self) -> Option<Arc<String>> {
         self.0.links_fault.get()
     }
 
-    /// Sets the error from reading the emulated links file, or clears it with `None`.
+    /// Sets the error from reading the link emulation file, or clears it with `None`.
     pub fn set_links_refusal(&self, why: Option<String>) {
         self.0.links_fault.set(why);
     }
 
     /// Records an event of the node and notifies subscribers.
     pub fn record(&self, event: event::Event) {
-        self.0.events.record(event);
+        self.0.events.record_core_event(event);
     }
 
     /// Records that this node refused a peer, or that a peer refused this node.
     pub fn peer_refused(&self, peer: Option<NodeId>, reason: String) {
-        self.0.events.peer_refused(peer, reason);
+        self.0.events.record_peer_refused(peer, reason);
     }
 
     /// Returns the retained events that match the predicate, oldest first.
     pub fn events_that(&self, predicate: impl Fn(&Event) -> bool) -> Vec<Event> {
-        self.0.events.events_that(predicate)
+        self.0.events.matching_events(predicate)
     }
 
     /// Records a `trouble` event for a new problem with this node.
     pub fn found(&self, finding: &Finding) {
-        self.0.events.found(finding);
+        self.0.events.record_finding(finding);
     }
 
     /// Records a line of a guest's log.
@@ -160,42 +163,45 @@ impl NodeHandle {
         self.0.actor.stopped()
     }
 
-    /// Signals that the node's task has ended.
+    /// Signals that the node's actor task has ended, which completes the futures returned by
+    /// [`stopped`](Self::stopped).
     pub fn mark_stopped(&self) {
         self.0.actor.mark_stopped();
     }
 
-    /// Runs a read-only query on the node between two of its inputs. Returns `None` if the node has stopped.
+    /// Runs a read-only query on the node's state while the node is not processing an input. Returns `None`
+    /// if the node has stopped.
     pub async fn ask<T: Send + 'static>(&self, query: impl FnOnce(&Node) -> T + Send + 'static) -> Option<T> {
-        self.0.actor.ask(query).await
+        self.0.actor.query_node(query).await
     }
 
-    /// A service of this workload that runs here, in turn where there are several.
+    /// Returns a replica of the workload that runs on this node. If there are several, selects them in
+    /// round-robin order.
     pub fn local_service(&self, workload: &WorkloadName) -> Option<Service> {
         self.0.services.local_service(workload)
     }
 
-    /// What can be called of a workload that runs here.
+    /// Returns the names of the functions that can be called on a workload that runs on this node.
     pub fn functions(&self, workload: &WorkloadName) -> Vec<String> {
-        self.0.services.functions(workload)
+        self.0.services.exported_functions(workload)
     }
 
-    /// A service runs now.
+    /// Registers a replica that has started on this node, so that it receives calls.
     pub fn add_service(&self, workload: WorkloadName, slot: u32, instance: InstanceId, service: Service) {
         self.0.services.add_service(workload, slot, instance, service);
     }
 
-    /// A service takes no more calls.
+    /// Unregisters a replica, so that it receives no more calls.
     pub fn remove_service(&self, instance: InstanceId) {
         self.0.services.remove_service(instance);
     }
 
-    /// All services ended.
+    /// Unregisters all replicas that run on this node.
     pub fn remove_all_services(&self) {
         self.0.services.remove_all_services();
     }
 
-    /// The service of one instance, while it runs.
+    /// Returns the service of a specific replica, or `None` if that replica is not running on this node.
     pub fn service(&self, workload: &WorkloadName, slot: u32, instance: InstanceId) -> Option<Service> {
         self.0.services.service(workload, slot, instance)
     }
@@ -204,8 +210,8 @@ impl NodeHandle {
         &self.0.ingress
     }
 
-    pub(super) fn counters(&self) -> BTreeMap<String, u64> {
-        let (net, paths) = (self.net().counters(), self.net().paths());
+    pub(super) fn status_counters(&self) -> BTreeMap<String, u64> {
+        let (net, paths) = (self.net().counters(), self.net().path_report());
         let mut named = self.traffic().to_status();
         for (name, count) in [
             ("net.quinnSentBytes", net.quinn_sent_bytes),
@@ -216,7 +222,7 @@ impl NodeHandle {
             ("net.blobsDenied", net.blobs_denied),
             ("net.relayedBytes", paths.relayed_bytes),
             ("net.relayDroppedPackets", paths.relay_dropped_packets),
-            ("net.pathChanges", paths.path_changes),
+            ("net.pathChanges", paths.path_change_count),
         ] {
             named.insert(name.to_owned(), count);
         }

@@ -15,7 +15,7 @@ mod tests;
 /// Network options and socket helpers for the command line.
 #[doc(hidden)]
 pub mod network {
-    pub use crate::peers::network::{NetworkOptions, listen_tcp, resolve, wildcard};
+    pub use crate::peers::network::{NetworkOptions, listen_tcp, resolve_host_port, wildcard_address};
 }
 
 pub use crate::disk::room_to_start;
@@ -27,13 +27,13 @@ pub use options::{Setup, UpOptions};
 
 use crate::actor::{Actor, ActorError};
 use crate::admin::server::AdminServer;
-use crate::clock::{Clock, wall_now};
+use crate::clock::{MonotonicClock, wall_now};
 use crate::diagnostics::{self, monitor};
 use crate::executor::{compiling, reclaim};
 use crate::inbox::ActorHandle;
 use crate::ingress::{self, Front};
 use crate::peers::gate::NodeGate;
-use crate::peers::network::{Network, record_entries};
+use crate::peers::network::{Network, node_record_addresses};
 use crate::storage::{StoreFile, Writer};
 use crate::stores::StoreHost;
 use crate::view::uses;
@@ -41,7 +41,7 @@ use crate::{disk, peers, secrets};
 use futures::future::BoxFuture;
 use orbweave_api::types::NodeSettings;
 use orbweave_core::{NodeConfig, StartError, WireVersion};
-use orbweave_data::{Driver, Files, SwapPeers};
+use orbweave_data::{Files, StoreDriver, SwapPeers};
 use orbweave_dir::{KeyFile, StateDir, StateDirError, random_bytes};
 use orbweave_ingress::certificate::CertificateError;
 use orbweave_ingress::tls::Tls;
@@ -59,7 +59,7 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-/// The reason why the node failed to start, or stopped. All acknowledged writes are on disk.
+/// The reason why a node failed to start, or stopped. In every case, all acknowledged writes are on disk.
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
     /// A file in the state directory is inaccessible or invalid.
@@ -86,7 +86,7 @@ pub enum DriverError {
     /// The HTTP ingress cannot listen on the given address.
     #[error("cannot listen on {0}: {1}; {fix}", fix = listen_error_fix(.1))]
     Listen(SocketAddr, std::io::Error),
-    /// The database file was deleted or replaced while its disk was failing. That file contains all
+    /// The database file was deleted or replaced while its disk was failing. The original file contains all
     /// previously acknowledged writes.
     #[error(
         "state.redb was deleted or replaced while the node was running, so the node stopped; restore the \
@@ -95,8 +95,8 @@ pub enum DriverError {
     Disk,
     /// Duplicate identity: another process, started at the given time, runs with this node's key.
     #[error(
-        "another process runs with this node's key, as on a cloned disk; it started earlier, at {0} UTC, so \
-         this process exited"
+        "another process runs with this node's key, as on a cloned disk; that process started earlier, at \
+         {0} UTC, so this process exited"
     )]
     Twin(Wall),
     /// The operating system cannot create a thread.
@@ -110,8 +110,8 @@ pub enum DriverError {
 impl From<ActorError> for DriverError {
     fn from(error: ActorError) -> Self {
         match error {
-            ActorError::Disk => Self::Disk,
-            ActorError::Twin(began) => Self::Twin(began),
+            ActorError::DatabaseFileLost => Self::Disk,
+            ActorError::DuplicateIdentity(began) => Self::Twin(began),
         }
     }
 }
@@ -119,12 +119,12 @@ impl From<ActorError> for DriverError {
 fn listen_error_fix(error: &std::io::Error) -> &'static str {
     match error.kind() {
         std::io::ErrorKind::AddrNotAvailable => "this machine has no such address: correct --listen",
-        _ => "choose another --port or stop the process that uses it",
+        _ => "choose another --port or stop the process that uses the port",
     }
 }
 
 /// Runs the node until it is stopped. Sends the node's handle to `ready` once the node accepts requests. The
-/// caller must hold the directory's lock.
+/// caller must hold the state directory's lock.
 pub fn run(
     dir: StateDir,
     options: UpOptions,
@@ -173,7 +173,16 @@ pub fn serve_admin(
 }
 
 async fn run_node(
-    Setup { links, compile, policy, folders, scratch_bytes, network, replace_after, reclaim_after }: Setup,
+    Setup {
+        links,
+        compile,
+        policy,
+        folders,
+        scratch_bytes,
+        network,
+        voter_replacement_delay: replace_after,
+        reclaim_delay: reclaim_after,
+    }: Setup,
     dir: StateDir,
     options: UpOptions,
     ready: oneshot::Sender<NodeHandle>,
@@ -184,7 +193,7 @@ async fn run_node(
     let certificate = dir.read(&dir.certificate())?;
     let (mesh, document) = Genesis::verify(&genesis, None, &Strict)?;
     let (storage, restored) = Storage::open_without_entries(&dir.database())?;
-    let store_file = StoreFile::at(&dir.database())?;
+    let store_file = StoreFile::open_at(&dir.database())?;
     let runtime = compiling::create_runtime(&dir, &key, compile)?;
     let mut provider_options = orbweave_providers::Options::default();
     (provider_options.policy, provider_options.secrets, provider_options.folders) =
@@ -198,21 +207,21 @@ async fn run_node(
     let keyring = secrets::Keyring::open(dir.clone(), copy_key(&key));
     provider_options.sealed = Some(Arc::new(keyring.clone()));
     let front = Front {
-        http: listen(options.http())?,
+        http: bind_tcp_listener(options.http())?,
         https: match options.https() {
-            Some((address, files)) => Some((listen(address)?, Tls::load(files.clone())?)),
+            Some((address, files)) => Some((bind_tcp_listener(address)?, Tls::load(files.clone())?)),
             None => None,
         },
         proxies: options.proxies.clone(),
     };
 
-    let clock = Clock::start();
+    let clock = MonotonicClock::start();
     let now = Now { mono: clock.now(), wall: wall_now() };
     let config = NodeConfig {
         key: copy_key(&key),
         genesis: genesis.clone(),
         certificate: certificate.clone(),
-        admission: admission_key(&dir)?,
+        admission: read_admission_key(&dir)?,
         seed: random_bytes().map_err(DriverError::Random)?,
         zone: options.zone.clone(),
         labels: uses::advertised_labels(&options.labels, has_files, folders.keys()),
@@ -228,10 +237,10 @@ async fn run_node(
         check: Arc::new(Strict),
     };
     let mut node = storage.start_node(config, restored, now)??;
-    let reclaim_after = reclaim_after.unwrap_or(reclaim::GRACE_DEFAULT);
-    node.set_reclaim_after(reclaim_after);
+    let reclaim_after = reclaim_after.unwrap_or(reclaim::RECLAIM_DELAY_DEFAULT);
+    node.set_job_expiry_grace_period(reclaim_after);
     if let Some(delay) = replace_after {
-        node.set_replace_after(delay);
+        node.set_voter_replacement_delay(delay);
     }
 
     let gate = NodeGate::new(dir.clone(), mesh, genesis, certificate, node.authority().clone());
@@ -245,37 +254,41 @@ async fn run_node(
         blob_dir: dir.blobs(),
         gate: gate.clone(),
     };
-    let emulated = links.as_ref().map(|links| links.links_for(&node));
-    let traversal = network.traversal(node.is_scheduled(node.id()), emulated);
+    let emulated = links.as_ref().map(|links| links.create_emulated_links(&node));
+    let traversal = network.traversal_options(node.is_scheduled(node.id()), emulated);
     let network = Network::new(network, &options.peers, traversal.relay_bytes_per_s);
-    let (net, events) = Net::start_with(net_config, traversal).await?;
-    net.set_advertised(network.own_state().addresses());
-    let advertised = net.addresses().borrow().clone();
+    let (net, events) = Net::start_with_options(net_config, traversal).await?;
+    net.set_advertised_addresses(network.own_addresses().addresses());
+    let advertised = net.watch_addresses().borrow().clone();
     let now = Now { mono: clock.now(), wall: wall_now() };
     node.set_addresses(
         now,
-        record_entries(&network.options.advertise, network.options.fallback_port, &advertised),
+        node_record_addresses(
+            &network.options.advertised_addresses,
+            network.options.fallback_port,
+            &advertised,
+        ),
     );
     let files = Files::open(dir.objects(), |folder, bytes| Ok(disk::check_free_space(folder, bytes)?));
-    let stores = Driver::new(store_host, key.node_id(), net.clone(), files);
+    let stores = StoreDriver::new(store_host, key.node_id(), net.clone(), files);
     provider_options.mesh = Some(Arc::new(stores.clone()));
     let providers = NodeProviders::new(provider_options);
     let mesh_name = document.name.clone();
     let parts = Arc::new(NodeParts::new(Resources {
         mesh_name,
-        ports: options::ports(&options),
+        ports: options::listen_addresses(&options),
         settings: NodeSettings {
             links: links.as_ref().map(|links| links.path().to_owned()),
-            ..options::settings(&options)
+            ..options::node_settings(&options)
         },
-        advertised,
+        advertised_addresses: advertised,
         network,
         net: net.clone(),
         actor,
-        gate: gate.clone(),
-        started,
-        seed: u64::from_le_bytes(random_bytes().map_err(DriverError::Random)?),
-        stores: stores.clone(),
+        authorizer: gate.clone(),
+        started_at: started,
+        load_balancer_seed: u64::from_le_bytes(random_bytes().map_err(DriverError::Random)?),
+        store_driver: stores.clone(),
         keyring,
         providers,
     }));
@@ -285,19 +298,23 @@ async fn run_node(
     // A peer that is known only by name is dialled once the name is resolved.
     for peer in options.peers.into_iter().filter(|peer| !peer.addresses.is_empty()) {
         let input = orbweave_core::Input::Found { peer: peer.node, addresses: peer.addresses };
-        parts.actor.input(input).await;
+        parts.actor.send_input(input).await;
     }
     let writer = Writer::spawn(storage, store_file);
-    reclaim::start(parts.reclaimer(), Arc::clone(&runtime), reclaim_after);
-    let contexts = (parts.for_replicas(), parts.for_jobs());
-    let actor =
-        Actor::new(node, parts.for_actor(), writer, runtime, contexts, clock).map_err(DriverError::Thread)?;
+    reclaim::spawn_blob_maintenance(parts.reclaimer(), Arc::clone(&runtime), reclaim_after);
+    let contexts = (parts.replica_context(), parts.job_context());
+    let actor = Actor::new(node, parts.actor_context(), writer, runtime, contexts, clock)
+        .map_err(DriverError::Thread)?;
     let ingress = tokio::spawn(ingress::serve_front(parts.ingress.clone(), front));
-    let port_mapping = peers::network::start(&parts.network, mesh_address);
-    tokio::spawn(diagnostics::watch(parts.diagnostics.clone()));
-    tokio::spawn(monitor::stores(parts.actor.clone(), parts.events.clone(), started));
-    tokio::spawn(monitor::outages(parts.provider_queries.clone(), parts.events.clone(), parts.logs.clone()));
-    tokio::spawn(secrets::watch(parts.secrets.clone(), parts.routes.changes()));
+    let port_mapping = peers::network::spawn_address_tasks(&parts.network, mesh_address);
+    tokio::spawn(diagnostics::monitor_problems(parts.diagnostics.clone()));
+    tokio::spawn(monitor::monitor_stores(parts.actor.clone(), parts.events.clone(), started));
+    tokio::spawn(monitor::monitor_provider_outages(
+        parts.provider_queries.clone(),
+        parts.events.clone(),
+        parts.logs.clone(),
+    ));
+    tokio::spawn(secrets::maintain_keyring(parts.secrets.clone(), parts.routes.subscribe()));
     tokio::spawn(stores.run_sweeper());
     if let Some(links) = links {
         tokio::spawn(links.watch_for_changes(parts.actor.clone(), net.clone(), parts.links_fault.clone()));
@@ -309,18 +326,18 @@ async fn run_node(
     Ok(result?)
 }
 
-fn listen(address: SocketAddr) -> Result<TcpListener, DriverError> {
+fn bind_tcp_listener(address: SocketAddr) -> Result<TcpListener, DriverError> {
     network::listen_tcp(address).and_then(TcpListener::from_std).map_err(|e| DriverError::Listen(address, e))
 }
 
 /// Reads the admission key, if this node has one. A damaged key does not prevent the node from starting.
-fn admission_key(dir: &StateDir) -> Result<Option<orbweave_trust::SecretKey>, StateDirError> {
+fn read_admission_key(dir: &StateDir) -> Result<Option<orbweave_trust::SecretKey>, StateDirError> {
     if !dir.has(&dir.key(KeyFile::Admission))? {
         return Ok(None);
     }
     match dir.read_key(KeyFile::Admission) {
         Err(error @ StateDirError::NoKey(_)) => {
-            tracing::warn!("{error}; until then this node cannot admit new members");
+            tracing::warn!("{error}; until the key is restored, this node cannot admit new members");
             Ok(None)
         }
         read => read.map(Some),

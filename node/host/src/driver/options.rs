@@ -22,11 +22,11 @@ pub struct UpOptions {
     pub labels: Labels,
     /// The zone of this node.
     pub zone: String,
-    /// The address to listen on.
+    /// The IP address on which the node listens.
     pub listen: IpAddr,
-    /// The first of the four ports.
+    /// The first of the node's four consecutive ports: HTTP, mesh, admin API and HTTPS.
     pub port: u16,
-    /// Peers to contact first.
+    /// The peers that the node dials at startup.
     pub peers: Vec<PeerAddress>,
     /// Whether to discover nodes on the local network with mDNS.
     pub mdns: bool,
@@ -38,11 +38,12 @@ pub struct UpOptions {
     pub denies: Vec<String>,
     /// The schedule of when this node is reachable. `None` means always.
     pub plan: Option<LinkPlan>,
-    /// The TCP address of the admin API, if it has one. The driver only reports this address.
+    /// The TCP address of the admin API, if the API listens on TCP. The driver does not bind this address; it
+    /// only reports it.
     pub admin: Option<SocketAddr>,
     /// The certificate of the HTTP ingress, if the ingress also serves TLS.
     pub certificate: Option<CertificateFiles>,
-    /// Proxies that are trusted to report information about the original client.
+    /// The reverse proxies that the ingress trusts to report information about the original client.
     pub proxies: TrustedProxies,
 }
 
@@ -50,26 +51,27 @@ pub struct UpOptions {
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Setup {
-    /// Emulated links that replace the real ones.
+    /// Emulated network links that replace the node's real links.
     pub links: Option<LinksFile>,
     /// Options for compiling components.
     pub compile: CompileOptions,
-    /// The policy for which non-public addresses workloads may connect to.
+    /// The policy that determines which non-public addresses workloads may connect to.
     pub policy: Policy,
     /// Directories on this machine that workloads may use, by name.
     pub folders: BTreeMap<String, PathBuf>,
-    /// Maximum total size of the workloads' scratch directories. If 0, workloads that use files do not run on
-    /// this node. If `None`, only the disk's free space limits the size.
+    /// Maximum total size of the workloads' scratch directories, in bytes. If 0, workloads that use files do
+    /// not run on this node. If `None`, only the disk's free space limits the size.
     pub scratch_bytes: Option<u64>,
     /// Advertised addresses, relaying, the TCP fallback and port mapping.
     #[doc(hidden)]
     pub network: NetworkOptions,
-    /// How long a voter may be dead before this node proposes its replacement. None for the default.
+    /// Time for which a voter may be down before this node proposes its replacement. `None` selects the
+    /// default.
     #[doc(hidden)]
-    pub replace_after: Option<Duration>,
-    /// How long unreferenced blobs and compiled components stay on disk. None for the default.
+    pub voter_replacement_delay: Option<Duration>,
+    /// Time for which unreferenced blobs and compiled components stay on disk. `None` selects the default.
     #[doc(hidden)]
-    pub reclaim_after: Option<Duration>,
+    pub reclaim_delay: Option<Duration>,
 }
 
 impl UpOptions {
@@ -90,7 +92,7 @@ impl UpOptions {
 }
 
 /// Returns the addresses on which the node listens.
-pub fn ports(options: &UpOptions) -> Ports {
+pub fn listen_addresses(options: &UpOptions) -> Ports {
     Ports {
         http: options.http(),
         https: options.https().map(|(address, _)| address),
@@ -100,7 +102,7 @@ pub fn ports(options: &UpOptions) -> Ports {
 }
 
 /// Returns the node's settings other than its listen addresses.
-pub fn settings(options: &UpOptions) -> NodeSettings {
+pub fn node_settings(options: &UpOptions) -> NodeSettings {
     NodeSettings {
         zone: options.zone.clone(),
         labels: options.labels.clone(),

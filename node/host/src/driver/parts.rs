@@ -1,4 +1,4 @@
-//! Creates the parts of a node, and gives each one its dependencies.
+//! Creates the subsystems of a node, and gives each its dependencies.
 
 use crate::actor::ActorContext;
 use crate::admin::query_server::QueryServer;
@@ -9,8 +9,8 @@ use crate::executor::ReplicaContext;
 use crate::executor::jobs::JobContext;
 use crate::executor::reclaim::Reclaimer;
 use crate::inbox::ActorHandle;
-use crate::ingress::{IngressHandle, Routes, Services};
-use crate::journal::{EventLog, Fault, Journal};
+use crate::ingress::{IngressHandle, LocalServices, SharedRouteTable};
+use crate::journal::{EventLog, Fault, GuestLogBuffer};
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, NetworkHandle};
 use crate::queries::ProviderQueries;
@@ -20,7 +20,7 @@ use crate::queries::replicas::ReplicaQueries;
 use crate::queries::zones::ZoneQueries;
 use crate::secrets::{Keyring, SecretsHandle};
 use orbweave_api::types::{NodeSettings, Ports};
-use orbweave_data::Driver;
+use orbweave_data::StoreDriver;
 use orbweave_ingress::Traffic;
 use orbweave_net::Net;
 use orbweave_providers::NodeProviders;
@@ -29,68 +29,81 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Mutex;
 
-/// The amount of guest log output that a node retains.
-const LOG_BYTES_KEPT: usize = 32 << 20;
+/// Maximum number of bytes of guest log output that a node retains.
+const RETAINED_LOG_BYTES_MAX: usize = 32 << 20;
 
 /// The resources that are opened at startup, from which [`NodeParts`] are built.
 pub struct Resources {
     pub actor: ActorHandle,
     pub net: Net,
-    pub gate: Arc<NodeGate>,
+    pub authorizer: Arc<NodeGate>,
     pub network: Network,
-    pub stores: Driver,
+    pub store_driver: StoreDriver,
     pub keyring: Keyring,
     pub providers: NodeProviders,
     pub mesh_name: String,
     pub ports: Ports,
     pub settings: NodeSettings,
     /// The node's addresses at startup.
-    pub advertised: Vec<SocketAddr>,
-    pub started: Instant,
-    /// Seeds the load balancer.
-    pub seed: u64,
+    pub advertised_addresses: Vec<SocketAddr>,
+    pub started_at: Instant,
+    /// The seed for the load balancer's random choices.
+    pub load_balancer_seed: u64,
 }
 
-/// All parts of a running node. Only the driver has access to all of them.
+/// All subsystems of a running node. Only the driver has access to all of them.
 pub struct NodeParts {
     pub actor: ActorHandle,
     pub net: Net,
-    pub gate: Arc<NodeGate>,
+    pub authorizer: Arc<NodeGate>,
     pub network: NetworkHandle,
-    pub stores: Driver,
+    pub store_driver: StoreDriver,
     pub secrets: SecretsHandle,
     pub providers: NodeProviders,
     pub clock: MeshClock,
     pub events: EventLog,
-    pub logs: Arc<Journal>,
+    pub logs: Arc<GuestLogBuffer>,
     pub disk_fault: Fault,
     pub links_fault: Fault,
-    pub routes: Routes,
-    pub services: Services,
+    pub routes: SharedRouteTable,
+    pub services: LocalServices,
     pub ingress: IngressHandle,
-    pub jobs: JobQueries,
-    pub replicas: ReplicaQueries,
-    pub zones: ZoneQueries,
+    pub job_queries: JobQueries,
+    pub replica_queries: ReplicaQueries,
+    pub zone_queries: ZoneQueries,
     pub provider_queries: ProviderQueries,
     pub log_queries: LogQueries,
-    pub drain: DrainQueries,
+    pub drain_queries: DrainQueries,
     pub diagnostics: Diagnostics,
     pub mesh_name: String,
     pub ports: Ports,
-    pub advertised: Vec<SocketAddr>,
-    pub started: Instant,
-    /// Held while a submitted record is validated and persisted.
-    pub submitting: Mutex<()>,
+    pub advertised_addresses: Vec<SocketAddr>,
+    pub started_at: Instant,
+    /// A lock that is held while a submitted record is validated and persisted, so that submissions are
+    /// processed one at a time.
+    pub submission_lock: Mutex<()>,
 }
 
 impl NodeParts {
     pub fn new(resources: Resources) -> Self {
-        let Resources { actor, net, gate, network, stores, keyring, providers, settings, .. } = resources;
-        let (clock, routes, events) = (MeshClock::default(), Routes::default(), EventLog::new(actor.id()));
+        let Resources {
+            actor,
+            net,
+            authorizer: gate,
+            network,
+            store_driver: stores,
+            keyring,
+            providers,
+            settings,
+            ..
+        } = resources;
+        let (clock, routes, events) =
+            (MeshClock::default(), SharedRouteTable::default(), EventLog::new(actor.id()));
         let (disk_fault, links_fault) = (Fault::default(), Fault::default());
         let observer = events.clone();
-        let services =
-            Services::new(Traffic::new(resources.seed, move |event| observer.record_traffic_event(event)));
+        let services = LocalServices::new(Traffic::new(resources.load_balancer_seed, move |event| {
+            observer.record_traffic_event(event)
+        }));
         let network = NetworkHandle { actor: actor.clone(), net: net.clone(), state: Arc::new(network) };
         let secrets = SecretsHandle { actor: actor.clone(), net: net.clone(), keyring };
         let provider_queries =
@@ -105,9 +118,9 @@ impl NodeParts {
             actor: actor.clone(),
             net: net.clone(),
             clock: clock.clone(),
-            replicas: replicas.clone(),
-            zone: settings.zone.clone(),
-            beyond: Arc::default(),
+            replica_queries: replicas.clone(),
+            own_zone_name: settings.zone.clone(),
+            remote_zone_cache: Arc::default(),
         };
         let diagnostics = Diagnostics {
             actor: actor.clone(),
@@ -118,32 +131,32 @@ impl NodeParts {
             events: events.clone(),
             routes: routes.clone(),
             clock: clock.clone(),
-            folder: gate.folder().to_owned(),
+            state_dir: gate.folder().to_owned(),
             settings,
             disk_fault: disk_fault.clone(),
             links_fault: links_fault.clone(),
         };
         Self {
             ingress: IngressHandle::new(actor.clone(), net.clone(), routes.clone(), services.clone()),
-            jobs: JobQueries { actor: actor.clone(), net: net.clone(), gate: gate.clone() },
+            job_queries: JobQueries { actor: actor.clone(), net: net.clone(), authorizer: gate.clone() },
             log_queries: LogQueries { actor: actor.clone(), net: net.clone(), routes: routes.clone() },
-            drain: DrainQueries {
+            drain_queries: DrainQueries {
                 actor: actor.clone(),
                 net: net.clone(),
                 secrets: secrets.clone(),
                 zones: zones.clone(),
             },
-            logs: Arc::new(Journal::new(LOG_BYTES_KEPT)),
+            logs: Arc::new(GuestLogBuffer::new(RETAINED_LOG_BYTES_MAX)),
             mesh_name: resources.mesh_name,
             ports: resources.ports,
-            advertised: resources.advertised,
-            started: resources.started,
-            submitting: Mutex::new(()),
+            advertised_addresses: resources.advertised_addresses,
+            started_at: resources.started_at,
+            submission_lock: Mutex::new(()),
             actor,
             net,
-            gate,
+            authorizer: gate,
             network,
-            stores,
+            store_driver: stores,
             secrets,
             providers,
             clock,
@@ -152,30 +165,30 @@ impl NodeParts {
             links_fault,
             routes,
             services,
-            replicas,
-            zones,
+            replica_queries: replicas,
+            zone_queries: zones,
             provider_queries,
             diagnostics,
         }
     }
 
-    pub fn for_actor(&self) -> ActorContext {
+    pub fn actor_context(&self) -> ActorContext {
         ActorContext {
             actor: self.actor.clone(),
             net: self.net.clone(),
-            gate: self.gate.clone(),
+            authorizer: self.authorizer.clone(),
             network: self.network.state.clone(),
             routes: self.routes.clone(),
             services: self.services.clone(),
             providers: self.providers.clone(),
-            stores: self.stores.clone(),
+            store_driver: self.store_driver.clone(),
             events: self.events.clone(),
             clock: self.clock.clone(),
             disk_fault: self.disk_fault.clone(),
         }
     }
 
-    pub fn for_replicas(&self) -> ReplicaContext {
+    pub fn replica_context(&self) -> ReplicaContext {
         ReplicaContext {
             actor: self.actor.clone(),
             net: self.net.clone(),
@@ -184,17 +197,17 @@ impl NodeParts {
             services: self.services.clone(),
             ingress: self.ingress.clone(),
             logs: self.logs.clone(),
-            blob_dir: self.gate.large_files(),
+            blob_dir: self.authorizer.large_files(),
         }
     }
 
-    pub fn for_jobs(&self) -> JobContext {
+    pub fn job_context(&self) -> JobContext {
         JobContext {
             actor: self.actor.clone(),
             net: self.net.clone(),
             providers: self.providers.clone(),
             secrets: self.secrets.clone(),
-            blob_dir: self.gate.large_files(),
+            blob_dir: self.authorizer.large_files(),
         }
     }
 
@@ -203,7 +216,7 @@ impl NodeParts {
             actor: self.actor.clone(),
             net: self.net.clone(),
             routes: self.routes.clone(),
-            blob_dir: self.gate.large_files(),
+            blob_dir: self.authorizer.large_files(),
         }
     }
 
@@ -213,11 +226,11 @@ impl NodeParts {
             events: self.events.clone(),
             clock: self.clock.clone(),
             network: self.network.clone(),
-            jobs: self.jobs.clone(),
-            replicas: self.replicas.clone(),
-            zones: self.zones.clone(),
+            jobs: self.job_queries.clone(),
+            replicas: self.replica_queries.clone(),
+            zones: self.zone_queries.clone(),
             providers: self.provider_queries.clone(),
-            drain: self.drain.clone(),
+            drain: self.drain_queries.clone(),
         }
     }
 }

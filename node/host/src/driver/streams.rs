@@ -1,9 +1,9 @@
-//! Passes each stream that a peer opens to the part that serves its kind.
+//! Dispatches each stream that a peer opens to the subsystem that serves that kind of stream.
 
 use super::NodeHandle;
 use super::parts::NodeParts;
 use crate::admin::query_server::{self, QueryServer};
-use crate::peers::gate::{Attachment, NodeGate};
+use crate::peers::gate::{AuthorizerHandles, NodeGate};
 use crate::peers::messages;
 use crate::{secrets, stores};
 use orbweave_ingress::serving;
@@ -11,21 +11,25 @@ use orbweave_net::{IncomingStream, StreamKind};
 use std::sync::Arc;
 
 impl NodeGate {
-    /// Starts serving peers' calls and requests with the given node.
+    /// Connects this authorizer to a running node, which then serves the streams that peers open.
     pub fn serve_streams_for(&self, handle: NodeHandle) {
         let NodeHandle(parts) = handle;
         let queries = Arc::new(parts.query_server());
-        self.attach(Attachment {
+        self.attach(AuthorizerHandles {
             actor: parts.actor.clone(),
             clock: parts.clock.clone(),
-            emulated: parts.net.emulated().cloned(),
-            take_stream: Box::new(move |stream| dispatch(&parts, &queries, stream)),
+            emulated_links: parts.net.emulated().cloned(),
+            dispatch_stream: Box::new(move |stream| dispatch_stream(&parts, &queries, stream)),
         });
     }
 }
 
-/// Serves the stream in a new task, or returns it if the actor has to handle it.
-fn dispatch(parts: &NodeParts, queries: &Arc<QueryServer>, stream: IncomingStream) -> Option<IncomingStream> {
+/// Serves a peer's stream in a new task, or returns the stream if the actor has to handle it.
+fn dispatch_stream(
+    parts: &NodeParts,
+    queries: &Arc<QueryServer>,
+    stream: IncomingStream,
+) -> Option<IncomingStream> {
     let IncomingStream { peer, kind, .. } = stream;
     match kind {
         StreamKind::Http | StreamKind::Invoke => {
@@ -37,7 +41,7 @@ fn dispatch(parts: &NodeParts, queries: &Arc<QueryServer>, stream: IncomingStrea
         StreamKind::Letter => tokio::spawn(messages::receive(parts.actor.inbox().clone(), peer, stream.recv)),
         StreamKind::Secret => tokio::spawn(secrets::serve(parts.secrets.clone(), stream)),
         StreamKind::Object => {
-            tokio::spawn(stores::serve_objects(parts.stores.clone(), peer, stream.send, stream.recv))
+            tokio::spawn(stores::serve_objects(parts.store_driver.clone(), peer, stream.send, stream.recv))
         }
         _ => return Some(stream),
     };

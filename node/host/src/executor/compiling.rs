@@ -11,16 +11,17 @@ use std::time::Duration;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CompileOptions {
-    /// Maximum CPU time, summed over all threads.
+    /// Maximum CPU time for compiling one component, summed over all threads.
     pub time: Duration,
-    /// Maximum memory in bytes.
+    /// Maximum memory for compiling one component, in bytes.
     pub memory_bytes: u64,
-    /// The cache directory that this user's nodes share. If `None`, each node has its own cache.
+    /// The directory for compiled code that all nodes of this user share. If `None`, each node has its own
+    /// cache.
     pub cache: Option<PathBuf>,
 }
 
 impl Default for CompileOptions {
-    /// Returns limits that suffice for components of a hundred megabytes, or for slow machines.
+    /// Returns compilation limits that suffice for components of a hundred megabytes, or for slow machines.
     fn default() -> Self {
         Self { time: Duration::from_secs(300), memory_bytes: 2 << 30, cache: default_shared_cache() }
     }
@@ -59,7 +60,7 @@ pub(crate) fn create_runtime(
     Runtime::with_shared_cache(config, options.cache)
 }
 
-/// Formats a compilation error. If a limit was exceeded, names the flag that raises it.
+/// Formats a compilation error. If a limit was exceeded, the message names the flag that raises the limit.
 pub(super) fn format_load_error(error: &LoadError) -> String {
     let flag = match error {
         LoadError::TooSlow { .. } => "--compile-time",

@@ -1,5 +1,5 @@
-//! Access to the data of an exclusive work instance. The voters store the data, and requests go through the
-//! node.
+//! Gives a replica of exclusive work access to its slot's data. The voters store the data, and requests go
+//! through the node.
 
 use crate::inbox::{Inbox, Message};
 use futures::FutureExt;
@@ -8,13 +8,13 @@ use orbweave_model::WorkloadName;
 use orbweave_wasm::{Data, Later};
 use tokio::sync::oneshot;
 
-/// A handle to the data of one slot.
+/// A handle to the key-value data of one slot of exclusive work.
 pub struct SlotData {
     /// The node's input queue, to which operations are sent.
     pub inbox: Inbox,
     /// The workload that owns the data.
     pub workload: WorkloadName,
-    /// The slot number.
+    /// The number of the slot that owns the data.
     pub slot: u32,
 }
 
@@ -27,9 +27,10 @@ impl SlotData {
         async move {
             let (reply, response) = oneshot::channel();
             let stopping = || "the node is stopping".to_owned();
-            inbox.send(Message::Data(workload, slot, operation, reply)).await.map_err(|_| stopping())?;
+            inbox.send(Message::SlotData(workload, slot, operation, reply)).await.map_err(|_| stopping())?;
             let outcome = response.await.map_err(|_| stopping())??;
-            extract(outcome).ok_or_else(|| "received a response to a different operation".to_owned())
+            extract(outcome)
+                .ok_or_else(|| "the slot store's response does not match the requested operation".to_owned())
         }
         .boxed()
     }

@@ -9,23 +9,23 @@ use orbweave_wasm::Service;
 use std::time::Duration;
 
 /// Interval between health checks of a running instance.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout of one health check.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Number of consecutive failed checks after which a running instance counts as failed.
-const FAILURES_MAX: u32 = 3;
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Number of consecutive failed health checks after which a running instance counts as failed.
+const CONSECUTIVE_FAILURES_MAX: u32 = 3;
 
-/// Checks that the guest responds with a status below 400. The check waits for a concurrency permit like any
-/// request, and may fail if none is available.
+/// Sends a health check request to a guest, and checks that the response has a status below 400. The check
+/// waits for a concurrency permit like any request, and may fail if no permit is available.
 pub async fn check(service: &Service, workload: &WorkloadName, path: &str) -> Result<(), String> {
     let request = Request::get(format!("http://{workload}.mesh{path}")).body(Empty::<Bytes>::new());
-    let request = request.map_err(|e| format!("its health check {path} is not a valid request: {e}"))?;
-    let failed = |why: String| Err(format!("its health check {path} {why}"));
-    match tokio::time::timeout(CHECK_TIMEOUT, service.http(request, CHECK_TIMEOUT)).await {
+    let request = request.map_err(|e| format!("the health check {path} is not a valid request: {e}"))?;
+    let failed = |why: String| Err(format!("the health check {path} {why}"));
+    match tokio::time::timeout(HEALTH_CHECK_TIMEOUT, service.http(request, HEALTH_CHECK_TIMEOUT)).await {
         Ok(Ok(response)) if response.status() < StatusCode::BAD_REQUEST => Ok(()),
         Ok(Ok(response)) => failed(format!("returned {}", response.status())),
         Ok(Err(error)) => failed(format!("failed: {error}")),
-        Err(_) => failed(format!("did not respond within {CHECK_TIMEOUT:?}")),
+        Err(_) => failed(format!("did not respond within {HEALTH_CHECK_TIMEOUT:?}")),
     }
 }
 
@@ -33,12 +33,12 @@ pub async fn check(service: &Service, workload: &WorkloadName, path: &str) -> Re
 pub async fn monitor_until_failure(service: &Service, workload: &WorkloadName, path: &str) -> String {
     let mut failures = 0;
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        tokio::time::sleep(HEALTH_CHECK_INTERVAL).await;
         match check(service, workload, path).await {
             Ok(()) => failures = 0,
             Err(why) => {
                 failures += 1;
-                if failures >= FAILURES_MAX {
+                if failures >= CONSECUTIVE_FAILURES_MAX {
                     return format!("{why}, {failures} times in a row");
                 }
             }

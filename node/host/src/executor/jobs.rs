@@ -4,7 +4,7 @@ mod input;
 mod output;
 mod program_cache;
 
-use super::load;
+use super::load_component;
 use crate::disk::check_free_space;
 use crate::inbox::ActorHandle;
 use crate::secrets::{self, SecretsHandle};
@@ -30,17 +30,18 @@ use tokio::task::AbortHandle;
 
 /// Maximum number of bytes of each output stream that a running task keeps in memory. Larger outputs spill to
 /// disk.
-const IN_MEMORY_BYTES_MAX: usize = 256 << 10;
+const OUTPUT_IN_MEMORY_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of bytes of task input that a batch keeps in memory.
 const INPUT_IN_MEMORY_BYTES_MAX: u64 = 64 << 20;
-/// Environment variables that identify a task. They stay the same when the task is retried, so systems that
-/// the task writes to can recognize a retry.
-const JOB_VARIABLE: &str = "ORBWEAVE_JOB";
-const TASK_VARIABLE: &str = "ORBWEAVE_TASK";
+/// The name of the environment variable that holds the job's name. Together with the task number, it
+/// identifies a task. Both stay the same when the task is retried, so that systems that the task writes to
+/// can recognize a retry.
+const JOB_NAME_ENV_VAR: &str = "ORBWEAVE_JOB";
+const TASK_NUMBER_ENV_VAR: &str = "ORBWEAVE_TASK";
 
 type ServiceCache = program_cache::ProgramCache<Service>;
 
-/// The parts of the node that a job's tasks use.
+/// Handles to the subsystems of the node that a job's tasks use.
 #[derive(Clone)]
 pub struct JobContext {
     pub actor: ActorHandle,
@@ -51,44 +52,49 @@ pub struct JobContext {
     pub blob_dir: PathBuf,
 }
 
-/// The batches that run on this node.
+/// The executor of the job batches that run on this node.
 pub struct BatchExecutor {
     runtime: Arc<Runtime>,
-    handle: JobContext,
-    running: BTreeMap<(WorkloadName, u32), AbortHandle>,
-    programs: ServiceCache,
+    context: JobContext,
+    running_batches: BTreeMap<(WorkloadName, u32), AbortHandle>,
+    program_cache: ServiceCache,
 }
 
 impl BatchExecutor {
     /// Creates an executor with no running batches.
     pub fn new(runtime: Arc<Runtime>, handle: JobContext) -> Self {
-        Self { runtime, handle, running: BTreeMap::new(), programs: ServiceCache::default() }
+        Self {
+            runtime,
+            context: handle,
+            running_batches: BTreeMap::new(),
+            program_cache: ServiceCache::default(),
+        }
     }
 
     /// Runs a batch in the background, and reports the outcome to the node.
     pub fn run(&mut self, lot: RunLot) {
-        self.running.retain(|_, task| !task.is_finished());
+        self.running_batches.retain(|_, task| !task.is_finished());
         let key = (lot.job.clone(), lot.lot);
         let (runtime, handle, ready) =
-            (Arc::clone(&self.runtime), self.handle.clone(), self.programs.clone());
+            (Arc::clone(&self.runtime), self.context.clone(), self.program_cache.clone());
         let guard = ready.register_batch(lot.identity);
         let task = tokio::spawn(async move {
             let _guard = guard;
             let (job, number) = (lot.job.clone(), lot.lot);
             let outcome = run_batch(&runtime, &handle, &ready, lot).await;
-            handle.actor.input(Input::Lot { job, lot: number, outcome }).await;
+            handle.actor.send_input(Input::Lot { job, lot: number, outcome }).await;
         });
-        self.running.insert(key, task.abort_handle());
+        self.running_batches.insert(key, task.abort_handle());
     }
 
     /// Aborts all batches.
     pub fn stop_all(&mut self) {
-        std::mem::take(&mut self.running).into_values().for_each(|task| task.abort());
+        std::mem::take(&mut self.running_batches).into_values().for_each(|task| task.abort());
     }
 
     /// Aborts a batch and its tasks.
     pub fn stop(&mut self, job: WorkloadName, lot: u32) {
-        if let Some(task) = self.running.remove(&(job, lot)) {
+        if let Some(task) = self.running_batches.remove(&(job, lot)) {
             task.abort();
         }
     }
@@ -101,7 +107,7 @@ async fn run_batch(
     lot: RunLot,
 ) -> Result<LotOutput, String> {
     let service = load_program(runtime, handle, programs, &lot).await?;
-    let _secrets = secrets::for_job(&handle.secrets, &lot.job, &lot.uses).await?;
+    let _secrets = secrets::acquire_job_secrets(&handle.secrets, &lot.job, &lot.uses).await?;
     let inputs = match &lot.input {
         LotInput::None => vec![TaskInput::from(Bytes::new()); lot.tasks.len()],
         LotInput::Given(pack) => {
@@ -116,7 +122,7 @@ async fn run_batch(
     };
     if inputs.len() != lot.tasks.len() {
         return Err(format!(
-            "the input of batch {} is for {} tasks, but the batch has {}",
+            "the input of batch {} has entries for {} tasks, but the batch has {} tasks",
             lot.lot,
             inputs.len(),
             lot.tasks.len()
@@ -124,8 +130,13 @@ async fn run_batch(
     }
     let folder = handle.blob_dir.clone();
     let pack = PackFile::new(&folder, lot.tasks.len(), lot.outputs_bytes_max);
-    let running =
-        RunningBatch { service, handle, spill_dir: folder, pack: Arc::new(Mutex::new(pack)), batch: &lot };
+    let running = RunningBatch {
+        service,
+        context: handle,
+        spill_dir: folder,
+        output_pack: Arc::new(Mutex::new(pack)),
+        batch: &lot,
+    };
     let running_ref = &running;
     let tasks = lot.tasks.clone().zip(inputs);
     let tasks = tasks.map(|(number, input)| async move { running_ref.run_task(number, &input).await });
@@ -136,14 +147,15 @@ async fn run_batch(
         failed += u32::from(!succeeded?);
     }
     drop(results);
-    let RunningBatch { pack, .. } = running;
-    let pack = Arc::into_inner(pack).ok_or("a task is still writing")?;
-    let output = pack.into_inner().unwrap_or_else(PoisonError::into_inner).store(&handle.net).await?;
+    let RunningBatch { output_pack: pack, .. } = running;
+    let pack =
+        Arc::into_inner(pack).ok_or("cannot store the batch's output: a task is still writing to it")?;
+    let output = pack.into_inner().unwrap_or_else(PoisonError::into_inner).store_as_blob(&handle.net).await?;
     Ok(LotOutput { output, failed })
 }
 
-/// Converts the output of another job into task inputs: one input for each task, or everything concatenated
-/// if the batch has a single task.
+/// Converts the output of another job into task inputs: one input for each task, or a single concatenated
+/// input if the batch has only one task.
 async fn inputs_from_outputs(
     handle: &JobContext,
     packs: &[Pack],
@@ -180,14 +192,14 @@ async fn load_program(
     let key = program_cache::Key {
         component: statement.blake3,
         memory_bytes: batch.memory_bytes,
-        task_time: batch.task_time,
-        uses: (!batch.uses.is_empty()).then(|| (batch.identity, batch.uses.clone())),
+        task_time_limit: batch.task_time,
+        job_grants: (!batch.uses.is_empty()).then(|| (batch.identity, batch.uses.clone())),
     };
     if let Some(service) = ready.get(&key) {
         return Ok(service);
     }
     ensure_blob(handle, Pack { hash: statement.blake3, size: statement.size }, batch).await?;
-    let loaded = load(runtime, &handle.net, &batch.release).await?;
+    let loaded = load_component(runtime, &handle.net, &batch.release).await?;
     let limits = InstanceLimits {
         memory_bytes: batch.memory_bytes,
         call_time: batch.task_time,
@@ -208,16 +220,16 @@ async fn load_program(
 /// A batch whose tasks are running.
 struct RunningBatch<'a> {
     service: Service,
-    handle: &'a JobContext,
+    context: &'a JobContext,
     /// Directory for outputs that are too large for memory.
     spill_dir: PathBuf,
-    pack: Arc<Mutex<PackFile>>,
+    output_pack: Arc<Mutex<PackFile>>,
     batch: &'a RunLot,
 }
 
 impl RunningBatch<'_> {
     /// Runs one task until it succeeds or has no retries left, and returns whether it succeeded. An error
-    /// indicates a problem with this node, so another node may run the batch.
+    /// indicates a problem with this node rather than with the task, so another node may run the batch.
     async fn run_task(&self, number: u32, input: &TaskInput) -> Result<bool, String> {
         let (batch, mut runs) = (self.batch, 0);
         loop {
@@ -240,12 +252,13 @@ impl RunningBatch<'_> {
         let mut args = vec![self.service.name().to_owned()];
         args.extend(batch.args.iter().cloned());
         let mut env = batch.env.clone();
-        env.push((JOB_VARIABLE.to_owned(), batch.job.to_string()));
-        env.push((TASK_VARIABLE.to_owned(), number.to_string()));
+        env.push((JOB_NAME_ENV_VAR.to_owned(), batch.job.to_string()));
+        env.push((TASK_NUMBER_ENV_VAR.to_owned(), number.to_string()));
         let program = Program { args, env, ..Program::default() };
-        let output = || Output::in_folder(&self.spill_dir, batch.output_bytes_max, IN_MEMORY_BYTES_MAX);
+        let output =
+            || Output::in_folder(&self.spill_dir, batch.output_bytes_max, OUTPUT_IN_MEMORY_BYTES_MAX);
         let (stdout, stderr) = (output(), output());
-        let (stdin, read_failure) = input.open(&self.handle.net);
+        let (stdin, read_failure) = input.open(&self.context.net);
         let stdio = Stdio::new(stdin, stdout.clone(), stderr.clone());
         let result = self.service.run_with(program, stdio, batch.task_time).await;
         if let Some(why) = read_failure.get() {
@@ -268,21 +281,22 @@ impl RunningBatch<'_> {
         Ok((end, [stdout, stderr].map(|output| output.finish().unwrap_or_default())))
     }
 
-    /// Adds a task's outcome to the batch's pack, together with its output if that fits.
+    /// Adds a task's outcome to the batch's combined output, together with the task's output streams if they
+    /// fit. Returns whether the task succeeded.
     async fn record_result(
         &self,
         number: u32,
         end: TaskOutput,
         outputs: [Written; 2],
     ) -> Result<bool, String> {
-        let (pack, total_max) = (Arc::clone(&self.pack), self.batch.outputs_bytes_max);
+        let (pack, total_max) = (Arc::clone(&self.output_pack), self.batch.outputs_bytes_max);
         let append = move || {
             let mut pack = pack.lock().unwrap_or_else(PoisonError::into_inner);
-            let added = pack.add(number, &end, outputs)?;
+            let added = pack.append_task_output(number, &end, outputs)?;
             let Err(OutputLimitExceeded) = added else { return Ok(end.succeeded()) };
             let failure = Some(batch_output_limit_message(total_max));
             let end = TaskOutput { failure, runs: end.runs, ..TaskOutput::default() };
-            pack.add(number, &end, Default::default()).map(|_| false)
+            pack.append_task_output(number, &end, Default::default()).map(|_| false)
         };
         // A large output is copied from file to file, which blocks.
         let added: std::io::Result<bool> =
@@ -294,7 +308,7 @@ impl RunningBatch<'_> {
 fn output_limit_message(output_name: &str, bytes_max: u64) -> String {
     let (max, ceiling) = (words::bytes(bytes_max), words::bytes(OUTPUTS_BYTES_MAX));
     format!(
-        "it wrote more than {max} to its {output_name}, and was terminated: raise the limit with \
+        "the task wrote more than {max} to its {output_name}, and was terminated: raise the limit with \
          --max-output SIZE, up to {ceiling}, or reduce its output"
     )
 }
@@ -310,12 +324,14 @@ fn batch_output_limit_message(bytes_max: u64) -> String {
     } else {
         "split the tasks into several jobs".to_owned()
     };
-    format!("the tasks of its batch wrote more than {max} in total: {fix}")
+    format!("the tasks of this batch wrote more than {max} in total: {fix}")
 }
 
 fn format_call_error(error: &CallError, batch: &RunLot) -> String {
     match error {
-        CallError::DeadlineExceeded => format!("it ran for longer than {} s", batch.task_time.as_secs_f64()),
+        CallError::DeadlineExceeded => {
+            format!("the task ran for longer than {} s", batch.task_time.as_secs_f64())
+        }
         error => error.to_string(),
     }
 }

@@ -1,16 +1,17 @@
 //! Stops exclusive work whose lease has expired, even if the node's task is delayed by the disk or by a large
 //! number of workloads. Runs on a dedicated thread, because async tasks can delay one another.
 
-use crate::clock::Clock;
+use crate::clock::MonotonicClock;
 use orbweave_model::{InstanceId, Mono};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Time that the thread sleeps when there are no leases.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// Interval at which an instance with an expired lease is checked again, in case it was still starting.
+/// Time for which the lease watchdog thread sleeps when there are no leases.
+const WATCHDOG_IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// Interval at which the watchdog tries again to stop an instance whose lease has expired, in case the
+/// instance was still starting at the previous attempt.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Capacity of the queue of lease updates. The thread consumes each update immediately.
@@ -29,24 +30,24 @@ struct Instances {
     /// The callback that stops each instance.
     stop_callbacks: BTreeMap<InstanceId, Box<dyn Fn() + Send>>,
     /// The instances that have a lease, including those that are still starting.
-    leased: BTreeSet<InstanceId>,
+    leased_instances: BTreeSet<InstanceId>,
 }
 
 impl ExclusiveInstances {
-    fn instances(&self) -> MutexGuard<'_, Instances> {
+    fn lock_instances(&self) -> MutexGuard<'_, Instances> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn set_leased(&self, deadlines: &LeaseDeadlines) {
-        self.instances().leased = deadlines.keys().copied().collect();
+        self.lock_instances().leased_instances = deadlines.keys().copied().collect();
     }
 
-    /// Registers a started instance, which may then receive calls. If the node released its lease during
-    /// startup, stops the instance instead and returns `false`.
+    /// Registers a started instance, which may then receive calls. If the node released the instance's lease
+    /// during startup, stops the instance instead and returns `false`.
     #[must_use]
     pub fn insert(&self, instance: InstanceId, end: impl Fn() + Send + 'static) -> bool {
-        let mut instances = self.instances();
-        let is_leased = instances.leased.contains(&instance);
+        let mut instances = self.lock_instances();
+        let is_leased = instances.leased_instances.contains(&instance);
         if is_leased {
             instances.stop_callbacks.insert(instance, Box::new(end));
         } else {
@@ -57,29 +58,29 @@ impl ExclusiveInstances {
 
     /// Stops an instance, and returns whether it was running.
     pub fn stop(&self, instance: InstanceId) -> bool {
-        let end = self.instances().stop_callbacks.remove(&instance);
+        let end = self.lock_instances().stop_callbacks.remove(&instance);
         end.iter().for_each(|end| end());
         end.is_some()
     }
 
     /// Stops all instances.
     pub fn stop_all(&self) {
-        std::mem::take(&mut self.instances().stop_callbacks).values().for_each(|end| end());
+        std::mem::take(&mut self.lock_instances().stop_callbacks).values().for_each(|end| end());
     }
 }
 
 /// A watchdog that enforces the expiry of this node's leases.
-pub struct Leases {
+pub struct LeaseWatchdog {
     deadlines: LeaseDeadlines,
-    running: ExclusiveInstances,
-    changes: SyncSender<LeaseDeadlines>,
-    stopped: Arc<Mutex<BTreeSet<InstanceId>>>,
+    running_instances: ExclusiveInstances,
+    deadline_sender: SyncSender<LeaseDeadlines>,
+    stopped_instances: Arc<Mutex<BTreeSet<InstanceId>>>,
 }
 
-impl Leases {
+impl LeaseWatchdog {
     /// Starts the watchdog thread. `end` must stop the given instance and return whether it was running.
-    pub fn watch(
-        clock: Clock,
+    pub fn spawn(
+        clock: MonotonicClock,
         running: ExclusiveInstances,
         end: impl Fn(InstanceId) -> bool + Send + 'static,
     ) -> std::io::Result<Self> {
@@ -88,26 +89,31 @@ impl Leases {
         let thread_ended = Arc::clone(&ended);
         let watch = move || run_watchdog(clock, &changed, &end, &thread_ended);
         std::thread::Builder::new().name("leases".to_owned()).spawn(watch)?;
-        Ok(Self { deadlines: LeaseDeadlines::new(), running, changes, stopped: ended })
+        Ok(Self {
+            deadlines: LeaseDeadlines::new(),
+            running_instances: running,
+            deadline_sender: changes,
+            stopped_instances: ended,
+        })
     }
 
     /// Updates the lease expiry times of all instances.
     pub fn set_deadlines(&mut self, deadlines: LeaseDeadlines) {
         if deadlines != self.deadlines {
-            self.running.set_leased(&deadlines);
+            self.running_instances.set_leased(&deadlines);
             self.deadlines.clone_from(&deadlines);
-            let _ = self.changes.send(deadlines);
+            let _ = self.deadline_sender.send(deadlines);
         }
     }
 
     /// Returns the instances that the watchdog has stopped since the previous call.
     pub fn take_stopped(&self) -> BTreeSet<InstanceId> {
-        std::mem::take(&mut *self.stopped.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.stopped_instances.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 fn run_watchdog(
-    clock: Clock,
+    clock: MonotonicClock,
     changes: &Receiver<LeaseDeadlines>,
     end: &impl Fn(InstanceId) -> bool,
     ended: &Mutex<BTreeSet<InstanceId>>,
@@ -125,7 +131,7 @@ fn run_watchdog(
             }
         }
         let next = deadlines.values().filter(|until| **until > now).min();
-        let next = next.map_or(IDLE_TIMEOUT, |until| clock.until(*until));
+        let next = next.map_or(WATCHDOG_IDLE_TIMEOUT, |until| clock.duration_until(*until));
         match changes.recv_timeout(if needs_recheck { next.min(RECHECK_INTERVAL) } else { next }) {
             Ok(newer) => {
                 // Stop released instances here, or they could keep running until the node's earlier writes
@@ -145,10 +151,10 @@ mod tests {
 
     #[test]
     fn instance_stops_when_its_lease_expires_without_an_update() {
-        let clock = Clock::start();
+        let clock = MonotonicClock::start();
         let (sender, ends) = sync_channel(64);
         let end = move |instance| sender.send((instance, clock.now())).is_ok();
-        let mut leases = Leases::watch(clock, ExclusiveInstances::default(), end).unwrap();
+        let mut leases = LeaseWatchdog::spawn(clock, ExclusiveInstances::default(), end).unwrap();
         let until = |ms| clock.now() + Duration::from_millis(ms);
         let first = until(40);
         leases.set_deadlines([(InstanceId(1), first), (InstanceId(2), until(3_600_000))].into());
@@ -166,10 +172,10 @@ mod tests {
 
     #[test]
     fn released_instance_stops_before_its_lease_expires() {
-        let clock = Clock::start();
+        let clock = MonotonicClock::start();
         let (sender, ends) = sync_channel(64);
         let end = move |instance| sender.send(instance).is_ok();
-        let mut leases = Leases::watch(clock, ExclusiveInstances::default(), end).unwrap();
+        let mut leases = LeaseWatchdog::spawn(clock, ExclusiveInstances::default(), end).unwrap();
         let until = clock.now() + Duration::from_secs(3_600);
         leases.set_deadlines([(InstanceId(1), until), (InstanceId(2), until)].into());
         leases.set_deadlines([(InstanceId(2), until)].into());
@@ -181,9 +187,9 @@ mod tests {
 
     #[test]
     fn instance_released_during_startup_does_not_run() {
-        let clock = Clock::start();
+        let clock = MonotonicClock::start();
         let running = ExclusiveInstances::default();
-        let mut leases = Leases::watch(clock, running.clone(), |_| false).unwrap();
+        let mut leases = LeaseWatchdog::spawn(clock, running.clone(), |_| false).unwrap();
         let until = clock.now() + Duration::from_secs(3_600);
         let ends = Arc::new(Mutex::new(Vec::new()));
         let try_start = |n| {

@@ -12,18 +12,19 @@ use tokio::task::JoinSet;
 
 /// A workload that serves an import of another component.
 struct LinkTarget {
-    handle: IngressHandle,
-    name: WorkloadName,
-    /// The runtime on which calls run. Compute-bound guests run on dedicated threads, which have no timers.
+    ingress: IngressHandle,
+    workload: WorkloadName,
+    /// The tokio runtime on which the calls run. It is needed because compute-bound guests run on dedicated
+    /// threads, which have no timers.
     runtime: Handle,
 }
 
-/// Creates the handlers for these imports. Must be called within a tokio runtime, on which the calls then
-/// run.
+/// Creates a handler for each of a component's linked imports. Must be called within a tokio runtime, on
+/// which the calls then run.
 pub fn create_links(handle: &IngressHandle, links: &[workload::Link]) -> Vec<Link> {
     let link = |link: &workload::Link| {
         let (handle, name) = (handle.clone(), link.workload.clone());
-        let answer = Arc::new(LinkTarget { handle, name, runtime: Handle::current() });
+        let answer = Arc::new(LinkTarget { ingress: handle, workload: name, runtime: Handle::current() });
         Link { import: link.import.clone(), answer }
     };
     links.iter().map(link).collect()
@@ -31,7 +32,7 @@ pub fn create_links(handle: &IngressHandle, links: &[workload::Link]) -> Vec<Lin
 
 impl Answer for LinkTarget {
     fn call(&self, function: String, params: Vec<u8>, within: Duration) -> Answered {
-        let (handle, name) = (self.handle.clone(), self.name.clone());
+        let (handle, name) = (self.ingress.clone(), self.workload.clone());
         // Dropping the returned future aborts the call.
         let mut calls = JoinSet::new();
         calls.spawn_on(

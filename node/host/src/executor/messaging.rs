@@ -1,7 +1,7 @@
 //! Guest messaging: passes published messages to the node, and delivers the node's messages to guests.
 
 use crate::inbox::{ActorHandle, Message as ActorMessage, Publisher};
-use crate::ingress::Services;
+use crate::ingress::LocalServices;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use orbweave_core::Input;
@@ -21,31 +21,32 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 
 /// Maximum total size of published messages that are not durable yet, in KiB. Further publishers wait.
-const PUBLISHING_KIB_MAX: usize = 64 * 1024;
-/// Minimum size at which a message is counted, which limits the pending messages to 1,024.
-const MESSAGE_KIB_MIN: usize = 64;
+const PENDING_PUBLISH_KIB_MAX: usize = 64 * 1024;
+/// Minimum size, in KiB, that a message counts towards the limit on pending publications. This limits the
+/// number of pending messages to 1,024.
+const COUNTED_MESSAGE_KIB_MIN: usize = 64;
 
 type MessagingResult<T> = Result<T, MessagingError>;
 
 /// The messaging state that all guests of a node share.
 #[derive(Clone)]
-pub struct Messages(Arc<Shared>);
+pub struct Messages(Arc<MessagingState>);
 
-struct Shared {
+struct MessagingState {
     actor: ActorHandle,
-    services: Services,
+    services: LocalServices,
     publish_permits: Arc<Semaphore>,
     /// The requests that await a reply, by reply address.
     pending_replies: Mutex<BTreeMap<String, oneshot::Sender<Message>>>,
 }
 
 impl Messages {
-    /// Creates the state with no pending messages or requests.
-    pub fn new(actor: ActorHandle, services: Services) -> Self {
-        Self(Arc::new(Shared {
+    /// Creates the messaging state, with no pending messages or requests.
+    pub fn new(actor: ActorHandle, services: LocalServices) -> Self {
+        Self(Arc::new(MessagingState {
             actor,
             services,
-            publish_permits: Arc::new(Semaphore::new(PUBLISHING_KIB_MAX)),
+            publish_permits: Arc::new(Semaphore::new(PENDING_PUBLISH_KIB_MAX)),
             pending_replies: Mutex::default(),
         }))
     }
@@ -59,14 +60,14 @@ impl Messages {
         })
     }
 
-    /// Delivers a message to its instance in a background task, which reports the outcome. The node limits
-    /// each workload to a few concurrent deliveries.
+    /// Delivers a message to the target instance in a background task, which reports the outcome to the node.
+    /// The node limits each workload to a few concurrent deliveries.
     pub fn deliver(&self, delivery: Delivery) {
         let messages = self.clone();
         tokio::spawn(async move {
             let id = delivery.id;
             let outcome = messages.dispatch(delivery).await;
-            messages.0.actor.input(Input::Delivered { id, outcome }).await;
+            messages.0.actor.send_input(Input::Delivered { id, outcome }).await;
         });
     }
 
@@ -79,7 +80,11 @@ impl Messages {
             let _ = waiter.map(|sender| sender.send(message));
             return Ok(());
         }
-        let service = self.0.services.service(&workload, slot, instance).ok_or("its instance has stopped")?;
+        let service = self
+            .0
+            .services
+            .service(&workload, slot, instance)
+            .ok_or("the instance that should receive the message has stopped")?;
         let delivered = service.deliver(id.to_string(), message, service.call_time()).await;
         delivered.map_err(|error| error.to_string())
     }
@@ -107,19 +112,19 @@ impl Drop for ReplyInbox {
 struct WorkloadMessaging {
     messages: Messages,
     workload: WorkloadName,
-    /// The runtime on which requests run. Compute-bound guests run on dedicated threads, which have no
-    /// timers.
+    /// The tokio runtime on which requests run. It is needed because compute-bound guests run on dedicated
+    /// threads, which have no timers.
     runtime: Handle,
 }
 
 impl WorkloadMessaging {
-    async fn submit(&self, publication: Publication) -> MessagingResult<MessageId> {
+    async fn submit_publication(&self, publication: Publication) -> MessagingResult<MessageId> {
         let len = publication.body.len();
         if len > BODY_BYTES_MAX {
             return Err(to_messaging_error(PublishError::TooLong { len }));
         }
         let stopping = || MessagingError::Unavailable("the node is stopping".to_owned());
-        let kib = len.div_ceil(1024).max(MESSAGE_KIB_MIN) as u32;
+        let kib = len.div_ceil(1024).max(COUNTED_MESSAGE_KIB_MIN) as u32;
         let permit = Arc::clone(&self.messages.0.publish_permits)
             .acquire_many_owned(kib)
             .await
@@ -146,7 +151,7 @@ impl WorkloadMessaging {
         // The request is useless after the timeout, so it expires then.
         (request.reply_to, request.lifetime) = (Some(replies.address.clone()), within);
         let reply = tokio::time::timeout(within, async {
-            self.submit(request).await?;
+            self.submit_publication(request).await?;
             (&mut replies.receiver).await.map_err(|_| MessagingError::Timeout(within))
         });
         reply.await.unwrap_or(Err(MessagingError::Timeout(within)))
@@ -173,7 +178,7 @@ impl Messaging for WorkloadMessaging {
             Urgency::Normal => Class::Normal,
             Urgency::Expedited => Class::Expedited,
         };
-        async move { this.submit(publication).await.map(|id| id.to_string()) }.boxed()
+        async move { this.submit_publication(publication).await.map(|id| id.to_string()) }.boxed()
     }
 
     fn request(
@@ -184,12 +189,12 @@ impl Messaging for WorkloadMessaging {
     ) -> BoxFuture<'static, MessagingResult<Message>> {
         let reply = self.clone().request_reply(topic, body, within);
         let runtime = self.runtime.clone();
-        async move { run_on(&runtime, reply).await }.boxed()
+        async move { run_on_runtime(&runtime, reply).await }.boxed()
     }
 }
 
 /// Runs a future on the given runtime, and aborts it if the caller stops waiting.
-async fn run_on<T: Send + 'static>(
+async fn run_on_runtime<T: Send + 'static>(
     runtime: &Handle,
     work: impl Future<Output = MessagingResult<T>> + Send + 'static,
 ) -> MessagingResult<T> {
@@ -207,7 +212,7 @@ fn to_messaging_error(error: PublishError) -> MessagingError {
     match error {
         PublishError::Topic(_) => MessagingError::Topic(why),
         PublishError::Denied { .. } => {
-            MessagingError::Denied(format!("{why}: see `messages` in its manifest"))
+            MessagingError::Denied(format!("{why}: see `messages` in the workload's manifest"))
         }
         PublishError::TooLong { .. } => MessagingError::TooLong(why),
         PublishError::Full { .. } => MessagingError::Full(why),

@@ -15,8 +15,8 @@ pub use compiling::CompileOptions;
 use crate::clock::wall_now;
 use crate::disk::check_free_space;
 use crate::inbox::ActorHandle;
-use crate::ingress::{IngressHandle, Services};
-use crate::journal::Journal;
+use crate::ingress::{IngressHandle, LocalServices};
+use crate::journal::GuestLogBuffer;
 use crate::secrets::{self, SecretsHandle};
 use data::SlotData;
 use leases::ExclusiveInstances;
@@ -43,33 +43,34 @@ use tokio::task::AbortHandle;
 /// Memory limit of an instance whose manifest specifies none.
 const MEMORY_DEFAULT_BYTES: u64 = 128 << 20;
 
-/// Base timeout of a fetch. One second is added for every `FETCH_BYTES_PER_S_MIN` bytes.
+/// Base timeout for fetching a component. One second is added for every `FETCH_BYTES_PER_S_MIN` bytes of the
+/// component's size.
 const FETCH_BASE_TIMEOUT: Duration = Duration::from_secs(60);
 const FETCH_BYTES_PER_S_MIN: u64 = 64 * 1024;
 /// Maximum time to wait for calls in progress when the node stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The parts of the node that replicas use.
+/// Handles to the subsystems of the node that running replicas use.
 #[derive(Clone)]
 pub struct ReplicaContext {
     pub actor: ActorHandle,
     pub net: Net,
     pub providers: NodeProviders,
     pub secrets: SecretsHandle,
-    pub services: Services,
-    /// Carries calls to other workloads.
+    pub services: LocalServices,
+    /// The ingress, through which replicas call other workloads.
     pub ingress: IngressHandle,
-    pub logs: Arc<Journal>,
+    pub logs: Arc<GuestLogBuffer>,
     /// The directory of the blob store.
     pub blob_dir: PathBuf,
 }
 
-/// Starts and stops instances as the node directs.
+/// The executor of replicas, which starts and stops their instances as the node's core directs.
 pub struct Executor {
     runtime: Arc<Runtime>,
-    handle: ReplicaContext,
-    starting: BTreeMap<InstanceId, (AbortHandle, Arc<AtomicBool>)>,
-    exclusive: ExclusiveInstances,
+    context: ReplicaContext,
+    instance_tasks: BTreeMap<InstanceId, (AbortHandle, Arc<AtomicBool>)>,
+    exclusive_instances: ExclusiveInstances,
     messages: Messages,
 }
 
@@ -83,24 +84,30 @@ impl Executor {
         handle: ReplicaContext,
         (exclusive, messages): (ExclusiveInstances, Messages),
     ) -> Self {
-        Self { runtime, handle, starting: BTreeMap::new(), exclusive, messages }
+        Self {
+            runtime,
+            context: handle,
+            instance_tasks: BTreeMap::new(),
+            exclusive_instances: exclusive,
+            messages,
+        }
     }
 
     /// Fetches a component unless it is already stored locally.
     pub fn fetch(&self, hash: Hash, size: u64, providers: Vec<NodeId>) {
-        let handle = self.handle.clone();
+        let handle = self.context.clone();
         tokio::spawn(async move {
             let outcome = fetch_component(&handle, hash, size, &providers).await;
-            handle.actor.input(Input::Blob { hash, outcome }).await;
+            handle.actor.send_input(Input::Blob { hash, outcome }).await;
         });
     }
 
     /// Compiles a locally stored component in advance, and caches the result.
     pub fn prepare(&self, release: Release) {
-        let (runtime, handle) = (Arc::clone(&self.runtime), self.handle.clone());
+        let (runtime, handle) = (Arc::clone(&self.runtime), self.context.clone());
         tokio::spawn(async move {
             // A failure is reported with its reason when the component is actually started.
-            if let Err(why) = load(&runtime, &handle.net, &release).await {
+            if let Err(why) = load_component(&runtime, &handle.net, &release).await {
                 tracing::warn!(%why, "cannot precompile a component");
             }
         });
@@ -108,10 +115,10 @@ impl Executor {
 
     /// Starts an instance of a locally stored component, with access to the resources in `uses`.
     pub fn start(&mut self, start: Start, uses: Arc<Uses>) {
-        self.starting.retain(|_, (task, _)| !task.is_finished());
+        self.instance_tasks.retain(|_, (task, _)| !task.is_finished());
         let instance = start.instance;
-        let (runtime, handle) = (Arc::clone(&self.runtime), self.handle.clone());
-        let running = self.exclusive.clone();
+        let (runtime, handle) = (Arc::clone(&self.runtime), self.context.clone());
+        let running = self.exclusive_instances.clone();
         // Grant before compiling, because a later record may have changed the grants by the time compilation
         // ends.
         let providers = handle.providers.grant(start.workload.as_str(), &uses);
@@ -133,18 +140,18 @@ impl Executor {
             running.stop(instance);
             report_event(&handle, instance, ExecutorEvent::Failed { reason }).await;
         });
-        self.starting.insert(instance, (task.abort_handle(), stop));
+        self.instance_tasks.insert(instance, (task.abort_handle(), stop));
     }
 
-    /// Stops an instance. Calls in progress run to completion, except those of exclusive work, which another
-    /// node may start running immediately.
+    /// Stops an instance. Calls in progress run to completion, except those of exclusive work, which are
+    /// aborted because another node may start running that work immediately.
     pub fn stop(&mut self, instance: InstanceId) {
-        if let Some((task, stop)) = self.starting.remove(&instance) {
+        if let Some((task, stop)) = self.instance_tasks.remove(&instance) {
             stop.store(true, Ordering::SeqCst);
             task.abort();
         }
-        self.handle.services.remove_service(instance);
-        self.exclusive.stop(instance);
+        self.context.services.remove_service(instance);
+        self.exclusive_instances.stop(instance);
     }
 
     /// Stops all instances, and waits until calls in progress complete or time out.
@@ -155,12 +162,12 @@ impl Executor {
 
     fn stop_all(&mut self) {
         // The instances' leases are not monitored after this point.
-        for (_, (task, stop)) in std::mem::take(&mut self.starting) {
+        for (_, (task, stop)) in std::mem::take(&mut self.instance_tasks) {
             stop.store(true, Ordering::SeqCst);
             task.abort();
         }
-        self.exclusive.stop_all();
-        self.handle.services.remove_all_services();
+        self.exclusive_instances.stop_all();
+        self.context.services.remove_all_services();
     }
 }
 
@@ -183,11 +190,12 @@ async fn fetch_component(
 }
 
 async fn report_event(handle: &ReplicaContext, instance: InstanceId, event: ExecutorEvent) {
-    handle.actor.input(Input::Executor { instance, event }).await;
+    handle.actor.send_input(Input::Executor { instance, event }).await;
 }
 
-/// Loads a component. Verifies its bytes against the release, and compiled code against its MAC.
-pub async fn load(runtime: &Runtime, net: &Net, release: &Release) -> Result<Loaded, String> {
+/// Loads a component from the blob store and compiles it. Verifies the component's bytes against the release,
+/// and any cached compiled code against its MAC.
+pub async fn load_component(runtime: &Runtime, net: &Net, release: &Release) -> Result<Loaded, String> {
     let hash = release.statement().blake3;
     let bytes = net.blob(hash).await.map_err(|e| format!("cannot read component {}: {e}", hash.short()))?;
     let bytes = bytes.ok_or_else(|| {
@@ -204,7 +212,8 @@ pub async fn load(runtime: &Runtime, net: &Net, release: &Release) -> Result<Loa
     runtime.load(&component).await.map_err(|e| compiling::format_load_error(&e))
 }
 
-/// Loads and starts an instance. Each step does its own validation; imports are checked against the grants.
+/// Loads a component and starts an instance of it. The component is verified against its release, and its
+/// imports are checked against the workload's grants.
 async fn start_instance(
     runtime: &Arc<Runtime>,
     handle: &ReplicaContext,
@@ -212,7 +221,7 @@ async fn start_instance(
     stopped: &AtomicBool,
     (exclusive, messages, providers, uses): &InstanceResources,
 ) -> Result<Service, String> {
-    let loaded = load(runtime, &handle.net, &start.release).await?;
+    let loaded = load_component(runtime, &handle.net, &start.release).await?;
     let compiled = ExecutorEvent::Compiled { cached: loaded.from_cache(), took: loaded.compile_time() };
     report_event(handle, start.instance, compiled).await;
 
@@ -233,22 +242,22 @@ async fn start_instance(
     // runs.
     bindings.messaging = Some(messages.for_workload(&start.workload));
     bindings.providers = providers.clone();
-    let pins = secrets::for_replica(&handle.secrets, uses).await?;
+    let pins = secrets::acquire_replica_secrets(&handle.secrets, uses).await?;
     let service = runtime
         .start_with(&loaded, limits, start.env.clone(), Arc::new(|_| {}), bindings)
         .map_err(|e| e.to_string())?;
     service.unpack().await?;
     // Capture output byte for byte. No guest code runs before the first call.
-    service.log_to(log_sink(handle, &start, pins));
+    service.log_to(create_log_sink(handle, &start, pins));
     if start.exclusive {
         let to_end = service.clone();
         if !exclusive.insert(start.instance, move || to_end.end()) {
-            return Err("its lease expired before it started".to_owned());
+            return Err("the replica's lease expired before the replica started".to_owned());
         }
         // As below: a concurrent stop either saw the inserted instance, or its flag is visible here.
         if stopped.load(Ordering::SeqCst) {
             exclusive.stop(start.instance);
-            return Err("it was stopped".to_owned());
+            return Err("the replica was stopped while it was starting".to_owned());
         }
     }
     if let Some(path) = &start.health {
@@ -264,9 +273,9 @@ async fn start_instance(
     Ok(service)
 }
 
-/// Creates the sink for a service's log output. The sink lives as long as the service, and holds `pins` to
-/// retain the secrets that it redacts.
-fn log_sink(handle: &ReplicaContext, start: &Start, pins: impl Send + Sync + 'static) -> LogChunkSink {
+/// Creates the sink for a service's log output. The sink lives as long as the service, and holds `pins` so
+/// that the secrets it redacts from the output stay available.
+fn create_log_sink(handle: &ReplicaContext, start: &Start, pins: impl Send + Sync + 'static) -> LogChunkSink {
     let (handle, workload, instance) = (handle.clone(), start.workload.clone(), start.instance);
     Arc::new(move |mut chunk| {
         let _pins = &pins;

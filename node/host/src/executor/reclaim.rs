@@ -3,7 +3,7 @@
 
 use crate::disk::check_free_space;
 use crate::inbox::ActorHandle;
-use crate::ingress::Routes;
+use crate::ingress::SharedRouteTable;
 use orbweave_core::Node;
 use orbweave_model::{Backoff, Hash, NodeId};
 use orbweave_net::Net;
@@ -14,42 +14,46 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-/// Default time for which unreferenced data is retained, unless `--reclaim-after` is given.
-pub const GRACE_DEFAULT: Duration = Duration::from_secs(3_600);
+/// Default time for which unreferenced blobs and compiled components stay on disk. `--reclaim-after`
+/// overrides it.
+pub const RECLAIM_DELAY_DEFAULT: Duration = Duration::from_secs(3_600);
 /// Minimum and maximum interval between garbage collections.
-const COLLECT_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
+const GC_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
 /// Minimum and maximum interval between checks for missing blobs.
-const CHECK_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
-/// Initial and maximum delay after a failed fetch. The delay doubles each time. A zone in which no node has a
-/// component retries forever.
-const RETRY_DELAY_RANGE: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(600) };
+const MISSING_BLOB_CHECK_INTERVAL_RANGE: (Duration, Duration) =
+    (Duration::from_secs(1), Duration::from_secs(5));
+/// Initial and maximum delay before retrying a failed blob fetch. The delay doubles after each failure. If no
+/// node in the zone has the blob, the retries continue forever.
+const FETCH_RETRY_BACKOFF: Backoff =
+    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(600) };
 
-/// The blob store, and the sources that decide which blobs it should have.
+/// The handles that the background tasks use to delete unused blobs and to fetch missing blobs.
 pub struct Reclaimer {
     pub actor: ActorHandle,
     pub net: Net,
-    pub routes: Routes,
+    pub routes: SharedRouteTable,
     /// The directory of the blob store.
     pub blob_dir: PathBuf,
 }
 
-/// Starts the tasks. They stop with the node.
-pub fn start(handle: Reclaimer, runtime: Arc<Runtime>, grace: Duration) {
+/// Starts the background tasks that delete unused blobs and fetch missing blobs. The tasks stop with the
+/// node.
+pub fn spawn_blob_maintenance(handle: Reclaimer, runtime: Arc<Runtime>, grace: Duration) {
     tokio::spawn(async move {
         tokio::select! {
-            _ = collect(&handle, runtime, grace) => {}
-            _ = replenish(&handle) => {}
+            _ = collect_garbage(&handle, runtime, grace) => {}
+            _ = fetch_missing_blobs(&handle) => {}
             () = handle.actor.stopped() => {}
         }
     });
 }
 
-async fn collect(handle: &Reclaimer, runtime: Arc<Runtime>, grace: Duration) -> Option<()> {
+async fn collect_garbage(handle: &Reclaimer, runtime: Arc<Runtime>, grace: Duration) -> Option<()> {
     let started = Instant::now();
     loop {
-        sleep((grace / 4).clamp(COLLECT_INTERVAL_RANGE.0, COLLECT_INTERVAL_RANGE.1)).await;
-        let live = handle.actor.ask(Node::live_blobs).await?;
-        match handle.net.collect_blobs(&live, grace).await {
+        sleep((grace / 4).clamp(GC_INTERVAL_RANGE.0, GC_INTERVAL_RANGE.1)).await;
+        let live = handle.actor.query_node(Node::live_blobs).await?;
+        match handle.net.collect_unused_blobs(&live, grace).await {
             Ok(0) => {}
             Ok(deleted) => tracing::info!(deleted, "deleted unused blobs"),
             Err(error) => tracing::warn!(%error, "cannot delete unused blobs"),
@@ -62,25 +66,28 @@ async fn collect(handle: &Reclaimer, runtime: Arc<Runtime>, grace: Duration) -> 
 }
 
 /// The retry schedule of a failed fetch.
-struct Retry {
-    at: Instant,
+struct FetchRetry {
+    retry_at: Instant,
     delay: Duration,
 }
 
-/// Fetches spare components and replaces damaged blobs, one at a time.
-async fn replenish(handle: &Reclaimer) -> Option<()> {
-    let mut changes = handle.routes.changes();
-    let mut retries: BTreeMap<Hash, Retry> = BTreeMap::new();
+/// Fetches the components of which this node should keep a spare copy, and replaces damaged blobs, one at a
+/// time.
+async fn fetch_missing_blobs(handle: &Reclaimer) -> Option<()> {
+    let mut changes = handle.routes.subscribe();
+    let mut retries: BTreeMap<Hash, FetchRetry> = BTreeMap::new();
     let (mut spares, mut providers) = (BTreeMap::new(), Vec::new());
     let mut present: BTreeSet<Hash> = BTreeSet::new();
     changes.mark_changed();
     loop {
         // Routes change with workloads and members, and periodically.
-        let wait = if retries.is_empty() { CHECK_INTERVAL_RANGE.1 } else { Duration::ZERO };
+        let wait = if retries.is_empty() { MISSING_BLOB_CHECK_INTERVAL_RANGE.1 } else { Duration::ZERO };
         if timeout(wait, changes.changed()).await.is_ok() {
             let current: Vec<NodeId>;
-            (spares, current) =
-                handle.actor.ask(|node| (node.spare_components(), node.spare_providers())).await?;
+            (spares, current) = handle
+                .actor
+                .query_node(|node| (node.spare_components(), node.spare_component_sources()))
+                .await?;
             if current.iter().any(|node| !providers.contains(node)) {
                 retries.clear();
             }
@@ -93,26 +100,31 @@ async fn replenish(handle: &Reclaimer) -> Option<()> {
         wanted.retain(|hash, _| !present.contains(hash));
         retries.retain(|hash, _| wanted.contains_key(hash));
         for (hash, size) in wanted {
-            if retries.get(&hash).is_some_and(|retry| Instant::now() < retry.at) {
+            if retries.get(&hash).is_some_and(|retry| Instant::now() < retry.retry_at) {
                 continue;
             }
             // A damaged blob may have come from another zone.
             let from = if damaged.contains_key(&hash) { handle.net.peers() } else { providers.clone() };
             let failed_before = retries.remove(&hash);
-            if let Err(error) = fetch(handle, hash, size, &from).await {
+            if let Err(error) = fetch_blob_if_missing(handle, hash, size, &from).await {
                 tracing::debug!(error, "cannot fetch blob {}", hash.short());
                 let delay = failed_before
-                    .map_or(RETRY_DELAY_RANGE.initial, |retry| RETRY_DELAY_RANGE.next(retry.delay));
-                retries.insert(hash, Retry { at: Instant::now() + delay, delay });
+                    .map_or(FETCH_RETRY_BACKOFF.initial, |retry| FETCH_RETRY_BACKOFF.next_delay(retry.delay));
+                retries.insert(hash, FetchRetry { retry_at: Instant::now() + delay, delay });
             } else {
                 present.insert(hash);
             }
         }
-        sleep(CHECK_INTERVAL_RANGE.0).await;
+        sleep(MISSING_BLOB_CHECK_INTERVAL_RANGE.0).await;
     }
 }
 
-async fn fetch(handle: &Reclaimer, hash: Hash, size: u64, providers: &[NodeId]) -> Result<(), String> {
+async fn fetch_blob_if_missing(
+    handle: &Reclaimer,
+    hash: Hash,
+    size: u64,
+    providers: &[NodeId],
+) -> Result<(), String> {
     if handle.net.has_blob(hash).await.map_err(|e| e.to_string())? {
         return Ok(());
     }

@@ -3,8 +3,8 @@
 mod routes;
 mod services;
 
-pub use routes::Routes;
-pub use services::Services;
+pub use routes::SharedRouteTable;
+pub use services::LocalServices;
 
 use crate::inbox::ActorHandle;
 use orbweave_ingress::invoke::{self, Called, Values};
@@ -21,19 +21,20 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-/// The node as `orbweave-ingress` sees it. It is cloned for each request, so it is a single pointer.
+/// The handle through which `orbweave-ingress` accesses the node. It is a single pointer, because it is
+/// cloned for each request.
 #[derive(Clone)]
 pub struct IngressHandle(Arc<Inner>);
 
 struct Inner {
     actor: ActorHandle,
     net: Net,
-    routes: Routes,
-    services: Services,
+    routes: SharedRouteTable,
+    services: LocalServices,
 }
 
 impl IngressHandle {
-    pub fn new(actor: ActorHandle, net: Net, routes: Routes, services: Services) -> Self {
+    pub fn new(actor: ActorHandle, net: Net, routes: SharedRouteTable, services: LocalServices) -> Self {
         Self(Arc::new(Inner { actor, net, routes, services }))
     }
 }
@@ -48,7 +49,7 @@ pub struct Front {
     pub proxies: TrustedProxies,
 }
 
-/// Serves all ports until the node stops; then requests may finish.
+/// Serves all ingress ports until the node stops, then lets in-flight requests finish.
 pub async fn serve_front(handle: IngressHandle, front: Front) {
     let Front { http, https, proxies } = front;
     wait_for_initial_routes(&handle).await;
@@ -72,7 +73,8 @@ async fn wait_for_initial_routes(handle: &IngressHandle) {
     }
 }
 
-/// Calls an exported function at the best live replica, arguments and result in WAVE.
+/// Calls an exported function of a workload on the live replica that the load balancer selects. The arguments
+/// and the result are in WAVE, the text format for component values.
 pub async fn call(
     handle: &IngressHandle,
     workload: &WorkloadName,
@@ -92,7 +94,8 @@ pub async fn call(
     }
 }
 
-/// The same with encoded values, as a component that imports the function sends them.
+/// Calls an exported function of a workload with binary-encoded values, as sent by a component that imports
+/// the function.
 pub async fn call_encoded(
     handle: &IngressHandle,
     workload: &WorkloadName,
@@ -125,7 +128,7 @@ impl Mesh for IngressHandle {
     }
 
     fn route_changes(&self) -> watch::Receiver<u64> {
-        self.0.routes.changes()
+        self.0.routes.subscribe()
     }
 
     fn local(&self, workload: &WorkloadName) -> Option<Service> {

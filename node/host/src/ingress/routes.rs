@@ -5,24 +5,24 @@ use orbweave_ingress::RouteTable;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// The current route table. Clones share it.
+/// A handle to the node's current route table. Clones share the table.
 #[derive(Clone, Default)]
-pub struct Routes {
+pub struct SharedRouteTable {
     table: Arc<ArcSwap<RouteTable>>,
     version: watch::Sender<u64>,
 }
 
-impl Routes {
+impl SharedRouteTable {
     pub fn current(&self) -> Arc<RouteTable> {
         self.table.load_full()
     }
 
-    /// Subscribes to the table's version, which is 0 until the first table is set.
-    pub fn changes(&self) -> watch::Receiver<u64> {
+    /// Subscribes to the route table's version number, which is 0 until the first table is set.
+    pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.version.subscribe()
     }
 
-    /// Replaces the table and notifies the subscribers.
+    /// Replaces the route table and notifies the subscribers.
     pub fn set(&self, routes: RouteTable) {
         self.table.store(Arc::new(routes));
         self.version.send_modify(|version| *version += 1);

@@ -8,23 +8,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The running replicas by workload and slot. Clones share them.
+/// The registry of replicas that run on this node, keyed by workload and slot. Clones share the registry.
 #[derive(Clone)]
-pub struct Services(Arc<Inner>);
+pub struct LocalServices(Arc<Inner>);
 
 struct Inner {
     services: ArcSwap<BTreeMap<(WorkloadName, u32), (InstanceId, Service)>>,
-    next_service: AtomicU64,
+    round_robin_counter: AtomicU64,
     traffic: Arc<Traffic>,
 }
 
-impl Services {
-    /// An empty set, which reports each new replica to `traffic`.
+impl LocalServices {
+    /// Creates an empty registry, which reports each new replica to `traffic`.
     pub fn new(traffic: Arc<Traffic>) -> Self {
-        Self(Arc::new(Inner { services: ArcSwap::default(), next_service: AtomicU64::new(0), traffic }))
+        Self(Arc::new(Inner {
+            services: ArcSwap::default(),
+            round_robin_counter: AtomicU64::new(0),
+            traffic,
+        }))
     }
 
-    /// The request statistics and load balancer of this node.
+    /// Returns this node's request statistics and load balancer.
     pub fn traffic(&self) -> &Arc<Traffic> {
         &self.0.traffic
     }
@@ -38,12 +42,12 @@ impl Services {
         if count < 2 {
             return matching.next().map(|(_, (_, service))| service.clone());
         }
-        let index = self.0.next_service.fetch_add(1, Ordering::Relaxed) % count;
+        let index = self.0.round_robin_counter.fetch_add(1, Ordering::Relaxed) % count;
         matching.nth(index as usize).map(|(_, (_, service))| service.clone())
     }
 
     /// Returns the functions that a workload exports, if it runs on this node.
-    pub fn functions(&self, workload: &WorkloadName) -> Vec<String> {
+    pub fn exported_functions(&self, workload: &WorkloadName) -> Vec<String> {
         let service = self.local_service(workload);
         service.iter().flat_map(|service| &service.exports().functions).map(ToString::to_string).collect()
     }

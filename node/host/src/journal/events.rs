@@ -2,7 +2,7 @@
 
 use super::history::History;
 use crate::clock::wall_now;
-use crate::view::millis;
+use crate::view::duration_to_millis;
 use orbweave_api::event::{Event, EventKind};
 use orbweave_api::finding::Finding;
 use orbweave_core::event;
@@ -11,30 +11,30 @@ use orbweave_model::NodeId;
 use std::sync::Arc;
 use tokio::sync::broadcast;
 
-/// The number of events that a node retains.
-const EVENTS_KEPT: usize = 4_096;
+/// Maximum number of recent events that a node retains.
+const RETAINED_EVENTS_MAX: usize = 4_096;
 
-/// Records events and passes them to subscribers. Clones share the events.
+/// The log of a node's recent events, which also passes new events to subscribers. Clones share the log.
 #[derive(Clone)]
 pub struct EventLog {
-    id: NodeId,
+    node_id: NodeId,
     events: Arc<History<Event>>,
 }
 
 impl EventLog {
-    /// An empty log for node `id`.
+    /// Creates an empty event log for node `id`.
     pub fn new(id: NodeId) -> Self {
-        Self { id, events: Arc::new(History::new(EVENTS_KEPT)) }
+        Self { node_id: id, events: Arc::new(History::new(RETAINED_EVENTS_MAX)) }
     }
 
-    /// Returns the retained events, and a receiver of later ones.
-    pub fn listen(&self) -> (Vec<Event>, broadcast::Receiver<Event>) {
+    /// Returns the retained events, and a receiver for all later events.
+    pub fn subscribe(&self) -> (Vec<Event>, broadcast::Receiver<Event>) {
         self.events.subscribe(|_| true)
     }
 
-    /// Keeps an event of the node and tells those who listen.
-    pub fn record(&self, event: event::Event) {
-        self.push_event(from_core(wall_now().0, self.id, event));
+    /// Records an event from the node's core, and sends it to subscribers.
+    pub fn record_core_event(&self, event: event::Event) {
+        self.push_event(convert_core_event(wall_now().0, self.node_id, event));
     }
 
     pub fn push_event(&self, event: Event) {
@@ -45,21 +45,21 @@ impl EventLog {
         self.events.push(event);
     }
 
-    /// A peer was turned away, or turned us away.
-    pub fn peer_refused(&self, peer: Option<NodeId>, reason: String) {
-        let mut event = Event::new(wall_now().0, self.id, EventKind::PeerRefused, "a peer was refused");
+    /// Records that this node refused a peer, or that a peer refused this node.
+    pub fn record_peer_refused(&self, peer: Option<NodeId>, reason: String) {
+        let mut event = Event::new(wall_now().0, self.node_id, EventKind::PeerRefused, "a peer was refused");
         (event.about, event.cause) = (peer, Some(reason));
         self.push_event(event);
     }
 
-    /// The events that are kept and pass, oldest first.
-    pub fn events_that(&self, pass: impl Fn(&Event) -> bool) -> Vec<Event> {
-        self.events.subscribe(pass).0
+    /// Returns the retained events that match `predicate`, oldest first.
+    pub fn matching_events(&self, predicate: impl Fn(&Event) -> bool) -> Vec<Event> {
+        self.events.subscribe(predicate).0
     }
 
-    /// Something begins to be wrong with this node.
-    pub fn found(&self, finding: &Finding) {
-        let mut event = Event::new(wall_now().0, self.id, EventKind::Trouble, finding.what.clone());
+    /// Records a `trouble` event for a newly detected problem with this node.
+    pub fn record_finding(&self, finding: &Finding) {
+        let mut event = Event::new(wall_now().0, self.node_id, EventKind::Trouble, finding.what.clone());
         event.cause = finding.fix.as_ref().map(|fix| format!("to fix it: {fix}"));
         self.push_event(event);
     }
@@ -73,7 +73,7 @@ impl EventLog {
                 cause: Some(why),
                 ..Event::new(
                     wall_now().0,
-                    self.id,
+                    self.node_id,
                     EventKind::RequestRetried,
                     format!("a request to {} was retried on {}", from.short(), to.short()),
                 )
@@ -82,7 +82,7 @@ impl EventLog {
                 workload: Some(workload.clone()),
                 ..Event::new(
                     wall_now().0,
-                    self.id,
+                    self.node_id,
                     EventKind::AnsweredFirstRequest,
                     format!("{workload} sent its first response on this node"),
                 )
@@ -93,7 +93,7 @@ impl EventLog {
 }
 
 /// Converts a core event into an API event with a timestamp and a node ID.
-fn from_core(at_ms: u64, node: NodeId, event: event::Event) -> Event {
+fn convert_core_event(at_ms: u64, node: NodeId, event: event::Event) -> Event {
     use event::EventKind as K;
     let kind = match event.kind {
         K::LinkUp => EventKind::LinkUp,
@@ -144,7 +144,7 @@ fn from_core(at_ms: u64, node: NodeId, event: event::Event) -> Event {
         epoch: event.epoch,
         instance: event.instance,
         about: event.about,
-        took_ms: event.took.map(millis),
+        took_ms: event.took.map(duration_to_millis),
         cause: event.cause,
         ..Event::new(at_ms, node, kind, event.text)
     }

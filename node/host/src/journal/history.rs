@@ -6,7 +6,7 @@ use tokio::sync::broadcast;
 
 /// A ring buffer with subscribers. A subscriber that is too slow misses items.
 pub struct History<T> {
-    recent: Mutex<VecDeque<T>>,
+    recent_items: Mutex<VecDeque<T>>,
     capacity: usize,
     sender: broadcast::Sender<T>,
 }
@@ -15,7 +15,7 @@ impl<T: Clone> History<T> {
     /// Creates a history that retains the given number of items.
     pub fn new(capacity: usize) -> Self {
         Self {
-            recent: Mutex::new(VecDeque::with_capacity(capacity)),
+            recent_items: Mutex::new(VecDeque::with_capacity(capacity)),
             capacity,
             sender: broadcast::channel(capacity.max(1)).0,
         }
@@ -23,7 +23,7 @@ impl<T: Clone> History<T> {
 
     /// Appends an item and sends it to subscribers. Evicts the oldest item if the history is full.
     pub fn push(&self, item: T) {
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.recent_items.lock().unwrap_or_else(PoisonError::into_inner);
         if recent.len() == self.capacity {
             recent.pop_front();
         }
@@ -34,7 +34,7 @@ impl<T: Clone> History<T> {
 
     /// Returns the retained items that match the predicate, oldest first, and a receiver for all later items.
     pub fn subscribe(&self, predicate: impl Fn(&T) -> bool) -> (Vec<T>, broadcast::Receiver<T>) {
-        let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = self.recent_items.lock().unwrap_or_else(PoisonError::into_inner);
         (recent.iter().filter(|item| predicate(item)).cloned().collect(), self.sender.subscribe())
     }
 }

@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::broadcast;
 
-/// Maximum number of lines queued for a subscriber. A slower subscriber misses lines, and is notified.
+/// Maximum number of log lines queued for a subscriber. A subscriber that falls further behind misses lines,
+/// and is notified of the gap.
 const SUBSCRIBER_LAG_MAX: usize = 4_096;
 
-/// A bounded buffer of log lines, with subscribers.
-pub struct Journal {
+/// A bounded buffer of guest log lines, which also passes new lines to subscribers.
+pub struct GuestLogBuffer {
     retained: Mutex<RetainedLogs>,
     bytes_max: usize,
     sender: broadcast::Sender<LogEntry>,
@@ -21,19 +22,19 @@ pub struct Journal {
 #[derive(Default)]
 struct RetainedLogs {
     by_workload: BTreeMap<WorkloadName, WorkloadLog>,
-    bytes: usize,
-    count: u64,
+    total_bytes: usize,
+    next_sequence_number: u64,
 }
 
-/// The log lines of one workload, each with its sequence number among all lines.
+/// The retained log lines of one workload, each with its sequence number among the lines of all workloads.
 #[derive(Default)]
 struct WorkloadLog {
     entries: VecDeque<(u64, LogEntry)>,
-    bytes: usize,
-    evicted_lines: u64,
+    total_bytes: usize,
+    evicted_line_count: u64,
 }
 
-impl Journal {
+impl GuestLogBuffer {
     /// Creates a buffer that retains about `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Self {
         let sender = broadcast::channel(SUBSCRIBER_LAG_MAX).0;
@@ -43,13 +44,13 @@ impl Journal {
     /// Appends a log entry and sends it to subscribers.
     pub fn push(&self, entry: LogEntry) {
         let mut retained = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
-        let (size, count) = (entry.size(), retained.count);
-        retained.count += 1;
-        retained.bytes += size;
+        let (size, count) = (entry.size(), retained.next_sequence_number);
+        retained.next_sequence_number += 1;
+        retained.total_bytes += size;
         let log = retained.by_workload.entry(entry.line.workload.clone()).or_default();
-        log.bytes += size;
+        log.total_bytes += size;
         log.entries.push_back((count, entry.clone()));
-        if retained.bytes > self.bytes_max {
+        if retained.total_bytes > self.bytes_max {
             // Evict more than necessary, so that not every line causes an eviction.
             retained.shrink_to(self.bytes_max - self.bytes_max / 8);
         }
@@ -57,8 +58,9 @@ impl Journal {
         let _ = self.sender.send(entry);
     }
 
-    /// Returns the retained lines of one workload or of all, oldest first, and a receiver for all later
-    /// lines. If older lines were evicted, a line from the host reports that.
+    /// Returns the retained log lines of one workload or of all workloads, oldest first, and a receiver for
+    /// all later lines. If older lines were evicted, the result includes a notice from the host that gives
+    /// their number.
     pub fn subscribe(
         &self,
         workload: Option<&WorkloadName>,
@@ -69,8 +71,8 @@ impl Journal {
             if workload.is_some_and(|workload| workload != name) {
                 continue;
             }
-            if let Some((at, first)) = log.entries.front().filter(|_| log.evicted_lines > 0) {
-                let text = format!("{} earlier lines were discarded", log.evicted_lines);
+            if let Some((at, first)) = log.entries.front().filter(|_| log.evicted_line_count > 0) {
+                let text = format!("{} earlier lines were discarded", log.evicted_line_count);
                 entries.push((*at, host_notice(&first.line, text)));
             }
             entries.extend(log.entries.iter().cloned());
@@ -83,11 +85,11 @@ impl Journal {
 
 impl RetainedLogs {
     fn shrink_to(&mut self, bytes: usize) {
-        while self.bytes > bytes {
-            let Some(log) = self.by_workload.values_mut().max_by_key(|log| log.bytes) else { return };
+        while self.total_bytes > bytes {
+            let Some(log) = self.by_workload.values_mut().max_by_key(|log| log.total_bytes) else { return };
             // Evict at most half, because another workload may then use more space.
-            let floor = log.bytes / 2;
-            while self.bytes > bytes && log.bytes > floor {
+            let floor = log.total_bytes / 2;
+            while self.total_bytes > bytes && log.total_bytes > floor {
                 let Some((_, entry)) = log.entries.pop_front() else { return };
                 let mut size = entry.size();
                 if entry.continues {
@@ -97,9 +99,9 @@ impl RetainedLogs {
                     size += rest.map(|(_, other)| other.size()).sum::<usize>();
                     log.entries.retain(|(_, other)| !is_rest(other));
                 }
-                log.bytes -= size;
-                self.bytes -= size;
-                log.evicted_lines += 1;
+                log.total_bytes -= size;
+                self.total_bytes -= size;
+                log.evicted_line_count += 1;
             }
         }
     }
@@ -133,7 +135,7 @@ mod tests {
 
     #[tokio::test]
     async fn verbose_workload_evicts_only_its_own_lines_with_a_notice() {
-        let journal = Journal::new(100 * entry("chatty", "1000").size());
+        let journal = GuestLogBuffer::new(100 * entry("chatty", "1000").size());
         journal.push(entry("quiet", "first"));
         let (_, mut receiver) = journal.subscribe(None);
         for n in 1_000..3_000 {

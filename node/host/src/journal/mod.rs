@@ -5,22 +5,23 @@ mod history;
 mod logs;
 
 pub use events::EventLog;
-pub use logs::{Journal, host_notice};
+pub use logs::{GuestLogBuffer, host_notice};
 
 use arc_swap::ArcSwapOption;
 use std::sync::Arc;
 
-/// The reason for an ongoing failure, set by one part and reported by another. Clones share it.
+/// A shared cell that holds the reason for an ongoing failure. One subsystem sets the reason, and another
+/// reports it. Clones share the cell.
 #[derive(Clone, Default)]
 pub struct Fault(Arc<ArcSwapOption<String>>);
 
 impl Fault {
-    /// The reason, or `None` if nothing is failing.
+    /// Returns the reason for the failure, or `None` if nothing is failing.
     pub fn get(&self) -> Option<Arc<String>> {
         self.0.load_full()
     }
 
-    /// Sets or clears the reason.
+    /// Sets the reason for the failure, or clears it with `None`.
     pub fn set(&self, reason: Option<String>) {
         self.0.store(reason.map(Arc::new));
     }

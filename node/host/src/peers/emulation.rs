@@ -13,21 +13,21 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-/// Interval at which the file is checked for changes.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval at which the link emulation file is checked for changes.
+const FILE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A file that describes a node's emulated links.
 #[derive(Debug, Clone)]
 pub struct LinksFile {
     path: PathBuf,
     stamp: FileStamp,
-    plan: Plan,
+    link_plan: Plan,
 }
 
 /// File metadata that is used to detect changes: inode, length and change time.
 type FileStamp = Option<[u64; 4]>;
 
-fn read_stamp(path: &Path) -> FileStamp {
+fn read_file_stamp(path: &Path) -> FileStamp {
     let meta = std::fs::metadata(path).ok()?;
     Some([meta.ino(), meta.len(), meta.ctime().cast_unsigned(), meta.ctime_nsec().cast_unsigned()])
 }
@@ -35,8 +35,8 @@ fn read_stamp(path: &Path) -> FileStamp {
 impl LinksFile {
     /// Reads and parses the file at `path`.
     pub fn read(path: &Path) -> Result<Self, ManifestError> {
-        let stamp = read_stamp(path);
-        Ok(Self { path: path.to_owned(), stamp, plan: links::read(path)? })
+        let stamp = read_file_stamp(path);
+        Ok(Self { path: path.to_owned(), stamp, link_plan: links::read(path)? })
     }
 
     /// Returns the path of the file.
@@ -45,24 +45,24 @@ impl LinksFile {
     }
 
     /// Creates the emulated links of the given node.
-    pub(crate) fn links_for(&self, node: &Node) -> EmulatedLinks {
+    pub(crate) fn create_emulated_links(&self, node: &Node) -> EmulatedLinks {
         let me = Member { id: node.id(), name: node.name(node.id()) };
-        EmulatedLinks::new(me, self.plan.clone(), wall_now())
+        EmulatedLinks::new(me, self.link_plan.clone(), wall_now())
     }
 
-    /// Applies changes to the file until the node stops. Ignores an unreadable file, and also an empty one,
-    /// because many programs truncate a file before they write it.
+    /// Reloads the link emulation file whenever it changes, until the node stops. Ignores an unreadable file,
+    /// and also an empty file, because many programs truncate a file before they write it.
     pub(crate) async fn watch_for_changes(mut self, actor: ActorHandle, net: Net, fault: Fault) {
         let Some(links) = net.emulated().cloned() else { return };
         loop {
             tokio::select! {
-                () = sleep(POLL_INTERVAL) => {}
+                () = sleep(FILE_POLL_INTERVAL) => {}
                 () = actor.stopped() => return,
             }
             links.out_of_contact().into_iter().for_each(|peer| net.hang_up(peer));
             let (path, before) = (self.path.clone(), self.stamp);
             let reload = move || {
-                let found = read_stamp(&path);
+                let found = read_file_stamp(&path);
                 let is_updated = found != before && found.is_none_or(|[_, length, ..]| length > 0);
                 is_updated.then(|| (found, links::read(&path)))
             };
@@ -76,7 +76,9 @@ impl LinksFile {
                     fault.set(None);
                 }
                 Err(error) => {
-                    tracing::warn!("the emulated links are unchanged: {error}");
+                    tracing::warn!(
+                        "cannot reload the emulated links, so the previous ones stay in effect: {error}"
+                    );
                     fault.set(Some(error.to_string()));
                 }
             }

@@ -1,7 +1,7 @@
 //! Authorization of links, joins and blob fetches. Makes the node's trust state available to the network
 //! layer.
 
-use super::network::OTHER_MESH;
+use super::network::OTHER_MESH_REFUSAL_PREFIX;
 use crate::clock::{MeshClock, wall_now};
 use crate::inbox::{ActorHandle, Message, Report};
 use arc_swap::ArcSwap;
@@ -18,40 +18,43 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-/// Version of the protocol between nodes. Only one version exists: it is sent so that future versions can
-/// recognize it, but it is not checked.
+/// Version of the protocol between nodes. Only one version exists. The number is sent in the handshake so
+/// that future versions can recognize this one, but it is not checked.
 const PROTOCOL_VERSION: u32 = 1;
 
-/// The node's trust state, which the network layer uses to authorize peers.
+/// The authorizer that the network layer uses to admit peers, join requests and blob fetches. It holds the
+/// node's trust state.
 pub struct NodeGate {
     dir: StateDir,
-    mesh: MeshId,
+    mesh_id: MeshId,
     genesis: Vec<u8>,
     certificate: ArcSwap<Vec<u8>>,
     authority: ArcSwap<Authority>,
-    components: ArcSwap<BTreeSet<Hash>>,
-    /// Blobs of jobs that members may fetch.
-    shared_blobs: Mutex<BTreeSet<Hash>>,
-    /// Held while the ticket file is updated, so that no use of a ticket is lost or counted twice.
+    fetchable_components: ArcSwap<BTreeSet<Hash>>,
+    /// The hashes of the job blobs that members may fetch from this node.
+    fetchable_job_blobs: Mutex<BTreeSet<Hash>>,
+    /// A lock that is held while the ticket file is updated, so that no use of a ticket is lost or counted
+    /// twice.
     ticket_lock: Arc<Mutex<()>>,
-    /// A copy of the ticket file, so that unauthenticated peers cannot cause disk reads.
+    /// An in-memory copy of the ticket file, kept so that unauthenticated peers cannot cause disk reads.
     issued_tickets: ArcSwap<TicketBook>,
     /// Peers that have presented a valid certificate since the node started.
-    admitted: Mutex<BTreeSet<NodeId>>,
-    attachment: OnceLock<Attachment>,
+    admitted_peers: Mutex<BTreeSet<NodeId>>,
+    node_handles: OnceLock<AuthorizerHandles>,
 }
 
-/// The parts that the gate uses once the network is running. The gate is created before them.
-pub struct Attachment {
+/// Handles to the running node that the authorizer uses once the network has started. They are attached later
+/// because the authorizer is created first.
+pub struct AuthorizerHandles {
     pub actor: ActorHandle,
     pub clock: MeshClock,
-    pub emulated: Option<EmulatedLinks>,
-    /// Serves an incoming stream, or returns it if the actor has to handle it.
-    pub take_stream: Box<dyn Fn(IncomingStream) -> Option<IncomingStream> + Send + Sync>,
+    pub emulated_links: Option<EmulatedLinks>,
+    /// A callback that serves an incoming stream, or returns the stream if the actor has to handle it.
+    pub dispatch_stream: Box<dyn Fn(IncomingStream) -> Option<IncomingStream> + Send + Sync>,
 }
 
 impl NodeGate {
-    /// Creates the gate of a node, and loads the issued tickets from the state directory.
+    /// Creates a node's authorizer, and loads the issued tickets from the state directory.
     pub fn new(
         dir: StateDir,
         mesh: MeshId,
@@ -61,22 +64,22 @@ impl NodeGate {
     ) -> Arc<Self> {
         Arc::new(Self {
             issued_tickets: ArcSwap::from_pointee(TicketFile::new(&dir).read().unwrap_or_default()),
-            admitted: Mutex::default(),
+            admitted_peers: Mutex::default(),
             dir,
-            mesh,
+            mesh_id: mesh,
             genesis,
             certificate: ArcSwap::from_pointee(certificate),
             authority: ArcSwap::from_pointee(authority),
-            components: ArcSwap::default(),
-            shared_blobs: Mutex::default(),
+            fetchable_components: ArcSwap::default(),
+            fetchable_job_blobs: Mutex::default(),
             ticket_lock: Arc::default(),
-            attachment: OnceLock::new(),
+            node_handles: OnceLock::new(),
         })
     }
 
-    /// Connects the gate to the running node. Later calls have no effect.
-    pub(crate) fn attach(&self, attachment: Attachment) {
-        let _ = self.attachment.set(attachment);
+    /// Connects the authorizer to the running node. Later calls have no effect.
+    pub(crate) fn attach(&self, attachment: AuthorizerHandles) {
+        let _ = self.node_handles.set(attachment);
     }
 
     /// Returns a directory on the same disk as the node's blobs, for files that are too large for memory.
@@ -121,10 +124,10 @@ impl NodeGate {
 
     /// Sets the components that members may fetch.
     pub fn set_components(&self, components: BTreeSet<Hash>) {
-        self.components.store(Arc::new(components));
+        self.fetchable_components.store(Arc::new(components));
     }
 
-    /// Returns whether a key has the `operate` role, or had it until its delegation expired.
+    /// Returns whether a key has the `operate` role, or had the role until its delegation expired.
     pub fn was_operator(&self, key: &PublicKey) -> bool {
         self.authority.load().was_entrusted(key, Roles::OPERATE)
     }
@@ -132,12 +135,12 @@ impl NodeGate {
     /// Returns whether the peer has presented a valid certificate since this node started, even if the peer
     /// then refused the link.
     pub(crate) fn was_admitted(&self, peer: NodeId) -> bool {
-        self.admitted.lock().unwrap_or_else(PoisonError::into_inner).contains(&peer)
+        self.admitted_peers.lock().unwrap_or_else(PoisonError::into_inner).contains(&peer)
     }
 
     /// Allows members to fetch a job's blob or, if `with_members` is false, withdraws that permission.
     pub fn share(&self, hash: Hash, with_members: bool) {
-        let mut shared = self.shared_blobs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = self.fetchable_job_blobs.lock().unwrap_or_else(PoisonError::into_inner);
         if with_members {
             shared.insert(hash);
         } else {
@@ -145,7 +148,7 @@ impl NodeGate {
         }
     }
 
-    /// Creates a join ticket. Persists the hash of its token before returning the ticket.
+    /// Creates a join ticket. Persists the hash of the ticket's token before returning the ticket.
     pub fn create_ticket(
         &self,
         issuer: NodeId,
@@ -155,7 +158,7 @@ impl NodeGate {
     ) -> Result<String, String> {
         self.dir.read_key(KeyFile::Admission).map_err(|e| {
             format!(
-                "this node cannot admit others ({e}); create the ticket on the node that holds \
+                "this node cannot admit new members ({e}); create the ticket on the node that holds \
                  admission.key"
             )
         })?;
@@ -168,34 +171,39 @@ impl NodeGate {
         tickets.issue(token, uses, expires).map_err(|e| e.to_string())?;
         file.write(&tickets)?;
         self.issued_tickets.store(Arc::new(tickets));
-        Ok(Ticket { mesh: self.mesh, issuer, addresses, token, expires, uses }.to_string())
+        Ok(Ticket { mesh: self.mesh_id, issuer, addresses, token, expires, uses }.to_string())
     }
 }
 
 impl Gate for NodeGate {
     fn hello(&self) -> Vec<u8> {
         let (certificate, now) = (self.certificate.load().to_vec(), Some(self.reported_time()));
-        Hello { protocol: PROTOCOL_VERSION, mesh: self.mesh, certificate, now }.encode()
+        Hello { protocol: PROTOCOL_VERSION, mesh: self.mesh_id, certificate, now }.encode()
     }
 
     fn admit(&self, peer: NodeId, hello: &[u8]) -> Result<(), String> {
         let hello = Hello::decode(hello).map_err(|e| e.to_string())?;
-        if hello.mesh != self.mesh {
-            return Err(format!("{OTHER_MESH}{}, and this is {}", hello.mesh.short(), self.mesh.short()));
+        if hello.mesh != self.mesh_id {
+            return Err(format!(
+                "{OTHER_MESH_REFUSAL_PREFIX}{}, and this is {}",
+                hello.mesh.short(),
+                self.mesh_id.short()
+            ));
         }
         let authority = self.authority.load();
         if let Some(peer_time) = hello.now {
             self.record_peer_time(peer, peer_time, &hello.certificate, &authority);
         }
-        let certificate = Certificate::verify(&hello.certificate, &authority, self.now(), &Strict)
+        let certificate = Certificate::verify(&hello.certificate, &authority, self.corrected_time(), &Strict)
             .map_err(|e| e.to_string())?;
         if certificate.node != peer {
-            return Err("its certificate belongs to another node".to_owned());
+            return Err("the presented certificate belongs to another node".to_owned());
         }
-        if let Some(links) = self.attachment.get().and_then(|attachment| attachment.emulated.as_ref()) {
+        if let Some(links) = self.node_handles.get().and_then(|attachment| attachment.emulated_links.as_ref())
+        {
             links.know(peer, Some(&certificate.name), &[]);
         }
-        let mut admitted = self.admitted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut admitted = self.admitted_peers.lock().unwrap_or_else(PoisonError::into_inner);
         if admitted.len() >= MEMBERS_MAX {
             admitted.clear();
         }
@@ -204,13 +212,15 @@ impl Gate for NodeGate {
     }
 
     fn has_ticket(&self, token_hash: Hash) -> BoxFuture<'static, bool> {
-        Box::pin(std::future::ready(self.issued_tickets.load().has_token_hash(&token_hash, self.now())))
+        Box::pin(std::future::ready(
+            self.issued_tickets.load().has_token_hash(&token_hash, self.corrected_time()),
+        ))
     }
 
     fn handle_alive_without_link(&self, peer: NodeId) {
-        if let Some(attachment) = self.attachment.get() {
+        if let Some(attachment) = self.node_handles.get() {
             // The network layer repeats this, so a full inbox may drop it.
-            let _ = attachment.actor.reports().try_send(Report::SeenIndirectly(peer));
+            let _ = attachment.actor.report_sender().try_send(Report::SeenIndirectly(peer));
         }
     }
 
@@ -218,7 +228,7 @@ impl Gate for NodeGate {
         let request = JoinRequest::decode(request);
         let (dir, genesis) = (self.dir.clone(), self.genesis.clone());
         let (authority, ticket_lock, now) =
-            (self.authority.load_full(), Arc::clone(&self.ticket_lock), self.now());
+            (self.authority.load_full(), Arc::clone(&self.ticket_lock), self.corrected_time());
         Box::pin(async move {
             let request = request.map_err(|e| e.to_string())?;
             let work =
@@ -229,24 +239,24 @@ impl Gate for NodeGate {
 
     fn may_get(&self, _member: NodeId, hash: Hash) -> bool {
         // The link has already proved membership; only check that members may fetch this blob.
-        self.components.load().contains(&hash)
-            || self.shared_blobs.lock().unwrap_or_else(PoisonError::into_inner).contains(&hash)
+        self.fetchable_components.load().contains(&hash)
+            || self.fetchable_job_blobs.lock().unwrap_or_else(PoisonError::into_inner).contains(&hash)
     }
 
     fn take_stream(&self, stream: IncomingStream) -> Option<IncomingStream> {
-        match self.attachment.get() {
-            Some(attachment) => (attachment.take_stream)(stream),
+        match self.node_handles.get() {
+            Some(attachment) => (attachment.dispatch_stream)(stream),
             None => Some(stream),
         }
     }
 }
 
 impl NodeGate {
-    /// Passes a member's time to the node, even if one of the two clocks is so wrong that the member's
-    /// certificate appears expired or not yet valid.
+    /// Passes a member's clock reading to the node's core. Does so even if one of the two clocks is so wrong
+    /// that the member's certificate appears expired or not yet valid.
     fn record_peer_time(&self, peer: NodeId, peer_time: Wall, certificate: &[u8], authority: &Authority) {
         let verified = Certificate::verify_for_renewal(certificate, authority, peer_time, &Strict);
-        if let (Ok(verified), Some(attachment)) = (verified, self.attachment.get())
+        if let (Ok(verified), Some(attachment)) = (verified, self.node_handles.get())
             && verified.node == peer
         {
             // If the inbox is full, the next handshake provides another sample.
@@ -257,16 +267,17 @@ impl NodeGate {
 
     /// Returns the time that this node reports to peers.
     fn reported_time(&self) -> Wall {
-        self.attachment.get().map_or_else(wall_now, |attachment| attachment.clock.told_wall())
+        self.node_handles.get().map_or_else(wall_now, |attachment| attachment.clock.reported_wall())
     }
 
-    fn now(&self) -> Wall {
-        self.attachment.get().map_or_else(wall_now, |attachment| attachment.clock.corrected_wall())
+    fn corrected_time(&self) -> Wall {
+        self.node_handles.get().map_or_else(wall_now, |attachment| attachment.clock.corrected_wall())
     }
 }
 
-/// Issues a certificate, either to a new node after durably redeeming its token, or to a member that was
-/// offline for too long, as a replacement for the certificate that it presents.
+/// Handles a join request by issuing a certificate. A new node gets its certificate after its ticket's token
+/// has been durably redeemed. A member that was offline for too long gets a replacement for the certificate
+/// that it presents.
 fn handle_join_request(
     dir: &StateDir,
     genesis: Vec<u8>,
@@ -276,9 +287,9 @@ fn handle_join_request(
     request: &JoinRequest,
     now: Wall,
 ) -> Result<Vec<u8>, String> {
-    let key: SecretKey = dir
-        .read_key(KeyFile::Admission)
-        .map_err(|_| "this node cannot admit others; contact the node that created the ticket".to_owned())?;
+    let key: SecretKey = dir.read_key(KeyFile::Admission).map_err(|_| {
+        "this node cannot admit new members; contact the node that created the ticket".to_owned()
+    })?;
     let issuer = key.public();
     let certificate = match &request.certificate {
         Some(old) => {

@@ -9,15 +9,18 @@ use orbweave_net::{Net, RecvStream, StreamKind};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Time after which the transfer of a message is aborted. The sending node retries its request.
+/// Time after which the transfer of a message between nodes is aborted. The sending node then retries its
+/// request.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum total size of outgoing messages in flight, in KiB. Further messages are dropped. A peer's request
-/// of a few bytes can cause a response of a mebibyte, which the peer may read slowly.
+/// Maximum total size of outgoing messages in flight, in KiB. Further messages are dropped. The limit is
+/// needed because a peer's request of a few bytes can cause a response of a mebibyte, which the peer may read
+/// slowly.
 const IN_FLIGHT_KIB_MAX: usize = 256 * 1024;
-/// Minimum size at which a message is counted, which limits the messages in flight to 4,096.
-const MESSAGE_KIB_MIN: usize = 64;
-/// Maximum total size of the messages in flight to one peer, in KiB. A peer that does not read keeps its
-/// messages in flight for a long time.
+/// Minimum size, in KiB, that a message counts towards the limit on outgoing messages in flight. This limits
+/// the number of such messages to 4,096.
+const COUNTED_MESSAGE_KIB_MIN: usize = 64;
+/// Maximum total size of the messages in flight to one peer, in KiB. The limit keeps a peer that does not
+/// read its messages from using up the capacity for all peers.
 const IN_FLIGHT_PER_PEER_KIB_MAX: usize = IN_FLIGHT_KIB_MAX / 4;
 /// Maximum number of messages from one peer that are read concurrently, each of up to
 /// [`limit::LETTER_BYTES_MAX`]. The peer's other messages wait.
@@ -29,7 +32,7 @@ static PEER_READ_PERMITS: PeerSemaphores = PeerSemaphores::new(READS_PER_PEER_MA
 
 /// Sends a message to a peer, without a delivery guarantee.
 pub fn send(net: &Net, to: NodeId, bytes: Vec<u8>) {
-    let kib = bytes.len().div_ceil(1024).max(MESSAGE_KIB_MIN) as u32;
+    let kib = bytes.len().div_ceil(1024).max(COUNTED_MESSAGE_KIB_MIN) as u32;
     let Ok(peer_permit) = PEER_SEND_PERMITS.for_peer(to).try_acquire_many_owned(kib) else { return };
     let Ok(permit) = SEND_PERMITS.try_acquire_many(kib) else { return };
     let net = net.clone();

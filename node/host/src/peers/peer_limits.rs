@@ -12,7 +12,7 @@ pub struct PeerSemaphores {
 }
 
 impl PeerSemaphores {
-    /// Creates a limit of the given number of permits for each peer.
+    /// Creates a set of semaphores with the given number of permits for each peer.
     pub const fn new(permits_per_peer: usize) -> Self {
         Self { permits_per_peer, semaphores: Mutex::new(BTreeMap::new()) }
     }

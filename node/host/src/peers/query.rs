@@ -7,10 +7,11 @@ use orbweave_net::{Net, RecvStream, StreamKind};
 use std::io;
 use std::time::Duration;
 
-/// Time that a peer has to send a request, to read a line, or to send its history.
-pub const PATIENCE: Duration = Duration::from_secs(5);
+/// Timeout for each step of a query between members: sending the request, reading a line, or sending the
+/// history.
+pub const QUERY_STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Maximum size of a request.
+/// Maximum encoded size of a query from another member.
 pub const REQUEST_BYTES_MAX: usize = 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -41,16 +42,17 @@ pub struct Request {
     pub node: Option<NodeId>,
 }
 
-/// Sends a query whose response is a single head, and returns the response stream.
+/// Sends a query whose response is a single header frame, and returns the response stream. `kind` is the kind
+/// of query, as listed in [`Request`].
 pub async fn send_query(
     net: &Net,
     node: NodeId,
-    what: u8,
+    kind: u8,
     workload: Option<&WorkloadName>,
 ) -> io::Result<RecvStream> {
     let workload =
         workload.map_or_else(|| "all".parse(), |name| Ok(name.clone())).map_err(io::Error::other)?;
-    send_request(net, node, &Request { kind: what, workload, follow: false, node: None }).await
+    send_request(net, node, &Request { kind, workload, follow: false, node: None }).await
 }
 
 pub async fn send_request(net: &Net, node: NodeId, request: &Request) -> io::Result<RecvStream> {

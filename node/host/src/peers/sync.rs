@@ -11,31 +11,32 @@ use tokio::sync::mpsc;
 
 /// Maximum number of frames queued for sending on one stream.
 const SEND_QUEUE_CAPACITY: usize = 256;
-/// Time without incoming data after which a stream is closed.
+/// Time without incoming data after which a reconciliation stream is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The open reconciliation streams, by session ID.
 pub struct SyncStreams {
     net: Net,
     inbox: Inbox,
-    senders: BTreeMap<SyncId, mpsc::Sender<Vec<u8>>>,
+    sender_by_session: BTreeMap<SyncId, mpsc::Sender<Vec<u8>>>,
     accepted_count: u64,
 }
 
 impl SyncStreams {
     /// Creates an empty set of streams.
     pub fn new(net: Net, inbox: Inbox) -> Self {
-        Self { net, inbox, senders: BTreeMap::new(), accepted_count: 0 }
+        Self { net, inbox, sender_by_session: BTreeMap::new(), accepted_count: 0 }
     }
 
-    /// Sends a frame. The first frame of a locally initiated session opens its stream.
+    /// Sends a frame on a reconciliation session. The first frame of a locally initiated session opens the
+    /// session's stream.
     pub fn send(&mut self, id: SyncId, bytes: Vec<u8>) {
-        self.senders.retain(|_, queue| !queue.is_closed());
-        if !id.ours && !self.senders.contains_key(&id) {
+        self.sender_by_session.retain(|_, queue| !queue.is_closed());
+        if !id.ours && !self.sender_by_session.contains_key(&id) {
             // The stream that the peer opened has already closed.
             return;
         }
-        let queue = self.senders.entry(id).or_insert_with(|| {
+        let queue = self.sender_by_session.entry(id).or_insert_with(|| {
             let (queue, frames) = mpsc::channel(SEND_QUEUE_CAPACITY);
             let (net, inbox) = (self.net.clone(), self.inbox.clone());
             tokio::spawn(async move {
@@ -48,13 +49,13 @@ impl SyncStreams {
         });
         // A full queue means that the peer is not reading, so close the stream.
         if queue.try_send(bytes).is_err() {
-            self.senders.remove(&id);
+            self.sender_by_session.remove(&id);
         }
     }
 
     /// Closes a stream after its queued frames have been sent.
     pub fn close(&mut self, id: SyncId) {
-        self.senders.remove(&id);
+        self.sender_by_session.remove(&id);
     }
 
     /// Starts serving a stream that a peer opened.
@@ -62,7 +63,7 @@ impl SyncStreams {
         self.accepted_count += 1;
         let id = SyncId { peer, ours: false, number: self.accepted_count };
         let (queue, frames) = mpsc::channel(SEND_QUEUE_CAPACITY);
-        self.senders.insert(id, queue);
+        self.sender_by_session.insert(id, queue);
         let inbox = self.inbox.clone();
         tokio::spawn(async move {
             transfer_frames(id, send, recv, frames, &inbox).await;

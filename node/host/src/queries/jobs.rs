@@ -29,19 +29,19 @@ use tokio::time::timeout;
 
 /// Maximum size of one node's response with its job reports.
 pub const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Time after which a node that has not responded is skipped.
+/// Timeout for one node's response to a job query, after which that node is skipped.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum time for sending a response to the requesting node.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of nodes to query when a job's coordinators are unknown.
-const NODES_MAX: usize = 256;
+const QUERIED_NODES_MAX: usize = 256;
 
-/// Queries the coordinators of jobs.
+/// The handles needed to query job coordinators.
 #[derive(Clone)]
 pub struct JobQueries {
     pub actor: ActorHandle,
     pub net: Net,
-    pub gate: Arc<NodeGate>,
+    pub authorizer: Arc<NodeGate>,
 }
 
 /// A node's response to a job query.
@@ -52,7 +52,7 @@ pub struct JobReports {
     jobs: Vec<JobReport>,
 }
 
-/// Sends a member this node's reports on one job, or on all jobs.
+/// Sends this node's reports on one job, or on all jobs, to the member that requested them.
 pub async fn send_reports(
     handle: &JobQueries,
     send: &mut SendStream,
@@ -72,10 +72,10 @@ pub async fn send_reports(
 
 async fn local_reports(handle: &JobQueries, job: Option<&WorkloadName>) -> Vec<JobReport> {
     let job = job.cloned();
-    handle.actor.ask(move |node| node.jobs(job.as_ref())).await.unwrap_or_default()
+    handle.actor.query_node(move |node| node.jobs(job.as_ref())).await.unwrap_or_default()
 }
 
-/// A coordinator's report on a job, with a verified ticket.
+/// A coordinator's report on a job, together with the job's verified ticket (its signed specification).
 struct VerifiedReport {
     ticket: Record,
     spec: Arc<JobSpec>,
@@ -88,7 +88,7 @@ fn verify_report(handle: &JobQueries, report: JobReport) -> Option<VerifiedRepor
     let ticket = Record::open(&report.ticket, handle.actor.mesh(), &Strict).ok()?;
     let spec = JobSpec::of(&ticket).ok().filter(|spec| spec.flaw().is_none())?;
     let is_valid = ticket.id().kind == RecordKind::JOB
-        && handle.gate.was_operator(&ticket.id().author)
+        && handle.authorizer.was_operator(&ticket.id().author)
         && spec.stewards.contains(&report.steward);
     is_valid.then_some(VerifiedReport { ticket, spec, report })
 }
@@ -101,16 +101,16 @@ async fn collect_reports(handle: &JobQueries, job: Option<&WorkloadName>) -> Vec
     let targets: Vec<NodeId> = match all.first().filter(|_| job.is_some()) {
         Some(known) => known.spec.stewards.clone(),
         None => {
-            let alive = handle.actor.ask(orbweave_core::Node::alive).await.unwrap_or_default();
+            let alive = handle.actor.query_node(orbweave_core::Node::alive).await.unwrap_or_default();
             // Rank nodes as the job's submitter does when it chooses coordinators, so that those are queried
             // first.
             let name = job.map_or("", WorkloadName::as_str);
-            rank::placers(name, 0, alive.into_iter(), NODES_MAX)
+            rank::placers(name, 0, alive.into_iter(), QUERIED_NODES_MAX)
         }
     };
     let mut known: BTreeSet<NodeId> = [handle.actor.id()].into();
     let query = |node: NodeId| async move {
-        let jobs = timeout(QUERY_TIMEOUT, ask_jobs(&handle.net, node, job)).await;
+        let jobs = timeout(QUERY_TIMEOUT, query_job_reports(&handle.net, node, job)).await;
         let mut jobs = jobs.ok().and_then(Result::ok).unwrap_or_default().jobs;
         // A coordinator may report only for itself.
         jobs.retain(|report| report.steward == node);
@@ -141,7 +141,7 @@ fn all_batches_concluded(verified: &[VerifiedReport]) -> bool {
     concluded(&first.spec, &reports).len() as u64 == u64::from(first.spec.lots())
 }
 
-/// Returns the newest ticket of a job that any coordinator has.
+/// Returns the newest ticket (signed specification) of a job that any of its coordinators has.
 pub async fn newest_ticket(handle: &JobQueries, job: &WorkloadName) -> Option<Bytes> {
     let newest = collect_reports(handle, Some(job))
         .await
@@ -151,9 +151,9 @@ pub async fn newest_ticket(handle: &JobQueries, job: &WorkloadName) -> Option<By
     Some(newest.bytes().to_vec().into())
 }
 
-/// Returns the status of jobs as agreed by a majority of their coordinators: either one job with its batch
-/// results, or all jobs without them.
-pub async fn jobs(handle: &JobQueries, job: Option<&WorkloadName>) -> Vec<JobView> {
+/// Returns the status of jobs as agreed by a majority of their coordinators. If `job` is given, returns that
+/// job with the results of its batches; otherwise returns all jobs without batch results.
+pub async fn query_job_statuses(handle: &JobQueries, job: Option<&WorkloadName>) -> Vec<JobView> {
     // Two jobs can have the same name if they were submitted concurrently.
     let mut by_job: BTreeMap<Hash, Vec<VerifiedReport>> = BTreeMap::new();
     for verified in collect_reports(handle, job).await {
@@ -167,7 +167,7 @@ pub async fn jobs(handle: &JobQueries, job: Option<&WorkloadName>) -> Vec<JobVie
 
 /// Returns the output of the tasks of one batch, fetching it from other nodes first if necessary.
 pub async fn batch_output(handle: &JobQueries, job: &WorkloadName, lot: u32) -> Result<Pieces, ApiError> {
-    let known = jobs(handle, Some(job)).await.pop();
+    let known = query_job_statuses(handle, Some(job)).await.pop();
     let known = known.ok_or_else(|| ApiError::not_found(format!("there is no job named {job}")))?;
     let end = known.ends.into_iter().find(|end| end.lot == lot);
     let receipt = end
@@ -175,7 +175,7 @@ pub async fn batch_output(handle: &JobQueries, job: &WorkloadName, lot: u32) -> 
         .ok_or_else(|| ApiError::not_found(format!("batch {lot} of {job} has no output yet")))?;
     let (net, hash, bytes) = (&handle.net, receipt.output, receipt.bytes);
     if !net.has_blob(hash).await.map_err(|e| ApiError::internal(e.to_string()))? {
-        check_free_space(&handle.gate.large_files(), bytes)?;
+        check_free_space(&handle.authorizer.large_files(), bytes)?;
         let mut providers = vec![receipt.worker];
         providers.extend(known.stewards);
         let fetched = net.fetch_blob(hash, bytes, &providers).await;
@@ -248,14 +248,14 @@ fn batch_view(
             }
             Err(error) => (None, Some(error.to_string())),
         },
-        Conclusion::Cancelled => (None, Some("it was cancelled".to_owned())),
+        Conclusion::Cancelled => (None, Some("the job was cancelled".to_owned())),
         Conclusion::GivenUp(why) | Conclusion::NotRun(why) => (None, Some(why)),
     };
     LotView { lot, tasks: (tasks.start, tasks.end), receipt, why, not_run }
 }
 
 /// Queries a node for its report on one job, or on all jobs that it coordinates.
-async fn ask_jobs(net: &Net, node: NodeId, job: Option<&WorkloadName>) -> io::Result<JobReports> {
+async fn query_job_reports(net: &Net, node: NodeId, job: Option<&WorkloadName>) -> io::Result<JobReports> {
     let mut recv = query::send_query(net, node, if job.is_some() { 3 } else { 4 }, job).await?;
     frame::read_sole_head("a job coordinator's report", &mut recv, RESPONSE_BYTES_MAX).await
 }

@@ -1,12 +1,13 @@
-//! Read-only queries between members over `Admin` streams, such as for a workload's logs and events. The link
-//! has already authenticated the peer as a member, and the size, duration and number of queries are limited.
+//! Queries other members for a workload's logs and events over `Admin` streams, and serves such queries. The
+//! link has already authenticated the peer as a member, and the size, duration and number of queries are
+//! limited.
 //!
-//! A request is a head (see [`frame`]). The response for logs or events is a body of chunks, each one JSON
-//! object. A chunk that contains a single line feed ends the history; later chunks are live.
+//! A request is a header frame (see [`frame`]). The response is a body of chunks, each one JSON object. A
+//! chunk that contains a single line feed ends the history; later chunks are live.
 
 use crate::inbox::ActorHandle;
-use crate::ingress::Routes;
-use crate::peers::query::{PATIENCE, REQUEST_BYTES_MAX, Request};
+use crate::ingress::SharedRouteTable;
+use crate::peers::query::{QUERY_STEP_TIMEOUT, REQUEST_BYTES_MAX, Request};
 use bytes::Bytes;
 use orbweave_api::backend::{Elsewhere, Source};
 use orbweave_api::line::Missing;
@@ -21,31 +22,35 @@ use std::time::Duration;
 use tokio::sync::{broadcast, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Maximum size of the history that is sent to one reader. Nodes of the first release accept no more.
+/// Maximum total size of the past log or event lines that are sent to one reader. Nodes of the first release
+/// accept no more.
 const HISTORY_BYTES_MAX: usize = 15 * 1024 * 1024;
 /// Maximum time for which one reader may follow live output.
 const FOLLOW_TIME_MAX: Duration = Duration::from_secs(3_600);
-/// Maximum number of nodes that are queried for one reader.
-const NODES_MAX: usize = 256;
-/// Maximum mesh size at which all nodes are queried for their history, because a replica that moved leaves
-/// its lines on the previous node.
+/// Maximum number of nodes that are queried for one reader of logs or events.
+const QUERIED_NODES_MAX: usize = 256;
+/// Maximum number of live nodes up to which all of them are queried for a workload's past lines, instead of
+/// only the nodes involved with the workload. Querying all nodes finds the lines that a moved replica left on
+/// its previous node.
 const QUERY_ALL_NODES_MAX: usize = 32;
 /// Capacity of the queue of lines for one reader.
-const QUEUE_CAPACITY: usize = 1_024;
+const LINE_QUEUE_CAPACITY: usize = 1_024;
 /// The marker that separates the history from live lines.
 const END_OF_HISTORY: &[u8] = b"\n";
 
-/// Reads the logs and events of other nodes.
+/// The handles needed to read the logs and events of other nodes.
 #[derive(Clone)]
 pub struct LogQueries {
     pub actor: ActorHandle,
     pub net: Net,
-    pub routes: Routes,
+    pub routes: SharedRouteTable,
 }
 
-/// Sends the history, limited to its newest entries if it is too large, and then live entries if `follow` is
-/// set. Omitted entries are reported with the entry that `notice` creates, if any, from an adjacent entry and
-/// a text.
+/// Sends the past entries in `history`, and then live entries if `follow` is set. If the history is too
+/// large, only its newest entries are sent.
+///
+/// When entries are omitted, `notice` is called with an adjacent entry and an explanatory text, and the entry
+/// that it returns, if any, is sent in their place.
 pub async fn stream_entries<T: Serialize + Clone>(
     send: &mut SendStream,
     history: Vec<T>,
@@ -68,12 +73,12 @@ pub async fn stream_entries<T: Serialize + Clone>(
         lines.extend(notice.and_then(|notice| serde_json::to_vec(&notice).ok()));
     }
     for line in lines.iter().rev() {
-        timeout(PATIENCE, frame::write_chunk(send, line)).await??;
+        timeout(QUERY_STEP_TIMEOUT, frame::write_chunk(send, line)).await??;
     }
     if !follow {
-        return timeout(PATIENCE, frame::close_body(send, true)).await?;
+        return timeout(QUERY_STEP_TIMEOUT, frame::close_body(send, true)).await?;
     }
-    timeout(PATIENCE, frame::write_chunk(send, END_OF_HISTORY)).await??;
+    timeout(QUERY_STEP_TIMEOUT, frame::write_chunk(send, END_OF_HISTORY)).await??;
     // Each line must be read within the timeout, so live output needs no size limit.
     let (mut missed, end) = (0, Instant::now() + FOLLOW_TIME_MAX);
     loop {
@@ -95,7 +100,7 @@ pub async fn stream_entries<T: Serialize + Clone>(
             .then(|| notice(&value, format!("{count} lines were dropped because they arrived too fast")));
         for value in omitted.flatten().into_iter().chain([value]) {
             let line = serde_json::to_vec(&value).unwrap_or_default();
-            timeout(PATIENCE, frame::write_chunk(send, &line)).await??;
+            timeout(QUERY_STEP_TIMEOUT, frame::write_chunk(send, &line)).await??;
         }
     }
     frame::close_body(send, true).await
@@ -105,7 +110,7 @@ pub async fn stream_entries<T: Serialize + Clone>(
 enum ResponseItem {
     Line(u64, Bytes),
     EndOfHistory(NodeId),
-    Missing(NodeId, String),
+    NodeFailed(NodeId, String),
 }
 
 /// Collects the logs or events of a workload from every other node that holds a replica, held one, or failed
@@ -117,12 +122,12 @@ pub async fn query_remote_entries(
     follow: bool,
 ) -> Elsewhere {
     let request = Request { kind: kind as u8, workload: workload.clone(), follow, node: None };
-    let (items, mut received) = mpsc::channel(QUEUE_CAPACITY);
+    let (items, mut received) = mpsc::channel(LINE_QUEUE_CAPACITY);
     let mut queried = BTreeSet::new();
     query_new_nodes(handle, &request, &mut queried, &items).await;
     let mut awaited = queried.clone();
     let mut lines = Vec::new();
-    let deadline = Instant::now() + 2 * PATIENCE;
+    let deadline = Instant::now() + 2 * QUERY_STEP_TIMEOUT;
     if !follow {
         drop(items);
     } else {
@@ -132,7 +137,7 @@ pub async fn query_remote_entries(
         match timeout_at(deadline, received.recv()).await {
             Ok(Some(ResponseItem::Line(at_ms, line))) => lines.push((at_ms, line)),
             Ok(Some(ResponseItem::EndOfHistory(node))) => drop(awaited.remove(&node)),
-            Ok(Some(ResponseItem::Missing(node, why))) => {
+            Ok(Some(ResponseItem::NodeFailed(node, why))) => {
                 awaited.remove(&node);
                 lines.push((u64::MAX, missing_node_line(node, why)));
             }
@@ -140,17 +145,17 @@ pub async fn query_remote_entries(
             Err(_) => {
                 let late = std::mem::take(&mut awaited).into_iter();
                 lines.extend(late.map(|node| {
-                    (u64::MAX, missing_node_line(node, "it did not respond in time".to_owned()))
+                    (u64::MAX, missing_node_line(node, "the node did not respond in time".to_owned()))
                 }));
             }
         }
     }
-    let (sender, follows) = mpsc::channel(QUEUE_CAPACITY);
+    let (sender, follows) = mpsc::channel(LINE_QUEUE_CAPACITY);
     tokio::spawn(async move {
         while let Some(item) = received.recv().await {
             let line = match item {
                 ResponseItem::Line(_, line) => line,
-                ResponseItem::Missing(node, why) => missing_node_line(node, why),
+                ResponseItem::NodeFailed(node, why) => missing_node_line(node, why),
                 ResponseItem::EndOfHistory(_) => continue,
             };
             if sender.send(line).await.is_err() {
@@ -167,14 +172,15 @@ fn missing_node_line(node: NodeId, why: String) -> Bytes {
     line.into()
 }
 
-/// Queries nodes that become holders later, because replicas can move.
+/// Queries the nodes that start to hold a replica of the workload while its output is being followed, because
+/// replicas can move.
 async fn query_future_holders(
     handle: LogQueries,
     request: Request,
     mut queried: BTreeSet<NodeId>,
     items: mpsc::Sender<ResponseItem>,
 ) {
-    let mut changes = handle.routes.changes();
+    let mut changes = handle.routes.subscribe();
     loop {
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
@@ -192,7 +198,7 @@ async fn query_new_nodes(
     items: &mpsc::Sender<ResponseItem>,
 ) {
     let (workload, follow) = (request.workload.clone(), request.follow);
-    let involved = handle.actor.ask(move |node| {
+    let involved = handle.actor.query_node(move |node| {
         let places = node.why(&workload, 0).map(|why| why.places).unwrap_or_default();
         let failed =
             places.into_iter().filter(|place| matches!(place.verdict, Verdict::BackingOff | Verdict::CutOff));
@@ -201,7 +207,7 @@ async fn query_new_nodes(
         failed.map(|place| place.node).chain(node.holders(&workload)).chain(all).collect::<BTreeSet<_>>()
     });
     for node in involved.await.unwrap_or_default().into_iter().filter(|node| *node != handle.actor.id()) {
-        if queried.len() < NODES_MAX && queried.insert(node) {
+        if queried.len() < QUERIED_NODES_MAX && queried.insert(node) {
             tokio::spawn(query_node(handle.clone(), node, request.clone(), items.clone()));
         }
     }
@@ -215,7 +221,7 @@ async fn query_node(handle: LogQueries, node: NodeId, request: Request, items: m
     };
     let final_item = match result {
         Ok(()) => ResponseItem::EndOfHistory(node),
-        Err(e) => ResponseItem::Missing(node, e.to_string()),
+        Err(e) => ResponseItem::NodeFailed(node, e.to_string()),
     };
     let _ = items.send(final_item).await;
 }
@@ -226,7 +232,7 @@ async fn read_response(
     request: &Request,
     items: &mpsc::Sender<ResponseItem>,
 ) -> io::Result<()> {
-    let opened = timeout(PATIENCE, handle.net.open(node, StreamKind::Admin)).await?;
+    let opened = timeout(QUERY_STEP_TIMEOUT, handle.net.open(node, StreamKind::Admin)).await?;
     let (mut send, mut recv) = opened.map_err(io::Error::other)?;
     let head = frame::head_bytes(request, REQUEST_BYTES_MAX)
         .ok_or_else(|| io::Error::other("the request is too long"))?;
@@ -237,18 +243,20 @@ async fn read_response(
     loop {
         let next = frame::read_chunk(&mut recv);
         // The history must arrive promptly; live lines arrive whenever they occur.
-        let next = if is_history_complete { next.await? } else { timeout(PATIENCE, next).await?? };
+        let next =
+            if is_history_complete { next.await? } else { timeout(QUERY_STEP_TIMEOUT, next).await?? };
         let Some(chunk) = next else {
             let is_cut = is_history_complete && request.follow;
             return if is_cut {
-                Err(io::Error::other("it ended the stream: run the command again"))
+                Err(io::Error::other("the node ended the stream: run the command again"))
             } else {
                 Ok(())
             };
         };
         if !is_history_complete {
             let left = remaining_bytes.checked_sub(chunk.len());
-            remaining_bytes = left.ok_or_else(|| io::Error::other("it exceeded the response size limit"))?;
+            remaining_bytes =
+                left.ok_or_else(|| io::Error::other("the node's response exceeded the size limit"))?;
         }
         let item = if chunk == END_OF_HISTORY {
             is_history_complete = true;
@@ -270,13 +278,15 @@ async fn read_response(
 fn parse_line(node: NodeId, mut chunk: Vec<u8>) -> io::Result<(u64, Bytes)> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
-    struct Origin {
+    struct LineOrigin {
         at_ms: u64,
         node: NodeId,
     }
-    let origin: Origin = serde_json::from_slice(&chunk).map_err(io::Error::other)?;
+    let origin: LineOrigin = serde_json::from_slice(&chunk).map_err(io::Error::other)?;
     if origin.node != node || chunk.contains(&b'\n') {
-        return Err(io::Error::other("it sent a malformed line or a line of another node"));
+        return Err(io::Error::other(
+            "the node sent a malformed line, or a line that belongs to another node",
+        ));
     }
     chunk.push(b'\n');
     Ok((origin.at_ms, chunk.into()))

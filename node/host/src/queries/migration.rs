@@ -13,25 +13,28 @@ use std::io;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Maximum size of one node's response.
+/// Maximum size of one node's response to a migration query.
 pub const RESPONSE_BYTES_MAX: usize = 8 * 1024;
-const REASON_CHARS_MAX: usize = 1_000;
-/// Time after which a node that has not responded is skipped.
+const FAILURE_REASON_CHARS_MAX: usize = 1_000;
+/// Timeout of a migration query. A node that has not responded by then is skipped.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns this node's report on the workload's migration.
-pub fn local_report(handle: &ProviderQueries, workload: &WorkloadName) -> Report {
+pub fn local_migration_report(handle: &ProviderQueries, workload: &WorkloadName) -> Report {
     let report = handle.providers.migration(workload.as_str()).unwrap_or_default();
-    Report { why: report.why.map(|why| why.chars().take(REASON_CHARS_MAX).collect()), ..report }
+    Report { why: report.why.map(|why| why.chars().take(FAILURE_REASON_CHARS_MAX).collect()), ..report }
 }
 
 /// Queries each node that runs the workload for its progress. Ignores reports about a different migration
 /// than this node's current one.
-pub async fn query_all_nodes(handle: &ProviderQueries, workload: &WorkloadName) -> Vec<MigrationView> {
+pub async fn query_migration_progress(
+    handle: &ProviderQueries,
+    workload: &WorkloadName,
+) -> Vec<MigrationView> {
     let name = workload.clone();
     let read_state = move |node: &Node| {
         let id = node.uses_of(&name).and_then(|uses| {
-            uses.trial
+            uses.provider_trial
                 .as_ref()
                 .map(|trial| trial.id)
                 .or(uses.migration.as_ref().map(|migration| migration.id))
@@ -39,14 +42,14 @@ pub async fn query_all_nodes(handle: &ProviderQueries, workload: &WorkloadName) 
         let writers = node.writers(&name).nodes.into_iter();
         (id, writers.map(|(writer, name)| (writer, name, node.counts(writer))).collect::<Vec<_>>())
     };
-    let (id, writers) = handle.actor.ask(read_state).await.unwrap_or_default();
+    let (id, writers) = handle.actor.query_node(read_state).await.unwrap_or_default();
     let query = |(writer, node, is_alive): (NodeId, String, bool)| async move {
         let report = match writer == handle.actor.id() {
             _ if !is_alive => {
                 return MigrationView { node, state: MigrationState::Down, ..Default::default() };
             }
-            true => Some(local_report(handle, workload)),
-            false => timeout(QUERY_TIMEOUT, ask_migration(&handle.net, writer, workload))
+            true => Some(local_migration_report(handle, workload)),
+            false => timeout(QUERY_TIMEOUT, query_node_migration(&handle.net, writer, workload))
                 .await
                 .ok()
                 .and_then(Result::ok),
@@ -74,7 +77,7 @@ fn migration_view(Report { is_checked, phase, progress, why, paused_ms, .. }: Re
 }
 
 /// Queries a node for the progress of the migration of a workload's store.
-async fn ask_migration(net: &Net, node: NodeId, workload: &WorkloadName) -> io::Result<Report> {
+async fn query_node_migration(net: &Net, node: NodeId, workload: &WorkloadName) -> io::Result<Report> {
     let mut recv = query::send_query(net, node, 9, Some(workload)).await?;
     frame::read_sole_head("a node's migration report", &mut recv, RESPONSE_BYTES_MAX).await
 }

@@ -1,5 +1,5 @@
-//! Information that is gathered from several nodes. Each module has both sides of one [query](crate::peers::query):
-//! the request to the other members, and this node's response.
+//! Gathers information from several nodes. Each module implements both sides of one
+//! [query](crate::peers::query): the request to the other members, and this node's response.
 
 pub mod jobs;
 pub mod logs;
@@ -12,7 +12,7 @@ use crate::inbox::ActorHandle;
 use orbweave_net::Net;
 use orbweave_providers::NodeProviders;
 
-/// Queries the state of providers, for [`migration`] and [`outages`].
+/// The handles needed to query the state of providers, for [`migration`] and [`outages`].
 #[derive(Clone)]
 pub struct ProviderQueries {
     pub actor: ActorHandle,

@@ -1,4 +1,5 @@
-//! Reports failing providers: as events and log lines, as findings, and to other nodes.
+//! Reports outages of providers (the backends of stores and containers) as events, log lines and doctor
+//! findings, and exchanges outage lists with other nodes.
 
 use super::ProviderQueries;
 use crate::peers::query;
@@ -13,38 +14,43 @@ use std::io;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::timeout;
 
-/// Maximum size of one node's response, and maximum number of outages in it.
+/// Maximum size of one node's response to an outage query.
 pub const RESPONSE_BYTES_MAX: usize = 256 * 1024;
-const OUTAGES_MAX: usize = 64;
+const OUTAGES_PER_RESPONSE_MAX: usize = 64;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of other nodes that one command queries.
-const NODES_MAX: usize = 32;
+const QUERIED_NODES_MAX: usize = 32;
 
-/// Returns the outages on this node, for one workload or for all.
+/// Returns the provider outages on this node, for one workload or for all workloads.
 pub async fn local_outages(handle: &ProviderQueries, workload: Option<&WorkloadName>) -> Vec<OutageView> {
     let mut outages = handle.providers.outages();
     outages.retain(|outage| workload.is_none_or(|name| name.as_str() == outage.workload));
     if outages.is_empty() {
         return Vec::new();
     }
-    let node = handle.actor.ask(|node| node.name(node.id())).await.unwrap_or_default();
+    let node = handle.actor.query_node(|node| node.name(node.id())).await.unwrap_or_default();
     let view = |outage: orbweave_providers::Outage| {
         Some(OutageView {
             workload: outage.workload.parse().ok()?,
             name: outage.name,
             provider: outage.url,
             node: node.clone(),
-            since_ms: u64::try_from(outage.since.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?,
+            since_ms: u64::try_from(outage.started_at.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?,
             reason: outage.reason,
         })
     };
-    outages.into_iter().filter_map(view).take(OUTAGES_MAX).collect()
+    outages.into_iter().filter_map(view).take(OUTAGES_PER_RESPONSE_MAX).collect()
 }
 
-/// Queries the other nodes of this zone for their outages. Nodes of earlier releases report none.
-pub async fn remote_outages(handle: &ProviderQueries, workload: Option<&WorkloadName>) -> Vec<OutageView> {
+/// Queries the other nodes of this zone for their provider outages. Nodes that run an earlier release report
+/// no outages.
+pub async fn query_remote_outages(
+    handle: &ProviderQueries,
+    workload: Option<&WorkloadName>,
+) -> Vec<OutageView> {
     let name = workload.cloned();
-    let nodes = handle.actor.ask(move |node| users_of_providers(node, name)).await.unwrap_or_default();
+    let nodes =
+        handle.actor.query_node(move |node| nodes_using_providers(node, name)).await.unwrap_or_default();
     let query = async |(node, name): (NodeId, String)| {
         let response = timeout(QUERY_TIMEOUT, query_outages(&handle.net, node, workload)).await;
         // Replace control characters, because the text is printed on a terminal.
@@ -56,13 +62,13 @@ pub async fn remote_outages(handle: &ProviderQueries, workload: Option<&Workload
             node: name.clone(),
             ..outage
         };
-        response.into_iter().flatten().flatten().take(OUTAGES_MAX).map(view).collect::<Vec<_>>()
+        response.into_iter().flatten().flatten().take(OUTAGES_PER_RESPONSE_MAX).map(view).collect::<Vec<_>>()
     };
     join_all(nodes.into_iter().map(query)).await.concat()
 }
 
 /// Returns the other live nodes that run a workload with an external provider, with their names.
-fn users_of_providers(node: &Node, workload: Option<WorkloadName>) -> Vec<(NodeId, String)> {
+fn nodes_using_providers(node: &Node, workload: Option<WorkloadName>) -> Vec<(NodeId, String)> {
     let mut names = workload
         .map_or_else(|| node.workloads().into_iter().map(|known| known.name).collect(), |name| vec![name]);
     names.retain(|name| {
@@ -72,10 +78,14 @@ fn users_of_providers(node: &Node, workload: Option<WorkloadName>) -> Vec<(NodeI
         })
     });
     let users: BTreeSet<_> = names.iter().flat_map(|name| node.writers(name).nodes).collect();
-    users.into_iter().filter(|(user, _)| *user != node.id() && node.counts(*user)).take(NODES_MAX).collect()
+    users
+        .into_iter()
+        .filter(|(user, _)| *user != node.id() && node.counts(*user))
+        .take(QUERIED_NODES_MAX)
+        .collect()
 }
 
-/// Queries a node for the failing providers of one workload, or of all.
+/// Queries a node for the failing providers of one workload, or of all workloads.
 async fn query_outages(
     net: &Net,
     node: NodeId,

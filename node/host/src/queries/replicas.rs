@@ -4,7 +4,7 @@
 
 use crate::clock::wall_now;
 use crate::inbox::ActorHandle;
-use crate::ingress::Services;
+use crate::ingress::LocalServices;
 use crate::journal::EventLog;
 use crate::peers::query;
 use crate::view;
@@ -22,22 +22,24 @@ use std::io;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Maximum size of one node's response. Replicas that do not fit are shown without an age.
+/// Maximum size of one node's response to a replica query. Replicas that do not fit in the response are
+/// listed without their age.
 pub const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum number of nodes that are queried for one listing.
-const NODES_MAX: usize = 256;
-/// Time after which a node that has not responded is skipped.
+const QUERIED_NODES_MAX: usize = 256;
+/// Timeout of a replica query. A node that has not responded by then is skipped.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum length of the failure reason shown beside a replica. `why` shows the full reason.
-const REASON_CHARS_MAX: usize = 160;
+/// Maximum length of the failure reason shown beside a replica. The `orbweave why` command shows the full
+/// reason.
+const FAILURE_REASON_CHARS_MAX: usize = 160;
 
-/// Queries the nodes that hold replicas.
+/// The handles needed to query other nodes for the details of the replicas that they hold.
 #[derive(Clone)]
 pub struct ReplicaQueries {
     pub actor: ActorHandle,
     pub net: Net,
     pub events: EventLog,
-    pub services: Services,
+    pub services: LocalServices,
 }
 
 /// A node's report on the replicas that it holds.
@@ -48,7 +50,7 @@ pub struct HolderReport {
     replicas: Vec<ReplicaDetails>,
     /// The exported functions of the queried workload, if it runs on the reporting node.
     #[n(1)]
-    functions: Vec<String>,
+    exported_functions: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -60,24 +62,24 @@ struct ReplicaDetails {
     slot: u32,
     /// Time that the replica has spent in its current phase.
     #[n(2)]
-    since_ms: u64,
+    phase_age_ms: u64,
     /// The failure reason, if the replica failed.
     #[n(3)]
     failure: Option<String>,
 }
 
-/// All replicas of all workloads, as far as this node knows them without a query.
-pub async fn instances(handle: &ReplicaQueries) -> Vec<InstanceView> {
+/// Returns the replicas of all workloads from this node's local state, without querying other nodes.
+pub async fn list_known_replicas(handle: &ReplicaQueries) -> Vec<InstanceView> {
     let all = |node: &Node| {
-        node.workloads().iter().flat_map(|report| view::instances(node, report)).collect::<Vec<_>>()
+        node.workloads().iter().flat_map(|report| view::instance_views(node, report)).collect::<Vec<_>>()
     };
-    let mut instances = handle.actor.ask(all).await.unwrap_or_default();
+    let mut instances = handle.actor.query_node(all).await.unwrap_or_default();
     add_local_failures(handle, &mut instances);
     instances
 }
 
-/// Queries the holders of `instances`, and adds the details from those that respond in time. Returns the
-/// workload's exported functions.
+/// Queries the nodes that hold the replicas in `instances`, and adds the details from the nodes that respond
+/// in time. Returns the workload's exported functions.
 pub async fn query_holders(
     handle: &ReplicaQueries,
     workload: Option<&WorkloadName>,
@@ -91,12 +93,14 @@ pub async fn query_holders(
         holders
     };
     let ask = |node: NodeId| async move {
-        let report = timeout(QUERY_TIMEOUT, ask_held(&handle.net, node, workload)).await.ok()?.ok()?;
+        let report =
+            timeout(QUERY_TIMEOUT, query_held_replicas(&handle.net, node, workload)).await.ok()?.ok()?;
         Some((node, report))
     };
-    let queries = handle.actor.ask(alive).await.unwrap_or_default().into_iter().take(NODES_MAX).map(ask);
+    let queries =
+        handle.actor.query_node(alive).await.unwrap_or_default().into_iter().take(QUERIED_NODES_MAX).map(ask);
     let mut reports: BTreeMap<NodeId, HolderReport> = join_all(queries).await.into_iter().flatten().collect();
-    let functions = reports.values_mut().map(|report| std::mem::take(&mut report.functions));
+    let functions = reports.values_mut().map(|report| std::mem::take(&mut report.exported_functions));
     let functions = functions.max_by_key(Vec::len).unwrap_or_default();
     apply_reports(instances, reports);
     functions
@@ -115,7 +119,7 @@ fn apply_reports(instances: &mut [InstanceView], reports: BTreeMap<NodeId, Holde
     for instance in instances {
         let Some(node) = instance.node else { continue };
         let Some(replica) = details.get(&(node, instance.workload.clone(), instance.slot)) else { continue };
-        instance.since_ms = replica.since_ms.max(1);
+        instance.since_ms = replica.phase_age_ms.max(1);
         if let Some(reason) = replica.failure.as_ref().filter(|_| is_pending(instance)) {
             mark_failed(instance, reason);
         }
@@ -123,7 +127,7 @@ fn apply_reports(instances: &mut [InstanceView], reports: BTreeMap<NodeId, Holde
 }
 
 /// Sends a member the details of the replicas that this node holds.
-pub async fn send_report(
+pub async fn send_replica_report(
     handle: &ReplicaQueries,
     send: &mut SendStream,
     workload: &WorkloadName,
@@ -133,20 +137,21 @@ pub async fn send_report(
         let mut own = Vec::new();
         for workload in node.workloads().into_iter().filter(|workload| node.held_of(&workload.name, me) > 0) {
             let here = node.slots(&workload.name).into_iter().filter(|slot| slot.here.is_some());
-            own.extend(here.map(|slot| view::instance(node, &workload.name, &slot, String::new())));
+            own.extend(here.map(|slot| view::instance_view(node, &workload.name, &slot, String::new())));
         }
         own
     };
-    let mut own = handle.actor.ask(own).await.unwrap_or_default();
+    let mut own = handle.actor.query_node(own).await.unwrap_or_default();
     add_local_failures(handle, &mut own);
     let replica = |instance: InstanceView| ReplicaDetails {
         workload: instance.workload,
         slot: instance.slot,
-        since_ms: instance.since_ms,
+        phase_age_ms: instance.since_ms,
         failure: (instance.phase == Phase::Failed).then_some(instance.note),
     };
     let replicas = own.into_iter().map(replica).collect();
-    let mut report = HolderReport { replicas, functions: handle.services.functions(workload) };
+    let mut report =
+        HolderReport { replicas, exported_functions: handle.services.exported_functions(workload) };
     let head = loop {
         match frame::head_bytes(&report, RESPONSE_BYTES_MAX) {
             Some(head) => break head,
@@ -170,7 +175,8 @@ pub fn add_local_failures(handle: &ReplicaQueries, instances: &mut [InstanceView
     if own.is_empty() {
         return;
     }
-    let events = handle.events.events_that(|event| slot_of(event).is_some_and(|slot| own.contains(&slot)));
+    let events =
+        handle.events.matching_events(|event| event_slot(event).is_some_and(|slot| own.contains(&slot)));
     let failures = last_failures(events);
     for instance in instances.iter_mut().filter(|instance| is_own(instance)) {
         if let Some(failure) = failures.get(&(instance.workload.clone(), instance.slot)) {
@@ -184,22 +190,22 @@ fn is_pending(instance: &InstanceView) -> bool {
     matches!(instance.phase, Phase::Claimed | Phase::Fetching | Phase::Compiling | Phase::Starting)
 }
 
-fn slot_of(event: &Event) -> Option<(WorkloadName, u32)> {
+fn event_slot(event: &Event) -> Option<(WorkloadName, u32)> {
     event.workload.clone().zip(event.slot)
 }
 
 /// The last failure of a slot.
-struct Failure {
-    at_ms: u64,
+struct SlotFailure {
+    failed_at_ms: u64,
     reason: String,
     /// Whether the failure is the slot's most recent event.
     is_latest_event: bool,
 }
 
-impl Failure {
+impl SlotFailure {
     fn apply_to(&self, instance: &mut InstanceView, now_ms: u64) {
         // The replica has not run since the failure, although the slot has the same holder.
-        instance.since_ms = instance.since_ms.min(now_ms.saturating_sub(self.at_ms)).max(1);
+        instance.since_ms = instance.since_ms.min(now_ms.saturating_sub(self.failed_at_ms)).max(1);
         if self.is_latest_event && instance.phase == Phase::Claimed {
             mark_failed(instance, &self.reason);
         }
@@ -207,13 +213,13 @@ impl Failure {
 }
 
 /// Returns the last failure of each slot, given events in chronological order.
-fn last_failures(events: Vec<Event>) -> BTreeMap<(WorkloadName, u32), Failure> {
-    let mut failures = BTreeMap::<_, Failure>::new();
+fn last_failures(events: Vec<Event>) -> BTreeMap<(WorkloadName, u32), SlotFailure> {
+    let mut failures = BTreeMap::<_, SlotFailure>::new();
     for event in events {
-        let Some(slot) = slot_of(&event) else { continue };
+        let Some(slot) = event_slot(&event) else { continue };
         if matches!(event.kind, EventKind::Failed | EventKind::FetchFailed) {
             let reason = event.cause.unwrap_or(event.text);
-            failures.insert(slot, Failure { at_ms: event.at_ms, reason, is_latest_event: true });
+            failures.insert(slot, SlotFailure { failed_at_ms: event.at_ms, reason, is_latest_event: true });
         } else if let Some(failure) = failures.get_mut(&slot) {
             failure.is_latest_event = false;
         }
@@ -224,11 +230,15 @@ fn last_failures(events: Vec<Event>) -> BTreeMap<(WorkloadName, u32), Failure> {
 fn mark_failed(instance: &mut InstanceView, reason: &str) {
     instance.phase = Phase::Failed;
     let line = without_backtrace(reason).lines().next().unwrap_or_default();
-    instance.note = line.chars().take(REASON_CHARS_MAX).collect();
+    instance.note = line.chars().take(FAILURE_REASON_CHARS_MAX).collect();
 }
 
 /// Queries a node for the state of the replicas that it holds. Earlier versions do not support this query.
-async fn ask_held(net: &Net, node: NodeId, workload: Option<&WorkloadName>) -> io::Result<HolderReport> {
+async fn query_held_replicas(
+    net: &Net,
+    node: NodeId,
+    workload: Option<&WorkloadName>,
+) -> io::Result<HolderReport> {
     let mut recv = query::send_query(net, node, 6, workload).await?;
     frame::read_sole_head("a node's replica report", &mut recv, RESPONSE_BYTES_MAX).await
 }
@@ -293,7 +303,7 @@ mod tests {
         let replica = |slot, since_ms, failure: Option<&str>| ReplicaDetails {
             workload: "hello".parse().unwrap(),
             slot,
-            since_ms,
+            phase_age_ms: since_ms,
             failure: failure.map(str::to_owned),
         };
         let mut instances = [
@@ -302,9 +312,9 @@ mod tests {
             InstanceView { node: Some(NodeId([3; 32])), ..instance(2, Phase::Running, 0) },
         ];
         let replicas = vec![replica(0, 7_000, None), replica(1, 0, Some("no memory")), replica(2, 9, None)];
-        let held = HolderReport { replicas, functions: vec!["greet".to_owned()] };
+        let held = HolderReport { replicas, exported_functions: vec!["greet".to_owned()] };
         // The bytes that other versions read and write.
-        let one = HolderReport { replicas: vec![replica(1, 9, Some("x"))], functions: Vec::new() };
+        let one = HolderReport { replicas: vec![replica(1, 9, Some("x"))], exported_functions: Vec::new() };
         let bytes = minicbor::to_vec(&one).unwrap();
         assert_eq!(data_encoding::HEXLOWER.encode(&bytes), "a20081a4006568656c6c6f010102090361780180");
         assert_eq!(minicbor::decode::<HolderReport>(&bytes).unwrap(), one);

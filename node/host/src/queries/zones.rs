@@ -22,45 +22,45 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Maximum size of one node's response.
+/// Maximum size of one node's response to a zone query.
 pub const RESPONSE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Maximum number of remote zones that are shown.
-const ZONES_MAX: usize = 64;
+const REMOTE_ZONES_MAX: usize = 64;
 /// Maximum number of nodes in a zone's report. Equals the maximum size of a zone.
-const NODES_MAX: usize = 1_024;
+const REPORTED_NODES_MAX: usize = 1_024;
 /// Maximum number of replicas in a zone's report.
-const INSTANCES_MAX: usize = 2_000;
-/// Minimum interval between refreshes.
+const REPORTED_REPLICAS_MAX: usize = 2_000;
+/// Minimum interval between refreshes of the cache of remote zones.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 /// Time after which a gateway that has not responded is skipped.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time for which a zone's last report is shown, together with its age.
+/// How long the last report of an unresponsive zone stays cached. The report is displayed with its age.
 const REPORT_TTL_MS: u64 = 15 * 60 * 1_000;
 
-/// Queries the gateways of other zones.
+/// The handles and the cache needed to query the gateways of other zones.
 #[derive(Clone)]
 pub struct ZoneQueries {
     pub actor: ActorHandle,
     pub net: Net,
     pub clock: MeshClock,
-    pub replicas: ReplicaQueries,
+    pub replica_queries: ReplicaQueries,
     /// The name of this node's zone.
-    pub zone: String,
-    pub beyond: Arc<Beyond>,
+    pub own_zone_name: String,
+    pub remote_zone_cache: Arc<Beyond>,
 }
 
 /// A cache of the latest report from each remote zone.
 #[derive(Default)]
-pub struct Beyond(Mutex<State>);
+pub struct Beyond(Mutex<ZoneCacheState>);
 
 #[derive(Default)]
-struct State {
-    zones: BTreeMap<String, ZoneContent>,
+struct ZoneCacheState {
+    reports_by_zone: BTreeMap<String, ZoneContent>,
     last_refresh: Option<Instant>,
 }
 
 impl Beyond {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn lock_state(&self) -> MutexGuard<'_, ZoneCacheState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -71,50 +71,51 @@ impl Beyond {
 pub struct ZonesResponse {
     #[n(0)]
     #[cbor(with = "minicbor::bytes")]
-    zones: Vec<u8>,
+    zones_json: Vec<u8>,
 }
 
-/// Returns the cached reports immediately, and starts a background refresh if one is due.
+/// Returns the cached reports of remote zones immediately, and starts a background refresh if the refresh
+/// interval has elapsed.
 pub fn cached_zones(handle: &ZoneQueries) -> Vec<ZoneContent> {
-    let mut state = handle.beyond.state();
+    let mut state = handle.remote_zone_cache.lock_state();
     if state.last_refresh.is_none_or(|at| at.elapsed() > REFRESH_INTERVAL) {
         state.last_refresh = Some(Instant::now());
         let handle = handle.clone();
-        tokio::spawn(async move { refresh(&handle).await });
+        tokio::spawn(async move { refresh_zone_cache(&handle).await });
     }
-    state.zones.values().cloned().collect()
+    state.reports_by_zone.values().cloned().collect()
 }
 
 /// Builds the response to a member's zone query: the cached remote zones if `others` is set, and otherwise
 /// this node's zone.
 pub async fn build_response(handle: &ZoneQueries, others: bool) -> ZonesResponse {
-    let zones = if others { cached_zones(handle) } else { vec![local_zone(handle).await] };
-    ZonesResponse { zones: serde_json::to_vec(&zones).unwrap_or_default() }
+    let zones = if others { cached_zones(handle) } else { vec![build_local_zone_report(handle).await] };
+    ZonesResponse { zones_json: serde_json::to_vec(&zones).unwrap_or_default() }
 }
 
-async fn local_zone(handle: &ZoneQueries) -> ZoneContent {
+async fn build_local_zone_report(handle: &ZoneQueries) -> ZoneContent {
     let (nodes, mut instances, sky) = tokio::join!(
-        handle.actor.ask(view::nodes),
-        replicas::instances(&handle.replicas),
-        sky::sky(&handle.actor, &handle.clock)
+        handle.actor.query_node(view::node_views),
+        replicas::list_known_replicas(&handle.replica_queries),
+        sky::compute_orbital_view(&handle.actor, &handle.clock)
     );
     let mut nodes = nodes.unwrap_or_default();
-    nodes.truncate(NODES_MAX);
+    nodes.truncate(REPORTED_NODES_MAX);
     instances.retain(|instance| instance.node.is_some());
-    instances.truncate(INSTANCES_MAX);
-    ZoneContent::new(handle.zone.clone(), wall_now().0, nodes, instances, sky)
+    instances.truncate(REPORTED_REPLICAS_MAX);
+    ZoneContent::new(handle.own_zone_name.clone(), wall_now().0, nodes, instances, sky)
 }
 
-/// Refreshes the cache from a gateway of each remote zone or, if this node is linked to none of them, from a
-/// gateway of its own zone.
-pub async fn refresh(handle: &ZoneQueries) {
-    let zones = handle.actor.ask(Node::zones).await.unwrap_or_default();
+/// Refreshes the cache of remote zones by querying one gateway of each. If this node has no link to any
+/// remote gateway, queries a gateway of its own zone instead.
+pub async fn refresh_zone_cache(handle: &ZoneQueries) {
+    let zones = handle.actor.query_node(Node::zones).await.unwrap_or_default();
     if zones.len() < 2 {
-        handle.beyond.state().zones.clear();
+        handle.remote_zone_cache.lock_state().reports_by_zone.clear();
         return;
     }
     let is_linked = |node: &&NodeId| handle.net.is_up(**node);
-    let others = zones.iter().filter(|zone| !zone.own).take(ZONES_MAX);
+    let others = zones.iter().filter(|zone| !zone.own).take(REMOTE_ZONES_MAX);
     let gateways: Vec<NodeId> =
         others.clone().filter_map(|zone| zone.gateways.iter().find(is_linked)).copied().collect();
     let reports = if gateways.is_empty() {
@@ -128,30 +129,31 @@ pub async fn refresh(handle: &ZoneQueries) {
     };
     let names: BTreeSet<&str> = others.map(|zone| zone.name.as_str()).collect();
     let local_nodes: BTreeSet<NodeId> =
-        handle.actor.ask(|node| node.known().collect()).await.unwrap_or_default();
+        handle.actor.query_node(|node| node.known().collect()).await.unwrap_or_default();
     let now = wall_now().0;
-    let mut state = handle.beyond.state();
+    let mut state = handle.remote_zone_cache.lock_state();
     for content in reports.into_iter().filter(|content| names.contains(content.zone.as_str())) {
-        state.zones.insert(content.zone.clone(), sanitize_report(content, &local_nodes, now));
+        state.reports_by_zone.insert(content.zone.clone(), sanitize_report(content, &local_nodes, now));
     }
     // An unresponsive zone keeps its last report until that report expires.
-    state.zones.retain(|name, content| {
+    state.reports_by_zone.retain(|name, content| {
         names.contains(name.as_str()) && now.saturating_sub(content.at_ms) < REPORT_TTL_MS
     });
 }
 
 async fn query_gateway(handle: &ZoneQueries, gateway: NodeId, others: bool) -> Vec<ZoneContent> {
-    let response = timeout(QUERY_TIMEOUT, ask_zones(&handle.net, gateway, others)).await;
+    let response = timeout(QUERY_TIMEOUT, query_zones(&handle.net, gateway, others)).await;
     // A node of an earlier version does not support this query.
-    let zones = response.ok().and_then(Result::ok).map(|response| response.zones).unwrap_or_default();
+    let zones = response.ok().and_then(Result::ok).map(|response| response.zones_json).unwrap_or_default();
     serde_json::from_slice(&zones).unwrap_or_default()
 }
 
-/// Restricts a zone's report to the zone's own nodes, excluding nodes for which this node has records itself.
+/// Removes from a zone's report all nodes that belong to another zone, or for which this node has its own
+/// records.
 fn sanitize_report(mut content: ZoneContent, local_nodes: &BTreeSet<NodeId>, now: u64) -> ZoneContent {
     content.at_ms = content.at_ms.min(now);
     content.nodes.retain(|node| node.zone == content.zone && !local_nodes.contains(&node.id));
-    content.nodes.truncate(NODES_MAX);
+    content.nodes.truncate(REPORTED_NODES_MAX);
     for node in &mut content.nodes {
         // These fields are relative to the reporting node, and meaningless on this one.
         (node.this, node.rtt_us) = (false, None);
@@ -159,7 +161,7 @@ fn sanitize_report(mut content: ZoneContent, local_nodes: &BTreeSet<NodeId>, now
     let theirs: BTreeSet<NodeId> = content.nodes.iter().map(|node| node.id).collect();
     let is_theirs = |node: &NodeId| theirs.contains(node);
     content.instances.retain(|instance: &InstanceView| instance.node.as_ref().is_some_and(is_theirs));
-    content.instances.truncate(INSTANCES_MAX);
+    content.instances.truncate(REPORTED_REPLICAS_MAX);
     content.sky.sites.retain(|site| is_theirs(&site.node));
     content.sky.orbits.retain(|orbit| is_theirs(&orbit.node));
     content.sky.passes.retain(|pass| is_theirs(&pass.node));
@@ -167,7 +169,7 @@ fn sanitize_report(mut content: ZoneContent, local_nodes: &BTreeSet<NodeId>, now
 }
 
 /// Queries a node for the contents of its own zone or, if `others` is set, of the other zones.
-async fn ask_zones(net: &Net, node: NodeId, others: bool) -> io::Result<ZonesResponse> {
+async fn query_zones(net: &Net, node: NodeId, others: bool) -> io::Result<ZonesResponse> {
     let mut recv = query::send_query(net, node, if others { 8 } else { 7 }, None).await?;
     frame::read_sole_head("a node's zone report", &mut recv, RESPONSE_BYTES_MAX).await
 }

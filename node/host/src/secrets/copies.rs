@@ -2,7 +2,7 @@
 //! and sends and deletes spare copies.
 
 use super::SecretsHandle;
-use super::keyring::Value;
+use super::keyring::SecretValue;
 use super::{retry_delay, sync_keyring};
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
@@ -10,7 +10,9 @@ use futures::{StreamExt, stream};
 use orbweave_api::secret::{SecretCopies, SecretRisk};
 use orbweave_core::Node;
 use orbweave_core::cordon::Service;
-use orbweave_core::secrets::copies::{Census, CensusScope, ControlMessage, Inventory, SealedCopy};
+use orbweave_core::secrets::copies::{
+    CensusScope, CopyCensus, EncryptedSecretCopy, SecretControlMessage, SecretInventory,
+};
 use orbweave_core::zone::{ZoneReport, ZoneState};
 use orbweave_ingress::frame;
 use orbweave_model::{Hash, NodeId, wire};
@@ -20,37 +22,38 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-const CONTROL_BYTES_MAX: usize = 64 * 1024;
+const CONTROL_MESSAGE_BYTES_MAX: usize = 64 * 1024;
 const CENSUS_BYTES_MAX: usize = 8 << 20;
-/// Timeout of a query to one node. Each further level of a census adds the same amount.
+/// Timeout of a census query to a single node. A query that covers a zone gets twice this time, and one that
+/// covers the mesh three times.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 const COPY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of copies that are sent concurrently.
-const COPIES_MAX: usize = 8;
-/// How often a holder checks for changes of membership, and how long a change must last before it acts.
-const POLL: Duration = Duration::from_secs(1);
-const DEBOUNCE: Duration = Duration::from_millis(100);
-/// Interval between censuses while nothing changes: for nodes that others query, and for the remaining nodes
-/// of a large zone.
-const PERIOD: Duration = Duration::from_secs(60);
-const PERIOD_UNQUERIED: Duration = Duration::from_secs(600);
+/// Maximum number of secret copies that are sent concurrently.
+const CONCURRENT_COPIES_MAX: usize = 8;
+/// Interval at which a node that stores secrets checks for membership changes.
+const MEMBERSHIP_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const CHANGE_DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
+/// Interval between censuses of secret copies while nothing changes, on nodes that other nodes query. The
+/// remaining nodes of a large zone use `UNQUERIED_NODE_CENSUS_INTERVAL`.
+const CENSUS_INTERVAL: Duration = Duration::from_secs(60);
+const UNQUERIED_NODE_CENSUS_INTERVAL: Duration = Duration::from_secs(600);
 /// How long a census is reused if it shows missing copies.
 const INCOMPLETE_CENSUS_TTL: Duration = Duration::from_secs(2);
 
-/// The state whose change triggers a census.
+/// The state that a census of secret copies depends on. Any change to this state triggers a new census.
 #[derive(PartialEq)]
 struct CensusInputs {
-    values: BTreeSet<Hash>,
-    saved: BTreeSet<Hash>,
-    service: Service,
-    /// The queried nodes, if this one is among them.
-    peers: Vec<(NodeId, Service)>,
-    zones: Vec<(u32, Vec<NodeId>)>,
+    value_hashes: BTreeSet<Hash>,
+    saved_value_hashes: BTreeSet<Hash>,
+    own_service_state: Service,
+    /// The nodes that a census queries, with their service states. Empty unless this node is one of them.
+    queried_nodes: Vec<(NodeId, Service)>,
+    remote_zone_sizes_and_gateways: Vec<(u32, Vec<NodeId>)>,
 }
 
 /// The last census of the whole mesh.
 pub(super) struct CachedCensus {
-    census: Arc<Census>,
+    census: Arc<CopyCensus>,
     taken_at: Instant,
     inputs: CensusInputs,
     copies: Vec<SecretCopies>,
@@ -67,7 +70,7 @@ fn linked_peers(handle: &SecretsHandle) -> BTreeSet<NodeId> {
 }
 
 async fn census_inputs(handle: &SecretsHandle) -> Option<CensusInputs> {
-    let (linked, saved) = (linked_peers(handle), handle.keyring.saved());
+    let (linked, saved) = (linked_peers(handle), handle.keyring.saved_hashes());
     let read = move |node: &Node| {
         let zones = node.zones();
         let peers = Some(queried_nodes(node, &zones, &linked)).filter(|peers| peers.contains(&node.id()));
@@ -76,102 +79,125 @@ async fn census_inputs(handle: &SecretsHandle) -> Option<CensusInputs> {
         let reachable =
             |zone: &ZoneReport| zone.gateways.iter().copied().filter(|g| linked.contains(g)).collect();
         CensusInputs {
-            values: node.secrets().stored().filter_map(|stored| stored.secret.hash).collect(),
-            saved,
-            service: node.service(node.id()),
-            zones: remote.map(|zone| (zone.members, reachable(zone))).collect(),
-            peers: peers.into_iter().flatten().map(|peer| (peer, node.service(peer))).collect(),
+            value_hashes: node.secrets().stored_secrets().filter_map(|stored| stored.secret.hash).collect(),
+            saved_value_hashes: saved,
+            own_service_state: node.service(node.id()),
+            remote_zone_sizes_and_gateways: remote.map(|zone| (zone.members, reachable(zone))).collect(),
+            queried_nodes: peers.into_iter().flatten().map(|peer| (peer, node.service(peer))).collect(),
         }
     };
-    handle.actor.ask(read).await
+    handle.actor.query_node(read).await
 }
 
-/// Maintains three copies of each value that this node has, until the node stops.
-pub(super) async fn maintain(handle: &SecretsHandle) -> Option<()> {
+/// Maintains three copies in the mesh of each secret value that this node has, until the node stops.
+pub(super) async fn maintain_copies(handle: &SecretsHandle) -> Option<()> {
     let (mut last, mut due, mut attempt) = (None, Instant::now(), 0);
     loop {
         handle.keyring.wait_until_any_saved().await;
-        sleep(DEBOUNCE).await;
+        sleep(CHANGE_DEBOUNCE_DELAY).await;
         let now = census_inputs(handle).await?;
-        let period = if now.peers.is_empty() { PERIOD_UNQUERIED } else { PERIOD };
+        let period =
+            if now.queried_nodes.is_empty() { UNQUERIED_NODE_CENSUS_INTERVAL } else { CENSUS_INTERVAL };
         if last.as_ref() != Some(&now) {
             (last, due, attempt) = (Some(now), Instant::now(), 0);
             continue;
         }
         if due <= Instant::now() {
-            let is_complete = repair(handle).await?;
+            let is_complete = repair_copies(handle).await?;
             attempt = if is_complete { 0 } else { attempt + 1 };
             due = Instant::now() + if is_complete { period } else { retry_delay(attempt) };
         }
-        let _ = timeout(POLL.min(due - Instant::now()), handle.keyring.changed()).await;
+        let _ = timeout(MEMBERSHIP_POLL_INTERVAL.min(due - Instant::now()), handle.keyring.wait_for_change())
+            .await;
     }
 }
 
 /// Sends missing copies and deletes surplus ones. Returns `Some(true)` if no copy was missing.
-async fn repair(handle: &SecretsHandle) -> Option<bool> {
-    let census = census(handle).await?;
+async fn repair_copies(handle: &SecretsHandle) -> Option<bool> {
+    let census = take_census(handle).await?;
     let values = |node: &Node| {
-        let values = node.secrets().stored();
+        let values = node.secrets().stored_secrets();
         values.filter_map(|s| Some((s.name.to_owned(), s.secret.hash?, s.secret.zone))).collect::<Vec<_>>()
     };
     let (keyring, mut missing, mut is_complete) = (&handle.keyring, Vec::new(), true);
-    for (name, hash, home) in handle.actor.ask(values).await? {
+    for (name, hash, home) in handle.actor.query_node(values).await? {
         let Some(value) = keyring.value(&name, hash).filter(|value| value.is_saved()) else { continue };
-        if census.is_surplus(hash, handle.actor.id()) {
+        if census.is_surplus_copy(hash, handle.actor.id()) {
             let _guard = keyring.lock_updates().await;
-            keyring.release(&value).await;
+            keyring.delete_spare_copy(&value).await;
         }
-        is_complete &= census.is_complete(hash);
-        let seal = |to| Some(SealedCopy { to, name: name.clone(), sealed: value.sealed_to(to)?.into() });
-        missing.extend(census.targets(hash, &home).into_iter().filter_map(seal));
+        is_complete &= census.is_fully_replicated(hash);
+        let seal = |to| {
+            Some(EncryptedSecretCopy {
+                recipient: to,
+                name: name.clone(),
+                encrypted_value: value.seal_for(to)?.into(),
+            })
+        };
+        missing.extend(census.copy_recipients(hash, &home).into_iter().filter_map(seal));
     }
     let send = async |copy| drop(timeout(COPY_TIMEOUT, send_copy(handle, copy, true)).await);
-    stream::iter(missing).for_each_concurrent(COPIES_MAX, send).await;
+    stream::iter(missing).for_each_concurrent(CONCURRENT_COPIES_MAX, send).await;
     Some(is_complete)
 }
 
-/// Sends a copy to its new holder, or to a gateway if there is no link and this node is its sender.
-async fn send_copy(handle: &SecretsHandle, copy: SealedCopy, is_sender: bool) -> Option<Vec<u8>> {
-    let next = match copy.to {
+/// Sends a copy of a secret to its new holder. If there is no link to the holder and `is_sender` is set,
+/// relays the copy through a gateway of this zone.
+async fn send_copy(handle: &SecretsHandle, copy: EncryptedSecretCopy, is_sender: bool) -> Option<Vec<u8>> {
+    let next = match copy.recipient {
         to if handle.net.is_up(to) => to,
-        _ if is_sender => *own_gateways(handle, &handle.actor.ask(Node::zones).await?).first()?,
+        _ if is_sender => {
+            *linked_own_zone_gateways(handle, &handle.actor.query_node(Node::zones).await?).first()?
+        }
         _ => return None,
     };
-    exchange(handle, next, &ControlMessage { census: None, copy: Some(copy) }, 1).await
+    send_control_message(
+        handle,
+        next,
+        &SecretControlMessage { census_scope: None, copy_to_store: Some(copy) },
+        1,
+    )
+    .await
 }
 
-fn own_gateways(handle: &SecretsHandle, zones: &[ZoneReport]) -> Vec<NodeId> {
+fn linked_own_zone_gateways(handle: &SecretsHandle, zones: &[ZoneReport]) -> Vec<NodeId> {
     let gateways = zones.iter().filter(|zone| zone.own).flat_map(|zone| &zone.gateways);
     gateways.copied().filter(|gateway| handle.net.is_up(*gateway)).collect()
 }
 
-async fn exchange(
+async fn send_control_message(
     handle: &SecretsHandle,
     peer: NodeId,
-    control: &ControlMessage,
+    control: &SecretControlMessage,
     bytes_max: usize,
 ) -> Option<Vec<u8>> {
     let (mut send, mut recv) = handle.net.open(peer, StreamKind::Secret).await.ok()?;
-    send.write_all(&frame::head_bytes(control, CONTROL_BYTES_MAX)?).await.ok()?;
+    send.write_all(&frame::head_bytes(control, CONTROL_MESSAGE_BYTES_MAX)?).await.ok()?;
     send.finish().ok()?;
     recv.read_to_end(bytes_max).await.ok()
 }
 
 /// Handles a peer's census query or secret copy, and returns the response.
-pub(super) async fn respond(handle: &SecretsHandle, control: ControlMessage) -> Option<Vec<u8>> {
+pub(super) async fn handle_control_message(
+    handle: &SecretsHandle,
+    control: SecretControlMessage,
+) -> Option<Vec<u8>> {
     match control {
-        ControlMessage { census: Some(extent), .. } => {
-            Some(wire::encode(&inventories(handle, extent, false).await?))
+        SecretControlMessage { census_scope: Some(extent), .. } => {
+            Some(wire::encode(&collect_inventories(handle, extent, false).await?))
         }
-        ControlMessage { copy: Some(copy), .. } if copy.to == handle.actor.id() => {
-            store(handle, copy).await.map(|()| vec![1])
+        SecretControlMessage { copy_to_store: Some(copy), .. } if copy.recipient == handle.actor.id() => {
+            store_copy(handle, copy).await.map(|()| vec![1])
         }
-        ControlMessage { copy, .. } => send_copy(handle, copy?, false).await,
+        SecretControlMessage { copy_to_store: copy, .. } => send_copy(handle, copy?, false).await,
     }
 }
 
-/// Stores a copy if it is the value that the secret's record names.
-async fn store(handle: &SecretsHandle, SealedCopy { name, sealed, .. }: SealedCopy) -> Option<()> {
+/// Stores a received copy of a secret, if its value matches the hash in the secret's record.
+async fn store_copy(
+    handle: &SecretsHandle,
+    EncryptedSecretCopy { name, encrypted_value: sealed, .. }: EncryptedSecretCopy,
+) -> Option<()> {
     sync_keyring(handle).await?;
     let keyring = &handle.keyring;
     let _guard = keyring.lock_updates().await;
@@ -179,7 +205,7 @@ async fn store(handle: &SecretsHandle, SealedCopy { name, sealed, .. }: SealedCo
     if keyring.value(&name, hash).is_some_and(|value| value.is_saved()) {
         return Some(());
     }
-    let value = Value::new(name, signed, hash, keyring.unseal(&sealed)?)?;
+    let value = SecretValue::new(name, signed, hash, keyring.unseal(&sealed)?)?;
     let saved = keyring.save(&value).await;
     saved
         .inspect_err(|why| tracing::warn!("cannot store a copy of the secret {}: {why}", value.name))
@@ -188,33 +214,41 @@ async fn store(handle: &SecretsHandle, SealedCopy { name, sealed, .. }: SealedCo
     Some(())
 }
 
-/// Queries a peer for inventories. An empty response means that the peer's version does not support the
-/// query.
-async fn query(handle: &SecretsHandle, peer: NodeId, zone: &str, extent: CensusScope) -> Vec<Inventory> {
-    let control = ControlMessage { census: Some(extent), copy: None };
-    let response =
-        timeout(QUERY_TIMEOUT * (extent as u32 + 1), exchange(handle, peer, &control, CENSUS_BYTES_MAX));
+/// Queries a peer for the inventories of secrets within the scope `extent`. An empty response means that the
+/// peer's version does not support the query.
+async fn query_inventories(
+    handle: &SecretsHandle,
+    peer: NodeId,
+    zone: &str,
+    extent: CensusScope,
+) -> Vec<SecretInventory> {
+    let control = SecretControlMessage { census_scope: Some(extent), copy_to_store: None };
+    let response = timeout(
+        QUERY_TIMEOUT * (extent as u32 + 1),
+        send_control_message(handle, peer, &control, CENSUS_BYTES_MAX),
+    );
     match response.await.ok().flatten() {
         Some(bytes) if bytes.is_empty() => {
             let zone = zone.to_owned();
             let assumed = move |node: &Node| node.secrets().assumed_inventory(peer, node.name(peer), zone);
-            handle.actor.ask(assumed).await.into_iter().collect()
+            handle.actor.query_node(assumed).await.into_iter().collect()
         }
         Some(bytes) => wire::decode_open("a census of secrets", &bytes, CENSUS_BYTES_MAX).unwrap_or_default(),
         None => Vec::new(),
     }
 }
 
-/// Queries gateways concurrently, since the link to a dead one stays up. One report of the whole extent suffices.
-async fn query_any(
+/// Queries gateways for inventories until one of them reports on the whole scope. The queries run
+/// concurrently, because the link to a dead gateway still appears to be up.
+async fn query_any_gateway(
     handle: &SecretsHandle,
     gateways: Vec<NodeId>,
     zone: &str,
     extent: CensusScope,
-) -> Vec<Inventory> {
+) -> Vec<SecretInventory> {
     let mut found = Vec::new();
     let mut queries: FuturesUnordered<_> =
-        gateways.into_iter().map(|gateway| query(handle, gateway, zone, extent)).collect();
+        gateways.into_iter().map(|gateway| query_inventories(handle, gateway, zone, extent)).collect();
     while let Some(inventories) = queries.next().await {
         found.extend(inventories);
         if found.iter().any(|inventory| !inventory.is_assumed) {
@@ -224,10 +258,14 @@ async fn query_any(
     found
 }
 
-/// Collects the inventories of `extent`, this node's first. Only the node that starts a census may forward it
-/// to a gateway of its own zone.
-async fn inventories(handle: &SecretsHandle, extent: CensusScope, is_first: bool) -> Option<Vec<Inventory>> {
-    let (linked, saved) = (linked_peers(handle), handle.keyring.saved());
+/// Collects the inventories of secrets from the nodes within the scope `extent`, starting with this node's.
+/// Only the node that starts a census may forward it to a gateway of its own zone.
+async fn collect_inventories(
+    handle: &SecretsHandle,
+    extent: CensusScope,
+    is_initiator: bool,
+) -> Option<Vec<SecretInventory>> {
+    let (linked, saved) = (linked_peers(handle), handle.keyring.saved_hashes());
     let read = move |node: &Node| {
         let zones = if extent == CensusScope::Node { Vec::new() } else { node.zones() };
         let mut peers =
@@ -235,36 +273,42 @@ async fn inventories(handle: &SecretsHandle, extent: CensusScope, is_first: bool
         peers.remove(&node.id());
         (node.secrets().inventory(node.name(node.id()), saved), peers, zones)
     };
-    let (own, peers, zones) = handle.actor.ask(read).await?;
-    let mut queries: Vec<BoxFuture<'_, Vec<Inventory>>> = Vec::new();
+    let (own, peers, zones) = handle.actor.query_node(read).await?;
+    let mut queries: Vec<BoxFuture<'_, Vec<SecretInventory>>> = Vec::new();
     for peer in peers {
-        queries.push(Box::pin(query(handle, peer, &own.zone, CensusScope::Node)));
+        queries.push(Box::pin(query_inventories(handle, peer, &own.zone, CensusScope::Node)));
     }
     let mut is_any_unlinked = false;
     let remote = zones.iter().filter(|zone| !zone.own && zone.state != ZoneState::Lost);
     for zone in remote.filter(|_| extent == CensusScope::Mesh) {
         let gateways: Vec<NodeId> = zone.gateways.iter().copied().filter(|g| handle.net.is_up(*g)).collect();
         is_any_unlinked |= gateways.is_empty();
-        queries.push(Box::pin(query_any(handle, gateways, &zone.name, CensusScope::Zone)));
+        queries.push(Box::pin(query_any_gateway(handle, gateways, &zone.name, CensusScope::Zone)));
     }
     let is_gateway = zones.iter().any(|zone| zone.gateways.contains(&handle.actor.id()));
-    if is_first && is_any_unlinked && !is_gateway {
-        queries.push(Box::pin(query_any(handle, own_gateways(handle, &zones), &own.zone, CensusScope::Mesh)));
+    if is_initiator && is_any_unlinked && !is_gateway {
+        queries.push(Box::pin(query_any_gateway(
+            handle,
+            linked_own_zone_gateways(handle, &zones),
+            &own.zone,
+            CensusScope::Mesh,
+        )));
     }
     let others = join_all(queries).await;
     Some([own].into_iter().chain(others.into_iter().flatten()).collect())
 }
 
-/// Takes a census of the whole mesh.
-async fn census(handle: &SecretsHandle) -> Option<Arc<Census>> {
+/// Takes a census of the whole mesh, to find out which nodes hold each secret.
+async fn take_census(handle: &SecretsHandle) -> Option<Arc<CopyCensus>> {
     let (situation, taken) = (census_inputs(handle).await?, Instant::now());
-    if situation.values.is_empty() {
+    if situation.value_hashes.is_empty() {
         *handle.keyring.cached_census() = None;
         return Some(Arc::default());
     }
-    let inventories = inventories(handle, CensusScope::Mesh, true).await?;
-    let census =
-        Arc::new(handle.actor.ask(move |node| node.secrets().census(inventories, &node.zones())).await?);
+    let inventories = collect_inventories(handle, CensusScope::Mesh, true).await?;
+    let census = Arc::new(
+        handle.actor.query_node(move |node| node.secrets().build_census(inventories, &node.zones())).await?,
+    );
     let copies = describe_copies(handle, Some(Arc::clone(&census))).await;
     *handle.keyring.cached_census() =
         Some(CachedCensus { census: Arc::clone(&census), taken_at: taken, inputs: situation, copies });
@@ -272,37 +316,42 @@ async fn census(handle: &SecretsHandle) -> Option<Arc<Census>> {
 }
 
 /// Returns the cached census, or takes a new one if the cached one is too old or its inputs have changed.
-async fn recent_census(handle: &SecretsHandle) -> Option<Arc<Census>> {
+async fn recent_census(handle: &SecretsHandle) -> Option<Arc<CopyCensus>> {
     let now = census_inputs(handle).await?;
     let is_current = |cached: &&CachedCensus| {
         let is_complete =
             |value: &Hash| cached.census.holders(*value).count() >= cached.census.target_copy_count(*value);
-        let period = if now.peers.is_empty() { PERIOD_UNQUERIED } else { PERIOD };
-        let ttl = if now.values.iter().all(is_complete) { period } else { INCOMPLETE_CENSUS_TTL };
+        let period =
+            if now.queried_nodes.is_empty() { UNQUERIED_NODE_CENSUS_INTERVAL } else { CENSUS_INTERVAL };
+        let ttl = if now.value_hashes.iter().all(is_complete) { period } else { INCOMPLETE_CENSUS_TTL };
         cached.inputs == now && cached.taken_at.elapsed() < ttl
     };
     let cached =
         handle.keyring.cached_census().as_ref().filter(is_current).map(|cached| Arc::clone(&cached.census));
     match cached {
         Some(census) => Some(census),
-        None => census(handle).await,
+        None => take_census(handle).await,
     }
 }
 
-/// Returns a linked holder of a value that the request has not visited yet.
-pub(super) async fn linked_holder(handle: &SecretsHandle, value: Hash, visited: &[NodeId]) -> Option<NodeId> {
+/// Returns a directly linked node that holds the secret value with the given hash and is not in `visited`.
+pub(super) async fn find_linked_holder(
+    handle: &SecretsHandle,
+    value: Hash,
+    visited: &[NodeId],
+) -> Option<NodeId> {
     let census = recent_census(handle).await?;
     let mut holders = census.holders(value).map(|holder| holder.node);
     holders.find(|node| !visited.contains(node) && handle.net.is_up(*node))
 }
 
-/// Returns the copies of every secret according to a recent census.
-pub async fn copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
+/// Lists the nodes that hold a copy of each secret, according to a recent census.
+pub async fn list_copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
     describe_copies(handle, recent_census(handle).await).await
 }
 
-/// Returns the copies of every secret according to the cached census, without waiting. An outdated census is
-/// repeated in the background.
+/// Lists the nodes that hold a copy of each secret, according to the cached census and without waiting. If
+/// that census is outdated, starts a new one in the background.
 pub fn cached_copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
     if let Some(guard) = handle.keyring.try_lock_refresh() {
         let handle = handle.clone();
@@ -312,21 +361,22 @@ pub fn cached_copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
         });
     }
     let cached = handle.keyring.cached_census();
-    let recent = cached.as_ref().filter(|cached| cached.taken_at.elapsed() < PERIOD);
+    let recent = cached.as_ref().filter(|cached| cached.taken_at.elapsed() < CENSUS_INTERVAL);
     recent.map(|cached| cached.copies.clone()).unwrap_or_default()
 }
 
-/// Returns the copies of every secret according to a new census.
+/// Takes a new census, and lists the nodes that hold a copy of each secret.
 pub async fn current_copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
-    describe_copies(handle, census(handle).await).await
+    describe_copies(handle, take_census(handle).await).await
 }
 
-async fn describe_copies(handle: &SecretsHandle, census: Option<Arc<Census>>) -> Vec<SecretCopies> {
+async fn describe_copies(handle: &SecretsHandle, census: Option<Arc<CopyCensus>>) -> Vec<SecretCopies> {
     let Some(census) = census else { return Vec::new() };
     let describe = move |node: &Node| {
-        let views = node.secrets().stored().filter_map(|stored| {
+        let views = node.secrets().stored_secrets().filter_map(|stored| {
             let value = stored.secret.hash?;
-            let mut nodes: Vec<String> = census.holders(value).map(|holder| holder.name.clone()).collect();
+            let mut nodes: Vec<String> =
+                census.holders(value).map(|holder| holder.node_name.clone()).collect();
             nodes.sort();
             let (copies, wanted) = (nodes.len() as u32, census.target_copy_count(value) as u32);
             Some(SecretCopies {
@@ -334,27 +384,29 @@ async fn describe_copies(handle: &SecretsHandle, census: Option<Arc<Census>>) ->
                 copies,
                 wanted,
                 nodes,
-                revoked: stored.revoked,
+                revoked: stored.revoked_key,
             })
         });
         views.collect()
     };
-    handle.actor.ask(describe).await.unwrap_or_default()
+    handle.actor.query_node(describe).await.unwrap_or_default()
 }
 
-/// Returns the secrets that would lose a copy that has not been replaced yet if the given node stopped.
-pub async fn at_risk(handle: &SecretsHandle, stopping: NodeId) -> Vec<SecretRisk> {
-    let Some(census) = census(handle).await else { return Vec::new() };
+/// Returns the secrets that would lose a copy if the node `stopping` stopped, because no replacement copy
+/// exists yet.
+pub async fn secrets_at_risk(handle: &SecretsHandle, stopping: NodeId) -> Vec<SecretRisk> {
+    let Some(census) = take_census(handle).await else { return Vec::new() };
     let risks = move |node: &Node| {
-        let risks = node.secrets().stored().filter_map(|stored| {
-            let shortfall = census.shortfall(stored.secret.hash?, stored.secret.origin, stopping)?;
+        let risks = node.secrets().stored_secrets().filter_map(|stored| {
+            let shortfall =
+                census.shortfall_if_stopped(stored.secret.hash?, stored.secret.origin, stopping)?;
             Some(SecretRisk {
                 name: stored.name.to_owned(),
-                other_copies: shortfall.other_copies as u32,
-                waiting_helps: shortfall.waiting_helps,
+                other_copies: shortfall.other_copy_count as u32,
+                waiting_helps: shortfall.is_another_copy_expected,
             })
         });
         risks.collect()
     };
-    handle.actor.ask(risks).await.unwrap_or_default()
+    handle.actor.query_node(risks).await.unwrap_or_default()
 }

@@ -1,12 +1,13 @@
-//! Requests for secret values over dedicated streams. The response is the sealed value, or empty.
+//! Sends and serves requests for secret values over dedicated streams. A response contains the encrypted
+//! value, or is empty.
 
 use super::SecretsHandle;
 use super::copies;
-use super::keyring::Value;
+use super::keyring::SecretValue;
 use crate::peers::peer_limits::PeerSemaphores;
 use minicbor::{Decode, Decoder, decode};
 use orbweave_core::Node;
-use orbweave_core::secrets::copies::ControlMessage;
+use orbweave_core::secrets::copies::SecretControlMessage;
 use orbweave_core::secrets::{HOPS_MAX, Request, VALUE_BYTES_MAX};
 use orbweave_ingress::frame;
 use orbweave_model::{WorkloadName, limit};
@@ -21,21 +22,23 @@ const RESPONSE_BYTES_MAX: usize = VALUE_BYTES_MAX + 1_024;
 /// End-to-end timeout of a request, including all hops.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Limits on concurrently served requests, in total and for each peer. Further requests are refused, and
-/// their senders retry.
+/// Permits that limit the total number of concurrently served requests for secrets; `PEER_PERMITS` is the
+/// limit per peer. Further requests are refused, and their senders retry.
 static REQUEST_PERMITS: Semaphore = Semaphore::const_new(128);
 static PEER_PERMITS: PeerSemaphores = PeerSemaphores::new(16);
 
-/// The head of a stream.
-enum Incoming {
+/// The first message on an incoming secrets stream: a request for a value, or a control message.
+enum IncomingSecretMessage {
     Request(Request),
-    Control(ControlMessage),
+    Control(SecretControlMessage),
 }
 
-impl<'b> Decode<'b, ()> for Incoming {
+impl<'b> Decode<'b, ()> for IncomingSecretMessage {
     fn decode(decoder: &mut Decoder<'b>, _: &mut ()) -> Result<Self, decode::Error> {
         match decoder.probe().decode()? {
-            ControlMessage { census: None, copy: None } => decoder.decode().map(Self::Request),
+            SecretControlMessage { census_scope: None, copy_to_store: None } => {
+                decoder.decode().map(Self::Request)
+            }
             _ => decoder.decode().map(Self::Control),
         }
     }
@@ -47,18 +50,18 @@ pub async fn fetch(
     name: String,
     attempt: u32,
     job: Option<WorkloadName>,
-) -> Option<Value> {
+) -> Option<SecretValue> {
     let request = move |node: &Node| {
         let ticket = job.and_then(|job| Some(node.worker_ticket(&job)?.to_vec().into()));
         let request = node.secrets().request(&name, attempt, &node.zones())?;
         Some((Request { ticket, ..request }, node.secrets().get(&name)?.1))
     };
-    let (request, signed) = handle.actor.ask(request).await??;
-    let sealed = timeout(EXCHANGE_TIMEOUT, forward(handle, request.clone())).await.ok()??;
-    Value::new(request.name, signed, request.hash, handle.keyring.unseal(&sealed)?)
+    let (request, signed) = handle.actor.query_node(request).await??;
+    let sealed = timeout(EXCHANGE_TIMEOUT, forward_request(handle, request.clone())).await.ok()??;
+    SecretValue::new(request.name, signed, request.hash, handle.keyring.unseal(&sealed)?)
 }
 
-/// Serves a member's request, or forwards it to the next node.
+/// Serves a member's request for a secret, or forwards the request to the next node.
 pub async fn serve(handle: SecretsHandle, IncomingStream { peer, mut send, mut recv, .. }: IncomingStream) {
     let (Ok(_any), Ok(_peer)) =
         (REQUEST_PERMITS.try_acquire(), PEER_PERMITS.for_peer(peer).try_acquire_owned())
@@ -67,30 +70,31 @@ pub async fn serve(handle: SecretsHandle, IncomingStream { peer, mut send, mut r
         return send.reset(0);
     };
     let respond = async {
-        let request =
-            match frame::read_head("a request for a secret", &mut recv, REQUEST_BYTES_MAX).await.ok()? {
-                Incoming::Request(request) => request,
-                Incoming::Control(control) => {
-                    return send.write_all(&copies::respond(&handle, control).await?).await.ok();
-                }
-            };
-        let sealed = match handle.keyring.value(&request.name, request.hash) {
-            Some(value) => {
-                value.sealed_to(handle.actor.ask(move |node| node.secrets().recipient(&request)).await??)?
+        let request = match frame::read_head("a request for a secret", &mut recv, REQUEST_BYTES_MAX)
+            .await
+            .ok()?
+        {
+            IncomingSecretMessage::Request(request) => request,
+            IncomingSecretMessage::Control(control) => {
+                return send.write_all(&copies::handle_control_message(&handle, control).await?).await.ok();
             }
-            None => forward(&handle, request).await?,
+        };
+        let sealed = match handle.keyring.value(&request.name, request.hash) {
+            Some(value) => value
+                .seal_for(handle.actor.query_node(move |node| node.secrets().recipient(&request)).await??)?,
+            None => forward_request(&handle, request).await?,
         };
         send.write_all(&sealed).await.ok()
     };
     let _ = timeout(EXCHANGE_TIMEOUT, respond).await;
 }
 
-async fn forward(handle: &SecretsHandle, request: Request) -> Option<Vec<u8>> {
+async fn forward_request(handle: &SecretsHandle, request: Request) -> Option<Vec<u8>> {
     let peers = handle.net.peers();
     // Spare copies are on nodes that the records do not identify.
     let holder = match request.attempt % 2 {
         1 if request.path.len() < HOPS_MAX => {
-            copies::linked_holder(handle, request.hash, &request.path).await
+            copies::find_linked_holder(handle, request.hash, &request.path).await
         }
         _ => None,
     };
@@ -99,7 +103,7 @@ async fn forward(handle: &SecretsHandle, request: Request) -> Option<Vec<u8>> {
         let peers = peers.into_iter().filter(|peer| !down.contains(peer)).collect();
         Some((holder.or_else(|| node.secrets().next_hop(&request, &node.zones(), &peers))?, request))
     };
-    let (next, mut request) = handle.actor.ask(route).await??;
+    let (next, mut request) = handle.actor.query_node(route).await??;
     request.path.push(handle.actor.id());
     let (mut send, mut recv) = handle.net.open(next, StreamKind::Secret).await.ok()?;
     send.write_all(&frame::head_bytes(&request, REQUEST_BYTES_MAX)?).await.ok()?;

@@ -23,39 +23,40 @@ use zeroize::Zeroizing;
 
 /// Maximum time that a store waits for its login credentials.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
-/// Minimum length of a secret's line that is redacted from logs. Shorter lines would match too much ordinary
-/// text.
-const REDACTED_BYTES_MIN: usize = 6;
-const REDACTED: &[u8] = b"[secret]";
+/// Minimum length that a line of a secret must have to be redacted from logs. Shorter lines would match too
+/// much ordinary text.
+const REDACTED_LINE_BYTES_MIN: usize = 6;
+const REDACTION_PLACEHOLDER: &[u8] = b"[secret]";
 
 /// The secrets of one node. Clones share the same state.
 #[derive(Clone)]
-pub struct Keyring(Arc<Shared>);
+pub struct Keyring(Arc<KeyringInner>);
 
-struct Shared {
+struct KeyringInner {
     dir: StateDir,
-    key: SecretKey,
-    state: watch::Sender<State>,
+    node_key: SecretKey,
+    state: watch::Sender<KeyringState>,
     update_lock: Mutex<()>,
     census: std::sync::Mutex<Option<CachedCensus>>,
-    refresh_lock: Arc<Mutex<()>>,
+    census_refresh_lock: Arc<Mutex<()>>,
 }
 
 #[derive(Default)]
-struct State {
-    wanted: BTreeMap<String, DesiredSecret>,
-    values: BTreeMap<Hash, Arc<Value>>,
-    /// The value of each secret before its last rotation, which a running call may still log.
-    previous_values: BTreeMap<String, Arc<Value>>,
+struct KeyringState {
+    desired_by_name: BTreeMap<String, DesiredSecret>,
+    values_by_hash: BTreeMap<Hash, Arc<SecretValue>>,
+    /// The value that each secret had before its last rotation. Kept for redaction, because a running call
+    /// may still log it.
+    previous_values: BTreeMap<String, Arc<SecretValue>>,
     /// The secrets that local replicas and jobs are using.
     pins: BTreeMap<String, Weak<()>>,
 }
 
-/// Why a value was not persisted.
+/// An error from persisting a secret's value.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SaveError {
     #[error("cannot generate random bytes")]
-    Random,
+    RandomGeneration,
     #[error(transparent)]
     Write(#[from] StateDirError),
     #[error(transparent)]
@@ -64,45 +65,52 @@ pub(super) enum SaveError {
 
 /// The desired state of a secret, according to the records.
 pub(super) struct DesiredSecret {
-    pub signed: Wall,
+    pub signed_at: Wall,
     pub hash: Option<Hash>,
-    pub keep: Keep,
+    pub retention: Keep,
     /// Whether the value is stored but withheld from workloads, because the key that set it is revoked.
     pub is_withheld: bool,
 }
 
 /// One version of a secret.
-pub(super) struct Value {
+pub(super) struct SecretValue {
     pub name: String,
-    pub signed: Wall,
+    pub signed_at: Wall,
     pub hash: Hash,
-    salted: Zeroizing<Vec<u8>>,
+    salted_plaintext: Zeroizing<Vec<u8>>,
     is_saved: AtomicBool,
 }
 
-/// A file of `sealed/`, named by the value's hash.
+/// The contents of a file in `sealed/`, which holds one encrypted secret value. The file name is the value's
+/// hash.
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct File {
+struct SealedSecretFile {
     #[n(0)]
     name: String,
     #[n(1)]
-    signed: Wall,
+    signed_at: Wall,
     #[cbor(n(2), with = "minicbor::bytes")]
-    sealed: Vec<u8>,
+    sealed_value: Vec<u8>,
 }
 
-impl Value {
+impl SecretValue {
     /// Creates a value. Returns `None` unless `salted` is a salt followed by UTF-8 text within the size
     /// limit, and matches `hash`.
     pub fn new(name: String, signed: Wall, hash: Hash, salted: Zeroizing<Vec<u8>>) -> Option<Self> {
         let text = str::from_utf8(salted.get(SALT_BYTES..)?).ok()?;
         let is_valid = text.len() <= VALUE_BYTES_MAX && Hash::of(&salted) == hash;
-        is_valid.then(|| Self { name, signed, hash, salted, is_saved: AtomicBool::new(false) })
+        is_valid.then(|| Self {
+            name,
+            signed_at: signed,
+            hash,
+            salted_plaintext: salted,
+            is_saved: AtomicBool::new(false),
+        })
     }
 
-    pub fn sealed_to(&self, node: NodeId) -> Option<Vec<u8>> {
-        seal(node, &self.salted, random_bytes().ok()?)
+    pub fn seal_for(&self, node: NodeId) -> Option<Vec<u8>> {
+        seal(node, &self.salted_plaintext, random_bytes().ok()?)
     }
 
     pub fn is_saved(&self) -> bool {
@@ -110,29 +118,36 @@ impl Value {
     }
 
     fn text(&self) -> &str {
-        str::from_utf8(&self.salted[SALT_BYTES..]).unwrap_or_default()
+        str::from_utf8(&self.salted_plaintext[SALT_BYTES..]).unwrap_or_default()
     }
 }
 
-impl State {
-    /// Returns the value that the record names or, until that value arrives, the latest earlier one.
-    fn served_value(&self, name: &str) -> Option<&Arc<Value>> {
-        let wanted = self.wanted.get(name).filter(|wanted| !wanted.is_withheld)?;
-        let earlier =
-            self.values.values().filter(|value| value.name == name && value.signed <= wanted.signed);
-        let current = self.values.get(&wanted.hash?).filter(|value| value.name == name);
-        current.or_else(|| earlier.max_by_key(|value| value.signed))
+impl KeyringState {
+    /// Returns the value that matches the secret's current record or, until that value arrives, the latest
+    /// earlier value.
+    fn served_value(&self, name: &str) -> Option<&Arc<SecretValue>> {
+        let wanted = self.desired_by_name.get(name).filter(|wanted| !wanted.is_withheld)?;
+        let earlier = self
+            .values_by_hash
+            .values()
+            .filter(|value| value.name == name && value.signed_at <= wanted.signed_at);
+        let current = self.values_by_hash.get(&wanted.hash?).filter(|value| value.name == name);
+        current.or_else(|| earlier.max_by_key(|value| value.signed_at))
     }
 
     /// Returns whether a value can be deleted. A value that is newer than the records is retained, because
     /// this node may have lost the records and have the only copy.
-    fn is_obsolete(&self, value: &Value) -> bool {
-        self.wanted.get(&value.name).filter(|wanted| value.signed <= wanted.signed).is_some_and(|wanted| {
-            let is_served = self.served_value(&value.name).is_some_and(|served| served.hash == value.hash);
-            let is_needed = wanted.keep == Keep::Yes || self.pins.contains_key(&value.name);
-            let is_copy = wanted.hash == Some(value.hash) && value.is_saved();
-            !(is_copy || (is_served && is_needed))
-        })
+    fn is_obsolete(&self, value: &SecretValue) -> bool {
+        self.desired_by_name
+            .get(&value.name)
+            .filter(|wanted| value.signed_at <= wanted.signed_at)
+            .is_some_and(|wanted| {
+                let is_served =
+                    self.served_value(&value.name).is_some_and(|served| served.hash == value.hash);
+                let is_needed = wanted.retention == Keep::Yes || self.pins.contains_key(&value.name);
+                let is_copy = wanted.hash == Some(value.hash) && value.is_saved();
+                !(is_copy || (is_served && is_needed))
+            })
     }
 }
 
@@ -141,17 +156,28 @@ impl Keyring {
     pub fn open(dir: StateDir, key: SecretKey) -> Self {
         let files = std::fs::read_dir(dir.sealed()).into_iter().flatten().flatten();
         let (state, turn, census, refresh) = Default::default();
-        let keyring =
-            Self(Arc::new(Shared { dir, key, state, update_lock: turn, census, refresh_lock: refresh }));
+        let keyring = Self(Arc::new(KeyringInner {
+            dir,
+            node_key: key,
+            state,
+            update_lock: turn,
+            census,
+            census_refresh_lock: refresh,
+        }));
         for entry in files {
             let read = || {
                 let bytes = keyring.0.dir.read(&entry.path()).ok()?;
-                let File { name, signed, sealed } =
+                let SealedSecretFile { name, signed_at: signed, sealed_value: sealed } =
                     wire::decode_open("a secret", &bytes, bytes.len()).ok()?;
-                Value::new(name, signed, entry.file_name().to_str()?.parse().ok()?, keyring.unseal(&sealed)?)
+                SecretValue::new(
+                    name,
+                    signed,
+                    entry.file_name().to_str()?.parse().ok()?,
+                    keyring.unseal(&sealed)?,
+                )
             };
             match read() {
-                Some(value) => keyring.add(Value { is_saved: AtomicBool::new(true), ..value }),
+                Some(value) => keyring.add(SecretValue { is_saved: AtomicBool::new(true), ..value }),
                 None => {
                     tracing::warn!("ignoring {}, which is not a secret of this node", entry.path().display())
                 }
@@ -164,19 +190,19 @@ impl Keyring {
     pub fn hide<'a>(&self, names: impl Iterator<Item = &'a String>, mut bytes: Bytes) -> Bytes {
         let versions = |name: &String| {
             let state = self.0.state.borrow();
-            let held = state.values.values().filter(|value| &value.name == name);
+            let held = state.values_by_hash.values().filter(|value| &value.name == name);
             held.chain(state.previous_values.get(name)).cloned().collect::<Vec<_>>()
         };
         let values: Vec<_> = names.flat_map(versions).collect();
         let lines = values.iter().flat_map(|value| value.text().lines()).map(str::trim);
         let mut lines: Vec<_> =
-            lines.filter(|line| (REDACTED_BYTES_MIN..=bytes.len()).contains(&line.len())).collect();
+            lines.filter(|line| (REDACTED_LINE_BYTES_MIN..=bytes.len()).contains(&line.len())).collect();
         // Longest first, because one line may contain another.
         lines.sort_by_key(|line| std::cmp::Reverse(line.len()));
         for line in lines {
             let (mut hidden, mut from) = (Vec::new(), 0);
             for at in memmem::find_iter(&bytes, line) {
-                hidden.extend(bytes[from..at].iter().chain(REDACTED));
+                hidden.extend(bytes[from..at].iter().chain(REDACTION_PLACEHOLDER));
                 from = at + line.len();
             }
             if from > 0 {
@@ -186,8 +212,8 @@ impl Keyring {
         bytes
     }
 
-    /// Acquires the lock for reading the records and acting on them, so that older records are never applied
-    /// after newer ones.
+    /// Acquires the lock that serializes keyring updates. Hold it while reading and applying the secret
+    /// records, so that older records are never applied after newer ones.
     pub(super) async fn lock_updates(&self) -> MutexGuard<'_, ()> {
         self.0.update_lock.lock().await
     }
@@ -197,10 +223,13 @@ impl Keyring {
     pub(super) async fn apply_desired_state(&self, wanted: BTreeMap<String, DesiredSecret>) {
         let (mut unsaved, mut obsolete) = (Vec::new(), Vec::new());
         self.0.state.send_modify(|state| {
-            state.wanted = wanted;
+            state.desired_by_name = wanted;
             state.pins.retain(|_, pin| pin.strong_count() > 0);
-            for value in state.values.values() {
-                let is_kept = state.wanted.get(&value.name).is_some_and(|wanted| wanted.keep == Keep::Yes);
+            for value in state.values_by_hash.values() {
+                let is_kept = state
+                    .desired_by_name
+                    .get(&value.name)
+                    .is_some_and(|wanted| wanted.retention == Keep::Yes);
                 if state.is_obsolete(value) {
                     obsolete.push((value.name.clone(), value.hash));
                     state.previous_values.insert(value.name.clone(), Arc::clone(value));
@@ -208,9 +237,9 @@ impl Keyring {
                     unsaved.push(Arc::clone(value));
                 }
             }
-            state
-                .previous_values
-                .retain(|name, _| state.wanted.get(name).is_some_and(|wanted| wanted.keep == Keep::Yes));
+            state.previous_values.retain(|name, _| {
+                state.desired_by_name.get(name).is_some_and(|wanted| wanted.retention == Keep::Yes)
+            });
         });
         for value in unsaved {
             if let Err(why) = self.save(&value).await {
@@ -223,18 +252,22 @@ impl Keyring {
         }
     }
 
-    pub(super) fn add(&self, value: Value) {
+    pub(super) fn add(&self, value: SecretValue) {
         // A core dump would contain the value in plaintext.
         if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
             tracing::warn!("cannot disable core dumps, which would contain secrets: {error}");
         }
-        self.0.state.send_modify(|state| drop(state.values.insert(value.hash, Arc::new(value))));
+        self.0.state.send_modify(|state| drop(state.values_by_hash.insert(value.hash, Arc::new(value))));
     }
 
-    pub(super) async fn save(&self, value: &Value) -> Result<(), SaveError> {
-        let sealed = value.sealed_to(self.0.key.node_id()).ok_or(SaveError::Random)?;
-        let bytes = wire::encode(&File { name: value.name.clone(), signed: value.signed, sealed });
-        let (dir, path) = (self.0.dir.clone(), self.path(value.hash));
+    pub(super) async fn save(&self, value: &SecretValue) -> Result<(), SaveError> {
+        let sealed = value.seal_for(self.0.node_key.node_id()).ok_or(SaveError::RandomGeneration)?;
+        let bytes = wire::encode(&SealedSecretFile {
+            name: value.name.clone(),
+            signed_at: value.signed_at,
+            sealed_value: sealed,
+        });
+        let (dir, path) = (self.0.dir.clone(), self.sealed_file_path(value.hash));
         let write = tokio::task::spawn_blocking(move || {
             let created = std::fs::create_dir_all(dir.sealed())
                 .and_then(|()| std::fs::File::open(dir.path())?.sync_all());
@@ -249,31 +282,38 @@ impl Keyring {
 
     pub(super) async fn remove(&self, hash: Hash) {
         // If the removal fails, the file is found to be obsolete again at the next start.
-        let _ = tokio::fs::remove_file(self.path(hash)).await;
-        self.0.state.send_modify(|state| drop(state.values.remove(&hash)));
+        let _ = tokio::fs::remove_file(self.sealed_file_path(hash)).await;
+        self.0.state.send_modify(|state| drop(state.values_by_hash.remove(&hash)));
     }
 
     /// Deletes a spare copy from the disk. It stays in memory while a replica or a job uses it.
-    pub(super) async fn release(&self, value: &Value) {
-        if self.0.state.borrow().wanted.get(&value.name).is_some_and(|wanted| wanted.keep == Keep::Yes) {
+    pub(super) async fn delete_spare_copy(&self, value: &SecretValue) {
+        if self
+            .0
+            .state
+            .borrow()
+            .desired_by_name
+            .get(&value.name)
+            .is_some_and(|wanted| wanted.retention == Keep::Yes)
+        {
             return;
         }
-        if tokio::fs::remove_file(self.path(value.hash)).await.is_ok() {
+        if tokio::fs::remove_file(self.sealed_file_path(value.hash)).await.is_ok() {
             value.is_saved.store(false, Relaxed);
             self.0.state.send_modify(|state| {
                 if state.is_obsolete(value) {
-                    state.values.remove(&value.hash);
+                    state.values_by_hash.remove(&value.hash);
                 }
             });
         }
     }
 
     /// Returns the hashes of the values that are saved on disk.
-    pub(super) fn saved(&self) -> BTreeSet<Hash> {
+    pub(super) fn saved_hashes(&self) -> BTreeSet<Hash> {
         self.0
             .state
             .borrow()
-            .values
+            .values_by_hash
             .values()
             .filter(|value| value.is_saved())
             .map(|value| value.hash)
@@ -282,21 +322,26 @@ impl Keyring {
 
     pub(super) async fn wait_until_any_saved(&self) {
         let mut states = self.0.state.subscribe();
-        let _ = states.wait_for(|state| state.values.values().any(|value| value.is_saved())).await;
+        let _ = states.wait_for(|state| state.values_by_hash.values().any(|value| value.is_saved())).await;
     }
 
-    pub(super) async fn changed(&self) {
+    pub(super) async fn wait_for_change(&self) {
         let _ = self.0.state.subscribe().changed().await;
     }
 
     /// Returns the timestamp and hash in a secret's record.
     pub(super) fn desired_version(&self, name: &str) -> Option<(Wall, Hash)> {
-        self.0.state.borrow().wanted.get(name).and_then(|wanted| Some((wanted.signed, wanted.hash?)))
+        self.0
+            .state
+            .borrow()
+            .desired_by_name
+            .get(name)
+            .and_then(|wanted| Some((wanted.signed_at, wanted.hash?)))
     }
 
     /// Tries to acquire the lock for a background census. Returns `None` if one is already running.
     pub(super) fn try_lock_refresh(&self) -> Option<OwnedMutexGuard<()>> {
-        Arc::clone(&self.0.refresh_lock).try_lock_owned().ok()
+        Arc::clone(&self.0.census_refresh_lock).try_lock_owned().ok()
     }
 
     pub(super) fn cached_census(&self) -> std::sync::MutexGuard<'_, Option<CachedCensus>> {
@@ -314,45 +359,51 @@ impl Keyring {
     }
 
     /// Returns the secrets that this node must keep but does not have.
-    pub(super) fn missing(&self) -> BTreeMap<String, Hash> {
+    pub(super) fn missing_secrets(&self) -> BTreeMap<String, Hash> {
         let state = self.0.state.borrow();
-        let kept = state.wanted.iter().filter(|(_, wanted)| wanted.keep == Keep::Yes && !wanted.is_withheld);
+        let kept = state
+            .desired_by_name
+            .iter()
+            .filter(|(_, wanted)| wanted.retention == Keep::Yes && !wanted.is_withheld);
         let hashes = kept.filter_map(|(name, wanted)| Some((name.clone(), wanted.hash?)));
-        hashes.filter(|(_, hash)| !state.values.contains_key(hash)).collect()
+        hashes.filter(|(_, hash)| !state.values_by_hash.contains_key(hash)).collect()
     }
 
     /// Returns whether this node has the secret's newest value, or `None` if the secret is not set or is
     /// withheld.
     pub(super) fn is_current(&self, name: &str) -> Option<bool> {
         let state = self.0.state.borrow();
-        let wanted = state.wanted.get(name).filter(|wanted| !wanted.is_withheld)?;
-        Some(state.values.contains_key(&wanted.hash?))
+        let wanted = state.desired_by_name.get(name).filter(|wanted| !wanted.is_withheld)?;
+        Some(state.values_by_hash.contains_key(&wanted.hash?))
     }
 
-    pub(super) fn value(&self, name: &str, hash: Hash) -> Option<Arc<Value>> {
-        self.0.state.borrow().values.get(&hash).filter(|value| value.name == name).cloned()
+    pub(super) fn value(&self, name: &str, hash: Hash) -> Option<Arc<SecretValue>> {
+        self.0.state.borrow().values_by_hash.get(&hash).filter(|value| value.name == name).cloned()
     }
 
     pub(super) fn unseal(&self, sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
-        self.0.key.unseal(sealed)
+        self.0.node_key.unseal(sealed)
     }
 
-    pub(super) async fn wait_for(&self, name: &str, within: Duration) -> Result<Arc<str>, String> {
+    pub(super) async fn wait_for_secret(&self, name: &str, within: Duration) -> Result<Arc<str>, String> {
         let _ =
             timeout(within, self.0.state.subscribe().wait_for(|state| state.served_value(name).is_some()))
                 .await;
         self.get(name).ok_or_else(|| match self.is_current(name) {
             None if self.desired_version(name).is_some() => {
-                format!("the key that set the secret {name} was revoked: `orbweave secret set {name}`")
+                format!("the key that set the secret {name} was revoked: run `orbweave secret set {name}`")
             }
-            None => format!("the secret {name} is not set: `orbweave secret set {name}`"),
+            None => format!("the secret {name} is not set: run `orbweave secret set {name}`"),
             Some(_) => {
-                format!("no reachable node has the secret {name}: start a node that had it, or set it again")
+                format!(
+                    "no reachable node has the secret {name}: start a node that had it, or set the secret \
+                     again"
+                )
             }
         })
     }
 
-    fn path(&self, hash: Hash) -> PathBuf {
+    fn sealed_file_path(&self, hash: Hash) -> PathBuf {
         self.0.dir.sealed().join(hash.to_string())
     }
 }
@@ -364,7 +415,7 @@ impl Secrets for Keyring {
 
     fn wait(&self, name: &str) -> Later<Arc<str>> {
         let (keyring, name) = (self.clone(), name.to_owned());
-        Box::pin(async move { keyring.wait_for(&name, LOGIN_TIMEOUT).await })
+        Box::pin(async move { keyring.wait_for_secret(&name, LOGIN_TIMEOUT).await })
     }
 }
 
@@ -372,14 +423,18 @@ impl Secrets for Keyring {
 mod tests {
     use super::*;
 
-    fn value(version: u64, text: &str) -> Value {
+    fn value(version: u64, text: &str) -> SecretValue {
         let salted = [&[0; SALT_BYTES], text.as_bytes()].concat();
-        Value::new("token".into(), Wall(version), Hash::of(&salted), salted.into()).unwrap()
+        SecretValue::new("token".into(), Wall(version), Hash::of(&salted), salted.into()).unwrap()
     }
 
     fn wanted(version: u64, text: &str, keep: Keep) -> BTreeMap<String, DesiredSecret> {
         let hash = Some(value(version, text).hash);
-        [("token".to_owned(), DesiredSecret { signed: Wall(version), hash, keep, is_withheld: false })].into()
+        [(
+            "token".to_owned(),
+            DesiredSecret { signed_at: Wall(version), hash, retention: keep, is_withheld: false },
+        )]
+        .into()
     }
 
     #[tokio::test]
@@ -397,7 +452,10 @@ mod tests {
         assert_eq!((keyring.get("token"), files()), (None, 1), "its records were lost");
         let second = "line one\nline two";
         keyring.apply_desired_state(wanted(2, second, Keep::Yes)).await;
-        assert_eq!((keyring.get("token").as_deref(), keyring.missing().len()), (Some("the first"), 1));
+        assert_eq!(
+            (keyring.get("token").as_deref(), keyring.missing_secrets().len()),
+            (Some("the first"), 1)
+        );
         keyring.add(value(2, second));
         keyring.apply_desired_state(wanted(2, second, Keep::Yes)).await;
         assert_eq!((keyring.get("token").as_deref(), files()), (Some(second), 1));
@@ -412,13 +470,14 @@ mod tests {
         keyring.apply_desired_state(wanted(2, second, Keep::IfSaved)).await;
         assert_eq!(files(), 1, "a spare copy");
         let pin = keyring.pin("token");
-        keyring.release(&keyring.value("token", value(2, second).hash).unwrap()).await;
+        keyring.delete_spare_copy(&keyring.value("token", value(2, second).hash).unwrap()).await;
         assert!(keyring.get("token").is_some());
         drop(pin);
         keyring.apply_desired_state(wanted(2, second, Keep::IfSaved)).await;
         assert_eq!((keyring.get("token"), files()), (None, 0));
         assert!(
-            Value::new("token".into(), Wall(1), value(1, "the first").hash, vec![0; 40].into()).is_none(),
+            SecretValue::new("token".into(), Wall(1), value(1, "the first").hash, vec![0; 40].into())
+                .is_none(),
             "a forged one"
         );
     }

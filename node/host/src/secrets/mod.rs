@@ -1,17 +1,17 @@
-//! Manages the mesh's secrets on this node. Values are [stored](keyring), [fetched and served](exchange) as
-//! [`orbweave_core::secrets`] decides.
+//! Manages the mesh's secrets on this node: [stores](keyring) their values, and [fetches and
+//! serves](exchange) them. The decisions are made in [`orbweave_core::secrets`].
 
 mod copies;
 mod exchange;
 mod keyring;
 
-pub use copies::{at_risk, cached_copies, copies, current_copies};
+pub use copies::{cached_copies, current_copies, list_copies, secrets_at_risk};
 pub use exchange::serve;
 pub use keyring::Keyring;
 
 use crate::inbox::{ActorHandle, SubmitError};
 use futures::{StreamExt, stream};
-use keyring::{DesiredSecret, Value};
+use keyring::{DesiredSecret, SecretValue};
 use orbweave_api::ApiError;
 use orbweave_api::secret::{SecretView, SetSecret};
 use orbweave_core::Node;
@@ -33,11 +33,11 @@ const RETRY_DELAY_RANGE: Backoff =
 /// Minimum interval between scans of the secret records, regardless of how often routes change.
 const SYNC_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// Maximum time that a replica or task waits for its secrets before it fails.
-const START_TIMEOUT: Duration = Duration::from_secs(20);
-/// Maximum number of values that are fetched concurrently.
-const FETCHES_MAX: usize = 8;
+const SECRET_WAIT_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum number of secret values that are fetched concurrently.
+const CONCURRENT_FETCHES_MAX: usize = 8;
 
-/// The node's keyring, with the actor and the network that fill it.
+/// The node's keyring of secret values, with the actor and network handles needed to fetch missing values.
 #[derive(Clone)]
 pub struct SecretsHandle {
     pub actor: ActorHandle,
@@ -46,21 +46,21 @@ pub struct SecretsHandle {
 }
 
 /// Keeps the keyring consistent with the secret records until the node stops.
-pub async fn watch(handle: SecretsHandle, route_changes: watch::Receiver<u64>) {
+pub async fn maintain_keyring(handle: SecretsHandle, route_changes: watch::Receiver<u64>) {
     tokio::select! {
-        () = follow_records(&handle, route_changes) => {}
-        _ = copies::maintain(&handle) => {}
+        () = watch_secret_records(&handle, route_changes) => {}
+        _ = copies::maintain_copies(&handle) => {}
     }
 }
 
-async fn follow_records(handle: &SecretsHandle, mut changes: watch::Receiver<u64>) {
+async fn watch_secret_records(handle: &SecretsHandle, mut changes: watch::Receiver<u64>) {
     let (mut fetching, mut task) = (BTreeMap::new(), JoinSet::new());
     while sync_keyring(handle).await.is_some() {
-        let missing = handle.keyring.missing();
+        let missing = handle.keyring.missing_secrets();
         // Restart the fetch task only if another value is missing, not because a value has arrived.
         if missing.iter().any(|(name, hash)| fetching.get(name) != Some(hash)) {
             task.shutdown().await;
-            task.spawn(fetch_missing(handle.clone()));
+            task.spawn(fetch_missing_secrets(handle.clone()));
         }
         fetching = missing;
         sleep(SYNC_INTERVAL_MIN).await;
@@ -75,31 +75,37 @@ async fn follow_records(handle: &SecretsHandle, mut changes: watch::Receiver<u64
 async fn sync_keyring(handle: &SecretsHandle) -> Option<()> {
     let _guard = handle.keyring.lock_updates().await;
     let wanted = |node: &Node| {
-        let wanted = |StoredSecret { name, secret, signed_at: signed, keep, revoked }| {
-            (
-                name.to_owned(),
-                DesiredSecret { signed, hash: secret.hash, keep, is_withheld: revoked.is_some() },
-            )
-        };
-        node.secrets().stored().map(wanted).collect()
+        let wanted =
+            |StoredSecret { name, secret, signed_at: signed, retention: keep, revoked_key: revoked }| {
+                (
+                    name.to_owned(),
+                    DesiredSecret {
+                        signed_at: signed,
+                        hash: secret.hash,
+                        retention: keep,
+                        is_withheld: revoked.is_some(),
+                    },
+                )
+            };
+        node.secrets().stored_secrets().map(wanted).collect()
     };
-    handle.keyring.apply_desired_state(handle.actor.ask(wanted).await?).await;
+    handle.keyring.apply_desired_state(handle.actor.query_node(wanted).await?).await;
     Some(())
 }
 
-async fn fetch_missing(handle: SecretsHandle) {
+async fn fetch_missing_secrets(handle: SecretsHandle) {
     for attempt in 0..u32::MAX {
-        let missing = handle.keyring.missing();
+        let missing = handle.keyring.missing_secrets();
         if missing.is_empty() {
             return;
         }
-        let fetch = |name| fetch(&handle, name, attempt, None);
-        stream::iter(missing.into_keys()).for_each_concurrent(FETCHES_MAX, fetch).await;
+        let fetch = |name| fetch_into_keyring(&handle, name, attempt, None);
+        stream::iter(missing.into_keys()).for_each_concurrent(CONCURRENT_FETCHES_MAX, fetch).await;
         sleep(retry_delay(attempt)).await;
     }
 }
 
-async fn fetch(handle: &SecretsHandle, name: String, attempt: u32, job: Option<WorkloadName>) {
+async fn fetch_into_keyring(handle: &SecretsHandle, name: String, attempt: u32, job: Option<WorkloadName>) {
     if let Some(value) = exchange::fetch(handle, name, attempt, job).await {
         handle.keyring.add(value);
         sync_keyring(handle).await;
@@ -107,20 +113,23 @@ async fn fetch(handle: &SecretsHandle, name: String, attempt: u32, job: Option<W
 }
 
 fn retry_delay(attempt: u32) -> Duration {
-    RETRY_DELAY_RANGE.delay(attempt / 2)
+    RETRY_DELAY_RANGE.delay_after_failures(attempt / 2)
 }
 
 /// Waits for the secrets that a replica reads. The secrets are retained until the returned guard is dropped,
 /// even if the workload is deleted.
-pub async fn for_replica(handle: &SecretsHandle, uses: &Uses) -> Result<impl Sized + use<>, String> {
+pub async fn acquire_replica_secrets(
+    handle: &SecretsHandle,
+    uses: &Uses,
+) -> Result<impl Sized + use<>, String> {
     for name in uses.secrets.keys() {
-        handle.keyring.wait_for(name, START_TIMEOUT).await?;
+        handle.keyring.wait_for_secret(name, SECRET_WAIT_TIMEOUT).await?;
     }
     Ok(uses.secret_names().map(|name| handle.keyring.pin(name)).collect::<Vec<_>>())
 }
 
 /// Fetches the secrets of a job. The secrets stay in memory until the returned guard is dropped.
-pub async fn for_job(
+pub async fn acquire_job_secrets(
     handle: &SecretsHandle,
     job: &WorkloadName,
     uses: &Uses,
@@ -134,11 +143,11 @@ pub async fn for_job(
         let fetching = async {
             for attempt in (0..u32::MAX).take_while(|_| !keyring.is_current(name).unwrap_or(!is_required)) {
                 sleep(attempt.checked_sub(1).map_or(Duration::ZERO, retry_delay)).await;
-                fetch(handle, name.clone(), attempt, Some(job.clone())).await;
+                fetch_into_keyring(handle, name.clone(), attempt, Some(job.clone())).await;
             }
         };
-        if timeout(START_TIMEOUT, fetching).await.is_err() && is_required {
-            keyring.wait_for(name, Duration::ZERO).await?;
+        if timeout(SECRET_WAIT_TIMEOUT, fetching).await.is_err() && is_required {
+            keyring.wait_for_secret(name, Duration::ZERO).await?;
         }
     }
     Ok(pins)
@@ -146,7 +155,10 @@ pub async fn for_job(
 
 /// Sets a secret from its value and its signed record. Persists the value before any other node receives the
 /// record.
-pub async fn set(handle: &SecretsHandle, SetSecret { record, salted }: SetSecret) -> Result<(), ApiError> {
+pub async fn set_secret(
+    handle: &SecretsHandle,
+    SetSecret { record, salted }: SetSecret,
+) -> Result<(), ApiError> {
     let opened =
         Record::open(&record, handle.actor.mesh(), &Strict).map_err(|e| ApiError::refused(e.to_string()))?;
     let secret = Secret::decode(opened.body()).ok().filter(|secret| secret.origin == handle.actor.id());
@@ -154,14 +166,18 @@ pub async fn set(handle: &SecretsHandle, SetSecret { record, salted }: SetSecret
     let value = secret
         .filter(|_| opened.id().kind == RecordKind::SECRET)
         .and_then(|secret| {
-            Value::new(opened.id().key.clone(), opened.hlc().wall, secret.hash?, salted.into())
+            SecretValue::new(opened.id().key.clone(), opened.hlc().wall, secret.hash?, salted.into())
         })
-        .ok_or_else(|| ApiError::refused("the record does not match this value and this node"))?;
+        .ok_or_else(|| {
+            ApiError::refused(
+                "the secret's record does not match the submitted value, or was not created for this node",
+            )
+        })?;
     let (keyring, name) = (&handle.keyring, value.name.clone());
     let guard = keyring.lock_updates().await;
-    let known = handle.actor.ask(move |node| node.secrets().get(&name)).await.flatten();
+    let known = handle.actor.query_node(move |node| node.secrets().get(&name)).await.flatten();
     if known.is_some_and(|(known, _)| known.version >= version) {
-        return Err(ApiError::refused("the secret was modified concurrently").fix("set it again"));
+        return Err(ApiError::refused("the secret was modified concurrently").fix("set the secret again"));
     }
     keyring
         .save(&value)
@@ -169,7 +185,7 @@ pub async fn set(handle: &SecretsHandle, SetSecret { record, salted }: SetSecret
         .map_err(|why| ApiError::unavailable(why.to_string()).fix("see `orbweave doctor`"))?;
     let hash = value.hash;
     keyring.add(value);
-    if let Err(error) = handle.actor.submit(record).await {
+    if let Err(error) = handle.actor.submit_record(record).await {
         if matches!(error, SubmitError::Refused(_)) {
             keyring.remove(hash).await;
         }
@@ -181,7 +197,7 @@ pub async fn set(handle: &SecretsHandle, SetSecret { record, salted }: SetSecret
 }
 
 /// Returns all secrets, without their values.
-pub async fn list(handle: &SecretsHandle) -> Vec<SecretView> {
+pub async fn list_secrets(handle: &SecretsHandle) -> Vec<SecretView> {
     let keyring = handle.keyring.clone();
     let list = move |node: &Node| {
         let secrets = node.secrets();
@@ -199,5 +215,5 @@ pub async fn list(handle: &SecretsHandle) -> Vec<SecretView> {
         };
         secrets.names().into_iter().filter_map(view).collect()
     };
-    handle.actor.ask(list).await.unwrap_or_default()
+    handle.actor.query_node(list).await.unwrap_or_default()
 }

@@ -33,8 +33,8 @@ pub fn mend(dir: &StateDir) -> Result<Option<Lack>, Failure> {
     Ok(None)
 }
 
-/// Returns any certificate of this node that remains after the genesis document was lost. The certificate is
-/// not verified.
+/// Returns this node's certificate from the database or the certificate file, for use after the genesis
+/// document was lost. The certificate is not verified.
 pub fn left_over(dir: &StateDir, mesh: MeshId, key: &SecretKey) -> Option<Vec<u8>> {
     stored_certificate(dir, mesh, key).or_else(|| read_intact_file(dir, &dir.certificate()).ok()?.ok())
 }

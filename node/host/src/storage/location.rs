@@ -1,6 +1,6 @@
 //! The location of a store: reopens the store after a failed write, and checks for free space.
 
-use super::compaction::{Compactor, Outcome, copy_path};
+use super::compaction::{Compactor, Outcome, compacted_copy_path};
 use super::pending::PendingWrites;
 use super::{Storage, StorageError};
 use crate::disk;
@@ -10,13 +10,14 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The location at which a store is kept.
+/// The place where the node's store is kept, such as a file. The writer uses it to reopen and compact the
+/// store, and to check free space.
 pub trait StoreLocation: Send + 'static {
     /// Reopens the store. Returns `None` if it has been deleted or replaced.
-    fn open(&mut self) -> Result<Option<Storage>, StorageError>;
+    fn reopen(&mut self) -> Result<Option<Storage>, StorageError>;
 
-    /// Advances compaction after `committed` became durable. Returns the store to use from then on, or `None`
-    /// if it must be reopened.
+    /// Advances compaction after the writes in `committed` became durable. Returns the store to use for later
+    /// writes, or `None` if the store must be reopened.
     fn compact(&mut self, storage: Storage, _committed: PendingWrites) -> Option<Storage> {
         Some(storage)
     }
@@ -26,12 +27,12 @@ pub trait StoreLocation: Send + 'static {
         false
     }
 
-    /// Returns the reason why new work should be refused although writes still succeed, if any. The argument
-    /// specifies whether the previous call returned a reason.
+    /// Returns a description of a disk space shortage that should make the node refuse new work, although
+    /// writes still succeed. `was_low` specifies whether the previous call reported a shortage.
     fn low_space_reason(&self, was_low: bool) -> Option<String>;
 }
 
-/// A store in a file.
+/// The file that holds the node's store, with the state of its compaction.
 pub struct StoreFile {
     path: PathBuf,
     /// The store's file, kept open so that no other file can reuse its inode.
@@ -41,7 +42,7 @@ pub struct StoreFile {
 
 impl StoreFile {
     /// Opens the file that is currently at `path`.
-    pub fn at(path: &Path) -> Result<Self, StorageError> {
+    pub fn open_at(path: &Path) -> Result<Self, StorageError> {
         // Compaction replaces the file, not a symbolic link to it.
         let path = path.canonicalize()?;
         Ok(Self { file: File::open(&path)?, compactor: Compactor::new(path.clone()), path })
@@ -55,22 +56,23 @@ impl StoreFile {
     /// Renames the compacted copy over the database.
     fn rename_copy(&mut self) -> Result<(), StorageError> {
         if !self.is_same_file(&self.path.metadata()?)? {
-            return Err(io::Error::other("its file was replaced").into());
+            return Err(io::Error::other("the database file was replaced").into());
         }
-        let copy = File::open(copy_path(&self.path))?;
-        std::fs::rename(copy_path(&self.path), &self.path)?;
+        let copy = File::open(compacted_copy_path(&self.path))?;
+        std::fs::rename(compacted_copy_path(&self.path), &self.path)?;
         self.file = copy;
         Ok(())
     }
 
-    /// Syncs the parent directory. No write to a renamed file may be acknowledged before its name is durable.
+    /// Syncs the directory that contains the database. After a rename, this must succeed before any write to
+    /// the new file is acknowledged.
     fn sync_directory(&self) -> io::Result<()> {
         File::open(super::parent_dir(&self.path))?.sync_all()
     }
 }
 
 impl StoreLocation for StoreFile {
-    fn open(&mut self) -> Result<Option<Storage>, StorageError> {
+    fn reopen(&mut self) -> Result<Option<Storage>, StorageError> {
         self.compactor.cancel();
         let file: File = match OpenOptions::new().read(true).write(true).open(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -83,19 +85,19 @@ impl StoreLocation for StoreFile {
         self.sync_directory()?;
         // Drop cached pages: after a failed sync, the kernel keeps pages that never reached the disk.
         let _ = rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);
-        Ok(Some(Storage { database: super::builder().create_file(file)? }))
+        Ok(Some(Storage { database: super::database_builder().create_file(file)? }))
     }
 
     fn compact(&mut self, mut storage: Storage, committed: PendingWrites) -> Option<Storage> {
         match self.compactor.advance(&storage, &self.file, committed) {
             None | Some(Outcome::AlreadyCompact | Outcome::Postponed) => Some(storage),
             Some(Outcome::CompactInPlace) => {
-                storage.compact_in_place().inspect_err(|error| self.compactor.fail(error)).ok()?;
+                storage.compact_in_place().inspect_err(|error| self.compactor.handle_failure(error)).ok()?;
                 Some(storage)
             }
             Some(Outcome::Copied(copy)) => {
                 if let Err(error) = self.rename_copy() {
-                    self.compactor.fail(&error);
+                    self.compactor.handle_failure(&error);
                     return Some(storage);
                 }
                 let is_durable = self.sync_directory().is_ok();

@@ -17,13 +17,13 @@ use orbweave_model::Now;
 use redb::{Builder, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 use std::path::{Path, PathBuf};
 
-const RECORDS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("records");
-const OWN: TableDefinition<&str, &[u8]> = TableDefinition::new("own");
+const RECORDS_TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("records");
+const OWN_STATE_TABLE: TableDefinition<&str, &[u8]> = TableDefinition::new("own");
 /// Table of the node's other persistent data, apart from its records.
-const ENTRIES: TableDefinition<&[u8], &[u8]> = TableDefinition::new("entries");
+const ENTRIES_TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("entries");
 /// Table of accepted releases, for rollback protection.
-const RELEASES: TableDefinition<&[u8], &[u8]> = TableDefinition::new("releases");
-const OWN_KEY: &str = "node";
+const RELEASES_TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("releases");
+const OWN_STATE_KEY: &str = "node";
 /// Maximum size of redb's in-memory cache.
 const CACHE_BYTES: usize = 8 << 20;
 
@@ -53,17 +53,17 @@ fn parent_dir(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-fn is_logged(key: &[u8]) -> bool {
+fn is_written_to_log(key: &[u8]) -> bool {
     key.starts_with(STORE_ENTRIES.as_bytes())
 }
 
-fn builder() -> Builder {
+fn database_builder() -> Builder {
     let mut builder = Builder::new();
     builder.set_cache_size(CACHE_BYTES);
     builder
 }
 
-/// The open store.
+/// An open handle to the node's on-disk database.
 pub struct Storage {
     database: Database,
 }
@@ -82,7 +82,8 @@ impl Storage {
         if !path.exists() {
             Self::create(path).map_err(|e| failed(e.to_string()))?;
         }
-        let storage = Self::with_tables(builder().open(path).map_err(|e| failed(e.to_string()))?)?;
+        let storage =
+            Self::create_missing_tables(database_builder().open(path).map_err(|e| failed(e.to_string()))?)?;
         let restored = storage.read_without_entries()?;
         Ok((storage, restored))
     }
@@ -96,7 +97,8 @@ impl Storage {
     ) -> Result<Result<Node, StartError>, StorageError> {
         let snapshot = self.database.begin_read()?;
         let mut failure = None;
-        let entries = log::entries(&snapshot)?.map_while(|entry| entry.map_err(|e| failure = Some(e)).ok());
+        let entries =
+            log::iter_entries(&snapshot)?.map_while(|entry| entry.map_err(|e| failure = Some(e)).ok());
         let node = Node::with_entries(config, restored, &mut entries.map(|(_, value)| value), now);
         failure.map_or(Ok(node), Err)
     }
@@ -110,24 +112,24 @@ impl Storage {
             Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io(e)),
             _ => {}
         }
-        drop(Self::with_tables(builder().create(&new)?)?);
+        drop(Self::create_missing_tables(database_builder().create(&new)?)?);
         std::fs::rename(&new, path).map_err(io)?;
         std::fs::File::open(parent_dir(path)).and_then(|dir| dir.sync_all()).map_err(io)
     }
 
     /// Opens a store like [`Storage::open`], on any backend. Tests use this to simulate power failures.
     pub fn open_on(backend: impl StorageBackend) -> Result<(Self, Restored), StorageError> {
-        Self::with_tables(builder().create_with_backend(backend)?)?.read_all()
+        Self::create_missing_tables(database_builder().create_with_backend(backend)?)?.read_all()
     }
 
-    fn with_tables(database: Database) -> Result<Self, StorageError> {
+    fn create_missing_tables(database: Database) -> Result<Self, StorageError> {
         let create = database.begin_write()?;
         {
-            create.open_table(RECORDS)?;
-            create.open_table(OWN)?;
-            create.open_table(RELEASES)?;
-            create.open_table(ENTRIES)?;
-            create.open_table(log::LOG)?;
+            create.open_table(RECORDS_TABLE)?;
+            create.open_table(OWN_STATE_TABLE)?;
+            create.open_table(RELEASES_TABLE)?;
+            create.open_table(ENTRIES_TABLE)?;
+            create.open_table(log::LOG_TABLE)?;
         }
         create.commit()?;
         Ok(Self { database })
@@ -136,28 +138,30 @@ impl Storage {
     fn read_without_entries(&self) -> Result<Restored, StorageError> {
         let read = self.database.begin_read()?;
         let mut restored = Restored::default();
-        for entry in read.open_table(RECORDS)?.iter()? {
+        for entry in read.open_table(RECORDS_TABLE)?.iter()? {
             restored.records.push(entry?.1.value().to_vec());
         }
-        for entry in read.open_table(RELEASES)?.iter()? {
+        for entry in read.open_table(RELEASES_TABLE)?.iter()? {
             restored.releases.push(entry?.1.value().to_vec());
         }
-        restored.own = read.open_table(OWN)?.get(OWN_KEY)?.map(|value| value.value().to_vec());
+        restored.own =
+            read.open_table(OWN_STATE_TABLE)?.get(OWN_STATE_KEY)?.map(|value| value.value().to_vec());
         Ok(restored)
     }
 
     fn read_all(self) -> Result<(Self, Restored), StorageError> {
         let mut restored = self.read_without_entries()?;
-        for entry in log::entries(&self.database.begin_read()?)? {
+        for entry in log::iter_entries(&self.database.begin_read()?)? {
             restored.entries.push(entry?.1);
         }
         Ok((self, restored))
     }
 
-    /// Compacts without a second file. Writes wait meanwhile.
+    /// Compacts the database in place, without a second file. Writes are blocked until the compaction
+    /// finishes.
     fn compact_in_place(&mut self) -> Result<(), StorageError> {
         let transaction = self.database.begin_write()?;
-        log::merge(&transaction, transaction.open_table(log::LOG)?, Vec::new())?;
+        log::merge(&transaction, transaction.open_table(log::LOG_TABLE)?, Vec::new())?;
         transaction.commit()?;
         self.database.compact()?;
         Ok(())
@@ -171,17 +175,19 @@ impl Storage {
         let (mut logged, mut others) = (Vec::new(), Vec::new());
         for write in writes {
             match write {
-                Write::PutEntry { key, value } if is_logged(key) => logged.push((&key[..], Some(&value[..]))),
-                Write::DropEntry { key } if is_logged(key) => logged.push((&key[..], None)),
+                Write::PutEntry { key, value } if is_written_to_log(key) => {
+                    logged.push((&key[..], Some(&value[..])))
+                }
+                Write::DropEntry { key } if is_written_to_log(key) => logged.push((&key[..], None)),
                 _ => others.push(write),
             }
         }
         // Most transactions of a busy store need only the log, and opening a table has a cost.
         if !others.is_empty() {
-            let mut records = transaction.open_table(RECORDS)?;
-            let mut own = transaction.open_table(OWN)?;
-            let mut releases = transaction.open_table(RELEASES)?;
-            let mut entries = transaction.open_table(ENTRIES)?;
+            let mut records = transaction.open_table(RECORDS_TABLE)?;
+            let mut own = transaction.open_table(OWN_STATE_TABLE)?;
+            let mut releases = transaction.open_table(RELEASES_TABLE)?;
+            let mut entries = transaction.open_table(ENTRIES_TABLE)?;
             for write in others {
                 match write {
                     Write::PutRecord { key, value } => {
@@ -191,7 +197,7 @@ impl Storage {
                         records.remove(key.as_slice())?;
                     }
                     Write::PutSelf { value } => {
-                        own.insert(OWN_KEY, value.as_slice())?;
+                        own.insert(OWN_STATE_KEY, value.as_slice())?;
                     }
                     Write::PutRelease { key, value } => {
                         releases.insert(key.as_slice(), value.as_slice())?;

@@ -4,20 +4,20 @@
 use orbweave_core::io::{BatchId, Write};
 use std::collections::BTreeMap;
 
-/// Maximum number of pending keys. Above this limit, record deletions are not queued. If the disk still has
-/// such a record, it expires again after a restart.
-const KEYS_MAX: usize = 1 << 18;
+/// Maximum number of keys with pending writes. Above this limit, record deletions are dropped instead of
+/// queued. This is safe because a record that stays on disk expires again after a restart.
+const PENDING_KEYS_MAX: usize = 1 << 18;
 
 /// The key that a write modifies.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Key {
+enum WriteKey {
     Record(Vec<u8>),
     OwnState,
     Release(Vec<u8>),
     Entry(Vec<u8>),
 }
 
-impl Key {
+impl WriteKey {
     fn from_write(write: &Write) -> Self {
         match write {
             Write::PutRecord { key, .. } | Write::DropRecord { key } => Self::Record(key.clone()),
@@ -29,7 +29,7 @@ impl Key {
 }
 
 /// Returns the approximate memory usage of a write, in bytes.
-fn write_size(write: &Write) -> u64 {
+fn write_size_bytes(write: &Write) -> u64 {
     let bytes = match write {
         Write::PutRecord { key, value }
         | Write::PutRelease { key, value }
@@ -44,42 +44,42 @@ fn write_size(write: &Write) -> u64 {
 #[derive(Debug, Default)]
 pub struct PendingWrites {
     last_batch: Option<BatchId>,
-    writes: BTreeMap<Key, Write>,
-    bytes: u64,
+    writes: BTreeMap<WriteKey, Write>,
+    size_bytes: u64,
 }
 
 impl PendingWrites {
-    /// Adds the next batch.
-    pub fn add(&mut self, batch: BatchId, writes: Vec<Write>) {
+    /// Adds the writes of the next batch, replacing any pending writes to the same keys.
+    pub fn add_batch(&mut self, batch: BatchId, writes: Vec<Write>) {
         self.last_batch = Some(batch);
         for write in writes {
-            let key = Key::from_write(&write);
-            if self.writes.len() >= KEYS_MAX && matches!(write, Write::DropRecord { .. }) {
-                self.bytes -= self.writes.remove(&key).as_ref().map_or(0, write_size);
+            let key = WriteKey::from_write(&write);
+            if self.writes.len() >= PENDING_KEYS_MAX && matches!(write, Write::DropRecord { .. }) {
+                self.size_bytes -= self.writes.remove(&key).as_ref().map_or(0, write_size_bytes);
             } else {
                 self.insert(key, write);
             }
         }
     }
 
-    fn insert(&mut self, key: Key, write: Write) {
-        self.bytes += write_size(&write);
-        self.bytes -= self.writes.insert(key, write).as_ref().map_or(0, write_size);
+    fn insert(&mut self, key: WriteKey, write: Write) {
+        self.size_bytes += write_size_bytes(&write);
+        self.size_bytes -= self.writes.insert(key, write).as_ref().map_or(0, write_size_bytes);
     }
 
     /// Merges in the writes of later batches.
     pub fn append(&mut self, newer: Self) {
         self.last_batch = newer.last_batch.or(self.last_batch);
         if self.writes.is_empty() {
-            (self.writes, self.bytes) = (newer.writes, newer.bytes);
+            (self.writes, self.size_bytes) = (newer.writes, newer.size_bytes);
         } else {
             newer.writes.into_iter().for_each(|(key, write)| self.insert(key, write));
         }
     }
 
     /// Returns the total size of the keys and values.
-    pub fn bytes(&self) -> u64 {
-        self.bytes
+    pub fn size_bytes(&self) -> u64 {
+        self.size_bytes
     }
 
     /// Returns the ID of the most recent batch, if any.
@@ -102,14 +102,14 @@ mod tests {
         let put = |key: u8, value: u8| Write::PutRecord { key: vec![key], value: vec![value] };
         let entry = Write::PutEntry { key: vec![1], value: vec![9] };
         let mut pending = PendingWrites::default();
-        pending.add(BatchId(1), vec![put(1, 1), put(2, 1), entry.clone()]);
-        pending.add(BatchId(2), vec![Write::DropRecord { key: vec![1] }]);
+        pending.add_batch(BatchId(1), vec![put(1, 1), put(2, 1), entry.clone()]);
+        pending.add_batch(BatchId(2), vec![Write::DropRecord { key: vec![1] }]);
         let mut newer = PendingWrites::default();
-        newer.add(BatchId(3), vec![put(2, 3)]);
+        newer.add_batch(BatchId(3), vec![put(2, 3)]);
         pending.append(newer);
         pending.append(PendingWrites::default());
         let remaining: Vec<Write> = pending.writes().cloned().collect();
         assert_eq!(remaining, [Write::DropRecord { key: vec![1] }, put(2, 3), entry]);
-        assert_eq!((pending.last_batch(), pending.bytes()), (Some(BatchId(3)), 5));
+        assert_eq!((pending.last_batch(), pending.size_bytes()), (Some(BatchId(3)), 5));
     }
 }

@@ -14,13 +14,14 @@ use tokio::time::{sleep, timeout};
 
 /// Initial and maximum delay between write attempts. The delay doubles after each failure.
 const RETRY_DELAY: Backoff = Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(5) };
-/// Time after which a running transaction causes the disk to be reported as not accepting writes.
+/// Duration after which an unfinished commit makes the writer report that the disk is not accepting writes.
 const SLOW_COMMIT_THRESHOLD: Duration = Duration::from_secs(5);
 /// Interval at which an idle writer checks the free disk space.
 const FREE_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How often an idle writer checks whether a compaction is ready.
-const COMPACTION_POLL: Duration = Duration::from_millis(50);
-/// With more than this queued behind a running transaction, the node stops accepting new data.
+const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Maximum size of the writes that may queue while a transaction runs. Above this size, the node stops
+/// accepting new data.
 const QUEUED_BYTES_MAX: u64 = 64 << 20;
 
 /// The reason why the disk is not accepting new writes.
@@ -29,56 +30,57 @@ pub struct WriteRefusal {
     /// Human-readable description of the problem.
     pub reason: String,
     /// Number of consecutive failed write attempts.
-    pub attempts: u32,
+    pub failed_attempts: u32,
 }
 
 /// The writer's progress and the state of the disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteProgress {
     /// The last durable batch. All earlier batches are durable too.
-    pub durable: BatchId,
-    /// Set while the disk is not accepting new writes.
+    pub last_durable_batch: BatchId,
+    /// The reason why the disk is not accepting new writes, or `None` while it accepts them.
     pub refusal: Option<WriteRefusal>,
 }
 
 /// A handle that queues batches for the writer task.
 pub struct Writer {
-    queue: Arc<Queue>,
+    queue: Arc<WriteQueue>,
     task: JoinHandle<()>,
 }
 
 #[derive(Default)]
-struct Queue {
+struct WriteQueue {
     /// The writes queued since the last attempt started, and whether the queue is closed.
     pending: Mutex<(PendingWrites, bool)>,
-    changed: Notify,
-    /// Notified when more than [`QUEUED_BYTES_MAX`] are waiting.
-    overflow: Notify,
+    change_signal: Notify,
+    /// Notified when the queued writes exceed [`QUEUED_BYTES_MAX`].
+    overflow_signal: Notify,
 }
 
-impl Queue {
+impl WriteQueue {
     fn lock(&self) -> MutexGuard<'_, (PendingWrites, bool)> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn overflowed(&self) {
-        while self.lock().0.bytes() <= QUEUED_BYTES_MAX {
-            self.overflow.notified().await;
+    async fn wait_for_overflow(&self) {
+        while self.lock().0.size_bytes() <= QUEUED_BYTES_MAX {
+            self.overflow_signal.notified().await;
         }
     }
 
     fn close(&self) {
         self.lock().1 = true;
-        self.changed.notify_one();
+        self.change_signal.notify_one();
     }
 }
 
 impl Writer {
     /// Spawns the writer task. The progress channel closes if the store's file is deleted or replaced.
     pub fn spawn(storage: Storage, location: impl StoreLocation) -> (Self, watch::Receiver<WriteProgress>) {
-        let queue = Arc::new(Queue::default());
-        let (progress_tx, progress_rx) = watch::channel(WriteProgress { durable: BatchId(0), refusal: None });
-        let store = ReopenableStore { storage: Some(storage), location, shortage: None };
+        let queue = Arc::new(WriteQueue::default());
+        let (progress_tx, progress_rx) =
+            watch::channel(WriteProgress { last_durable_batch: BatchId(0), refusal: None });
+        let store = ReopenableStore { storage: Some(storage), location, low_space_reason: None };
         let task = tokio::spawn(run_writer(store, Arc::clone(&queue), progress_tx));
         (Self { queue, task }, progress_rx)
     }
@@ -86,15 +88,15 @@ impl Writer {
     /// Queues the next batch without blocking.
     pub fn write(&self, batch: BatchId, writes: Vec<Write>) {
         let mut queue = self.queue.lock();
-        queue.0.add(batch, writes);
-        if queue.0.bytes() > QUEUED_BYTES_MAX {
-            self.queue.overflow.notify_one();
+        queue.0.add_batch(batch, writes);
+        if queue.0.size_bytes() > QUEUED_BYTES_MAX {
+            self.queue.overflow_signal.notify_one();
         }
         drop(queue);
-        self.queue.changed.notify_one();
+        self.queue.change_signal.notify_one();
     }
 
-    /// Waits until all queued batches are durable, or one more write attempt fails.
+    /// Closes the queue, and waits until all queued batches are durable or one more write attempt has failed.
     pub async fn finish(mut self) {
         self.queue.close();
         let _ = (&mut self.task).await;
@@ -112,16 +114,17 @@ enum CommitError {
     #[error(transparent)]
     Disk(#[from] StorageError),
     #[error("the store's file was deleted or replaced")]
-    Replaced,
+    FileReplaced,
 }
 
 /// The store together with the location from which it can be reopened.
 struct ReopenableStore<P> {
-    /// `None` after a failed write. redb rejects all further writes, so the next attempt reopens the store.
+    /// The open store, or `None` after a failed write. The next attempt then reopens the store, because redb
+    /// rejects all writes after a failure.
     storage: Option<Storage>,
     location: P,
     /// The reason to reject new data although writes still succeed, such as low disk space.
-    shortage: Option<String>,
+    low_space_reason: Option<String>,
 }
 
 impl<P: StoreLocation> ReopenableStore<P> {
@@ -131,30 +134,33 @@ impl<P: StoreLocation> ReopenableStore<P> {
         if durable.is_some() {
             let storage = match self.storage.take() {
                 Some(storage) => storage,
-                None => self.location.open()?.ok_or(CommitError::Replaced)?,
+                None => self.location.reopen()?.ok_or(CommitError::FileReplaced)?,
             };
             storage.commit(pending.writes())?;
             self.storage = Some(storage);
         }
         let committed = std::mem::take(pending);
         self.storage = self.storage.take().and_then(|storage| self.location.compact(storage, committed));
-        self.shortage = self.location.low_space_reason(self.shortage.is_some());
+        self.low_space_reason = self.location.low_space_reason(self.low_space_reason.is_some());
         Ok(durable)
     }
 }
 
 async fn run_writer<P: StoreLocation>(
     mut store: ReopenableStore<P>,
-    queue: Arc<Queue>,
+    queue: Arc<WriteQueue>,
     progress_tx: watch::Sender<WriteProgress>,
 ) {
     let mut pending = PendingWrites::default();
     let (mut attempts, mut retry_delay) = (0, RETRY_DELAY.initial);
     loop {
         if pending.last_batch().is_none() {
-            let idle =
-                if store.location.is_compacting() { COMPACTION_POLL } else { FREE_SPACE_CHECK_INTERVAL };
-            let _ = timeout(idle, queue.changed.notified()).await;
+            let idle = if store.location.is_compacting() {
+                COMPACTION_POLL_INTERVAL
+            } else {
+                FREE_SPACE_CHECK_INTERVAL
+            };
+            let _ = timeout(idle, queue.change_signal.notified()).await;
         }
         let is_closed = {
             let mut queue = queue.lock();
@@ -166,7 +172,9 @@ async fn run_writer<P: StoreLocation>(
             (store, pending, result)
         });
         let report_refusal = |reason: String, attempts| {
-            progress_tx.send_modify(|progress| progress.refusal = Some(WriteRefusal { reason, attempts }));
+            progress_tx.send_modify(|progress| {
+                progress.refusal = Some(WriteRefusal { reason, failed_attempts: attempts })
+            });
         };
         let joined = tokio::select! {
             biased;
@@ -175,7 +183,7 @@ async fn run_writer<P: StoreLocation>(
                 report_refusal(format!("the disk has not responded for {} s", SLOW_COMMIT_THRESHOLD.as_secs()), attempts);
                 commit_task.await
             }
-            () = queue.overflowed() => {
+            () = queue.wait_for_overflow() => {
                 report_refusal(format!("more than {} MiB of writes are queued for the disk", QUEUED_BYTES_MAX >> 20), attempts);
                 commit_task.await
             }
@@ -185,9 +193,13 @@ async fn run_writer<P: StoreLocation>(
         (store, pending, result) = joined;
         match result {
             Ok(durable) => {
-                let refusal = store.shortage.clone().map(|reason| WriteRefusal { reason, attempts: 0 });
+                let refusal =
+                    store.low_space_reason.clone().map(|reason| WriteRefusal { reason, failed_attempts: 0 });
                 progress_tx.send_if_modified(|progress| {
-                    let next = WriteProgress { durable: durable.unwrap_or(progress.durable), refusal };
+                    let next = WriteProgress {
+                        last_durable_batch: durable.unwrap_or(progress.last_durable_batch),
+                        refusal,
+                    };
                     let changed = *progress != next;
                     *progress = next;
                     changed
@@ -197,7 +209,7 @@ async fn run_writer<P: StoreLocation>(
                     return;
                 }
             }
-            Err(error @ CommitError::Replaced) => {
+            Err(error @ CommitError::FileReplaced) => {
                 return tracing::error!(%error, "cannot write to the store any more: stopping the node");
             }
             Err(error) => {
@@ -207,7 +219,7 @@ async fn run_writer<P: StoreLocation>(
                     return tracing::error!(%error, "discarding unacknowledged writes at shutdown");
                 }
                 sleep(retry_delay).await;
-                retry_delay = RETRY_DELAY.next(retry_delay);
+                retry_delay = RETRY_DELAY.next_delay(retry_delay);
             }
         }
     }

@@ -16,7 +16,7 @@ use orbweave_scheduler::verdict::{self, Reason};
 use std::cmp::Reverse;
 
 /// Explains why a slot is placed on its node, or is not placed.
-pub fn why(node: &Node, name: &WorkloadName, slot: u32) -> Option<Why> {
+pub fn explain_slot(node: &Node, name: &WorkloadName, slot: u32) -> Option<Why> {
     let why = node.why(name, slot)?;
     let generation = node.workload(name)?.spec.generation;
     let claims = node.slots(name).into_iter().filter(|s| s.slot == slot && s.holding.is_some());
@@ -29,11 +29,11 @@ pub fn why(node: &Node, name: &WorkloadName, slot: u32) -> Option<Why> {
         generation,
         slot,
         answer: why.answer.clone(),
-        claims: claims.map(|claim| view::instance(node, name, &claim, String::new())).collect(),
+        claims: claims.map(|claim| view::instance_view(node, name, &claim, String::new())).collect(),
         keeper: why.keeper.map(|id| node_ref(node, id)),
         placers: why.placers.iter().map(|id| node_ref(node, *id)).collect(),
         offered_to: why.offered_to.map(|id| node_ref(node, id)),
-        acts_in_ms: why.acts_in.map(view::millis),
+        acts_in_ms: why.acts_in.map(view::duration_to_millis),
         reasons: reasons.iter().map(reason_view).collect(),
         places,
         terms: term::ALL.iter().map(|term| (term.name.to_owned(), term.about.to_owned())).collect(),
@@ -53,8 +53,8 @@ fn candidate_view(node: &Node, why: &why::Why, place: &Place) -> PlaceView {
     let fits = place.verdict == verdict::Verdict::Fits;
     let holds = why.holdings.iter().any(|h| h.holder == place.node);
     let text = match (holds, fits) {
-        (true, true) => "holds it".to_owned(),
-        (true, false) => format!("holds it, but would not be chosen now: {}", place.verdict),
+        (true, true) => "holds the slot".to_owned(),
+        (true, false) => format!("holds the slot, but would not be chosen now: {}", place.verdict),
         (false, true) if why.keeper.is_some() => "fits, but is not needed".to_owned(),
         (false, _) => place.verdict.to_string(),
     };
@@ -78,7 +78,7 @@ pub fn vacancy_reason(node: &Node, name: &WorkloadName, slot: u32) -> String {
 }
 
 /// Explains for each node why it does or does not hold a replica.
-pub fn verdicts(node: &Node, name: &WorkloadName) -> Vec<Verdict> {
+pub fn placement_verdicts(node: &Node, name: &WorkloadName) -> Vec<Verdict> {
     let holders = node.holders(name);
     let Some(why) = node.why(name, 0) else { return Vec::new() };
     let wanted = node.slots_wanted(name);
@@ -99,7 +99,7 @@ pub fn verdicts(node: &Node, name: &WorkloadName) -> Vec<Verdict> {
 }
 
 /// Returns the progress of a workload's latest rollout.
-pub fn rollout(node: &Node, name: &WorkloadName, spec: &WorkloadSpec) -> Option<RolloutView> {
+pub fn rollout_view(node: &Node, name: &WorkloadName, spec: &WorkloadSpec) -> Option<RolloutView> {
     let progress = node.progress(name)?;
     let rollout = spec.rollout.as_ref()?;
     let state = match progress {
@@ -120,16 +120,16 @@ pub fn rollout(node: &Node, name: &WorkloadName, spec: &WorkloadSpec) -> Option<
 }
 
 /// Returns the progress of each workload's latest rollout.
-pub fn rollouts(node: &Node) -> Vec<WorkloadRollout> {
+pub fn rollout_views(node: &Node) -> Vec<WorkloadRollout> {
     let to_rollout = |report: WorkloadReport| {
-        let rollout = rollout(node, &report.name, &report.spec).filter(|_| !report.spec.deleted)?;
+        let rollout = rollout_view(node, &report.name, &report.spec).filter(|_| !report.spec.deleted)?;
         Some(WorkloadRollout::new(report.name, rollout))
     };
     node.workloads().into_iter().filter_map(to_rollout).collect()
 }
 
 /// Returns the changes that deploying a specification would cause.
-pub fn plan(node: &Node, name: &WorkloadName, spec: &WorkloadSpec) -> Plan {
+pub fn plan_deployment(node: &Node, name: &WorkloadName, spec: &WorkloadSpec) -> Plan {
     let mut plan = node.plan(name, spec);
     if let Some(known) = node.workload(name) {
         adjust_for_rollback(node, name, &known.spec, spec, &mut plan.slots);
@@ -141,7 +141,7 @@ pub fn plan(node: &Node, name: &WorkloadName, spec: &WorkloadSpec) -> Plan {
         workload: name.clone(),
         changes: plan.changes(),
         fits: plan.fits() && route_conflict.is_none(),
-        slots: plan.slots.iter().map(|slot| planned_view(node, slot)).collect(),
+        slots: plan.slots.iter().map(|slot| planned_slot_view(node, slot)).collect(),
         unsought: plan.unsought,
         refused: plan.refused.or(route_conflict),
     }
@@ -157,7 +157,7 @@ fn adjust_for_rollback(
     slots: &mut [plan::Planned],
 ) {
     let is_rolled_back =
-        rollout(node, name, current).is_some_and(|view| view.state == RolloutState::RolledBack);
+        rollout_view(node, name, current).is_some_and(|view| view.state == RolloutState::RolledBack);
     let previous = current.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
     let Some(running) = previous.filter(|_| is_rolled_back) else { return };
     let (fate, why) = if spec.run_key() == running.run_key() {
@@ -176,7 +176,7 @@ fn adjust_for_rollback(
     }
 }
 
-fn planned_view(node: &Node, planned: &plan::Planned) -> PlannedView {
+fn planned_slot_view(node: &Node, planned: &plan::Planned) -> PlannedView {
     PlannedView {
         slot: planned.slot,
         fate: match planned.fate {

@@ -25,15 +25,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Request deadline for routes that do not specify one.
-const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
+const REQUEST_DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
 
-pub fn millis(span: Duration) -> u64 {
+pub fn duration_to_millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Returns all members as this node reports them. A node on scheduled links does not detect failures, so it
 /// reports a member without a link as dark instead of down.
-fn members(node: &Node) -> Vec<MemberReport> {
+fn member_reports(node: &Node) -> Vec<MemberReport> {
     let mut members = node.members();
     if node.is_scheduled(node.id()) {
         for member in members.iter_mut().filter(|member| member.state == MemberState::Unknown) {
@@ -46,7 +46,7 @@ fn members(node: &Node) -> Vec<MemberReport> {
 
 /// Counts the members in each state.
 pub fn member_counts(node: &Node) -> MemberCounts {
-    let members = members(node);
+    let members = member_reports(node);
     let count = |states: &[MemberState]| members.iter().filter(|m| states.contains(&m.state)).count() as u32;
     MemberCounts {
         alive: members
@@ -60,7 +60,7 @@ pub fn member_counts(node: &Node) -> MemberCounts {
 
 /// Returns a view of every member. A member that has not been seen yet, such as right after startup, is
 /// reported as down.
-pub fn nodes(node: &Node) -> Vec<NodeView> {
+pub fn node_views(node: &Node) -> Vec<NodeView> {
     let view = |member: MemberReport| NodeView {
         id: member.node,
         name: member.name,
@@ -92,21 +92,21 @@ pub fn nodes(node: &Node) -> Vec<NodeView> {
         },
         service_generation: node.cordon(member.node).map_or(0, |(cordon, _)| cordon.generation),
         service_since_ms: node.cordon(member.node).map_or(0, |(_, since)| since.0),
-        last_heard_ms: member.heard.map(millis),
+        last_heard_ms: member.heard.map(duration_to_millis),
     };
-    members(node).into_iter().map(view).collect()
+    member_reports(node).into_iter().map(view).collect()
 }
 
 /// Returns a view of every workload.
-pub fn workloads(node: &Node) -> Vec<WorkloadView> {
+pub fn workload_views(node: &Node) -> Vec<WorkloadView> {
     let conflicts = route_table(node).conflicts();
-    node.workloads().iter().map(|report| workload(node, report, &conflicts)).collect()
+    node.workloads().iter().map(|report| workload_view(node, report, &conflicts)).collect()
 }
 
 /// Returns the stop reason of each workload that a revocation stopped.
 pub fn stop_reasons(node: &Node) -> StopReasons {
     let reason = |report: WorkloadReport| {
-        let reason = node.stop_reason(&report.name).filter(|_| !report.spec.deleted)?;
+        let reason = node.revocation_stop_reason(&report.name).filter(|_| !report.spec.deleted)?;
         Some((report.name, reason.to_owned()))
     };
     node.workloads().into_iter().filter_map(reason).collect()
@@ -120,7 +120,7 @@ pub fn route_conflict(node: &Node, name: &WorkloadName, route: Route) -> Option<
 }
 
 /// Returns the view of one workload.
-pub fn workload(node: &Node, report: &WorkloadReport, conflicts: &[Conflict]) -> WorkloadView {
+pub fn workload_view(node: &Node, report: &WorkloadReport, conflicts: &[Conflict]) -> WorkloadView {
     let spec = &report.spec;
     let statement = report.release.as_ref().ok().map(Release::statement);
     let slots = node.slots(&report.name);
@@ -150,14 +150,14 @@ pub fn workload(node: &Node, report: &WorkloadReport, conflicts: &[Conflict]) ->
         }),
         rivals: conflicting.filter(|name| **name != report.name).cloned().collect(),
         created_ms: report.hlc.wall.0,
-        rolled_back_to: explain::rollout(node, &report.name, spec)
+        rolled_back_to: explain::rollout_view(node, &report.name, spec)
             .filter(|rollout| rollout.state == RolloutState::RolledBack)
             .map(|rollout| rollout.previous),
     }
 }
 
 /// Returns a view of every namespace that has a workload or a quota.
-pub fn quotas(node: &Node) -> Vec<QuotaView> {
+pub fn quota_views(node: &Node) -> Vec<QuotaView> {
     let view = |report: NamespaceReport| QuotaView {
         namespace: report.namespace,
         generation: report.generation,
@@ -178,7 +178,7 @@ fn is_running(slot: &SlotReport) -> bool {
 }
 
 /// Returns every slot of a workload with its holder, including surplus slots.
-pub fn instances(node: &Node, report: &WorkloadReport) -> Vec<InstanceView> {
+pub fn instance_views(node: &Node, report: &WorkloadReport) -> Vec<InstanceView> {
     let name = &report.name;
     let slots: Vec<SlotReport> = node.slots(name).into_iter().chain(node.surplus(name)).collect();
     let first_vacant = slots.iter().find(|s| s.holding.is_none() && s.zone.is_none());
@@ -196,14 +196,14 @@ pub fn instances(node: &Node, report: &WorkloadReport) -> Vec<InstanceView> {
         }
         Some(rivals::Phase::Draining) => "released by this node: finishing current requests".to_owned(),
         Some(_) if holders.get(&slot.slot) > Some(&1) => {
-            "claimed by several nodes: only one will keep it".to_owned()
+            "claimed by several nodes: only one will keep the slot".to_owned()
         }
         Some(_) => String::new(),
     };
-    slots.iter().map(|slot| instance(node, name, slot, note(slot))).collect()
+    slots.iter().map(|slot| instance_view(node, name, slot, note(slot))).collect()
 }
 
-pub fn instance(node: &Node, name: &WorkloadName, slot: &SlotReport, note: String) -> InstanceView {
+pub fn instance_view(node: &Node, name: &WorkloadName, slot: &SlotReport, note: String) -> InstanceView {
     let phase = match (&slot.here, slot.holding.map(|h| h.phase)) {
         (_, None) if slot.zone.is_some() => Phase::Elsewhere,
         (_, None) => Phase::Unplaced,
@@ -226,14 +226,14 @@ pub fn instance(node: &Node, name: &WorkloadName, slot: &SlotReport, note: Strin
         epoch: slot.holding.map_or(0, |h| h.epoch),
         generation: slot.generation,
         // Zero means unknown.
-        since_ms: slot.here.as_ref().map_or(0, |(_, _, since)| millis(*since).max(1)),
+        since_ms: slot.here.as_ref().map_or(0, |(_, _, since)| duration_to_millis(*since).max(1)),
         instance: slot.here.as_ref().and_then(|(instance, _, _)| *instance),
         note,
     }
 }
 
 /// Returns the view of a release's statement.
-pub fn release(release: &Release) -> ReleaseView {
+pub fn release_view(release: &Release) -> ReleaseView {
     let s = release.statement();
     ReleaseView {
         name: s.name.clone(),
@@ -263,7 +263,7 @@ fn route_entry(report: RouteReport) -> RouteEntry {
     let deadline = report.route.as_ref().map(|r| r.deadline_ms).filter(|ms| *ms > 0);
     RouteEntry {
         name: report.name,
-        deadline: deadline.map_or(DEADLINE_DEFAULT, Duration::from_millis),
+        deadline: deadline.map_or(REQUEST_DEADLINE_DEFAULT, Duration::from_millis),
         http: report.route.map(http_route),
         replicas: report
             .replicas

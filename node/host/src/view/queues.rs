@@ -8,14 +8,14 @@ use orbweave_core::workload::WorkloadOptions;
 use orbweave_model::WorkloadName;
 
 /// Returns the topics that a workload declares, or `None` if it declares none.
-pub fn topics(node: &Node, workload: &WorkloadName) -> Option<TopicsView> {
+pub fn topics_view(node: &Node, workload: &WorkloadName) -> Option<TopicsView> {
     let topics = WorkloadOptions::decode(&node.spec_of(workload)?).ok()?.topics?;
     let texts = |filters: &[TopicFilter]| filters.iter().map(ToString::to_string).collect();
     Some(TopicsView { publish: texts(&topics.publishes), subscribe: texts(&topics.subscribes) })
 }
 
 /// Returns the message queues on this node.
-pub fn queues(node: &Node) -> Vec<QueueView> {
+pub fn queue_views(node: &Node) -> Vec<QueueView> {
     node.message_queues().into_iter().map(|queue| queue_view(node, queue)).collect()
 }
 

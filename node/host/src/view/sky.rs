@@ -5,19 +5,20 @@ use crate::inbox::ActorHandle;
 use orbweave_api::sky::{LinkView, Sky};
 use orbweave_core::{Node, sky};
 
-/// Number of links shown for each node, the shortest first, in addition to the responding node's own links.
-const LINKS_SHOWN: usize = 4;
+/// Number of links shown for each node, chosen by lowest round-trip time. The responding node's own links are
+/// shown in addition.
+const LINKS_SHOWN_PER_NODE: usize = 4;
 
-/// Returns the current sites, orbits and passes. The computation takes tenths of a second in a large fleet,
-/// so it runs outside the node's task.
-pub async fn sky(actor: &ActorHandle, clock: &MeshClock) -> Sky {
+/// Returns the current ground station sites, satellite orbits and passes. The computation runs outside the
+/// node's task, because it takes tenths of a second in a large fleet.
+pub async fn compute_orbital_view(actor: &ActorHandle, clock: &MeshClock) -> Sky {
     let now = clock.corrected_wall();
-    let plans = actor.ask(Node::link_plans).await.unwrap_or_default();
+    let plans = actor.query_node(Node::link_plans).await.unwrap_or_default();
     let computed = tokio::task::spawn_blocking(move || sky::Sky::at(now, &plans)).await;
-    Sky::of(now, computed.unwrap_or_default())
+    Sky::from_core(now, computed.unwrap_or_default())
 }
 
 /// Returns the round-trip times between nodes.
-pub fn links(node: &Node) -> Vec<LinkView> {
-    node.round_trips(LINKS_SHOWN).into_iter().map(LinkView::of).collect()
+pub fn link_views(node: &Node) -> Vec<LinkView> {
+    node.round_trips(LINKS_SHOWN_PER_NODE).into_iter().map(LinkView::from_round_trip).collect()
 }

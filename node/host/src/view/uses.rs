@@ -2,7 +2,7 @@
 
 use orbweave_api::uses::{ContainerView, FileView, StoreView, UsesView};
 use orbweave_core::Node;
-use orbweave_model::uses::{ContainerUse, Destination, HAS_FILES, HAS_FOLDER, HAS_SHARED_STORES, PROVIDES};
+use orbweave_model::uses::{ContainerUse, Destination, HAS_FILES, HAS_FOLDER, PROVIDES, SHARED_STORES_LABEL};
 use orbweave_model::{Label, Labels, WorkloadName, limit};
 
 /// Returns this node's labels plus the internal labels that advertise its support for providers, guest files,
@@ -15,23 +15,24 @@ pub fn advertised_labels<'f>(
     let free_slots = limit::LABELS_MAX.saturating_sub(labels.len());
     let provides = std::iter::once(PROVIDES.to_owned()).chain(has_files.then(|| HAS_FILES.to_owned()));
     let provides = provides.chain(dirs.map(|name| format!("{HAS_FOLDER}{name}")));
-    let provides = provides.chain([HAS_SHARED_STORES.to_owned()]).take(free_slots);
-    labels.iter().map(label).chain(provides.map(|key| label((&key, "1")))).collect()
+    let provides = provides.chain([SHARED_STORES_LABEL.to_owned()]).take(free_slots);
+    labels.iter().map(to_label).chain(provides.map(|key| to_label((&key, "1")))).collect()
 }
 
 /// Returns the labels that the operator set, without the internal ones.
 pub fn user_labels(labels: &Labels) -> Labels {
-    let is_user_label =
-        |key: &str| ![PROVIDES, HAS_FILES, HAS_SHARED_STORES].contains(&key) && !key.starts_with(HAS_FOLDER);
-    labels.iter().filter(|(key, _)| is_user_label(key)).map(label).collect()
+    let is_user_label = |key: &str| {
+        ![PROVIDES, HAS_FILES, SHARED_STORES_LABEL].contains(&key) && !key.starts_with(HAS_FOLDER)
+    };
+    labels.iter().filter(|(key, _)| is_user_label(key)).map(to_label).collect()
 }
 
-fn label((key, value): (&str, &str)) -> Label {
+fn to_label((key, value): (&str, &str)) -> Label {
     Label { key: key.to_owned(), value: value.to_owned() }
 }
 
 /// Returns the resources that a workload may use, or `None` if its manifest declares none.
-pub fn view(node: &Node, workload: &WorkloadName) -> Option<UsesView> {
+pub fn allowed_resources_view(node: &Node, workload: &WorkloadName) -> Option<UsesView> {
     let uses = node.uses_of(workload).filter(|uses| !uses.is_empty())?;
     let texts = |destinations: &[Destination]| destinations.iter().map(ToString::to_string).collect();
     let stores = uses.stores.iter().map(|(name, store)| {

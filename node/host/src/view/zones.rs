@@ -5,11 +5,11 @@ use orbweave_core::{Node, zone};
 use orbweave_model::NodeId;
 
 /// Returns a view of every zone, starting with the local zone.
-pub fn zones(node: &Node) -> Vec<ZoneView> {
-    node.zones().into_iter().map(|report| view(node, report)).collect()
+pub fn zone_views(node: &Node) -> Vec<ZoneView> {
+    node.zones().into_iter().map(|report| zone_view(node, report)).collect()
 }
 
-fn view(node: &Node, report: zone::ZoneReport) -> ZoneView {
+fn zone_view(node: &Node, report: zone::ZoneReport) -> ZoneView {
     ZoneView {
         name: report.name,
         own: report.own,

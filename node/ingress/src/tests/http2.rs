@@ -2,7 +2,7 @@
 
 use super::fake_mesh::{Behavior, DEADLINE, FakeNode, RESPONDS, new_mesh};
 use super::{start_listener, wait_until};
-use crate::http2::{CANCELLED_MAX, STREAMS_MAX, StreamExecutor};
+use crate::http2::{CONCURRENT_STREAMS_MAX, NET_CANCELLED_REQUESTS_MAX, StreamExecutor};
 use bytes::Bytes;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -41,7 +41,7 @@ const WINDOW: u32 = 64 * 1024;
 #[tokio::test]
 async fn requests_on_one_connection_are_served_concurrently() {
     let (ingress, sender) = client(Behavior::Responds(Duration::from_millis(50)), DEADLINE, WINDOW).await;
-    let requests = (0..STREAMS_MAX).map(|i| {
+    let requests = (0..CONCURRENT_STREAMS_MAX).map(|i| {
         let mut sender = sender.clone();
         async move {
             sender.ready().await.unwrap();
@@ -52,7 +52,7 @@ async fn requests_on_one_connection_are_served_concurrently() {
         }
     });
     futures::future::join_all(requests).await;
-    assert_eq!(ingress.mesh.handled_by.lock().unwrap().len(), STREAMS_MAX as usize);
+    assert_eq!(ingress.mesh.handled_by.lock().unwrap().len(), CONCURRENT_STREAMS_MAX as usize);
 }
 
 #[tokio::test]
@@ -71,7 +71,7 @@ async fn an_unread_response_is_aborted_without_affecting_other_streams() {
 async fn a_client_that_repeatedly_cancels_requests_is_disconnected() {
     let (ingress, mut sender) = client(Behavior::Responds(DEADLINE), DEADLINE, WINDOW).await;
     let free = ingress.traffic.request_permits.available_permits();
-    for started in 1..=CANCELLED_MAX as usize + 1 {
+    for started in 1..=NET_CANCELLED_REQUESTS_MAX as usize + 1 {
         sender.ready().await.unwrap();
         let request_task = tokio::spawn(sender.send_request(post("")));
         wait_until(|| ingress.mesh.handled_by.lock().unwrap().len() == started).await;
@@ -119,7 +119,10 @@ async fn a_connection_is_idle_after_a_period_without_requests_in_flight() {
     let (end, ended) = tokio::sync::oneshot::channel::<()>();
     streams.execute(ended);
     let short = Duration::from_millis(20);
-    assert!(tokio::time::timeout(10 * short, streams.idle(short)).await.is_err(), "a request is in flight");
+    assert!(
+        tokio::time::timeout(10 * short, streams.wait_until_idle(short)).await.is_err(),
+        "a request is in flight"
+    );
     end.send(()).unwrap();
-    tokio::time::timeout(DEADLINE, streams.idle(short)).await.unwrap();
+    tokio::time::timeout(DEADLINE, streams.wait_until_idle(short)).await.unwrap();
 }

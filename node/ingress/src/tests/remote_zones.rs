@@ -4,7 +4,7 @@ use super::fake_mesh::{Behavior, FakeNode, RESPONDS, new_mesh, node};
 use super::{header, request, send_request};
 use crate::failure::CallFailure;
 use crate::invoke::{self, Called, Values};
-use crate::server::{ERROR_HEADER, REPLICA_HEADER, handle_admitted};
+use crate::server::{ERROR_HEADER, REPLICA_HEADER, handle_validated_request};
 use http::StatusCode;
 use std::time::Duration;
 
@@ -100,7 +100,8 @@ async fn deadlines_and_traps_propagate_across_gateways() {
 async fn a_large_body_is_transferred_intact_in_both_directions() {
     let ingress = two_zones(false, RESPONDS);
     let body = "x".repeat(3 * 1024 * 1024);
-    let response = super::collect_response(handle_admitted(&ingress, request(body.clone())).await).await;
+    let response =
+        super::collect_response(handle_validated_request(&ingress, request(body.clone())).await).await;
     assert_eq!(response.status(), StatusCode::OK);
     assert!(response.body().ends_with(&body));
 }

@@ -2,7 +2,7 @@
 
 use super::fake_mesh::{Behavior, DEADLINE, RESPONDS, new_mesh, node};
 use super::{ATTEMPTS_HEADER, request, send_request, start_listener, wait_until};
-use crate::server::handle_admitted;
+use crate::server::handle_validated_request;
 use http::StatusCode;
 use http_body_util::BodyExt;
 use orbweave_model::limit::BODY_BYTES_MAX;
@@ -20,7 +20,7 @@ async fn a_trap_in_the_response_body_aborts_the_response_without_a_retry() {
                 ingress.mesh.set_behavior(0, Behavior::TrapsInBody);
                 ingress.mesh.set_routes(idempotent, &[0]);
             }
-            let mut response = handle_admitted(&ingress, request("image")).await;
+            let mut response = handle_validated_request(&ingress, request("image")).await;
             assert_eq!(response.status(), StatusCode::OK);
             assert_eq!(response.headers()[ATTEMPTS_HEADER], "1");
             let first = response.body_mut().frame().await.unwrap().unwrap();
@@ -41,7 +41,7 @@ async fn an_endless_response_is_streamed() {
     for (content_type, limit_ms) in [("text/event-stream; charset=utf-8", 200), ("text/plain", 1_000)] {
         let ingress = new_mesh(true, &[Behavior::Streams(content_type)]);
         let started = Instant::now();
-        let mut response = handle_admitted(&ingress, request("image")).await;
+        let mut response = handle_validated_request(&ingress, request("image")).await;
         let first = response.body_mut().frame().await.unwrap().unwrap();
         assert_eq!(first.into_data().unwrap(), "first");
         assert!(
@@ -58,7 +58,7 @@ async fn an_endless_response_is_streamed() {
 #[tokio::test]
 async fn no_retry_follows_a_trap_even_if_the_first_attempt_is_lost() {
     let ingress = new_mesh(true, &[Behavior::Frozen, Behavior::Traps]);
-    ingress.traffic.avoid(node(2), DEADLINE);
+    ingress.traffic.avoid_node(node(2), DEADLINE);
     let request_task = tokio::spawn({
         let ingress = ingress.clone();
         async move { send_request(&ingress).await }

@@ -1,9 +1,9 @@
-//! Converts a core module to a component by wrapping it in the adapter for its WASI snapshot. The output is
-//! deterministic, so existing signatures stay valid. A different adapter version produces different bytes,
-//! and therefore a different release.
+//! Converts a core module to a component by wrapping it in the adapter for its WASI version. The output is
+//! deterministic, so a module's existing signatures stay valid. A different adapter version produces
+//! different bytes, and therefore a different release.
 
-use super::module::{Module, ModuleKind, PREVIEW_0, PREVIEW_1};
-use super::wrap::Adapter;
+use super::module::{CoreModuleInfo, ModuleKind, WASI_PREVIEW_0_MODULE, WASI_PREVIEW_1_MODULE};
+use super::wrap::AdapterPatcher;
 use super::{empty_io, preview0, relocate};
 use crate::exit_status;
 use orbweave_failure::Failure;
@@ -13,32 +13,32 @@ use wasi_preview1_component_adapter_provider::{
 use wit_component::ComponentEncoder;
 
 /// The result of adapting a core module.
-pub struct Adapted {
+pub struct AdaptedComponent {
     /// The component's binary.
-    pub component: Vec<u8>,
+    pub component_bytes: Vec<u8>,
     /// A description of the original module, for messages.
     pub module_description: &'static str,
 }
 
 /// Converts a core module to a component, or fails with the reason why it cannot be converted.
-pub fn adapt(bytes: &[u8]) -> Result<Adapted, Failure> {
-    let module = Module::read(bytes)
-        .map_err(|e| Failure::new(format!("invalid WebAssembly: {e}")).fix("build it again"))?;
+pub fn adapt_core_module(bytes: &[u8]) -> Result<AdaptedComponent, Failure> {
+    let module = CoreModuleInfo::read(bytes)
+        .map_err(|e| Failure::new(format!("invalid WebAssembly: {e}")).fix("rebuild the module"))?;
     let kind = module.kind()?;
-    let component = encode(bytes, &module, kind).map_err(|why| {
+    let component = encode_component(bytes, &module, kind).map_err(|why| {
         Failure::new(format!("cannot convert this core module to a component: {why}")).fix(
-            "build it as a component: `cargo build --release --target wasm32-wasip2`, or with your \
-                 toolchain's WASI 0.2 target",
+            "build the program as a component: `cargo build --release --target wasm32-wasip2`, or with your \
+             toolchain's WASI 0.2 target",
         )
     })?;
     let module_description = match kind {
         ModuleKind::Program => "a program for WASI preview 1",
-        ModuleKind::Library => "a core module with its component type",
+        ModuleKind::Library => "a core module with an embedded component type",
     };
-    Ok(Adapted { component, module_description })
+    Ok(AdaptedComponent { component_bytes: component, module_description })
 }
 
-fn encode(bytes: &[u8], module: &Module, kind: ModuleKind) -> Result<Vec<u8>, String> {
+fn encode_component(bytes: &[u8], module: &CoreModuleInfo, kind: ModuleKind) -> Result<Vec<u8>, String> {
     // The HTTP-only proxy adapter is not used: no WASI interface is denied, so it would only remove access to
     // the environment.
     let adapter = match kind {
@@ -46,10 +46,14 @@ fn encode(bytes: &[u8], module: &Module, kind: ModuleKind) -> Result<Vec<u8>, St
         ModuleKind::Library => REACTOR,
     };
     let adapter = exit_status::adapter(adapter)?;
-    let name = if module.imports.iter().any(|(from, _)| from == PREVIEW_0) { PREVIEW_0 } else { PREVIEW_1 };
+    let name = if module.imports.iter().any(|(from, _)| from == WASI_PREVIEW_0_MODULE) {
+        WASI_PREVIEW_0_MODULE
+    } else {
+        WASI_PREVIEW_1_MODULE
+    };
     let adapter =
         patch_adapter(&adapter, name).map_err(|e| format!("cannot build the adapter for {name}: {e}"))?;
-    let relocated = if module.has_component_type { None } else { relocate::program(bytes) };
+    let relocated = if module.has_component_type { None } else { relocate::relocate_program(bytes) };
     let bytes = relocated.as_deref().unwrap_or(bytes);
     // The encoder panics on modules that break toolchain conventions, which an arbitrary file may do.
     let encoded = std::panic::catch_unwind(|| {
@@ -64,10 +68,10 @@ fn encode(bytes: &[u8], module: &Module, kind: ModuleKind) -> Result<Vec<u8>, St
 
 /// Adds the compatibility wrappers that the adapter needs for modules that import WASI as `name`.
 fn patch_adapter(adapter: &[u8], name: &str) -> Result<Vec<u8>, wasm_encoder::reencode::Error> {
-    let mut adapter = Adapter::read(adapter)?;
-    empty_io::wrap(&mut adapter);
-    if name == PREVIEW_0 {
-        preview0::wrap(&mut adapter);
+    let mut adapter = AdapterPatcher::read(adapter)?;
+    empty_io::add_descriptor_checks(&mut adapter);
+    if name == WASI_PREVIEW_0_MODULE {
+        preview0::add_preview0_wrappers(&mut adapter);
     }
     adapter.finish()
 }

@@ -13,8 +13,9 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 /// Maximum nesting depth of directories.
-const DEPTH_MAX: usize = 32;
-const TOO_LARGE_FIX: &str = "remove some files, or store them in an object container (`uses.blobstore`)";
+const DIRECTORY_DEPTH_MAX: usize = 32;
+const ASSETS_TOO_LARGE_FIX: &str =
+    "remove some files, or store them in an object container (`uses.blobstore`)";
 
 /// The size and source path of each file, keyed by its guest path without the leading slash. `None` marks an
 /// empty directory.
@@ -33,16 +34,17 @@ impl Component {
         // The map's order adds a directory before any entries placed inside it.
         for (path, source) in files {
             if let FileSource::Asset(from) = source {
-                all.add(path.trim_start_matches('/'), &base_dir.join(from), 0)?;
+                all.add_recursively(path.trim_start_matches('/'), &base_dir.join(from), 0)?;
                 guest_paths.push(path.as_str());
             }
         }
         if guest_paths.is_empty() {
             return Ok(self);
         }
-        let bytes = all.check(files)?;
+        let bytes = all.validate_and_total_size(files)?;
         let count = all.0.len();
-        let packed = pack_files(&self.bytes, all.read()?).map_err(|e| Failure::new(e).fix(TOO_LARGE_FIX))?;
+        let packed = pack_files(&self.bytes, all.read_contents()?)
+            .map_err(|e| Failure::new(e).fix(ASSETS_TOO_LARGE_FIX))?;
         self.bytes = packed.into();
         let (count, bytes) =
             (if count == 1 { "1 file".into() } else { format!("{count} files") }, words::bytes(bytes));
@@ -54,7 +56,7 @@ impl Component {
 
 impl AssetFiles {
     /// Adds a file, or a directory recursively.
-    fn add(&mut self, path: &str, from: &Path, depth: usize) -> Result<(), Failure> {
+    fn add_recursively(&mut self, path: &str, from: &Path, depth: usize) -> Result<(), Failure> {
         let failed = |why: &dyn Display| {
             Failure::new(format!("cannot bundle {} from `uses.files`: {why}", from.display()))
         };
@@ -62,18 +64,21 @@ impl AssetFiles {
         // Follow symbolic links.
         let metadata = fs::metadata(from).map_err(unreadable)?;
         if metadata.is_file() && path.is_empty() {
-            return Err(failed(&"it is a file, but `/` is a directory")
+            return Err(failed(&"the source is a file, but the guest path `/` is a directory")
                 .fix("include the file name, as in `/app.toml`"));
         }
         if metadata.is_file() {
             return self.insert(path, Some((metadata.len(), from.to_owned())));
         }
         if !metadata.is_dir() {
-            return Err(failed(&"it is neither a file nor a directory").fix("leave it out"));
+            return Err(failed(&"it is neither a file nor a directory").fix("remove it from `uses.files`"));
         }
-        if depth == DEPTH_MAX {
-            let fix = "check whether a symbolic link in it points to a parent directory";
-            return Err(failed(&format!("directories are nested more than {DEPTH_MAX} levels deep")).fix(fix));
+        if depth == DIRECTORY_DEPTH_MAX {
+            let fix = "check whether a symbolic link in that directory points to a parent directory";
+            return Err(failed(&format!(
+                "directories are nested more than {DIRECTORY_DEPTH_MAX} levels deep"
+            ))
+            .fix(fix));
         }
         let mut is_empty = true;
         for entry in fs::read_dir(from).map_err(unreadable)? {
@@ -82,7 +87,7 @@ impl AssetFiles {
                 failed(&format!("the file name {name:?} is not valid UTF-8")).fix("rename the file")
             })?;
             let inner = if path.is_empty() { name.to_owned() } else { format!("{path}/{name}") };
-            self.add(&inner, &from.join(name), depth + 1)?;
+            self.add_recursively(&inner, &from.join(name), depth + 1)?;
             is_empty = false;
         }
         if is_empty && !path.is_empty() { self.insert(path, None) } else { Ok(()) }
@@ -103,12 +108,12 @@ impl AssetFiles {
             return Ok(());
         }
         let why = format!("`uses.files` exceeds the limit of {max} files bundled with a component");
-        Err(Failure::new(why).fix(TOO_LARGE_FIX))
+        Err(Failure::new(why).fix(ASSETS_TOO_LARGE_FIX))
     }
 
     /// Returns the total size of the files. Fails if paths conflict, or if the files exceed the component
     /// size limit or the scratch directories that they are copied into.
-    fn check(&self, sources: &BTreeMap<String, FileSource>) -> Result<u64, Failure> {
+    fn validate_and_total_size(&self, sources: &BTreeMap<String, FileSource>) -> Result<u64, Failure> {
         let (mut bytes, mut copied, mut scratch) = (0_u64, 0_u64, 0_u64);
         let scratch_dirs = sources.iter().filter_map(|(path, source)| match source {
             FileSource::Scratch(size) => Some((path, size.0)),
@@ -127,7 +132,7 @@ impl AssetFiles {
                 return Err(Failure::new(format!(
                     "`uses.files` has a file at /{file}, but /{path} needs it to be a directory"
                 ))
-                .fix("leave one of them out"));
+                .fix("remove one of the two entries"));
             }
         }
         let max = COMPONENT_BYTES_MAX;
@@ -137,12 +142,13 @@ impl AssetFiles {
                 "the files in `uses.files` total {bytes}, but a component with its files is limited to \
                  {max}"
             );
-            return Err(Failure::new(why).fix(TOO_LARGE_FIX));
+            return Err(Failure::new(why).fix(ASSETS_TOO_LARGE_FIX));
         }
         if copied > scratch {
             let (copied, scratch) = (words::bytes(copied), words::bytes(scratch));
-            let why =
-                format!("`uses.files` puts {copied} of files into scratch directories that hold {scratch}");
+            let why = format!(
+                "`uses.files` puts {copied} of files into scratch directories that hold only {scratch}"
+            );
             return Err(
                 Failure::new(why).fix("make the scratch directories larger, or put the files elsewhere")
             );
@@ -150,7 +156,7 @@ impl AssetFiles {
         Ok(bytes)
     }
 
-    fn read(self) -> Result<BTreeMap<String, Option<Vec<u8>>>, Failure> {
+    fn read_contents(self) -> Result<BTreeMap<String, Option<Vec<u8>>>, Failure> {
         let read = |(path, file): (String, Option<(u64, PathBuf)>)| {
             let bytes = file.map(|(_, from)| fs::read(&from).map_err(|e| read_failure(&from, &e)));
             Ok((path, bytes.transpose()?))
@@ -172,7 +178,7 @@ mod tests {
 
     fn files(files: &[(&str, &Path)]) -> Result<AssetFiles, Failure> {
         let mut all = AssetFiles::default();
-        files.iter().try_for_each(|(path, from)| all.add(path, from, 0)).map(|()| all)
+        files.iter().try_for_each(|(path, from)| all.add_recursively(path, from, 0)).map(|()| all)
     }
 
     #[test]
@@ -184,7 +190,7 @@ mod tests {
         fs::write(root.join("one"), "one").unwrap();
         symlink(root.join("one"), root.join("site/css/linked")).unwrap();
         let all = files(&[("", &root.join("site")), ("index.html", &root.join("one"))]).unwrap();
-        let read = all.read().unwrap();
+        let read = all.read_contents().unwrap();
         let found: Vec<_> = read.iter().map(|(path, bytes)| (&**path, bytes.as_deref())).collect();
         let one = Some(&b"one"[..]);
         assert_eq!(found, [("css/empty", None), ("css/linked", one), ("index.html", one)]);
@@ -197,7 +203,8 @@ mod tests {
         let scratch = FileSource::Scratch(Memory(1 << 20));
         let named = BTreeMap::from([("/data".to_owned(), scratch)]);
         let refused = |path: &str, from: &Path| {
-            let checked = files(&[(path, from), ("b", from)]).and_then(|all| all.check(&named));
+            let checked =
+                files(&[(path, from), ("b", from)]).and_then(|all| all.validate_and_total_size(&named));
             checked.unwrap_err().to_string()
         };
         assert!(refused("a", &root.join("missing")).contains("relative to the manifest"));

@@ -1,26 +1,26 @@
 //! Adds descriptor checks to zero-length reads and writes. The preview 1 adapter lets them succeed without
 //! checking the descriptor, but programs use them to test whether a descriptor is open.
 
-use super::wrap::Adapter;
+use super::wrap::AdapterPatcher;
 use wasm_encoder::{BlockType, Function, MemArg, ValType};
 
-/// The I/O functions and their parameter counts. The first parameter is the descriptor, and the last points
-/// to the resulting byte count.
+/// The WASI read and write functions that are wrapped, with their parameter counts. In each function, the
+/// first parameter is the descriptor, and the last points to the resulting byte count.
 const IO_FUNCTIONS: [(&str, u32); 4] = [("fd_read", 4), ("fd_write", 4), ("fd_pread", 5), ("fd_pwrite", 5)];
-/// The function used to test whether a descriptor is open. It needs no memory and has no effect, because WASI
-/// 0.2 has no rights.
-const PROBE: &str = "fd_fdstat_set_rights";
+/// Name of the WASI function that is called to test whether a descriptor is open. The call needs no memory,
+/// and has no effect because WASI 0.2 has no descriptor rights.
+const DESCRIPTOR_PROBE_FUNCTION: &str = "fd_fdstat_set_rights";
 const ERRNO_BADF: i32 = 8;
 
 /// Makes zero-length reads and writes fail if their descriptor is not open.
-pub fn wrap(adapter: &mut Adapter) {
-    let Some(probe) = adapter.function(PROBE) else { return };
+pub fn add_descriptor_checks(adapter: &mut AdapterPatcher) {
+    let Some(probe) = adapter.exported_function_index(DESCRIPTOR_PROBE_FUNCTION) else { return };
     for (name, params) in IO_FUNCTIONS {
-        adapter.wrap(name, |original| checking_wrapper(original, params, probe));
+        adapter.wrap_export(name, |original| descriptor_check_wrapper(original, params, probe));
     }
 }
 
-fn checking_wrapper(original: u32, params: u32, probe: u32) -> Function {
+fn descriptor_check_wrapper(original: u32, params: u32, probe: u32) -> Function {
     let (descriptor, count, errno) = (0, params - 1, params);
     let mut function = Function::new([(1, ValType::I32)]);
     let mut code = function.instructions();

@@ -9,26 +9,36 @@ use std::path::Path;
 
 /// Known file types other than WebAssembly binaries: magic bytes, description and suggested fix.
 const NON_WASM_FORMATS: &[(&[u8], &str, &str)] = &[
-    (b"(module", "WebAssembly as text", "convert it to binary: `wasm-tools parse FILE -o main.wasm`"),
-    (b"(component", "WebAssembly as text", "convert it to binary: `wasm-tools parse FILE -o main.wasm`"),
-    (b"\x7fELF", "a native executable", COMPILE_FIX),
-    (b"\xcf\xfa\xed\xfe", "a native executable", COMPILE_FIX),
-    (b"MZ", "a native executable", COMPILE_FIX),
+    (b"(module", "WebAssembly as text", "convert the file to binary: `wasm-tools parse FILE -o main.wasm`"),
+    (
+        b"(component",
+        "WebAssembly as text",
+        "convert the file to binary: `wasm-tools parse FILE -o main.wasm`",
+    ),
+    (b"\x7fELF", "a native executable", COMPILE_TO_WASM_FIX),
+    (b"\xcf\xfa\xed\xfe", "a native executable", COMPILE_TO_WASM_FIX),
+    (b"MZ", "a native executable", COMPILE_TO_WASM_FIX),
     (b"version https://git-lfs", "a Git LFS pointer", "fetch the file: `git lfs pull`"),
-    (b"\x1f\x8b", "a gzip file", "unpack it first"),
-    (b"\x28\xb5\x2f\xfd", "a Zstandard file", "unpack it first"),
-    (b"PK", "a ZIP archive", "unpack it first"),
-    (b"apiVersion:", "a manifest", "deploy it with `orbweave deploy -f FILE`, and name the component in it"),
+    (b"\x1f\x8b", "a gzip file", "unpack the file first"),
+    (b"\x28\xb5\x2f\xfd", "a Zstandard file", "unpack the file first"),
+    (b"PK", "a ZIP archive", "unpack the archive first"),
+    (
+        b"apiVersion:",
+        "a manifest",
+        "deploy the manifest with `orbweave deploy -f FILE`, and name the component in the manifest",
+    ),
 ];
-const COMPILE_FIX: &str = "compile it for WebAssembly: `cargo build --release --target wasm32-wasip2`";
+const COMPILE_TO_WASM_FIX: &str =
+    "compile the program for WebAssembly: `cargo build --release --target wasm32-wasip2`";
 
-/// Reads a file, failing if it exceeds the component size limit.
+/// Reads a component file, failing if it exceeds the component size limit.
 pub fn read(path: &Path) -> Result<Bytes, Failure> {
     let failed = |why: &dyn std::fmt::Display| {
         Failure::new(format!("cannot read the component {}: {why}", path.display()))
     };
     if path.is_dir() {
-        return Err(failed(&"it is a directory").fix("specify the .wasm file that the build produced in it"));
+        return Err(failed(&"it is a directory")
+            .fix("specify the .wasm file that the build produced in that directory"));
     }
     let unreadable = |e: std::io::Error| failed(&e).fix("check the file's permissions");
     let file = std::fs::File::open(path).map_err(unreadable)?;
@@ -42,7 +52,8 @@ pub fn read(path: &Path) -> Result<Bytes, Failure> {
     Ok(bytes.into())
 }
 
-/// Returns an error that identifies a file without the WebAssembly magic bytes.
+/// Returns the error for a file that is not a WebAssembly binary, naming the file's format if it is
+/// recognized.
 pub fn not_wasm_failure(bytes: &[u8]) -> Failure {
     if bytes.is_empty() {
         return Failure::new("this file is empty").fix("check whether the build succeeded");

@@ -14,8 +14,9 @@ const PUBLISH_INTERFACES: [&str; 2] = ["wasmcloud:messaging/consumer", "orbweave
 
 /// Fails if the component could not run, be reached or be called as the manifest specifies.
 ///
-/// A workload that is already exclusive (`is_exclusive`) is checked as exclusive. The mesh's error for
-/// changing that is clearer than an error about a missing store.
+/// Set `is_exclusive` if the workload is already deployed as exclusive. It is then checked as exclusive even
+/// if the manifest says otherwise, so that the user gets the mesh's error about changing that setting instead
+/// of a confusing error about a missing store.
 pub fn check(
     component: &Component,
     file: &ManifestFile,
@@ -39,7 +40,7 @@ pub fn check(
             "{manifest}: spec.component names {path}, which is a command that runs to completion and \
              handles no requests"
         ))
-        .fix(format!("run it with `orbweave job run {path}`")));
+        .fix(format!("run the component with `orbweave job run {path}`")));
     }
     if let Some(link) = spec.links.first().filter(|_| spec.partition.is_fenced()) {
         let other = &link.workload;
@@ -57,7 +58,7 @@ pub fn check(
         return Err(Failure::new(format!(
             "{manifest}: spec.links names {import}, which {path} does not import"
         ))
-        .fix(format!("it imports {}", interfaces.imports_in_words())));
+        .fix(format!("the component imports {}", interfaces.imports_in_words())));
     }
     let links: Vec<&str> = spec.links.iter().map(|link| link.import.0.as_str()).collect();
     // Only exclusive work can be unfenced.
@@ -71,12 +72,12 @@ pub fn check(
             "{manifest}: spec.uses.keyvalue names the store `default`, which is reserved for an exclusive \
              workload's own data"
         ))
-        .fix("leave `default` out, or give the store another name"));
+        .fix("remove the store `default`, or give it another name"));
     }
     idle_uses(interfaces, &spec.uses)
         .and_then(|()| conditions(&spec.uses, &spec.placement.requires).map(drop))
         .map_err(|failure| failure.about(format!("{manifest}: spec.uses, and {path}")))?;
-    match unusable_topics(interfaces, &spec.messages) {
+    match find_unusable_topics(interfaces, &spec.messages) {
         None => Ok(()),
         Some((field, problem, fix)) => {
             Err(Failure::new(format!("{manifest}: spec.messages.{field} names topics, but {path} {problem}"))
@@ -85,7 +86,8 @@ pub fn check(
     }
 }
 
-/// Returns the capabilities that `uses` grants, expressed as the unmet requirements that they satisfy.
+/// Returns the capabilities that a manifest's `uses` section grants. Each is represented by the `Lacking`
+/// value that would be reported without it.
 pub fn granted(uses: &Uses) -> Vec<Lacking> {
     let granted = [
         (uses.config.is_empty() && uses.secrets.is_empty(), Lacking::Config),
@@ -95,8 +97,8 @@ pub fn granted(uses: &Uses) -> Vec<Lacking> {
     granted.into_iter().filter(|(is_empty, _)| !is_empty).map(|(_, capability)| capability).collect()
 }
 
-/// Returns the label selector `requires` extended with the condition that `uses` implies. Fails if that makes
-/// too many conditions.
+/// Returns the node selector `requires`, extended with the condition that a node must support the resources
+/// in `uses`. Fails if the selector would have too many conditions.
 pub fn conditions(uses: &Uses, requires: &Selector) -> Result<Selector, Failure> {
     uses.requires(requires).map_err(|error| {
         Failure::new(format!("`uses` needs one more condition in `requires`: {error}"))
@@ -104,14 +106,13 @@ pub fn conditions(uses: &Uses, requires: &Selector) -> Result<Selector, Failure>
     })
 }
 
-/// Fails if the manifest grants a resource that the component cannot use, which indicates a mistake in one of
-/// them.
+/// Fails if the manifest grants a resource that the component cannot use, which indicates a mistake in the
+/// manifest or in the component.
 pub fn idle_uses(interfaces: &Interfaces, uses: &Uses) -> Result<(), Failure> {
     for (name, secret) in &uses.secrets {
         if uses.config.contains_key(name) {
-            return Err(
-                Failure::new(format!("{name} is both in `uses.config` and a secret")).fix("leave one out")
-            );
+            return Err(Failure::new(format!("{name} is both in `uses.config` and a secret"))
+                .fix("remove either the config entry or the secret"));
         }
         if let Some(host) = secret.hosts.first().filter(|_| uses.http.is_empty()) {
             return Err(Failure::new(format!(
@@ -143,7 +144,7 @@ pub fn idle_uses(interfaces: &Interfaces, uses: &Uses) -> Result<(), Failure> {
 }
 
 /// Finds topics that the component cannot use. Returns the manifest field, the reason and a suggested fix.
-fn unusable_topics(
+fn find_unusable_topics(
     interfaces: &Interfaces,
     messages: &Messages,
 ) -> Option<(&'static str, String, &'static str)> {
@@ -192,7 +193,8 @@ mod tests {
             exports: vec![export.to_owned()],
         };
         let refused = |interfaces: &Interfaces, messages: &str| {
-            unusable_topics(interfaces, &parse_yaml(messages).unwrap()).map(|(field, why, _)| (field, why))
+            find_unusable_topics(interfaces, &parse_yaml(messages).unwrap())
+                .map(|(field, why, _)| (field, why))
         };
         let both = interfaces("wasmcloud:messaging/consumer@0.3.0", "wasmcloud:messaging/handler@0.2.0");
         assert_eq!(refused(&both, "{ publish: [a], subscribe: [b] }"), None);

@@ -3,7 +3,7 @@
 
 use wasmparser::{Encoding, Parser, Payload};
 
-/// The interfaces of a component, by name.
+/// The names of the interfaces that a component imports and exports.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Interfaces {
     /// The names of the imported interfaces.
@@ -12,11 +12,11 @@ pub struct Interfaces {
     pub exports: Vec<String>,
 }
 
-/// The exports through which a component handles HTTP requests, for error messages.
-const HTTP_HANDLERS: &str = "wasi:http/incoming-handler@0.2.x or wasi:http/handler@0.3.x";
+/// The names of the exports through which a component can handle HTTP requests, formatted for error messages.
+const HTTP_HANDLER_EXPORTS_TEXT: &str = "wasi:http/incoming-handler@0.2.x or wasi:http/handler@0.3.x";
 
 /// The magic bytes at the start of every module and component.
-const MAGIC: &[u8] = b"\0asm";
+const WASM_MAGIC: &[u8] = b"\0asm";
 
 impl Interfaces {
     /// Returns whether the component is a command that runs to completion, like a job.
@@ -48,13 +48,13 @@ impl Interfaces {
         }
         let exports = if self.exports.is_empty() { "nothing".to_owned() } else { self.exports.join(", ") };
         let why = format!(
-            "it cannot handle HTTP requests: it does not export {HTTP_HANDLERS}; it exports {exports}"
+            "it cannot handle HTTP requests: it does not export {HTTP_HANDLER_EXPORTS_TEXT}; it exports {exports}"
         );
         if self.is_command() && self.exports.len() == 1 {
             return Some((
                 why,
-                "it runs to completion: run it with `orbweave job run`, or build a component that handles \
-                 HTTP",
+                "the component runs to completion: run it with `orbweave job run`, or build a component \
+                 that handles HTTP",
             ));
         }
         Some((why, "remove that field and use `orbweave call`, or build a component that handles HTTP"))
@@ -79,7 +79,7 @@ pub enum InterfacesError {
 
 /// Reads the names of a component's top-level imports and exports.
 pub fn of(bytes: &[u8]) -> Result<Interfaces, InterfacesError> {
-    if !bytes.starts_with(MAGIC) {
+    if !bytes.starts_with(WASM_MAGIC) {
         return Err(InterfacesError::Foreign);
     }
     let malformed = |e: wasmparser::BinaryReaderError| InterfacesError::Malformed(e.to_string());

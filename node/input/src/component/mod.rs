@@ -40,7 +40,7 @@ pub struct Component {
     pub interfaces: Interfaces,
     /// The name of the file or image, without directory, registry, version or extension.
     pub name: String,
-    /// Notes for the user on how the input was processed, one line each.
+    /// Notes for the user on how the component was loaded or converted, one line each.
     notes: Vec<String>,
 }
 
@@ -64,22 +64,22 @@ impl Component {
         let (bytes, interfaces) = match interfaces::of(&bytes) {
             Ok(interfaces) => (bytes, interfaces),
             Err(InterfacesError::CoreModule) => {
-                let adapted = adapt::adapt(&bytes).map_err(|failure| failure.about(&given))?;
+                let adapted = adapt::adapt_core_module(&bytes).map_err(|failure| failure.about(&given))?;
                 notes.push(format!(
                     "{given} is {}: adapted to run as a component",
                     adapted.module_description
                 ));
-                let interfaces = interfaces::of(&adapted.component);
+                let interfaces = interfaces::of(&adapted.component_bytes);
                 let interfaces = interfaces.map_err(|e| Failure::new(e).about(&given))?;
-                (adapted.component.into(), interfaces)
+                (adapted.component_bytes.into(), interfaces)
             }
             Err(InterfacesError::Foreign) => return Err(file::not_wasm_failure(&bytes).about(&given)),
-            Err(error) => return Err(Failure::new(error).fix("rebuild it").about(&given)),
+            Err(error) => return Err(Failure::new(error).fix("rebuild the component").about(&given)),
         };
         Ok(Self { bytes, interfaces, name, notes })
     }
 
-    /// Prints the notes on how the input was processed.
+    /// Prints the notes on how the component was loaded or converted.
     pub fn tell(&self) {
         self.notes.iter().for_each(|note| words::note(note));
     }

@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use wasmparser::{Parser, Payload};
 
 /// The import module name of WASI preview 1.
-pub const PREVIEW_1: &str = "wasi_snapshot_preview1";
+pub const WASI_PREVIEW_1_MODULE: &str = "wasi_snapshot_preview1";
 /// The import module name of the WASI snapshot before preview 1.
-pub const PREVIEW_0: &str = "wasi_unstable";
+pub const WASI_PREVIEW_0_MODULE: &str = "wasi_unstable";
 /// Name prefix of the custom sections that contain the component type. `wasm-tools component embed` uses the
 /// prefix alone, and `wit-bindgen` appends the name of the world.
-const COMPONENT_TYPE: &str = "component-type";
-/// The export that is a command's entry point.
-const START: &str = "_start";
+const COMPONENT_TYPE_SECTION_PREFIX: &str = "component-type";
+/// Name of the export that is a WASI command's entry point.
+const ENTRY_POINT_EXPORT: &str = "_start";
 /// Maximum number of imports listed in an error.
 const LISTED_IMPORTS_MAX: usize = 5;
 
@@ -28,7 +28,7 @@ pub enum ModuleKind {
 
 /// The imports, exports and metadata of a core module.
 #[derive(Debug, Default)]
-pub struct Module {
+pub struct CoreModuleInfo {
     /// The imports, as pairs of module and name.
     pub imports: BTreeSet<(String, String)>,
     exports: BTreeSet<String>,
@@ -44,12 +44,12 @@ const JAVASCRIPT_TOOLCHAINS: &[(&str, ImportMatcher, &str)] = &[
     (
         "wasm-bindgen",
         |module, _| module == "wbg" || module.starts_with("__wbindgen") || module.ends_with("_bg.js"),
-        "build it without wasm-bindgen: `cargo build --release --target wasm32-wasip2`",
+        "build the program without wasm-bindgen: `cargo build --release --target wasm32-wasip2`",
     ),
     (
         "Go for JavaScript (GOOS=js)",
         |module, name| module == "gojs" || (module == "go" && name.contains('.')),
-        "build it for WASI: `GOOS=wasip1 GOARCH=wasm go build -o main.wasm`",
+        "build the program for WASI: `GOOS=wasip1 GOARCH=wasm go build -o main.wasm`",
     ),
     (
         "Emscripten",
@@ -59,11 +59,12 @@ const JAVASCRIPT_TOOLCHAINS: &[(&str, ImportMatcher, &str)] = &[
             (module == "env" && (is_runtime || name.starts_with("invoke_")))
                 || (module == "a" && name.len() <= 2)
         },
-        "build it for WASI with wasi-sdk's clang: `clang --target=wasm32-wasip1 main.c -o main.wasm`",
+        "build the program for WASI with wasi-sdk's clang: `clang --target=wasm32-wasip1 main.c -o \
+         main.wasm`",
     ),
 ];
 
-impl Module {
+impl CoreModuleInfo {
     /// Reads the imports, exports and custom sections of a core module.
     pub fn read(bytes: &[u8]) -> Result<Self, wasmparser::BinaryReaderError> {
         let mut module = Self::default();
@@ -81,7 +82,7 @@ impl Module {
                     }
                 }
                 Payload::CustomSection(section) => {
-                    module.has_component_type |= section.name().starts_with(COMPONENT_TYPE);
+                    module.has_component_type |= section.name().starts_with(COMPONENT_TYPE_SECTION_PREFIX);
                 }
                 _ => {}
             }
@@ -101,12 +102,16 @@ impl Module {
             .fix(fix));
         }
         if self.has_component_type {
-            return Ok(if self.exports.contains(START) { ModuleKind::Program } else { ModuleKind::Library });
+            return Ok(if self.exports.contains(ENTRY_POINT_EXPORT) {
+                ModuleKind::Program
+            } else {
+                ModuleKind::Library
+            });
         }
         let unsupported: Vec<String> = self
             .imports
             .iter()
-            .filter(|(module, _)| module != PREVIEW_1 && module != PREVIEW_0)
+            .filter(|(module, _)| module != WASI_PREVIEW_1_MODULE && module != WASI_PREVIEW_0_MODULE)
             .map(|(module, name)| format!("{module}.{name}"))
             .collect();
         if !unsupported.is_empty() {
@@ -117,16 +122,22 @@ impl Module {
                 "this is a core module, not a component, and has imports that nodes do not provide: \
                  {listed}{more}"
             ))
-            .fix("build it for WASI without these, or as a component: `cargo build --release --target wasm32-wasip2`"));
+            .fix(
+                "build the program for WASI without these imports, or as a component: `cargo build \
+                 --release --target wasm32-wasip2`",
+            ));
         }
-        if self.exports.contains(START) {
+        if self.exports.contains(ENTRY_POINT_EXPORT) {
             return Ok(ModuleKind::Program);
         }
         Err(Failure::new(
             "this is a core module, not a component: it has neither a `main` to run nor an embedded \
              component type",
         )
-        .fix("give it a `main`, or build it as a component: `cargo build --release --target wasm32-wasip2`"))
+        .fix(
+            "add a `main` function, or build the program as a component: `cargo build --release --target \
+             wasm32-wasip2`",
+        ))
     }
 
     fn has_import(&self, matcher: impl Fn(&str, &str) -> bool) -> bool {

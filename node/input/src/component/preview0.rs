@@ -2,15 +2,16 @@
 //! differ in the order of an enum or the layout of a struct, so each is wrapped in the preview 1 adapter to
 //! accept the old ABI.
 
-use super::wrap::Adapter;
+use super::wrap::AdapterPatcher;
 use wasm_encoder::{BlockType, Function, MemArg, ValType};
 
-/// Wraps the functions that differ so that they use the `wasi_unstable` ABI.
-pub fn wrap(adapter: &mut Adapter) {
-    adapter.wrap("fd_seek", seek_wrapper);
-    adapter.wrap("fd_filestat_get", |original| filestat_wrapper(original, 2));
-    adapter.wrap("path_filestat_get", |original| filestat_wrapper(original, 5));
-    adapter.wrap("poll_oneoff", poll_wrapper);
+/// Wraps the adapter functions whose ABI differs between WASI preview 1 and `wasi_unstable`, so that they
+/// accept the `wasi_unstable` ABI.
+pub fn add_preview0_wrappers(adapter: &mut AdapterPatcher) {
+    adapter.wrap_export("fd_seek", seek_wrapper);
+    adapter.wrap_export("fd_filestat_get", |original| filestat_wrapper(original, 2));
+    adapter.wrap_export("path_filestat_get", |original| filestat_wrapper(original, 5));
+    adapter.wrap_export("poll_oneoff", poll_wrapper);
 }
 
 fn mem_arg(offset: u64) -> MemArg {
@@ -28,8 +29,9 @@ fn seek_wrapper(original: u32) -> Function {
     function
 }
 
-/// Wraps `…_filestat_get(…, result)`. The link count has 4 bytes in the old ABI and 8 in preview 1, which
-/// makes the result 8 bytes longer. The wrapper restores the 8 bytes after the caller's buffer.
+/// Builds the wrapper for `fd_filestat_get` or `path_filestat_get`. The link count has 4 bytes in the
+/// `wasi_unstable` ABI and 8 in preview 1, so the preview 1 function writes 8 bytes past the caller's buffer.
+/// The wrapper saves and restores those bytes.
 fn filestat_wrapper(original: u32, params: u32) -> Function {
     let (result, saved_bytes, errno) = (params - 1, params, params + 1);
     let mut function = Function::new([(1, ValType::I64), (1, ValType::I32)]);

@@ -14,18 +14,19 @@ use wasm_encoder::{
 };
 use wasmparser::{DataKind, Operator, Parser, Payload, TypeRef};
 
-const PAGE_BYTES: i32 = 1 << 16;
-/// Number of reserved pages: one for the shims and two for the adapter.
+const WASM_PAGE_BYTES: i32 = 1 << 16;
+/// Number of pages reserved at the start of the program's memory: one for the shims and two for the adapter.
 const RESERVED_PAGES: i32 = 3;
-const OFFSET: i32 = RESERVED_PAGES * PAGE_BYTES;
-/// Number of pages in a 32-bit address space.
-const PAGES_MAX: u64 = 1 << 16;
-/// The export that the adapter calls to allocate its memory.
-const ALLOCATOR: &str = "cabi_realloc_adapter";
+const RELOCATION_OFFSET_BYTES: i32 = RESERVED_PAGES * WASM_PAGE_BYTES;
+/// Number of WebAssembly pages in a 32-bit address space.
+const MEMORY_PAGES_MAX: u64 = 1 << 16;
+/// Name of the export that the adapter calls to allocate its memory.
+const ADAPTER_ALLOCATOR_EXPORT: &str = "cabi_realloc_adapter";
 
-/// Relocates a program, which must import only WASI functions. Returns `None` if the program already exports
-/// an allocator for the adapter, or has a layout that no toolchain produces.
-pub fn program(bytes: &[u8]) -> Option<Vec<u8>> {
+/// Rewrites a program so that its data lies above the pages reserved for the adapter. The program must import
+/// only WASI functions. Returns `None` if the program already exports an allocator for the adapter, or has a
+/// layout that no toolchain produces.
+pub fn relocate_program(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut module = wasm_encoder::Module::new();
     Relocator::read(bytes)?.parse_core_module(&mut module, Parser::new(0), bytes).ok()?;
     Some(module.finish())
@@ -35,15 +36,15 @@ pub fn program(bytes: &[u8]) -> Option<Vec<u8>> {
 /// order, followed by the allocator.
 #[derive(Default)]
 struct Relocator {
-    /// The number of parameters of each type.
+    /// The number of parameters of each function type, by type index.
     param_counts: Vec<u32>,
     /// The name and the type of each imported function.
     imports: Vec<(String, u32)>,
-    /// The type of each function that the module defines.
-    functions: Vec<u32>,
+    /// The type index of each function that the module defines.
+    function_type_indices: Vec<u32>,
 }
 
-/// The module cannot be relocated.
+/// The error returned when a module's layout prevents relocation.
 #[derive(Debug)]
 struct UnsupportedLayout;
 
@@ -67,7 +68,8 @@ impl Relocator {
                     }
                 }
                 Payload::FunctionSection(section) => {
-                    module.functions = section.into_iter().map(|ty| ty.ok()).collect::<Option<_>>()?;
+                    module.function_type_indices =
+                        section.into_iter().map(|ty| ty.ok()).collect::<Option<_>>()?;
                 }
                 Payload::MemorySection(section) => memories = section.count(),
                 Payload::ExportSection(section) => {
@@ -84,12 +86,15 @@ impl Relocator {
         let imports = |name: String| module.imports.iter().any(|(import, _)| *import == name);
         let imports_sizes =
             |prefix| !imports(format!("{prefix}_get")) || imports(format!("{prefix}_sizes_get"));
-        (imports_sizes("args") && imports_sizes("environ") && memories == 1 && !module.functions.is_empty())
-            .then_some(module)
+        (imports_sizes("args")
+            && imports_sizes("environ")
+            && memories == 1
+            && !module.function_type_indices.is_empty())
+        .then_some(module)
     }
 
     fn first_shim_index(&self) -> u32 {
-        (self.imports.len() + self.functions.len()) as u32
+        (self.imports.len() + self.function_type_indices.len()) as u32
     }
 
     fn param_count(&self, ty: u32) -> Result<u32> {
@@ -122,9 +127,13 @@ impl Relocator {
                     continue;
                 }
                 Operator::MemoryCopy { .. } | Operator::MemoryFill { .. } | Operator::MemoryInit { .. } => {
-                    code.local_set(third).local_set(second).i32_const(OFFSET).i32_add().local_get(second);
+                    code.local_set(third)
+                        .local_set(second)
+                        .i32_const(RELOCATION_OFFSET_BYTES)
+                        .i32_add()
+                        .local_get(second);
                     if matches!(operator, Operator::MemoryCopy { .. }) {
-                        code.i32_const(OFFSET).i32_add();
+                        code.i32_const(RELOCATION_OFFSET_BYTES).i32_add();
                     }
                     code.local_get(third);
                 }
@@ -144,7 +153,7 @@ impl Reencode for Relocator {
     }
 
     fn mem_arg(&mut self, arg: wasmparser::MemArg) -> Result<MemArg> {
-        let offset = arg.offset.saturating_add(OFFSET as u64).min(u32::MAX.into());
+        let offset = arg.offset.saturating_add(RELOCATION_OFFSET_BYTES as u64).min(u32::MAX.into());
         Ok(MemArg { offset, ..utils::mem_arg(self, arg)? })
     }
 
@@ -152,7 +161,7 @@ impl Reencode for Relocator {
         if ty.memory64 || ty.page_size_log2.is_some() {
             return Err(Error::UserError(UnsupportedLayout));
         }
-        let add_reserved = |pages: u64| pages.saturating_add(RESERVED_PAGES as u64).min(PAGES_MAX);
+        let add_reserved = |pages: u64| pages.saturating_add(RESERVED_PAGES as u64).min(MEMORY_PAGES_MAX);
         Ok(MemoryType {
             minimum: add_reserved(ty.initial),
             maximum: ty.maximum.map(add_reserved),
@@ -170,7 +179,7 @@ impl Reencode for Relocator {
         };
         section.active(
             *memory_index,
-            &ConstExpr::i32_const(value.wrapping_add(OFFSET)),
+            &ConstExpr::i32_const(value.wrapping_add(RELOCATION_OFFSET_BYTES)),
             data.data.iter().copied(),
         );
         Ok(())
@@ -205,7 +214,11 @@ impl Reencode for Relocator {
         section: wasmparser::ExportSectionReader<'_>,
     ) -> Result {
         utils::parse_export_section(self, exports, section)?;
-        exports.export(ALLOCATOR, ExportKind::Func, self.first_shim_index() + self.imports.len() as u32);
+        exports.export(
+            ADAPTER_ALLOCATOR_EXPORT,
+            ExportKind::Func,
+            self.first_shim_index() + self.imports.len() as u32,
+        );
         Ok(())
     }
 
@@ -214,18 +227,18 @@ impl Reencode for Relocator {
         code: &mut CodeSection,
         section: wasmparser::CodeSectionReader<'_>,
     ) -> Result {
-        for (ty, body) in self.functions.clone().into_iter().zip(section) {
+        for (ty, body) in self.function_type_indices.clone().into_iter().zip(section) {
             code.function(&self.relocate_function(ty, &body?)?);
         }
         for (index, (name, ty)) in (0..).zip(&self.imports) {
             code.function(&shims::build_shim(name, index, self.param_count(*ty)?));
         }
-        code.function(&shims::allocator());
+        code.function(&shims::build_allocator());
         Ok(())
     }
 
-    /// Copies a custom section. Names stay valid, but debug information and code hints would point to the
-    /// wrong instructions and are dropped.
+    /// Copies a custom section, unless it contains debug information or code hints, which would point to the
+    /// wrong instructions after relocation. The name section stays valid.
     fn parse_custom_section(
         &mut self,
         module: &mut wasm_encoder::Module,

@@ -1,6 +1,6 @@
 //! Tests which core modules can be adapted into components, and the errors reported for the others.
 
-use super::adapt::adapt;
+use super::adapt::adapt_core_module;
 use super::unmet::{self, Role};
 use super::{Component, interfaces};
 use std::path::PathBuf;
@@ -29,8 +29,8 @@ fn module_with_imports(imports: &[(&str, &str)], export: &str) -> Vec<u8> {
 fn adapting_a_module_is_deterministic() {
     for name in ["word-count", "unstable-snapshot"] {
         let module = read_guest(name);
-        let component = adapt(&module).unwrap().component;
-        assert_eq!(adapt(&module).unwrap().component, component, "{name}");
+        let component = adapt_core_module(&module).unwrap().component_bytes;
+        assert_eq!(adapt_core_module(&module).unwrap().component_bytes, component, "{name}");
         let interfaces = interfaces::of(&component).unwrap();
         assert!(interfaces.is_command(), "{interfaces:?}");
         assert!(interfaces.of_others().next().is_none(), "{interfaces:?}");
@@ -50,13 +50,14 @@ fn error_for_an_unsupported_module_names_its_toolchain_and_a_fix() {
         (&[("wasi", "thread-spawn")], "has imports that nodes do not provide: wasi.thread-spawn"),
         (&[("wasi_snapshot_preview1", "sock_open")], "sock_open"),
     ] {
-        let message = adapt(&module_with_imports(imports, "_start"))
+        let message = adapt_core_module(&module_with_imports(imports, "_start"))
             .map(|adapted| adapted.module_description)
             .unwrap_err()
             .to_string();
         assert!(message.contains(expected) && message.contains("fix:"), "{imports:?}: {message}");
     }
-    let library = adapt(&module_with_imports(&[("wasi_snapshot_preview1", "sched_yield")], "work"));
+    let library =
+        adapt_core_module(&module_with_imports(&[("wasi_snapshot_preview1", "sched_yield")], "work"));
     let message = library.map(|adapted| adapted.module_description).unwrap_err().to_string();
     assert!(message.contains("neither a `main` to run nor an embedded component type"), "{message}");
 }
@@ -90,10 +91,10 @@ fn corrupt_module_is_rejected_or_adapts_to_a_readable_component() {
         for bit in [0, 3, 7] {
             let mut damaged = module.clone();
             damaged[at] ^= 1 << bit;
-            if let Ok(adapted) = adapt(&damaged) {
-                interfaces::of(&adapted.component).unwrap();
+            if let Ok(adapted) = adapt_core_module(&damaged) {
+                interfaces::of(&adapted.component_bytes).unwrap();
             }
         }
-        let _ = adapt(&module[..at]);
+        let _ = adapt_core_module(&module[..at]);
     }
 }

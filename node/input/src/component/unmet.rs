@@ -18,7 +18,7 @@ pub enum Role<'a> {
         /// Whether the service is exclusive work, so that each replica runs on at most one node.
         exclusive: bool,
     },
-    /// A job's program.
+    /// The program of a job, which has neither links nor topics.
     Job,
 }
 
@@ -42,15 +42,16 @@ pub fn check_granted(component: &Component, role: Role<'_>, granted: &[Lacking])
     if reasons.is_empty() {
         return Ok(());
     }
-    let descriptions = reasons.iter().map(|(reason, names)| format!("{} ({reason})", format_names(names)));
+    let descriptions =
+        reasons.iter().map(|(reason, names)| format!("{} ({reason})", format_import_names(names)));
     Err(Failure::new(format!(
         "the component cannot start because it imports {}",
         descriptions.collect::<Vec<_>>().join("; ")
     )))
 }
 
-/// Returns a warning if the node's version differs from this program's version, against which imports are
-/// checked.
+/// Returns a warning if the node's version differs from this program's version. Imports are checked against
+/// this program's version, so the node may provide different interfaces.
 pub fn other_version(node_version: &str) -> Option<String> {
     let own_version = env!("CARGO_PKG_VERSION");
     (node_version != own_version).then(|| {
@@ -63,12 +64,13 @@ pub fn other_version(node_version: &str) -> Option<String> {
 fn unmet_reason(import: &UnmetImport, role: Role<'_>) -> String {
     match (&import.lacks, role) {
         (Lacking::Link | Lacking::Topics, Role::Job) => {
-            "jobs have neither links nor topics: build the program without it, or deploy it as a service"
+            "jobs have neither links nor topics: build the program without this import, or deploy it as a \
+             service"
                 .to_owned()
         }
         (Lacking::Data, Role::Job) => {
-            "its manifest declares no store: add `uses: { keyvalue: { default: memory } }` to a manifest of \
-             `kind: Jobs`"
+            "the job's manifest declares no store: add `uses: { keyvalue: { default: memory } }` to a \
+             manifest of `kind: Jobs`"
                 .to_owned()
         }
         // Use the import's own message, without the import name that it starts with.
@@ -80,7 +82,7 @@ fn unmet_reason(import: &UnmetImport, role: Role<'_>) -> String {
     }
 }
 
-fn format_names(names: &[&str]) -> String {
+fn format_import_names(names: &[&str]) -> String {
     let more = names.len().saturating_sub(LISTED_IMPORTS_MAX);
     let listed = names[..names.len().min(LISTED_IMPORTS_MAX)].join(", ");
     if more == 0 { listed } else { format!("{listed} and {more} more") }

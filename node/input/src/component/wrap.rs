@@ -6,17 +6,17 @@ use wasm_encoder::{CodeSection, ExportSection, Function, FunctionSection};
 use wasmparser::{ExternalKind, Parser, Payload, TypeRef};
 
 /// The WASI preview 1 adapter module, and the wrapper functions to add to it.
-pub struct Adapter<'a> {
-    module: &'a [u8],
+pub struct AdapterPatcher<'a> {
+    original_module: &'a [u8],
     /// The type index of each function. The wrappers come last.
-    types: Vec<u32>,
+    function_type_indices: Vec<u32>,
     /// The function index of each export. For a wrapped export, this is the outermost wrapper.
-    exports: BTreeMap<&'a str, u32>,
+    function_index_by_export: BTreeMap<&'a str, u32>,
     /// The type index and body of each wrapper.
     wrappers: Vec<(u32, Function)>,
 }
 
-impl<'a> Adapter<'a> {
+impl<'a> AdapterPatcher<'a> {
     pub fn read(module: &'a [u8]) -> wasmparser::Result<Self> {
         let (mut types, mut exports) = (Vec::new(), BTreeMap::new());
         for payload in Parser::new(0).parse_all(module) {
@@ -44,32 +44,37 @@ impl<'a> Adapter<'a> {
                 _ => {}
             }
         }
-        Ok(Self { module, types, exports, wrappers: Vec::new() })
+        Ok(Self {
+            original_module: module,
+            function_type_indices: types,
+            function_index_by_export: exports,
+            wrappers: Vec::new(),
+        })
     }
 
     /// Returns the index of the exported function `name`.
-    pub fn function(&self, name: &str) -> Option<u32> {
-        self.exports.get(name).copied()
+    pub fn exported_function_index(&self, name: &str) -> Option<u32> {
+        self.function_index_by_export.get(name).copied()
     }
 
     /// Replaces the export `name` with a wrapper of the same type. `body` builds the wrapper from the index
     /// of the wrapped function. Does nothing if there is no such export.
-    pub fn wrap(&mut self, name: &str, body: impl FnOnce(u32) -> Function) {
-        let Some(index) = self.exports.get_mut(name) else { return };
-        let ty = self.types[*index as usize];
+    pub fn wrap_export(&mut self, name: &str, body: impl FnOnce(u32) -> Function) {
+        let Some(index) = self.function_index_by_export.get_mut(name) else { return };
+        let ty = self.function_type_indices[*index as usize];
         self.wrappers.push((ty, body(*index)));
-        *index = self.types.len() as u32;
-        self.types.push(ty);
+        *index = self.function_type_indices.len() as u32;
+        self.function_type_indices.push(ty);
     }
 
     pub fn finish(mut self) -> Result<Vec<u8>, Error> {
-        let (original, mut module) = (self.module, wasm_encoder::Module::new());
+        let (original, mut module) = (self.original_module, wasm_encoder::Module::new());
         self.parse_core_module(&mut module, Parser::new(0), original)?;
         Ok(module.finish())
     }
 }
 
-impl Reencode for Adapter<'_> {
+impl Reencode for AdapterPatcher<'_> {
     type Error = std::convert::Infallible;
 
     fn parse_function_section(
@@ -89,7 +94,7 @@ impl Reencode for Adapter<'_> {
         exports: &mut ExportSection,
         export: wasmparser::Export<'_>,
     ) -> Result<(), Error> {
-        let index = self.function(export.name).unwrap_or(export.index);
+        let index = self.exported_function_index(export.name).unwrap_or(export.index);
         utils::parse_export(self, exports, wasmparser::Export { index, ..export })
     }
 

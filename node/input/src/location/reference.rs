@@ -11,14 +11,14 @@ const TAG_BYTES_MAX: usize = 128;
 /// Maximum length of a registry's host name and port.
 const REGISTRY_BYTES_MAX: usize = 262;
 /// Number of hexadecimal digits in a SHA-256 digest.
-const DIGEST_DIGITS: usize = 64;
+const DIGEST_HEX_DIGITS: usize = 64;
 
-/// The default registry.
+/// Host name of Docker Hub, the default registry.
 const DOCKER_HUB: &str = "docker.io";
 /// Other host names of Docker Hub.
 const DOCKER_HUB_ALIASES: &[&str] = &["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
-/// The scheme that some tools put before a reference. It prevents the reference from being mistaken for a
-/// path.
+/// The URL scheme that some tools put before an image reference. The scheme prevents the reference from being
+/// mistaken for a path.
 pub const IMAGE_SCHEME: &str = "oci://";
 /// The tag used when a reference has neither a tag nor a digest.
 const DEFAULT_TAG: &str = "latest";
@@ -28,9 +28,9 @@ const DEFAULT_TAG: &str = "latest";
 pub struct Reference {
     /// The registry's host, with its port if one was given.
     pub registry: String,
-    /// The name within the registry: `team/app`.
+    /// The repository name within the registry, such as `team/app`.
     pub repository: String,
-    /// The tag. It is only informational if there is also a digest.
+    /// The image's tag. If the reference also has a digest, the tag is only informational.
     pub tag: Option<String>,
     /// The digest: `sha256:` followed by 64 hexadecimal digits.
     pub digest: Option<String>,
@@ -54,7 +54,7 @@ impl Reference {
 
     /// Returns whether the registry's host is a loopback address or a `localhost` name.
     pub fn is_on_loopback(&self) -> bool {
-        let host = host_of(&self.registry);
+        let host = registry_host(&self.registry);
         let is_local = host.eq_ignore_ascii_case("localhost") || host.to_lowercase().ends_with(".localhost");
         is_local || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
     }
@@ -95,10 +95,10 @@ impl FromStr for Reference {
     fn from_str(text: &str) -> Result<Self, ReferenceError> {
         let text = text.strip_prefix(IMAGE_SCHEME).unwrap_or(text);
         if let Some((scheme @ ("http" | "https" | "docker"), _)) = text.split_once("://") {
-            return Err(ReferenceError::Malformed(format!("begins with {scheme}://: leave that out")));
+            return Err(ReferenceError::Malformed(format!("begins with {scheme}://: remove that prefix")));
         }
         let (registry, rest) = match text.split_once('/') {
-            Some((first, rest)) if is_registry(first) => (canonical_registry(first), rest),
+            Some((first, rest)) if is_registry_host(first) => (canonical_registry(first), rest),
             // A two-part name with a tag or digest but no host refers to Docker Hub.
             Some((_, rest)) if rest.contains([':', '@']) && !text.starts_with(['.', '/', '~']) => {
                 (DOCKER_HUB.to_owned(), text)
@@ -112,7 +112,8 @@ impl FromStr for Reference {
         };
         if let Some(digest) = digest.as_deref().filter(|digest| !is_digest(digest)) {
             return malformed(format!(
-                "has the digest {:?}: write sha256: and {DIGEST_DIGITS} lowercase hexadecimal digits",
+                "has the invalid digest {:?}: write sha256: and {DIGEST_HEX_DIGITS} lowercase hexadecimal \
+                 digits",
                 truncate_input(digest)
             ));
         }
@@ -120,16 +121,17 @@ impl FromStr for Reference {
             Some((name, tag)) => (name, Some(tag.to_owned())),
             None => (rest, None),
         };
-        if let Some(tag) = tag.as_deref().filter(|tag| !is_tag(tag)) {
+        if let Some(tag) = tag.as_deref().filter(|tag| !is_valid_tag(tag)) {
             return malformed(format!(
-                "has the tag {:?}: 1 to {TAG_BYTES_MAX} letters, digits, '_', '.' and '-' are allowed",
+                "has the invalid tag {:?}: 1 to {TAG_BYTES_MAX} letters, digits, '_', '.' and '-' are \
+                 allowed",
                 truncate_input(tag)
             ));
         }
-        if !is_repository(name) {
+        if !is_valid_repository_name(name) {
             return malformed(format!(
-                "has the name {:?}: lowercase letters and digits are allowed, with '.', '_', '-' and '/' \
-                 between them",
+                "has the invalid name {:?}: lowercase letters and digits are allowed, with '.', '_', '-' \
+                 and '/' between them",
                 truncate_input(name)
             ));
         }
@@ -144,9 +146,9 @@ impl FromStr for Reference {
 }
 
 /// Returns whether the first segment of a reference is a registry: it has a dot or a port, or is `localhost`.
-fn is_registry(text: &str) -> bool {
-    let host = host_of(text);
-    let port = &text[host_end(text)..];
+fn is_registry_host(text: &str) -> bool {
+    let host = registry_host(text);
+    let port = &text[host_end_index(text)..];
     let is_port = port.strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok());
     let is_address = text.starts_with('[') && host.parse::<IpAddr>().is_ok();
     let is_name = !host.is_empty()
@@ -159,15 +161,15 @@ fn is_registry(text: &str) -> bool {
 }
 
 /// Returns the index at which the host ends in `host:port` or `[address]:port`.
-fn host_end(registry: &str) -> usize {
+fn host_end_index(registry: &str) -> usize {
     match registry.strip_prefix('[').and_then(|rest| rest.find(']')) {
         Some(length) => length + 2,
         None => registry.find(':').unwrap_or(registry.len()),
     }
 }
 
-fn host_of(registry: &str) -> &str {
-    let host = &registry[..host_end(registry)];
+fn registry_host(registry: &str) -> &str {
+    let host = &registry[..host_end_index(registry)];
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
@@ -178,17 +180,17 @@ fn canonical_registry(registry: &str) -> String {
 
 pub(crate) fn is_digest(text: &str) -> bool {
     let is_hex = |b: u8| b.is_ascii_digit() || (b'a'..=b'f').contains(&b);
-    text.strip_prefix("sha256:").is_some_and(|hex| hex.len() == DIGEST_DIGITS && hex.bytes().all(is_hex))
+    text.strip_prefix("sha256:").is_some_and(|hex| hex.len() == DIGEST_HEX_DIGITS && hex.bytes().all(is_hex))
 }
 
-fn is_tag(text: &str) -> bool {
+fn is_valid_tag(text: &str) -> bool {
     let is_word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
     text.len() <= TAG_BYTES_MAX
         && text.bytes().next().is_some_and(is_word)
         && text.bytes().all(|b| is_word(b) || b".-".contains(&b))
 }
 
-fn is_repository(text: &str) -> bool {
+fn is_valid_repository_name(text: &str) -> bool {
     let is_lower_alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let is_part = |part: &str| {
         part.bytes().next().is_some_and(is_lower_alphanumeric)

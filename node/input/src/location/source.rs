@@ -5,12 +5,12 @@ use orbweave_failure::Failure;
 use std::path::{Path, PathBuf};
 
 /// File extensions of components and modules.
-const FILE_EXTENSIONS: &[&str] = &["wasm", "wat"];
+const WASM_FILE_EXTENSIONS: &[&str] = &["wasm", "wat"];
 
 /// The location of a component.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
-    /// A file.
+    /// A local file.
     File(PathBuf),
     /// An image in a registry.
     Registry(Reference),
@@ -28,8 +28,8 @@ impl Source {
                 "{text} is a web address, and components cannot be loaded from web addresses"
             ))
             .fix(
-                "download it and specify the file, or specify an image in a registry: \
-                     registry.example/team/app:1.2",
+                "download the component and specify the file, or specify an image in a registry: \
+                 registry.example/team/app:1.2",
             ));
         }
         if let Some(path) = text.strip_prefix("file://") {
@@ -48,7 +48,8 @@ impl Source {
     }
 }
 
-/// Resolves the component of a manifest in `dir`. A path is joined to `dir`; an image reference is not.
+/// Resolves the component location `given` from a manifest in the directory `dir`. A file path is joined to
+/// `dir`; an image reference is not.
 pub fn within(dir: &Path, given: &Path) -> PathBuf {
     let file = dir.join(given);
     let text = given.to_string_lossy();
@@ -77,14 +78,15 @@ fn looks_like_path(dir: &Path, given: &Path) -> bool {
     let last = text.rsplit('/').next().unwrap_or_default();
     let extension = last.rsplit_once('.').map(|(_, extension)| extension.to_lowercase());
     let is_file_name = !last.contains([':', '@'])
-        && extension.is_some_and(|extension| FILE_EXTENSIONS.contains(&extension.as_str()));
+        && extension.is_some_and(|extension| WASM_FILE_EXTENSIONS.contains(&extension.as_str()));
     let starts_with_dir = given.components().next().is_some_and(|first| dir.join(first).is_dir());
     text.starts_with(['.', '/', '~']) || is_file_name || starts_with_dir
 }
 
 fn missing_file_failure(given: &Path, is_reference: bool) -> Failure {
     let text = given.display().to_string();
-    let path_fix = "build it, or correct the path: in a manifest it is relative to the manifest's directory";
+    let path_fix = "build the component, or correct the path: in a manifest, the path is relative to the manifest's \
+         directory";
     let fix = if let Some(fix) = windows_path_fix(&text).or_else(|| capitalization_fix(given)) {
         fix
     } else if is_reference && !text.contains(':') {

@@ -26,7 +26,7 @@ pub struct Application {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub enum ApplicationKind {
-    /// A group of services.
+    /// A group of services that are deployed together.
     Application,
 }
 
@@ -36,7 +36,7 @@ pub enum ApplicationKind {
 pub struct ApplicationSpec {
     /// The application's services, by name. Each becomes a workload called `APPLICATION-NAME`. Services of
     /// the same application can refer to each other by `NAME` alone.
-    #[serde(deserialize_with = "super::types::components")]
+    #[serde(deserialize_with = "super::types::deserialize_components")]
     #[schemars(with = "BTreeMap<String, ServiceSpec>", extend("minProperties" = 1, "maxProperties" = field::COMPONENTS_MAX))]
     pub components: BTreeMap<WorkloadName, ServiceSpec>,
 }

@@ -5,17 +5,17 @@ use super::tree::Place;
 use std::borrow::Cow;
 use std::fmt;
 
-/// A character that is probably unintended, and its position.
+/// A character that looks like another one and was probably not intended, with its position in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Confusable {
-    pub(super) place: Place,
+pub(super) struct ConfusableChar {
+    pub(super) position: Place,
     pub(super) character: char,
 }
 
 /// Non-Latin letters that look like Latin ones.
 const LATIN_LOOKALIKES: &str = "аеорсухіјѕԁһԛԝАВЕЅІЈКМНОРСТХУΑΒΕΖΗΙΚΜΝΟΡΤΥΧο";
 
-impl Confusable {
+impl ConfusableChar {
     /// Finds the first confusable character in the source text of a key or value that starts at `start`.
     pub(super) fn find_in_value(start: Place, source: &str) -> Option<Self> {
         let is_latin = |c: char| c.is_ascii_alphabetic();
@@ -40,7 +40,7 @@ impl Confusable {
         let (at, character) = source.char_indices().find(|(at, c)| {
             !c.is_ascii() && is_confusable(&source[..*at], *c, &source[at + c.len_utf8()..])
         })?;
-        Some(Self { place: start.after(&source[..at]), character })
+        Some(Self { position: start.advanced_by(&source[..at]), character })
     }
 
     /// Returns whether the character is invisible.
@@ -49,7 +49,7 @@ impl Confusable {
     }
 }
 
-impl fmt::Display for Confusable {
+impl fmt::Display for ConfusableChar {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, intended) = lookup_confusable(self.character)
             .unwrap_or(("a letter of another alphabet", "a Latin letter".into()));
@@ -68,7 +68,7 @@ impl fmt::Display for Confusable {
 
 /// Replaces each confusable space or punctuation character in `text` with its ASCII equivalent, and removes
 /// invisible ones.
-pub(super) fn normalize(text: &str) -> String {
+pub(super) fn replace_confusables(text: &str) -> String {
     text.chars()
         .map(|c| lookup_confusable(c).map_or_else(|| c.to_string().into(), |(_, intended)| intended))
         .collect()
@@ -125,16 +125,16 @@ mod tests {
             ('：', "a full-width colon (U+FF1A): write : and a space"),
             ('е', "a letter of another alphabet (U+0435): write a Latin letter"),
         ] {
-            let confusable = Confusable::find_in_value(START, &format!("\"é\nx{character}y\"")).unwrap();
+            let confusable = ConfusableChar::find_in_value(START, &format!("\"é\nx{character}y\"")).unwrap();
             assert_eq!(
-                (confusable.place, confusable.to_string().as_str()),
+                (confusable.position, confusable.to_string().as_str()),
                 (Place { line: 3, column: 2 }, expected)
             );
-            let confusable = Confusable::find_in_value(START, &format!("x{character}")).unwrap();
-            assert_eq!(confusable.place, Place { line: 2, column: 6 });
+            let confusable = ConfusableChar::find_in_value(START, &format!("x{character}")).unwrap();
+            assert_eq!(confusable.position, Place { line: 2, column: 6 });
         }
         assert_eq!(
-            Confusable::find_in_value(START, "Привет, où"),
+            ConfusableChar::find_in_value(START, "Привет, où"),
             None,
             "whole words in another alphabet are accepted"
         );

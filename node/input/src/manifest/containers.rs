@@ -2,7 +2,9 @@
 
 use super::field;
 use super::quantity::Memory;
-use super::uses::{NAME_PATTERN, address, invalid_name_message, secret};
+use super::uses::{
+    RESOURCE_NAME_PATTERN, deserialize_address, deserialize_secret_name, invalid_name_message,
+};
 use orbweave_core::object::{CONTAINER_BYTES, CONTAINER_BYTES_MAX};
 use orbweave_model::provider_url::S3Address;
 use orbweave_model::uses::{CONTAINERS_MAX, ContainerUse, is_plain_name};
@@ -15,10 +17,10 @@ use std::fmt;
 /// Maximum length of the name that an operator gives a directory. The name becomes part of a node label.
 pub const DIR_NAME_BYTES_MAX: usize = 40;
 
-/// Minimum size limit of a `mesh` container.
+/// Smallest size limit that a manifest may set for a `mesh` container.
 const CONTAINER_BYTES_MIN: u64 = 1 << 20;
 
-const SYNTAX_HELP: &str =
+const CONTAINER_SYNTAX_HELP: &str =
     "write `mesh`, `{ mesh: 1Gi }`, `{ folder: NAME }`, or `{ s3: \"https://s3.example.com/BUCKET\" }`";
 
 /// The backend of an object container.
@@ -28,19 +30,19 @@ pub enum ContainerSource {
     /// `mesh`: stored on the mesh's nodes and shared by all replicas. `{ mesh: 4Gi }` sets its size limit.
     #[schemars(schema_with = "mesh_schema")]
     Mesh(Memory),
-    /// A directory on the node.
+    /// A directory on the node, which stores the container's objects.
     Folder(Folder),
     /// A bucket on an S3-compatible server.
     Bucket(Bucket),
 }
 
-/// A directory on the node.
+/// A directory on the node that stores a container's objects.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Folder {
     /// The directory's name, as set by `--allow-folder NAME=PATH`. The component runs only on nodes that have
     /// this directory.
-    #[schemars(regex(pattern = NAME_PATTERN), length(max = DIR_NAME_BYTES_MAX))]
+    #[schemars(regex(pattern = RESOURCE_NAME_PATTERN), length(max = DIR_NAME_BYTES_MAX))]
     pub folder: String,
 }
 
@@ -53,11 +55,11 @@ pub struct Bucket {
     pub s3: String,
     /// The bucket's region, if the host name does not include it [default: us-east-1].
     #[serde(default)]
-    #[schemars(regex(pattern = NAME_PATTERN))]
+    #[schemars(regex(pattern = RESOURCE_NAME_PATTERN))]
     pub region: Option<String>,
     /// The name of the secret that holds the credentials, created with `orbweave secret set NAME`.
     #[serde(default)]
-    #[schemars(regex(pattern = NAME_PATTERN))]
+    #[schemars(regex(pattern = RESOURCE_NAME_PATTERN))]
     pub secret: Option<String>,
 }
 
@@ -92,15 +94,15 @@ impl ContainerSource {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct ContainerFields {
-    #[serde(default, deserialize_with = "mesh")]
+    #[serde(default, deserialize_with = "deserialize_mesh_size")]
     mesh: Option<Memory>,
-    #[serde(default, deserialize_with = "folder")]
+    #[serde(default, deserialize_with = "deserialize_dir_name")]
     folder: Option<String>,
-    #[serde(default, deserialize_with = "s3")]
+    #[serde(default, deserialize_with = "deserialize_s3_url")]
     s3: Option<String>,
-    #[serde(default, deserialize_with = "region")]
+    #[serde(default, deserialize_with = "deserialize_region")]
     region: Option<String>,
-    #[serde(default, deserialize_with = "secret")]
+    #[serde(default, deserialize_with = "deserialize_secret_name")]
     secret: Option<String>,
     // Listed so that they get a specific error message: see `sharing`.
     shared: Option<IgnoredAny>,
@@ -122,14 +124,14 @@ impl<'de> Deserialize<'de> for ContainerSource {
                 match text {
                     "mesh" => Ok(ContainerSource::Mesh(Memory(CONTAINER_BYTES))),
                     // Do not echo the text, which may be a URL with a password.
-                    _ => Err(E::custom(SYNTAX_HELP)),
+                    _ => Err(E::custom(CONTAINER_SYNTAX_HELP)),
                 }
             }
 
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<ContainerSource, A::Error> {
                 let fields = ContainerFields::deserialize(serde::de::value::MapAccessDeserializer::new(map))?;
                 if fields.shared.is_some() || fields.across_zones.is_some() {
-                    return Err(A::Error::custom(field::ONLY_FOR_SERVICES));
+                    return Err(A::Error::custom(field::SHARING_ONLY_FOR_SERVICES_MESSAGE));
                 }
                 match fields {
                     ContainerFields {
@@ -151,7 +153,7 @@ impl<'de> Deserialize<'de> for ContainerSource {
                     ContainerFields { mesh: None, folder: None, s3: Some(s3), region, secret, .. } => {
                         Ok(ContainerSource::Bucket(Bucket { s3, region, secret }))
                     }
-                    _ => Err(A::Error::custom(SYNTAX_HELP)),
+                    _ => Err(A::Error::custom(CONTAINER_SYNTAX_HELP)),
                 }
             }
         }
@@ -161,7 +163,7 @@ impl<'de> Deserialize<'de> for ContainerSource {
 }
 
 /// Deserializes and validates `uses.blobstore`.
-pub(super) fn blobstore<'de, D: Deserializer<'de>>(
+pub(super) fn deserialize_blobstore<'de, D: Deserializer<'de>>(
     d: D,
 ) -> Result<BTreeMap<String, ContainerSource>, D::Error> {
     let containers = BTreeMap::<String, ContainerSource>::deserialize(d)?;
@@ -182,7 +184,7 @@ pub fn is_folder_name(name: &str) -> bool {
     is_plain_name(name) && name.len() <= DIR_NAME_BYTES_MAX
 }
 
-fn mesh<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Memory>, D::Error> {
+fn deserialize_mesh_size<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Memory>, D::Error> {
     let Some(text) = Option::<String>::deserialize(d)? else { return Ok(None) };
     let size = Memory::any(&text).map_err(D::Error::custom)?;
     // The minimum catches sizes whose unit was forgotten.
@@ -193,7 +195,7 @@ fn mesh<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Memory>, D::Error> {
     Err(D::Error::custom(format!("the size of a `mesh` container must be {min} to {max}, but is {size}")))
 }
 
-fn folder<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
+fn deserialize_dir_name<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
     match Option::<String>::deserialize(d)? {
         Some(name) if !is_folder_name(&name) => Err(D::Error::custom(
             "not a valid directory name: use the name that the node's operator assigned, as in \
@@ -203,11 +205,11 @@ fn folder<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
     }
 }
 
-fn s3<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
-    address::<S3Address, D>(d)
+fn deserialize_s3_url<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
+    deserialize_address::<S3Address, D>(d)
 }
 
-fn region<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
+fn deserialize_region<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
     match Option::<String>::deserialize(d)? {
         Some(name) if !is_plain_name(&name) => Err(D::Error::custom(invalid_name_message(&name, "region"))),
         name => Ok(name),

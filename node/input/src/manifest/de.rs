@@ -1,16 +1,16 @@
 //! A serde deserializer for the YAML tree. Errors include the field, line and column.
 
 use super::error::ManifestError;
-use super::tree::{Key, Node, Value};
+use super::tree::{YamlKey, YamlNode, YamlValue};
 use serde::de::value::StrDeserializer;
 use serde::de::{self, DeserializeSeed, IntoDeserializer, Visitor};
 
 /// Deserializes a value from a tree node.
-pub(super) fn from_node<T: de::DeserializeOwned>(node: &Node) -> Result<T, ManifestError> {
+pub(super) fn deserialize_node<T: de::DeserializeOwned>(node: &YamlNode) -> Result<T, ManifestError> {
     T::deserialize(NodeDeserializer(node)).map_err(|e| e.at_node(node))
 }
 
-struct NodeDeserializer<'a>(&'a Node);
+struct NodeDeserializer<'a>(&'a YamlNode);
 
 impl NodeDeserializer<'_> {
     fn type_error(&self, expected: &str) -> ManifestError {
@@ -18,7 +18,7 @@ impl NodeDeserializer<'_> {
     }
 }
 
-macro_rules! whole_numbers {
+macro_rules! impl_deserialize_integers {
     ($($method:ident $visit:ident $type:ty),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ManifestError> {
             match self.0.text().and_then(|text| text.parse::<$type>().ok()) {
@@ -39,10 +39,10 @@ impl<'de> de::Deserializer<'de> for NodeDeserializer<'_> {
     // Used only by the few types that accept either a string or a map.
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ManifestError> {
         match &self.0.value {
-            Value::Null => visitor.visit_unit(),
-            Value::Scalar(text, _) => visitor.visit_str(text),
-            Value::List(_) => self.deserialize_seq(visitor),
-            Value::Map(_) => self.deserialize_map(visitor),
+            YamlValue::Null => visitor.visit_unit(),
+            YamlValue::Scalar(text, _) => visitor.visit_str(text),
+            YamlValue::List(_) => self.deserialize_seq(visitor),
+            YamlValue::Map(_) => self.deserialize_map(visitor),
         }
     }
 
@@ -60,14 +60,14 @@ impl<'de> de::Deserializer<'de> for NodeDeserializer<'_> {
         }
     }
 
-    whole_numbers!(
+    impl_deserialize_integers!(
         deserialize_u8 visit_u8 u8, deserialize_u16 visit_u16 u16,
         deserialize_u32 visit_u32 u32, deserialize_u64 visit_u64 u64
     );
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ManifestError> {
         match &self.0.value {
-            Value::Scalar(text, _) => visitor.visit_str(text),
+            YamlValue::Scalar(text, _) => visitor.visit_str(text),
             _ => Err(self.type_error("a string")),
         }
     }
@@ -78,7 +78,7 @@ impl<'de> de::Deserializer<'de> for NodeDeserializer<'_> {
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ManifestError> {
         match self.0.value {
-            Value::Null => visitor.visit_none(),
+            YamlValue::Null => visitor.visit_none(),
             _ => visitor.visit_some(self),
         }
     }
@@ -93,14 +93,18 @@ impl<'de> de::Deserializer<'de> for NodeDeserializer<'_> {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ManifestError> {
         match &self.0.value {
-            Value::List(items) => visitor.visit_seq(ListAccess { rest: items.iter(), index: 0 }),
+            YamlValue::List(items) => {
+                visitor.visit_seq(ListAccess { remaining_items: items.iter(), next_index: 0 })
+            }
             _ => Err(self.type_error("a list")),
         }
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ManifestError> {
         match &self.0.value {
-            Value::Map(entries) => visitor.visit_map(EntryAccess { rest: entries.iter(), value: None }),
+            YamlValue::Map(entries) => {
+                visitor.visit_map(MapEntryAccess { remaining_entries: entries.iter(), pending_entry: None })
+            }
             _ => Err(self.type_error("a map")),
         }
     }
@@ -121,7 +125,7 @@ impl<'de> de::Deserializer<'de> for NodeDeserializer<'_> {
         visitor: V,
     ) -> Result<V::Value, ManifestError> {
         match &self.0.value {
-            Value::Scalar(text, _) => visitor.visit_enum(StrDeserializer::new(text)),
+            YamlValue::Scalar(text, _) => visitor.visit_enum(StrDeserializer::new(text)),
             _ => Err(self.type_error("a string")),
         }
     }
@@ -133,8 +137,8 @@ impl<'de> de::Deserializer<'de> for NodeDeserializer<'_> {
 }
 
 struct ListAccess<'a> {
-    rest: std::slice::Iter<'a, Node>,
-    index: usize,
+    remaining_items: std::slice::Iter<'a, YamlNode>,
+    next_index: usize,
 }
 
 impl<'de> de::SeqAccess<'de> for ListAccess<'_> {
@@ -144,26 +148,26 @@ impl<'de> de::SeqAccess<'de> for ListAccess<'_> {
         &mut self,
         seed: T,
     ) -> Result<Option<T::Value>, ManifestError> {
-        let Some(node) = self.rest.next() else { return Ok(None) };
-        let segment = format!("[{}]", self.index);
-        self.index += 1;
+        let Some(node) = self.remaining_items.next() else { return Ok(None) };
+        let segment = format!("[{}]", self.next_index);
+        self.next_index += 1;
         seed.deserialize(NodeDeserializer(node))
             .map(Some)
             .map_err(|e| e.at_node(node).in_field(&segment, node.place))
     }
 }
 
-struct EntryAccess<'a> {
-    rest: std::slice::Iter<'a, (Key, Node)>,
-    value: Option<&'a (Key, Node)>,
+struct MapEntryAccess<'a> {
+    remaining_entries: std::slice::Iter<'a, (YamlKey, YamlNode)>,
+    pending_entry: Option<&'a (YamlKey, YamlNode)>,
 }
 
-impl<'de> de::MapAccess<'de> for EntryAccess<'_> {
+impl<'de> de::MapAccess<'de> for MapEntryAccess<'_> {
     type Error = ManifestError;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, ManifestError> {
-        let Some(entry) = self.rest.next() else { return Ok(None) };
-        self.value = Some(entry);
+        let Some(entry) = self.remaining_entries.next() else { return Ok(None) };
+        self.pending_entry = Some(entry);
         let name: StrDeserializer<'_, ManifestError> = entry.0.name.as_str().into_deserializer();
         // For an invalid key, report the key's position and the enclosing map as the field.
         seed.deserialize(name)
@@ -172,7 +176,7 @@ impl<'de> de::MapAccess<'de> for EntryAccess<'_> {
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, ManifestError> {
-        let Some((key, node)) = self.value.take() else {
+        let Some((key, node)) = self.pending_entry.take() else {
             return Err(ManifestError::new("a value was requested before its key"));
         };
         seed.deserialize(NodeDeserializer(node)).map_err(|e| e.at_node(node).in_field(&key.name, node.place))

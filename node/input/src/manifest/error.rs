@@ -1,13 +1,14 @@
 //! The error type for manifests, with the position, the field and a suggested fix.
 
-use super::confusables::Confusable;
-use super::tree::{Node, Place};
+use super::confusables::ConfusableChar;
+use super::tree::{Place, YamlNode};
 use crate::nearest;
 use orbweave_failure::Failure;
 use std::fmt;
 use std::path::PathBuf;
 
-/// An error that rejects a manifest before anything is deployed, or a warning about an accepted manifest.
+/// An error that rejects a manifest before anything is deployed. The same type also represents warnings about
+/// an accepted manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ManifestError {
     /// The path of the file, if known.
@@ -39,18 +40,18 @@ impl ManifestError {
         self
     }
 
-    /// Attributes the error to `node`, unless it already has a position.
-    pub(super) fn at_node(self, node: &Node) -> Self {
+    /// Sets the error's position to that of the YAML node `node`, unless the error already has a position.
+    pub(super) fn at_node(self, node: &YamlNode) -> Self {
         self.at_place_or_confusable(node.place, node.confusable)
     }
 
-    /// Sets the error's position, unless it already has one. If `confusable` is given, that character is
-    /// reported as the cause.
-    pub(super) fn at_place_or_confusable(mut self, place: Place, confusable: Option<Confusable>) -> Self {
+    /// Sets the error's position, unless it already has one. If `confusable` is given, the error points to
+    /// that look-alike character and names it as the cause.
+    pub(super) fn at_place_or_confusable(mut self, place: Place, confusable: Option<ConfusableChar>) -> Self {
         match confusable {
             _ if self.place.is_some() => self,
             Some(confusable) => {
-                self.place = Some(confusable.place);
+                self.place = Some(confusable.position);
                 self.help(format!("found {confusable}"))
             }
             None => {
@@ -102,13 +103,17 @@ impl serde::de::Error for ManifestError {
     }
 
     fn unknown_field(field: &str, expected: &'static [&'static str]) -> Self {
-        Self::new(format!("unknown field `{field}`")).help(suggestion(field, expected, "expected one of"))
+        Self::new(format!("unknown field `{field}`")).help(suggest_known_name(
+            field,
+            expected,
+            "expected one of",
+        ))
     }
 
     fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {
         Self::new(format!("unknown value {variant:?}")).help(match expected {
             [only] => format!("write {only}"),
-            _ => suggestion(variant, expected, "write one of"),
+            _ => suggest_known_name(variant, expected, "write one of"),
         })
     }
 
@@ -118,7 +123,7 @@ impl serde::de::Error for ManifestError {
 }
 
 /// Suggests the closest known name, or lists all known names after `list_prefix`.
-fn suggestion(given: &str, known: &[&str], list_prefix: &str) -> String {
+fn suggest_known_name(given: &str, known: &[&str], list_prefix: &str) -> String {
     match nearest(given, known.iter().copied()) {
         Some(name) => format!("did you mean `{name}`?"),
         None => format!("{list_prefix}: {}", known.join(", ")),

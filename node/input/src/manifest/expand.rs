@@ -5,35 +5,38 @@
 //! yields a value and never a field.
 
 use super::error::ManifestError;
-use super::tree::{MANIFEST_BYTES_MAX, Node, Place, Value};
+use super::tree::{MANIFEST_BYTES_MAX, Place, YamlNode, YamlValue};
 use std::ffi::OsString;
 
 /// A function that returns the value of an environment variable, if it is set.
 pub type Environment<'a> = dyn Fn(&str) -> Option<OsString> + 'a;
 
-/// Maximum nesting depth of default values.
-const DEPTH_MAX: usize = 8;
+/// Maximum nesting depth of variable references within default values, as in `${A:-${B}}`.
+const DEFAULT_NESTING_DEPTH_MAX: usize = 8;
 
 /// Expands the variables in all values of the tree.
-pub(super) fn expand(node: &mut Node, environment: &Environment<'_>) -> Result<(), ManifestError> {
-    expand_node(node, &mut Expansion { environment, substituted_bytes: 0 })
+pub(super) fn expand_variables(
+    node: &mut YamlNode,
+    environment: &Environment<'_>,
+) -> Result<(), ManifestError> {
+    expand_node(node, &mut VariableExpander { environment, substituted_bytes: 0 })
 }
 
-fn expand_node(node: &mut Node, expansion: &mut Expansion<'_>) -> Result<(), ManifestError> {
+fn expand_node(node: &mut YamlNode, expansion: &mut VariableExpander<'_>) -> Result<(), ManifestError> {
     match &mut node.value {
-        Value::Null => {}
-        Value::Scalar(text, _) if !text.contains('$') => {}
-        Value::Scalar(text, _) => {
+        YamlValue::Null => {}
+        YamlValue::Scalar(text, _) if !text.contains('$') => {}
+        YamlValue::Scalar(text, _) => {
             *text = expansion.expand_text(text, 0)?;
             node.confusable = None;
         }
-        Value::List(items) => {
+        YamlValue::List(items) => {
             for (index, item) in items.iter_mut().enumerate() {
                 let place = item.place;
                 expand_node(item, expansion).map_err(|e| e.in_field(&format!("[{index}]"), place))?;
             }
         }
-        Value::Map(entries) => {
+        YamlValue::Map(entries) => {
             for (key, value) in entries {
                 let place = value.place;
                 expand_node(value, expansion).map_err(|e| e.in_field(&key.name, place))?;
@@ -43,18 +46,20 @@ fn expand_node(node: &mut Node, expansion: &mut Expansion<'_>) -> Result<(), Man
     Ok(())
 }
 
-struct Expansion<'a> {
+struct VariableExpander<'a> {
     environment: &'a Environment<'a>,
-    /// Total bytes substituted so far. They are limited because a short text can reference a long variable
-    /// many times.
+    /// Total size of the variable values substituted so far. The total is limited, because a short text can
+    /// reference a long variable many times.
     substituted_bytes: usize,
 }
 
-impl Expansion<'_> {
+impl VariableExpander<'_> {
     /// Returns `text` with its variables expanded.
     fn expand_text(&mut self, text: &str, depth: usize) -> Result<String, ManifestError> {
-        if depth > DEPTH_MAX {
-            return Err(ManifestError::new(format!("defaults are nested deeper than {DEPTH_MAX} levels")));
+        if depth > DEFAULT_NESTING_DEPTH_MAX {
+            return Err(ManifestError::new(format!(
+                "default values of variables are nested deeper than {DEFAULT_NESTING_DEPTH_MAX} levels"
+            )));
         }
         let (mut expanded, mut rest) = (String::new(), text);
         while let Some((before, after)) = rest.split_once('$') {
@@ -63,14 +68,14 @@ impl Expansion<'_> {
                 expanded.push('$');
                 after
             } else if let Some(inner) = after.strip_prefix('{') {
-                let Some(end) = closing_brace(inner) else {
+                let Some(end) = find_closing_brace(inner) else {
                     return Err(ManifestError::new("a `${` has no closing `}`")
-                        .help("close it, or write `$${` for a literal `${`"));
+                        .help("add the closing `}`, or write `$${` for a literal `${`"));
                 };
                 expanded.push_str(&self.expand_braced(&inner[..end], depth)?);
                 &inner[end + 1..]
             } else {
-                let name = leading_name(after);
+                let name = leading_variable_name(after);
                 if name.is_empty() {
                     return Err(ManifestError::new("`$` is not followed by a variable name")
                         .help("write `$$` for a dollar sign"));
@@ -85,7 +90,7 @@ impl Expansion<'_> {
 
     /// Expands the expression between `${` and `}`.
     fn expand_braced(&mut self, inner: &str, depth: usize) -> Result<String, ManifestError> {
-        let name = leading_name(inner);
+        let name = leading_variable_name(inner);
         let rest = &inner[name.len()..];
         // With a colon, an empty variable is treated as unset.
         let (allows_empty, form) = match rest.strip_prefix(':') {
@@ -110,13 +115,16 @@ impl Expansion<'_> {
             ("+", None) => Ok(String::new()),
             (_, Some(value)) => Ok(value),
             ("-", None) => self.expand_text(word, depth + 1),
-            (_, None) => Err(unset_error(name).help(if word.is_empty() { "set it" } else { word })),
+            (_, None) => {
+                Err(unset_variable_error(name).help(if word.is_empty() { "set the variable" } else { word }))
+            }
         }
     }
 
     fn lookup_required(&mut self, name: &str) -> Result<String, ManifestError> {
         self.lookup(name)?.ok_or_else(|| {
-            unset_error(name).help(format!("set it, or write a default: ${{{name}:-default}}"))
+            unset_variable_error(name)
+                .help(format!("set the variable, or write a default: ${{{name}:-default}}"))
         })
     }
 
@@ -124,31 +132,31 @@ impl Expansion<'_> {
         let Some(value) = (self.environment)(name) else { return Ok(None) };
         let Ok(value) = value.into_string() else {
             return Err(ManifestError::new(format!("the variable `{name}` is not valid UTF-8"))
-                .help("set it to a UTF-8 value"));
+                .help("set the variable to a UTF-8 value"));
         };
         self.substituted_bytes += value.len();
         if self.substituted_bytes > MANIFEST_BYTES_MAX {
             return Err(ManifestError::new(format!(
                 "the expanded variables exceed the manifest's limit of {MANIFEST_BYTES_MAX} bytes"
             ))
-            .help("shorten their values"));
+            .help("shorten the values of the variables"));
         }
         Ok(Some(value))
     }
 }
 
-fn unset_error(name: &str) -> ManifestError {
+fn unset_variable_error(name: &str) -> ManifestError {
     ManifestError::new(format!("the variable `{name}` is not set"))
 }
 
 /// Returns the variable name at the start of `text`, or an empty string if there is none.
-fn leading_name(text: &str) -> &str {
+fn leading_variable_name(text: &str) -> &str {
     let end = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len());
     if text.starts_with(|c: char| c.is_ascii_digit()) { "" } else { &text[..end] }
 }
 
 /// Returns the offset of the `}` that closes the `${` preceding `text`.
-fn closing_brace(text: &str) -> Option<usize> {
+fn find_closing_brace(text: &str) -> Option<usize> {
     let mut open = 0_usize;
     for (at, character) in text.char_indices() {
         match character {
@@ -162,18 +170,18 @@ fn closing_brace(text: &str) -> Option<usize> {
 }
 
 /// Adds a hint about `--expand-env` if the error is in a value that references a variable.
-pub(super) fn add_expand_hint(error: ManifestError, tree: &Node) -> ManifestError {
-    match error.place.and_then(|place| value_at(tree, place)).and_then(first_variable) {
+pub(super) fn add_expand_hint(error: ManifestError, tree: &YamlNode) -> ManifestError {
+    match error.place.and_then(|place| scalar_text_at(tree, place)).and_then(first_variable) {
         Some(name) => error.help(format!("use `--expand-env` to substitute the variable `{name}`")),
         None => error,
     }
 }
 
-fn value_at(node: &Node, place: Place) -> Option<&str> {
+fn scalar_text_at(node: &YamlNode, place: Place) -> Option<&str> {
     match &node.value {
-        Value::List(items) => items.iter().find_map(|item| value_at(item, place)),
-        Value::Map(entries) => entries.iter().find_map(|(_, value)| value_at(value, place)),
-        Value::Null | Value::Scalar(..) => node.text().filter(|_| node.place == place),
+        YamlValue::List(items) => items.iter().find_map(|item| scalar_text_at(item, place)),
+        YamlValue::Map(entries) => entries.iter().find_map(|(_, value)| scalar_text_at(value, place)),
+        YamlValue::Null | YamlValue::Scalar(..) => node.text().filter(|_| node.place == place),
     }
 }
 
@@ -182,8 +190,8 @@ fn value_at(node: &Node, place: Place) -> Option<&str> {
 pub(super) fn first_variable(text: &str) -> Option<&str> {
     let mut rest = text;
     while let Some((_, after)) = rest.split_once('$') {
-        let braced = after.strip_prefix('{').map(leading_name).filter(|name| !name.is_empty());
-        let plain = leading_name(after);
+        let braced = after.strip_prefix('{').map(leading_variable_name).filter(|name| !name.is_empty());
+        let plain = leading_variable_name(after);
         let is_plain = plain.len() > 1 && !plain.contains(|c: char| c.is_ascii_lowercase());
         if let Some(name) = braced.or(is_plain.then_some(plain)) {
             return Some(name);
@@ -211,8 +219,8 @@ mod tests {
 
     fn expanded(text: &str) -> Result<String, String> {
         let mut node = tree::parse(&format!("spec:\n  - env: {text}\n")).unwrap();
-        expand(&mut node, &environment).map_err(|e| e.to_string())?;
-        let Value::List(items) = &node.get("spec").unwrap().value else { panic!("no list") };
+        expand_variables(&mut node, &environment).map_err(|e| e.to_string())?;
+        let YamlValue::List(items) = &node.get("spec").unwrap().value else { panic!("no list") };
         Ok(items[0].get("env").unwrap().text().unwrap().to_owned())
     }
 

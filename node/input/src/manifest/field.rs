@@ -35,12 +35,12 @@ pub const CONCURRENCY_MAX: u32 = 10_000;
 /// JSON Schema pattern for a workload name.
 pub(super) const NAME_PATTERN: &str = "^[a-z0-9]([a-z0-9-]*[a-z0-9])?$";
 /// JSON Schema pattern for a duration.
-pub(super) const SPAN_PATTERN: &str = r"^([0-9]+(\.[0-9]+)?(ms|s|m|h|d))+$";
+pub(super) const DURATION_PATTERN: &str = r"^([0-9]+(\.[0-9]+)?(ms|s|m|h|d))+$";
 /// JSON Schema pattern for an amount of power.
 pub(super) const POWER_PATTERN: &str = r"^[0-9]+(\.[0-9]+)?m?W$";
 
 /// Deserializes a string and parses it with `FromStr`.
-pub(super) fn parsed<'de, T, D>(d: D) -> Result<T, D::Error>
+pub(super) fn deserialize_from_str<'de, T, D>(d: D) -> Result<T, D::Error>
 where
     T: FromStr<Err: fmt::Display>,
     D: Deserializer<'de>,
@@ -91,20 +91,24 @@ where
     T: FromStr<Err: fmt::Display>,
     D: Deserializer<'de>,
 {
-    let items = Vec::<Parsed<T>>::deserialize(d)?;
+    let items = Vec::<FromStrValue<T>>::deserialize(d)?;
     Ok(Some(items.into_iter().map(|item| item.0).collect()))
 }
 
-struct Parsed<T>(T);
+struct FromStrValue<T>(T);
 
-impl<'de, T: FromStr<Err: fmt::Display>> Deserialize<'de> for Parsed<T> {
+impl<'de, T: FromStr<Err: fmt::Display>> Deserialize<'de> for FromStrValue<T> {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        parsed(d).map(Self)
+        deserialize_from_str(d).map(Self)
     }
 }
 
 /// Deserializes a list of at most `max` items. `item_name` is the plural noun used in the error.
-pub(super) fn bounded_list<'de, T, D>(d: D, max: usize, item_name: &str) -> Result<Vec<T>, D::Error>
+pub(super) fn deserialize_bounded_list<'de, T, D>(
+    d: D,
+    max: usize,
+    item_name: &str,
+) -> Result<Vec<T>, D::Error>
 where
     T: Deserialize<'de>,
     D: Deserializer<'de>,
@@ -119,44 +123,47 @@ where
     Ok(items)
 }
 
-pub(super) fn replicas<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D::Error> {
+pub(super) fn deserialize_replica_count<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D::Error> {
     number(d, 1, limit::REPLICAS_MAX)
 }
 
-struct Replicas(u32);
+struct ReplicaCount(u32);
 
-impl<'de> Deserialize<'de> for Replicas {
+impl<'de> Deserialize<'de> for ReplicaCount {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        replicas(d).map(Self)
+        deserialize_replica_count(d).map(Self)
     }
 }
 
 /// Deserializes an optional replica count.
-pub(super) fn replicas_option<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u32>, D::Error> {
-    Ok(Option::<Replicas>::deserialize(d)?.map(|replicas| replicas.0))
+pub(super) fn deserialize_optional_replica_count<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<Option<u32>, D::Error> {
+    Ok(Option::<ReplicaCount>::deserialize(d)?.map(|replicas| replicas.0))
 }
 
-pub(super) fn weight<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D::Error> {
+pub(super) fn deserialize_weight<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D::Error> {
     number(d, 1, policy::WEIGHT_MAX)
 }
 
-pub(super) fn concurrency<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D::Error> {
+pub(super) fn deserialize_concurrency<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D::Error> {
     number(d, 1, CONCURRENCY_MAX)
 }
 
-pub(super) fn call_time<'de, D: Deserializer<'de>>(d: D) -> Result<Span, D::Error> {
+pub(super) fn deserialize_call_timeout<'de, D: Deserializer<'de>>(d: D) -> Result<Span, D::Error> {
     Span::of_call(&String::deserialize(d)?).map_err(D::Error::custom)
 }
 
-pub(super) fn round_trip<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>, D::Error> {
+pub(super) fn deserialize_round_trip_time<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>, D::Error> {
     let text = Option::<String>::deserialize(d)?;
     text.map(|text| Span::of_round_trip(&text).map_err(D::Error::custom)).transpose()
 }
 
-/// One item in a list of label conditions. Each is validated separately, so that an error points to its line.
-struct Condition(String);
+/// One condition on node labels, such as `tier=edge`. Each item of a list is validated separately, so that an
+/// error points to its line.
+struct LabelCondition(String);
 
-impl<'de> Deserialize<'de> for Condition {
+impl<'de> Deserialize<'de> for LabelCondition {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let text = String::deserialize(d)?;
         match text.parse::<Selector>() {
@@ -167,18 +174,18 @@ impl<'de> Deserialize<'de> for Condition {
     }
 }
 
-pub(super) fn requires<'de, D: Deserializer<'de>>(d: D) -> Result<Selector, D::Error> {
-    let conditions = Vec::<Condition>::deserialize(d)?;
+pub(super) fn deserialize_selector<'de, D: Deserializer<'de>>(d: D) -> Result<Selector, D::Error> {
+    let conditions = Vec::<LabelCondition>::deserialize(d)?;
     let joined: Vec<_> = conditions.into_iter().map(|c| c.0).collect();
     joined.join(", ").parse().map_err(D::Error::custom)
 }
 
 /// A non-empty list of label conditions.
-struct Conditions(Selector);
+struct NonEmptySelector(Selector);
 
-impl<'de> Deserialize<'de> for Conditions {
+impl<'de> Deserialize<'de> for NonEmptySelector {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        let selector = requires(d)?;
+        let selector = deserialize_selector(d)?;
         if selector.is_empty() {
             return Err(D::Error::custom("at least one condition is needed, such as `tier=edge`"));
         }
@@ -186,38 +193,44 @@ impl<'de> Deserialize<'de> for Conditions {
     }
 }
 
-pub(super) fn conditions<'de, D: Deserializer<'de>>(d: D) -> Result<Selector, D::Error> {
-    Conditions::deserialize(d).map(|conditions| conditions.0)
+pub(super) fn deserialize_nonempty_selector<'de, D: Deserializer<'de>>(d: D) -> Result<Selector, D::Error> {
+    NonEmptySelector::deserialize(d).map(|conditions| conditions.0)
 }
 
-pub(super) fn conditions_option<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Selector>, D::Error> {
-    Ok(Option::<Conditions>::deserialize(d)?.map(|conditions| conditions.0))
+pub(super) fn deserialize_optional_nonempty_selector<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<Option<Selector>, D::Error> {
+    Ok(Option::<NonEmptySelector>::deserialize(d)?.map(|conditions| conditions.0))
 }
 
-pub(super) fn apart_from<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<WorkloadName>, D::Error> {
-    let names: Vec<Parsed<WorkloadName>> = bounded_list(d, policy::APART_MAX, "workloads")?;
+pub(super) fn deserialize_apart_from<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<WorkloadName>, D::Error> {
+    let names: Vec<FromStrValue<WorkloadName>> = deserialize_bounded_list(d, policy::APART_MAX, "workloads")?;
     Ok(names.into_iter().map(|name| name.0).collect())
 }
 
-pub(super) fn topics<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<TopicFilter>, D::Error> {
-    bounded_list(d, FILTERS_MAX, "topics")
+pub(super) fn deserialize_topic_filters<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<Vec<TopicFilter>, D::Error> {
+    deserialize_bounded_list(d, FILTERS_MAX, "topics")
 }
 
 impl PathPrefix {
     /// Returns the path without a trailing wildcard, which is redundant because a prefix matches all paths
     /// below it.
     pub(super) fn without_wildcard(&self) -> &str {
-        let before = WILDCARDS.iter().find_map(|all| self.0.strip_suffix(all)?.strip_suffix('/'));
+        let before = WILDCARD_SEGMENTS.iter().find_map(|all| self.0.strip_suffix(all)?.strip_suffix('/'));
         before.map_or(self.0.as_str(), |before| if before.is_empty() { "/" } else { before })
     }
 
-    /// Finds the first segment that other routers treat as a parameter or wildcard. Returns the path before
-    /// it, and the segment.
+    /// Finds the first path segment that other HTTP routers treat as a parameter or wildcard, such as `:id`.
+    /// Returns the path before that segment, and the segment.
     pub(super) fn first_variable_segment(&self) -> Option<(&str, &str)> {
         let path = self.without_wildcard();
         let is_variable = |segment: &str| {
             let named = segment.len() > 1 && segment.starts_with(':');
-            named || WILDCARDS.contains(&segment) || (segment.starts_with('{') && segment.ends_with('}'))
+            named
+                || WILDCARD_SEGMENTS.contains(&segment)
+                || (segment.starts_with('{') && segment.ends_with('}'))
         };
         path.match_indices('/').find_map(|(at, slash)| {
             let (before, rest) = path.split_at(at);
@@ -229,7 +242,7 @@ impl PathPrefix {
 }
 
 /// Path segments that other routers use to match any suffix.
-const WILDCARDS: [&str; 3] = ["...", "**", "*"];
+const WILDCARD_SEGMENTS: [&str; 3] = ["...", "**", "*"];
 
 /// The name of an environment variable.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -286,7 +299,9 @@ impl JsonSchema for EnvValue {
     }
 }
 
-pub(super) fn environment<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, EnvValue>, D::Error> {
+pub(super) fn deserialize_env_vars<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<BTreeMap<String, EnvValue>, D::Error> {
     let env = BTreeMap::<EnvName, EnvValue>::deserialize(d)?;
     if env.len() > ENV_MAX {
         return Err(D::Error::custom(format!(
@@ -303,7 +318,7 @@ pub(super) fn environment<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<St
     Ok(env.into_iter().map(|(name, value)| (name.0, value)).collect())
 }
 
-macro_rules! checked_text {
+macro_rules! define_validated_string {
     ($(#[$doc:meta])* $name:ident, $check:expr, $message:literal) => {
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Eq)]
@@ -324,7 +339,7 @@ macro_rules! checked_text {
     };
 }
 
-checked_text!(
+define_validated_string!(
     /// The version of a component, such as `0.1.0` or `2026-11-21`.
     Version,
     |text| {
@@ -335,14 +350,14 @@ checked_text!(
     "version: use 1 to 64 letters, digits, '.', '+', '_' and '-', starting with a letter or digit"
 );
 
-checked_text!(
-    /// A label key, or `node` for individual nodes.
+define_validated_string!(
+    /// The key of a node label, or `node` to refer to individual nodes.
     LabelKey,
     |text| format!("{text}=x").parse::<Label>().is_ok_and(|label| label.key == text),
     "label key: use 1 to 63 letters, digits, '-', '_', '.' and '/', or `node` for individual nodes"
 );
 
-checked_text!(
+define_validated_string!(
     /// An interface name of the form `namespace:package/interface`, with an optional `@version`.
     InterfaceName,
     |text| {
@@ -357,7 +372,7 @@ checked_text!(
     "interface: write `namespace:package/interface`, with or without `@version`"
 );
 
-checked_text!(
+define_validated_string!(
     /// A URL path or path prefix.
     PathPrefix,
     |text| {
@@ -377,12 +392,12 @@ pub(super) fn memory_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": ["string", "number"], "pattern": r"^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G)?$" })
 }
 
-pub(super) fn span_schema(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": "string", "pattern": SPAN_PATTERN })
+pub(super) fn duration_schema(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": "string", "pattern": DURATION_PATTERN })
 }
 
 /// The error message for `shared` or `acrossZones` outside a service or application manifest.
-pub(super) const ONLY_FOR_SERVICES: &str =
+pub(super) const SHARING_ONLY_FOR_SERVICES_MESSAGE: &str =
     "`shared` and `acrossZones` are only allowed in the manifest file of a service or an application";
 
 /// Returns the JSON Schema of a `mesh` store or container.

@@ -60,7 +60,7 @@ impl FromStr for FileSource {
 
 impl<'de> Deserialize<'de> for FileSource {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        super::field::parsed(d)
+        super::field::deserialize_from_str(d)
     }
 }
 
@@ -79,7 +79,9 @@ impl JsonSchema for FileSource {
 }
 
 /// Deserializes and validates `uses.files`.
-pub(super) fn files<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, FileSource>, D::Error> {
+pub(super) fn deserialize_files<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<BTreeMap<String, FileSource>, D::Error> {
     let files = BTreeMap::<String, FileSource>::deserialize(d)?;
     if files.len() > FILES_MAX {
         let given = files.len();

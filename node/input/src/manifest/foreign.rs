@@ -1,24 +1,24 @@
 //! Recognizes manifests of other platforms, and suggests the equivalent Orbweave fields.
 
 use super::error::ManifestError;
-use super::tree::{self, Node, Value};
+use super::tree::{self, YamlNode, YamlValue};
 
 /// The manifest format of another platform.
-struct Platform {
-    name: &'static str,
+struct ForeignManifestFormat {
+    description: &'static str,
     /// Pairs of the platform's field path and its Orbweave equivalent.
-    fields: &'static [(&'static str, &'static str)],
+    field_equivalents: &'static [(&'static str, &'static str)],
     /// General migration advice.
-    note: &'static str,
+    migration_advice: &'static str,
 }
 
-const SERVICE_HELP: &str = "write `kind: Service` of orbweave.dev/v1alpha1";
-const COMPONENT_HELP: &str = "write `kind: Service` of orbweave.dev/v1alpha1 for a WebAssembly component; \
+const WRITE_SERVICE_HELP: &str = "write `kind: Service` of orbweave.dev/v1alpha1";
+const CONTAINER_MIGRATION_HELP: &str = "write `kind: Service` of orbweave.dev/v1alpha1 for a WebAssembly component; \
                          container images do not run here";
 
-const WADM: Platform = Platform {
-    name: "a wasmCloud wadm application",
-    fields: &[
+const WADM_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
+    description: "a wasmCloud wadm application",
+    field_equivalents: &[
         ("spec.components.name", "the key in `spec.components`"),
         ("spec.components.properties.image", "`component`"),
         ("spec.components.properties.config", "`env`"),
@@ -27,28 +27,28 @@ const WADM: Platform = Platform {
         ("spec.components.traits.properties.spread", "`placement`"),
         ("spec.components.traits.properties.target", "`links`, or `route` for HTTP"),
     ],
-    note: "write `kind: Application` of orbweave.dev/v1alpha1, without the providers",
+    migration_advice: "write `kind: Application` of orbweave.dev/v1alpha1, without the providers",
 };
 
-const WORKLOAD_DEPLOYMENT: Platform = Platform {
-    name: "a wasmCloud workload",
-    fields: &[
+const WASMCLOUD_WORKLOAD_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
+    description: "a wasmCloud workload",
+    field_equivalents: &[
         ("spec.template.spec.components.image", "`spec.component`"),
         ("spec.template.spec.hostSelector", "`spec.placement.requires`"),
         ("spec.template.spec.hostInterfaces.config.host", "`spec.route.host`"),
     ],
-    note: "write `kind: Service` of orbweave.dev/v1alpha1, or `kind: Application` for several components",
+    migration_advice: "write `kind: Service` of orbweave.dev/v1alpha1, or `kind: Application` for several components",
 };
 
-const SPIN_APP: Platform = Platform {
-    name: "a SpinKube application",
-    fields: &[("spec.image", "`spec.component`"), ("spec.variables", "`spec.env`")],
-    note: SERVICE_HELP,
+const SPINKUBE_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
+    description: "a SpinKube application",
+    field_equivalents: &[("spec.image", "`spec.component`"), ("spec.variables", "`spec.env`")],
+    migration_advice: WRITE_SERVICE_HELP,
 };
 
-const KUBERNETES: Platform = Platform {
-    name: "a Kubernetes manifest",
-    fields: &[
+const KUBERNETES_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
+    description: "a Kubernetes manifest",
+    field_equivalents: &[
         ("spec.template.spec.containers.image", "`spec.component`"),
         ("spec.template.spec.containers.env", "`spec.env`, with names as keys"),
         ("spec.template.spec.containers.resources", "`spec.resources`"),
@@ -58,12 +58,12 @@ const KUBERNETES: Platform = Platform {
         ("spec.rules.host", "`spec.route.host`"),
         ("spec.ports", "`spec.route`"),
     ],
-    note: COMPONENT_HELP,
+    migration_advice: CONTAINER_MIGRATION_HELP,
 };
 
-const COMPOSE: Platform = Platform {
-    name: "a Compose file",
-    fields: &[
+const COMPOSE_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
+    description: "a Compose file",
+    field_equivalents: &[
         ("services.*.image", "`component`"),
         ("services.*.build", "`component` (build it first)"),
         ("services.*.environment", "`env`"),
@@ -71,27 +71,28 @@ const COMPOSE: Platform = Platform {
         ("services.*.ports", "`route`"),
         ("services.*.healthcheck", "`health`"),
     ],
-    note: "write `kind: Application` of orbweave.dev/v1alpha1 for WebAssembly components; container images \
+    migration_advice: "write `kind: Application` of orbweave.dev/v1alpha1 for WebAssembly components; container images \
            do not run here",
 };
 
-const NOMAD: Platform = Platform {
-    name: "a Nomad job",
-    fields: &[
+const NOMAD_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
+    description: "a Nomad job",
+    field_equivalents: &[
         ("Job.TaskGroups.Count", "`spec.replicas`"),
         ("Job.TaskGroups.Tasks.Config.image", "`spec.component`"),
         ("Job.TaskGroups.Tasks.Env", "`spec.env`"),
         ("Job.TaskGroups.Tasks.Resources", "`spec.resources`"),
     ],
-    note: COMPONENT_HELP,
+    migration_advice: CONTAINER_MIGRATION_HELP,
 };
 
 const NOMAD_HELP: &str = "in Orbweave, `count` is `spec.replicas`, `image` is `spec.component`, `env` is `spec.env` and \
      `resources` is `spec.resources`; container images do not run here";
-const PAGE_HELP: &str = "download the file itself: the page that displays it often has a link called \"raw\"";
+const WEB_PAGE_HELP: &str =
+    "download the file itself: the page that displays it often has a link called \"raw\"";
 
 /// Known non-YAML formats, as (prefix of the first line, description, migration advice).
-const TEXT_FORMATS: &[(&str, &str, &str)] = &[
+const NON_YAML_FORMATS: &[(&str, &str, &str)] = &[
     (
         "spin_manifest_version",
         "a Spin application",
@@ -104,56 +105,57 @@ const TEXT_FORMATS: &[(&str, &str, &str)] = &[
     ("ARG ", "a Dockerfile", DOCKERFILE_HELP),
     ("[package]", "a Cargo manifest", DOCKERFILE_HELP),
     ("[workspace]", "a Cargo manifest", DOCKERFILE_HELP),
-    ("<!doctype", "a web page", PAGE_HELP),
-    ("<html", "a web page", PAGE_HELP),
+    ("<!doctype", "a web page", WEB_PAGE_HELP),
+    ("<html", "a web page", WEB_PAGE_HELP),
 ];
 
 const DOCKERFILE_HELP: &str =
     "build the program for wasm32-wasip2, and set `spec.component` in a manifest to the .wasm file";
 
-/// Identifies the format of a text that the manifest parser rejected. Other platforms allow more YAML
-/// features, so the text is parsed again leniently.
+/// Returns an error that names the other platform if a text that the manifest parser rejected is that
+/// platform's manifest. Other platforms allow more YAML features, so the text is parsed again leniently.
 pub(super) fn detect_in_rejected_text(text: &str) -> Option<ManifestError> {
     detect_in_text(text).or_else(|| detect_in_tree(&tree::parse_lenient(text)?))
 }
 
-/// Identifies a known non-YAML format by its first line that is not a comment.
+/// Returns an error that names the file's format if its first non-comment line identifies a known non-YAML
+/// format.
 pub(super) fn detect_in_text(text: &str) -> Option<ManifestError> {
     let is_comment = |line: &str| line.is_empty() || line.starts_with('#') || line.starts_with("//");
     let first = text.lines().map(str::trim).find(|line| !is_comment(line))?;
     let has_prefix =
         |prefix: &str| first.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix));
-    let (_, name, help) = TEXT_FORMATS.iter().find(|(start, ..)| has_prefix(start))?;
+    let (_, name, help) = NON_YAML_FORMATS.iter().find(|(start, ..)| has_prefix(start))?;
     Some(foreign_format_error(name).help(*help))
 }
 
-/// Identifies a YAML or JSON map as another platform's manifest.
-pub(super) fn detect_in_tree(node: &Node) -> Option<ManifestError> {
-    let version = node.get("apiVersion").and_then(Node::text).unwrap_or_default();
+/// Returns an error with migration advice if a parsed YAML or JSON document is another platform's manifest.
+pub(super) fn detect_in_tree(node: &YamlNode) -> Option<ManifestError> {
+    let version = node.get("apiVersion").and_then(YamlNode::text).unwrap_or_default();
     let group = version.split_once('/').map_or("", |(group, _)| group);
     let platform = match group {
-        "core.oam.dev" => WADM,
-        "core.spinkube.dev" | "core.spinoperator.dev" => SPIN_APP,
-        _ if group.ends_with("wasmcloud.dev") => WORKLOAD_DEPLOYMENT,
-        "apps" | "batch" | "extensions" | "serving.knative.dev" => KUBERNETES,
-        _ if group.ends_with(".k8s.io") => KUBERNETES,
+        "core.oam.dev" => WADM_FORMAT,
+        "core.spinkube.dev" | "core.spinoperator.dev" => SPINKUBE_FORMAT,
+        _ if group.ends_with("wasmcloud.dev") => WASMCLOUD_WORKLOAD_FORMAT,
+        "apps" | "batch" | "extensions" | "serving.knative.dev" => KUBERNETES_FORMAT,
+        _ if group.ends_with(".k8s.io") => KUBERNETES_FORMAT,
         // With `spec.component`, this is an Orbweave manifest with the wrong `apiVersion`.
-        _ if version == "v1" && !has_path(node, "spec.component") => KUBERNETES,
-        _ if version.is_empty() && has_path(node, "services.*") => COMPOSE,
-        _ if has_path(node, "Job.TaskGroups") => NOMAD,
+        _ if version == "v1" && !has_path(node, "spec.component") => KUBERNETES_FORMAT,
+        _ if version.is_empty() && has_path(node, "services.*") => COMPOSE_FORMAT,
+        _ if has_path(node, "Job.TaskGroups") => NOMAD_FORMAT,
         _ => return None,
     };
     let fields: Vec<String> = platform
-        .fields
+        .field_equivalents
         .iter()
         .filter(|(path, _)| has_path(node, path))
         .map(|(path, equivalent)| format!("`{path}` is {equivalent}"))
         .collect();
     let help = match fields.is_empty() {
-        true => platform.note.to_owned(),
-        false => format!("{}; in Orbweave, {}", platform.note, fields.join(", ")),
+        true => platform.migration_advice.to_owned(),
+        false => format!("{}; in Orbweave, {}", platform.migration_advice, fields.join(", ")),
     };
-    Some(foreign_format_error(platform.name).help(help))
+    Some(foreign_format_error(platform.description).help(help))
 }
 
 fn foreign_format_error(name: &str) -> ManifestError {
@@ -162,15 +164,15 @@ fn foreign_format_error(name: &str) -> ManifestError {
 
 /// Returns whether the tree contains the dotted `path`. Lists are searched item by item, and `*` matches any
 /// key.
-fn has_path(node: &Node, path: &str) -> bool {
+fn has_path(node: &YamlNode, path: &str) -> bool {
     let (first, rest) = path.split_once('.').map_or((path, None), |(first, rest)| (first, Some(rest)));
     match &node.value {
-        Value::List(items) => items.iter().any(|item| has_path(item, path)),
-        Value::Map(entries) => entries
+        YamlValue::List(items) => items.iter().any(|item| has_path(item, path)),
+        YamlValue::Map(entries) => entries
             .iter()
             .filter(|(key, _)| first == "*" || key.name == first)
             .any(|(_, value)| rest.is_none_or(|rest| has_path(value, rest))),
-        Value::Null | Value::Scalar(..) => false,
+        YamlValue::Null | YamlValue::Scalar(..) => false,
     }
 }
 
@@ -179,7 +181,7 @@ mod tests {
     use super::*;
 
     fn detection_message(text: &str) -> String {
-        let tree = tree::parse(text).ok().filter(|tree| matches!(tree.value, Value::Map(_)));
+        let tree = tree::parse(text).ok().filter(|tree| matches!(tree.value, YamlValue::Map(_)));
         let error = tree.map_or_else(|| detect_in_text(text), |tree| detect_in_tree(&tree));
         error.map(|error| error.to_string()).unwrap_or_default()
     }

@@ -37,7 +37,7 @@ pub struct Jobs {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub enum JobsKind {
-    /// Components that run to completion.
+    /// Jobs: components that run to completion.
     Jobs,
 }
 
@@ -46,7 +46,7 @@ pub enum JobsKind {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct JobsName {
     /// The prefix of each job's name: lower-case letters, digits and '-'.
-    #[serde(deserialize_with = "field::parsed")]
+    #[serde(deserialize_with = "field::deserialize_from_str")]
     #[schemars(with = "String", regex(pattern = field::NAME_PATTERN), length(min = 1, max = limit::NAME_BYTES_MAX))]
     pub name: WorkloadName,
 }
@@ -57,7 +57,7 @@ pub struct JobsName {
 pub struct JobsSpec {
     /// The jobs, by name. Each is called `NAME-JOB` in the mesh. Jobs of the same manifest can refer to each
     /// other by `JOB` alone.
-    #[serde(deserialize_with = "jobs")]
+    #[serde(deserialize_with = "deserialize_jobs")]
     #[schemars(with = "BTreeMap<String, Job>", extend("minProperties" = 1, "maxProperties" = field::COMPONENTS_MAX))]
     pub jobs: BTreeMap<WorkloadName, Job>,
 }
@@ -73,7 +73,7 @@ pub struct Job {
     #[serde(default)]
     pub args: Vec<String>,
     /// The environment variables of every task.
-    #[serde(default, deserialize_with = "field::environment")]
+    #[serde(default, deserialize_with = "field::deserialize_env_vars")]
     #[schemars(extend("maxProperties" = field::ENV_MAX))]
     pub env: BTreeMap<String, EnvValue>,
     /// Input files, relative to the manifest. Each is the standard input of one task. A directory is expanded
@@ -83,24 +83,24 @@ pub struct Job {
     /// A file in which each line is the standard input of one task.
     #[serde(default)]
     pub lines: Option<PathBuf>,
-    /// The number of tasks to run without input. With `from`, the only allowed value is 1, and that task
-    /// reads all of the other job's output.
-    #[serde(default, deserialize_with = "tasks")]
+    /// The number of tasks to run without input. If `from` is set, the only allowed value is 1, and that
+    /// single task reads all of the source job's output.
+    #[serde(default, deserialize_with = "deserialize_task_count")]
     #[schemars(range(min = 1))]
     pub tasks: Option<u32>,
-    /// The job whose output the tasks read. It can be in this manifest or any other job in the mesh.
+    /// The name of the job whose output the tasks read: a job in this manifest, or any other job in the mesh.
     #[serde(default, deserialize_with = "field::parsed_option")]
     #[schemars(with = "Option<String>", regex(pattern = field::NAME_PATTERN), length(min = 1, max = limit::NAME_BYTES_MAX))]
     pub from: Option<WorkloadName>,
-    /// Label conditions that a node must all meet to run the job.
-    #[serde(default, deserialize_with = "field::requires")]
+    /// Conditions on node labels. A node must meet all of them to run the job.
+    #[serde(default, deserialize_with = "field::deserialize_selector")]
     #[schemars(with = "Vec<String>", length(max = limit::SELECTOR_TERMS_MAX))]
     pub requires: Selector,
     /// The resources that each task requires.
     #[serde(default)]
     pub resources: TaskNeed,
-    /// The maximum size of each output of a task, up to 64Gi. By default the limit is 1Gi, which also applies
-    /// to all tasks of a batch together.
+    /// The maximum size of each output of a task, up to 64Gi. The default is 1Gi, and that default also
+    /// limits the combined output of all tasks in a batch.
     #[serde(default, deserialize_with = "field::parsed_option")]
     #[schemars(schema_with = "field::memory_schema")]
     pub max_output: Option<MaxOutput>,
@@ -108,15 +108,15 @@ pub struct Job {
     #[serde(default, deserialize_with = "super::uses::deserialize_for_job")]
     pub uses: Uses,
     /// The maximum run time of a task.
-    #[serde(default = "default_task_time", deserialize_with = "field::parsed")]
-    #[schemars(schema_with = "field::span_schema")]
+    #[serde(default = "default_task_timeout", deserialize_with = "field::deserialize_from_str")]
+    #[schemars(schema_with = "field::duration_schema")]
     pub time: Span,
-    /// The time after submission beyond which no task of the job is started.
-    #[serde(default = "default_deadline", deserialize_with = "field::parsed")]
-    #[schemars(schema_with = "field::span_schema")]
+    /// The job's deadline, measured from its submission. No task is started after the deadline.
+    #[serde(default = "default_job_deadline", deserialize_with = "field::deserialize_from_str")]
+    #[schemars(schema_with = "field::duration_schema")]
     pub deadline: Span,
     /// The number of times that a failed task is retried.
-    #[serde(default, deserialize_with = "retries")]
+    #[serde(default, deserialize_with = "deserialize_retry_count")]
     #[schemars(range(max = RETRIES_MAX))]
     pub retries: u32,
 }
@@ -138,11 +138,11 @@ impl FromStr for MaxOutput {
     }
 }
 
-fn default_task_time() -> Span {
+fn default_task_timeout() -> Span {
     Span(Duration::from_secs(600))
 }
 
-fn default_deadline() -> Span {
+fn default_job_deadline() -> Span {
     Span(Duration::from_secs(86_400))
 }
 
@@ -150,12 +150,12 @@ fn default_deadline() -> Span {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct TaskNeed {
-    /// CPU, in cores (`2`, `0.5`) or millicores (`500m`).
-    #[serde(deserialize_with = "field::parsed")]
+    /// The CPU that a task requires, in cores (`2`, `0.5`) or millicores (`500m`).
+    #[serde(deserialize_with = "field::deserialize_from_str")]
     #[schemars(schema_with = "field::thousandths_schema")]
     pub cpu: Cpu,
-    /// Memory, in bytes with a unit, such as `64Mi`.
-    #[serde(deserialize_with = "field::parsed")]
+    /// The memory that a task requires, in bytes with a unit, such as `64Mi`.
+    #[serde(deserialize_with = "field::deserialize_from_str")]
     #[schemars(schema_with = "field::memory_schema")]
     pub memory: Memory,
 }
@@ -166,20 +166,20 @@ impl Default for TaskNeed {
     }
 }
 
-fn retries<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D::Error> {
+fn deserialize_retry_count<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D::Error> {
     field::number(d, 0, RETRIES_MAX)
 }
 
-struct Tasks(u32);
+struct TaskCount(u32);
 
-impl<'de> Deserialize<'de> for Tasks {
+impl<'de> Deserialize<'de> for TaskCount {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         field::number(d, 1, LOTS_MAX * LOT_MAX).map(Self)
     }
 }
 
-fn tasks<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u32>, D::Error> {
-    Ok(Option::<Tasks>::deserialize(d)?.map(|tasks| tasks.0))
+fn deserialize_task_count<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u32>, D::Error> {
+    Ok(Option::<TaskCount>::deserialize(d)?.map(|tasks| tasks.0))
 }
 
 /// A job whose fields are consistent. Each job is validated separately, so that an error points to its line.
@@ -195,7 +195,7 @@ impl<'de> Deserialize<'de> for ValidatedJob {
     }
 }
 
-fn jobs<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<WorkloadName, Job>, D::Error> {
+fn deserialize_jobs<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<WorkloadName, Job>, D::Error> {
     let jobs = BTreeMap::<WorkloadName, ValidatedJob>::deserialize(d)?;
     match jobs.len() {
         1..=field::COMPONENTS_MAX => Ok(jobs.into_iter().map(|(name, job)| (name, job.0)).collect()),
@@ -261,7 +261,7 @@ impl Jobs {
                 return Err(ManifestError::new(format!(
                     "the jobs {names} are blocked by a dependency cycle"
                 ))
-                .help("change `from` so that one of them does not read from the others"));
+                .help("change `from` so that one of these jobs does not read from the others"));
             }
             for short_name in ready {
                 let Some(job) = remaining.remove(&short_name) else { continue };

@@ -1,9 +1,9 @@
 //! Parses links files, which configure the emulated network links of all nodes in a mesh.
 
-use super::contacts::{self, Time};
+use super::contacts::{self, Rfc3339Time};
 use super::error::ManifestError;
-use super::tree::{self, Node, Value};
-use super::{de, field, read_file, toml_tree};
+use super::tree::{self, YamlNode, YamlValue};
+use super::{de, field, read_and_parse_file, toml_tree};
 use orbweave_links::{Body, Checked, LinkLine, Plan, SPEED_MAX, WeatherLine};
 use orbweave_model::Wall;
 use serde::de::IgnoredAny;
@@ -11,12 +11,14 @@ use serde::{Deserialize, Deserializer};
 use std::path::Path;
 use std::sync::Arc;
 
-const START_HELP: &str = "write start = 2026-11-27T20:15:00Z";
+const START_FIELD_HELP: &str = "write start = 2026-11-27T20:15:00Z";
 
 /// Reads a links file, as TOML if its extension is `.toml` and as YAML otherwise.
 pub fn read(path: &Path) -> Result<Plan, ManifestError> {
     let is_toml = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"));
-    read_file(path, |text| plan_from_tree(if is_toml { toml_tree::parse(text) } else { tree::parse(text) }?))
+    read_and_parse_file(path, |text| {
+        plan_from_tree(if is_toml { toml_tree::parse(text) } else { tree::parse(text) }?)
+    })
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -24,8 +26,8 @@ pub fn read(path: &Path) -> Result<Plan, ManifestError> {
 struct LinksFile {
     seed: u64,
     #[serde(deserialize_with = "field::parsed_option")]
-    start: Option<Time>,
-    #[serde(deserialize_with = "speed")]
+    start: Option<Rfc3339Time>,
+    #[serde(deserialize_with = "deserialize_speed")]
     speed: Option<u32>,
     weather: WeatherLine,
     default: LinkLine,
@@ -34,25 +36,25 @@ struct LinksFile {
     hosts: Option<IgnoredAny>,
 }
 
-fn speed<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u32>, D::Error> {
+fn deserialize_speed<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u32>, D::Error> {
     field::number(d, 1, SPEED_MAX).map(Some)
 }
 
-fn plan_from_tree(mut tree: Node) -> Result<Plan, ManifestError> {
-    let places = match tree.take("hosts") {
+fn plan_from_tree(mut tree: YamlNode) -> Result<Plan, ManifestError> {
+    let places = match tree.remove_key("hosts") {
         Some(hosts) => parse_hosts(hosts)?,
         None => Vec::new(),
     };
-    let file: LinksFile = de::from_node(&tree)?;
+    let file: LinksFile = de::deserialize_node(&tree)?;
     if let Some(node) = tree.get("weather") {
         locate_error(file.weather.check(), node).map_err(|error| error.in_field("weather", node.place))?;
     }
-    let check = |line: &LinkLine, node: &Node, is_default: bool| {
+    let check = |line: &LinkLine, node: &YamlNode, is_default: bool| {
         locate_error(line.check(), node)?;
         let has_times = line.contacts.as_ref().is_some_and(|all| !all.is_empty()) && line.every_ms.is_none();
         if has_times && file.start.is_none() {
             let reason = "these times are relative to `start`, which is not set".to_owned();
-            let help = format!("{START_HELP}, or set every-ms here for recurring contacts");
+            let help = format!("{START_FIELD_HELP}, or set every-ms here for recurring contacts");
             return locate_error(Err(("contacts", reason)), node).map_err(|error| error.help(help));
         }
         match (is_default, line.names_nodes()) {
@@ -68,17 +70,17 @@ fn plan_from_tree(mut tree: Node) -> Result<Plan, ManifestError> {
     if let Some(node) = tree.get("default") {
         check(&file.default, node, true).map_err(|error| error.in_field("default", node.place))?;
     }
-    for (i, (line, node)) in file.link.iter().zip(tree.items("link")).enumerate() {
+    for (i, (line, node)) in file.link.iter().zip(tree.list_items("link")).enumerate() {
         check(line, node, false).map_err(|error| error.in_list_item("link", i, node.place))?;
     }
     if let (Some(2..), None, Some(node)) = (file.speed, file.start, tree.get("speed")) {
         let error = ManifestError::new("accelerated orbital time requires `start`, which is not set")
-            .help(START_HELP);
+            .help(START_FIELD_HELP);
         return Err(error.in_field("speed", node.place));
     }
     Ok(Plan {
         seed: file.seed,
-        start: file.start.map_or(Wall(0), |Time(start)| start),
+        start: file.start.map_or(Wall(0), |Rfc3339Time(start)| start),
         speed: file.speed.unwrap_or(1),
         weather: file.weather,
         default: file.default,
@@ -88,7 +90,7 @@ fn plan_from_tree(mut tree: Node) -> Result<Plan, ManifestError> {
 }
 
 /// Converts a validation error into a [`ManifestError`] at the position of its field.
-fn locate_error(checked: Checked, node: &Node) -> Result<(), ManifestError> {
+fn locate_error(checked: Checked, node: &YamlNode) -> Result<(), ManifestError> {
     checked.map_err(|(field, reason)| {
         let place = node.get(field).map_or(node.place, |value| value.place);
         ManifestError::new(reason).in_field(field, place)
@@ -96,23 +98,23 @@ fn locate_error(checked: Checked, node: &Node) -> Result<(), ManifestError> {
 }
 
 /// Parses `hosts`, which gives the orbit or site of each named node.
-fn parse_hosts(hosts: Node) -> Result<Vec<(String, Body)>, ManifestError> {
-    let Value::List(items) = hosts.value else {
+fn parse_hosts(hosts: YamlNode) -> Result<Vec<(String, Body)>, ManifestError> {
+    let YamlValue::List(items) = hosts.value else {
         return Err(ManifestError::new("must be a list").in_field("hosts", hosts.place));
     };
-    let place = |(i, mut node): (usize, Node)| {
+    let place = |(i, mut node): (usize, YamlNode)| {
         let place = node.place;
         parse_host(&mut node).map_err(|error| error.in_list_item("hosts", i, place))
     };
     items.into_iter().enumerate().map(place).collect()
 }
 
-fn parse_host(host: &mut Node) -> Result<(String, Body), ManifestError> {
-    let name = host.take("name").and_then(|name| name.text().map(str::to_owned));
+fn parse_host(host: &mut YamlNode) -> Result<(String, Body), ManifestError> {
+    let name = host.remove_key("name").and_then(|name| name.text().map(str::to_owned));
     let name = name.ok_or_else(|| {
-        ManifestError::new("the field `name` is missing").help("set it to a node's name or id")
+        ManifestError::new("the field `name` is missing").help("set `name` to a node's name or id")
     })?;
-    let chart = contacts::from_tree(host)?.chart(&name).map_err(ManifestError::new)?;
+    let chart = contacts::link_plan_from_tree(host)?.chart(&name).map_err(ManifestError::new)?;
     match (chart.satellite, chart.station) {
         (Some(satellite), _) => Ok((name, Body::Satellite(Arc::new(satellite)))),
         (None, Some(station)) => Ok((name, Body::Station(Arc::new(station)))),

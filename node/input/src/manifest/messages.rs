@@ -14,7 +14,7 @@ const TOPIC_PATTERN: &str = "^[!-~]+$";
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Messages {
     /// The topics that the component may publish to.
-    #[serde(deserialize_with = "field::topics")]
+    #[serde(deserialize_with = "field::deserialize_topic_filters")]
     #[schemars(
         with = "Vec<String>",
         length(max = FILTERS_MAX),
@@ -22,7 +22,7 @@ pub struct Messages {
     )]
     pub publish: Vec<TopicFilter>,
     /// The topics that the workload subscribes to. Each message is delivered to one of its replicas.
-    #[serde(deserialize_with = "field::topics")]
+    #[serde(deserialize_with = "field::deserialize_topic_filters")]
     #[schemars(
         with = "Vec<String>",
         length(max = FILTERS_MAX),

@@ -55,7 +55,7 @@ use orbweave_model::WorkloadName;
 use serde::Deserialize;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use tree::Node;
+use tree::YamlNode;
 
 /// One workload of a manifest file, with the directory that its paths are relative to.
 #[derive(Debug)]
@@ -64,20 +64,20 @@ pub struct ManifestFile {
     pub manifest: Manifest,
     /// The application that the workload belongs to, if the file describes one.
     pub application: Option<WorkloadName>,
-    dir: PathBuf,
-    sharing: sharing::Sharing,
+    base_dir: PathBuf,
+    store_sharing: sharing::SharingSettings,
 }
 
 /// The `kind` field of a manifest. All other fields are ignored.
 #[derive(Deserialize)]
 struct KindField {
     #[serde(default)]
-    kind: Option<AnyKind>,
+    kind: Option<AnyManifestKind>,
 }
 
 /// All kinds of manifest.
 #[derive(Deserialize, Clone, Copy, PartialEq)]
-enum AnyKind {
+enum AnyManifestKind {
     Service,
     Application,
     Jobs,
@@ -103,7 +103,7 @@ impl Manifest {
     pub fn parse(text: &str) -> Result<Self, ManifestError> {
         syntax_error::with_indentation_check(text, |text| {
             let tree = parse_document(text)?;
-            de::from_node(&tree).map_err(|e| expand::add_expand_hint(e, &tree))
+            de::deserialize_node(&tree).map_err(|e| expand::add_expand_hint(e, &tree))
         })
     }
 }
@@ -111,7 +111,7 @@ impl Manifest {
 /// Parses any YAML document by the rules for manifests: unknown fields are errors, and each error gives its
 /// line and field.
 pub fn parse_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, ManifestError> {
-    syntax_error::with_indentation_check(text, |text| de::from_node(&tree::parse(text)?))
+    syntax_error::with_indentation_check(text, |text| de::deserialize_node(&tree::parse(text)?))
 }
 
 impl ManifestFile {
@@ -128,7 +128,7 @@ impl ManifestFile {
         environment: Option<&Environment<'_>>,
     ) -> Result<(Vec<Self>, Vec<ManifestError>), ManifestError> {
         let (mut files, warnings) = read_manifest(path, environment, parse_workloads)?;
-        files.iter_mut().for_each(|file| file.dir = parent_dir(path));
+        files.iter_mut().for_each(|file| file.base_dir = parent_dir(path));
         Ok((files, warnings))
     }
 
@@ -136,69 +136,74 @@ impl ManifestFile {
     #[doc(hidden)]
     pub fn options(&self) -> WorkloadOptions {
         let mut options = self.manifest.options();
-        options.across_zones = self.sharing.across_zones.then_some(true);
+        options.across_zones = self.store_sharing.across_zones.then_some(true);
         options
     }
 
     /// Returns the shared stores that the workload uses.
     #[doc(hidden)]
-    pub fn shared(&self) -> &[SharedUse] {
-        &self.sharing.shared
+    pub fn shared_stores(&self) -> &[SharedUse] {
+        &self.store_sharing.shared_stores
     }
 
     /// Returns the path of the component's file, or the reference to its image in a registry.
     pub fn component(&self) -> PathBuf {
-        source::within(&self.dir, self.manifest.spec.component.file())
+        source::within(&self.base_dir, self.manifest.spec.component.file())
     }
 
     /// Returns the directory that the manifest's paths are relative to.
     pub fn folder(&self) -> &Path {
-        &self.dir
+        &self.base_dir
     }
 
     /// Returns the path of the pre-signed release, if the manifest specifies one.
     pub fn release(&self) -> Option<PathBuf> {
-        Some(self.dir.join(self.manifest.spec.component.release()?))
+        Some(self.base_dir.join(self.manifest.spec.component.release()?))
     }
 }
 
 /// Deserializes the services of a manifest, with paths relative to the current directory.
-fn parse_workloads(tree: &mut Node) -> Result<Vec<ManifestFile>, ManifestError> {
-    let kind = de::from_node::<KindField>(tree)?.kind;
-    let sharing_fields = sharing::extract(tree, kind == Some(AnyKind::Application));
+fn parse_workloads(tree: &mut YamlNode) -> Result<Vec<ManifestFile>, ManifestError> {
+    let kind = de::deserialize_node::<KindField>(tree)?.kind;
+    let sharing_fields = sharing::extract_sharing_fields(tree, kind == Some(AnyManifestKind::Application));
     let (application, manifests) = match kind {
-        Some(AnyKind::Application) => {
-            let application: Application = de::from_node(tree)?;
+        Some(AnyManifestKind::Application) => {
+            let application: Application = de::deserialize_node(tree)?;
             (Some(application.metadata.name.clone()), application.services()?)
         }
-        Some(AnyKind::Jobs) => {
+        Some(AnyManifestKind::Jobs) => {
             return Err(ManifestError::new("this manifest describes jobs")
-                .help("submit them with `orbweave job run -f`"));
+                .help("submit the jobs with `orbweave job run -f`"));
         }
-        Some(AnyKind::Service) | None => (None, vec![de::from_node(tree)?]),
+        Some(AnyManifestKind::Service) | None => (None, vec![de::deserialize_node(tree)?]),
     };
     let file = |mut manifest| {
-        let sharing = sharing::apply(&sharing_fields, application.as_ref(), &mut manifest)?;
-        Ok(ManifestFile { manifest, application: application.clone(), dir: PathBuf::new(), sharing })
+        let sharing = sharing::apply_sharing_fields(&sharing_fields, application.as_ref(), &mut manifest)?;
+        Ok(ManifestFile {
+            manifest,
+            application: application.clone(),
+            base_dir: PathBuf::new(),
+            store_sharing: sharing,
+        })
     };
     manifests.into_iter().map(file).collect()
 }
 
 /// Deserializes the jobs of a manifest.
-fn parse_jobs(tree: &Node) -> Result<jobs::Jobs, ManifestError> {
-    match de::from_node::<KindField>(tree)?.kind {
-        Some(AnyKind::Service | AnyKind::Application) => {
+fn parse_jobs(tree: &YamlNode) -> Result<jobs::Jobs, ManifestError> {
+    match de::deserialize_node::<KindField>(tree)?.kind {
+        Some(AnyManifestKind::Service | AnyManifestKind::Application) => {
             Err(ManifestError::new("this manifest describes services, not jobs")
-                .help("deploy it with `orbweave deploy -f`"))
+                .help("deploy the services with `orbweave deploy -f`"))
         }
-        Some(AnyKind::Jobs) | None => de::from_node(tree),
+        Some(AnyManifestKind::Jobs) | None => de::deserialize_node(tree),
     }
 }
 
 /// Parses a manifest into a tree. Fails if it is another platform's manifest or has a second document.
-fn parse_document(text: &str) -> Result<Node, ManifestError> {
-    let (tree, next) =
-        tree::parse_first(text).map_err(|error| foreign::detect_in_rejected_text(text).unwrap_or(error))?;
+fn parse_document(text: &str) -> Result<YamlNode, ManifestError> {
+    let (tree, next) = tree::parse_first_document(text)
+        .map_err(|error| foreign::detect_in_rejected_text(text).unwrap_or(error))?;
     let foreign =
         if tree.text().is_some() { foreign::detect_in_text(text) } else { foreign::detect_in_tree(&tree) };
     match (foreign, next) {
@@ -212,22 +217,23 @@ fn parse_document(text: &str) -> Result<Node, ManifestError> {
 fn read_manifest<T>(
     path: &Path,
     environment: Option<&Environment<'_>>,
-    read: fn(&mut Node) -> Result<T, ManifestError>,
+    read: fn(&mut YamlNode) -> Result<T, ManifestError>,
 ) -> Result<(T, Vec<ManifestError>), ManifestError> {
     let parse = |text: &str| -> Result<(T, Vec<ManifestError>), ManifestError> {
         let mut tree = parse_document(text)?;
         match environment {
             Some(environment) => {
-                expand::expand(&mut tree, environment)?;
-                Ok((read(&mut tree)?, warnings::for_tree(&tree, false)))
+                expand::expand_variables(&mut tree, environment)?;
+                Ok((read(&mut tree)?, warnings::warnings_for_tree(&tree, false)))
             }
             None => {
                 let value = read(&mut tree).map_err(|error| expand::add_expand_hint(error, &tree))?;
-                Ok((value, warnings::for_tree(&tree, true)))
+                Ok((value, warnings::warnings_for_tree(&tree, true)))
             }
         }
     };
-    let (value, mut warnings) = read_file(path, |text| syntax_error::with_indentation_check(text, parse))?;
+    let (value, mut warnings) =
+        read_and_parse_file(path, |text| syntax_error::with_indentation_check(text, parse))?;
     warnings.iter_mut().for_each(|warning| warning.file = Some(path.to_owned()));
     Ok((value, warnings))
 }
@@ -237,20 +243,20 @@ fn parent_dir(path: &Path) -> PathBuf {
 }
 
 /// Reads, decodes and parses a hand-written text file. Errors include its path.
-fn read_file<T>(
+fn read_and_parse_file<T>(
     path: &Path,
     parse: impl FnOnce(&str) -> Result<T, ManifestError>,
 ) -> Result<T, ManifestError> {
     let unreadable =
         |e| ManifestError::new(format!("cannot be read: {e}")).help("give the path of a YAML file");
-    let text = read_bytes(path).map_err(unreadable).and_then(|bytes| text::decode(&bytes));
+    let text = read_file_or_stdin(path).map_err(unreadable).and_then(|bytes| text::decode(&bytes));
     text.and_then(|text| parse(&text)).map_err(|mut e| {
         e.file = Some(path.to_owned());
         e
     })
 }
 
-fn read_bytes(path: &Path) -> std::io::Result<Vec<u8>> {
+fn read_file_or_stdin(path: &Path) -> std::io::Result<Vec<u8>> {
     // Read one character more than the limit, so that the parser reports the excess size.
     let read_limit = (tree::MANIFEST_BYTES_MAX + 1) * text::BYTES_PER_CHAR_MAX;
     let mut bytes = Vec::new();

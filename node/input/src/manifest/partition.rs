@@ -10,7 +10,8 @@ use serde::Deserialize;
 use serde::de::{Deserializer, Error};
 use std::time::Duration;
 
-/// Minimum value of `lostAfter`. Detecting that a node has failed or returned takes seconds.
+/// Minimum value of `lostAfter`. A shorter delay would have no effect, because detecting that a node has
+/// failed or returned takes seconds.
 const LOST_AFTER_MIN: Duration = Duration::from_secs(1);
 /// Minimum value of `stopAfter`, so that a brief link failure does not stop replicas.
 const STOP_AFTER_MIN: Duration = Duration::from_secs(30);
@@ -26,24 +27,24 @@ pub struct Partition {
     pub class: Class,
     /// How long to wait before replacing the replicas of a node that was declared dead. By default there is
     /// no delay.
-    #[serde(deserialize_with = "lost_after")]
-    #[schemars(with = "Option<String>", regex(pattern = field::SPAN_PATTERN))]
+    #[serde(deserialize_with = "deserialize_lost_after")]
+    #[schemars(with = "Option<String>", regex(pattern = field::DURATION_PATTERN))]
     pub lost_after: Option<Span>,
-    /// How long a replica keeps running while its node sees at most half of its zone. By default there is no
-    /// limit.
-    #[serde(deserialize_with = "stop_after")]
-    #[schemars(with = "Option<String>", regex(pattern = field::SPAN_PATTERN))]
+    /// How long a replica keeps running while its node can reach at most half of the nodes in its zone. By
+    /// default there is no limit.
+    #[serde(deserialize_with = "deserialize_stop_after")]
+    #[schemars(with = "Option<String>", regex(pattern = field::DURATION_PATTERN))]
     pub stop_after: Option<Span>,
-    /// When the replicas of an unreachable node are replaced on other nodes.
+    /// The policy for replacing the replicas of an unreachable node on other nodes.
     pub replace: Option<Replace>,
-    /// Which replica is kept if two hold the same slot after a partition heals.
+    /// The policy that selects the replica to keep if two hold the same slot after a partition heals.
     pub reconcile: Option<Reconcile>,
-    /// With `class: exclusive`: the duration of each lease that the voters grant to a replica's node.
-    #[serde(deserialize_with = "lease")]
-    #[schemars(with = "Option<String>", regex(pattern = field::SPAN_PATTERN))]
+    /// The duration of each lease that the voters grant to a replica's node. Only for `class: exclusive`.
+    #[serde(deserialize_with = "deserialize_lease_duration")]
+    #[schemars(with = "Option<String>", regex(pattern = field::DURATION_PATTERN))]
     pub lease: Option<Span>,
-    /// With `class: exclusive`: acknowledges that linked workloads do not check whether a calling replica
-    /// still holds its lease. Required if the workload has `links`.
+    /// Whether to accept that linked workloads do not check that a calling replica still holds its lease.
+    /// Only for `class: exclusive`, where it is required if the workload has `links`.
     pub unfenced: bool,
 }
 
@@ -62,20 +63,20 @@ pub enum Class {
     Exclusive,
 }
 
-/// When the replicas of an unreachable node are replaced on other nodes.
+/// The policy for replacing the replicas of an unreachable node on other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(inline)]
 pub enum Replace {
-    /// Replace them once the node is lost, but not while it is between scheduled contacts.
+    /// Replace the replicas once their node is lost, but not while the node is between scheduled contacts.
     Lost,
-    /// Never replace them: wait for the node to return.
+    /// Never replace the replicas: wait for their node to return.
     Never,
     /// Run temporary replacements until the node returns, even if it is only between scheduled contacts.
     Surrogate,
 }
 
-/// Which replica is kept if two hold the same slot.
+/// The policy that selects the replica to keep if two hold the same slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(inline)]
@@ -84,11 +85,14 @@ pub enum Reconcile {
     KeepNewest,
     /// Keep the replica that was placed first.
     KeepOriginal,
-    /// Keep the replica that had the better score when it was placed.
+    /// Keep the replica whose node had the better placement score when the replica was placed.
     BestScore,
 }
 
-fn bounded_span<'de, D: Deserializer<'de>>(d: D, min: Duration) -> Result<Option<Span>, D::Error> {
+fn deserialize_bounded_duration<'de, D: Deserializer<'de>>(
+    d: D,
+    min: Duration,
+) -> Result<Option<Span>, D::Error> {
     let text = Option::<String>::deserialize(d)?;
     let read = |text: String| -> Result<Span, QuantityError> {
         text.parse::<Span>()?.bounded(min, CONTRACT_TIME_MAX)
@@ -96,26 +100,26 @@ fn bounded_span<'de, D: Deserializer<'de>>(d: D, min: Duration) -> Result<Option
     text.map(|text| read(text).map_err(D::Error::custom)).transpose()
 }
 
-fn lost_after<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>, D::Error> {
-    bounded_span(d, LOST_AFTER_MIN)
+fn deserialize_lost_after<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>, D::Error> {
+    deserialize_bounded_duration(d, LOST_AFTER_MIN)
 }
 
-fn lease<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>, D::Error> {
+fn deserialize_lease_duration<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>, D::Error> {
     let text = Option::<String>::deserialize(d)?;
     let read =
         |text: String| -> Result<Span, QuantityError> { text.parse::<Span>()?.bounded(LEASE.0, LEASE.1) };
     text.map(|text| read(text).map_err(D::Error::custom)).transpose()
 }
 
-fn stop_after<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>, D::Error> {
-    bounded_span(d, STOP_AFTER_MIN)
+fn deserialize_stop_after<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>, D::Error> {
+    deserialize_bounded_duration(d, STOP_AFTER_MIN)
 }
 
 /// Deserializes a [`Partition`] and rejects conflicting fields.
 pub(super) fn deserialize_validated<'de, D: Deserializer<'de>>(d: D) -> Result<Partition, D::Error> {
     let partition = Partition::deserialize(d)?;
     let Partition { class, lost_after, stop_after, replace, reconcile, lease, unfenced } = partition;
-    let replaces = partition.effective_replace();
+    let replaces = partition.effective_replace_policy();
     let is_exclusive = class == Class::Exclusive;
     let has_rules = lost_after.is_some() || stop_after.is_some() || replace.is_some() || reconcile.is_some();
     let message = if is_exclusive && has_rules {
@@ -136,13 +140,13 @@ pub(super) fn deserialize_validated<'de, D: Deserializer<'de>>(d: D) -> Result<P
 }
 
 impl Partition {
-    /// Returns whether writes must be fenced, so that their target checks that the replica still holds its
-    /// lease. Only the replica's own slot store can do that.
+    /// Returns whether the workload's writes must be fenced, which means that the target of each write checks
+    /// that the replica still holds its lease. Only the replica's own slot store can make that check.
     pub fn is_fenced(&self) -> bool {
         self.class == Class::Exclusive && !self.unfenced
     }
 
-    fn effective_replace(&self) -> Replace {
+    fn effective_replace_policy(&self) -> Replace {
         self.replace.unwrap_or(match self.class {
             Class::Replicated | Class::Exclusive => Replace::Lost,
             Class::Pinned => Replace::Never,
@@ -156,7 +160,7 @@ impl Partition {
             Reconcile::KeepOriginal => rivals::Reconcile::KeepOriginal,
             Reconcile::BestScore => rivals::Reconcile::BestScore,
         });
-        let keeps_original = self.effective_replace() != Replace::Lost;
+        let keeps_original = self.effective_replace_policy() != Replace::Lost;
         given.or(keeps_original.then_some(rivals::Reconcile::KeepOriginal))
     }
 
@@ -167,12 +171,13 @@ impl Partition {
         (self.class == Class::Exclusive).then_some(Exclusive { voters: Vec::new(), lease_ms, next: None })
     }
 
-    /// Returns the partition contract for the workload's record, or `None` if it equals the default.
+    /// Converts the section into the partition policy that is stored in the workload's record. Returns `None`
+    /// if the policy equals the default.
     pub(super) fn to_contract(&self) -> Option<Contract> {
         let contract = Contract {
             lost_after_ms: self.lost_after.map_or(0, Span::millis),
             stop_after_ms: self.stop_after.map(Span::millis),
-            replace: match self.effective_replace() {
+            replace: match self.effective_replace_policy() {
                 Replace::Lost => contract::Replace::Lost,
                 Replace::Never => contract::Replace::Never,
                 Replace::Surrogate => contract::Replace::Surrogate,

@@ -50,7 +50,8 @@ pub enum QuantityError {
     /// The text is not a valid number of replicas.
     #[error("{0:?} is not a valid number of replicas: write a whole number, such as 3")]
     Replicas(String),
-    /// The amount of memory is below the minimum for a single replica.
+    /// The amount of memory is below the minimum for a single replica, probably because the unit was
+    /// forgotten.
     #[error("{0} is less than the minimum memory of a replica: write it with a unit, such as 64Mi or 1Gi")]
     Little(String),
     /// The text is not a valid duration.
@@ -85,8 +86,8 @@ where
     Err(QuantityError::Bounds { given: count.to_string(), min, max })
 }
 
-/// Parses a decimal number and multiplies it by `unit` exactly. Returns `None` if the text is invalid or the
-/// result is not a `u64`.
+/// Parses a decimal number and multiplies it by `unit` without rounding. Returns `None` if the text is
+/// invalid, or if the result is fractional or does not fit in a `u64`.
 fn parse_scaled(text: &str, unit: u64) -> Option<u64> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let digits = |part: &str| part.bytes().all(|b| b.is_ascii_digit());
@@ -110,8 +111,8 @@ fn parse_scaled(text: &str, unit: u64) -> Option<u64> {
 pub struct Thousandths(pub u64);
 
 impl Thousandths {
-    /// Parses `2`, `0.5` or `500m` without a range check, for totals over many replicas. `make_error` builds
-    /// the error for invalid text.
+    /// Parses a quantity such as `2`, `0.5` or `500m` without a range check, as needed for totals over many
+    /// replicas. `make_error` builds the error for invalid text.
     pub fn any(text: &str, make_error: fn(String) -> QuantityError) -> Result<Self, QuantityError> {
         let milli = match text.strip_suffix('m') {
             Some(milli) => parse_scaled(milli, 1),
@@ -230,7 +231,7 @@ const MEMORY_UNITS: [(&str, u64); 8] = [
 ];
 
 impl Memory {
-    /// Parses an amount of memory without the limits for a replica, for example a node's capacity.
+    /// Parses an amount of memory without applying the per-replica limits, as needed for a node's capacity.
     pub fn any(text: &str) -> Result<Self, QuantityError> {
         MEMORY_UNITS
             .iter()
@@ -239,8 +240,8 @@ impl Memory {
             .ok_or_else(|| QuantityError::Memory(truncate_for_error(text)))
     }
 
-    /// Parses a total over many replicas, which must be zero or at least the minimum for one replica. Smaller
-    /// values almost always mean that the unit was forgotten.
+    /// Parses the total memory of many replicas, which must be zero or at least the minimum for one replica.
+    /// Smaller values almost always mean that the unit was forgotten.
     pub fn of_many(text: &str) -> Result<Self, QuantityError> {
         let memory = Self::any(text)?;
         if memory.0 == 0 || memory.0 >= MEMORY_BYTES_MIN {

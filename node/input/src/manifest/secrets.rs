@@ -1,6 +1,6 @@
 //! The `uses.secrets` section of a manifest.
 
-use super::uses::{NAME_PATTERN, http};
+use super::uses::{RESOURCE_NAME_PATTERN, deserialize_destinations};
 use orbweave_model::uses::{DESTINATIONS_MAX, Destination, SECRETS_MAX, SecretUse, is_plain_name};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -13,7 +13,7 @@ use std::fmt;
 #[schemars(untagged)]
 pub(super) enum SecretSource {
     /// The name of the secret. `wasi:config` returns its value under this name.
-    Value(#[schemars(regex(pattern = NAME_PATTERN))] String),
+    Value(#[schemars(regex(pattern = RESOURCE_NAME_PATTERN))] String),
     /// A secret whose value is hidden from the component.
     Placeholder(Placeholder),
 }
@@ -24,10 +24,10 @@ pub(super) enum SecretSource {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Placeholder {
     /// The name of the secret.
-    #[schemars(regex(pattern = NAME_PATTERN))]
+    #[schemars(regex(pattern = RESOURCE_NAME_PATTERN))]
     name: String,
     /// The hosts to which the secret may be sent, in the same format as `http`.
-    #[serde(deserialize_with = "http")]
+    #[serde(deserialize_with = "deserialize_destinations")]
     #[schemars(with = "Vec<String>", length(min = 1, max = DESTINATIONS_MAX))]
     hosts: Vec<Destination>,
     /// Whether the secret may also be sent without TLS.
@@ -68,7 +68,9 @@ impl<'de> Deserialize<'de> for SecretSource {
 pub const NO_SECRET_NAME: &str = "not a valid secret name: use 1 to 63 letters, digits, '-', '_' and '.'; pass the value to `orbweave \
      secret set NAME` on standard input";
 
-pub(super) fn secrets<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, SecretUse>, D::Error> {
+pub(super) fn deserialize_secrets<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<BTreeMap<String, SecretUse>, D::Error> {
     let mut all = BTreeMap::new();
     for source in Vec::<SecretSource>::deserialize(d)? {
         let mut used = SecretUse::default();
@@ -88,7 +90,7 @@ pub(super) fn secrets<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String
             return Err(D::Error::custom(NO_SECRET_NAME));
         }
         if all.insert(name.clone(), used).is_some() {
-            return Err(D::Error::custom(format!("the secret {name} is listed twice: remove one")));
+            return Err(D::Error::custom(format!("the secret {name} is listed twice: remove one entry")));
         }
     }
     if all.len() > SECRETS_MAX {

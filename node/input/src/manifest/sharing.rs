@@ -7,119 +7,131 @@ use super::containers::{Bucket, ContainerSource};
 use super::de;
 use super::error::ManifestError;
 use super::quantity::Memory;
-use super::tree::{Key, Node, Place, Value};
+use super::tree::{Place, YamlKey, YamlNode, YamlValue};
 use super::types::Manifest;
 use super::uses::{StoreServer, StoreSource};
 use orbweave_core::object::CONTAINER_BYTES;
 use orbweave_core::register::STORE_BYTES;
 use orbweave_model::WorkloadName;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 
 /// A service's use of a shared store, with the settings that the manifest specifies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SharedUse {
     /// The name of the shared store.
-    pub name: SharedName,
-    /// Whether the service uses the object container instead of the key-value store.
+    pub name: SharedStoreName,
+    /// Whether the shared store is an object container. Otherwise it is a key-value store.
     pub is_container: bool,
     /// The size limit, from the `mesh` field.
     pub bytes_max: Option<u64>,
     /// The lifetime of values in milliseconds, from the `ttl` field.
     pub lifetime_ms: Option<u64>,
-    /// The value of the `acrossZones` field.
+    /// Whether the store's copies are kept in different zones, from the `acrossZones` field.
     pub across_zones: Option<bool>,
 }
 
 /// The `shared` and `acrossZones` settings of one service.
 #[derive(Debug, Default)]
-pub(super) struct Sharing {
-    pub shared: Vec<SharedUse>,
+pub(super) struct SharingSettings {
+    pub shared_stores: Vec<SharedUse>,
     /// Whether any of the service's private stores has `acrossZones: true`.
     pub across_zones: bool,
 }
 
 /// The `shared` and `acrossZones` fields that were removed from one store or container.
-pub(super) struct ExtractedFields {
+pub(super) struct ExtractedSharingFields {
     /// The name of the component, if the manifest is an application.
-    component: Option<String>,
+    component_name: Option<String>,
     is_container: bool,
-    key: String,
-    shared: Option<Node>,
-    across_zones: Option<Node>,
-    has_size: bool,
+    store_name: String,
+    shared: Option<YamlNode>,
+    across_zones: Option<YamlNode>,
+    has_explicit_size: bool,
 }
 
-fn entries(node: &mut Node) -> impl Iterator<Item = (&str, &mut Node)> {
-    let entries = if let Value::Map(entries) = &mut node.value { &mut entries[..] } else { &mut [] };
+fn map_entries_mut(node: &mut YamlNode) -> impl Iterator<Item = (&str, &mut YamlNode)> {
+    let entries = if let YamlValue::Map(entries) = &mut node.value { &mut entries[..] } else { &mut [] };
     entries.iter_mut().map(|(key, node)| (key.name.as_str(), node))
 }
 
-fn child<'a>(node: &'a mut Node, name: &str) -> Option<&'a mut Node> {
-    entries(node).find_map(|(key, node)| (key == name).then_some(node))
+fn map_value_mut<'a>(node: &'a mut YamlNode, name: &str) -> Option<&'a mut YamlNode> {
+    map_entries_mut(node).find_map(|(key, node)| (key == name).then_some(node))
 }
 
 /// Removes the `shared` and `acrossZones` fields from a manifest tree. Their stores remain as ordinary `mesh`
 /// stores.
-pub(super) fn extract(tree: &mut Node, is_application: bool) -> Vec<ExtractedFields> {
-    let Some(spec) = child(tree, "spec") else { return Vec::new() };
+pub(super) fn extract_sharing_fields(
+    tree: &mut YamlNode,
+    is_application: bool,
+) -> Vec<ExtractedSharingFields> {
+    let Some(spec) = map_value_mut(tree, "spec") else { return Vec::new() };
     if !is_application {
         return extract_from_service(spec, None);
     }
-    let components = child(spec, "components").into_iter().flat_map(entries);
+    let components = map_value_mut(spec, "components").into_iter().flat_map(map_entries_mut);
     components.flat_map(|(component, spec)| extract_from_service(spec, Some(component))).collect()
 }
 
-fn extract_from_service(spec: &mut Node, component: Option<&str>) -> Vec<ExtractedFields> {
+fn extract_from_service(spec: &mut YamlNode, component: Option<&str>) -> Vec<ExtractedSharingFields> {
     let mut extracted = Vec::new();
-    for (kind, stores) in child(spec, "uses").into_iter().flat_map(entries) {
+    for (kind, stores) in map_value_mut(spec, "uses").into_iter().flat_map(map_entries_mut) {
         let (is_container, default_size) = match kind {
             "keyvalue" => (false, STORE_BYTES),
             "blobstore" => (true, CONTAINER_BYTES),
             _ => continue,
         };
-        for (key, store) in entries(stores) {
-            let (shared, across_zones) = (store.take("shared"), store.take("acrossZones"));
+        for (key, store) in map_entries_mut(stores) {
+            let (shared, across_zones) = (store.remove_key("shared"), store.remove_key("acrossZones"));
             if shared.is_none() && across_zones.is_none() {
                 continue;
             }
             let (place, has_size) = (store.place, store.get("mesh").is_some());
-            if let (false, Value::Map(fields)) = (has_size, &mut store.value) {
-                let value = Value::Scalar(Memory(default_size).to_string(), true);
+            if let (false, YamlValue::Map(fields)) = (has_size, &mut store.value) {
+                let value = YamlValue::Scalar(Memory(default_size).to_string(), true);
                 fields.push((
-                    Key { place, name: "mesh".to_owned(), confusable: None },
-                    Node { place, value, confusable: None },
+                    YamlKey { place, name: "mesh".to_owned(), confusable: None },
+                    YamlNode { place, value, confusable: None },
                 ));
             }
             let (component, key) = (component.map(str::to_owned), key.to_owned());
-            extracted.push(ExtractedFields { component, is_container, key, shared, across_zones, has_size });
+            extracted.push(ExtractedSharingFields {
+                component_name: component,
+                is_container,
+                store_name: key,
+                shared,
+                across_zones,
+                has_explicit_size: has_size,
+            });
         }
     }
     extracted
 }
 
-/// Validates the extracted fields of one service, and replaces its shared stores with references.
-pub(super) fn apply(
-    extracted: &[ExtractedFields],
+/// Validates the `shared` and `acrossZones` fields that were extracted from one service, and replaces each
+/// shared store in its manifest with a reference to that store.
+pub(super) fn apply_sharing_fields(
+    extracted: &[ExtractedSharingFields],
     application: Option<&WorkloadName>,
     manifest: &mut Manifest,
-) -> Result<Sharing, ManifestError> {
-    let mut sharing = Sharing::default();
+) -> Result<SharingSettings, ManifestError> {
+    let mut sharing = SharingSettings::default();
     let component = application.and_then(|application| {
         manifest.metadata.name.as_str().strip_prefix(&format!("{application}-")).map(str::to_owned)
     });
-    for extracted in extracted.iter().filter(|extracted| extracted.component == component) {
+    for extracted in extracted.iter().filter(|extracted| extracted.component_name == component) {
         let across_zones = extracted.across_zones.as_ref().map(|node| {
-            de::from_node::<bool>(node).map_err(|error| extracted.locate(error, "acrossZones", node.place))
+            de::deserialize_node::<bool>(node)
+                .map_err(|error| extracted.locate_error(error, "acrossZones", node.place))
         });
         let across_zones = across_zones.transpose()?;
         let Some(node) = &extracted.shared else {
             sharing.across_zones |= across_zones == Some(true);
             continue;
         };
-        let name = shared_name(node, &extracted.key, application, manifest)
-            .map_err(|error| extracted.locate(error.at_node(node), "shared", node.place))?;
-        let (uses, key, address) = (&mut manifest.spec.uses, extracted.key.clone(), name.to_string());
+        let name = resolve_shared_store_name(node, &extracted.store_name, application, manifest)
+            .map_err(|error| extracted.locate_error(error.at_node(node), "shared", node.place))?;
+        let (uses, key, address) = (&mut manifest.spec.uses, extracted.store_name.clone(), name.to_string());
         let (size, lifetime_ms) = if extracted.is_container {
             let reference = ContainerSource::Bucket(Bucket { s3: address, region: None, secret: None });
             (uses.blobstore.insert(key, reference).and_then(|stated| stated.as_agreed().mesh), None)
@@ -130,19 +142,20 @@ pub(super) fn apply(
                 uses.keyvalue.insert(key, reference).map(|stated| stated.as_agreed()).unwrap_or_default();
             (stated.bytes_max, stated.lifetime_ms)
         };
-        let (is_container, bytes_max) = (extracted.is_container, size.filter(|_| extracted.has_size));
-        sharing.shared.push(SharedUse { name, is_container, bytes_max, lifetime_ms, across_zones });
+        let (is_container, bytes_max) =
+            (extracted.is_container, size.filter(|_| extracted.has_explicit_size));
+        sharing.shared_stores.push(SharedUse { name, is_container, bytes_max, lifetime_ms, across_zones });
     }
     Ok(sharing)
 }
 
-fn shared_name(
-    node: &Node,
+fn resolve_shared_store_name(
+    node: &YamlNode,
     key: &str,
     application: Option<&WorkloadName>,
     manifest: &Manifest,
-) -> Result<SharedName, ManifestError> {
-    let name = match (de::from_node::<bool>(node), application) {
+) -> Result<SharedStoreName, ManifestError> {
+    let name = match (de::deserialize_node::<bool>(node), application) {
         (Ok(true), Some(application)) => format!("{application}-{key}"),
         (Ok(true), None) => {
             return Err(ManifestError::new(
@@ -154,18 +167,21 @@ fn shared_name(
             return Err(ManifestError::new("must be a name or `true`")
                 .help("for a private store, write `mesh` and remove `shared`"));
         }
-        (Err(_), _) => de::from_node::<String>(node)?,
+        (Err(_), _) => de::deserialize_node::<String>(node)?,
     };
-    SharedName::new(&manifest.metadata.namespace, &name)
+    SharedStoreName::new(&manifest.metadata.namespace, &name)
         .map_err(|error| ManifestError::new(error.to_string()))
 }
 
-impl ExtractedFields {
-    fn locate(&self, error: ManifestError, field: &str, place: Place) -> ManifestError {
-        let component =
-            self.component.as_ref().map(|component| format!("components.{component}.")).unwrap_or_default();
+impl ExtractedSharingFields {
+    fn locate_error(&self, error: ManifestError, field: &str, place: Place) -> ManifestError {
+        let component = self
+            .component_name
+            .as_ref()
+            .map(|component| format!("components.{component}."))
+            .unwrap_or_default();
         let kind = if self.is_container { "blobstore" } else { "keyvalue" };
-        error.in_field(&format!("spec.{component}uses.{kind}.{}.{field}", self.key), place)
+        error.in_field(&format!("spec.{component}uses.{kind}.{}.{field}", self.store_name), place)
     }
 }
 
@@ -173,7 +189,7 @@ impl ExtractedFields {
 mod tests {
     use super::super::{ManifestFile, parse_document, parse_workloads};
     use orbweave_model::NodeId;
-    use orbweave_model::uses::HAS_SHARED_STORES;
+    use orbweave_model::uses::SHARED_STORES_LABEL;
 
     fn read(kind: &str, spec: &str) -> Result<Vec<ManifestFile>, String> {
         let head = "apiVersion: orbweave.dev/v1alpha1\nmetadata: { name: shop, namespace: team }";
@@ -192,7 +208,7 @@ mod tests {
         let worker = service("keyvalue: { a: { acrossZones: true } }");
         let files =
             read("Application", &format!("{{ components: {{ api: {api}, worker: {worker} }} }}")).unwrap();
-        let stated = files[0].shared().iter();
+        let stated = files[0].shared_stores().iter();
         let stated: Vec<_> =
             stated.map(|used| (used.name.to_string(), used.bytes_max, used.lifetime_ms)).collect();
         let expected = [
@@ -203,8 +219,8 @@ mod tests {
         let found = |file: &ManifestFile| {
             let (options, spec) = (file.options(), file.manifest.workload(1, Vec::new(), NodeId([1; 32])));
             let (uses, needs_label) =
-                (options.uses.unwrap(), spec.requires.to_string().contains(HAS_SHARED_STORES));
-            (uses.shared().len(), uses.needs_voters(), needs_label, options.across_zones)
+                (options.uses.unwrap(), spec.requires.to_string().contains(SHARED_STORES_LABEL));
+            (uses.shared_store_names().len(), uses.needs_voters(), needs_label, options.across_zones)
         };
         assert_eq!(found(&files[0]), (2, false, true, None));
         assert_eq!(found(&files[1]), (0, true, false, Some(true)));

@@ -3,28 +3,28 @@
 //! The parser stops where it cannot continue, which may be several lines away from the mistake. If the cause
 //! can be found, the error is reported at its position instead.
 
-use super::confusables::{self, Confusable};
+use super::confusables::{self, ConfusableChar};
 use super::error::ManifestError;
-use super::tree::{Place, check_size, parser};
+use super::tree::{Place, check_manifest_size, new_yaml_parser};
 use serde_saphyr::granit_parser::{ErrorKind, Event, ScanError};
 
 /// Number of lines before and after an error that are searched for its cause. The parser may stop at the
 /// start of a multi-line value, or only at the next field.
-const LINES_AROUND: usize = 2;
+const CAUSE_SEARCH_LINES: usize = 2;
 
 /// Converts a YAML parser error into a [`ManifestError`].
 pub(super) fn from_scan_error(text: &str, error: &ScanError) -> ManifestError {
     let place = Place::from_marker(error.marker());
     if let Some(tab) = find_tab(text, place, error.kind()) {
         return ManifestError::at(tab, "invalid YAML: the line is indented with a tab")
-            .help("indent it with spaces");
+            .help("indent the line with spaces");
     }
-    with_cause(ManifestError::at(place, format!("invalid YAML: {}", error.info())), text, place)
+    with_likely_cause(ManifestError::at(place, format!("invalid YAML: {}", error.info())), text, place)
 }
 
 /// Moves `error` from the parser's position to the likely cause, if one is found, and adds a description of
 /// the cause.
-pub(super) fn with_cause(error: ManifestError, text: &str, place: Place) -> ManifestError {
+pub(super) fn with_likely_cause(error: ManifestError, text: &str, place: Place) -> ManifestError {
     match find_cause(text, place) {
         Some((place, cause)) => ManifestError { place: Some(place), ..error }.help(cause),
         None => error,
@@ -41,19 +41,20 @@ pub(super) fn with_indentation_check<T>(
 ) -> Result<T, ManifestError> {
     read(text).map_err(|error| {
         let mut lines = text.lines().enumerate();
-        let confusable = lines
-            .find_map(|(index, line)| Confusable::find_in_line(index + 1, confusables::indentation(line)));
-        let Some(confusable) = confusable.filter(|_| check_size(text).is_ok()) else { return error };
+        let confusable = lines.find_map(|(index, line)| {
+            ConfusableChar::find_in_line(index + 1, confusables::indentation(line))
+        });
+        let Some(confusable) = confusable.filter(|_| check_manifest_size(text).is_ok()) else { return error };
         let mut normalized = String::new();
         for line in text.split_inclusive('\n') {
             let indent = confusables::indentation(line);
-            normalized.push_str(&confusables::normalize(indent));
+            normalized.push_str(&confusables::replace_confusables(indent));
             normalized.push_str(&line[indent.len()..]);
         }
         if read(&normalized).is_err_and(|other| other == error) {
             return error;
         }
-        ManifestError::at(confusable.place, "lines must be indented with ordinary spaces")
+        ManifestError::at(confusable.position, "lines must be indented with ordinary spaces")
             .help(format!("found {confusable}"))
     })
 }
@@ -78,15 +79,17 @@ fn find_tab(text: &str, at: Place, kind: &ErrorKind) -> Option<Place> {
         (is_content && (is_tab_error || tab == 0)).then_some(Place { line: number, column: tab + 1 })
     };
     // Search from the error's line onwards first: in earlier lines, the parser treated tabs as text.
-    let (before, after) = (at.line.saturating_sub(LINES_AROUND)..at.line, at.line..=at.line + LINES_AROUND);
+    let (before, after) =
+        (at.line.saturating_sub(CAUSE_SEARCH_LINES)..at.line, at.line..=at.line + CAUSE_SEARCH_LINES);
     after.chain(before).find_map(in_line).or(is_tab_error.then_some(at))
 }
 
 /// Finds a likely cause, other than a tab, for the parser error at `at`.
 fn find_cause(text: &str, at: Place) -> Option<(Place, String)> {
     let has_confusables = parses_further_when_normalized(text);
-    let first = at.line.saturating_sub(LINES_AROUND).max(1);
-    let near: Vec<&str> = text.lines().skip(first - 1).take(at.line - first + 1 + LINES_AROUND).collect();
+    let first = at.line.saturating_sub(CAUSE_SEARCH_LINES).max(1);
+    let near: Vec<&str> =
+        text.lines().skip(first - 1).take(at.line - first + 1 + CAUSE_SEARCH_LINES).collect();
     let (before, after) = near.split_at(near.len().min(at.line + 1 - first));
     let numbered = |lines: &[&str], first: usize| -> Vec<(Place, String)> {
         let lines = lines.iter().enumerate();
@@ -96,11 +99,12 @@ fn find_cause(text: &str, at: Place) -> Option<(Place, String)> {
     numbered(before, first).pop().or_else(|| numbered(after, at.line + 1).into_iter().next())
 }
 
-/// Returns whether the parser gets further once confusable quotes, spaces and similar characters are
-/// replaced. Inside a string they may be intended.
+/// Returns whether the parser gets further in `text` once look-alike quotes, spaces and similar characters
+/// are replaced with ASCII. If not, those characters are probably inside a string, where they may be
+/// intended.
 fn parses_further_when_normalized(text: &str) -> bool {
     let error_line = |text: &str| {
-        let mut parser = parser(text);
+        let mut parser = new_yaml_parser(text);
         loop {
             match parser.next_event()? {
                 Ok((Event::StreamEnd, _)) => return None,
@@ -109,7 +113,7 @@ fn parses_further_when_normalized(text: &str) -> bool {
             }
         }
     };
-    let normalized = confusables::normalize(text);
+    let normalized = confusables::replace_confusables(text);
     error_line(text).is_some_and(|line| error_line(&normalized).is_none_or(|later| later > line))
 }
 
@@ -119,21 +123,23 @@ fn find_cause_in_line(number: usize, line: &str, has_confusables: bool) -> Optio
     if inner.starts_with('#') {
         return None;
     }
-    let position_after = |before: &str| Place { line: number, column: 1 }.after(before);
+    let position_after = |before: &str| Place { line: number, column: 1 }.advanced_by(before);
     if inner.starts_with("```") {
         let indent = &line[..line.len() - inner.len()];
         return Some((position_after(indent), "the line is a Markdown code fence: delete it".to_owned()));
     }
     if let Some((before, _)) = line.split_once("{{") {
-        let help = "the line contains a {{ }} template expression: render it first, as `helm template` does";
+        let help = "the line contains a {{ }} template expression: render the template first, as `helm template` \
+             does";
         return Some((position_after(before), help.to_owned()));
     }
     if let Some((before, _)) = line.split_once("${")
         && before.contains(['{', '['])
     {
-        let help = "put \"${…}\" in quotes: inside braces or brackets, its brace starts a map";
+        let help =
+            "put \"${…}\" in quotes: inside braces or brackets, YAML reads its `{` as the start of a map";
         return Some((position_after(before), help.to_owned()));
     }
-    let confusable = Confusable::find_in_line(number, line).filter(|_| has_confusables)?;
-    Some((confusable.place, format!("found {confusable}")))
+    let confusable = ConfusableChar::find_in_line(number, line).filter(|_| has_confusables)?;
+    Some((confusable.position, format!("found {confusable}")))
 }

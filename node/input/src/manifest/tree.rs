@@ -3,7 +3,7 @@
 //! Scalars are kept as strings and interpreted by the field that receives them, so `version: 1.10` stays
 //! `1.10` and `country: no` stays `no`.
 
-use super::confusables::Confusable;
+use super::confusables::ConfusableChar;
 use super::error::ManifestError;
 use super::syntax_error;
 use serde_saphyr::granit_parser::{Event, Marker, Options, Parser, ScalarStyle, Span, StrInput};
@@ -12,7 +12,7 @@ use std::collections::HashMap;
 /// Maximum size of a manifest.
 pub(super) const MANIFEST_BYTES_MAX: usize = 256 * 1024;
 /// Maximum nesting depth of a manifest.
-const DEPTH_MAX: usize = 16;
+const NESTING_DEPTH_MAX: usize = 16;
 
 /// A position in a file. Lines and columns are counted from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl Place {
     }
 
     /// Returns the position just after `text`, if `text` starts at this position.
-    pub(super) fn after(self, text: &str) -> Self {
+    pub(super) fn advanced_by(self, text: &str) -> Self {
         match text.rsplit_once('\n') {
             Some((lines, last)) => {
                 Self { line: self.line + 1 + lines.matches('\n').count(), column: 1 + last.chars().count() }
@@ -42,47 +42,48 @@ impl Place {
 
 /// A YAML value and its start position.
 #[derive(Debug)]
-pub(super) struct Node {
+pub(super) struct YamlNode {
     pub(super) place: Place,
-    pub(super) value: Value,
-    /// The first confusable character in a scalar. It is reported as the cause if the value is rejected.
-    pub(super) confusable: Option<Confusable>,
+    pub(super) value: YamlValue,
+    /// The first look-alike character in a scalar, such as a typographic quote. It is reported as the cause
+    /// if the value is rejected.
+    pub(super) confusable: Option<ConfusableChar>,
 }
 
 #[derive(Debug)]
-pub(super) enum Value {
+pub(super) enum YamlValue {
     Null,
     /// A scalar's text, and whether it was unquoted.
     Scalar(String, bool),
-    List(Vec<Node>),
-    Map(Vec<(Key, Node)>),
+    List(Vec<YamlNode>),
+    Map(Vec<(YamlKey, YamlNode)>),
 }
 
 #[derive(Debug)]
-pub(super) struct Key {
+pub(super) struct YamlKey {
     pub(super) place: Place,
     pub(super) name: String,
-    pub(super) confusable: Option<Confusable>,
+    pub(super) confusable: Option<ConfusableChar>,
 }
 
-impl Node {
+impl YamlNode {
     /// Returns the value of the key `name`, if this node is a map that contains it.
-    pub(super) fn get(&self, name: &str) -> Option<&Node> {
-        let Value::Map(entries) = &self.value else { return None };
+    pub(super) fn get(&self, name: &str) -> Option<&YamlNode> {
+        let YamlValue::Map(entries) = &self.value else { return None };
         entries.iter().find(|(key, _)| key.name == name).map(|(_, node)| node)
     }
 
     /// Removes the key `name` from this map, and returns its value.
-    pub(super) fn take(&mut self, name: &str) -> Option<Node> {
-        let Value::Map(entries) = &mut self.value else { return None };
+    pub(super) fn remove_key(&mut self, name: &str) -> Option<YamlNode> {
+        let YamlValue::Map(entries) = &mut self.value else { return None };
         let index = entries.iter().position(|(key, _)| key.name == name)?;
         Some(entries.remove(index).1)
     }
 
     /// Returns the items of the list under the key `name`, or an empty slice if there is no such list.
-    pub(super) fn items(&self, name: &str) -> &[Node] {
+    pub(super) fn list_items(&self, name: &str) -> &[YamlNode] {
         match self.get(name).map(|node| &node.value) {
-            Some(Value::List(items)) => items,
+            Some(YamlValue::List(items)) => items,
             _ => &[],
         }
     }
@@ -90,30 +91,30 @@ impl Node {
     /// Returns the text of this node, if it is a scalar.
     pub(super) fn text(&self) -> Option<&str> {
         match &self.value {
-            Value::Scalar(text, _) => Some(text),
+            YamlValue::Scalar(text, _) => Some(text),
             _ => None,
         }
     }
 }
 
-impl Value {
+impl YamlValue {
     /// Describes the value for an error message.
     pub(super) fn describe(&self) -> String {
         match self {
-            Value::Null => "nothing".into(),
-            Value::Scalar(text, _) => {
+            YamlValue::Null => "nothing".into(),
+            YamlValue::Scalar(text, _) => {
                 let shown: String = text.chars().take(60).collect();
                 format!("{shown:?}")
             }
-            Value::List(_) => "a list".into(),
-            Value::Map(_) => "a map".into(),
+            YamlValue::List(_) => "a list".into(),
+            YamlValue::Map(_) => "a map".into(),
         }
     }
 }
 
 /// Parses a text that must contain exactly one YAML document.
-pub(super) fn parse(text: &str) -> Result<Node, ManifestError> {
-    let (document, next) = parse_first(text)?;
+pub(super) fn parse(text: &str) -> Result<YamlNode, ManifestError> {
+    let (document, next) = parse_first_document(text)?;
     match next {
         Some(place) => Err(second_document_error(place)),
         None => Ok(document),
@@ -126,26 +127,26 @@ pub(super) fn second_document_error(place: Place) -> ManifestError {
 
 /// Parses the first document, and returns the position of the second one, if any. Empty documents, such as
 /// after a trailing `---`, are ignored.
-pub(super) fn parse_first(text: &str) -> Result<(Node, Option<Place>), ManifestError> {
-    first_document(text, false)
+pub(super) fn parse_first_document(text: &str) -> Result<(YamlNode, Option<Place>), ManifestError> {
+    build_first_document(text, false)
 }
 
 /// Parses the first document, tolerating YAML features that manifests do not support. Used only to identify
 /// other platforms' manifests. Aliases are not expanded, so a small text cannot produce a large tree.
-pub(super) fn parse_lenient(text: &str) -> Option<Node> {
-    first_document(text, true).ok().map(|(document, _)| document)
+pub(super) fn parse_lenient(text: &str) -> Option<YamlNode> {
+    build_first_document(text, true).ok().map(|(document, _)| document)
 }
 
-fn first_document(text: &str, is_lenient: bool) -> Result<(Node, Option<Place>), ManifestError> {
-    check_size(text)?;
-    let mut events = TreeBuilder { text, parser: parser(text), is_lenient };
-    let mut document: Option<Node> = None;
+fn build_first_document(text: &str, is_lenient: bool) -> Result<(YamlNode, Option<Place>), ManifestError> {
+    check_manifest_size(text)?;
+    let mut events = TreeBuilder { text, parser: new_yaml_parser(text), is_lenient };
+    let mut document: Option<YamlNode> = None;
     let mut document_start = Place { line: 1, column: 1 };
-    while let Some((event, span)) = events.next()? {
+    while let Some((event, span)) = events.next_event()? {
         match event {
             Event::StreamEnd => break,
             Event::DocumentStart(..) => document_start = span_start(&span),
-            event if is_node(&event) && !is_null(&event) => match document {
+            event if starts_node(&event) && !is_null(&event) => match document {
                 Some(document) => return Ok((document, Some(document_start))),
                 None => document = Some(events.parse_node(event, &span, 0)?),
             },
@@ -155,7 +156,7 @@ fn first_document(text: &str, is_lenient: bool) -> Result<(Node, Option<Place>),
     document.map(|document| (document, None)).ok_or_else(|| ManifestError::new("the manifest is empty"))
 }
 
-pub(super) fn check_size(text: &str) -> Result<(), ManifestError> {
+pub(super) fn check_manifest_size(text: &str) -> Result<(), ManifestError> {
     if text.len() <= MANIFEST_BYTES_MAX {
         return Ok(());
     }
@@ -164,7 +165,7 @@ pub(super) fn check_size(text: &str) -> Result<(), ManifestError> {
 }
 
 /// Creates a YAML parser with the options used for manifests.
-pub(super) fn parser(text: &str) -> Parser<'_, StrInput<'_>> {
+pub(super) fn new_yaml_parser(text: &str) -> Parser<'_, StrInput<'_>> {
     let mut options = Options::default();
     // With comment events enabled, the parser would limit the number of consecutive comments.
     options.set_emit_comments(false);
@@ -179,27 +180,30 @@ struct TreeBuilder<'a> {
 }
 
 impl<'a> TreeBuilder<'a> {
-    fn next(&mut self) -> Result<Option<(Event<'a>, Span)>, ManifestError> {
+    fn next_event(&mut self) -> Result<Option<(Event<'a>, Span)>, ManifestError> {
         self.parser.next_event().transpose().map_err(|error| syntax_error::from_scan_error(self.text, &error))
     }
 
     /// Returns the next event inside a list or map. Fails at the end of the input.
-    fn next_required(&mut self) -> Result<(Event<'a>, Span), ManifestError> {
-        self.next()?.ok_or_else(|| ManifestError::new("the manifest ends in the middle of a value"))
+    fn next_required_event(&mut self) -> Result<(Event<'a>, Span), ManifestError> {
+        self.next_event()?.ok_or_else(|| ManifestError::new("the manifest ends in the middle of a value"))
     }
 
-    fn parse_node(&mut self, event: Event<'a>, span: &Span, depth: usize) -> Result<Node, ManifestError> {
+    fn parse_node(&mut self, event: Event<'a>, span: &Span, depth: usize) -> Result<YamlNode, ManifestError> {
         let place = span_start(span);
-        if depth > DEPTH_MAX {
-            return Err(ManifestError::at(place, format!("nested deeper than {DEPTH_MAX} levels")));
+        if depth > NESTING_DEPTH_MAX {
+            return Err(ManifestError::at(
+                place,
+                format!("the manifest is nested deeper than {NESTING_DEPTH_MAX} levels"),
+            ));
         }
         let mut confusable = None;
         let value = match event {
-            _ if is_null(&event) => Value::Null,
+            _ if is_null(&event) => YamlValue::Null,
             Event::Scalar(text, style, anchor, tag) => {
                 self.reject_anchor_or_tag(anchor, tag.is_some(), place)?;
                 confusable = self.find_confusable(span);
-                Value::Scalar(text.into_owned(), style == ScalarStyle::Plain)
+                YamlValue::Scalar(text.into_owned(), style == ScalarStyle::Plain)
             }
             Event::SequenceStart(_, anchor, tag) => {
                 self.reject_anchor_or_tag(anchor, tag.is_some(), place)?;
@@ -209,31 +213,33 @@ impl<'a> TreeBuilder<'a> {
                 self.reject_anchor_or_tag(anchor, tag.is_some(), place)?;
                 self.parse_map(depth)?
             }
-            _ if self.is_lenient => Value::Null,
+            _ if self.is_lenient => YamlValue::Null,
             _ => return Err(unsupported_feature_error("an alias", place)),
         };
-        Ok(Node { place, value, confusable })
+        Ok(YamlNode { place, value, confusable })
     }
 
-    fn parse_list(&mut self, depth: usize) -> Result<Value, ManifestError> {
+    fn parse_list(&mut self, depth: usize) -> Result<YamlValue, ManifestError> {
         let mut items = Vec::new();
         loop {
-            match self.next_required()? {
-                (Event::SequenceEnd, _) => return Ok(Value::List(items)),
-                (event, span) if is_node(&event) => items.push(self.parse_node(event, &span, depth + 1)?),
+            match self.next_required_event()? {
+                (Event::SequenceEnd, _) => return Ok(YamlValue::List(items)),
+                (event, span) if starts_node(&event) => {
+                    items.push(self.parse_node(event, &span, depth + 1)?)
+                }
                 _ => {}
             }
         }
     }
 
-    fn parse_map(&mut self, depth: usize) -> Result<Value, ManifestError> {
-        let mut entries: Vec<(Key, Node)> = Vec::new();
-        let mut key: Option<Key> = None;
+    fn parse_map(&mut self, depth: usize) -> Result<YamlValue, ManifestError> {
+        let mut entries: Vec<(YamlKey, YamlNode)> = Vec::new();
+        let mut key: Option<YamlKey> = None;
         let mut lines: HashMap<String, usize> = HashMap::new();
         loop {
-            match self.next_required()? {
-                (Event::MappingEnd, _) => return Ok(Value::Map(entries)),
-                (event, span) if is_node(&event) => match key.take() {
+            match self.next_required_event()? {
+                (Event::MappingEnd, _) => return Ok(YamlValue::Map(entries)),
+                (event, span) if starts_node(&event) => match key.take() {
                     Some(key) => entries.push((key, self.parse_node(event, &span, depth + 1)?)),
                     None => {
                         let place = span_start(&span);
@@ -242,16 +248,18 @@ impl<'a> TreeBuilder<'a> {
                             Event::Alias(_) if self.is_lenient => String::new(),
                             _ => {
                                 let error = ManifestError::at(place, "a field name must be a string");
-                                return Err(syntax_error::with_cause(error, self.text, place));
+                                return Err(syntax_error::with_likely_cause(error, self.text, place));
                             }
                         };
                         if let Some(first) = lines.insert(name.clone(), place.line)
                             && !self.is_lenient
                         {
                             let message = format!("`{name}` is given twice, first on line {first}");
-                            return Err(ManifestError::at(place, message).help("remove one"));
+                            return Err(
+                                ManifestError::at(place, message).help("remove one of the two entries")
+                            );
                         }
-                        key = Some(Key { place, name, confusable: self.find_confusable(&span) });
+                        key = Some(YamlKey { place, name, confusable: self.find_confusable(&span) });
                     }
                 },
                 _ => {}
@@ -269,12 +277,12 @@ impl<'a> TreeBuilder<'a> {
     }
 
     /// Finds the first confusable character in a scalar.
-    fn find_confusable(&self, span: &Span) -> Option<Confusable> {
-        Confusable::find_in_value(span_start(span), span.slice(self.text)?)
+    fn find_confusable(&self, span: &Span) -> Option<ConfusableChar> {
+        ConfusableChar::find_in_value(span_start(span), span.slice(self.text)?)
     }
 }
 
-fn is_node(event: &Event<'_>) -> bool {
+fn starts_node(event: &Event<'_>) -> bool {
     matches!(event, Event::Scalar(..) | Event::SequenceStart(..) | Event::MappingStart(..) | Event::Alias(_))
 }
 

@@ -1,7 +1,7 @@
 //! The types of a service manifest. The JSON Schema is generated from them and their doc comments.
 
 use super::field::{
-    self, COMPONENTS_MAX, EnvValue, InterfaceName, LabelKey, PathPrefix, Version, bounded_list,
+    self, COMPONENTS_MAX, EnvValue, InterfaceName, LabelKey, PathPrefix, Version, deserialize_bounded_list,
 };
 use super::host::HostName;
 use super::messages::Messages;
@@ -38,7 +38,7 @@ pub struct Manifest {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub enum ApiVersion {
-    /// The first version.
+    /// The first version of the manifest format.
     #[serde(rename = "orbweave.dev/v1alpha1")]
     V1Alpha1,
 }
@@ -47,7 +47,7 @@ pub enum ApiVersion {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub enum Kind {
-    /// A component that handles requests.
+    /// A service: a component that handles requests.
     Service,
 }
 
@@ -55,12 +55,12 @@ pub enum Kind {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Metadata {
-    /// The name, unique in the mesh: lower-case letters, digits and '-'.
-    #[serde(deserialize_with = "field::parsed")]
+    /// The workload's name, unique in the mesh: lower-case letters, digits and '-'.
+    #[serde(deserialize_with = "field::deserialize_from_str")]
     #[schemars(with = "String", regex(pattern = field::NAME_PATTERN), length(min = 1, max = limit::NAME_BYTES_MAX))]
     pub name: WorkloadName,
     /// The workload's namespace. `orbweave quota` limits the total resources of all workloads in a namespace.
-    #[serde(default, deserialize_with = "field::parsed")]
+    #[serde(default, deserialize_with = "field::deserialize_from_str")]
     #[schemars(with = "String", regex(pattern = field::NAME_PATTERN), length(min = 1, max = limit::NAME_BYTES_MAX))]
     pub namespace: Namespace,
 }
@@ -73,7 +73,7 @@ pub struct ServiceSpec {
     /// `registry.example/team/app:1.2`, or a map that also specifies a signed release.
     pub component: ComponentSource,
     /// The version of the component, as stated in its release.
-    #[serde(deserialize_with = "field::parsed")]
+    #[serde(deserialize_with = "field::deserialize_from_str")]
     #[schemars(with = "String", regex(pattern = "^[A-Za-z0-9][A-Za-z0-9.+_-]*$"), length(min = 1, max = field::VERSION_BYTES_MAX))]
     pub version: Version,
     /// The number of replicas, or `each-node` for one replica on each eligible node.
@@ -89,14 +89,14 @@ pub struct ServiceSpec {
     #[serde(default)]
     pub limits: Limits,
     /// Environment variables of the component.
-    #[serde(default, deserialize_with = "field::environment")]
+    #[serde(default, deserialize_with = "field::deserialize_env_vars")]
     #[schemars(extend("maxProperties" = field::ENV_MAX))]
     pub env: BTreeMap<String, EnvValue>,
     /// The HTTP route to the service. Without a route, the service handles only calls.
-    #[serde(default, deserialize_with = "route")]
+    #[serde(default, deserialize_with = "deserialize_route")]
     pub route: Option<Route>,
     /// Interfaces that the component imports from other workloads.
-    #[serde(default, deserialize_with = "links")]
+    #[serde(default, deserialize_with = "deserialize_links")]
     #[schemars(length(max = workload::LINKS_MAX))]
     pub links: Vec<Link>,
     /// The topics that the service publishes and subscribes to.
@@ -111,8 +111,8 @@ pub struct ServiceSpec {
     /// The behaviour of the replicas during a network partition.
     #[serde(default, deserialize_with = "partition::deserialize_validated")]
     pub partition: Partition,
-    /// The path of the health check. It must return a status below 400 before an instance counts as running,
-    /// and for as long as it runs.
+    /// The URL path of the HTTP health check. The check must return a status below 400 before an instance
+    /// counts as running, and for as long as the instance runs.
     #[serde(default, deserialize_with = "field::parsed_option")]
     #[schemars(with = "Option<String>", regex(pattern = "^/"), length(max = field::PATH_BYTES_MAX))]
     pub health: Option<PathPrefix>,
@@ -123,11 +123,11 @@ pub struct ServiceSpec {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Link {
     /// The name of the imported interface, with or without its version.
-    #[serde(deserialize_with = "field::parsed")]
+    #[serde(deserialize_with = "field::deserialize_from_str")]
     #[schemars(with = "String", regex(pattern = "^[^/]+:[^/]+/[^/]+$"), length(max = workload::IMPORT_BYTES_MAX))]
     pub import: InterfaceName,
     /// The workload that exports the interface.
-    #[serde(deserialize_with = "field::parsed")]
+    #[serde(deserialize_with = "field::deserialize_from_str")]
     #[schemars(with = "String", regex(pattern = field::NAME_PATTERN), length(min = 1, max = limit::NAME_BYTES_MAX))]
     pub workload: WorkloadName,
 }
@@ -158,21 +158,21 @@ pub struct ReleasedComponent {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Placement {
-    /// Label conditions that a node must all meet: `key`, `!key`, `key=value`, `key!=value`, `key in (a, b)`
-    /// or `key notin (a, b)`.
-    #[serde(default, deserialize_with = "field::requires")]
+    /// Conditions on node labels, all of which a node must meet: `key`, `!key`, `key=value`, `key!=value`,
+    /// `key in (a, b)` or `key notin (a, b)`.
+    #[serde(default, deserialize_with = "field::deserialize_selector")]
     #[schemars(with = "Vec<String>", length(max = limit::SELECTOR_TERMS_MAX))]
     pub requires: Selector,
     /// Preferred label conditions, which rank nodes without excluding any.
-    #[serde(default, deserialize_with = "prefers")]
+    #[serde(default, deserialize_with = "deserialize_preferences")]
     #[schemars(length(max = policy::PREFERENCES_MAX))]
     pub prefers: Vec<Preference>,
-    /// The labels to spread the replicas over, most important first.
-    #[serde(default, deserialize_with = "spread")]
+    /// The node labels over whose values the replicas are spread, most important first.
+    #[serde(default, deserialize_with = "deserialize_spread_rules")]
     #[schemars(length(max = policy::SPREADS_MAX))]
     pub spread: Vec<Spread>,
     /// Workloads that must not share a node with this workload.
-    #[serde(default, deserialize_with = "field::apart_from")]
+    #[serde(default, deserialize_with = "field::deserialize_apart_from")]
     #[schemars(
         with = "Vec<String>",
         length(max = policy::APART_MAX),
@@ -180,7 +180,7 @@ pub struct Placement {
     )]
     pub apart_from: Vec<WorkloadName>,
     /// Targets that the replicas should be close to, measured by round-trip time.
-    #[serde(default, deserialize_with = "near")]
+    #[serde(default, deserialize_with = "deserialize_near_rules")]
     #[schemars(length(max = policy::NEAR_MAX))]
     pub near: Vec<Near>,
 }
@@ -191,34 +191,35 @@ pub struct Placement {
 pub struct Preference {
     /// Label conditions in the same format as `requires`. The preference applies to nodes that meet all of
     /// them.
-    #[serde(deserialize_with = "field::conditions")]
+    #[serde(deserialize_with = "field::deserialize_nonempty_selector")]
     #[schemars(with = "Vec<String>", length(min = 1, max = limit::SELECTOR_TERMS_MAX))]
     pub wants: Selector,
-    /// The weight of the preference. The maximum weight counts as much as one replica fewer on the node.
-    #[serde(default = "default_weight", deserialize_with = "field::weight")]
+    /// The weight of the preference. At the maximum weight, a matching node is favoured as much as a node
+    /// that runs one replica fewer.
+    #[serde(default = "default_preference_weight", deserialize_with = "field::deserialize_weight")]
     #[schemars(range(min = 1, max = policy::WEIGHT_MAX))]
     pub weight: u32,
 }
 
-fn default_weight() -> u32 {
+fn default_preference_weight() -> u32 {
     50
 }
 
-/// Spreads replicas over the values of a label, or over nodes. Without `atMost` or `maxSkew`, this is only a
-/// preference.
+/// A rule that spreads replicas over the values of a node label, or over nodes. Without `atMost` or
+/// `maxSkew`, the rule is only a preference.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Spread {
-    /// The label key, or `node` to spread over individual nodes.
-    #[serde(deserialize_with = "field::parsed")]
+    /// The key of the node label to spread over, or `node` to spread over individual nodes.
+    #[serde(deserialize_with = "field::deserialize_from_str")]
     #[schemars(with = "String", regex(pattern = "^[A-Za-z0-9._/-]+$"), length(min = 1, max = limit::LABEL_BYTES_MAX))]
     pub over: LabelKey,
     /// The maximum number of replicas per label value.
-    #[serde(default, deserialize_with = "field::replicas_option")]
+    #[serde(default, deserialize_with = "field::deserialize_optional_replica_count")]
     #[schemars(range(min = 1, max = limit::REPLICAS_MAX))]
     pub at_most: Option<u32>,
     /// The maximum difference between the replica counts of any two label values.
-    #[serde(default, deserialize_with = "field::replicas_option")]
+    #[serde(default, deserialize_with = "field::deserialize_optional_replica_count")]
     #[schemars(range(min = 1, max = limit::REPLICAS_MAX))]
     pub max_skew: Option<u32>,
 }
@@ -228,21 +229,22 @@ pub struct Spread {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(extend("oneOf" = [{ "required": ["workload"] }, { "required": ["labels"] }, { "required": ["node"] }]))]
 pub struct Near {
-    /// Targets the nearest node that runs this workload.
+    /// A workload to be close to. The target is the nearest node that runs it.
     #[serde(default, deserialize_with = "field::parsed_option")]
     #[schemars(with = "Option<String>", regex(pattern = field::NAME_PATTERN), length(min = 1, max = limit::NAME_BYTES_MAX))]
     pub workload: Option<WorkloadName>,
-    /// Targets the nearest node that meets all of these label conditions, in the same format as `requires`.
-    #[serde(default, deserialize_with = "field::conditions_option")]
+    /// Label conditions in the same format as `requires`. The target is the nearest node that meets all of
+    /// them.
+    #[serde(default, deserialize_with = "field::deserialize_optional_nonempty_selector")]
     #[schemars(with = "Option<Vec<String>>", length(min = 1, max = limit::SELECTOR_TERMS_MAX))]
     pub labels: Option<Selector>,
-    /// Targets the node with this id.
+    /// The id of a node to be close to.
     #[serde(default, deserialize_with = "field::parsed_option")]
     #[schemars(with = "Option<String>", regex(pattern = "^[0-9a-fA-F]{64}$"))]
     pub node: Option<NodeId>,
     /// The maximum round-trip time to the target. If omitted, closer nodes are only preferred.
-    #[serde(default, deserialize_with = "field::round_trip")]
-    #[schemars(with = "Option<String>", regex(pattern = field::SPAN_PATTERN))]
+    #[serde(default, deserialize_with = "field::deserialize_round_trip_time")]
+    #[schemars(with = "Option<String>", regex(pattern = field::DURATION_PATTERN))]
     pub within: Option<Span>,
 }
 
@@ -250,17 +252,17 @@ pub struct Near {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ResourceNeed {
-    /// CPU, in cores (`2`, `0.5`) or millicores (`500m`).
-    #[serde(deserialize_with = "field::parsed")]
+    /// The CPU that a replica requires, in cores (`2`, `0.5`) or millicores (`500m`).
+    #[serde(deserialize_with = "field::deserialize_from_str")]
     #[schemars(schema_with = "field::thousandths_schema")]
     pub cpu: Cpu,
     /// Memory per instance, in bytes with a unit, such as `64Mi`.
-    #[serde(deserialize_with = "field::parsed")]
+    #[serde(deserialize_with = "field::deserialize_from_str")]
     #[schemars(schema_with = "field::memory_schema")]
     pub memory: Memory,
-    /// Accelerators, in devices (`1`, `0.5`) or thousandths of a device (`500m`). Use labels to select the
-    /// type.
-    #[serde(deserialize_with = "field::parsed")]
+    /// The hardware accelerators that a replica requires, in devices (`1`, `0.5`) or thousandths of a device
+    /// (`500m`). Use labels to select the type.
+    #[serde(deserialize_with = "field::deserialize_from_str")]
     #[schemars(schema_with = "field::thousandths_schema")]
     pub accelerator: Accelerator,
     /// Average power draw, in watts (`2W`, `0.5W`) or milliwatts (`500mW`).
@@ -293,12 +295,12 @@ impl ResourceNeed {
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Limits {
     /// The maximum run time of a request or call.
-    #[serde(deserialize_with = "field::call_time")]
-    #[schemars(schema_with = "field::span_schema")]
+    #[serde(deserialize_with = "field::deserialize_call_timeout")]
+    #[schemars(schema_with = "field::duration_schema")]
     pub call_time: Span,
     /// The maximum number of concurrent requests and calls per replica. Up to 1,024 more are queued, and any
     /// beyond that are rejected.
-    #[serde(deserialize_with = "field::concurrency")]
+    #[serde(deserialize_with = "field::deserialize_concurrency")]
     #[schemars(range(min = 1, max = field::CONCURRENCY_MAX))]
     pub concurrency: u32,
 }
@@ -326,12 +328,12 @@ pub struct Route {
     pub idempotent: bool,
     /// The maximum time until the response starts, including retries. The response may then continue for
     /// `limits.callTime`.
-    #[serde(default = "default_deadline", deserialize_with = "field::call_time")]
-    #[schemars(schema_with = "field::span_schema")]
+    #[serde(default = "default_route_deadline", deserialize_with = "field::deserialize_call_timeout")]
+    #[schemars(schema_with = "field::duration_schema")]
     pub deadline: Span,
 }
 
-fn default_deadline() -> Span {
+fn default_route_deadline() -> Span {
     Span(Duration::from_secs(10))
 }
 
@@ -339,14 +341,15 @@ fn default_deadline() -> Span {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Update {
-    /// The maximum number of replicas that may lack a settled instance at the same time. Defaults to a
-    /// quarter of the replicas, rounded up.
-    #[serde(deserialize_with = "field::replicas_option")]
+    /// The maximum number of replicas that may be unavailable at the same time during an update. A replica
+    /// counts as unavailable until its instance has run for the `settle` time. Defaults to a quarter of the
+    /// replicas, rounded up.
+    #[serde(deserialize_with = "field::deserialize_optional_replica_count")]
     #[schemars(range(min = 1, max = limit::REPLICAS_MAX))]
     pub max_unavailable: Option<u32>,
-    /// How long a new instance must run before the next one is started.
-    #[serde(deserialize_with = "field::call_time")]
-    #[schemars(schema_with = "field::span_schema")]
+    /// How long a new instance must run before the update starts the next instance.
+    #[serde(deserialize_with = "field::deserialize_call_timeout")]
+    #[schemars(schema_with = "field::duration_schema")]
     pub settle: Span,
 }
 
@@ -374,18 +377,18 @@ impl ComponentSource {
     }
 }
 
-fn prefers<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Preference>, D::Error> {
-    bounded_list(d, policy::PREFERENCES_MAX, "preferences")
+fn deserialize_preferences<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Preference>, D::Error> {
+    deserialize_bounded_list(d, policy::PREFERENCES_MAX, "preferences")
 }
 
-fn spread<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Spread>, D::Error> {
-    bounded_list(d, policy::SPREADS_MAX, "labels to spread over")
+fn deserialize_spread_rules<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Spread>, D::Error> {
+    deserialize_bounded_list(d, policy::SPREADS_MAX, "labels to spread over")
 }
 
 /// An item of `near` that specifies exactly one target.
-struct OneTarget(Near);
+struct ValidatedNearRule(Near);
 
-impl<'de> Deserialize<'de> for OneTarget {
+impl<'de> Deserialize<'de> for ValidatedNearRule {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let near = Near::deserialize(d)?;
         let given = [near.workload.is_some(), near.labels.is_some(), near.node.is_some()];
@@ -398,13 +401,13 @@ impl<'de> Deserialize<'de> for OneTarget {
     }
 }
 
-fn near<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Near>, D::Error> {
-    let targets: Vec<OneTarget> = bounded_list(d, policy::NEAR_MAX, "targets")?;
+fn deserialize_near_rules<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Near>, D::Error> {
+    let targets: Vec<ValidatedNearRule> = deserialize_bounded_list(d, policy::NEAR_MAX, "targets")?;
     Ok(targets.into_iter().map(|target| target.0).collect())
 }
 
 /// Deserializes the components of an application, which must have at least one.
-pub(super) fn components<'de, D>(d: D) -> Result<BTreeMap<WorkloadName, ServiceSpec>, D::Error>
+pub(super) fn deserialize_components<'de, D>(d: D) -> Result<BTreeMap<WorkloadName, ServiceSpec>, D::Error>
 where
     D: Deserializer<'de>,
 {
@@ -415,11 +418,11 @@ where
     }
 }
 
-fn links<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Link>, D::Error> {
-    bounded_list(d, workload::LINKS_MAX, "links")
+fn deserialize_links<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Link>, D::Error> {
+    deserialize_bounded_list(d, workload::LINKS_MAX, "links")
 }
 
-fn route<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Route>, D::Error> {
+fn deserialize_route<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Route>, D::Error> {
     let route = Option::<Route>::deserialize(d)?;
     match &route {
         Some(Route { host: None, path: None, .. }) => {

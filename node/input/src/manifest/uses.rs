@@ -1,15 +1,15 @@
 //! The `uses` section of a manifest, which grants a component access to external resources.
 
-use super::containers::{ContainerSource, blobstore};
+use super::containers::{ContainerSource, deserialize_blobstore};
 use super::field::{self, EnvValue, parsed_list, parsed_option};
-use super::files::{FileSource, files};
+use super::files::{FileSource, deserialize_files};
 use super::quantity::{Memory, Span};
-use super::secrets::{NO_SECRET_NAME, SecretSource, secrets};
+use super::secrets::{NO_SECRET_NAME, SecretSource, deserialize_secrets};
 use orbweave_core::register::STORE_BYTES_MAX;
 use orbweave_model::provider_url::{NatsAddress, RedisAddress};
 use orbweave_model::uses::{
-    CONFIG_MAX, CONTAINERS_MAX, DESTINATIONS_MAX, Destination, FILES_MAX, HAS_FILES, HAS_FOLDER,
-    HAS_SHARED_STORES, MESH, PROVIDES, SECRETS_MAX, STORES_MAX, SecretUse, StoreUse, Uses as Agreed,
+    CONFIG_MAX, CONTAINERS_MAX, DESTINATIONS_MAX, Destination, FILES_MAX, HAS_FILES, HAS_FOLDER, MESH,
+    PROVIDES, SECRETS_MAX, SHARED_STORES_LABEL, STORES_MAX, SecretUse, StoreUse, Uses as Agreed,
     is_plain_name,
 };
 use orbweave_model::{LabelError, Selector};
@@ -23,45 +23,45 @@ use std::time::Duration;
 
 /// Maximum total size of configuration names and values, which are stored in the workload's record.
 const CONFIG_BYTES_MAX: usize = 8 * 1024;
-/// Maximum length of a configuration name.
+/// Maximum length of the name of a value in `uses.config`.
 const CONFIG_NAME_BYTES_MAX: usize = 128;
 /// JSON Schema pattern for a destination: a host, a wildcard domain or an IP address, with an optional port.
 const DESTINATION_PATTERN: &str = r"^(\*\.)?[^\s/@*]+$";
-pub(super) const NAME_PATTERN: &str = r"^[A-Za-z0-9_-][A-Za-z0-9._-]*$";
+pub(super) const RESOURCE_NAME_PATTERN: &str = r"^[A-Za-z0-9_-][A-Za-z0-9._-]*$";
 
 /// The external resources that a component may use. Everything else is unavailable or denied.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Uses {
     /// The values that `wasi:config` returns. Every member of the mesh can read them.
-    #[serde(deserialize_with = "config")]
+    #[serde(deserialize_with = "deserialize_config")]
     #[schemars(with = "BTreeMap<String, EnvValue>", extend("maxProperties" = CONFIG_MAX))]
     pub config: BTreeMap<String, String>,
     /// The hosts that the component may send HTTP requests to: `api.example.com`, `*.example.com` for all
     /// subdomains, or an IP address. Without a port, 443 and 80 are allowed.
-    #[serde(deserialize_with = "http")]
+    #[serde(deserialize_with = "deserialize_destinations")]
     #[schemars(with = "Vec<String>", length(max = DESTINATIONS_MAX), inner(regex(pattern = DESTINATION_PATTERN)))]
     pub http: Vec<Destination>,
     /// The hosts and ports that the component may connect to over TCP, such as `db.example.com:5432`.
-    #[serde(deserialize_with = "tcp")]
+    #[serde(deserialize_with = "deserialize_tcp_destinations")]
     #[schemars(with = "Vec<String>", length(max = DESTINATIONS_MAX), inner(regex(pattern = r"^(\*\.)?[^\s/@*]+:[0-9]+$")))]
     pub tcp: Vec<Destination>,
     /// The key-value stores, by name. The store called `default` is opened without a name.
-    #[serde(deserialize_with = "keyvalue")]
+    #[serde(deserialize_with = "deserialize_keyvalue_stores")]
     #[schemars(with = "BTreeMap<String, StoreSource>", extend("maxProperties" = STORES_MAX))]
     pub keyvalue: BTreeMap<String, StoreSource>,
     /// The `wasi:blobstore` containers, by name.
-    #[serde(deserialize_with = "blobstore")]
+    #[serde(deserialize_with = "deserialize_blobstore")]
     #[schemars(with = "BTreeMap<String, ContainerSource>", extend("maxProperties" = CONTAINERS_MAX))]
     pub blobstore: BTreeMap<String, ContainerSource>,
     /// The component's files, by guest path. A size creates a scratch directory (`/tmp: 64Mi`). A path
     /// relative to the manifest deploys a read-only file or directory (`/assets: ./assets`).
-    #[serde(deserialize_with = "files")]
+    #[serde(deserialize_with = "deserialize_files")]
     #[schemars(with = "BTreeMap<String, FileSource>", extend("maxProperties" = FILES_MAX))]
     pub files: BTreeMap<String, FileSource>,
     /// The secrets that `wasi:config` returns by name. They are sent only to nodes that may run the
     /// component.
-    #[serde(deserialize_with = "secrets")]
+    #[serde(deserialize_with = "deserialize_secrets")]
     #[schemars(with = "Vec<SecretSource>", length(max = SECRETS_MAX))]
     pub secrets: BTreeMap<String, SecretUse>,
 }
@@ -77,11 +77,11 @@ pub enum StoreSource {
     /// `mesh`: stored on the mesh's nodes and shared by all replicas.
     #[schemars(schema_with = "mesh_schema")]
     Mesh(MeshStore),
-    /// An external server.
+    /// A store on an external Redis, Valkey or NATS server.
     Server(StoreServer),
 }
 
-/// Minimum TTL of a value.
+/// Minimum `ttl` that a manifest may set for the values of a `mesh` store.
 const TTL_MIN: Duration = Duration::from_secs(1);
 
 /// The settings of a `mesh` store, as in `{ mesh: 256Mi, ttl: 1h }`.
@@ -101,11 +101,11 @@ struct StoreFields {
     mesh: Option<Memory>,
     #[serde(default, deserialize_with = "parsed_option")]
     ttl: Option<Span>,
-    #[serde(default, deserialize_with = "redis")]
+    #[serde(default, deserialize_with = "deserialize_redis_url")]
     redis: Option<String>,
-    #[serde(default, deserialize_with = "nats")]
+    #[serde(default, deserialize_with = "deserialize_nats_url")]
     nats: Option<String>,
-    #[serde(default, deserialize_with = "secret")]
+    #[serde(default, deserialize_with = "deserialize_secret_name")]
     secret: Option<String>,
     // Listed so that they get a specific error message: see `sharing`.
     shared: Option<IgnoredAny>,
@@ -115,7 +115,7 @@ struct StoreFields {
 impl StoreFields {
     fn into_source(self) -> Result<StoreSource, String> {
         let Self { mesh, ttl, redis, nats, secret, shared: None, across_zones: None } = self else {
-            return Err(field::ONLY_FOR_SERVICES.to_owned());
+            return Err(field::SHARING_ONLY_FOR_SERVICES_MESSAGE.to_owned());
         };
         match (mesh, &redis, &nats) {
             (Some(size), None, None) if size.0 > STORE_BYTES_MAX => {
@@ -134,7 +134,10 @@ impl StoreFields {
             (None, Some(_), None) | (None, None, Some(_)) => {
                 Ok(StoreSource::Server(StoreServer { redis, nats, secret }))
             }
-            _ => Err("a store must be in one place: write either `mesh`, `redis` or `nats`".to_owned()),
+            _ => {
+                Err("a store must have exactly one backend: write either `mesh`, `redis` or `nats`"
+                    .to_owned())
+            }
         }
     }
 }
@@ -152,7 +155,7 @@ pub struct StoreServer {
     #[schemars(regex(pattern = r"^(nats|tls)://[^\s/@]+/[A-Za-z0-9_-]+$"))]
     pub nats: Option<String>,
     /// The name of the secret that holds the credentials, created with `orbweave secret set NAME`.
-    #[schemars(regex(pattern = NAME_PATTERN))]
+    #[schemars(regex(pattern = RESOURCE_NAME_PATTERN))]
     pub secret: Option<String>,
 }
 
@@ -180,8 +183,8 @@ impl Uses {
         if !self.files.is_empty() {
             all.and(HAS_FILES)?;
         }
-        if self.as_agreed().is_some_and(|uses| !uses.shared().is_empty()) {
-            all.and(HAS_SHARED_STORES)?;
+        if self.as_agreed().is_some_and(|uses| !uses.shared_store_names().is_empty()) {
+            all.and(SHARED_STORES_LABEL)?;
         }
         for dir_name in self.blobstore.values().filter_map(ContainerSource::folder) {
             all.and(&format!("{HAS_FOLDER}{dir_name}"))?;
@@ -255,8 +258,8 @@ impl<'de> Deserialize<'de> for StoreSource {
     }
 }
 
-/// Deserializes the `uses` of a job. Rejects `mesh` stores and containers, because a job's name is used only
-/// once and cannot own persistent data.
+/// Deserializes the `uses` section of a job. Rejects `mesh` stores and containers: persistent data belongs to
+/// a workload name, and a job's name is used only once.
 pub(super) fn deserialize_for_job<'de, D: Deserializer<'de>>(d: D) -> Result<Uses, D::Error> {
     let uses = Uses::deserialize(d)?;
     let is_mesh_container =
@@ -276,7 +279,7 @@ pub(super) fn deserialize_for_job<'de, D: Deserializer<'de>>(d: D) -> Result<Use
     }
 }
 
-fn config<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, String>, D::Error> {
+fn deserialize_config<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, String>, D::Error> {
     let values = BTreeMap::<String, EnvValue>::deserialize(d)?;
     let bytes: usize = values.iter().map(|(name, value)| name.len() + value.0.len()).sum();
     if let Some(name) = values.keys().find(|name| !(1..=CONFIG_NAME_BYTES_MAX).contains(&name.len())) {
@@ -295,7 +298,9 @@ fn config<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, String>, D
     Ok(values.into_iter().map(|(name, value)| (name, value.0)).collect())
 }
 
-pub(super) fn http<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Destination>, D::Error> {
+pub(super) fn deserialize_destinations<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<Vec<Destination>, D::Error> {
     let destinations = parsed_list::<Destination, D>(d)?.unwrap_or_default();
     if destinations.len() > DESTINATIONS_MAX {
         let given = destinations.len();
@@ -307,15 +312,17 @@ pub(super) fn http<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Destination>, 
     Ok(destinations)
 }
 
-fn tcp<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Destination>, D::Error> {
-    let destinations = http(d)?;
+fn deserialize_tcp_destinations<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Destination>, D::Error> {
+    let destinations = deserialize_destinations(d)?;
     match destinations.iter().find(|destination| destination.port().is_none()) {
         None => Ok(destinations),
         Some(portless) => Err(D::Error::custom(format!("{portless} has no port: write `{portless}:5432`"))),
     }
 }
 
-fn keyvalue<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, StoreSource>, D::Error> {
+fn deserialize_keyvalue_stores<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<BTreeMap<String, StoreSource>, D::Error> {
     let stores = BTreeMap::<String, StoreSource>::deserialize(d)?;
     if stores.len() > STORES_MAX {
         let given = stores.len();
@@ -327,16 +334,16 @@ fn keyvalue<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, StoreSou
     }
 }
 
-fn redis<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
-    address::<RedisAddress, D>(d)
+fn deserialize_redis_url<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
+    deserialize_address::<RedisAddress, D>(d)
 }
 
-fn nats<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
-    address::<NatsAddress, D>(d)
+fn deserialize_nats_url<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
+    deserialize_address::<NatsAddress, D>(d)
 }
 
 /// Deserializes an optional address string, and checks that it parses as `T`.
-pub(super) fn address<'de, T, D>(d: D) -> Result<Option<String>, D::Error>
+pub(super) fn deserialize_address<'de, T, D>(d: D) -> Result<Option<String>, D::Error>
 where
     T: FromStr<Err: fmt::Display>,
     D: Deserializer<'de>,
@@ -348,7 +355,7 @@ where
     }
 }
 
-pub(super) fn secret<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
+pub(super) fn deserialize_secret_name<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
     match Option::<String>::deserialize(d)? {
         Some(name) if !is_plain_name(&name) => Err(D::Error::custom(NO_SECRET_NAME)),
         name => Ok(name),

@@ -3,39 +3,39 @@
 
 use super::error::ManifestError;
 use super::expand::first_variable;
-use super::tree::{Node, Value};
+use super::tree::{YamlNode, YamlValue};
 
-/// Maximum number of warnings per manifest. Users would not read more.
+/// Maximum number of warnings that are reported per manifest, to keep the output readable.
 const WARNINGS_MAX: usize = 16;
 
-/// Returns warnings about the values in `tree`. Variable references are reported only if `warn_on_variables`
-/// is set, which means that they were not expanded.
-pub(super) fn for_tree(tree: &Node, warn_on_variables: bool) -> Vec<ManifestError> {
+/// Returns warnings about the values in `tree`. Set `warn_on_variables` if variables were not expanded, so
+/// that references to them are reported too.
+pub(super) fn warnings_for_tree(tree: &YamlNode, warn_on_variables: bool) -> Vec<ManifestError> {
     let mut warnings = Vec::new();
-    collect(tree, warn_on_variables, &mut warnings);
+    collect_warnings(tree, warn_on_variables, &mut warnings);
     warnings
 }
 
-fn collect(node: &Node, warn_on_variables: bool, warnings: &mut Vec<ManifestError>) {
-    let mut visit_child = |segment: &str, value: &Node| {
+fn collect_warnings(node: &YamlNode, warn_on_variables: bool, warnings: &mut Vec<ManifestError>) {
+    let mut visit_child = |segment: &str, value: &YamlNode| {
         let previous_len = warnings.len();
         if previous_len < WARNINGS_MAX {
-            collect(value, warn_on_variables, warnings);
+            collect_warnings(value, warn_on_variables, warnings);
             let new = warnings.split_off(previous_len);
             warnings.extend(new.into_iter().map(|warning| warning.in_field(segment, value.place)));
         }
     };
     match &node.value {
-        Value::Null => {}
-        Value::List(items) => {
+        YamlValue::Null => {}
+        YamlValue::List(items) => {
             items.iter().enumerate().for_each(|(index, item)| visit_child(&format!("[{index}]"), item));
         }
-        Value::Map(entries) => entries.iter().for_each(|(key, value)| visit_child(&key.name, value)),
-        Value::Scalar(text, is_plain) => {
+        YamlValue::Map(entries) => entries.iter().for_each(|(key, value)| visit_child(&key.name, value)),
+        YamlValue::Scalar(text, is_plain) => {
             if let Some(name) = first_variable(text).filter(|_| warn_on_variables) {
                 let message =
                     format!("the variable `{name}` is not expanded, and stays in the value as text");
-                let help = "`--expand-env` replaces it from the environment";
+                let help = "`--expand-env` replaces the variable with its value from the environment";
                 warnings.push(ManifestError::at(node.place, message).help(help));
             } else if let Some(confusable) = node.confusable {
                 let quotes = |c: char| "“”„«»‘’‚‹›".contains(c);
@@ -43,7 +43,7 @@ fn collect(node: &Node, warn_on_variables: bool, warnings: &mut Vec<ManifestErro
                 if is_quoted || confusable.is_invisible() {
                     let message = "the value contains a character that is probably unintended";
                     warnings.push(
-                        ManifestError::at(confusable.place, message).help(format!("found {confusable}")),
+                        ManifestError::at(confusable.position, message).help(format!("found {confusable}")),
                     );
                 }
             }
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     fn warnings_for(text: &str) -> Vec<String> {
-        for_tree(&tree::parse(text).unwrap(), true).iter().map(ToString::to_string).collect()
+        warnings_for_tree(&tree::parse(text).unwrap(), true).iter().map(ToString::to_string).collect()
     }
 
     #[test]
@@ -76,6 +76,6 @@ mod tests {
             ]
         );
         assert_eq!(warnings_for(&"- $HOME\n".repeat(100)).len(), WARNINGS_MAX);
-        assert!(for_tree(&tree::parse("a: $HOME").unwrap(), false).is_empty());
+        assert!(warnings_for_tree(&tree::parse("a: $HOME").unwrap(), false).is_empty());
     }
 }

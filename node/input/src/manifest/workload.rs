@@ -28,7 +28,7 @@ impl Manifest {
             concurrency: spec.limits.concurrency,
             origin: Some(origin),
             reconcile: spec.partition.conflict_policy(),
-            policy: spec.placement.policy(spec.replicas),
+            policy: spec.placement.to_placement_policy(spec.replicas),
             rollout: Some(spec.update.to_rollout(spec.replicas)),
             health: spec.health.as_ref().map(|path| path.0.clone()),
             namespace: (self.metadata.namespace != Namespace::default())
@@ -59,7 +59,7 @@ impl Link {
 
 impl Placement {
     /// Returns the placement rules other than `requires`, or `None` if there are none.
-    fn policy(&self, replicas: Replicas) -> Option<Policy> {
+    fn to_placement_policy(&self, replicas: Replicas) -> Option<Policy> {
         let base = match replicas {
             Replicas::EachNode => Policy::on_each_node(),
             Replicas::Count(_) => Policy::default(),

@@ -8,7 +8,7 @@ use crate::limit;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use orbweave_wasm::{Chunks, Container, Later, Names, Object, ObjectInfo};
-use root::{Root, Upload, Walk};
+use root::{DirWalk, FileUpload, RootDir};
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -22,16 +22,16 @@ use tokio::task::spawn_blocking;
 /// A directory that the node's operator allows workloads to use.
 pub(super) struct AllowedDir {
     path: PathBuf,
-    is_clean: AtomicBool,
-    /// Limits the threads that do blocking IO on the directory, because a network file system may block them
-    /// for a long time.
-    threads: Arc<Semaphore>,
+    has_removed_stale_uploads: AtomicBool,
+    /// Permits that limit the threads doing blocking IO on the directory, because a network file system may
+    /// block those threads for a long time.
+    thread_permits: Arc<Semaphore>,
 }
 
 impl AllowedDir {
     pub fn new(path: PathBuf) -> Arc<Self> {
         let threads = Arc::new(Semaphore::new(limit::FOLDER_THREADS_MAX));
-        Arc::new(Self { path, is_clean: AtomicBool::new(false), threads })
+        Arc::new(Self { path, has_removed_stale_uploads: AtomicBool::new(false), thread_permits: threads })
     }
 
     /// Runs `work` on a blocking thread.
@@ -39,7 +39,7 @@ impl AllowedDir {
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> Result<T, String> {
-        let permit = Arc::clone(&self.threads).acquire_owned().await.map_err(|e| e.to_string())?;
+        let permit = Arc::clone(&self.thread_permits).acquire_owned().await.map_err(|e| e.to_string())?;
         let task = spawn_blocking(move || {
             // Hold the permit until `work` returns, because the thread stays busy even if the caller is
             // cancelled.
@@ -52,12 +52,12 @@ impl AllowedDir {
     /// Opens the directory and runs `work` on a blocking thread. The first call also removes stale uploads.
     async fn with_root<T: Send + 'static>(
         self: &Arc<Self>,
-        work: impl FnOnce(Root) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(RootDir) -> io::Result<T> + Send + 'static,
     ) -> Result<T, String> {
         let location = Arc::clone(self);
         let with_root = move || {
-            let root = Root::open(&location.path)?;
-            if !location.is_clean.swap(true, Relaxed) {
+            let root = RootDir::open(&location.path)?;
+            if !location.has_removed_stale_uploads.swap(true, Relaxed) {
                 root.remove_stale_uploads()?;
             }
             work(root)
@@ -65,9 +65,9 @@ impl AllowedDir {
         self.run_blocking(with_root).await
     }
 
-    async fn write(self: Arc<Self>, name: String, chunks: Chunks) -> Result<(), String> {
+    async fn write_object(self: Arc<Self>, name: String, chunks: Chunks) -> Result<(), String> {
         let path = name_to_path(&name)?;
-        let mut upload = self.with_root(Upload::create).await?;
+        let mut upload = self.with_root(FileUpload::create).await?;
         let mut parts = PartSplitter::new(chunks, limit::FILE_CHUNK_BYTES);
         loop {
             let part = parts.next().await?;
@@ -81,7 +81,7 @@ impl AllowedDir {
     }
 
     /// Streams a byte range of `file`. The range must lie within the file.
-    fn read(self: Arc<Self>, file: File, range: Range<u64>) -> Chunks {
+    fn read_range(self: Arc<Self>, file: File, range: Range<u64>) -> Chunks {
         let file = Arc::new(file);
         stream::try_unfold(range.start, move |at| {
             let (file, location) = (Arc::clone(&file), Arc::clone(&self));
@@ -104,47 +104,48 @@ impl AllowedDir {
     }
 }
 
-/// A container in a local directory. `location` is `None` if the node has no directory of that name.
+/// An object container in a local directory. `allowed_dir` is `None` if the node has no directory with the
+/// name `dir_name`.
 pub(super) struct DirContainer {
-    pub name: String,
-    pub location: Option<Arc<AllowedDir>>,
+    pub dir_name: String,
+    pub allowed_dir: Option<Arc<AllowedDir>>,
 }
 
 impl DirContainer {
-    fn location(&self) -> Result<Arc<AllowedDir>, String> {
-        let name = &self.name;
-        self.location.clone().ok_or_else(|| {
-            format!("this node has no directory named {name}: start it with --allow-folder {name}=PATH")
+    fn require_dir(&self) -> Result<Arc<AllowedDir>, String> {
+        let name = &self.dir_name;
+        self.allowed_dir.clone().ok_or_else(|| {
+            format!("this node has no directory named {name}: start the node with --allow-folder {name}=PATH")
         })
     }
 }
 
 impl Container for DirContainer {
     fn put(&self, name: String, chunks: Chunks) -> Later<()> {
-        let location = self.location();
-        async move { location?.write(name, chunks).await }.boxed()
+        let location = self.require_dir();
+        async move { location?.write_object(name, chunks).await }.boxed()
     }
 
     fn get(&self, name: String, range: Range<u64>) -> Later<Option<Object>> {
-        let location = self.location();
+        let location = self.require_dir();
         async move {
             let (location, path) = (location?, name_to_path(&name)?);
-            let found = location.with_root(move |root| root.read(&path)).await?;
+            let found = location.with_root(move |root| root.open_object(&path)).await?;
             Ok(found.map(|(file, len)| {
                 let range = range.start.min(len)..range.end.min(len);
                 let size_bytes = range.end.saturating_sub(range.start);
-                Object { size_bytes, chunks: location.read(file, range) }
+                Object { size_bytes, chunks: location.read_range(file, range) }
             }))
         }
         .boxed()
     }
 
     fn info(&self, name: String) -> Later<Option<ObjectInfo>> {
-        let location = self.location();
+        let location = self.require_dir();
         async move {
             let (location, path) = (location?, name_to_path(&name)?);
-            let info = move |root: Root| {
-                let Some((file, size_bytes)) = root.read(&path)? else { return Ok(None) };
+            let info = move |root: RootDir| {
+                let Some((file, size_bytes)) = root.open_object(&path)? else { return Ok(None) };
                 Ok(Some(ObjectInfo { size_bytes, written: file.metadata()?.modified()? }))
             };
             location.with_root(info).await
@@ -153,10 +154,10 @@ impl Container for DirContainer {
     }
 
     fn list(&self) -> Names {
-        let location = self.location();
+        let location = self.require_dir();
         let walk = async move {
             let location = location?;
-            let walk = location.with_root(Walk::start).await?;
+            let walk = location.with_root(DirWalk::start).await?;
             Ok(stream::try_unfold(walk, move |mut walk| {
                 let location = Arc::clone(&location);
                 async move {
@@ -173,10 +174,10 @@ impl Container for DirContainer {
     }
 
     fn delete(&self, names: Vec<String>) -> Later<()> {
-        let location = self.location();
+        let location = self.require_dir();
         async move {
             let paths = names.iter().map(|name| name_to_path(name)).collect::<Result<Vec<_>, _>>()?;
-            location?.with_root(move |root| paths.iter().try_for_each(|path| root.delete(path))).await
+            location?.with_root(move |root| paths.iter().try_for_each(|path| root.delete_object(path))).await
         }
         .boxed()
     }

@@ -7,7 +7,7 @@
 use std::fmt::Write;
 
 /// Maximum length of a file name on Linux.
-const SEGMENT_BYTES_MAX: usize = 255;
+const PATH_SEGMENT_BYTES_MAX: usize = 255;
 
 /// Returns the path of the object `name`, relative to the container's directory.
 pub(super) fn name_to_path(name: &str) -> Result<String, String> {
@@ -25,9 +25,9 @@ pub(super) fn name_to_path(name: &str) -> Result<String, String> {
         if segment.is_empty() {
             path.push('%');
         }
-        if path.len() - segment_start > SEGMENT_BYTES_MAX {
+        if path.len() - segment_start > PATH_SEGMENT_BYTES_MAX {
             return Err(format!(
-                "a segment of the object name between `/` is longer than {SEGMENT_BYTES_MAX} bytes"
+                "a segment of the object name between `/` is longer than {PATH_SEGMENT_BYTES_MAX} bytes"
             ));
         }
         path.push('/');

@@ -8,13 +8,13 @@ use orbweave_wasm::Chunks;
 pub struct PartSplitter {
     chunks: Chunks,
     part_bytes: usize,
-    rest: Bytes,
+    unread_bytes: Bytes,
 }
 
 impl PartSplitter {
     /// Creates a reader that regroups `chunks` into parts of `part_bytes` bytes.
     pub fn new(chunks: Chunks, part_bytes: usize) -> Self {
-        Self { chunks, part_bytes, rest: Bytes::new() }
+        Self { chunks, part_bytes, unread_bytes: Bytes::new() }
     }
 
     /// Returns the next part. The last part is shorter than the others, and may be empty.
@@ -22,12 +22,12 @@ impl PartSplitter {
         let mut part = BytesMut::new();
         loop {
             let missing_bytes = self.part_bytes - part.len();
-            part.extend_from_slice(&self.rest.split_to(missing_bytes.min(self.rest.len())));
+            part.extend_from_slice(&self.unread_bytes.split_to(missing_bytes.min(self.unread_bytes.len())));
             if part.len() == self.part_bytes {
                 return Ok(part.freeze());
             }
             match self.chunks.next().await {
-                Some(chunk) => self.rest = chunk?,
+                Some(chunk) => self.unread_bytes = chunk?,
                 None => return Ok(part.freeze()),
             }
         }

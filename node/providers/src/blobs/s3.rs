@@ -6,12 +6,12 @@ mod list;
 mod transport;
 
 use super::parts::PartSplitter;
-use crate::connect::Egress;
-use crate::health::{Access, Health};
-use crate::http::Client;
+use crate::connect::WorkloadEgress;
+use crate::health::{AccessKind, ProviderHealth};
+use crate::http::WorkloadHttpClient;
 use crate::limit;
-use crate::tls::Tls;
-use credentials::Credentials;
+use crate::tls::TlsClient;
+use credentials::S3CredentialProvider;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use list::ListError;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
@@ -30,44 +30,47 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
-use transport::Transport;
+use transport::S3Transport;
 
 /// The region used if neither the manifest nor the host name specifies one. Most servers accept it.
 const DEFAULT_REGION: &str = "us-east-1";
-/// Minimum interval between checks that the bucket exists. They are needed because a missing object and a
-/// missing bucket produce the same error.
+/// Minimum interval between checks that the bucket exists. The checks are needed because a missing object and
+/// a missing bucket produce the same error.
 const BUCKET_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A client for an S3 bucket, or for the keys under a prefix in a bucket.
 #[derive(Clone)]
-pub(crate) struct Bucket(Arc<Shared>);
+pub(crate) struct BucketClient(Arc<BucketClientInner>);
 
-struct Shared {
-    store: AmazonS3,
+struct BucketClientInner {
+    s3_client: AmazonS3,
     address: S3Address,
     region: String,
-    credentials: Option<Arc<Credentials>>,
-    transport: Transport,
-    egress: Arc<Egress>,
+    credentials: Option<Arc<S3CredentialProvider>>,
+    transport: S3Transport,
+    egress: Arc<WorkloadEgress>,
     part_permits: Arc<Semaphore>,
-    health: Arc<Health>,
-    /// When the bucket was last seen to exist.
-    last_seen: Mutex<Option<Instant>>,
+    health: Arc<ProviderHealth>,
+    /// The time at which the bucket was last confirmed to exist.
+    last_confirmed_at: Mutex<Option<Instant>>,
 }
 
-impl Bucket {
+impl BucketClient {
     /// Creates a client, or returns `None` if this node cannot parse the address. Must be called within a
     /// tokio runtime.
     pub(super) fn new(
         (name, used): (&str, &ContainerUse),
-        (egress, tls): (&Arc<Egress>, &Arc<Tls>),
+        (egress, tls): (&Arc<WorkloadEgress>, &Arc<TlsClient>),
         secrets: &Path,
         parts: &Arc<Semaphore>,
     ) -> Option<Self> {
         let url = used.s3.as_ref()?;
         let address: S3Address = url.parse().ok()?;
-        let transport =
-            Transport(Client::new(address.server.destination().into_iter().collect(), egress, tls));
+        let transport = S3Transport(WorkloadHttpClient::new(
+            address.server.destination().into_iter().collect(),
+            egress,
+            tls,
+        ));
         let region =
             used.region.as_deref().or(address.region.as_deref()).unwrap_or(DEFAULT_REGION).to_owned();
         let backoff = BackoffConfig {
@@ -92,39 +95,43 @@ impl Bucket {
             .with_http_connector(transport.clone());
         let credentials = used.secret.as_ref().map(|secret| {
             let secret = (secrets.to_owned(), secret.clone());
-            Arc::new(Credentials { secret, server: address.server.clone(), egress: Arc::clone(egress) })
+            Arc::new(S3CredentialProvider {
+                secret,
+                server: address.server.clone(),
+                egress: Arc::clone(egress),
+            })
         });
         let builder = match credentials.clone() {
             Some(credentials) => builder.with_credentials(credentials),
             None => builder.with_skip_signature(true),
         };
-        Some(Self(Arc::new(Shared {
-            store: builder.build().ok()?,
+        Some(Self(Arc::new(BucketClientInner {
+            s3_client: builder.build().ok()?,
             address,
             region,
             credentials,
             transport,
             egress: Arc::clone(egress),
             part_permits: Arc::clone(parts),
-            health: Health::get_or_create(&egress.providers, format!("blobstore.{name}"), url),
-            last_seen: Mutex::default(),
+            health: ProviderHealth::get_or_create(&egress.provider_health, format!("blobstore.{name}"), url),
+            last_confirmed_at: Mutex::default(),
         })))
     }
 
     /// Checks that the bucket exists and that the credentials may list it.
-    pub async fn check(&self) -> Result<(), String> {
+    pub async fn check_list_access(&self) -> Result<(), String> {
         self.list_page(None, 1).await.map(drop).map_err(|error| error.to_string())
     }
 
     /// Checks that the server is up and has the bucket. A denied listing is not an error, because some
     /// servers allow reading objects but not listing them.
-    pub async fn probe(&self) -> Result<(), String> {
+    pub async fn probe_existence(&self) -> Result<(), String> {
         match self.list_page(None, 1).await {
-            Ok(_) | Err(ListError::Denied) => self.0.health.record_response(None),
+            Ok(_) | Err(ListError::AccessDenied) => self.0.health.record_response(None),
             Err(ListError::Other(_)) => {}
             Err(error) => return Err(self.record_failure(error.to_string(), None)),
         }
-        *self.0.last_seen.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.0.last_confirmed_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         Ok(())
     }
 
@@ -132,12 +139,12 @@ impl Bucket {
     /// missing.
     async fn handle_read_result<T>(&self, result: Result<T, Error>) -> Result<Option<T>, String> {
         let Err(Error::NotFound { .. }) = result else {
-            return self.record_result(Access::Read, result).map(Some);
+            return self.record_result(AccessKind::Read, result).map(Some);
         };
-        self.0.health.record_response(Some(Access::Read));
-        let seen = *self.0.last_seen.lock().unwrap_or_else(PoisonError::into_inner);
+        self.0.health.record_response(Some(AccessKind::Read));
+        let seen = *self.0.last_confirmed_at.lock().unwrap_or_else(PoisonError::into_inner);
         if seen.is_none_or(|at| at.elapsed() >= BUCKET_CHECK_INTERVAL) {
-            self.probe().await?;
+            self.probe_existence().await?;
         }
         Ok(None)
     }
@@ -145,14 +152,14 @@ impl Bucket {
     /// Converts the result of a write for the guest. "Not found" triggers a check that the bucket exists.
     async fn handle_write_result<T>(&self, result: Result<T, Error>) -> Result<T, String> {
         if let Err(Error::NotFound { .. }) = result {
-            self.probe().await?;
+            self.probe_existence().await?;
         }
-        self.record_result(Access::Write, result)
+        self.record_result(AccessKind::Write, result)
     }
 
     /// Records a result in the server's health, and converts any error into a message. Authentication errors
     /// get a fixed message, because servers echo the access key in them.
-    fn record_result<T>(&self, access: Access, result: Result<T, Error>) -> Result<T, String> {
+    fn record_result<T>(&self, access: AccessKind, result: Result<T, Error>) -> Result<T, String> {
         result.inspect(|_| self.0.health.record_response(Some(access))).map_err(|error| match error {
             Error::NotFound { .. } => "the object or its upload was deleted during the operation".to_owned(),
             Error::Precondition { .. } => "the object was changed while it was read".to_owned(),
@@ -160,11 +167,11 @@ impl Bucket {
                 "the server refused the request: check the credentials in `secret`".to_owned(),
                 Some(access),
             ),
-            error => match root_cause(&error) {
+            error => match root_cause_message(&error) {
                 // The response to an invalid session token echoes the token.
                 text if ["Token</Code>", "<Code>Token", "<Token"].iter().any(|part| text.contains(part)) => {
                     self.record_failure(
-                        "the server refused the session token: renew it in `secret`".to_owned(),
+                        "the server refused the session token: renew the token in `secret`".to_owned(),
                         None,
                     )
                 }
@@ -173,7 +180,7 @@ impl Bucket {
         })
     }
 
-    fn record_failure(&self, reason: String, refused: Option<Access>) -> String {
+    fn record_failure(&self, reason: String, refused: Option<AccessKind>) -> String {
         self.0.health.record_failure(&reason, refused);
         reason
     }
@@ -189,13 +196,17 @@ impl Bucket {
         })
     }
 
-    async fn head(&self, name: &str) -> Result<Option<ObjectMeta>, String> {
-        self.handle_read_result(self.0.store.head(&self.object_key(name)?).await).await
+    async fn fetch_object_metadata(&self, name: &str) -> Result<Option<ObjectMeta>, String> {
+        self.handle_read_result(self.0.s3_client.head(&self.object_key(name)?).await).await
     }
 
-    async fn write(self, key: Key, chunks: Chunks) -> Result<(), String> {
-        let Shared { store, egress, part_permits: parts, .. } = &*self.0;
-        let permits = egress.share.acquire_part().await.zip(Arc::clone(parts).acquire_owned().await.ok());
+    async fn write_object(self, key: Key, chunks: Chunks) -> Result<(), String> {
+        let BucketClientInner { s3_client: store, egress, part_permits: parts, .. } = &*self.0;
+        let permits = egress
+            .resource_limits
+            .acquire_upload_part_permit()
+            .await
+            .zip(Arc::clone(parts).acquire_owned().await.ok());
         let _permits: (OwnedSemaphorePermit, OwnedSemaphorePermit) = permits.ok_or("the node is stopping")?;
         let mut parts = PartSplitter::new(chunks, limit::PART_BYTES);
         let mut part = parts.next().await?;
@@ -206,19 +217,19 @@ impl Bucket {
         let upload = guard.0.insert(self.handle_write_result(store.put_multipart(&key).await).await?);
         while !part.is_empty() {
             let is_last = part.len() < limit::PART_BYTES;
-            self.record_result(Access::Write, upload.put_part(part.into()).await)?;
+            self.record_result(AccessKind::Write, upload.put_part(part.into()).await)?;
             if is_last {
                 break;
             }
             part = parts.next().await?;
         }
-        self.record_result(Access::Write, upload.complete().await)?;
+        self.record_result(AccessKind::Write, upload.complete().await)?;
         guard.0 = None;
         Ok(())
     }
 
     /// Streams a byte range of an object, using consecutive range requests.
-    fn read(self, meta: ObjectMeta, range: Range<u64>) -> Chunks {
+    fn read_range(self, meta: ObjectMeta, range: Range<u64>) -> Chunks {
         stream::try_unfold(range.start, move |at| {
             let (bucket, key, etag) = (self.clone(), meta.location.clone(), meta.e_tag.clone());
             let end = range.end.min(at.saturating_add(limit::BUCKET_RANGE_BYTES));
@@ -228,10 +239,10 @@ impl Bucket {
                 }
                 let range = Some(GetRange::Bounded(at..end));
                 let options = GetOptions { range, if_match: etag, ..GetOptions::default() };
-                let result =
-                    bucket.record_result(Access::Read, bucket.0.store.get_opts(&key, options).await)?;
+                let result = bucket
+                    .record_result(AccessKind::Read, bucket.0.s3_client.get_opts(&key, options).await)?;
                 Ok::<_, String>(Some((
-                    result.into_stream().map(move |chunk| bucket.record_result(Access::Read, chunk)),
+                    result.into_stream().map(move |chunk| bucket.record_result(AccessKind::Read, chunk)),
                     end,
                 )))
             }
@@ -242,10 +253,10 @@ impl Bucket {
 
     /// Lists one page of object names. Skips keys that guests cannot use, such as directory markers and
     /// `a//b`.
-    async fn list_names(&self, token: Option<&str>) -> Result<list::Page, String> {
+    async fn list_names(&self, token: Option<&str>) -> Result<list::ObjectKeyPage, String> {
         let (keys, next) = match self.list_page(token, limit::KEYS_LISTED_MAX).await {
             Ok(page) => page,
-            Err(denied @ ListError::Denied) => return Err(denied.to_string()),
+            Err(denied @ ListError::AccessDenied) => return Err(denied.to_string()),
             Err(error) => return Err(self.record_failure(error.to_string(), None)),
         };
         self.0.health.record_response(None);
@@ -266,7 +277,7 @@ impl Drop for UploadGuard {
 }
 
 /// Returns the truncated message of an error's root cause.
-fn root_cause(error: &dyn std::error::Error) -> String {
+fn root_cause_message(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {
         cause = source;
@@ -274,19 +285,19 @@ fn root_cause(error: &dyn std::error::Error) -> String {
     cause.to_string().chars().take(limit::BUCKET_ERROR_CHARS_MAX).collect()
 }
 
-impl Container for Bucket {
+impl Container for BucketClient {
     fn put(&self, name: String, chunks: Chunks) -> Later<()> {
         let (bucket, key) = (self.clone(), self.object_key(&name));
-        async move { bucket.write(key?, chunks).await }.boxed()
+        async move { bucket.write_object(key?, chunks).await }.boxed()
     }
 
     fn get(&self, name: String, range: Range<u64>) -> Later<Option<Object>> {
         let bucket = self.clone();
         async move {
-            let Some(meta) = bucket.head(&name).await? else { return Ok(None) };
+            let Some(meta) = bucket.fetch_object_metadata(&name).await? else { return Ok(None) };
             let range = range.start.min(meta.size)..range.end.min(meta.size);
             let size_bytes = range.end.saturating_sub(range.start);
-            Ok(Some(Object { size_bytes, chunks: bucket.read(meta, range) }))
+            Ok(Some(Object { size_bytes, chunks: bucket.read_range(meta, range) }))
         }
         .boxed()
     }
@@ -295,7 +306,7 @@ impl Container for Bucket {
         let bucket = self.clone();
         let info =
             |meta: ObjectMeta| ObjectInfo { size_bytes: meta.size, written: meta.last_modified.into() };
-        async move { Ok(bucket.head(&name).await?.map(info)) }.boxed()
+        async move { Ok(bucket.fetch_object_metadata(&name).await?.map(info)) }.boxed()
     }
 
     fn list(&self) -> Names {
@@ -315,7 +326,8 @@ impl Container for Bucket {
         let bucket = self.clone();
         async move {
             let keys = names.iter().map(|name| bucket.object_key(name)).collect::<Result<Vec<_>, _>>()?;
-            let mut deleted = bucket.0.store.delete_stream(stream::iter(keys.into_iter().map(Ok)).boxed());
+            let mut deleted =
+                bucket.0.s3_client.delete_stream(stream::iter(keys.into_iter().map(Ok)).boxed());
             while let Some(result) = deleted.next().await {
                 bucket.handle_read_result(result).await?;
             }

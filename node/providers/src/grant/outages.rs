@@ -1,13 +1,13 @@
 //! Reports failing external providers, and probes them so that a recovery is detected without traffic.
 
-use super::{NodeProviders, Workload};
-use crate::health::{Health, Outage};
+use super::{NodeProviders, WorkloadProviders};
+use crate::health::{Outage, ProviderHealth};
 use futures::future::{BoxFuture, FutureExt, join_all};
 use std::sync::Arc;
 use std::time::Duration;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The key that probes read. It does not need to exist.
+/// The key that is read to probe a failing key-value store. The key does not need to exist.
 const PROBE_KEY: &str = "orbweave-probe";
 
 #[doc(hidden)]
@@ -21,43 +21,49 @@ impl NodeProviders {
     pub async fn probe_outages(&self) {
         let workloads = self.all_workloads();
         let probes = workloads.iter().flat_map(|workload| {
-            workload.outages().into_iter().filter_map(|outage| self.probe(workload, &outage))
+            workload.outages().into_iter().filter_map(|outage| self.probe_provider(workload, &outage))
         });
         join_all(probes.collect::<Vec<_>>()).await;
     }
 
-    fn all_workloads(&self) -> Vec<Arc<Workload>> {
-        self.workloads().values().cloned().collect()
+    fn all_workloads(&self) -> Vec<Arc<WorkloadProviders>> {
+        self.lock_workloads().values().cloned().collect()
     }
 
-    fn probe(&self, workload: &Workload, outage: &Outage) -> Option<BoxFuture<'static, ()>> {
+    fn probe_provider(
+        &self,
+        workload: &WorkloadProviders,
+        outage: &Outage,
+    ) -> Option<BoxFuture<'static, ()>> {
         let grants = workload.grants.load();
         Some(match outage.name.split_once('.')? {
             ("keyvalue", name) => grants
                 .stores
                 .get(name)?
-                .current()
+                .current_store()
                 .get(vec![PROBE_KEY.to_owned()], PROBE_TIMEOUT)
                 .map(drop)
                 .boxed(),
             (_, name) => {
                 let (used, network) =
-                    (grants.uses.containers.get(name)?, (&workload.retained.egress, &self.0.tls));
-                let bucket = self.0.blobs.open_bucket(name, used, network, &self.0.secrets)?;
-                async move { drop(tokio::time::timeout(PROBE_TIMEOUT, bucket.probe()).await) }.boxed()
+                    (grants.uses.containers.get(name)?, (&workload.retained_state.egress, &self.0.tls));
+                let bucket =
+                    self.0.container_backends.open_bucket(name, used, network, &self.0.login_files_dir)?;
+                async move { drop(tokio::time::timeout(PROBE_TIMEOUT, bucket.probe_existence()).await) }
+                    .boxed()
             }
         })
     }
 }
 
-impl Workload {
+impl WorkloadProviders {
     fn outages(&self) -> Vec<Outage> {
-        let (grants, egress) = (self.grants.load(), &self.retained.egress);
+        let (grants, egress) = (self.grants.load(), &self.retained_state.egress);
         let stores = grants.uses.stores.iter().map(|(name, used)| ("keyvalue", name, &used.url));
         let containers = grants.uses.containers.iter().map(|(name, used)| ("blobstore", name, &used.s3));
         let outage = |(kind, name, url): (&str, &String, &Option<String>)| {
-            Health::find(&egress.providers, &format!("{kind}.{name}"), url.as_ref()?)?
-                .outage(&egress.workload)
+            ProviderHealth::find(&egress.provider_health, &format!("{kind}.{name}"), url.as_ref()?)?
+                .current_outage(&egress.workload_name)
         };
         stores.chain(containers).filter_map(outage).collect()
     }

@@ -1,7 +1,7 @@
 //! A streaming response body with a read timeout and a size limit.
 
 use super::error::from_hyper_error;
-use super::pool::{Connection, Pool};
+use super::pool::{ConnectionPool, PooledConnection};
 use crate::limit;
 use crate::share::WorkloadShare;
 use bytes::Bytes;
@@ -19,21 +19,21 @@ use tokio::time::{Instant, Sleep, sleep};
 pub(super) struct ResponseBody {
     incoming: Incoming,
     /// The connection, until it is returned to the pool or closed.
-    connection: Option<Connection>,
-    pool: Arc<Pool>,
+    connection: Option<PooledConnection>,
+    pool: Arc<ConnectionPool>,
     read_timeout: Duration,
     runtime: Handle,
-    /// The read timeout's timer, created when the reader first has to wait.
-    timer: Option<Pin<Box<Sleep>>>,
+    /// The timer for the read timeout, created when the reader first has to wait.
+    read_timer: Option<Pin<Box<Sleep>>>,
     is_waiting: bool,
-    bytes_left: u64,
+    bytes_until_limit: u64,
 }
 
 impl ResponseBody {
     pub fn new(
         incoming: Incoming,
-        connection: Connection,
-        pool: &Arc<Pool>,
+        connection: PooledConnection,
+        pool: &Arc<ConnectionPool>,
         read_timeout: Duration,
         runtime: Handle,
     ) -> Self {
@@ -43,14 +43,14 @@ impl ResponseBody {
             pool: Arc::clone(pool),
             read_timeout,
             runtime,
-            timer: None,
+            read_timer: None,
             is_waiting: false,
-            bytes_left: limit::HTTP_BODY_BYTES_MAX,
+            bytes_until_limit: limit::HTTP_BODY_BYTES_MAX,
         }
     }
 
-    pub fn share(&self) -> &WorkloadShare {
-        &self.pool.egress.share
+    pub fn resource_limits(&self) -> &WorkloadShare {
+        &self.pool.egress.resource_limits
     }
 
     pub fn runtime(&self) -> &Handle {
@@ -70,13 +70,13 @@ impl ResponseBody {
             }
             Some(Ok(frame)) => {
                 let len = frame.data_ref().map_or(0, Bytes::len) as u64;
-                let Some(left) = self.bytes_left.checked_sub(len) else {
+                let Some(left) = self.bytes_until_limit.checked_sub(len) else {
                     self.connection = None;
                     return Poll::Ready(Some(Err(HttpError::HttpResponseBodySize(Some(
                         limit::HTTP_BODY_BYTES_MAX,
                     )))));
                 };
-                self.bytes_left = left;
+                self.bytes_until_limit = left;
                 if self.incoming.is_end_stream() {
                     self.release_connection();
                 }
@@ -88,13 +88,13 @@ impl ResponseBody {
     /// Returns the connection to the pool for the next request.
     fn release_connection(&mut self) {
         if let Some(connection) = self.connection.take() {
-            self.pool.put(connection);
+            self.pool.return_connection(connection);
         }
     }
 
     /// Polls the read timeout, which is ready once no data has arrived for too long.
     fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let timer = match &mut self.timer {
+        let timer = match &mut self.read_timer {
             Some(timer) => {
                 if !self.is_waiting {
                     timer.as_mut().reset(Instant::now() + self.read_timeout);
@@ -104,7 +104,7 @@ impl ResponseBody {
             None => {
                 // Guest threads have no timer driver, so enter the runtime.
                 let _entered = self.runtime.enter();
-                self.timer.insert(Box::pin(sleep(self.read_timeout)))
+                self.read_timer.insert(Box::pin(sleep(self.read_timeout)))
             }
         };
         self.is_waiting = true;

@@ -14,8 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Maximum size of a body that is buffered completely.
-const BYTES_MAX: u64 = 256 * 1024;
+/// Maximum size of a response body that is buffered completely before the guest reads it.
+const BUFFERED_BODY_BYTES_MAX: u64 = 256 * 1024;
 /// Memory overhead per buffered frame. The first frame is charged `READ_BUFFER_BYTES` instead, because it
 /// keeps the connection's read buffer alive.
 const FRAME_OVERHEAD_BYTES: usize = 128;
@@ -27,24 +27,29 @@ struct BufferState {
     body: ResponseBody,
     /// The buffered frames, each with its permit from the workload's buffer budget.
     frames: VecDeque<(FrameResult, Option<OwnedSemaphorePermit>)>,
-    bytes: u64,
+    buffered_bytes: u64,
     has_ended: bool,
-    /// Whether the guest has started reading from the connection. From then on, only its waker may be
-    /// registered there.
+    /// Whether the guest has started reading directly from the connection. From then on, only the guest's
+    /// waker may be registered with the connection.
     is_being_read: bool,
 }
 
 struct BufferedBody {
     state: Arc<Mutex<BufferState>>,
-    reader: Option<ConnectionTask>,
+    read_ahead_task: Option<ConnectionTask>,
 }
 
 pub(super) fn read_ahead(body: ResponseBody) -> HttpBody {
-    if body.size_hint().lower() > BYTES_MAX {
+    if body.size_hint().lower() > BUFFERED_BODY_BYTES_MAX {
         return body.boxed_unsync();
     }
-    let mut state =
-        BufferState { body, frames: VecDeque::new(), bytes: 0, has_ended: false, is_being_read: false };
+    let mut state = BufferState {
+        body,
+        frames: VecDeque::new(),
+        buffered_bytes: 0,
+        has_ended: false,
+        is_being_read: false,
+    };
     // Most small bodies arrive together with the headers, and need no background task.
     let is_done = state.poll_read_ahead(&mut Context::from_waker(Waker::noop())).is_ready();
     let runtime = (!is_done).then(|| state.body.runtime().clone());
@@ -52,14 +57,14 @@ pub(super) fn read_ahead(body: ResponseBody) -> HttpBody {
     let reader = runtime.map(|runtime| {
         let state = Arc::downgrade(&state);
         let read = poll_fn(move |cx| {
-            state.upgrade().map_or(Poll::Ready(()), |state| lock(&state).poll_read_ahead(cx))
+            state.upgrade().map_or(Poll::Ready(()), |state| lock_buffer_state(&state).poll_read_ahead(cx))
         });
         ConnectionTask(runtime.spawn(read).abort_handle())
     });
-    BufferedBody { state, reader }.boxed_unsync()
+    BufferedBody { state, read_ahead_task: reader }.boxed_unsync()
 }
 
-fn lock(state: &Mutex<BufferState>) -> MutexGuard<'_, BufferState> {
+fn lock_buffer_state(state: &Mutex<BufferState>) -> MutexGuard<'_, BufferState> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -70,15 +75,15 @@ fn frame_len(item: &FrameResult) -> usize {
 impl BufferState {
     /// Buffers incoming frames. Returns `Ready` when read-ahead is finished.
     fn poll_read_ahead(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        while !self.is_being_read && !self.has_ended && self.bytes <= BYTES_MAX {
+        while !self.is_being_read && !self.has_ended && self.buffered_bytes <= BUFFERED_BODY_BYTES_MAX {
             let Some(item) = ready!(self.body.poll_incoming(cx)) else {
                 self.has_ended = true;
                 break;
             };
             let overhead = if self.frames.is_empty() { READ_BUFFER_BYTES } else { FRAME_OVERHEAD_BYTES };
-            let permit = self.body.share().try_acquire_buffer(frame_len(&item) + overhead);
+            let permit = self.body.resource_limits().try_acquire_buffer_permit(frame_len(&item) + overhead);
             let has_capacity = permit.is_some();
-            self.bytes += frame_len(&item) as u64;
+            self.buffered_bytes += frame_len(&item) as u64;
             self.has_ended = item.is_err() || self.body.is_end_stream();
             self.frames.push_back((item, permit));
             if !has_capacity {
@@ -94,9 +99,9 @@ impl Body for BufferedBody {
     type Error = HttpError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<FrameResult>> {
-        let mut state = lock(&self.state);
+        let mut state = lock_buffer_state(&self.state);
         if let Some((item, _)) = state.frames.pop_front() {
-            state.bytes -= frame_len(&item) as u64;
+            state.buffered_bytes -= frame_len(&item) as u64;
             return Poll::Ready(Some(item));
         }
         if state.has_ended {
@@ -105,20 +110,20 @@ impl Body for BufferedBody {
         state.is_being_read = true;
         let polled = Pin::new(&mut state.body).poll_frame(cx);
         drop(state);
-        self.reader = None;
+        self.read_ahead_task = None;
         polled
     }
 
     fn is_end_stream(&self) -> bool {
-        let state = lock(&self.state);
+        let state = lock_buffer_state(&self.state);
         state.frames.is_empty() && (state.has_ended || state.body.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {
-        let state = lock(&self.state);
+        let state = lock_buffer_state(&self.state);
         let (rest, mut hint) = (state.body.size_hint(), SizeHint::new());
-        hint.set_lower(rest.lower() + state.bytes);
-        rest.upper().into_iter().for_each(|upper| hint.set_upper(upper + state.bytes));
+        hint.set_lower(rest.lower() + state.buffered_bytes);
+        rest.upper().into_iter().for_each(|upper| hint.set_upper(upper + state.buffered_bytes));
         hint
     }
 }

@@ -13,9 +13,9 @@ pub(super) fn from_connect_error(error: ConnectError) -> HttpFailure {
         ConnectError::NoPublicAddress(_) => HttpError::DestinationIpProhibited,
         ConnectError::LookupFailed { .. } => HttpError::DnsError { rcode: None, info_code: None },
         ConnectError::LookupTimeout(_) => HttpError::DnsTimeout,
-        ConnectError::Limit(_) => HttpError::ConnectionLimitReached,
-        ConnectError::Timeout(_) => HttpError::ConnectionTimeout,
-        ConnectError::Failed { source, .. } => match source.kind() {
+        ConnectError::LimitReached(_) => HttpError::ConnectionLimitReached,
+        ConnectError::ConnectTimeout(_) => HttpError::ConnectionTimeout,
+        ConnectError::ConnectFailed { source, .. } => match source.kind() {
             ErrorKind::ConnectionRefused => HttpError::ConnectionRefused,
             ErrorKind::TimedOut => HttpError::ConnectionTimeout,
             ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => HttpError::DestinationUnavailable,

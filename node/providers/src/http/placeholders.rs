@@ -1,7 +1,7 @@
 //! Replaces secret placeholders in the headers of outgoing requests.
 
-use super::Target;
-use crate::secrets::{PLACEHOLDER, Secrets};
+use super::RequestTarget;
+use crate::secrets::{PLACEHOLDER_DELIMITERS, Secrets};
 use http::{HeaderName, HeaderValue, Request};
 use orbweave_model::uses::SecretUse;
 use orbweave_wasm::{HttpError, HttpFailure};
@@ -18,7 +18,7 @@ pub(crate) fn substitute_placeholders<B>(
     request: &mut Request<B>,
 ) -> Result<(), HttpFailure> {
     let denied = |why: String| HttpFailure { code: HttpError::HttpRequestDenied, why: Some(why) };
-    let target = Target::from_uri(request.uri()).ok_or(HttpError::HttpRequestUriInvalid)?;
+    let target = RequestTarget::from_uri(request.uri()).ok_or(HttpError::HttpRequestUriInvalid)?;
     let is_trace = request.method().as_str().eq_ignore_ascii_case("TRACE");
     let value_of = |name: &str, used: &SecretUse, field: &HeaderName| match secrets.get(name) {
         _ if is_trace => Err(format!("a TRACE request would reveal the secret {name}")),
@@ -38,15 +38,17 @@ pub(crate) fn substitute_placeholders<B>(
     };
     let mut bytes_left = crate::limit::HTTP_HEAD_BYTES_MAX;
     for (field, header) in request.headers_mut() {
-        let Some(text) = header.to_str().ok().filter(|text| text.contains(PLACEHOLDER.0)) else { continue };
-        let mut segments = text.split(PLACEHOLDER.0);
+        let Some(text) = header.to_str().ok().filter(|text| text.contains(PLACEHOLDER_DELIMITERS.0)) else {
+            continue;
+        };
+        let mut segments = text.split(PLACEHOLDER_DELIMITERS.0);
         let mut filled = segments.next().unwrap_or_default().to_owned();
         for segment in segments {
             let placeholder = segment
-                .split_once(PLACEHOLDER.1)
+                .split_once(PLACEHOLDER_DELIMITERS.1)
                 .and_then(|(name, rest)| Some((name, granted.get(name)?, rest)));
             let Some((name, used, rest)) = placeholder else {
-                filled.extend([PLACEHOLDER.0, segment]);
+                filled.extend([PLACEHOLDER_DELIMITERS.0, segment]);
                 continue;
             };
             let value = value_of(name, used, field).map_err(denied)?;

@@ -1,7 +1,7 @@
 //! A pool of one workload's idle HTTP connections.
 
-use super::Target;
-use crate::connect::{ConnectionTask, Egress};
+use super::RequestTarget;
+use crate::connect::{ConnectionTask, WorkloadEgress};
 use crate::limit;
 use crate::share::IdleConnections;
 use hyper::client::conn::http1::SendRequest;
@@ -11,38 +11,39 @@ use std::time::Instant;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// A connection to one target, which serves one request at a time. Dropping it closes the connection.
-pub(super) struct Connection {
-    target: Target,
+pub(super) struct PooledConnection {
+    target: RequestTarget,
     pub sender: SendRequest<HttpBody>,
-    /// The permit for the guest's open request, held while the connection serves that request.
-    pub permit: Option<OwnedSemaphorePermit>,
+    /// The permit that counts the guest's request against its limit of parallel requests. It is held while
+    /// the connection serves that request.
+    pub request_permit: Option<OwnedSemaphorePermit>,
     idle_since: Instant,
     _driver: ConnectionTask,
 }
 
-impl Connection {
-    pub fn new(target: Target, sender: SendRequest<HttpBody>, driver: ConnectionTask) -> Self {
-        Self { target, sender, permit: None, idle_since: Instant::now(), _driver: driver }
+impl PooledConnection {
+    pub fn new(target: RequestTarget, sender: SendRequest<HttpBody>, driver: ConnectionTask) -> Self {
+        Self { target, sender, request_permit: None, idle_since: Instant::now(), _driver: driver }
     }
 }
 
-pub(super) struct Pool {
-    pub egress: Arc<Egress>,
+pub(super) struct ConnectionPool {
+    pub egress: Arc<WorkloadEgress>,
     /// The idle connections, least recently used first.
-    idle: Mutex<Vec<Connection>>,
+    idle_connections: Mutex<Vec<PooledConnection>>,
 }
 
-impl Pool {
-    pub fn new(egress: &Arc<Egress>) -> Arc<Self> {
-        let pool = Arc::new(Self { egress: Arc::clone(egress), idle: Mutex::default() });
+impl ConnectionPool {
+    pub fn new(egress: &Arc<WorkloadEgress>) -> Arc<Self> {
+        let pool = Arc::new(Self { egress: Arc::clone(egress), idle_connections: Mutex::default() });
         let idle: Weak<dyn IdleConnections> = Arc::<Self>::downgrade(&pool);
-        egress.share.register_idle(&idle);
+        egress.resource_limits.register_idle_holder(&idle);
         pool
     }
 
     /// Removes and returns an idle connection to `target`, if there is one.
-    pub fn take(&self, target: &Target) -> Option<Connection> {
-        let mut idle = self.idle();
+    pub fn take_idle(&self, target: &RequestTarget) -> Option<PooledConnection> {
+        let mut idle = self.lock_idle_connections();
         idle.retain(|connection| {
             !connection.sender.is_closed() && connection.idle_since.elapsed() < limit::HTTP_IDLE
         });
@@ -52,24 +53,24 @@ impl Pool {
 
     /// Returns a connection to the pool after its response was read completely. Closes it instead if
     /// connection permits are scarce.
-    pub fn put(&self, mut connection: Connection) {
+    pub fn return_connection(&self, mut connection: PooledConnection) {
         // Release the permit last, so that the call's next request finds this connection in the pool.
-        let _permit = connection.permit.take();
-        let mut idle = self.idle();
-        if self.egress.share.may_keep_idle() {
+        let _permit = connection.request_permit.take();
+        let mut idle = self.lock_idle_connections();
+        if self.egress.resource_limits.may_keep_idle() {
             connection.idle_since = Instant::now();
             idle.push(connection);
         }
     }
 
-    fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_idle_connections(&self) -> MutexGuard<'_, Vec<PooledConnection>> {
+        self.idle_connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl IdleConnections for Pool {
-    fn close_one(&self) -> bool {
-        let mut idle = self.idle();
+impl IdleConnections for ConnectionPool {
+    fn close_idle_connection(&self) -> bool {
+        let mut idle = self.lock_idle_connections();
         let has_idle = !idle.is_empty();
         if has_idle {
             idle.remove(0);

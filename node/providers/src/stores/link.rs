@@ -2,9 +2,9 @@
 //!
 //! A request is retried only if it is a read or cannot have been applied.
 
-use crate::connect::Egress;
-pub(super) use crate::health::Access;
-use crate::health::Health;
+use crate::connect::WorkloadEgress;
+pub(super) use crate::health::AccessKind;
+use crate::health::ProviderHealth;
 use crate::limit;
 use crate::share::IdleConnections;
 use futures::StreamExt;
@@ -20,39 +20,40 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 const RETRY_WINDOW: Duration = Duration::from_millis(1_500);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Response time after which the server is assumed to hang, so that later requests use a new connection.
-const STALLED_AFTER: Duration = Duration::from_secs(2);
-/// Delay after which another connection attempt starts in parallel, because a replica may have replaced a
-/// hung server.
-const REDIAL_AFTER: Duration = Duration::from_millis(1_500);
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay after which a second connection attempt starts in parallel with a pending one, because the server
+/// may hang and a replica may have taken over its address.
+const REDIAL_DELAY: Duration = Duration::from_millis(1_500);
 /// Idle time after which a connection is replaced, because load balancers and NATs silently drop idle
 /// connections.
-const IDLE_MAX: Duration = Duration::from_secs(120);
-/// Minimum wait for a timeout to count as an outage. A guest's shorter timeout does not indicate a server
-/// problem.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Minimum time that a request must have waited for its timeout to be recorded as an outage of the store. A
+/// shorter timeout, chosen by the guest, does not indicate a server problem.
 const OUTAGE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-pub(super) const TIMED_OUT: &str = "it did not answer in time";
-const MAY_BE_WRITTEN: &str = "; it may have been written";
+pub(super) const TIMED_OUT_MESSAGE: &str = "the server did not respond in time";
+const INDETERMINATE_WRITE_SUFFIX: &str = "; it may have been written";
 
 /// An error from a request to a store's server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(super) enum StoreFault {
     /// The server is healthy but rejected this request. Nothing was applied.
     Rejected(String),
-    /// Nothing was applied, and a retry may succeed.
+    /// The server is temporarily unavailable. The request was not applied, and a retry may succeed.
     Unavailable(String),
-    /// Nothing was applied, and a retry would fail the same way.
+    /// The server cannot be used, for example because it rejects the login. The request was not applied, and
+    /// a retry would fail the same way.
     Unusable(String),
-    /// The request may have been applied.
+    /// The connection was lost or the response was invalid. The request may have been applied.
     Interrupted(String),
-    /// The client closed the connection because of a response, possibly to another request. This request may
-    /// have been applied.
+    /// The client closed the connection because a response, possibly to another request, was unacceptable
+    /// (for example, too large). This request may have been applied.
     Aborted(String),
     /// The deadline passed. If the request was sent, it may have been applied.
     TimedOut { was_sent: bool },
 }
 
-impl Fault {
+impl StoreFault {
     pub fn reason(&self) -> &str {
         match self {
             Self::Rejected(reason)
@@ -60,12 +61,12 @@ impl Fault {
             | Self::Unusable(reason)
             | Self::Interrupted(reason)
             | Self::Aborted(reason) => reason,
-            Self::TimedOut { .. } => TIMED_OUT,
+            Self::TimedOut { .. } => TIMED_OUT_MESSAGE,
         }
     }
 
     /// Reclassifies the failure of a read that precedes a write: the write was not sent, so it can be retried.
-    pub fn before_write(self) -> Self {
+    pub fn into_unsent_write(self) -> Self {
         match self {
             Self::Interrupted(reason) => Self::Unavailable(reason),
             Self::TimedOut { .. } => Self::TimedOut { was_sent: false },
@@ -78,7 +79,7 @@ impl Fault {
 pub(super) trait Dial: Send + Sync + 'static {
     type Connection: Send + Sync + 'static;
 
-    fn dial(&self) -> impl Future<Output = Result<Self::Connection, Fault>> + Send;
+    fn dial(&self) -> impl Future<Output = Result<Self::Connection, StoreFault>> + Send;
 
     /// Returns whether the connection can accept another request.
     fn is_open(connection: &Self::Connection) -> bool;
@@ -88,47 +89,53 @@ pub(super) trait Dial: Send + Sync + 'static {
 pub(super) struct StoreLink<D: Dial> {
     pub dialer: D,
     /// The store's name in the manifest.
-    name: String,
-    health: Arc<Health>,
+    store_name: String,
+    health: Arc<ProviderHealth>,
     state: Mutex<LinkState<D::Connection>>,
     /// A lock held by the one request that is connecting.
-    dialing: tokio::sync::Mutex<()>,
+    dial_lock: tokio::sync::Mutex<()>,
 }
 
 struct LinkState<C> {
     /// The connection, and when it was last used.
-    open: Option<(Arc<C>, Instant)>,
+    open_connection: Option<(Arc<C>, Instant)>,
     /// The time and error of the last failed connection attempt.
-    last_connect_failure: Option<(Instant, Fault)>,
+    last_connect_failure: Option<(Instant, StoreFault)>,
     /// The time of the first failure since the last success.
     failing_since: Option<Instant>,
 }
 
 impl<D: Dial> StoreLink<D> {
-    /// Creates an unconnected link. Its connection is closed while idle if the permit is needed elsewhere.
-    pub fn new(dialer: D, (name, url): (&str, &str), egress: &Egress) -> Arc<Self> {
+    /// Creates a link to a store without connecting yet. An idle connection of the link is closed when its
+    /// connection permit is needed elsewhere.
+    pub fn new(dialer: D, (name, url): (&str, &str), egress: &WorkloadEgress) -> Arc<Self> {
         let link = Arc::new(Self {
             dialer,
-            name: name.to_owned(),
-            health: Health::get_or_create(&egress.providers, format!("keyvalue.{name}"), url),
-            state: Mutex::new(LinkState { open: None, last_connect_failure: None, failing_since: None }),
-            dialing: tokio::sync::Mutex::default(),
+            store_name: name.to_owned(),
+            health: ProviderHealth::get_or_create(&egress.provider_health, format!("keyvalue.{name}"), url),
+            state: Mutex::new(LinkState {
+                open_connection: None,
+                last_connect_failure: None,
+                failing_since: None,
+            }),
+            dial_lock: tokio::sync::Mutex::default(),
         });
         let idle: Weak<dyn IdleConnections> = Arc::<Self>::downgrade(&link);
-        egress.share.register_idle(&idle);
+        egress.resource_limits.register_idle_holder(&idle);
         link
     }
 
-    /// Sends a request, retrying if that is safe. The error is shown to the guest.
-    pub async fn request<T, F: Future<Output = Result<T, Fault>>>(
+    /// Sends a request to the store, and retries it when a retry is safe. Errors are formatted as messages
+    /// for the guest.
+    pub async fn request<T, F: Future<Output = Result<T, StoreFault>>>(
         &self,
-        (access, deadline): (Access, Instant),
+        (access, deadline): (AccessKind, Instant),
         send: impl Fn(Arc<D::Connection>) -> F,
     ) -> Result<T, String> {
         let (started, mut is_retry) = (Instant::now(), false);
         loop {
-            let (result, was_sent) = match self.connection(deadline).await {
-                Ok(connection) => (self.attempt(connection, deadline, &send).await, true),
+            let (result, was_sent) = match self.get_or_connect(deadline).await {
+                Ok(connection) => (self.attempt_request(connection, deadline, &send).await, true),
                 Err(fault) => (Err(fault), false),
             };
             let (fault, may_retry, is_indeterminate) = match result {
@@ -136,32 +143,32 @@ impl<D: Dial> StoreLink<D> {
                     self.record_response(Some(access));
                     return Ok(response);
                 }
-                Err(Fault::Rejected(reason)) => {
+                Err(StoreFault::Rejected(reason)) => {
                     self.record_response(None);
                     return Err(self.format_error(&reason));
                 }
-                Err(Fault::Aborted(reason)) => {
-                    let suffix = if access == Access::Write { MAY_BE_WRITTEN } else { "" };
+                Err(StoreFault::Aborted(reason)) => {
+                    let suffix = if access == AccessKind::Write { INDETERMINATE_WRITE_SUFFIX } else { "" };
                     return Err(self.format_error(&format!("{reason}{suffix}")));
                 }
-                Err(fault @ (Fault::Unavailable(_) | Fault::TimedOut { was_sent: false })) => {
+                Err(fault @ (StoreFault::Unavailable(_) | StoreFault::TimedOut { was_sent: false })) => {
                     (fault, true, false)
                 }
-                Err(fault @ Fault::Unusable(_)) => (fault, false, false),
-                Err(fault @ (Fault::Interrupted(_) | Fault::TimedOut { was_sent: true })) => {
-                    (fault, access == Access::Read, access == Access::Write)
+                Err(fault @ StoreFault::Unusable(_)) => (fault, false, false),
+                Err(fault @ (StoreFault::Interrupted(_) | StoreFault::TimedOut { was_sent: true })) => {
+                    (fault, access == AccessKind::Read, access == AccessKind::Write)
                 }
             };
             let now = Instant::now();
-            let since = started.min(*self.state().failing_since.get_or_insert(now));
+            let since = started.min(*self.lock_state().failing_since.get_or_insert(now));
             let pause = if is_retry { RETRY_PAUSE } else { Duration::ZERO };
             if !may_retry || now + pause >= deadline || (is_retry && now >= since + RETRY_WINDOW) {
                 let reason = fault.reason();
-                if !matches!(fault, Fault::TimedOut { .. }) || now - started >= OUTAGE_TIMEOUT_MIN {
-                    let is_refused_write = access == Access::Write && was_sent && !is_indeterminate;
+                if !matches!(fault, StoreFault::TimedOut { .. }) || now - started >= OUTAGE_TIMEOUT_MIN {
+                    let is_refused_write = access == AccessKind::Write && was_sent && !is_indeterminate;
                     self.health.record_failure(reason, is_refused_write.then_some(access));
                 }
-                let suffix = if is_indeterminate { MAY_BE_WRITTEN } else { "" };
+                let suffix = if is_indeterminate { INDETERMINATE_WRITE_SUFFIX } else { "" };
                 return Err(self.format_error(&format!("{reason}{suffix}")));
             }
             if std::mem::replace(&mut is_retry, true) {
@@ -172,88 +179,93 @@ impl<D: Dial> StoreLink<D> {
 
     /// Formats an error message for the guest, prefixed with the store's name.
     pub fn format_error(&self, reason: &str) -> String {
-        format!("the store {}: {reason}", self.name)
+        format!("the store {}: {reason}", self.store_name)
     }
 
-    fn record_response(&self, accepted: Option<Access>) {
-        self.state().failing_since = None;
+    fn record_response(&self, accepted: Option<AccessKind>) {
+        self.lock_state().failing_since = None;
         self.health.record_response(accepted);
     }
 
-    async fn connection(&self, deadline: Instant) -> Result<Arc<D::Connection>, Fault> {
+    async fn get_or_connect(&self, deadline: Instant) -> Result<Arc<D::Connection>, StoreFault> {
         if let Some(connection) = self.current_connection() {
             return Ok(connection);
         }
         // Boxed, so that not every request future includes the state of a TLS handshake.
         let connected = timeout_at(deadline, Box::pin(self.connect())).await;
-        connected.map_err(|_| Fault::TimedOut { was_sent: false })?
+        connected.map_err(|_| StoreFault::TimedOut { was_sent: false })?
     }
 
-    async fn attempt<T, F: Future<Output = Result<T, Fault>>>(
+    async fn attempt_request<T, F: Future<Output = Result<T, StoreFault>>>(
         &self,
         connection: Arc<D::Connection>,
         deadline: Instant,
         send: &impl Fn(Arc<D::Connection>) -> F,
-    ) -> Result<T, Fault> {
+    ) -> Result<T, StoreFault> {
         let mut response = pin!(send(Arc::clone(&connection)));
-        if let Ok(response) = timeout_at(deadline.min(Instant::now() + STALLED_AFTER), &mut response).await {
+        if let Ok(response) = timeout_at(deadline.min(Instant::now() + STALL_TIMEOUT), &mut response).await {
             return response;
         }
         // Stop using this connection for new requests. Requests in flight keep it open until they finish.
-        self.state().open.take_if(|(open, _)| Arc::ptr_eq(open, &connection));
-        timeout_at(deadline, response).await.unwrap_or(Err(Fault::TimedOut { was_sent: true }))
+        self.lock_state().open_connection.take_if(|(open, _)| Arc::ptr_eq(open, &connection));
+        timeout_at(deadline, response).await.unwrap_or(Err(StoreFault::TimedOut { was_sent: true }))
     }
 
     fn current_connection(&self) -> Option<Arc<D::Connection>> {
-        let (mut state, now) = (self.state(), Instant::now());
-        state.open.take_if(|(connection, used)| !D::is_open(connection) || now - *used > IDLE_MAX);
-        let (connection, used) = state.open.as_mut()?;
+        let (mut state, now) = (self.lock_state(), Instant::now());
+        state
+            .open_connection
+            .take_if(|(connection, used)| !D::is_open(connection) || now - *used > IDLE_TIMEOUT);
+        let (connection, used) = state.open_connection.as_mut()?;
         *used = now;
         Some(Arc::clone(connection))
     }
 
-    /// Connects to the store. One request dials while the others wait. If it is cancelled, the next one takes
-    /// over.
-    async fn connect(&self) -> Result<Arc<D::Connection>, Fault> {
-        let _dialing = self.dialing.lock().await;
+    /// Connects to the store. One request dials while the other requests wait. If the dialing request is
+    /// cancelled, the next waiting request takes over.
+    async fn connect(&self) -> Result<Arc<D::Connection>, StoreFault> {
+        let _dialing = self.dial_lock.lock().await;
         if let Some(connection) = self.current_connection() {
             return Ok(connection);
         }
         if let Some(fault) = self.recent_connect_failure() {
             return Err(fault);
         }
-        let dialed = timeout(limit::STORE_CONNECT, self.dial()).await;
-        let dialed = dialed.unwrap_or(Err(Fault::TimedOut { was_sent: false })).map(Arc::new);
-        let (mut state, now) = (self.state(), Instant::now());
-        state.open = dialed.clone().ok().map(|connection| (connection, now));
+        let dialed = timeout(limit::STORE_CONNECT, self.dial_staggered()).await;
+        let dialed = dialed.unwrap_or(Err(StoreFault::TimedOut { was_sent: false })).map(Arc::new);
+        let (mut state, now) = (self.lock_state(), Instant::now());
+        state.open_connection = dialed.clone().ok().map(|connection| (connection, now));
         state.last_connect_failure = dialed.clone().err().map(|fault| (now, fault));
         dialed
     }
 
-    async fn dial(&self) -> Result<D::Connection, Fault> {
+    async fn dial_staggered(&self) -> Result<D::Connection, StoreFault> {
         let mut attempts = FuturesUnordered::new();
         loop {
             attempts.push(self.dialer.dial());
-            if let Ok(Some(result)) = timeout(REDIAL_AFTER, attempts.next()).await {
+            if let Ok(Some(result)) = timeout(REDIAL_DELAY, attempts.next()).await {
                 return result;
             }
         }
     }
 
-    fn recent_connect_failure(&self) -> Option<Fault> {
-        let state = self.state();
+    fn recent_connect_failure(&self) -> Option<StoreFault> {
+        let state = self.lock_state();
         let is_new_outage = state.failing_since.is_none_or(|since| since.elapsed() < RETRY_WINDOW);
         let backoff = if is_new_outage { RETRY_PAUSE } else { limit::STORE_REST };
         state.last_connect_failure.clone().filter(|(at, _)| at.elapsed() < backoff).map(|(_, fault)| fault)
     }
 
-    fn state(&self) -> MutexGuard<'_, LinkState<D::Connection>> {
+    fn lock_state(&self) -> MutexGuard<'_, LinkState<D::Connection>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl<D: Dial> IdleConnections for StoreLink<D> {
-    fn close_one(&self) -> bool {
-        self.state().open.take_if(|(connection, _)| Arc::strong_count(connection) == 1).is_some()
+    fn close_idle_connection(&self) -> bool {
+        self.lock_state()
+            .open_connection
+            .take_if(|(connection, _)| Arc::strong_count(connection) == 1)
+            .is_some()
     }
 }

@@ -1,7 +1,7 @@
 //! In-memory key-value stores. They are shared by a workload's replicas on this node, and lost when the node
 //! stops.
 
-use super::{Cursors, SizeLimitError, check_keys};
+use super::{Cursors, SizeLimitError, check_key_lengths};
 use crate::limit;
 use futures::FutureExt;
 use orbweave_wasm::{KeyPage, Later, Store};
@@ -14,95 +14,98 @@ use std::time::Duration;
 /// Memory overhead per entry, in addition to its key and value.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
-/// The size and size limit of all in-memory stores of a workload or of a node.
+/// The memory usage and memory limit of all in-memory stores of one workload, or of a whole node.
 pub(crate) struct MemoryBudget {
-    bytes: AtomicUsize,
+    used_bytes: AtomicUsize,
     bytes_max: usize,
     /// For a workload's budget, the node's budget that is also charged.
-    node: Option<Arc<MemoryBudget>>,
+    node_budget: Option<Arc<MemoryBudget>>,
 }
 
 impl MemoryBudget {
     pub fn new(bytes_max: usize, node: Option<Arc<Self>>) -> Self {
-        Self { bytes: AtomicUsize::new(0), bytes_max, node }
+        Self { used_bytes: AtomicUsize::new(0), bytes_max, node_budget: node }
     }
 
     fn reserve(&self, additional: usize) -> Result<(), SizeLimitError> {
         let sum = |bytes: usize| bytes.checked_add(additional).filter(|sum| *sum <= self.bytes_max);
-        let reserved = self.bytes.fetch_update(Relaxed, Relaxed, sum);
-        let Some(node) = &self.node else { return reserved.map(drop).map_err(|_| SizeLimitError::Node) };
-        reserved.map_err(|_| SizeLimitError::Workload)?;
+        let reserved = self.used_bytes.fetch_update(Relaxed, Relaxed, sum);
+        let Some(node) = &self.node_budget else {
+            return reserved.map(drop).map_err(|_| SizeLimitError::NodeMemoryFull);
+        };
+        reserved.map_err(|_| SizeLimitError::WorkloadMemoryFull)?;
         node.reserve(additional).inspect_err(|_| {
-            self.bytes.fetch_sub(additional, Relaxed);
+            self.used_bytes.fetch_sub(additional, Relaxed);
         })
     }
 
     fn release(&self, bytes: usize) {
-        self.bytes.fetch_sub(bytes, Relaxed);
-        self.node.iter().for_each(|node| node.release(bytes));
+        self.used_bytes.fetch_sub(bytes, Relaxed);
+        self.node_budget.iter().for_each(|node| node.release(bytes));
     }
 }
 
 /// An in-memory key-value store.
 pub(crate) struct MemoryStore {
-    entries: Mutex<Entries>,
+    contents: Mutex<StoreContents>,
     budget: Arc<MemoryBudget>,
 }
 
 #[derive(Default)]
-struct Entries {
+struct StoreContents {
     values: BTreeMap<String, Vec<u8>>,
-    bytes: usize,
+    used_bytes: usize,
     /// The last key of each listed page, by cursor.
     cursors: Cursors<String>,
 }
 
 impl MemoryStore {
     pub fn new(budget: &Arc<MemoryBudget>) -> Self {
-        Self { entries: Mutex::default(), budget: Arc::clone(budget) }
+        Self { contents: Mutex::default(), budget: Arc::clone(budget) }
     }
 
-    fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_contents(&self) -> MutexGuard<'_, StoreContents> {
+        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Applies all changes, or none if they would exceed a size limit.
     fn apply_changes(
         &self,
-        entries: &mut Entries,
+        entries: &mut StoreContents,
         changes: Vec<(String, Option<Vec<u8>>)>,
     ) -> Result<(), SizeLimitError> {
-        check_keys(changes.iter().map(|(key, _)| key))?;
+        check_key_lengths(changes.iter().map(|(key, _)| key))?;
         // If a key appears twice, both values are counted, which safely overestimates.
         let added: usize =
-            changes.iter().flat_map(|(key, value)| Some(entry_size(key, value.as_ref()?))).sum();
+            changes.iter().flat_map(|(key, value)| Some(entry_size_bytes(key, value.as_ref()?))).sum();
         let keys: BTreeSet<&String> = changes.iter().map(|(key, _)| key).collect();
-        let old = keys.into_iter().flat_map(|key| Some(entry_size(key, entries.values.get(key)?)));
+        let old = keys.into_iter().flat_map(|key| Some(entry_size_bytes(key, entries.values.get(key)?)));
         let freed: usize = old.sum();
         let reserved = added.saturating_sub(freed);
         self.budget.reserve(reserved)?;
-        let before = entries.bytes;
+        let before = entries.used_bytes;
         for (key, value) in changes {
-            let new = value.as_ref().map_or(0, |value| entry_size(&key, value));
+            let new = value.as_ref().map_or(0, |value| entry_size_bytes(&key, value));
             let old = match value {
                 Some(value) => entries.values.insert(key.clone(), value),
                 None => entries.values.remove(&key),
             };
-            entries.bytes = entries.bytes + new - old.map_or(0, |value| entry_size(&key, &value));
+            entries.used_bytes =
+                entries.used_bytes + new - old.map_or(0, |value| entry_size_bytes(&key, &value));
         }
         // Release the bytes that were freed, or reserved but not needed.
-        self.budget.release(before + reserved - entries.bytes);
+        self.budget.release(before + reserved - entries.used_bytes);
         Ok(())
     }
 }
 
-fn entry_size(key: &str, value: &[u8]) -> usize {
+fn entry_size_bytes(key: &str, value: &[u8]) -> usize {
     key.len() + value.len() + ENTRY_OVERHEAD_BYTES
 }
 
 impl Drop for MemoryStore {
     fn drop(&mut self) {
-        self.budget.release(self.entries().bytes);
+        self.budget.release(self.lock_contents().used_bytes);
     }
 }
 
@@ -112,22 +115,22 @@ fn ready_result<T: Send + 'static, E: Into<String>>(result: Result<T, E>) -> Lat
 
 impl Store for MemoryStore {
     fn get(&self, keys: Vec<String>, _: Duration) -> Later<Vec<Option<Vec<u8>>>> {
-        let entries = self.entries();
+        let entries = self.lock_contents();
         let values = || keys.iter().map(|key| entries.values.get(key));
         // Check the size before copying anything, because a request can repeat a key any number of times.
         let bytes: usize = values().map(|value| ENTRY_OVERHEAD_BYTES + value.map_or(0, Vec::len)).sum();
         if bytes > limit::ANSWER_BYTES_MAX {
-            return ready_result(Err(SizeLimitError::Response));
+            return ready_result(Err(SizeLimitError::ResponseTooLarge));
         }
         ready_result(Ok::<_, SizeLimitError>(values().map(|value| value.cloned()).collect()))
     }
 
     fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, _: Duration) -> Later<()> {
-        ready_result(self.apply_changes(&mut self.entries(), changes))
+        ready_result(self.apply_changes(&mut self.lock_contents(), changes))
     }
 
     fn add(&self, key: String, delta: i64, _: Duration) -> Later<i64> {
-        let mut entries = self.entries();
+        let mut entries = self.lock_contents();
         let number = match entries.values.get(&key) {
             None => Some(0),
             Some(digits) => std::str::from_utf8(digits).ok().and_then(|digits| digits.parse::<i64>().ok()),
@@ -143,7 +146,7 @@ impl Store for MemoryStore {
     }
 
     fn swap(&self, key: String, expected: Option<Vec<u8>>, value: Vec<u8>, _: Duration) -> Later<bool> {
-        let mut entries = self.entries();
+        let mut entries = self.lock_contents();
         if entries.values.get(&key) != expected.as_ref() {
             return ready_result(Ok::<_, SizeLimitError>(false));
         }
@@ -151,7 +154,7 @@ impl Store for MemoryStore {
     }
 
     fn keys(&self, cursor: Option<u64>, _: Duration) -> Later<KeyPage> {
-        let mut entries = self.entries();
+        let mut entries = self.lock_contents();
         let last = match cursor.map(|page| entries.cursors.get(page)).transpose() {
             Ok(last) => last,
             Err(error) => return ready_result(Err(error)),
@@ -208,7 +211,7 @@ mod tests {
         let twice = [None, Some(vec![7; 500])].map(|value| ("new".to_owned(), value));
         store.set(twice.into(), TIMEOUT).await.unwrap();
         assert_eq!(get("new").await.unwrap(), [Some(vec![7; 500])]);
-        assert_eq!(store.budget.bytes.load(Relaxed), store.entries().bytes);
+        assert_eq!(store.budget.used_bytes.load(Relaxed), store.lock_contents().used_bytes);
     }
 
     #[tokio::test]
@@ -244,9 +247,9 @@ mod tests {
         assert!(store.set(more.clone(), TIMEOUT).await.is_err());
         store.set(vec![("big".into(), None)], TIMEOUT).await.unwrap();
         store.set(more, TIMEOUT).await.unwrap();
-        assert!(node.bytes.load(Relaxed) > 1_000);
+        assert!(node.used_bytes.load(Relaxed) > 1_000);
         drop(store);
-        assert_eq!(node.bytes.load(Relaxed), 0);
+        assert_eq!(node.used_bytes.load(Relaxed), 0);
     }
 
     #[tokio::test]
@@ -262,7 +265,7 @@ mod tests {
         let other = MemoryStore::new(&workload_budget(&node));
         other.set(big_entry(limit::MEMORY_BYTES_MAX - 1_000), TIMEOUT).await.unwrap();
         drop(stores);
-        assert!(node.bytes.load(Relaxed) < limit::MEMORY_BYTES_MAX);
+        assert!(node.used_bytes.load(Relaxed) < limit::MEMORY_BYTES_MAX);
     }
 
     #[tokio::test]

@@ -6,11 +6,11 @@ mod connection;
 mod keys;
 
 use super::link::StoreLink;
-use super::servers::Servers;
-use crate::connect::Egress;
+use super::servers::StoreServers;
+use crate::connect::WorkloadEgress;
 use crate::login::SecretRef;
 use crate::runtime_context::in_runtime;
-use crate::tls::Tls;
+use crate::tls::TlsClient;
 use bucket::Bucket;
 use connection::Dialer;
 use keys::KeyListings;
@@ -25,7 +25,7 @@ use tokio::time::Instant;
 /// A key-value store backed by a NATS JetStream bucket.
 pub(crate) struct NatsStore {
     link: Arc<StoreLink<Dialer>>,
-    lists: Arc<Mutex<KeyListings>>,
+    key_listings: Arc<Mutex<KeyListings>>,
     runtime: Handle,
 }
 
@@ -35,17 +35,17 @@ impl NatsStore {
         names: (&str, &str),
         NatsAddress { servers, bucket }: NatsAddress,
         secret: Option<SecretRef>,
-        (egress, tls): (&Arc<Egress>, &Arc<Tls>),
+        (egress, tls): (&Arc<WorkloadEgress>, &Arc<TlsClient>),
     ) -> Self {
-        let dialer = Dialer { servers: Arc::new(Servers::new(servers, secret, (egress, tls))), bucket };
+        let dialer = Dialer { servers: Arc::new(StoreServers::new(servers, secret, (egress, tls))), bucket };
         Self {
             link: StoreLink::new(dialer, names, egress),
-            lists: Arc::default(),
+            key_listings: Arc::default(),
             runtime: Handle::current(),
         }
     }
 
-    fn run<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
+    fn run_operation<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
         &self,
         time_limit: Duration,
         operation: impl FnOnce(Bucket) -> F,
@@ -59,15 +59,15 @@ impl NatsStore {
 
 impl Store for NatsStore {
     fn get(&self, keys: Vec<String>, time_limit: Duration) -> Later<Vec<Option<Vec<u8>>>> {
-        self.run(time_limit, move |bucket| async move { bucket.get(&keys).await })
+        self.run_operation(time_limit, move |bucket| async move { bucket.get(&keys).await })
     }
 
     fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, time_limit: Duration) -> Later<()> {
-        self.run(time_limit, move |bucket| async move { bucket.set(changes).await })
+        self.run_operation(time_limit, move |bucket| async move { bucket.set(changes).await })
     }
 
     fn add(&self, key: String, delta: i64, time_limit: Duration) -> Later<i64> {
-        self.run(time_limit, move |bucket| async move { bucket.add(&key, delta).await })
+        self.run_operation(time_limit, move |bucket| async move { bucket.increment(&key, delta).await })
     }
 
     fn swap(
@@ -77,13 +77,16 @@ impl Store for NatsStore {
         value: Vec<u8>,
         time_limit: Duration,
     ) -> Later<bool> {
-        self.run(time_limit, move |bucket| async move {
-            bucket.swap(&key, expected.as_deref(), value.into()).await
+        self.run_operation(time_limit, move |bucket| async move {
+            bucket.compare_and_swap(&key, expected.as_deref(), value.into()).await
         })
     }
 
     fn keys(&self, cursor: Option<u64>, time_limit: Duration) -> Later<KeyPage> {
-        let lists = Arc::clone(&self.lists);
-        self.run(time_limit, move |bucket| async move { keys::list_page(&bucket, &lists, cursor).await })
+        let lists = Arc::clone(&self.key_listings);
+        self.run_operation(
+            time_limit,
+            move |bucket| async move { keys::list_page(&bucket, &lists, cursor).await },
+        )
     }
 }

@@ -7,14 +7,14 @@ mod node;
 mod reply;
 mod sentinel;
 
-use super::link::{Access, Fault, StoreLink};
-use super::servers::Servers;
-use super::{SizeLimitError, check_keys};
-use crate::connect::Egress;
+use super::link::{AccessKind, StoreFault, StoreLink};
+use super::servers::StoreServers;
+use super::{SizeLimitError, check_key_lengths};
+use crate::connect::WorkloadEgress;
 use crate::limit;
 use crate::login::SecretRef;
 use crate::runtime_context::in_runtime;
-use crate::tls::Tls;
+use crate::tls::TlsClient;
 use dialer::{Connection, Dialer};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use orbweave_model::provider_url::RedisAddress;
@@ -35,17 +35,17 @@ redis.call('SET', KEYS[1], ARGV[2])
 return 1";
 /// Maximum number of in-flight commands per operation on a cluster, where each command addresses a single
 /// key.
-const CONCURRENT_MAX: usize = 16;
+const CONCURRENT_COMMANDS_MAX: usize = 16;
 
-type Change = (String, Option<Vec<u8>>);
+type KeyChange = (String, Option<Vec<u8>>);
 
 /// A key-value store backed by Redis.
-pub(crate) struct Redis {
-    shared: Arc<Shared>,
+pub(crate) struct RedisStore {
+    shared: Arc<RedisStoreInner>,
     runtime: Handle,
 }
 
-struct Shared {
+struct RedisStoreInner {
     link: Arc<StoreLink<Dialer>>,
     /// Separate connection for `WATCH` transactions. `WATCH` applies to a whole connection, so only one
     /// transaction runs at a time.
@@ -54,28 +54,28 @@ struct Shared {
     scripts_disabled: AtomicBool,
 }
 
-impl Redis {
+impl RedisStore {
     /// Creates a store that connects on first use. Must be called within a tokio runtime.
     pub fn new(
         names: (&str, &str),
         address: RedisAddress,
         secret: Option<SecretRef>,
-        (exit, tls): (&Arc<Egress>, &Arc<Tls>),
+        (egress, tls): (&Arc<WorkloadEgress>, &Arc<TlsClient>),
     ) -> Self {
-        let RedisAddress { servers, primary, database } = address;
-        let dialer = Dialer::new(Servers::new(servers, secret, (exit, tls)), primary, database);
-        let shared = Shared {
-            link: StoreLink::new(dialer.clone(), names, exit),
-            watch_link: StoreLink::new(dialer, names, exit).into(),
+        let RedisAddress { servers, primary_name: primary, database } = address;
+        let dialer = Dialer::new(StoreServers::new(servers, secret, (egress, tls)), primary, database);
+        let shared = RedisStoreInner {
+            link: StoreLink::new(dialer.clone(), names, egress),
+            watch_link: StoreLink::new(dialer, names, egress).into(),
             scripts_disabled: AtomicBool::new(false),
         };
         Self { shared: Arc::new(shared), runtime: Handle::current() }
     }
 
-    fn run<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
+    fn run_operation<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
         &self,
         (key_check, timeout): (Result<(), SizeLimitError>, Duration),
-        operation: impl FnOnce(Arc<Shared>, Instant) -> F,
+        operation: impl FnOnce(Arc<RedisStoreInner>, Instant) -> F,
     ) -> Later<T> {
         match key_check {
             Ok(()) => {
@@ -86,22 +86,22 @@ impl Redis {
     }
 }
 
-impl Shared {
+impl RedisStoreInner {
     async fn query<T: FromRedisValue>(
         &self,
-        request_options: (Access, Instant),
+        request_options: (AccessKind, Instant),
         command: &Cmd,
     ) -> Result<T, String> {
         self.link.request(request_options, |connection| async move { connection.query(command).await }).await
     }
 
     async fn get(&self, keys: &[String], deadline: Instant) -> Result<Vec<Option<Vec<u8>>>, String> {
-        let request_options = (Access::Read, deadline);
+        let request_options = (AccessKind::Read, deadline);
         let single_request = |connection: Arc<Connection>| async move {
             // `GET` is faster, but fails for a key of another type, which `MGET` treats as missing.
             if let [key] = keys {
                 match connection.query(cmd("GET").arg(key)).await {
-                    Err(Fault::Rejected(_)) => {}
+                    Err(StoreFault::Rejected(_)) => {}
                     value => return value.map(|value| Some(vec![value])),
                 }
             } else if matches!(*connection, Connection::Cluster(_)) {
@@ -111,24 +111,24 @@ impl Shared {
         };
         match self.link.request(request_options, single_request).await? {
             Some(values) => Ok(values),
-            None => Box::pin(self.get_each(keys, request_options)).await,
+            None => Box::pin(self.get_individually(keys, request_options)).await,
         }
     }
 
-    async fn get_each(
+    async fn get_individually(
         &self,
         keys: &[String],
-        request_options: (Access, Instant),
+        request_options: (AccessKind, Instant),
     ) -> Result<Vec<Option<Vec<u8>>>, String> {
         let get = |index: usize| async move {
             self.query::<(Option<Vec<u8>>,)>(request_options, cmd("MGET").arg(&keys[index])).await
         };
-        let mut responses = stream::iter(0..keys.len()).map(get).buffered(CONCURRENT_MAX);
+        let mut responses = stream::iter(0..keys.len()).map(get).buffered(CONCURRENT_COMMANDS_MAX);
         let (mut values, mut bytes) = (Vec::new(), 0);
         while let Some((value,)) = responses.try_next().await? {
             bytes += value.as_ref().map_or(0, Vec::len);
             if bytes > limit::ANSWER_BYTES_MAX {
-                return Err(self.link.format_error(&SizeLimitError::Response.to_string()));
+                return Err(self.link.format_error(&SizeLimitError::ResponseTooLarge.to_string()));
             }
             values.push(value);
         }
@@ -136,17 +136,17 @@ impl Shared {
     }
 
     /// Sets or deletes keys. The changes are atomic, except on a cluster.
-    async fn set(&self, changes: Vec<Change>, deadline: Instant) -> Result<(), String> {
-        let request_options = (Access::Write, deadline);
+    async fn set(&self, changes: Vec<KeyChange>, deadline: Instant) -> Result<(), String> {
+        let request_options = (AccessKind::Write, deadline);
         // Keep only the last change to each key, because a cluster receives the changes concurrently.
         let changes: std::collections::BTreeMap<_, _> = changes.into_iter().collect();
         let commands: Vec<Cmd> =
-            changes.into_iter().map(|(key, value)| write_command(&key, value.as_deref())).collect();
+            changes.into_iter().map(|(key, value)| set_or_delete_command(&key, value.as_deref())).collect();
         let commands = &commands[..];
         let single_request = |connection: Arc<Connection>| async move {
             match (&*connection, commands) {
                 (_, [only]) => connection.query::<()>(only).await.map(|()| true),
-                (Connection::Single(node, _), _) => node.transaction(commands).await,
+                (Connection::Single(node, _), _) => node.run_transaction(commands).await,
                 (Connection::Cluster(_), _) => Ok(false),
             }
         };
@@ -154,18 +154,19 @@ impl Shared {
             return Ok(());
         }
         let set = |index: usize| self.query::<()>(request_options, &commands[index]);
-        let each = stream::iter(0..commands.len()).map(set).buffer_unordered(CONCURRENT_MAX).try_collect();
+        let each =
+            stream::iter(0..commands.len()).map(set).buffer_unordered(CONCURRENT_COMMANDS_MAX).try_collect();
         each.await.map_err(|error| format!("{error}; other keys may have been written"))
     }
 
-    async fn swap(
+    async fn compare_and_swap(
         &self,
         key: &str,
         expected: Option<&[u8]>,
         value: &[u8],
         deadline: Instant,
     ) -> Result<bool, String> {
-        let request_options = (Access::Write, deadline);
+        let request_options = (AccessKind::Write, deadline);
         let Some(expected) = expected else {
             let created: Option<String> =
                 self.query(request_options, cmd("SET").arg(key).arg(value).arg("NX")).await?;
@@ -176,7 +177,7 @@ impl Shared {
             let script = &*script.arg(SWAP_SCRIPT).arg(1).arg(key).arg([b"=", expected].concat()).arg(value);
             let run = |connection: Arc<Connection>| async move {
                 match connection.query(script).await {
-                    Err(Fault::Rejected(reason)) if is_eval_unsupported(&reason) => Ok(None),
+                    Err(StoreFault::Rejected(reason)) if is_eval_unsupported(&reason) => Ok(None),
                     result => result.map(Some),
                 }
             };
@@ -186,14 +187,14 @@ impl Shared {
             }
         }
         let waited = timeout_at(deadline, self.watch_link.lock()).await;
-        let link = waited.map_err(|_| self.link.format_error(super::link::TIMED_OUT))?;
+        let link = waited.map_err(|_| self.link.format_error(super::link::TIMED_OUT_MESSAGE))?;
         let swap = |connection: Arc<Connection>| async move {
             match &*connection {
                 Connection::Single(node, _) => node.swap_by_watch(key, expected, value).await,
                 Connection::Cluster(_) => {
                     self.scripts_disabled.store(false, Relaxed);
-                    Err(Fault::Rejected(
-                        "compare-and-swap in a cluster needs EVAL: allow it for this user".into(),
+                    Err(StoreFault::Rejected(
+                        "compare-and-swap in a cluster needs EVAL: allow EVAL for the store's user".into(),
                     ))
                 }
             }
@@ -202,7 +203,7 @@ impl Shared {
     }
 }
 
-fn write_command(key: &str, value: Option<&[u8]>) -> Cmd {
+fn set_or_delete_command(key: &str, value: Option<&[u8]>) -> Cmd {
     let mut command = cmd(if value.is_some() { "SET" } else { "DEL" });
     command.arg(key).arg(value);
     command
@@ -221,33 +222,36 @@ fn scan_command(cursor: u64) -> Cmd {
     command
 }
 
-impl Store for Redis {
+impl Store for RedisStore {
     fn get(&self, keys: Vec<String>, timeout: Duration) -> Later<Vec<Option<Vec<u8>>>> {
-        self.run((check_keys(keys.iter()), timeout), |shared, deadline| async move {
+        self.run_operation((check_key_lengths(keys.iter()), timeout), |shared, deadline| async move {
             if keys.is_empty() { Ok(Vec::new()) } else { shared.get(&keys, deadline).await }
         })
     }
 
-    fn set(&self, changes: Vec<Change>, timeout: Duration) -> Later<()> {
-        self.run((check_keys(changes.iter().map(|(key, _)| key)), timeout), |shared, deadline| async move {
-            if changes.is_empty() { Ok(()) } else { shared.set(changes, deadline).await }
-        })
+    fn set(&self, changes: Vec<KeyChange>, timeout: Duration) -> Later<()> {
+        self.run_operation(
+            (check_key_lengths(changes.iter().map(|(key, _)| key)), timeout),
+            |shared, deadline| async move {
+                if changes.is_empty() { Ok(()) } else { shared.set(changes, deadline).await }
+            },
+        )
     }
 
     fn add(&self, key: String, delta: i64, timeout: Duration) -> Later<i64> {
-        self.run((check_keys([&key].into_iter()), timeout), |shared, deadline| async move {
-            shared.query((Access::Write, deadline), cmd("INCRBY").arg(key).arg(delta)).await
+        self.run_operation((check_key_lengths([&key].into_iter()), timeout), |shared, deadline| async move {
+            shared.query((AccessKind::Write, deadline), cmd("INCRBY").arg(key).arg(delta)).await
         })
     }
 
     fn swap(&self, key: String, expected: Option<Vec<u8>>, value: Vec<u8>, timeout: Duration) -> Later<bool> {
-        self.run((check_keys([&key].into_iter()), timeout), |shared, deadline| async move {
-            shared.swap(&key, expected.as_deref(), &value, deadline).await
+        self.run_operation((check_key_lengths([&key].into_iter()), timeout), |shared, deadline| async move {
+            shared.compare_and_swap(&key, expected.as_deref(), &value, deadline).await
         })
     }
 
     fn keys(&self, from: Option<u64>, timeout: Duration) -> Later<KeyPage> {
-        self.run((Ok(()), timeout), |shared, deadline| async move {
+        self.run_operation((Ok(()), timeout), |shared, deadline| async move {
             let cursor = from.unwrap_or(0);
             let page = |connection: Arc<Connection>| async move {
                 match &*connection {
@@ -256,7 +260,7 @@ impl Store for Redis {
                 }
             };
             let (next, keys): (u64, Vec<Vec<u8>>) =
-                shared.link.request((Access::Read, deadline), page).await?;
+                shared.link.request((AccessKind::Read, deadline), page).await?;
             // Skip keys that are not UTF-8. Other programs may create them, but components cannot address
             // them.
             let keys = keys.into_iter().filter_map(|key| String::from_utf8(key).ok()).collect();

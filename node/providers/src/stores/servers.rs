@@ -1,12 +1,12 @@
 //! Tracks the servers of one store: those listed in its URL, and those that the listed servers announce. The
 //! node's address policy applies to both.
 
-use super::link::Fault;
-use crate::connect::{ConnectError, ConnectRequest, Egress};
+use super::link::StoreFault;
+use crate::connect::{ConnectError, ConnectRequest, WorkloadEgress};
 use crate::limit;
-use crate::login::{self, Login, SecretRef};
+use crate::login::{self, LoginCredentials, SecretRef};
 use crate::share::ConnectionPermit;
-use crate::tls::Tls;
+use crate::tls::TlsClient;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use orbweave_model::Server;
@@ -19,109 +19,119 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// Maximum number of announced servers remembered for later connections.
-const ANNOUNCED_MAX: usize = 32;
+const ANNOUNCED_SERVERS_MAX: usize = 32;
 /// Time to wait for a connection attempt before starting the next one in parallel.
 const NEXT_ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 
-pub(super) struct Servers {
-    pub exit: Arc<Egress>,
-    pub tls: Arc<Tls>,
+pub(super) struct StoreServers {
+    pub egress: Arc<WorkloadEgress>,
+    pub tls: Arc<TlsClient>,
     /// The servers listed in the store's URL. Never empty.
-    listed: Vec<Server>,
+    listed_servers: Vec<Server>,
     destinations: Vec<Destination>,
-    announced: Mutex<Vec<Server>>,
+    announced_servers: Mutex<Vec<Server>>,
     secret: Option<SecretRef>,
 }
 
-impl Servers {
+impl StoreServers {
     pub fn new(
         listed: Vec<Server>,
         secret: Option<SecretRef>,
-        (exit, tls): (&Arc<Egress>, &Arc<Tls>),
+        (egress, tls): (&Arc<WorkloadEgress>, &Arc<TlsClient>),
     ) -> Self {
         Self {
-            exit: Arc::clone(exit),
+            egress: Arc::clone(egress),
             tls: Arc::clone(tls),
             destinations: listed.iter().filter_map(Server::destination).collect(),
-            listed,
-            announced: Mutex::default(),
+            listed_servers: listed,
+            announced_servers: Mutex::default(),
             secret,
         }
     }
 
-    pub fn first(&self) -> &Server {
-        &self.listed[0]
+    pub fn first_listed(&self) -> &Server {
+        &self.listed_servers[0]
     }
 
-    /// Reads the store's login, if it has one. Called again for every connection.
-    pub async fn login(&self) -> Result<Option<Login>, Fault> {
+    /// Reads the store's login from its secret, if the store has one. The secret is read again for every new
+    /// connection.
+    pub async fn read_login(&self) -> Result<Option<LoginCredentials>, StoreFault> {
         let Some(secret) = &self.secret else { return Ok(None) };
-        login::read(secret, &self.listed, &self.exit).await.map(Some).map_err(Fault::Unusable)
+        login::read_credentials(secret, &self.listed_servers, &self.egress)
+            .await
+            .map(Some)
+            .map_err(StoreFault::Unusable)
     }
 
     /// Builds a `Server` from a host and port that another server announced.
     pub fn announced_server(&self, host: &str, port: u16) -> Server {
         let host = host.trim_start_matches('[').trim_end_matches(']').to_ascii_lowercase();
-        Server { scheme: self.first().scheme, host, port }
+        Server { scheme: self.first_listed().scheme, host, port }
     }
 
     /// Replaces the set of announced servers that later connection attempts may use.
     pub fn set_announced(&self, servers: impl Iterator<Item = Server>) {
-        let is_useful = |server: &Server| !self.listed.contains(server) && server.destination().is_some();
-        *self.announced() = servers.filter(is_useful).take(ANNOUNCED_MAX).collect();
+        let is_useful =
+            |server: &Server| !self.listed_servers.contains(server) && server.destination().is_some();
+        *self.lock_announced() = servers.filter(is_useful).take(ANNOUNCED_SERVERS_MAX).collect();
     }
 
-    /// Returns the name to verify the server's certificate against. Clusters announce bare IP addresses and
-    /// share one certificate name, so those servers use the first listed host name.
+    /// Returns the name to verify the server's certificate against. An announced server that has only an IP
+    /// address uses the first host name in the store's URL, because clusters announce bare IP addresses and
+    /// share one certificate name.
     pub fn tls_name<'a>(&'a self, server: &'a Server) -> &'a str {
         let is_address = |server: &Server| server.host.parse::<IpAddr>().is_ok();
         let uses_listed_name =
-            is_address(server) && !self.listed.contains(server) && !is_address(self.first());
-        if uses_listed_name { &self.first().host } else { &server.host }
+            is_address(server) && !self.listed_servers.contains(server) && !is_address(self.first_listed());
+        if uses_listed_name { &self.first_listed().host } else { &server.host }
     }
 
-    /// Like `tls_name`, but for protocols whose announcements are not authenticated. Only listed host names
-    /// are trusted.
+    /// Returns the name to verify the server's certificate against, for protocols whose server announcements
+    /// are not authenticated. Only host names in the store's URL are trusted.
     pub fn listed_tls_name<'a>(&'a self, server: &'a Server) -> &'a str {
-        if self.listed.contains(server) { &server.host } else { &self.first().host }
+        if self.listed_servers.contains(server) { &server.host } else { &self.first_listed().host }
     }
 
     /// Resolves a server, and returns the addresses that the address policy allows.
-    pub async fn addresses(&self, server: &Server) -> Result<Vec<IpAddr>, Fault> {
-        let found = self.exit.resolve(&server.host, limit::STORE_CONNECT).await.map_err(refusal_to_fault)?;
+    pub async fn resolve_allowed_addresses(&self, server: &Server) -> Result<Vec<IpAddr>, StoreFault> {
+        let found =
+            self.egress.resolve(&server.host, limit::STORE_CONNECT).await.map_err(connect_error_to_fault)?;
         let Server { host, port, .. } = server;
         let target = ConnectRequest {
             host,
             port: *port,
             default_port: *port,
             destinations: &self.destinations,
-            field: "keyvalue",
+            manifest_field: "keyvalue",
         };
-        self.exit.filter_allowed(target, found).map_err(refusal_to_fault)
+        self.egress.filter_allowed(target, found).map_err(connect_error_to_fault)
     }
 
     /// Acquires a permit for one connection.
-    pub async fn acquire_permit(&self) -> Result<ConnectionPermit, Fault> {
-        self.exit.acquire_connection(limit::STORE_CONNECT / 2).await.map_err(refusal_to_fault)
+    pub async fn acquire_permit(&self) -> Result<ConnectionPermit, StoreFault> {
+        self.egress.acquire_connection(limit::STORE_CONNECT / 2).await.map_err(connect_error_to_fault)
     }
 
     /// Connects over TCP, to an address that the policy allows.
-    pub async fn connect(&self, server: &Server) -> Result<(TcpStream, ConnectionPermit), Fault> {
-        let addresses = self.addresses(server).await?;
+    pub async fn connect(&self, server: &Server) -> Result<(TcpStream, ConnectionPermit), StoreFault> {
+        let addresses = self.resolve_allowed_addresses(server).await?;
         let permit = self.acquire_permit().await?;
         let connect = |address| async move {
-            self.exit.connect_to(&server.authority(), &[address], server.port).await.map_err(refusal_to_fault)
+            self.egress
+                .connect_to(&server.authority(), &[address], server.port)
+                .await
+                .map_err(connect_error_to_fault)
         };
         Ok((first_success(addresses, connect).await?, permit))
     }
 
     /// Returns the listed servers, followed by the announced ones.
-    pub fn all(&self) -> Vec<Server> {
-        self.listed.iter().chain(&*self.announced()).cloned().collect()
+    pub fn all_servers(&self) -> Vec<Server> {
+        self.listed_servers.iter().chain(&*self.lock_announced()).cloned().collect()
     }
 
-    fn announced(&self) -> MutexGuard<'_, Vec<Server>> {
-        self.announced.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_announced(&self) -> MutexGuard<'_, Vec<Server>> {
+        self.announced_servers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -130,10 +140,10 @@ impl Servers {
 ///
 /// If all fail, returns the error of the earliest candidate whose failure is retryable, or else that of the
 /// first candidate.
-pub(super) async fn first_success<C, T, F: Future<Output = Result<T, Fault>>>(
+pub(super) async fn first_success<C, T, F: Future<Output = Result<T, StoreFault>>>(
     candidates: Vec<C>,
     attempt: impl Fn(C) -> F,
-) -> Result<T, Fault> {
+) -> Result<T, StoreFault> {
     let (mut waiting, mut running) = (candidates.into_iter().enumerate(), FuturesUnordered::new());
     let mut faults = Vec::new();
     loop {
@@ -148,15 +158,16 @@ pub(super) async fn first_success<C, T, F: Future<Output = Result<T, Fault>>>(
             Err(_) => {}
         }
     }
-    let best = faults.into_iter().min_by_key(|(at, fault)| (!matches!(fault, Fault::Unavailable(_)), *at));
-    Err(best.map_or_else(|| Fault::Unusable("no server is configured".to_owned()), |(_, fault)| fault))
+    let best =
+        faults.into_iter().min_by_key(|(at, fault)| (!matches!(fault, StoreFault::Unavailable(_)), *at));
+    Err(best.map_or_else(|| StoreFault::Unusable("no server is configured".to_owned()), |(_, fault)| fault))
 }
 
-fn refusal_to_fault(refusal: ConnectError) -> Fault {
+fn connect_error_to_fault(refusal: ConnectError) -> StoreFault {
     match refusal {
         ConnectError::NotInManifest { .. } | ConnectError::NoPublicAddress(_) => {
-            Fault::Unusable(refusal.to_string())
+            StoreFault::Unusable(refusal.to_string())
         }
-        _ => Fault::Unavailable(refusal.to_string()),
+        _ => StoreFault::Unavailable(refusal.to_string()),
     }
 }

@@ -1,6 +1,6 @@
 //! Copies keys from one store to another while both are being written.
 
-use super::switch::without_ledgers;
+use super::switch::remove_ledger_keys;
 use futures::{Stream, stream};
 use orbweave_wasm::Store;
 use std::time::Duration;
@@ -8,17 +8,17 @@ use std::time::Duration;
 /// Timeout for each store operation of a migration.
 pub(super) const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of keys copied per store operation.
-pub(super) const BATCH_KEYS: usize = 128;
+pub(super) const BATCH_KEYS_MAX: usize = 128;
 
 /// The result of copying a set of keys.
 #[derive(Default)]
 pub(super) struct CopyOutcome {
-    /// Number of copied keys that have a value. `bytes` is the total size of those values.
-    pub keys: u64,
-    pub bytes: u64,
+    /// Number of copied keys that have a value. `value_bytes` is the total size of those values.
+    pub key_count: u64,
+    pub value_bytes: u64,
     /// Keys that changed during the copy. The copy may have overwritten a newer value written by another
     /// node.
-    pub changed: Vec<String>,
+    pub changed_keys: Vec<String>,
 }
 
 /// Copies `keys` from `from` to `to`, deleting those that are absent in `from`.
@@ -29,7 +29,7 @@ pub(super) async fn copy_keys(
     to: &dyn Store,
     keys: &[String],
 ) -> Result<CopyOutcome, String> {
-    let (mut copied, mut remaining, mut batch_size) = (CopyOutcome::default(), keys, BATCH_KEYS);
+    let (mut copied, mut remaining, mut batch_size) = (CopyOutcome::default(), keys, BATCH_KEYS_MAX);
     while !remaining.is_empty() {
         let (batch, rest) = remaining.split_at(batch_size.min(remaining.len()));
         let before = match from.get(batch.to_vec(), OPERATION_TIMEOUT).await {
@@ -54,9 +54,9 @@ pub(super) async fn copy_keys(
         }
         let after = from.get(batch.to_vec(), OPERATION_TIMEOUT).await.unwrap_or_default();
         for (index, (key, value)) in batch.iter().zip(&before).enumerate() {
-            copied.keys += u64::from(value.is_some());
-            copied.bytes += value.as_ref().map_or(0, |value| value.len() as u64);
-            copied.changed.extend((after.get(index) != Some(value)).then(|| key.clone()));
+            copied.key_count += u64::from(value.is_some());
+            copied.value_bytes += value.as_ref().map_or(0, |value| value.len() as u64);
+            copied.changed_keys.extend((after.get(index) != Some(value)).then(|| key.clone()));
         }
         remaining = rest;
     }
@@ -71,7 +71,7 @@ pub(super) fn key_pages(store: &dyn Store) -> impl Stream<Item = Result<Vec<Stri
             .keys(cursor, OPERATION_TIMEOUT)
             .await
             .map_err(|reason| format!("cannot list keys: {reason}"))?;
-        let (keys, next) = without_ledgers(page);
+        let (keys, next) = remove_ledger_keys(page);
         Ok(Some((keys, next.map(Some))))
     })
 }

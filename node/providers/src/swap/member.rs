@@ -1,7 +1,7 @@
 //! Runs this node's part of a store migration: polls and updates the ledger, and copies keys concurrently.
 
-use super::copy::{BATCH_KEYS, OPERATION_TIMEOUT, copy_keys, key_pages};
-use super::{Peers, Switch};
+use super::copy::{BATCH_KEYS_MAX, OPERATION_TIMEOUT, copy_keys, key_pages};
+use super::{Peers, StoreSwitch};
 use crate::connect::ConnectionTask;
 use futures::{StreamExt, TryStreamExt, stream};
 use orbweave_core::migration::{Gate, Ledger, Local, Participant, Phase, Report};
@@ -14,40 +14,42 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// Interval between ledger reads while operations are allowed. `FROZEN_POLL_INTERVAL` applies while they are
-/// paused.
+/// Interval between reads of the migration's ledger while guests may use the store. `FROZEN_POLL_INTERVAL`
+/// applies while their operations are paused.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const FROZEN_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// How long the write check of a provider is retried. A new store's voters or login may take a moment to
-/// become available.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
-/// Number of batches copied concurrently. The copier must outpace the rate at which all guests add keys.
+/// How long a failing test write to a provider is retried, because a new store's voters or login may take a
+/// moment to become available.
+const PROVIDER_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+/// Number of key batches copied concurrently. Copying must be faster than the rate at which all guests add
+/// keys.
 const CONCURRENT_BATCHES: usize = 4;
 
 /// The data store and the ledger store at one provider of a migration.
 pub(super) struct ProviderStores {
-    pub data: Arc<dyn Store>,
-    pub ledgers: Arc<dyn Store>,
+    pub data_store: Arc<dyn Store>,
+    pub ledger_store: Arc<dyn Store>,
 }
 
 pub(super) struct MigrationRun {
     pub migration: Migration,
-    old: ProviderStores,
-    pub new: ProviderStores,
-    switch: Arc<Switch>,
+    old_provider: ProviderStores,
+    pub new_provider: ProviderStores,
+    switch: Arc<StoreSwitch>,
     /// Whether this node first opened the store during the migration. If so, the store may have moved without
     /// this node taking part.
     is_late_joiner: bool,
     workload: String,
     peers: Arc<dyn Peers>,
-    state: Mutex<State>,
+    state: Mutex<RunState>,
 }
 
 #[derive(Default)]
-struct State {
-    local: Local,
+struct RunState {
+    local_status: Local,
     report: Report,
-    /// Whether this node copies all keys. `None` until the node has joined the ledger.
+    /// Whether this node is the one that copies all existing keys to the new provider. `None` until the node
+    /// has joined the ledger.
     is_copier: Option<bool>,
 }
 
@@ -57,16 +59,16 @@ impl MigrationRun {
     pub fn start(
         migration: &Migration,
         (old, new): (ProviderStores, ProviderStores),
-        (switch, is_late_joiner): (&Arc<Switch>, bool),
+        (switch, is_late_joiner): (&Arc<StoreSwitch>, bool),
         (workload, peers): (&str, &Arc<dyn Peers>),
     ) -> (Arc<Self>, ConnectionTask) {
         let is_check = migration.stage == MigrationStage::Check;
-        let mut state = State::default();
-        state.local.wrote_before = !is_check && switch.start_migration(migration.id);
+        let mut state = RunState::default();
+        state.local_status.wrote_before = !is_check && switch.start_migration(migration.id);
         let run = Arc::new(Self {
             migration: migration.clone(),
-            old,
-            new,
+            old_provider: old,
+            new_provider: new,
             switch: Arc::clone(switch),
             is_late_joiner,
             workload: workload.to_owned(),
@@ -76,36 +78,37 @@ impl MigrationRun {
         let task = Arc::clone(&run);
         let task = tokio::spawn(async move {
             match if is_check { task.check_providers().await } else { task.participate().await } {
-                Ok(()) => task.state().report.is_checked = true,
-                Err(reason) => task.state().report.why = Some(reason),
+                Ok(()) => task.lock_state().report.is_checked = true,
+                Err(reason) => task.lock_state().report.why = Some(reason),
             }
         });
         (run, ConnectionTask(task.abort_handle()))
     }
 
-    pub fn fail(&self, reason: String) {
-        self.state().local.failure.get_or_insert(reason);
+    pub fn record_failure(&self, reason: String) {
+        self.lock_state().local_status.failure.get_or_insert(reason);
     }
 
-    pub fn report(&self) -> Report {
+    pub fn progress_report(&self) -> Report {
         let paused_ms = self.switch.longest_pause().as_millis() as u64;
-        Report { id: self.migration.id, paused_ms, ..self.state().report.clone() }
+        Report { id: self.migration.id, paused_ms, ..self.lock_state().report.clone() }
     }
 
-    /// Checks that the new provider accepts writes and, if data is to be copied, that the old provider
-    /// accepts a ledger.
+    /// Checks that the new provider accepts writes. If data is to be copied, also checks that the migration's
+    /// ledger can be written to the old provider.
     async fn check_providers(&self) -> Result<(), String> {
         let key = format!("{}-check", Ledger::key(self.migration.id));
-        let sides =
-            [("new", &self.new)].into_iter().chain(self.migration.copies.then_some(("old", &self.old)));
-        for (which, ProviderStores { ledgers, .. }) in sides {
+        let sides = [("new", &self.new_provider)]
+            .into_iter()
+            .chain(self.migration.copies.then_some(("old", &self.old_provider)));
+        for (which, ProviderStores { ledger_store: ledgers, .. }) in sides {
             let started = Instant::now();
             let write = || async {
                 ledgers.swap(key.clone(), None, vec![0], OPERATION_TIMEOUT).await?;
                 ledgers.set(vec![(key.clone(), None)], OPERATION_TIMEOUT).await
             };
             while let Err(reason) = write().await {
-                if started.elapsed() > CHECK_TIMEOUT {
+                if started.elapsed() > PROVIDER_CHECK_TIMEOUT {
                     return Err(format!("cannot write to the {which} provider: {reason}"));
                 }
                 sleep(POLL_INTERVAL).await;
@@ -127,7 +130,7 @@ impl MigrationRun {
         let mut follow = pin!(self.poll_ledger(Participant::new(me)));
         tokio::select! {
             () = &mut follow => return Ok(()),
-            Err(why) = self.run_copy() => self.fail(format!("{name}: {why}")),
+            Err(why) = self.run_copy() => self.record_failure(format!("{name}: {why}")),
         }
         follow.await;
         Ok(())
@@ -137,11 +140,11 @@ impl MigrationRun {
     async fn poll_ledger(&self, mut participant: Participant) {
         let started = Instant::now();
         loop {
-            match self.step(&mut participant, started).await {
+            match self.poll_ledger_once(&mut participant, started).await {
                 Ok(None) => return,
                 Ok(Some(pause)) => sleep(pause).await,
                 Err(reason) => {
-                    self.state().report.why = Some(reason);
+                    self.lock_state().report.why = Some(reason);
                     sleep(POLL_INTERVAL).await;
                 }
             }
@@ -150,24 +153,25 @@ impl MigrationRun {
 
     /// Reads the ledger once and acts on it. Returns the delay until the next read, or `None` if the
     /// migration has finished.
-    async fn step(
+    async fn poll_ledger_once(
         &self,
         participant: &mut Participant,
         started: Instant,
     ) -> Result<Option<Duration>, String> {
         let (id, key) = (self.migration.id, Ledger::key(self.migration.id));
         let writers = self.peers.writers(&self.workload).await?;
-        let bytes = self.old.ledgers.get(vec![key.clone()], OPERATION_TIMEOUT).await?.pop().flatten();
+        let bytes =
+            self.old_provider.ledger_store.get(vec![key.clone()], OPERATION_TIMEOUT).await?.pop().flatten();
         let ledger =
             bytes.as_deref().map(Ledger::decode).transpose().map_err(|e| e.to_string())?.unwrap_or_default();
         let ledger = if bytes.is_none() { self.read_final_ledger().await?.unwrap_or(ledger) } else { ledger };
         let gate = participant.gate(&ledger);
         if ledger.phase.is_final() {
-            self.switch.finish_migration(id, (gate == Gate::New).then_some(&self.new.data));
+            self.switch.finish_migration(id, (gate == Gate::New).then_some(&self.new_provider.data_store));
         }
-        let is_drained = self.switch.set_gate(id, gate);
+        let is_drained = self.switch.set_access_mode(id, gate);
         let proposal = {
-            let State { local, report, is_copier } = &mut *self.state();
+            let RunState { local_status: local, report, is_copier } = &mut *self.lock_state();
             (report.phase, report.progress, report.why) =
                 (Some(ledger.phase), ledger.progress, ledger.why.clone());
             *is_copier = (gate != Gate::Joining).then(|| participant.is_copier(&ledger));
@@ -176,11 +180,14 @@ impl MigrationRun {
         };
         Ok(match proposal {
             Some(next) => {
-                self.old.ledgers.swap(key, bytes, next.encode(), OPERATION_TIMEOUT).await?;
+                self.old_provider.ledger_store.swap(key, bytes, next.encode(), OPERATION_TIMEOUT).await?;
                 Some(Duration::ZERO)
             }
             None if gate == Gate::New => {
-                self.new.ledgers.set(vec![(key, Some(ledger.encode()))], OPERATION_TIMEOUT).await?;
+                self.new_provider
+                    .ledger_store
+                    .set(vec![(key, Some(ledger.encode()))], OPERATION_TIMEOUT)
+                    .await?;
                 None
             }
             None if ledger.phase.is_final() => None,
@@ -191,9 +198,16 @@ impl MigrationRun {
     /// Reads the final ledger of a completed migration from the new provider, which holds a copy because the
     /// old provider may have been wiped.
     async fn read_final_ledger(&self) -> Result<Option<Ledger>, String> {
-        let bytes = match self.new.ledgers.get(vec![Ledger::key(self.migration.id)], CHECK_TIMEOUT).await {
+        let bytes = match self
+            .new_provider
+            .ledger_store
+            .get(vec![Ledger::key(self.migration.id)], PROVIDER_CHECK_TIMEOUT)
+            .await
+        {
             Ok(mut values) => values.pop().flatten(),
-            Err(reason) if self.is_late_joiner && self.state().local.failure.is_none() => return Err(reason),
+            Err(reason) if self.is_late_joiner && self.lock_state().local_status.failure.is_none() => {
+                return Err(reason);
+            }
             Err(_) => None,
         };
         Ok(bytes.and_then(|bytes| Ledger::decode(&bytes).ok()).filter(|ledger| ledger.phase == Phase::Moved))
@@ -206,76 +220,78 @@ impl MigrationRun {
         if is_copier {
             self.prepare_new_provider().await?;
         }
-        self.state().local.is_prepared = true;
+        self.lock_state().local_status.is_prepared = true;
         self.wait_for_state(|state| state.report.phase.filter(|phase| *phase != Phase::Gathering)).await;
-        let all = async { if is_copier { self.copy_all().await } else { Ok(()) } };
+        let all = async { if is_copier { self.copy_all_keys().await } else { Ok(()) } };
         tokio::try_join!(all, self.copy_dirty_keys()).map(|(_, never)| never)
     }
 
     /// Ensures that the new provider is empty, and writes a marker to it. If the ledger is lost with the old
     /// data, the marker prevents the migration from restarting and emptying the new provider.
     async fn prepare_new_provider(&self) -> Result<(), String> {
-        let (key, ledgers) = (Ledger::key(self.migration.id), &self.new.ledgers);
+        let (key, ledgers) = (Ledger::key(self.migration.id), &self.new_provider.ledger_store);
         if ledgers.get(vec![key.clone()], OPERATION_TIMEOUT).await?.pop().flatten().is_some() {
-            return Err("both providers are the same store, or the old one lost its data".to_owned());
+            return Err("the old and the new provider are the same store, or the old provider lost its data"
+                .to_owned());
         }
-        let mut pages = pin!(key_pages(&*self.new.data));
+        let mut pages = pin!(key_pages(&*self.new_provider.data_store));
         while let Some(keys) = pages.try_next().await? {
-            for batch in keys.chunks(BATCH_KEYS) {
+            for batch in keys.chunks(BATCH_KEYS_MAX) {
                 if !self.migration.overwrites {
                     return Err(
                         "the new provider already contains keys; use --overwrite to delete them".to_owned()
                     );
                 }
-                self.new
-                    .data
+                self.new_provider
+                    .data_store
                     .set(batch.iter().map(|key| (key.clone(), None)).collect(), OPERATION_TIMEOUT)
                     .await?;
-                self.state().local.progress.batches += 1;
+                self.lock_state().local_status.progress.batches += 1;
             }
         }
         ledgers.set(vec![(key, Some(vec![0]))], OPERATION_TIMEOUT).await
     }
 
-    async fn copy_all(&self) -> Result<(), String> {
-        let mut pages = pin!(key_pages(&*self.old.data));
+    async fn copy_all_keys(&self) -> Result<(), String> {
+        let mut pages = pin!(key_pages(&*self.old_provider.data_store));
         while let Some(keys) = pages.try_next().await? {
-            self.state().local.progress.batches += 1;
+            self.lock_state().local_status.progress.batches += 1;
             let batches: Vec<_> = keys
-                .chunks(BATCH_KEYS)
-                .map(|batch| copy_keys(&*self.old.data, &*self.new.data, batch))
+                .chunks(BATCH_KEYS_MAX)
+                .map(|batch| copy_keys(&*self.old_provider.data_store, &*self.new_provider.data_store, batch))
                 .collect();
             let mut batches = stream::iter(batches).buffer_unordered(CONCURRENT_BATCHES);
             while let Some(copied) = batches.try_next().await? {
-                self.switch.mark_dirty(self.migration.id, copied.changed);
-                let progress = &mut self.state().local.progress;
-                progress.keys += copied.keys;
-                progress.bytes += copied.bytes;
+                self.switch.mark_dirty(self.migration.id, copied.changed_keys);
+                let progress = &mut self.lock_state().local_status.progress;
+                progress.keys += copied.key_count;
+                progress.bytes += copied.value_bytes;
             }
         }
-        self.state().local.has_copied_all = true;
+        self.lock_state().local_status.has_copied_all = true;
         Ok(())
     }
 
     async fn copy_dirty_keys(&self) -> Result<Infallible, String> {
         loop {
             let keys = self.switch.take_dirty_keys(self.migration.id)?;
-            let copied = copy_keys(&*self.old.data, &*self.new.data, &keys).await?;
-            self.switch.mark_dirty(self.migration.id, copied.changed);
+            let copied =
+                copy_keys(&*self.old_provider.data_store, &*self.new_provider.data_store, &keys).await?;
+            self.switch.mark_dirty(self.migration.id, copied.changed_keys);
             sleep(FROZEN_POLL_INTERVAL).await;
         }
     }
 
-    async fn wait_for_state<T>(&self, condition: impl Fn(&State) -> Option<T>) -> T {
+    async fn wait_for_state<T>(&self, condition: impl Fn(&RunState) -> Option<T>) -> T {
         loop {
-            if let Some(found) = condition(&self.state()) {
+            if let Some(found) = condition(&self.lock_state()) {
                 return found;
             }
             sleep(FROZEN_POLL_INTERVAL).await;
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn lock_state(&self) -> MutexGuard<'_, RunState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

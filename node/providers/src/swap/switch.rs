@@ -14,21 +14,21 @@ use tokio::time::timeout_at;
 
 /// Maximum number of dirty keys waiting to be copied.
 const DIRTY_KEYS_MAX: usize = 100_000;
-/// How long a store counts as in use after a write. A node may learn of a migration this late, and may have
-/// written after the copy started.
+/// How long a store counts as in use after a write. A node may learn of a migration up to this long after it
+/// started, and so may have written to the store after copying began.
 const RECENT_WRITE_WINDOW: Duration = Duration::from_secs(60);
-const UNAVAILABLE: &str =
+const UNAVAILABLE_MESSAGE: &str =
     "unavailable: the store is migrating to another provider, and the old provider does not respond";
-const INDETERMINATE_WRITE: &str =
+const INDETERMINATE_WRITE_MESSAGE: &str =
     "the value may have been written: the store was migrating to another provider";
 
-pub(crate) struct Switch {
-    state: Mutex<State>,
-    gate_changed: Notify,
+pub(crate) struct StoreSwitch {
+    state: Mutex<SwitchState>,
+    access_changed: Notify,
     runtime: Handle,
 }
 
-struct State {
+struct SwitchState {
     store: Arc<dyn Store>,
     /// Number of times the store has moved to another provider.
     move_count: u64,
@@ -39,13 +39,15 @@ struct State {
     longest_pause: Duration,
 }
 
-/// The gate and the dirty keys of a running migration.
+/// The state of a running migration on this node: whether guests may access the store, and which written keys
+/// must still be copied.
 struct WriteTracker {
-    migration: u64,
-    gate: Gate,
-    gate_since: Instant,
+    migration_id: u64,
+    access_mode: Gate,
+    access_mode_since: Instant,
     dirty_keys: BTreeSet<String>,
-    /// Keys of failed writes that may still be applied. They are copied again during each freeze.
+    /// Keys of failed writes that may still be applied. They are copied again each time the migration pauses
+    /// the store's operations.
     indeterminate_keys: BTreeSet<String>,
     /// Whether keys were taken from `dirty_keys` and have not been copied yet.
     is_copying: bool,
@@ -54,7 +56,7 @@ struct WriteTracker {
 }
 
 impl WriteTracker {
-    fn add(&mut self, keys: Vec<String>, is_indeterminate: bool) {
+    fn add_dirty_keys(&mut self, keys: Vec<String>, is_indeterminate: bool) {
         self.has_overflowed |=
             self.dirty_keys.len() + self.indeterminate_keys.len() + keys.len() > DIRTY_KEYS_MAX;
         if !self.has_overflowed {
@@ -64,28 +66,28 @@ impl WriteTracker {
     }
 }
 
-impl State {
-    fn gate(&self) -> Gate {
-        self.tracker.as_ref().map_or(Gate::Old, |tracker| tracker.gate)
+impl SwitchState {
+    fn access_mode(&self) -> Gate {
+        self.tracker.as_ref().map_or(Gate::Old, |tracker| tracker.access_mode)
     }
 
-    /// Returns the tracker if it belongs to `migration`. The task of a finished migration may still be
-    /// running.
+    /// Returns the write tracker if it belongs to the migration with the ID `migration`. The ID is checked
+    /// because the task of a finished migration may still be running.
     fn tracker_for(&mut self, migration: u64) -> Option<&mut WriteTracker> {
-        self.tracker.as_mut().filter(|tracker| tracker.migration == migration)
+        self.tracker.as_mut().filter(|tracker| tracker.migration_id == migration)
     }
 
-    fn measure_pause(&mut self) {
-        if let Some(tracker) = self.tracker.as_ref().filter(|tracker| tracker.gate != Gate::Old) {
-            self.longest_pause = self.longest_pause.max(tracker.gate_since.elapsed());
+    fn update_longest_pause(&mut self) {
+        if let Some(tracker) = self.tracker.as_ref().filter(|tracker| tracker.access_mode != Gate::Old) {
+            self.longest_pause = self.longest_pause.max(tracker.access_mode_since.elapsed());
         }
     }
 }
 
-impl Switch {
+impl StoreSwitch {
     /// Creates a switch in front of `store`. Must be called within a tokio runtime.
     pub(super) fn new(store: Arc<dyn Store>) -> Arc<Self> {
-        let state = State {
+        let state = SwitchState {
             store,
             move_count: 0,
             writes_in_flight: 0,
@@ -93,7 +95,7 @@ impl Switch {
             tracker: None,
             longest_pause: Duration::ZERO,
         };
-        Arc::new(Self { state: Mutex::new(state), gate_changed: Notify::new(), runtime: Handle::current() })
+        Arc::new(Self { state: Mutex::new(state), access_changed: Notify::new(), runtime: Handle::current() })
     }
 
     /// Returns a handle to the store for one guest call.
@@ -102,18 +104,18 @@ impl Switch {
     }
 
     /// Returns the current provider's store, for health probes.
-    pub fn current(&self) -> Arc<dyn Store> {
-        Arc::clone(&self.state().store)
+    pub fn current_store(&self) -> Arc<dyn Store> {
+        Arc::clone(&self.lock_state().store)
     }
 
     /// Starts tracking writes for a migration. Returns whether this node has already written to the store.
     pub(super) fn start_migration(&self, migration: u64) -> bool {
-        let mut state = self.state();
+        let mut state = self.lock_state();
         state.longest_pause = Duration::ZERO;
         state.tracker = Some(WriteTracker {
-            migration,
-            gate: Gate::Joining,
-            gate_since: Instant::now(),
+            migration_id: migration,
+            access_mode: Gate::Joining,
+            access_mode_since: Instant::now(),
             dirty_keys: BTreeSet::new(),
             indeterminate_keys: BTreeSet::new(),
             is_copying: false,
@@ -124,18 +126,19 @@ impl Switch {
         state.last_write.is_some()
     }
 
-    /// Sets the gate. Returns `true` if the store is frozen and all written keys have been copied.
-    pub(super) fn set_gate(&self, migration: u64, gate: Gate) -> bool {
-        let mut state = self.state();
-        state.measure_pause();
+    /// Sets whether guests' operations go to the store or are paused. Returns `true` if the store is frozen
+    /// and all written keys have been copied.
+    pub(super) fn set_access_mode(&self, migration: u64, gate: Gate) -> bool {
+        let mut state = self.lock_state();
+        state.update_longest_pause();
         let is_idle = state.writes_in_flight == 0;
         let Some(tracker) = state.tracker_for(migration) else { return false };
-        if std::mem::replace(&mut tracker.gate, gate) != gate {
-            tracker.gate_since = Instant::now();
+        if std::mem::replace(&mut tracker.access_mode, gate) != gate {
+            tracker.access_mode_since = Instant::now();
             tracker
                 .dirty_keys
                 .extend(tracker.indeterminate_keys.iter().filter(|_| gate == Gate::Frozen).cloned());
-            self.gate_changed.notify_waiters();
+            self.access_changed.notify_waiters();
         }
         gate == Gate::Frozen
             && is_idle
@@ -146,56 +149,56 @@ impl Switch {
 
     /// Finishes a migration and resumes operations, switching to the provider `new` if given.
     pub(super) fn finish_migration(&self, migration: u64, new: Option<&Arc<dyn Store>>) {
-        let mut state = self.state();
+        let mut state = self.lock_state();
         if state.tracker_for(migration).is_some() {
-            state.measure_pause();
+            state.update_longest_pause();
             state.tracker = None;
             if let Some(new) = new {
                 (state.store, state.last_write) = (Arc::clone(new), None);
                 state.move_count += 1;
             }
-            self.gate_changed.notify_waiters();
+            self.access_changed.notify_waiters();
         }
     }
 
     /// Marks keys as dirty, so that they are copied again.
     pub(super) fn mark_dirty(&self, migration: u64, keys: Vec<String>) {
-        if let Some(tracker) = self.state().tracker_for(migration) {
-            tracker.add(keys, false);
+        if let Some(tracker) = self.lock_state().tracker_for(migration) {
+            tracker.add_dirty_keys(keys, false);
         }
     }
 
     /// Takes the dirty keys to copy next. Keys from the previous call must have been copied or marked dirty
     /// again.
     pub(super) fn take_dirty_keys(&self, migration: u64) -> Result<Vec<String>, String> {
-        let mut state = self.state();
+        let mut state = self.lock_state();
         let Some(tracker) = state.tracker_for(migration) else { return Ok(Vec::new()) };
         if tracker.has_overflowed {
-            return Err("keys are written faster than they are copied".to_owned());
+            return Err("guests write keys faster than the migration can copy them".to_owned());
         }
         tracker.is_copying = !tracker.dirty_keys.is_empty();
         Ok(std::mem::take(&mut tracker.dirty_keys).into_iter().collect())
     }
 
-    pub(super) fn reconnect(&self, store: Arc<dyn Store>) {
-        self.state().store = store;
+    pub(super) fn replace_store(&self, store: Arc<dyn Store>) {
+        self.lock_state().store = store;
     }
 
     /// Returns whether guests have used the store since shortly before this node learned of the migration.
     pub(super) fn is_in_use(&self) -> bool {
-        self.state().tracker.as_ref().is_some_and(|tracker| tracker.is_in_use)
+        self.lock_state().tracker.as_ref().is_some_and(|tracker| tracker.is_in_use)
     }
 
     pub(super) fn uses_store(&self, store: &Arc<dyn Store>) -> bool {
-        Arc::ptr_eq(&self.state().store, store)
+        Arc::ptr_eq(&self.lock_state().store, store)
     }
 
     /// Returns the longest time for which the most recent migration paused operations.
     pub(super) fn longest_pause(&self) -> Duration {
-        self.state().longest_pause
+        self.lock_state().longest_pause
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn lock_state(&self) -> MutexGuard<'_, SwitchState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -204,10 +207,10 @@ impl Switch {
     async fn wait_for_store(
         self: &Arc<Self>,
         deadline: Instant,
-        is_ready: fn(&mut State) -> bool,
+        is_ready: fn(&mut SwitchState) -> bool,
     ) -> Option<(Arc<dyn Store>, u64)> {
         let try_get_store = move |switch: &Self| {
-            let mut state = switch.state();
+            let mut state = switch.lock_state();
             state.tracker.iter_mut().for_each(|tracker| tracker.is_in_use = true);
             is_ready(&mut state).then(|| (Arc::clone(&state.store), state.move_count))
         };
@@ -217,7 +220,7 @@ impl Switch {
         let switch = Arc::clone(self);
         let wait = async move {
             loop {
-                let changed = switch.gate_changed.notified();
+                let changed = switch.access_changed.notified();
                 if let Some(store) = try_get_store(&switch) {
                     return Some(store);
                 }
@@ -231,24 +234,24 @@ impl Switch {
 /// Guard for a write in progress. Marks the keys as dirty when dropped, even if the guest has stopped
 /// waiting.
 struct WriteGuard {
-    switch: Arc<Switch>,
+    switch: Arc<StoreSwitch>,
     keys: Vec<String>,
     is_indeterminate: bool,
 }
 
 impl Drop for WriteGuard {
     fn drop(&mut self) {
-        let mut state = self.switch.state();
+        let mut state = self.switch.lock_state();
         state.writes_in_flight -= 1;
         state.last_write = Some(Instant::now());
         if let Some(tracker) = &mut state.tracker {
-            tracker.add(std::mem::take(&mut self.keys), self.is_indeterminate);
+            tracker.add_dirty_keys(std::mem::take(&mut self.keys), self.is_indeterminate);
         }
     }
 }
 
 struct SwitchedStore {
-    switch: Arc<Switch>,
+    switch: Arc<StoreSwitch>,
     /// The store on which the most recent key listing started. Cursors are not valid at another provider.
     listing_store: Arc<Mutex<Option<Arc<dyn Store>>>>,
 }
@@ -262,9 +265,9 @@ impl SwitchedStore {
         let (switch, deadline) = (Arc::clone(&self.switch), Instant::now() + timeout);
         Box::pin(async move {
             let (store, _) = switch
-                .wait_for_store(deadline, |state| state.gate() == Gate::Old)
+                .wait_for_store(deadline, |state| state.access_mode() == Gate::Old)
                 .await
-                .ok_or(UNAVAILABLE)?;
+                .ok_or(UNAVAILABLE_MESSAGE)?;
             read(store, deadline - Instant::now()).await
         })
     }
@@ -280,19 +283,20 @@ impl SwitchedStore {
             if keys.iter().any(|key| key.starts_with(LEDGER_PREFIX)) {
                 return Err(format!("keys that start with {LEDGER_PREFIX} are reserved"));
             }
-            let admit = |state: &mut State| {
-                let is_open = state.gate() == Gate::Old;
+            let admit = |state: &mut SwitchState| {
+                let is_open = state.access_mode() == Gate::Old;
                 state.writes_in_flight += usize::from(is_open);
                 is_open
             };
-            let (store, moves) = switch.wait_for_store(deadline, admit).await.ok_or(UNAVAILABLE)?;
+            let (store, moves) = switch.wait_for_store(deadline, admit).await.ok_or(UNAVAILABLE_MESSAGE)?;
             let mut guard = WriteGuard { switch, keys, is_indeterminate: true };
             let outcome = write(&*store, deadline - Instant::now()).await?;
             guard.is_indeterminate = false;
-            let now = guard.switch.wait_for_store(deadline, |state| state.gate() != Gate::Joining).await;
+            let now =
+                guard.switch.wait_for_store(deadline, |state| state.access_mode() != Gate::Joining).await;
             now.filter(|(_, now)| *now == moves)
                 .map(|_| outcome)
-                .ok_or_else(|| INDETERMINATE_WRITE.to_owned())
+                .ok_or_else(|| INDETERMINATE_WRITE_MESSAGE.to_owned())
         })
     }
 }
@@ -323,13 +327,13 @@ impl Store for SwitchedStore {
             listing_store
                 .get_or_insert(store)
                 .keys(from, timeout)
-                .map(|page| page.map(without_ledgers))
+                .map(|page| page.map(remove_ledger_keys))
                 .boxed()
         })
     }
 }
 
-pub(super) fn without_ledgers((mut keys, next): KeyPage) -> KeyPage {
+pub(super) fn remove_ledger_keys((mut keys, next): KeyPage) -> KeyPage {
     keys.retain(|key| !key.starts_with(LEDGER_PREFIX));
     (keys, next)
 }

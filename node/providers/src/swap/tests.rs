@@ -102,17 +102,22 @@ impl Fixture {
 
     fn update_binding(
         &self,
-        previous: Option<Binding>,
+        previous: Option<StoreBinding>,
         node: Node,
         migration: Option<&Migration>,
-    ) -> Binding {
+    ) -> StoreBinding {
         let open = |_: &str, provider: &StoreUse| {
             let store = if provider.url.is_some() { &self.new } else { &self.old };
             Some(Arc::new(DelayedStore(Arc::clone(store), Arc::clone(&self.rng))) as Arc<dyn Store>)
         };
         let peers: Arc<dyn Peers> = Arc::new(node);
-        Binding::update(previous, ("s", &StoreUse::default()), migration, (&open, "shop", Some(&peers)))
-            .unwrap()
+        StoreBinding::create_or_update(
+            previous,
+            ("s", &StoreUse::default()),
+            migration,
+            (&open, "shop", Some(&peers)),
+        )
+        .unwrap()
     }
 
     /// Simulates a node that increments counters until shortly after the migration ends. The node learns of
@@ -132,14 +137,15 @@ impl Fixture {
             if Some(count) == restarts_after {
                 binding = self.update_binding(None, Node(number, 1), Some(&self.migration));
             }
-            after_end +=
-                u8::from(binding.report().and_then(|report| report.phase).is_some_and(Phase::is_final));
+            after_end += u8::from(
+                binding.migration_report().and_then(|report| report.phase).is_some_and(Phase::is_final),
+            );
         }
         // The node's last step is to write the final ledger to the new provider.
-        while !binding.report().unwrap().is_checked {
+        while !binding.migration_report().unwrap().is_checked {
             sleep(Duration::from_millis(5)).await;
         }
-        (count as i64, binding.report().unwrap())
+        (count as i64, binding.migration_report().unwrap())
     }
 
     /// Runs all nodes. Asserts that they agree on the outcome, and that the authoritative provider has every
@@ -150,7 +156,7 @@ impl Fixture {
         let report = outcomes[0].1.clone();
         assert!(outcomes.iter().all(|(_, other)| other.phase == report.phase), "{outcomes:?}");
         let authoritative = if report.phase == Some(Phase::Moved) { &self.new } else { &self.old };
-        let (store, mut sum) = (Switch::new(Arc::clone(authoritative) as _).open(), 0);
+        let (store, mut sum) = (StoreSwitch::new(Arc::clone(authoritative) as _).open(), 0);
         for key in store.keys(None, TIMEOUT).await.unwrap().0 {
             sum += store.add(key, 0, TIMEOUT).await.unwrap();
         }

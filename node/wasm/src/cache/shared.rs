@@ -10,10 +10,10 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-const KEY_FILE: &str = "key";
+const MAC_KEY_FILE_NAME: &str = "key";
 const KEY_BYTES: usize = 32;
-/// Placeholder cache key used to name the temporary key file.
-const TEMP_KEY_NAME: Hash = Hash([0; 32]);
+/// Dummy cache key, used only to name the temporary file to which a new MAC key is written.
+const TEMP_FILE_CACHE_KEY: Hash = Hash([0; 32]);
 
 /// The reason why a shared cache directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -22,12 +22,12 @@ pub(crate) enum SharedDirError {
     Io { what: &'static str, path: PathBuf, source: io::Error },
     #[error("{} is owned by user {owner}, but this process runs as user {user}", path.display())]
     WrongOwner { path: PathBuf, owner: u32, user: u32 },
-    #[error("other users can write to {} (mode {mode:03o}); if it has not been tampered with, run: chmod go-w \
-         {}", path.display(), path.display())]
+    #[error("other users can write to {} (mode {mode:03o}); if the directory has not been tampered with, run: \
+         chmod go-w {}", path.display(), path.display())]
     WritableByOthers { path: PathBuf, mode: u32 },
-    #[error("other users can read {} (mode {mode:03o}): delete it, and a new key will be generated", path.display())]
+    #[error("other users can read {} (mode {mode:03o}): delete the file, and a new key will be generated", path.display())]
     ReadableByOthers { path: PathBuf, mode: u32 },
-    #[error("{} does not contain a key of {KEY_BYTES} bytes: delete it, and a new key will be generated", .0.display())]
+    #[error("{} does not contain a key of {KEY_BYTES} bytes: delete the file, and a new key will be generated", .0.display())]
     InvalidKey(PathBuf),
 }
 
@@ -48,7 +48,7 @@ pub(super) fn load_or_create_key(dir: &Path, seed: &[u8; 32]) -> Result<[u8; KEY
     rustix::fs::access(dir, rustix::fs::Access::WRITE_OK)
         .map_err(|errno| failed("write to", dir)(errno.into()))?;
 
-    let path = dir.join(KEY_FILE);
+    let path = dir.join(MAC_KEY_FILE_NAME);
     let file = match File::open(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             generate_key(dir, &path, seed).map_err(failed("write", &path))?;
@@ -85,7 +85,7 @@ fn generate_key(dir: &Path, path: &Path, seed: &[u8; 32]) -> io::Result<()> {
     let mut random = [0; KEY_BYTES];
     File::open("/dev/urandom")?.read_exact(&mut random)?;
     let key = blake3::keyed_hash(seed, &random);
-    let temp_path = write_temp_file(dir, &TEMP_KEY_NAME, &[key.as_bytes()])?;
+    let temp_path = write_temp_file(dir, &TEMP_FILE_CACHE_KEY, &[key.as_bytes()])?;
     let linked = fs::hard_link(&temp_path, path);
     fs::remove_file(&temp_path)?;
     match linked {
@@ -126,7 +126,7 @@ mod tests {
             nodes.into_iter().map(|node| node.join().unwrap().unwrap()).collect()
         });
         assert!(keys.iter().all(|key| *key == keys[0] && *key != [0; 32]));
-        assert_eq!((mode(&dir), mode(&dir.join(KEY_FILE))), (0o700, 0o600));
+        assert_eq!((mode(&dir), mode(&dir.join(MAC_KEY_FILE_NAME))), (0o700, 0o600));
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 1, "no temporary file must remain");
         let other = load_or_create_key(&temp.path().join("other"), &SEED).unwrap();
         assert_ne!(other, keys[0]);

@@ -1,6 +1,6 @@
 //! Selects the cache directory for a runtime: the shared directory, the runtime's private one, or none.
 
-use super::{Cache, parse_file_name, shared};
+use super::{CompilationCache, parse_file_name, shared};
 use crate::config::RuntimeConfig;
 use crate::limit;
 use orbweave_model::Hash;
@@ -18,20 +18,22 @@ pub(crate) struct CacheDirs {
     /// The most recent warning, kept to avoid logging it repeatedly.
     last_warning: Mutex<Option<String>>,
     /// The cache key of each component that this runtime loaded.
-    keys: Mutex<BTreeMap<Hash, Hash>>,
+    cache_keys_by_component: Mutex<BTreeMap<Hash, Hash>>,
 }
 
 impl CacheDirs {
-    /// Uses only the runtime's private directory. Fails if that directory cannot be created or read.
-    pub(crate) fn private(config: &RuntimeConfig) -> io::Result<Self> {
+    /// Creates a `CacheDirs` that uses only the runtime's private directory. Fails if that directory cannot
+    /// be created or read.
+    pub(crate) fn private_only(config: &RuntimeConfig) -> io::Result<Self> {
         let store = Self::new(config, None);
         store.open_private()?.evict(None)?;
         Ok(store)
     }
 
-    /// Uses a directory shared between nodes, with the runtime's private directory as a fallback. If the
-    /// shared directory is usable, removes old cache files from the private one.
-    pub(crate) fn shared(config: &RuntimeConfig, dir: Option<PathBuf>) -> Self {
+    /// Creates a `CacheDirs` that uses the directory `dir`, which is shared between nodes, and falls back to
+    /// the runtime's private directory. If the shared directory is usable, removes old cache files from the
+    /// private directory.
+    pub(crate) fn with_shared_dir(config: &RuntimeConfig, dir: Option<PathBuf>) -> Self {
         let store = Self::new(config, dir);
         if store.open().is_some_and(|cache| !is_same_dir(&cache.dir, &store.private_dir)) {
             let leftovers =
@@ -50,31 +52,32 @@ impl CacheDirs {
             private_dir,
             private_mac_key,
             last_warning: Mutex::default(),
-            keys: Mutex::default(),
+            cache_keys_by_component: Mutex::default(),
         }
     }
 
     /// Records the cache key of a component.
     pub(crate) fn record_key(&self, component: Hash, key: Hash) {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner).insert(component, key);
+        self.cache_keys_by_component.lock().unwrap_or_else(PoisonError::into_inner).insert(component, key);
     }
 
-    /// Marks the compiled forms of `live` components as used, and removes others that were unused for `unused_for`.
-    pub(crate) fn reclaim(&self, live: &BTreeSet<Hash>, unused_for: Duration) {
-        let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Marks the cached machine code of the `live` components as used, and removes cached code that has not
+    /// been used for `unused_for`.
+    pub(crate) fn remove_unused(&self, live: &BTreeSet<Hash>, unused_for: Duration) {
+        let mut keys = self.cache_keys_by_component.lock().unwrap_or_else(PoisonError::into_inner);
         keys.retain(|component, _| live.contains(component));
         let needed = keys.values().copied().collect();
         drop(keys);
-        if let Some(Err(error)) = self.open().map(|cache| cache.reclaim(&needed, unused_for)) {
+        if let Some(Err(error)) = self.open().map(|cache| cache.remove_unused(&needed, unused_for)) {
             tracing::warn!(%error, "cannot remove unused compiled components");
         }
     }
 
-    /// Opens the directory that is currently usable, if any. Called for each component, because caches may be
-    /// cleared and disks may fill up while a node runs.
-    pub(crate) fn open(&self) -> Option<Cache> {
+    /// Opens the first usable cache directory, if any. The choice is made again for each component, because
+    /// caches may be cleared and disks may fill up while a node runs.
+    pub(crate) fn open(&self) -> Option<CompilationCache> {
         let mut problems = Vec::new();
-        let cache = self.choose(&mut problems);
+        let cache = self.open_first_usable(&mut problems);
         let warning = (!problems.is_empty()).then(|| match &cache {
             Some(cache) => {
                 format!("compiled components are cached in {}: {}", cache.dir.display(), problems.join("; "))
@@ -89,11 +92,15 @@ impl CacheDirs {
         cache
     }
 
-    fn choose(&self, problems: &mut Vec<String>) -> Option<Cache> {
+    fn open_first_usable(&self, problems: &mut Vec<String>) -> Option<CompilationCache> {
         if let Some(dir) = &self.shared_dir {
             match shared::load_or_create_key(dir, &self.private_mac_key) {
                 Ok(mac_key) => {
-                    return Some(Cache { dir: dir.clone(), mac_key, bytes_max: limit::CACHE_BYTES_MAX });
+                    return Some(CompilationCache {
+                        dir: dir.clone(),
+                        mac_key,
+                        bytes_max: limit::CACHE_BYTES_MAX,
+                    });
                 }
                 Err(unusable) => problems.push(unusable.to_string()),
             }
@@ -104,8 +111,8 @@ impl CacheDirs {
         self.open_private().inspect_err(unusable).ok()
     }
 
-    fn open_private(&self) -> io::Result<Cache> {
-        Cache::open(&self.private_dir, self.private_mac_key, limit::CACHE_BYTES_MAX)
+    fn open_private(&self) -> io::Result<CompilationCache> {
+        CompilationCache::open(&self.private_dir, self.private_mac_key, limit::CACHE_BYTES_MAX)
     }
 }
 
@@ -135,7 +142,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let [shared, private_dir, file] = ["shared", "own", "file"].map(|name| temp.path().join(name));
         let dir_of = |store: &CacheDirs| store.open().map(|cache| cache.dir);
-        let store = CacheDirs::shared(&config(&private_dir), Some(shared.clone()));
+        let store = CacheDirs::with_shared_dir(&config(&private_dir), Some(shared.clone()));
         assert_eq!(dir_of(&store), Some(shared.clone()));
         fs::set_permissions(&shared, Permissions::from_mode(0o777)).unwrap();
         assert_eq!(dir_of(&store), Some(private_dir));
@@ -144,8 +151,11 @@ mod tests {
         fs::remove_dir_all(&shared).unwrap();
         assert_eq!(dir_of(&store), Some(shared.clone()));
         fs::write(&file, "").unwrap();
-        assert_eq!(dir_of(&CacheDirs::shared(&config(&file.join("own")), Some(file.join("shared")))), None);
-        assert!(CacheDirs::private(&config(&file.join("own"))).is_err());
+        assert_eq!(
+            dir_of(&CacheDirs::with_shared_dir(&config(&file.join("own")), Some(file.join("shared")))),
+            None
+        );
+        assert!(CacheDirs::private_only(&config(&file.join("own"))).is_err());
     }
 
     #[test]
@@ -153,16 +163,16 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let [shared, private_dir] = ["shared", "own"].map(|name| temp.path().join(name));
         let key = Hash([5; 32]);
-        let before = CacheDirs::private(&config(&private_dir)).unwrap().open().unwrap();
+        let before = CacheDirs::private_only(&config(&private_dir)).unwrap().open().unwrap();
         before.put(&key, b"code").unwrap();
         fs::write(private_dir.join("notes"), "").unwrap();
-        CacheDirs::shared(&config(&private_dir), Some(shared));
+        CacheDirs::with_shared_dir(&config(&private_dir), Some(shared));
         assert_eq!(before.get(&key), None);
         assert!(private_dir.join("notes").exists());
         // Nothing is removed if the shared and private directories are the same.
-        let store = CacheDirs::shared(&config(&private_dir), Some(private_dir.clone()));
+        let store = CacheDirs::with_shared_dir(&config(&private_dir), Some(private_dir.clone()));
         store.open().unwrap().put(&key, b"code").unwrap();
-        let again = CacheDirs::shared(&config(&private_dir), Some(private_dir.clone()));
+        let again = CacheDirs::with_shared_dir(&config(&private_dir), Some(private_dir.clone()));
         assert_eq!(again.open().unwrap().get(&key).as_deref(), Some(&b"code"[..]));
     }
 }

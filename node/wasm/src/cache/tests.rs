@@ -5,12 +5,12 @@ use proptest::prelude::*;
 
 const KEY: Hash = Hash([5; 32]);
 
-fn cache(dir: &Path) -> Cache {
-    Cache::open(dir, [9; 32], 1 << 20).unwrap()
+fn cache(dir: &Path) -> CompilationCache {
+    CompilationCache::open(dir, [9; 32], 1 << 20).unwrap()
 }
 
-fn file(cache: &Cache) -> Vec<u8> {
-    fs::read(cache.path(&KEY)).unwrap()
+fn file(cache: &CompilationCache) -> Vec<u8> {
+    fs::read(cache.entry_path(&KEY)).unwrap()
 }
 
 #[test]
@@ -50,18 +50,18 @@ fn a_file_of_another_length_or_under_another_name_is_refused_and_removed() {
         assert_eq!(verify_file(&cache.mac_key, &KEY, &whole[..len]), Err(InvalidMac));
     }
     let other = Hash([6; 32]);
-    fs::rename(cache.path(&KEY), cache.path(&other)).unwrap();
+    fs::rename(cache.entry_path(&KEY), cache.entry_path(&other)).unwrap();
     assert_eq!(cache.get(&other), None);
-    assert!(!cache.path(&other).exists());
+    assert!(!cache.entry_path(&other).exists());
 }
 
 #[test]
 fn least_recently_used_entry_is_evicted_first() {
     let dir = tempfile::tempdir().unwrap();
-    let cache = Cache::open(dir.path(), [9; 32], 1_000).unwrap();
+    let cache = CompilationCache::open(dir.path(), [9; 32], 1_000).unwrap();
     let keys: Vec<Hash> = (0..4).map(|n| Hash([n; 32])).collect();
     let age = |key: &Hash, seconds| {
-        let file = File::open(cache.path(key)).unwrap();
+        let file = File::open(cache.entry_path(key)).unwrap();
         file.set_modified(SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(seconds)).unwrap();
     };
     for (n, key) in keys.iter().take(3).enumerate() {
@@ -101,11 +101,11 @@ fn abandoned_files_are_removed_but_files_in_use_are_kept() {
 #[test]
 fn evicted_file_stays_readable_while_it_is_open() {
     let dir = tempfile::tempdir().unwrap();
-    let cache = Cache::open(dir.path(), [9; 32], 300).unwrap();
+    let cache = CompilationCache::open(dir.path(), [9; 32], 300).unwrap();
     cache.put(&KEY, &[1; 200]).unwrap();
-    let mut reader = File::open(cache.path(&KEY)).unwrap();
+    let mut reader = File::open(cache.entry_path(&KEY)).unwrap();
     cache.put(&Hash([6; 32]), &[1; 200]).unwrap();
-    assert!(!cache.path(&KEY).exists());
+    assert!(!cache.entry_path(&KEY).exists());
     let mut bytes = Vec::new();
     reader.read_to_end(&mut bytes).unwrap();
     assert_eq!(verify_file(&cache.mac_key, &KEY, &bytes), Ok(()));
@@ -126,14 +126,14 @@ async fn compile_lock_is_exclusive_and_waiters_receive_the_outcome() {
     };
     let lock = acquire();
     let (first, second) = (other(), other());
-    lock.fail("large");
+    lock.release_with_failure("large");
     // The next holder acquires the lock before the waiters check it.
     let next = acquire();
-    let expected = WaitOutcome::Released("large".to_owned());
-    assert_eq!((first.await, second.await), (expected, WaitOutcome::Released("large".to_owned())));
+    let expected = LockWaitOutcome::Released("large".to_owned());
+    assert_eq!((first.await, second.await), (expected, LockWaitOutcome::Released("large".to_owned())));
     let third = other();
     drop(next);
-    assert_eq!(third.await, WaitOutcome::Released(String::new()));
+    assert_eq!(third.await, LockWaitOutcome::Released(String::new()));
 }
 
 #[tokio::test]
@@ -152,7 +152,7 @@ async fn compile_lock_is_released_when_its_holder_is_killed() {
     };
     holder.kill().unwrap();
     holder.wait().unwrap();
-    assert_eq!(other.wait().await, WaitOutcome::Released(String::new()));
+    assert_eq!(other.wait().await, LockWaitOutcome::Released(String::new()));
     assert!(matches!(cache.try_lock(&KEY).unwrap(), LockAttempt::Acquired(_)));
 }
 

@@ -16,7 +16,7 @@ pub(crate) fn decode_params(bytes: &[u8], params: &[(String, Type)]) -> Result<V
 
 fn decode_each<'t>(bytes: &[u8], types: impl Iterator<Item = &'t Type>) -> Result<Vec<Val>, CodecError> {
     let mut decoder = Decoder { reader: Reader::new(bytes), remaining_values: limit::VALUES_MAX };
-    let values = types.map(|ty| decoder.value(ty, 0)).collect::<Result<_, _>>()?;
+    let values = types.map(|ty| decoder.decode_value(ty, 0)).collect::<Result<_, _>>()?;
     decoder.reader.finish()?;
     Ok(values)
 }
@@ -27,7 +27,7 @@ struct Decoder<'b> {
 }
 
 impl Decoder<'_> {
-    fn value(&mut self, ty: &Type, depth: usize) -> Result<Val, CodecError> {
+    fn decode_value(&mut self, ty: &Type, depth: usize) -> Result<Val, CodecError> {
         if depth > limit::VALUE_DEPTH_MAX {
             return Err(CodecError::TooDeep);
         }
@@ -36,55 +36,55 @@ impl Decoder<'_> {
         let reader = &mut self.reader;
         Ok(match ty {
             Type::Bool => Val::Bool(self.read_bool("bool")?),
-            Type::U8 => Val::U8(reader.byte()?),
-            Type::S8 => Val::S8(i8::from_le_bytes(reader.array()?)),
-            Type::U16 => Val::U16(narrow(reader.unsigned(16)?)?),
-            Type::U32 => Val::U32(narrow(reader.unsigned(32)?)?),
-            Type::U64 => Val::U64(reader.unsigned(64)?),
-            Type::S16 => Val::S16(narrow(reader.signed(16)?)?),
-            Type::S32 => Val::S32(narrow(reader.signed(32)?)?),
-            Type::S64 => Val::S64(reader.signed(64)?),
-            Type::Float32 => Val::Float32(f32::from_le_bytes(reader.array()?)),
-            Type::Float64 => Val::Float64(f64::from_le_bytes(reader.array()?)),
-            Type::Char => Val::Char(reader.char()?),
-            Type::String => Val::String(reader.string()?.to_owned()),
+            Type::U8 => Val::U8(reader.read_byte()?),
+            Type::S8 => Val::S8(i8::from_le_bytes(reader.read_array()?)),
+            Type::U16 => Val::U16(narrow_integer(reader.read_unsigned(16)?)?),
+            Type::U32 => Val::U32(narrow_integer(reader.read_unsigned(32)?)?),
+            Type::U64 => Val::U64(reader.read_unsigned(64)?),
+            Type::S16 => Val::S16(narrow_integer(reader.read_signed(16)?)?),
+            Type::S32 => Val::S32(narrow_integer(reader.read_signed(32)?)?),
+            Type::S64 => Val::S64(reader.read_signed(64)?),
+            Type::Float32 => Val::Float32(f32::from_le_bytes(reader.read_array()?)),
+            Type::Float64 => Val::Float64(f64::from_le_bytes(reader.read_array()?)),
+            Type::Char => Val::Char(reader.read_char()?),
+            Type::String => Val::String(reader.read_string()?.to_owned()),
             Type::List(list) => {
-                let len = reader.length()?;
-                Val::List(self.values(&list.ty(), len, inner)?)
+                let len = reader.read_length()?;
+                Val::List(self.decode_elements(&list.ty(), len, inner)?)
             }
             Type::FixedLengthList(list) => {
                 let len = usize::try_from(list.len()).map_err(|_| CodecError::TooMany)?;
-                Val::FixedLengthList(self.values(&list.ty(), len, inner)?)
+                Val::FixedLengthList(self.decode_elements(&list.ty(), len, inner)?)
             }
             Type::Record(record) => Val::Record(
                 record
                     .fields()
-                    .map(|field| Ok((field.name.to_owned(), self.value(&field.ty, inner)?)))
+                    .map(|field| Ok((field.name.to_owned(), self.decode_value(&field.ty, inner)?)))
                     .collect::<Result<_, CodecError>>()?,
             ),
             Type::Tuple(tuple) => {
-                Val::Tuple(tuple.types().map(|ty| self.value(&ty, inner)).collect::<Result<_, _>>()?)
+                Val::Tuple(tuple.types().map(|ty| self.decode_value(&ty, inner)).collect::<Result<_, _>>()?)
             }
             Type::Variant(variant) => {
-                let index = reader.length()?;
+                let index = reader.read_length()?;
                 let case = variant.cases().nth(index).ok_or(CodecError::Invalid("case of the variant"))?;
-                Val::Variant(case.name.to_owned(), self.payload(case.ty.as_ref(), inner)?)
+                Val::Variant(case.name.to_owned(), self.decode_payload(case.ty.as_ref(), inner)?)
             }
             Type::Enum(cases) => {
-                let index = reader.length()?;
+                let index = reader.read_length()?;
                 Val::Enum(cases.names().nth(index).ok_or(CodecError::Invalid("case of the enum"))?.to_owned())
             }
             Type::Option(option) => Val::Option(match self.read_bool("option")? {
                 false => None,
-                true => Some(Box::new(self.value(&option.ty(), inner)?)),
+                true => Some(Box::new(self.decode_value(&option.ty(), inner)?)),
             }),
             Type::Result(result) => Val::Result(match self.read_bool("result")? {
-                false => Ok(self.payload(result.ok().as_ref(), inner)?),
-                true => Err(self.payload(result.err().as_ref(), inner)?),
+                false => Ok(self.decode_payload(result.ok().as_ref(), inner)?),
+                true => Err(self.decode_payload(result.err().as_ref(), inner)?),
             }),
             Type::Flags(flags) => {
                 let names = flags.names();
-                let bytes = reader.bytes(names.len().div_ceil(8))?;
+                let bytes = reader.read_bytes(names.len().div_ceil(8))?;
                 Val::Flags(decode_flags(bytes, names)?)
             }
             Type::Map(_) => return Err(CodecError::Unsupported("map")),
@@ -95,24 +95,24 @@ impl Decoder<'_> {
         })
     }
 
-    fn values(&mut self, ty: &Type, len: usize, depth: usize) -> Result<Vec<Val>, CodecError> {
+    fn decode_elements(&mut self, ty: &Type, len: usize, depth: usize) -> Result<Vec<Val>, CodecError> {
         if len > self.remaining_values {
             return Err(CodecError::TooMany);
         }
         // The length is untrusted, so preallocate no more elements than there are bytes remaining.
         let mut values = Vec::with_capacity(len.min(self.reader.remaining()));
         for _ in 0..len {
-            values.push(self.value(ty, depth)?);
+            values.push(self.decode_value(ty, depth)?);
         }
         Ok(values)
     }
 
-    fn payload(&mut self, ty: Option<&Type>, depth: usize) -> Result<Option<Box<Val>>, CodecError> {
-        ty.map(|ty| self.value(ty, depth).map(Box::new)).transpose()
+    fn decode_payload(&mut self, ty: Option<&Type>, depth: usize) -> Result<Option<Box<Val>>, CodecError> {
+        ty.map(|ty| self.decode_value(ty, depth).map(Box::new)).transpose()
     }
 
     fn read_bool(&mut self, type_name: &'static str) -> Result<bool, CodecError> {
-        match self.reader.byte()? {
+        match self.reader.read_byte()? {
             0 => Ok(false),
             1 => Ok(true),
             _ => Err(CodecError::Invalid(type_name)),
@@ -120,7 +120,7 @@ impl Decoder<'_> {
     }
 }
 
-fn narrow<W, N: TryFrom<W>>(wide: W) -> Result<N, CodecError> {
+fn narrow_integer<W, N: TryFrom<W>>(wide: W) -> Result<N, CodecError> {
     N::try_from(wide).map_err(|_| CodecError::Invalid("number of that size"))
 }
 

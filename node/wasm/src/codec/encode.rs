@@ -9,21 +9,21 @@ pub fn encode(value: &Val, ty: &Type, out: &mut Vec<u8>) -> Result<(), CodecErro
         (Val::Bool(v), Type::Bool) => out.push(u8::from(*v)),
         (Val::U8(v), Type::U8) => out.push(*v),
         (Val::S8(v), Type::S8) => out.extend(v.to_le_bytes()),
-        (Val::U16(v), Type::U16) => put_unsigned(u64::from(*v), out),
-        (Val::U32(v), Type::U32) => put_unsigned(u64::from(*v), out),
-        (Val::U64(v), Type::U64) => put_unsigned(*v, out),
-        (Val::S16(v), Type::S16) => put_signed(i64::from(*v), out),
-        (Val::S32(v), Type::S32) => put_signed(i64::from(*v), out),
-        (Val::S64(v), Type::S64) => put_signed(*v, out),
+        (Val::U16(v), Type::U16) => encode_unsigned_leb128(u64::from(*v), out),
+        (Val::U32(v), Type::U32) => encode_unsigned_leb128(u64::from(*v), out),
+        (Val::U64(v), Type::U64) => encode_unsigned_leb128(*v, out),
+        (Val::S16(v), Type::S16) => encode_signed_leb128(i64::from(*v), out),
+        (Val::S32(v), Type::S32) => encode_signed_leb128(i64::from(*v), out),
+        (Val::S64(v), Type::S64) => encode_signed_leb128(*v, out),
         (Val::Float32(v), Type::Float32) => out.extend(v.to_le_bytes()),
         (Val::Float64(v), Type::Float64) => out.extend(v.to_le_bytes()),
         (Val::Char(v), Type::Char) => out.extend(v.encode_utf8(&mut [0; 4]).as_bytes()),
         (Val::String(v), Type::String) => {
-            put_length(v.len(), out);
+            encode_length(v.len(), out);
             out.extend(v.as_bytes());
         }
         (Val::List(values), Type::List(list)) => {
-            put_length(values.len(), out);
+            encode_length(values.len(), out);
             let ty = list.ty();
             values.iter().try_for_each(|value| encode(value, &ty, out))?;
         }
@@ -56,15 +56,15 @@ pub fn encode(value: &Val, ty: &Type, out: &mut Vec<u8>) -> Result<(), CodecErro
             let (index, case) = cases
                 .find(|(_, case)| case.name == name)
                 .ok_or(CodecError::Mismatch("case of the variant"))?;
-            put_length(index, out);
-            put_payload(value.as_deref(), case.ty.as_ref(), out)?;
+            encode_length(index, out);
+            encode_payload(value.as_deref(), case.ty.as_ref(), out)?;
         }
         (Val::Enum(name), Type::Enum(cases)) => {
             let index = cases
                 .names()
                 .position(|case| case == name)
                 .ok_or(CodecError::Mismatch("case of the enum"))?;
-            put_length(index, out);
+            encode_length(index, out);
         }
         (Val::Option(value), Type::Option(option)) => {
             out.push(u8::from(value.is_some()));
@@ -75,11 +75,11 @@ pub fn encode(value: &Val, ty: &Type, out: &mut Vec<u8>) -> Result<(), CodecErro
         (Val::Result(value), Type::Result(result)) => {
             out.push(u8::from(value.is_err()));
             match value {
-                Ok(value) => put_payload(value.as_deref(), result.ok().as_ref(), out)?,
-                Err(value) => put_payload(value.as_deref(), result.err().as_ref(), out)?,
+                Ok(value) => encode_payload(value.as_deref(), result.ok().as_ref(), out)?,
+                Err(value) => encode_payload(value.as_deref(), result.err().as_ref(), out)?,
             }
         }
-        (Val::Flags(set), Type::Flags(flags)) => put_flags(set, flags.names(), out)?,
+        (Val::Flags(set), Type::Flags(flags)) => encode_flags(set, flags.names(), out)?,
         (_, Type::Map(_)) => return Err(CodecError::Unsupported("map")),
         (_, Type::Own(_) | Type::Borrow(_)) => return Err(CodecError::Unsupported("resource")),
         (_, Type::Future(_)) => return Err(CodecError::Unsupported("future")),
@@ -91,11 +91,11 @@ pub fn encode(value: &Val, ty: &Type, out: &mut Vec<u8>) -> Result<(), CodecErro
 }
 
 /// Appends a length or case index as unsigned LEB128.
-pub(crate) fn put_length(len: usize, out: &mut Vec<u8>) {
-    put_unsigned(len as u64, out);
+pub(crate) fn encode_length(len: usize, out: &mut Vec<u8>) {
+    encode_unsigned_leb128(len as u64, out);
 }
 
-fn put_unsigned(mut value: u64, out: &mut Vec<u8>) {
+fn encode_unsigned_leb128(mut value: u64, out: &mut Vec<u8>) {
     loop {
         let low = (value & 0x7f) as u8;
         value >>= 7;
@@ -107,7 +107,7 @@ fn put_unsigned(mut value: u64, out: &mut Vec<u8>) {
     }
 }
 
-fn put_signed(mut value: i64, out: &mut Vec<u8>) {
+fn encode_signed_leb128(mut value: i64, out: &mut Vec<u8>) {
     loop {
         let low = (value & 0x7f) as u8;
         value >>= 7;
@@ -119,7 +119,7 @@ fn put_signed(mut value: i64, out: &mut Vec<u8>) {
     }
 }
 
-fn put_payload(value: Option<&Val>, ty: Option<&Type>, out: &mut Vec<u8>) -> Result<(), CodecError> {
+fn encode_payload(value: Option<&Val>, ty: Option<&Type>, out: &mut Vec<u8>) -> Result<(), CodecError> {
     match (value, ty) {
         (Some(value), Some(ty)) => encode(value, ty, out),
         (None, None) => Ok(()),
@@ -127,7 +127,7 @@ fn put_payload(value: Option<&Val>, ty: Option<&Type>, out: &mut Vec<u8>) -> Res
     }
 }
 
-fn put_flags<'n>(
+fn encode_flags<'n>(
     set: &[String],
     names: impl ExactSizeIterator<Item = &'n str>,
     out: &mut Vec<u8>,

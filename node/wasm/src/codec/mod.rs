@@ -41,26 +41,26 @@ use crate::limit;
 pub use decode::decode;
 pub(crate) use decode::decode_params;
 pub use encode::encode;
-pub(crate) use encode::put_length;
+pub(crate) use encode::encode_length;
 pub(crate) use reader::Reader;
 
-/// An error that occurred while decoding or encoding values. Nothing was changed.
+/// An error that occurred while decoding or encoding component model values.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// The input ends in the middle of a value.
-    #[error("the encoded values end too early")]
+    #[error("the input ends in the middle of an encoded value")]
     Truncated,
     /// The input has this many extra bytes after the last value.
-    #[error("{0} bytes follow the last encoded value")]
+    #[error("{0} unexpected bytes follow the last encoded value")]
     Trailing(usize),
     /// A number, length or case is invalid for its type.
     #[error("the bytes are not a valid {0}")]
     Invalid(&'static str),
     /// The input contains more than [`limit::VALUES_MAX`] values.
-    #[error("more than {} encoded values", limit::VALUES_MAX)]
+    #[error("the input exceeds the limit of {} encoded values", limit::VALUES_MAX)]
     TooMany,
     /// Values are nested deeper than [`limit::VALUE_DEPTH_MAX`].
-    #[error("encoded values nest deeper than {}", limit::VALUE_DEPTH_MAX)]
+    #[error("encoded values are nested more than {} levels deep", limit::VALUE_DEPTH_MAX)]
     TooDeep,
     /// A value does not match its type.
     #[error("the value is not a {0}")]

@@ -4,48 +4,48 @@ use super::CodecError;
 
 /// Reads encoded values from the front of a byte slice.
 pub(crate) struct Reader<'b> {
-    rest: &'b [u8],
+    unread: &'b [u8],
 }
 
 impl<'b> Reader<'b> {
     pub(crate) fn new(bytes: &'b [u8]) -> Self {
-        Self { rest: bytes }
+        Self { unread: bytes }
     }
 
     /// Returns an error if any bytes remain unread.
     pub(crate) fn finish(self) -> Result<(), CodecError> {
-        if self.rest.is_empty() { Ok(()) } else { Err(CodecError::Trailing(self.rest.len())) }
+        if self.unread.is_empty() { Ok(()) } else { Err(CodecError::Trailing(self.unread.len())) }
     }
 
-    /// Returns the number of unread bytes, which is an upper bound on the number of non-empty list elements.
+    /// Returns the number of unread bytes.
     pub(crate) fn remaining(&self) -> usize {
-        self.rest.len()
+        self.unread.len()
     }
 
-    pub(crate) fn byte(&mut self) -> Result<u8, CodecError> {
-        let (&first, rest) = self.rest.split_first().ok_or(CodecError::Truncated)?;
-        self.rest = rest;
+    pub(crate) fn read_byte(&mut self) -> Result<u8, CodecError> {
+        let (&first, rest) = self.unread.split_first().ok_or(CodecError::Truncated)?;
+        self.unread = rest;
         Ok(first)
     }
 
-    pub(crate) fn bytes(&mut self, len: usize) -> Result<&'b [u8], CodecError> {
-        let (taken, rest) = self.rest.split_at_checked(len).ok_or(CodecError::Truncated)?;
-        self.rest = rest;
+    pub(crate) fn read_bytes(&mut self, len: usize) -> Result<&'b [u8], CodecError> {
+        let (taken, rest) = self.unread.split_at_checked(len).ok_or(CodecError::Truncated)?;
+        self.unread = rest;
         Ok(taken)
     }
 
-    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
-        let (taken, rest) = self.rest.split_first_chunk().ok_or(CodecError::Truncated)?;
-        self.rest = rest;
+    pub(crate) fn read_array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
+        let (taken, rest) = self.unread.split_first_chunk().ok_or(CodecError::Truncated)?;
+        self.unread = rest;
         Ok(*taken)
     }
 
     /// Reads an unsigned LEB128 number of at most `bits` bits.
-    pub(crate) fn unsigned(&mut self, bits: u32) -> Result<u64, CodecError> {
+    pub(crate) fn read_unsigned(&mut self, bits: u32) -> Result<u64, CodecError> {
         let mut value = 0_u64;
         let mut shift = 0;
         loop {
-            let byte = self.byte()?;
+            let byte = self.read_byte()?;
             let remaining_bits = bits.saturating_sub(shift);
             if remaining_bits == 0 || (remaining_bits < 7 && byte & 0x7f >= 1 << remaining_bits) {
                 return Err(CodecError::Invalid("number of that size"));
@@ -59,11 +59,11 @@ impl<'b> Reader<'b> {
     }
 
     /// Reads a signed LEB128 number of at most `bits` bits.
-    pub(crate) fn signed(&mut self, bits: u32) -> Result<i64, CodecError> {
+    pub(crate) fn read_signed(&mut self, bits: u32) -> Result<i64, CodecError> {
         let mut value = 0_i128;
         let mut shift = 0;
         loop {
-            let byte = self.byte()?;
+            let byte = self.read_byte()?;
             if shift >= bits {
                 return Err(CodecError::Invalid("number of that size"));
             }
@@ -85,28 +85,29 @@ impl<'b> Reader<'b> {
     }
 
     /// Reads a length or case index.
-    pub(crate) fn length(&mut self) -> Result<usize, CodecError> {
-        usize::try_from(self.unsigned(32)?).map_err(|_| CodecError::Invalid("length"))
+    pub(crate) fn read_length(&mut self) -> Result<usize, CodecError> {
+        usize::try_from(self.read_unsigned(32)?).map_err(|_| CodecError::Invalid("length"))
     }
 
     /// Reads length-prefixed bytes.
-    pub(crate) fn length_prefixed_bytes(&mut self) -> Result<&'b [u8], CodecError> {
-        let len = self.length()?;
-        self.bytes(len)
+    pub(crate) fn read_length_prefixed_bytes(&mut self) -> Result<&'b [u8], CodecError> {
+        let len = self.read_length()?;
+        self.read_bytes(len)
     }
 
-    pub(crate) fn string(&mut self) -> Result<&'b str, CodecError> {
-        std::str::from_utf8(self.length_prefixed_bytes()?).map_err(|_| CodecError::Invalid("UTF-8 string"))
+    pub(crate) fn read_string(&mut self) -> Result<&'b str, CodecError> {
+        std::str::from_utf8(self.read_length_prefixed_bytes()?)
+            .map_err(|_| CodecError::Invalid("UTF-8 string"))
     }
 
-    pub(crate) fn char(&mut self) -> Result<char, CodecError> {
-        let len = match self.rest.first().ok_or(CodecError::Truncated)? {
+    pub(crate) fn read_char(&mut self) -> Result<char, CodecError> {
+        let len = match self.unread.first().ok_or(CodecError::Truncated)? {
             0..=0x7f => 1,
             0xc0..=0xdf => 2,
             0xe0..=0xef => 3,
             _ => 4,
         };
-        let text = std::str::from_utf8(self.bytes(len)?).ok();
+        let text = std::str::from_utf8(self.read_bytes(len)?).ok();
         text.and_then(|text| text.chars().next()).ok_or(CodecError::Invalid("character"))
     }
 }

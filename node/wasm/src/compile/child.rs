@@ -6,21 +6,23 @@
 
 use super::engine;
 use super::request::CompileRequest;
-use crate::component::outline::Outline;
+use crate::component::outline::ComponentOutline;
 use crate::limit;
 use rustix::process::{Resource, Rlimit, Signal, set_parent_process_death_signal, setrlimit};
 use std::io::{self, Read, Write};
 use std::process::ExitCode;
 
-/// The first command-line argument, which makes the executable act as the compiler child process.
+/// The argument that, when passed first on the command line, makes the executable act as the compiler child
+/// process.
 pub const COMPILE_ARGUMENT: &str = "__compile";
 
-/// Maximum number of open files in the child: the three standard streams, plus those that its threads open
-/// for lookups.
-const FILES_MAX: u64 = 32;
-/// Niceness of the child, which gives the node's own work priority.
-const NICE: i32 = 10;
-/// CPU time between `SIGXCPU`, which identifies the cause, and `SIGKILL`.
+/// Maximum number of open files in the compiler child process: the three standard streams, plus the files
+/// that its threads open for lookups.
+const OPEN_FILES_MAX: u64 = 32;
+/// Niceness of the compiler child process. Its lower priority leaves the CPU to the node's own work.
+const COMPILER_NICENESS: i32 = 10;
+/// Extra CPU time between the soft limit and the hard limit of the compiler process. The soft limit raises
+/// `SIGXCPU`, from which the parent can identify the cause, and the hard limit raises `SIGKILL`.
 const CPU_GRACE_SECONDS: u64 = 5;
 
 /// Entry point of the compiler child process.
@@ -29,7 +31,7 @@ const CPU_GRACE_SECONDS: u64 = 5;
 /// or opening files. Reads the resource limits and a component from standard input, and writes machine code
 /// to standard output or an error message to standard error.
 pub fn compile_child_main() -> ExitCode {
-    match compile() {
+    match compile_from_stdin() {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => {
             let _ = writeln!(io::stderr(), "{reason}");
@@ -38,7 +40,7 @@ pub fn compile_child_main() -> ExitCode {
     }
 }
 
-fn compile() -> Result<(), String> {
+fn compile_from_stdin() -> Result<(), String> {
     let mut input = io::stdin().lock();
     apply_resource_limits(CompileRequest::read(&mut input)?)
         .map_err(|e| format!("cannot apply resource limits to the compiler: {e}"))?;
@@ -47,12 +49,12 @@ fn compile() -> Result<(), String> {
     input
         .take(max_bytes + 1)
         .read_to_end(&mut wasm)
-        .map_err(|e| format!("the component cannot be read: {e}"))?;
+        .map_err(|e| format!("cannot read the component: {e}"))?;
     if wasm.len() as u64 > max_bytes {
         return Err(format!("the component exceeds {} MiB", max_bytes >> 20));
     }
-    let concurrent = Outline::parse(&wasm).map_err(|e| e.to_string())?.concurrent;
-    let engine = engine::for_compilation(concurrent).map_err(|e| format!("{e:#}"))?;
+    let concurrent = ComponentOutline::parse(&wasm).map_err(|e| e.to_string())?.needs_concurrency;
+    let engine = engine::create_compilation_engine(concurrent).map_err(|e| format!("{e:#}"))?;
     let code = engine.precompile_component(&wasm).map_err(|e| format!("{e:#}"))?;
     if code.len() as u64 > limit::ARTEFACT_BYTES_MAX {
         return Err(format!("the compiled code exceeds {} MiB", limit::ARTEFACT_BYTES_MAX >> 20));
@@ -64,20 +66,20 @@ fn compile() -> Result<(), String> {
         .map_err(|e| format!("cannot write the compiled code: {e}"))
 }
 
-fn apply_resource_limits(order: CompileRequest) -> rustix::io::Result<()> {
+fn apply_resource_limits(request: CompileRequest) -> rustix::io::Result<()> {
     let fixed_limit = |value| Rlimit { current: Some(value), maximum: Some(value) };
     set_parent_process_death_signal(Some(Signal::KILL))?;
     // If the machine runs out of memory, have the kernel kill this process before the node and its guests.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     // Limit writable memory rather than address space, because each thread reserves far more address space
     // than it uses.
-    setrlimit(Resource::Data, fixed_limit(order.memory_bytes))?;
-    let hard_cpu_limit = order.cpu_seconds.saturating_add(CPU_GRACE_SECONDS);
-    setrlimit(Resource::Cpu, Rlimit { current: Some(order.cpu_seconds), maximum: Some(hard_cpu_limit) })?;
+    setrlimit(Resource::Data, fixed_limit(request.memory_bytes))?;
+    let hard_cpu_limit = request.cpu_seconds.saturating_add(CPU_GRACE_SECONDS);
+    setrlimit(Resource::Cpu, Rlimit { current: Some(request.cpu_seconds), maximum: Some(hard_cpu_limit) })?;
     setrlimit(Resource::Core, fixed_limit(0))?;
     setrlimit(Resource::Fsize, fixed_limit(0))?;
-    setrlimit(Resource::Nofile, fixed_limit(FILES_MAX))?;
+    setrlimit(Resource::Nofile, fixed_limit(OPEN_FILES_MAX))?;
     // Lowering the priority is optional, so ignore errors.
-    let _ = rustix::process::nice(NICE);
+    let _ = rustix::process::nice(COMPILER_NICENESS);
     Ok(())
 }

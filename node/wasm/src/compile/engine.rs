@@ -8,11 +8,13 @@ use std::hash::{Hash, Hasher};
 use std::num::NonZeroUsize;
 use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig};
 
-/// Bytes of linear memory per pool slot that are zeroed in place rather than returned to the kernel.
+/// Number of bytes of an instance's linear memory that are zeroed in place, rather than returned to the
+/// kernel, when its slot in wasmtime's pool is reused.
 const MEMORY_KEEP_RESIDENT_BYTES: usize = 512 * 1024;
 /// Bytes of each table that are zeroed in place rather than returned to the kernel.
 const TABLE_KEEP_RESIDENT_BYTES: usize = 64 * 1024;
-/// Maximum number of pool slots kept warm for components that are not running.
+/// Maximum number of unused slots in wasmtime's instance pool that stay initialized for the component that
+/// last ran in them.
 const UNUSED_WARM_SLOTS_MAX: u32 = 64;
 /// Maximum number of frames in a trap's backtrace.
 const BACKTRACE_FRAMES_MAX: usize = 16;
@@ -26,7 +28,7 @@ fn base_config(concurrent: bool) -> Config {
 }
 
 /// Creates the engine that runs instances.
-pub(crate) fn for_execution(instances: u32, concurrent: bool) -> wasmtime::Result<Engine> {
+pub(crate) fn create_execution_engine(instances: u32, concurrent: bool) -> wasmtime::Result<Engine> {
     // A waiting task keeps its stack while other tasks of the same instance run.
     let stacks = if concurrent { instances * limit::STACKS_PER_CONCURRENT_INSTANCE } else { instances };
     let mut pool = PoolingAllocationConfig::new();
@@ -52,7 +54,7 @@ pub(crate) fn for_execution(instances: u32, concurrent: bool) -> wasmtime::Resul
 
 /// Creates the engine for the compiler child process. It allocates on demand, because a pool's reservation
 /// would not fit in the child's address space.
-pub(crate) fn for_compilation(concurrent: bool) -> wasmtime::Result<Engine> {
+pub(crate) fn create_compilation_engine(concurrent: bool) -> wasmtime::Result<Engine> {
     let mut config = base_config(concurrent);
     config.allocation_strategy(InstanceAllocationStrategy::OnDemand);
     Engine::new(&config)
@@ -61,8 +63,8 @@ pub(crate) fn for_compilation(concurrent: bool) -> wasmtime::Result<Engine> {
 /// Returns a hash of everything that compiled code must match to be loaded by `engine`: the wasmtime version,
 /// compiler settings and CPU features.
 pub(crate) fn compatibility_hash(engine: &Engine) -> [u8; 32] {
-    struct Blake3(blake3::Hasher);
-    impl Hasher for Blake3 {
+    struct Blake3Hasher(blake3::Hasher);
+    impl Hasher for Blake3Hasher {
         fn write(&mut self, bytes: &[u8]) {
             self.0.update(bytes);
         }
@@ -70,7 +72,7 @@ pub(crate) fn compatibility_hash(engine: &Engine) -> [u8; 32] {
             0
         }
     }
-    let mut hasher = Blake3(blake3::Hasher::new());
+    let mut hasher = Blake3Hasher(blake3::Hasher::new());
     engine.precompile_compatibility_hash().hash(&mut hasher);
     std::env::consts::ARCH.hash(&mut hasher);
     *hasher.0.finalize().as_bytes()

@@ -1,6 +1,6 @@
 //! The result of loading a component.
 
-use crate::component::outline::Outline;
+use crate::component::outline::ComponentOutline;
 use crate::files::PackedAssets;
 use orbweave_model::Hash;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use wasmtime::component::Component;
 #[derive(Clone)]
 pub struct Loaded {
     pub(crate) component: Component,
-    pub(crate) name: String,
-    pub(crate) outline: Arc<Outline>,
+    pub(crate) release_name: String,
+    pub(crate) outline: Arc<ComponentOutline>,
     pub(crate) assets: Option<PackedAssets>,
     pub(crate) hash: Hash,
     pub(crate) from_cache: bool,

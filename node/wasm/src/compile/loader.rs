@@ -1,8 +1,8 @@
 //! Loads a component's machine code from the cache, waits for a compilation in progress on this machine, or
 //! compiles the component.
 
-use super::parent::compile;
-use crate::cache::{Cache, CacheDirs, CompileLock, LockAttempt, WaitOutcome};
+use super::parent::compile_in_child_process;
+use crate::cache::{CacheDirs, CompilationCache, CompileLock, LockAttempt, LockWaitOutcome};
 use crate::config::RuntimeConfig;
 use crate::error::LoadError;
 use crate::limit;
@@ -12,9 +12,9 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Loads machine code for one runtime, from the cache or by compiling.
-pub(crate) struct Loader {
+pub(crate) struct CodeLoader {
     config: RuntimeConfig,
-    store: Arc<CacheDirs>,
+    cache_dirs: Arc<CacheDirs>,
     compile_permits: Semaphore,
 }
 
@@ -23,29 +23,29 @@ pub(crate) struct Loader {
 pub(crate) struct LoadRequest<'a> {
     /// Cache key of the machine code: a hash of the component and everything else that the code depends on.
     pub key: Hash,
-    pub component: Hash,
+    pub component_hash: Hash,
     pub wasm: &'a [u8],
 }
 
-impl Loader {
-    pub(crate) fn store(&self) -> &CacheDirs {
-        &self.store
+impl CodeLoader {
+    pub(crate) fn cache_dirs(&self) -> &CacheDirs {
+        &self.cache_dirs
     }
 
     pub(crate) fn new(config: RuntimeConfig, store: CacheDirs) -> Self {
-        Self { config, store: Arc::new(store), compile_permits: Semaphore::new(limit::COMPILES_MAX) }
+        Self { config, cache_dirs: Arc::new(store), compile_permits: Semaphore::new(limit::COMPILES_MAX) }
     }
 
-    /// Passes the component's machine code to `open`. Returns the result, and whether the code came from the
-    /// cache.
+    /// Gets the component's machine code from the cache or by compiling it, and passes the code to `open`.
+    /// Returns the result of `open`, and whether the code came from the cache.
     pub(crate) async fn load<T: Send + 'static>(
         &self,
         request: LoadRequest<'_>,
         open: impl Fn(&[u8]) -> wasmtime::Result<T> + Clone + Send + 'static,
     ) -> Result<(T, bool), LoadError> {
-        let LoadRequest { key, component, .. } = request;
-        self.store.record_key(component, key);
-        let store = Arc::clone(&self.store);
+        let LoadRequest { key, component_hash: component, .. } = request;
+        self.cache_dirs.record_key(component, key);
+        let store = Arc::clone(&self.cache_dirs);
         let cache = run_blocking(component, move || store.open()).await?;
         let failed = |why: String| LoadError::Compiler { component, why };
         let mut should_wait = true;
@@ -62,11 +62,13 @@ impl Loader {
                 Some(Ok(LockAttempt::Contended(other))) => {
                     drop(permit);
                     match other.wait().await {
-                        WaitOutcome::Released(note) => match decode_failure(&note, component, &self.config) {
-                            Some(error) => return Err(error),
-                            None => continue,
-                        },
-                        WaitOutcome::Stalled => {
+                        LockWaitOutcome::Released(note) => {
+                            match decode_failure_note(&note, component, &self.config) {
+                                Some(error) => return Err(error),
+                                None => continue,
+                            }
+                        }
+                        LockWaitOutcome::Stalled => {
                             should_wait = false;
                             continue;
                         }
@@ -81,8 +83,8 @@ impl Loader {
             }
             let compiled =
                 compile_lock.run_with_heartbeat(self.compile_and_cache(cache, request, open)).await;
-            if let Some(note) = compiled.as_ref().err().and_then(encode_failure) {
-                compile_lock.fail(&note);
+            if let Some(note) = compiled.as_ref().err().and_then(encode_failure_note) {
+                compile_lock.release_with_failure(&note);
             }
             return compiled.map(|compiled| (compiled, false));
         }
@@ -90,12 +92,12 @@ impl Loader {
 
     async fn compile_and_cache<T: Send + 'static>(
         &self,
-        cache: Option<Cache>,
+        cache: Option<CompilationCache>,
         request: LoadRequest<'_>,
         open: impl Fn(&[u8]) -> wasmtime::Result<T> + Send + 'static,
     ) -> Result<T, LoadError> {
-        let LoadRequest { key, component, wasm } = request;
-        let code = compile(&self.config, component, wasm).await?;
+        let LoadRequest { key, component_hash: component, wasm } = request;
+        let code = compile_in_child_process(&self.config, component, wasm).await?;
         let compiled = run_blocking(component, move || {
             if let Some(Err(error)) = cache.map(|cache| cache.put(&key, &code)) {
                 tracing::warn!(%error, "cannot cache a compiled component; it will be compiled again");
@@ -108,13 +110,13 @@ impl Loader {
 }
 
 async fn load_cached<T: Send + 'static>(
-    cache: Option<&Cache>,
+    cache: Option<&CompilationCache>,
     request: LoadRequest<'_>,
     open: &(impl Fn(&[u8]) -> wasmtime::Result<T> + Clone + Send + 'static),
 ) -> Result<Option<T>, LoadError> {
     let Some(cache) = cache.cloned() else { return Ok(None) };
     let (key, open) = (request.key, open.clone());
-    run_blocking(request.component, move || {
+    run_blocking(request.component_hash, move || {
         open(&cache.get(&key)?)
             .inspect_err(|error| tracing::warn!(%error, "cached code is incompatible with this engine"))
             .ok()
@@ -122,9 +124,9 @@ async fn load_cached<T: Send + 'static>(
     .await
 }
 
-/// Encodes an error for other processes that wait for the same component. Returns `None` if the error might
-/// not apply to them.
-fn encode_failure(error: &LoadError) -> Option<String> {
+/// Encodes a compile error as the failure note for other processes that wait for the same component. Returns
+/// `None` if the error might not apply to those processes.
+fn encode_failure_note(error: &LoadError) -> Option<String> {
     match error {
         LoadError::Invalid { why, .. } => Some(format!("invalid {why}")),
         LoadError::TooSlow { limit, .. } => Some(format!("time {}", limit.as_millis())),
@@ -136,7 +138,7 @@ fn encode_failure(error: &LoadError) -> Option<String> {
 
 /// Decodes another process's compile failure. Returns `None` if this runtime has higher compiler limits and
 /// might succeed.
-fn decode_failure(failure: &str, component: Hash, config: &RuntimeConfig) -> Option<LoadError> {
+fn decode_failure_note(failure: &str, component: Hash, config: &RuntimeConfig) -> Option<LoadError> {
     let (kind, value) = failure.split_once(' ').unwrap_or((failure, ""));
     match kind {
         "invalid" => Some(LoadError::Invalid { component, why: value.to_owned() }),
@@ -183,10 +185,13 @@ mod tests {
             LoadError::TooSlow { component, limit: Duration::from_secs(10) },
             LoadError::TooMuchMemory { component, limit_bytes: 200 },
         ] {
-            assert_eq!(decode_failure(&encode_failure(&error).unwrap(), component, &config), Some(error));
+            assert_eq!(
+                decode_failure_note(&encode_failure_note(&error).unwrap(), component, &config),
+                Some(error)
+            );
         }
         for less in ["time 9999", "memory 99", "time", "", "what"] {
-            assert_eq!(decode_failure(less, component, &config), None, "{less}");
+            assert_eq!(decode_failure_note(less, component, &config), None, "{less}");
         }
     }
 }

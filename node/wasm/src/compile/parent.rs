@@ -17,7 +17,7 @@ const SIGKILL: i32 = 9;
 const SIGXCPU: i32 = 24;
 
 /// Compiles a component to machine code in a child process, within the configured limits.
-pub(crate) async fn compile(
+pub(crate) async fn compile_in_child_process(
     config: &RuntimeConfig,
     component: Hash,
     wasm: &[u8],
@@ -35,14 +35,15 @@ pub(crate) async fn compile(
         .map_err(|e| failed(format!("{} cannot be started: {e}", config.compiler.display())))?;
     let Some(pid) = child.id() else { return Err(failed("the process has no ID".into())) };
     let result = tokio::select! {
-        result = communicate(&mut child, config, wasm) => result,
+        result = communicate_with_compiler(&mut child, config, wasm) => result,
         () = progress::wait_for_stall(pid) => {
             let _ = child.kill().await;
             let why = format!("the process used no CPU time for {} s and was killed", progress::IDLE_POLLS_MAX);
             return Err(failed(why));
         }
     };
-    let CompilerOutput { code, stderr: complaint, status } = result.map_err(|e| failed(e.to_string()))?;
+    let CompilerOutput { machine_code: code, stderr: complaint, status } =
+        result.map_err(|e| failed(e.to_string()))?;
     if code.len() as u64 > limit::ARTEFACT_BYTES_MAX {
         return Err(LoadError::TooLarge { component });
     }
@@ -53,12 +54,12 @@ pub(crate) async fn compile(
 }
 
 struct CompilerOutput {
-    code: Vec<u8>,
+    machine_code: Vec<u8>,
     stderr: String,
     status: ExitStatus,
 }
 
-async fn communicate(
+async fn communicate_with_compiler(
     child: &mut Child,
     config: &RuntimeConfig,
     wasm: &[u8],
@@ -90,7 +91,11 @@ async fn communicate(
         child.kill().await?;
     }
     let status = child.wait().await?;
-    Ok(CompilerOutput { code, stderr: String::from_utf8_lossy(&complaint).trim().to_owned(), status })
+    Ok(CompilerOutput {
+        machine_code: code,
+        stderr: String::from_utf8_lossy(&complaint).trim().to_owned(),
+        status,
+    })
 }
 
 /// Reads a pipe to its end, or to one byte past `bytes_max`.
@@ -102,20 +107,16 @@ async fn read_limited(pipe: Option<impl AsyncRead + Unpin>, bytes_max: u64) -> s
     Ok(bytes)
 }
 
-fn classify_failure(
-    config: &RuntimeConfig,
-    component: Hash,
-    status: ExitStatus,
-    complaint: &str,
-) -> LoadError {
-    let why = truncate_text(complaint, limit::TRAP_TEXT_BYTES_MAX);
+fn classify_failure(config: &RuntimeConfig, component: Hash, status: ExitStatus, stderr: &str) -> LoadError {
+    let why = truncate_text(stderr, limit::TRAP_TEXT_BYTES_MAX);
     let is_out_of_memory = ["memory allocation of", "out of memory", "os error 12", "Cannot allocate memory"]
         .iter()
-        .any(|sign| complaint.contains(sign));
+        .any(|sign| stderr.contains(sign));
     match status.signal() {
-        Some(SIGABRT) if complaint.contains("overflowed its stack") => {
-            LoadError::Invalid { component, why: "it is nested too deeply for the compiler's stack".into() }
-        }
+        Some(SIGABRT) if stderr.contains("overflowed its stack") => LoadError::Invalid {
+            component,
+            why: "the component is nested too deeply for the compiler's stack".into(),
+        },
         Some(SIGXCPU) => LoadError::TooSlow { component, limit: config.compile_time },
         // A failed allocation aborts the process.
         Some(SIGABRT) | None if is_out_of_memory => {

@@ -9,35 +9,36 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// polls instead of time means that a machine suspension, which stops both processes, counts only once.
 pub(crate) const IDLE_POLLS_MAX: u32 = 120;
 
-/// Waits until the process hangs.
+/// Returns once the process `pid` has used no CPU time for `IDLE_POLLS_MAX` consecutive polls, and is
+/// therefore considered hung.
 pub(crate) async fn wait_for_stall(pid: u32) {
-    let mut progress = Progress::default();
+    let mut progress = CpuProgress::default();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if progress.check_stalled(cpu_ticks(pid)) {
+        if progress.check_stalled(read_cpu_ticks(pid)) {
             return;
         }
     }
 }
 
 #[derive(Default)]
-struct Progress {
-    cpu_ticks: Option<u64>,
+struct CpuProgress {
+    last_cpu_ticks: Option<u64>,
     idle_polls: u32,
 }
 
-impl Progress {
+impl CpuProgress {
     fn check_stalled(&mut self, cpu_ticks: Option<u64>) -> bool {
-        self.idle_polls = if cpu_ticks == self.cpu_ticks { self.idle_polls + 1 } else { 0 };
-        self.cpu_ticks = cpu_ticks;
+        self.idle_polls = if cpu_ticks == self.last_cpu_ticks { self.idle_polls + 1 } else { 0 };
+        self.last_cpu_ticks = cpu_ticks;
         self.idle_polls >= IDLE_POLLS_MAX
     }
 }
 
 /// Returns the CPU time of all threads of a process, in clock ticks (proc_pid_stat(5)).
-fn cpu_ticks(pid: u32) -> Option<u64> {
-    /// Index of `utime` (field 14) among the fields after the name, which start at field 3. `stime` follows
-    /// it.
+fn read_cpu_ticks(pid: u32) -> Option<u64> {
+    /// Index of `utime` (field 14 of `/proc/PID/stat`) among the fields that follow the process name, which
+    /// start at field 3. `stime` is the next field.
     const UTIME_INDEX: usize = 14 - 3;
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The name may itself contain spaces and parentheses.
@@ -52,7 +53,7 @@ mod tests {
 
     #[test]
     fn only_consecutive_idle_polls_count_as_a_stall() {
-        let mut progress = Progress::default();
+        let mut progress = CpuProgress::default();
         // One tick of ten milliseconds in two minutes is progress.
         for ticks in 1..=3 {
             assert!((0..IDLE_POLLS_MAX).all(|_| !progress.check_stalled(Some(ticks))), "{ticks}");
@@ -63,8 +64,8 @@ mod tests {
     #[test]
     fn processor_time_grows_while_a_process_computes() {
         let pid = std::process::id();
-        let before = cpu_ticks(pid).unwrap();
-        while cpu_ticks(pid).unwrap() < before + 5 {}
-        assert_eq!(cpu_ticks(0), None);
+        let before = read_cpu_ticks(pid).unwrap();
+        while read_cpu_ticks(pid).unwrap() < before + 5 {}
+        assert_eq!(read_cpu_ticks(0), None);
     }
 }

@@ -4,10 +4,10 @@ use std::io::{BufRead, Read};
 use std::str::FromStr;
 
 /// Maximum length of the request line.
-const LINE_BYTES_MAX: u64 = 1_024;
+const REQUEST_LINE_BYTES_MAX: u64 = 1_024;
 
-/// Limits for compiling one component. Fields are encoded by name, so adding one takes only a line each in
-/// `to_line` and `read`.
+/// The resource limits that the compiler child process applies while it compiles one component. Fields are
+/// encoded by name, so a new field needs only one more line in `to_line` and in `read`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CompileRequest {
     /// Memory limit of the child process.
@@ -27,14 +27,14 @@ impl CompileRequest {
     pub fn read(input: &mut impl BufRead) -> Result<Self, String> {
         let mut line = String::new();
         input
-            .take(LINE_BYTES_MAX)
+            .take(REQUEST_LINE_BYTES_MAX)
             .read_line(&mut line)
             .map_err(|e| format!("cannot read the compile request: {e}"))?;
-        Ok(Self { memory_bytes: field(&line, "memory")?, cpu_seconds: field(&line, "cpu")? })
+        Ok(Self { memory_bytes: parse_field(&line, "memory")?, cpu_seconds: parse_field(&line, "cpu")? })
     }
 }
 
-fn field<T: FromStr>(line: &str, name: &str) -> Result<T, String> {
+fn parse_field<T: FromStr>(line: &str, name: &str) -> Result<T, String> {
     let mut fields = line.split_ascii_whitespace().filter_map(|field| field.split_once('='));
     fields
         .find_map(|(key, value)| (key == name).then(|| value.parse().ok())?)

@@ -8,18 +8,18 @@ use wasmtime::component::types::{ComponentFunc, ComponentItem};
 use wasmtime::component::{Component, ComponentExportIndex, Type};
 
 /// The exports that make a component an HTTP service.
-const HTTP_HANDLERS: [(&str, WasiVersion); 2] =
+const HTTP_HANDLER_EXPORTS: [(&str, WasiVersion); 2] =
     [("wasi:http/incoming-handler@0.2.", WasiVersion::P2), ("wasi:http/handler@0.3.", WasiVersion::P3)];
 /// The exports that make a component a program.
-const PROGRAMS: [(&str, WasiVersion); 2] =
+const PROGRAM_EXPORTS: [(&str, WasiVersion); 2] =
     [("wasi:cli/run@0.2.", WasiVersion::P2), ("wasi:cli/run@0.3.", WasiVersion::P3)];
 /// The exports that make a component a message handler.
-const MESSAGE_HANDLERS: [(&str, WasiVersion); 2] = [
+const MESSAGE_HANDLER_EXPORTS: [(&str, WasiVersion); 2] = [
     ("wasmcloud:messaging/handler@0.2.", WasiVersion::P2),
     ("wasmcloud:messaging/handler@0.3.", WasiVersion::P3),
 ];
 /// Maximum number of function names suggested in an error.
-const SUGGESTIONS_MAX: usize = 20;
+const SUGGESTED_FUNCTIONS_MAX: usize = 20;
 
 /// A WASI version series.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,17 +32,17 @@ pub(crate) enum WasiVersion {
 
 /// Returns whether a component with this export handles HTTP requests.
 pub fn is_http_handler(export: &str) -> bool {
-    export_version(export, HTTP_HANDLERS).is_some()
+    export_version(export, HTTP_HANDLER_EXPORTS).is_some()
 }
 
 /// Returns whether a component with this export is a program that runs to completion.
 pub fn is_program(export: &str) -> bool {
-    export_version(export, PROGRAMS).is_some()
+    export_version(export, PROGRAM_EXPORTS).is_some()
 }
 
 /// Returns whether a component with this export receives messages.
 pub fn is_message_handler(export: &str) -> bool {
-    export_version(export, MESSAGE_HANDLERS).is_some()
+    export_version(export, MESSAGE_HANDLER_EXPORTS).is_some()
 }
 
 /// Description of a service's exports.
@@ -85,8 +85,8 @@ impl std::fmt::Display for FunctionInfo {
 pub struct FunctionId(pub u32);
 
 /// The export index and types needed to call a function.
-pub(crate) struct Function {
-    pub(crate) index: ComponentExportIndex,
+pub(crate) struct ExportedFunction {
+    pub(crate) export_index: ComponentExportIndex,
     pub(crate) params: Vec<(String, Type)>,
     pub(crate) results: Vec<Type>,
     pub(crate) signature_kind: SignatureKind,
@@ -108,12 +108,12 @@ pub(crate) enum SignatureKind {
 pub(crate) struct ExportTable {
     pub(crate) exports: Exports,
     /// WASI version of the HTTP handler, if the component exports one.
-    pub(crate) http: Option<WasiVersion>,
+    pub(crate) http_version: Option<WasiVersion>,
     /// WASI version of the program entry point, if the component exports one.
-    pub(crate) program: Option<WasiVersion>,
+    pub(crate) program_version: Option<WasiVersion>,
     /// WASI version of the message handler, if the component exports one.
-    pub(crate) messages: Option<WasiVersion>,
-    functions: Vec<Function>,
+    pub(crate) messaging_version: Option<WasiVersion>,
+    functions: Vec<ExportedFunction>,
     /// Maps every accepted spelling of a name to the IDs of the matching functions.
     ids_by_name: BTreeMap<String, Vec<u32>>,
 }
@@ -123,14 +123,16 @@ impl ExportTable {
         let mut found = Vec::new();
         let (mut http, mut program, mut messages) = (None, None, None);
         for (name, item) in component.component_type().exports(engine) {
-            messages = messages.max(export_version(name, MESSAGE_HANDLERS));
+            messages = messages.max(export_version(name, MESSAGE_HANDLER_EXPORTS));
             match item.ty {
                 ComponentItem::ComponentFunc(ty) => found.push((None, name.to_owned(), ty)),
-                ComponentItem::ComponentInstance(_) if export_version(name, HTTP_HANDLERS).is_some() => {
-                    http = http.max(export_version(name, HTTP_HANDLERS));
+                ComponentItem::ComponentInstance(_)
+                    if export_version(name, HTTP_HANDLER_EXPORTS).is_some() =>
+                {
+                    http = http.max(export_version(name, HTTP_HANDLER_EXPORTS));
                 }
-                ComponentItem::ComponentInstance(_) if export_version(name, PROGRAMS).is_some() => {
-                    program = program.max(export_version(name, PROGRAMS));
+                ComponentItem::ComponentInstance(_) if export_version(name, PROGRAM_EXPORTS).is_some() => {
+                    program = program.max(export_version(name, PROGRAM_EXPORTS));
                 }
                 ComponentItem::ComponentInstance(instance) => {
                     for (func, item) in instance.exports(engine) {
@@ -145,9 +147,9 @@ impl ExportTable {
         found.sort_by(|a, b| (&a.0, &a.1).cmp(&(&b.0, &b.1)));
         let mut table = Self {
             exports: Exports { http: http.is_some(), program: program.is_some(), functions: Vec::new() },
-            http,
-            program,
-            messages,
+            http_version: http,
+            program_version: program,
+            messaging_version: messages,
             functions: Vec::new(),
             ids_by_name: BTreeMap::new(),
         };
@@ -172,8 +174,8 @@ impl ExportTable {
     ) {
         let params: Vec<(String, Type)> = ty.params().map(|(name, ty)| (name.to_owned(), ty)).collect();
         let results: Vec<Type> = ty.results().collect();
-        let callable = params.iter().map(|p| &p.1).chain(&results).all(wit::is_plain);
-        let names = spellings(interface, func);
+        let callable = params.iter().map(|p| &p.1).chain(&results).all(wit::is_serializable);
+        let names = function_name_spellings(interface, func);
         let id = u32::try_from(self.functions.len()).unwrap_or(u32::MAX);
         self.exports.functions.push(FunctionInfo {
             name: names[0].clone(),
@@ -185,7 +187,7 @@ impl ExportTable {
             self.ids_by_name.entry(name).or_default().push(id);
         }
         let shape = SignatureKind::from_types(&params, &results);
-        self.functions.push(Function { index, params, results, signature_kind: shape });
+        self.functions.push(ExportedFunction { export_index: index, params, results, signature_kind: shape });
     }
 
     /// Finds a function by any of its names.
@@ -216,18 +218,21 @@ impl ExportTable {
             .functions
             .iter()
             .filter(|f| f.callable)
-            .take(SUGGESTIONS_MAX)
+            .take(SUGGESTED_FUNCTIONS_MAX)
             .map(|f| f.name.as_str())
             .collect();
         let shown: String = name.chars().take(120).collect();
         match (suggestions.is_empty(), self.exports.http) {
             (true, true) => format!("no function {shown:?}: this component only handles HTTP requests"),
-            (true, false) => format!("no function {shown:?}: this component exports none"),
+            (true, false) => format!("no function {shown:?}: this component exports no callable functions"),
             (false, _) => format!("no function {shown:?}; available functions: {}", suggestions.join(", ")),
         }
     }
 
-    pub(crate) fn get(&self, id: FunctionId) -> Result<(&FunctionInfo, &Function), CallError> {
+    pub(crate) fn get_callable(
+        &self,
+        id: FunctionId,
+    ) -> Result<(&FunctionInfo, &ExportedFunction), CallError> {
         let index = id.0 as usize;
         match (self.exports.functions.get(index), self.functions.get(index)) {
             (Some(info), Some(function)) if info.callable => Ok((info, function)),
@@ -236,13 +241,13 @@ impl ExportTable {
     }
 }
 
-/// Returns the WASI version of the entry whose name is a prefix of `export`, if any.
+/// Returns the WASI version of `export` if it starts with one of the export name prefixes in `entries`.
 fn export_version(export: &str, entries: [(&str, WasiVersion); 2]) -> Option<WasiVersion> {
     entries.iter().find(|(name, _)| export.starts_with(name)).map(|(_, version)| *version)
 }
 
 /// Returns all accepted spellings of a function's name, with the full name first.
-fn spellings(interface: Option<&str>, func: &str) -> Vec<String> {
+fn function_name_spellings(interface: Option<&str>, func: &str) -> Vec<String> {
     let Some(interface) = interface else { return vec![func.to_owned()] };
     let unversioned = interface.split('@').next().unwrap_or(interface);
     let short = unversioned.rsplit('/').next().unwrap_or(unversioned);

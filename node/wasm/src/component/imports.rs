@@ -1,30 +1,30 @@
 //! Lists the imports that the host provides, and explains how to satisfy the others.
 
 use super::interfaces::{blobstore, config, keyvalue, logging, messaging};
-use super::outline::{Import, ImportKind, ImportsError, Outline};
+use super::outline::{ComponentOutline, Import, ImportKind, ImportsError};
 use crate::error::truncate_text;
 use std::fmt;
 
-/// Interfaces that the host provides in all patch versions of one release series.
+/// A set of interfaces that the host provides in every patch version of one WASI release series, such as 0.2.
 pub(crate) struct VersionSeries {
     /// Version prefix, which is followed by the patch number.
-    pub prefix: &'static str,
+    pub version_prefix: &'static str,
     /// Name of the series, for display.
-    pub versions: &'static str,
+    pub display_name: &'static str,
     /// Whether the interfaces require an engine with concurrent tasks.
-    pub concurrent: bool,
+    pub needs_concurrency: bool,
     /// Interface names, without a version.
     pub interfaces: &'static [&'static str],
 }
 
-/// Interfaces that every component may import, because guests' standard libraries need them. Unless the
-/// manifest grants files, there are no preopened directories and nothing can be opened. Addresses and
-/// requests that it does not grant are denied.
+/// The WASI interfaces that every component may import, because guests' standard libraries need them.
+/// Importing them grants no access: a guest can use only the files, network addresses and HTTP destinations
+/// that its manifest grants.
 pub(crate) const PROVIDED_SERIES: [VersionSeries; 2] = [
     VersionSeries {
-        prefix: "0.2.",
-        versions: "0.2",
-        concurrent: false,
+        version_prefix: "0.2.",
+        display_name: "0.2",
+        needs_concurrency: false,
         interfaces: &[
             "wasi:cli/environment",
             "wasi:cli/exit",
@@ -58,9 +58,9 @@ pub(crate) const PROVIDED_SERIES: [VersionSeries; 2] = [
         ],
     },
     VersionSeries {
-        prefix: "0.3.",
-        versions: "0.3",
-        concurrent: true,
+        version_prefix: "0.3.",
+        display_name: "0.3",
+        needs_concurrency: true,
         interfaces: &[
             "wasi:cli/environment",
             "wasi:cli/exit",
@@ -94,40 +94,44 @@ struct PinnedInterfaces {
     interfaces: &'static [&'static str],
     versions: &'static [&'static str],
     /// The capability that the manifest must grant to use these interfaces.
-    requires: Option<Lacking>,
+    required_capability: Option<Lacking>,
 }
 
 static PINNED_INTERFACES: [PinnedInterfaces; 6] = [
-    PinnedInterfaces { interfaces: &[logging::INTERFACE], versions: &[logging::VERSION], requires: None },
     PinnedInterfaces {
-        interfaces: &[config::INTERFACE],
-        versions: config::VERSIONS,
-        requires: Some(Lacking::Config),
+        interfaces: &[logging::LOGGING_INTERFACE],
+        versions: &[logging::LOGGING_VERSION],
+        required_capability: None,
     },
     PinnedInterfaces {
-        interfaces: keyvalue::INTERFACES,
-        versions: keyvalue::VERSIONS,
-        requires: Some(Lacking::Data),
+        interfaces: &[config::CONFIG_INTERFACE],
+        versions: config::CONFIG_VERSIONS,
+        required_capability: Some(Lacking::Config),
     },
     PinnedInterfaces {
-        interfaces: blobstore::INTERFACES,
-        versions: blobstore::VERSIONS,
-        requires: Some(Lacking::Containers),
+        interfaces: keyvalue::KEYVALUE_INTERFACES,
+        versions: keyvalue::KEYVALUE_VERSIONS,
+        required_capability: Some(Lacking::Data),
     },
     PinnedInterfaces {
-        interfaces: &[messaging::CONSUMER.0],
-        versions: messaging::CONSUMER.1,
-        requires: Some(Lacking::Topics),
+        interfaces: blobstore::BLOBSTORE_INTERFACES,
+        versions: blobstore::BLOBSTORE_VERSIONS,
+        required_capability: Some(Lacking::Containers),
     },
     PinnedInterfaces {
-        interfaces: &[messaging::MESSAGES.0],
-        versions: messaging::MESSAGES.1,
-        requires: Some(Lacking::Topics),
+        interfaces: &[messaging::CONSUMER_INTERFACE.0],
+        versions: messaging::CONSUMER_INTERFACE.1,
+        required_capability: Some(Lacking::Topics),
+    },
+    PinnedInterfaces {
+        interfaces: &[messaging::MESH_MESSAGES_INTERFACE.0],
+        versions: messaging::MESH_MESSAGES_INTERFACE.1,
+        required_capability: Some(Lacking::Topics),
     },
 ];
 
 /// Maximum length of an import name in an error message.
-const NAME_BYTES_MAX: usize = 200;
+const IMPORT_NAME_BYTES_MAX: usize = 200;
 
 /// An import that nodes do not provide by default. Its `Display` output names the import and explains the
 /// fix.
@@ -139,26 +143,26 @@ pub struct UnmetImport {
     pub lacks: Lacking,
 }
 
-/// The requirement that an unmet import is missing.
+/// The thing that is missing for an import to be satisfied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Lacking {
-    /// A link to a workload that exports the interface.
+    /// The import needs a link to a workload that exports the interface.
     Link,
-    /// A key-value store, or the slot store of exclusive work.
+    /// The import needs a key-value store, or the slot store of exclusive work.
     Data,
-    /// Object containers.
+    /// The import needs an object container in the manifest.
     Containers,
-    /// Configuration values.
+    /// The import needs configuration values in the manifest.
     Config,
-    /// Topics to publish or subscribe to.
+    /// The import needs a topic in the manifest to publish or subscribe to.
     Topics,
-    /// A supported version. Contains the versions that nodes support.
+    /// The import's version is not supported. Contains the versions that nodes support.
     Version(String),
-    /// A host implementation. Nodes do not provide the interface, and it cannot be linked because it passes
-    /// resources or streams.
+    /// The import needs an implementation in the host. Nodes do not provide the interface, and it cannot be
+    /// linked to another workload because it passes resources or streams.
     Host,
-    /// An enclosing interface, which is required for linking.
+    /// The import is not part of an interface, and only interfaces can be linked.
     Interface,
 }
 
@@ -168,14 +172,14 @@ pub enum Lacking {
 ///
 /// Use [`UnmetImport::is_answered`] to check whether a manifest satisfies an import.
 pub fn unmet_imports(component: &[u8]) -> Result<Vec<UnmetImport>, ImportsError> {
-    Ok(Outline::parse(component)?.imports.iter().filter_map(UnmetImport::from_import).collect())
+    Ok(ComponentOutline::parse(component)?.imports.iter().filter_map(UnmetImport::from_import).collect())
 }
 
 /// Returns whether this import requires an engine with concurrent tasks.
 pub(crate) fn needs_concurrency(import: &str) -> bool {
     let Some((interface, version)) = import.split_once('@') else { return false };
     let mut series =
-        PROVIDED_SERIES.iter().filter(|series| series.concurrent && series.contains_version(version));
+        PROVIDED_SERIES.iter().filter(|series| series.needs_concurrency && series.contains_version(version));
     series.any(|series| series.interfaces.contains(&interface))
 }
 
@@ -188,24 +192,25 @@ impl UnmetImport {
             return None;
         } else if let Some(exact) = exact {
             if exact.versions.contains(&version) {
-                exact.requires.clone()?
+                exact.required_capability.clone()?
             } else {
                 Lacking::Version(exact.versions.join(" and "))
             }
         } else if series().next().is_some() {
-            Lacking::Version(series().map(|series| series.versions).collect::<Vec<_>>().join(" and "))
+            Lacking::Version(series().map(|series| series.display_name).collect::<Vec<_>>().join(" and "))
         } else {
             match import.kind {
-                ImportKind::Plain => Lacking::Link,
-                ImportKind::Local => Lacking::Host,
-                ImportKind::Bare => Lacking::Interface,
+                ImportKind::PlainInterface => Lacking::Link,
+                ImportKind::InterfaceWithHandles => Lacking::Host,
+                ImportKind::OutsideInterface => Lacking::Interface,
             }
         };
         Some(Self { name: import.name.clone(), lacks })
     }
 
-    /// Returns whether a deployment satisfies this import, either through one of `links` (with or without a
-    /// version) or because it is exclusive work, which has a slot store.
+    /// Returns whether a deployment satisfies this import. It does if one of `links` names the import (with
+    /// or without a version), or if the import needs a key-value store and the workload is `exclusive`, which
+    /// gives it a slot store.
     pub fn is_answered<'l>(&self, links: impl IntoIterator<Item = &'l str>, exclusive: bool) -> bool {
         let unversioned = self.name.split('@').next();
         (exclusive && self.lacks == Lacking::Data)
@@ -216,16 +221,16 @@ impl UnmetImport {
 impl VersionSeries {
     /// Returns whether `version` is a release in this series. Drafts do not match.
     fn contains_version(&self, version: &str) -> bool {
-        let patch = version.strip_prefix(self.prefix);
+        let patch = version.strip_prefix(self.version_prefix);
         patch.is_some_and(|patch| !patch.is_empty() && patch.bytes().all(|b| b.is_ascii_digit()))
     }
 }
 
 impl fmt::Display for UnmetImport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (", truncate_text(&self.name, NAME_BYTES_MAX))?;
+        write!(f, "{} (", truncate_text(&self.name, IMPORT_NAME_BYTES_MAX))?;
         match &self.lacks {
-            Lacking::Link => write!(f, "nothing is linked to it: see `links` in the manifest")?,
+            Lacking::Link => write!(f, "no workload is linked to this import: see `links` in the manifest")?,
             Lacking::Data => write!(
                 f,
                 "the manifest names no store: add `uses: {{ keyvalue: {{ default: memory }} }}`, or make \
@@ -249,10 +254,12 @@ impl fmt::Display for UnmetImport {
             }
             Lacking::Host => write!(
                 f,
-                "nodes do not provide it, and links cannot carry its resources or streams: compose the \
-                 component with one that exports it, for example with `wac plug`"
+                "nodes do not provide this interface, and links cannot carry its resources or streams: \
+                 compose the component with one that exports the interface, for example with `wac plug`"
             )?,
-            Lacking::Interface => write!(f, "it is not part of an interface: only interfaces can be linked")?,
+            Lacking::Interface => {
+                write!(f, "this import is not part of an interface: only interfaces can be linked")?
+            }
         }
         write!(f, ")")
     }
@@ -263,7 +270,7 @@ pub(crate) fn format_provided_packages() -> String {
     let series = PROVIDED_SERIES.iter().map(|series| {
         let mut packages: Vec<_> = series.interfaces.iter().filter_map(|i| i.split('/').next()).collect();
         packages.dedup();
-        format!("{} (version {})", packages.join(", "), series.versions)
+        format!("{} (version {})", packages.join(", "), series.display_name)
     });
     series.collect::<Vec<_>>().join(" and ")
 }

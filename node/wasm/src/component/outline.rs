@@ -19,12 +19,12 @@ const TYPE_DEPTH_MAX: u32 = 100;
 
 /// A summary of a component that is available before compilation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Outline {
+pub(crate) struct ComponentOutline {
     /// The component's imports, except type-only imports, which need no implementation.
     pub imports: Vec<Import>,
     /// Whether the component has async functions, streams or futures, or imports WASI 0.3, which is built on
     /// them.
-    pub concurrent: bool,
+    pub needs_concurrency: bool,
     /// Location of the embedded assets, if there are any.
     pub assets: Option<AssetsLocation>,
 }
@@ -32,10 +32,10 @@ pub(crate) struct Outline {
 /// The location of embedded assets within a component's bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AssetsLocation {
-    /// Length of the bytes before the assets section. They form a valid component that does not depend on the
-    /// assets.
+    /// Length of the part of the component that precedes the assets section. That part is a valid component
+    /// by itself and does not depend on the assets.
     pub code_len: usize,
-    pub range: Range<usize>,
+    pub byte_range: Range<usize>,
 }
 
 /// A top-level import of a component.
@@ -49,11 +49,11 @@ pub(crate) struct Import {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ImportKind {
     /// An interface whose functions pass only plain values, so that it can be linked to another workload.
-    Plain,
+    PlainInterface,
     /// An interface with resources, streams or futures.
-    Local,
+    InterfaceWithHandles,
     /// An item outside any interface: a function, a module or a component.
-    Bare,
+    OutsideInterface,
 }
 
 /// An error from reading the imports of a component.
@@ -61,14 +61,15 @@ pub(crate) enum ImportKind {
 pub enum ImportsError {
     /// The bytes are a core module, not a component.
     #[error(
-        "it is a core module, not a component; build it for wasm32-wasip2, or use `wasm-tools component new`"
+        "the file is a core module, not a component; build it for wasm32-wasip2, or use `wasm-tools \
+         component new`"
     )]
     CoreModule,
     /// The bytes are not WebAssembly, or are corrupt.
-    #[error("it is not a valid component: {0}")]
+    #[error("the file is not a valid component: {0}")]
     Malformed(String),
     /// The component has more than [`limit::IMPORTS_MAX`] imports.
-    #[error("it has more than {} imports", limit::IMPORTS_MAX)]
+    #[error("the component has more than {} imports", limit::IMPORTS_MAX)]
     TooMany,
 }
 
@@ -78,24 +79,24 @@ impl From<BinaryReaderError> for ImportsError {
     }
 }
 
-impl Outline {
+impl ComponentOutline {
     pub(crate) fn parse(component: &[u8]) -> Result<Self, ImportsError> {
         let mut outline = Self::default();
         let mut inner = Vec::new();
-        outline.read(component, 0..component.len(), Some(Vec::new()), &mut inner)?;
+        outline.read_component(component, 0..component.len(), Some(Vec::new()), &mut inner)?;
         while let Some(range) = inner.pop() {
-            outline.read(component, range, None, &mut inner)?;
+            outline.read_component(component, range, None, &mut inner)?;
         }
         Ok(outline)
     }
 
     /// Reads one component, and adds the ranges of its nested components to `inner`. For the outermost
     /// component, `types` holds the types seen so far by index; for nested components it is `None`.
-    fn read(
+    fn read_component(
         &mut self,
         file: &[u8],
         range: Range<usize>,
-        mut types: Option<Vec<Interface>>,
+        mut types: Option<Vec<InterfaceProperties>>,
         inner: &mut Vec<Range<usize>>,
     ) -> Result<(), ImportsError> {
         let truncated = || ImportsError::Malformed("the file is truncated".into());
@@ -110,12 +111,12 @@ impl Outline {
             offset += consumed;
             match payload {
                 Payload::CustomSection(section)
-                    if section.name() == SECTION && types.is_some() && offset == file.len() =>
+                    if section.name() == ASSETS_SECTION_NAME && types.is_some() && offset == file.len() =>
                 {
                     let start = section.data_offset();
                     self.assets = Some(AssetsLocation {
                         code_len: section_start,
-                        range: start..start + section.data().len(),
+                        byte_range: start..start + section.data().len(),
                     });
                 }
                 Payload::End(_) => return Ok(()),
@@ -135,7 +136,7 @@ impl Outline {
                 }
                 Payload::ComponentCanonicalSection(section) => {
                     for function in section {
-                        self.concurrent |= is_concurrent(&function?);
+                        self.needs_concurrency |= is_concurrent(&function?);
                     }
                 }
                 payload => {
@@ -147,16 +148,17 @@ impl Outline {
         }
     }
 
-    /// Records imports, and all other items that occupy a type index.
+    /// Records the imports in a section. Also appends an entry to `types` for each import, export or alias
+    /// that occupies a type index.
     fn record_imports_and_types(
         &mut self,
         payload: Payload<'_>,
-        types: &mut Vec<Interface>,
+        types: &mut Vec<InterfaceProperties>,
     ) -> Result<(), ImportsError> {
         match payload {
             Payload::ComponentAliasSection(section) => {
                 for alias in section {
-                    if is_type(&alias?) {
+                    if is_type_alias(&alias?) {
                         types.push(UNKNOWN_TYPE);
                     }
                 }
@@ -174,18 +176,18 @@ impl Outline {
                     let kind = match ty {
                         ComponentTypeRef::Type(bounds) => {
                             types.push(UNKNOWN_TYPE);
-                            (bounds == TypeBounds::SubResource).then_some(ImportKind::Bare)
+                            (bounds == TypeBounds::SubResource).then_some(ImportKind::OutsideInterface)
                         }
                         ComponentTypeRef::Instance(ty) => {
-                            types.get(ty as usize).unwrap_or(&UNKNOWN_TYPE).kind()
+                            types.get(ty as usize).unwrap_or(&UNKNOWN_TYPE).import_kind()
                         }
-                        _ => Some(ImportKind::Bare),
+                        _ => Some(ImportKind::OutsideInterface),
                     };
                     let Some(kind) = kind else { continue };
                     if self.imports.len() == limit::IMPORTS_MAX {
                         return Err(ImportsError::TooMany);
                     }
-                    self.concurrent |= needs_concurrency(name.name);
+                    self.needs_concurrency |= needs_concurrency(name.name);
                     self.imports.push(Import { name: name.name.to_owned(), kind });
                 }
             }
@@ -196,18 +198,24 @@ impl Outline {
 
     /// Reads one type. wasmparser's reader recurses into nested types without a limit; this function stops at
     /// the validator's depth limit.
-    fn read_type(&mut self, reader: &mut BinaryReader<'_>, depth: u32) -> Result<Interface, ImportsError> {
-        const COMPONENT: u8 = 0x41;
-        const INSTANCE: u8 = 0x42;
-        let mut interface = Interface::default();
-        if !matches!(reader.clone().read_u8()?, COMPONENT | INSTANCE) {
+    fn read_type(
+        &mut self,
+        reader: &mut BinaryReader<'_>,
+        depth: u32,
+    ) -> Result<InterfaceProperties, ImportsError> {
+        const COMPONENT_TYPE_TAG: u8 = 0x41;
+        const INSTANCE_TYPE_TAG: u8 = 0x42;
+        let mut interface = InterfaceProperties::default();
+        if !matches!(reader.clone().read_u8()?, COMPONENT_TYPE_TAG | INSTANCE_TYPE_TAG) {
             let ty = reader.read::<ComponentType<'_>>()?;
-            interface.passes_handles = passes_handles(&ty);
-            self.concurrent |= is_async(&ty);
+            interface.passes_handles = is_handle_type(&ty);
+            self.needs_concurrency |= is_async(&ty);
             return Ok(interface);
         }
         if depth == TYPE_DEPTH_MAX {
-            return Err(ImportsError::Malformed(format!("its types nest deeper than {TYPE_DEPTH_MAX}")));
+            return Err(ImportsError::Malformed(format!(
+                "types are nested more than {TYPE_DEPTH_MAX} levels deep"
+            )));
         }
         reader.read_u8()?;
         for _ in 0..reader.read_var_u32()? {
@@ -241,25 +249,28 @@ impl Outline {
     }
 }
 
-/// Properties of an interface type. All are `false` for other types.
+/// The properties of an interface type that determine whether an import of it needs an implementation and can
+/// be linked.
 #[derive(Clone, Copy, Default)]
-struct Interface {
+struct InterfaceProperties {
     needs_implementation: bool,
     passes_handles: bool,
 }
 
 /// Conservative properties for a type that is aliased, imported or exported instead of defined.
-const UNKNOWN_TYPE: Interface = Interface { needs_implementation: true, passes_handles: true };
+const UNKNOWN_TYPE: InterfaceProperties =
+    InterfaceProperties { needs_implementation: true, passes_handles: true };
 
-impl Interface {
-    fn kind(self) -> Option<ImportKind> {
-        let kind = if self.passes_handles { ImportKind::Local } else { ImportKind::Plain };
+impl InterfaceProperties {
+    fn import_kind(self) -> Option<ImportKind> {
+        let kind =
+            if self.passes_handles { ImportKind::InterfaceWithHandles } else { ImportKind::PlainInterface };
         self.needs_implementation.then_some(kind)
     }
 }
 
 /// Returns whether values of the type are handles, which are valid only on the host that created them.
-fn passes_handles(ty: &ComponentType<'_>) -> bool {
+fn is_handle_type(ty: &ComponentType<'_>) -> bool {
     use ComponentDefinedType::{Borrow, Future, Own, Stream};
     matches!(ty, ComponentType::Defined(Own(_) | Borrow(_) | Future(_) | Stream(_)))
 }
@@ -285,7 +296,7 @@ fn is_concurrent(function: &CanonicalFunction) -> bool {
     }
 }
 
-fn is_type(alias: &ComponentAlias<'_>) -> bool {
+fn is_type_alias(alias: &ComponentAlias<'_>) -> bool {
     match alias {
         ComponentAlias::InstanceExport { kind, .. } => *kind == ComponentExternalKind::Type,
         ComponentAlias::Outer { kind, .. } => *kind == ComponentOuterAliasKind::Type,
@@ -294,4 +305,4 @@ fn is_type(alias: &ComponentAlias<'_>) -> bool {
 }
 
 /// Name of the custom section that holds the assets. It is the component's last section.
-pub(crate) const SECTION: &str = "orbweave:files";
+pub(crate) const ASSETS_SECTION_NAME: &str = "orbweave:files";

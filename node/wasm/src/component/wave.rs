@@ -10,7 +10,7 @@ use wasmtime::component::{Type, Val};
 pub(crate) fn parse_arguments(text: &str, params: &[(String, Type)]) -> Result<Vec<Val>, CallError> {
     if text.len() > limit::WAVE_BYTES_MAX {
         return Err(CallError::BadArguments(format!(
-            "the arguments have {} bytes, more than the {} allowed",
+            "the arguments are too long: {} bytes, but the limit is {}",
             text.len(),
             limit::WAVE_BYTES_MAX
         )));

@@ -21,19 +21,20 @@ pub(crate) fn format_type(ty: &Type) -> String {
         Type::List(list) => format!("list<{}>", format_type(&list.ty())),
         Type::FixedLengthList(list) => format!("list<{}, {}>", format_type(&list.ty()), list.len()),
         Type::Map(map) => format!("map<{}, {}>", format_type(&map.key()), format_type(&map.value())),
-        Type::Record(record) => {
-            braced("record", record.fields().map(|f| format!("{}: {}", f.name, format_type(&f.ty))))
-        }
-        Type::Tuple(tuple) => format!("tuple<{}>", joined(tuple.types().map(|t| format_type(&t)))),
-        Type::Variant(variant) => braced(
+        Type::Record(record) => format_braced_type(
+            "record",
+            record.fields().map(|f| format!("{}: {}", f.name, format_type(&f.ty))),
+        ),
+        Type::Tuple(tuple) => format!("tuple<{}>", join_with_commas(tuple.types().map(|t| format_type(&t)))),
+        Type::Variant(variant) => format_braced_type(
             "variant",
             variant.cases().map(|case| match &case.ty {
                 Some(ty) => format!("{}({})", case.name, format_type(ty)),
                 None => case.name.to_owned(),
             }),
         ),
-        Type::Enum(cases) => braced("enum", cases.names().map(str::to_owned)),
-        Type::Flags(flags) => braced("flags", flags.names().map(str::to_owned)),
+        Type::Enum(cases) => format_braced_type("enum", cases.names().map(str::to_owned)),
+        Type::Flags(flags) => format_braced_type("flags", flags.names().map(str::to_owned)),
         Type::Option(option) => format!("option<{}>", format_type(&option.ty())),
         Type::Result(result) => match (result.ok(), result.err()) {
             (None, None) => "result".into(),
@@ -51,16 +52,17 @@ pub(crate) fn format_type(ty: &Type) -> String {
 }
 
 /// Returns whether values of the type can be serialized, and therefore sent between nodes.
-pub(crate) fn is_plain(ty: &Type) -> bool {
+pub(crate) fn is_serializable(ty: &Type) -> bool {
     match ty {
-        Type::List(list) => is_plain(&list.ty()),
-        Type::FixedLengthList(list) => is_plain(&list.ty()),
-        Type::Record(record) => record.fields().all(|f| is_plain(&f.ty)),
-        Type::Tuple(tuple) => tuple.types().all(|t| is_plain(&t)),
-        Type::Variant(variant) => variant.cases().all(|case| case.ty.as_ref().is_none_or(is_plain)),
-        Type::Option(option) => is_plain(&option.ty()),
+        Type::List(list) => is_serializable(&list.ty()),
+        Type::FixedLengthList(list) => is_serializable(&list.ty()),
+        Type::Record(record) => record.fields().all(|f| is_serializable(&f.ty)),
+        Type::Tuple(tuple) => tuple.types().all(|t| is_serializable(&t)),
+        Type::Variant(variant) => variant.cases().all(|case| case.ty.as_ref().is_none_or(is_serializable)),
+        Type::Option(option) => is_serializable(&option.ty()),
         Type::Result(result) => {
-            result.ok().as_ref().is_none_or(is_plain) && result.err().as_ref().is_none_or(is_plain)
+            result.ok().as_ref().is_none_or(is_serializable)
+                && result.err().as_ref().is_none_or(is_serializable)
         }
         Type::Map(_)
         | Type::Own(_)
@@ -72,10 +74,10 @@ pub(crate) fn is_plain(ty: &Type) -> bool {
     }
 }
 
-fn joined(parts: impl Iterator<Item = String>) -> String {
+fn join_with_commas(parts: impl Iterator<Item = String>) -> String {
     parts.collect::<Vec<_>>().join(", ")
 }
 
-fn braced(keyword: &str, parts: impl Iterator<Item = String>) -> String {
-    format!("{keyword} {{ {} }}", joined(parts))
+fn format_braced_type(keyword: &str, parts: impl Iterator<Item = String>) -> String {
+    format!("{keyword} {{ {} }}", join_with_commas(parts))
 }

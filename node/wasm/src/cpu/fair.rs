@@ -21,11 +21,12 @@ use tokio::sync::oneshot;
 
 /// Niceness of the pool's threads. Gives them about a tenth of the scheduling weight of a thread at niceness
 /// 0.
-const NICE: i32 = 10;
+const WORKER_NICENESS: i32 = 10;
 
-/// The fair thread pool. Dropping it stops its threads and drops their guests.
+/// A low-priority thread pool that shares CPU time equally among services. Dropping the pool stops its
+/// threads and drops their guests.
 pub(crate) struct FairPool {
-    shared: Arc<Shared>,
+    shared: Arc<PoolState>,
 }
 
 /// The time that one service has used on the pool, in nanoseconds.
@@ -34,51 +35,51 @@ pub(crate) struct CpuUsage {
     used_ns: AtomicU64,
 }
 
-struct Shared {
-    queue: Mutex<Queue>,
-    changed: Condvar,
+struct PoolState {
+    queue: Mutex<RunQueue>,
+    queue_changed: Condvar,
 }
 
 #[derive(Default)]
-struct Queue {
-    ready: BTreeMap<(u64, u64), Arc<Task>>,
+struct RunQueue {
+    ready_tasks: BTreeMap<(u64, u64), Arc<GuestTask>>,
     enqueue_count: u64,
     min_used_ns: u64,
-    stop: bool,
+    is_stopping: bool,
 }
 
-const IDLE: u8 = 0;
-const QUEUED: u8 = 1;
-const RUNNING: u8 = 2;
-const WOKEN: u8 = 3;
+const TASK_IDLE: u8 = 0;
+const TASK_QUEUED: u8 = 1;
+const TASK_RUNNING: u8 = 2;
+const TASK_WOKEN: u8 = 3;
 
-type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
+type GuestFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-struct Task {
-    work: Mutex<Option<Work>>,
+struct GuestTask {
+    future: Mutex<Option<GuestFuture>>,
     state: AtomicU8,
-    cancelled: AtomicBool,
-    usage: Arc<CpuUsage>,
-    tokio: tokio::runtime::Handle,
-    pool: Arc<Shared>,
+    is_cancelled: AtomicBool,
+    service_cpu_usage: Arc<CpuUsage>,
+    tokio_runtime: tokio::runtime::Handle,
+    pool: Arc<PoolState>,
 }
 
 /// A handle to a guest that runs on the pool. Dropping it cancels the guest.
 pub(crate) struct GuestHandle<T> {
-    result: oneshot::Receiver<T>,
-    task: Arc<Task>,
+    result_receiver: oneshot::Receiver<T>,
+    task: Arc<GuestTask>,
 }
 
 impl FairPool {
     pub(crate) fn start(threads: usize) -> std::io::Result<Self> {
-        let shared = Arc::new(Shared { queue: Mutex::default(), changed: Condvar::new() });
+        let shared = Arc::new(PoolState { queue: Mutex::default(), queue_changed: Condvar::new() });
         let pool = Self { shared: Arc::clone(&shared) };
         for n in 0..threads {
             let shared = Arc::clone(&shared);
             thread::Builder::new().name(format!("orbweave-guest-{n}")).spawn(move || {
                 // On Linux, this affects only the calling thread. If it is not permitted, keep the current
                 // priority.
-                let _ = rustix::process::nice(NICE);
+                let _ = rustix::process::nice(WORKER_NICENESS);
                 shared.run_worker();
             })?;
         }
@@ -93,18 +94,18 @@ impl FairPool {
         guest: Pin<Box<dyn Future<Output = T> + Send>>,
     ) -> GuestHandle<T> {
         let (sender, result) = oneshot::channel();
-        let task = Arc::new(Task {
-            work: Mutex::new(Some(Box::pin(async move {
+        let task = Arc::new(GuestTask {
+            future: Mutex::new(Some(Box::pin(async move {
                 let _ = sender.send(guest.await);
             }))),
-            state: AtomicU8::new(IDLE),
-            cancelled: AtomicBool::new(false),
-            usage: Arc::clone(usage),
-            tokio: tokio::runtime::Handle::current(),
+            state: AtomicU8::new(TASK_IDLE),
+            is_cancelled: AtomicBool::new(false),
+            service_cpu_usage: Arc::clone(usage),
+            tokio_runtime: tokio::runtime::Handle::current(),
             pool: Arc::clone(&self.shared),
         });
-        Task::schedule(&task);
-        GuestHandle { result, task }
+        GuestTask::schedule(&task);
+        GuestHandle { result_receiver: result, task }
     }
 }
 
@@ -112,31 +113,31 @@ impl Drop for FairPool {
     fn drop(&mut self) {
         let queued = {
             let mut queue = lock(&self.shared.queue);
-            queue.stop = true;
-            std::mem::take(&mut queue.ready)
+            queue.is_stopping = true;
+            std::mem::take(&mut queue.ready_tasks)
         };
-        self.shared.changed.notify_all();
+        self.shared.queue_changed.notify_all();
         drop(queued);
     }
 }
 
-impl Shared {
+impl PoolState {
     fn run_worker(&self) {
         loop {
             let task = {
                 let mut queue = lock(&self.queue);
                 loop {
-                    if queue.stop {
+                    if queue.is_stopping {
                         return;
                     }
-                    if let Some(((used, _), task)) = queue.ready.pop_first() {
+                    if let Some(((used, _), task)) = queue.ready_tasks.pop_first() {
                         queue.min_used_ns = queue.min_used_ns.max(used);
                         break task;
                     }
-                    queue = self.changed.wait(queue).unwrap_or_else(PoisonError::into_inner);
+                    queue = self.queue_changed.wait(queue).unwrap_or_else(PoisonError::into_inner);
                 }
             };
-            Task::run_slice(&task);
+            GuestTask::run_slice(&task);
             // Yield so that a thread that woke up meanwhile can run. With lazy preemption it would otherwise
             // wait for the next scheduler tick, which would interrupt a guest in the middle of its slice.
             thread::yield_now();
@@ -144,38 +145,38 @@ impl Shared {
     }
 }
 
-impl Task {
-    fn schedule(task: &Arc<Task>) {
+impl GuestTask {
+    fn schedule(task: &Arc<GuestTask>) {
         let before = task.state.fetch_update(SeqCst, SeqCst, |state| match state {
-            IDLE => Some(QUEUED),
-            RUNNING => Some(WOKEN),
+            TASK_IDLE => Some(TASK_QUEUED),
+            TASK_RUNNING => Some(TASK_WOKEN),
             _ => None,
         });
-        if before == Ok(IDLE) {
+        if before == Ok(TASK_IDLE) {
             Self::enqueue(task);
         }
     }
 
-    fn enqueue(task: &Arc<Task>) {
+    fn enqueue(task: &Arc<GuestTask>) {
         let mut queue = lock(&task.pool.queue);
-        if queue.stop {
+        if queue.is_stopping {
             return;
         }
-        let used = task.usage.used_ns.fetch_max(queue.min_used_ns, SeqCst).max(queue.min_used_ns);
+        let used = task.service_cpu_usage.used_ns.fetch_max(queue.min_used_ns, SeqCst).max(queue.min_used_ns);
         queue.enqueue_count += 1;
         let arrival = queue.enqueue_count;
-        queue.ready.insert((used, arrival), Arc::clone(task));
+        queue.ready_tasks.insert((used, arrival), Arc::clone(task));
         drop(queue);
-        task.pool.changed.notify_one();
+        task.pool.queue_changed.notify_one();
     }
 
-    fn run_slice(task: &Arc<Task>) {
-        task.state.store(RUNNING, SeqCst);
+    fn run_slice(task: &Arc<GuestTask>) {
+        task.state.store(TASK_RUNNING, SeqCst);
         let started = Instant::now();
         let finished = {
-            let mut work = lock(&task.work);
+            let mut work = lock(&task.future);
             let polled = work.as_mut().map(|work| {
-                let _tokio = task.tokio.enter();
+                let _tokio = task.tokio_runtime.enter();
                 let waker = Waker::from(Arc::clone(task));
                 work.as_mut().poll(&mut Context::from_waker(&waker))
             });
@@ -186,49 +187,49 @@ impl Task {
             finished
         };
         let used = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        task.usage.used_ns.fetch_add(used, SeqCst);
+        task.service_cpu_usage.used_ns.fetch_add(used, SeqCst);
         if finished {
             return;
         }
-        if task.cancelled.load(SeqCst) {
-            task.discard();
+        if task.is_cancelled.load(SeqCst) {
+            task.drop_future_unless_running();
             return;
         }
-        if task.state.compare_exchange(RUNNING, IDLE, SeqCst, SeqCst).is_err() {
-            task.state.store(QUEUED, SeqCst);
+        if task.state.compare_exchange(TASK_RUNNING, TASK_IDLE, SeqCst, SeqCst).is_err() {
+            task.state.store(TASK_QUEUED, SeqCst);
             Self::enqueue(task);
         }
     }
 
-    /// Drops the guest unless it is currently running. In that case `run_slice` holds the lock, and checks
-    /// `cancelled` after the slice.
-    fn discard(&self) {
-        if let Ok(mut work) = self.work.try_lock() {
-            let _tokio = self.tokio.enter();
+    /// Drops the guest's future unless it is currently running. In that case `run_slice` holds the lock, and
+    /// checks `is_cancelled` after the slice.
+    fn drop_future_unless_running(&self) {
+        if let Ok(mut work) = self.future.try_lock() {
+            let _tokio = self.tokio_runtime.enter();
             drop(work.take());
         }
     }
 }
 
-impl Wake for Task {
+impl Wake for GuestTask {
     fn wake(self: Arc<Self>) {
-        Task::schedule(&self);
+        GuestTask::schedule(&self);
     }
 }
 
 impl<T> Future for GuestHandle<T> {
-    /// `None` if the pool was dropped before the guest finished.
+    /// The guest's result, or `None` if the pool was dropped before the guest finished.
     type Output = Option<T>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
-        Pin::new(&mut self.result).poll(cx).map(Result::ok)
+        Pin::new(&mut self.result_receiver).poll(cx).map(Result::ok)
     }
 }
 
 impl<T> Drop for GuestHandle<T> {
     fn drop(&mut self) {
-        self.task.cancelled.store(true, SeqCst);
-        self.task.discard();
+        self.task.is_cancelled.store(true, SeqCst);
+        self.task.drop_future_unless_running();
     }
 }
 

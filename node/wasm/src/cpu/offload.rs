@@ -7,8 +7,8 @@
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Number of calls that start on the pool after a call exceeds its slice. If all calls are CPU-heavy, only
-/// about one in this many takes a slice of the caller's thread.
+/// Number of a service's calls that start on the fair pool after one of its calls exceeds its first time
+/// slice. If all calls are CPU-heavy, only about one in this many runs a slice on the caller's thread.
 const POOLED_CALLS_AFTER_OVERRUN: u32 = 64;
 
 /// Tracks whether a service's calls start inline or on the pool, based on its recent calls.
@@ -18,7 +18,8 @@ pub(crate) struct DispatchPolicy {
 }
 
 impl DispatchPolicy {
-    /// Returns whether the next call starts on the caller's thread, and counts that call.
+    /// Returns whether the next call should start on the caller's thread. If not, counts the call as started
+    /// on the pool.
     pub(crate) fn should_start_inline(&self) -> bool {
         // Two concurrent calls may be counted as one, which is harmless.
         let remaining = self.pooled_calls_left.load(Relaxed);

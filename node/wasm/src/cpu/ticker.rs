@@ -8,39 +8,40 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use wasmtime::{Engine, EngineWeak};
 
-/// Number of ticks without a guest before the thread parks. Waking it costs a system call, which a busy node
-/// should not pay on every request.
+/// Number of consecutive ticks without a running guest after which the ticker thread parks. The delay exists
+/// because waking the thread costs a system call, which a busy node should not pay on every request.
 const IDLE_TICKS_BEFORE_SLEEP: u32 = 200;
 
-/// Counts running guests, and advances the epoch while there are any.
-pub(crate) struct Ticker {
-    shared: Arc<Shared>,
+/// A background thread that advances wasmtime's epoch while any guest is running.
+pub(crate) struct EpochTicker {
+    shared: Arc<TickerState>,
     thread: Option<JoinHandle<()>>,
 }
 
-struct Shared {
+struct TickerState {
     engines: Mutex<Vec<EngineWeak>>,
-    guests: AtomicUsize,
-    asleep: AtomicBool,
-    stop: AtomicBool,
+    running_guest_count: AtomicUsize,
+    is_parked: AtomicBool,
+    is_stopping: AtomicBool,
 }
 
-impl Ticker {
+impl EpochTicker {
     pub(crate) fn start(engine: &Engine) -> std::io::Result<Self> {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(TickerState {
             engines: Mutex::new(vec![engine.weak()]),
-            guests: AtomicUsize::new(0),
-            asleep: AtomicBool::new(false),
-            stop: AtomicBool::new(false),
+            running_guest_count: AtomicUsize::new(0),
+            is_parked: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
         });
         let thread = thread::Builder::new().name("orbweave-epoch".into()).spawn({
             let shared = Arc::clone(&shared);
             move || {
                 let mut idle_ticks = 0;
-                while !shared.stop.load(SeqCst) {
+                while !shared.is_stopping.load(SeqCst) {
                     thread::sleep(limit::EPOCH_STEP);
                     shared.tick();
-                    idle_ticks = if shared.guests.load(SeqCst) == 0 { idle_ticks + 1 } else { 0 };
+                    idle_ticks =
+                        if shared.running_guest_count.load(SeqCst) == 0 { idle_ticks + 1 } else { 0 };
                     if idle_ticks >= IDLE_TICKS_BEFORE_SLEEP {
                         shared.park_while_idle();
                         idle_ticks = 0;
@@ -57,27 +58,27 @@ impl Ticker {
     }
 
     /// Records that a guest started. The epoch advances until it exits.
-    pub(crate) fn guest_started(&self) {
-        self.shared.guests.fetch_add(1, SeqCst);
-        if self.shared.asleep.load(SeqCst) {
+    pub(crate) fn record_guest_start(&self) {
+        self.shared.running_guest_count.fetch_add(1, SeqCst);
+        if self.shared.is_parked.load(SeqCst) {
             self.wake();
         }
     }
 
     /// Records that a guest exited.
-    pub(crate) fn guest_exited(&self) {
-        self.shared.guests.fetch_sub(1, SeqCst);
+    pub(crate) fn record_guest_exit(&self) {
+        self.shared.running_guest_count.fetch_sub(1, SeqCst);
     }
 
     fn wake(&self) {
-        self.shared.asleep.store(false, SeqCst);
+        self.shared.is_parked.store(false, SeqCst);
         if let Some(thread) = &self.thread {
             thread.thread().unpark();
         }
     }
 }
 
-impl Shared {
+impl TickerState {
     fn tick(&self) {
         let engines = self.engines.lock().unwrap_or_else(PoisonError::into_inner);
         for engine in engines.iter().filter_map(EngineWeak::upgrade) {
@@ -85,20 +86,24 @@ impl Shared {
         }
     }
 
-    /// Parks the thread until a guest starts. No wake-up is lost: `asleep` is set before `guests` is read
-    /// again, and a starting guest increments `guests` before it reads `asleep`.
+    /// Parks the thread until a guest starts. No wake-up is lost: `is_parked` is set before
+    /// `running_guest_count` is read again, and a starting guest increments `running_guest_count` before it
+    /// reads `is_parked`.
     fn park_while_idle(&self) {
-        self.asleep.store(true, SeqCst);
-        while self.asleep.load(SeqCst) && self.guests.load(SeqCst) == 0 && !self.stop.load(SeqCst) {
+        self.is_parked.store(true, SeqCst);
+        while self.is_parked.load(SeqCst)
+            && self.running_guest_count.load(SeqCst) == 0
+            && !self.is_stopping.load(SeqCst)
+        {
             thread::park();
         }
-        self.asleep.store(false, SeqCst);
+        self.is_parked.store(false, SeqCst);
     }
 }
 
-impl Drop for Ticker {
+impl Drop for EpochTicker {
     fn drop(&mut self) {
-        self.shared.stop.store(true, SeqCst);
+        self.shared.is_stopping.store(true, SeqCst);
         self.wake();
         if let Some(thread) = self.thread.take() {
             // This cannot be a self-join, because the ticker thread holds no reference to the runtime.

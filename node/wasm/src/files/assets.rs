@@ -1,8 +1,8 @@
 //! Assets: files bundled with a component in a custom section after its code. They are hashed, signed and
 //! distributed with the component, and the code is compiled without them.
 
-use super::space::{FileSpace, ManagedDir, copy_dir, has_free_space};
-use crate::component::outline::{AssetsLocation, Outline, SECTION};
+use super::space::{AsyncTempDir, FileSpace, copy_dir, has_free_space};
+use crate::component::outline::{ASSETS_SECTION_NAME, AssetsLocation, ComponentOutline};
 use crate::limit;
 use minicbor::Decoder;
 use minicbor::bytes::{ByteSlice, ByteVec};
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 use tokio::sync::OnceCell;
 
-const CUSTOM_SECTION: u8 = 0;
+const CUSTOM_SECTION_ID: u8 = 0;
 /// Maximum size of a section header: the section ID and the LEB128 length.
 const SECTION_HEADER_BYTES_MAX: usize = 6;
 
@@ -29,7 +29,10 @@ pub enum AssetsError {
         files: usize,
     },
     /// The component and its files are too large.
-    #[error("the component and its files have {bytes} bytes, but the limit is {}", COMPONENT_BYTES_MAX)]
+    #[error(
+        "the component and its files are too large: {bytes} bytes, but the limit is {}",
+        COMPONENT_BYTES_MAX
+    )]
     TooLarge {
         /// Total size of the component and its files.
         bytes: u64,
@@ -47,14 +50,14 @@ pub fn pack_files(
     if files.len() > limit::ASSETS_MAX {
         return Err(AssetsError::TooMany { files: files.len() });
     }
-    let existing = Outline::parse(component).ok().and_then(|outline| outline.assets);
+    let existing = ComponentOutline::parse(component).ok().and_then(|outline| outline.assets);
     let code = existing.map_or(component, |assets| &component[..assets.code_len]);
     let files: BTreeMap<_, _> =
         files.into_iter().map(|(path, bytes)| (path, bytes.map(ByteVec::from))).collect();
     let packed = wire::encode(&files);
     drop(files);
-    let mut name = vec![SECTION.len() as u8];
-    name.extend_from_slice(SECTION.as_bytes());
+    let mut name = vec![ASSETS_SECTION_NAME.len() as u8];
+    name.extend_from_slice(ASSETS_SECTION_NAME.as_bytes());
     let section_len = name.len() + packed.len();
     let bytes = (code.len() + section_len) as u64;
     if bytes > COMPONENT_BYTES_MAX {
@@ -62,7 +65,7 @@ pub fn pack_files(
     }
     let mut output = Vec::with_capacity(code.len() + section_len + SECTION_HEADER_BYTES_MAX);
     output.extend_from_slice(code);
-    output.push(CUSTOM_SECTION);
+    output.push(CUSTOM_SECTION_ID);
     // Encode the section length as LEB128.
     let mut remaining = section_len;
     while remaining >= 0x80 {
@@ -79,17 +82,17 @@ pub fn pack_files(
 #[derive(Clone)]
 pub(crate) struct PackedAssets {
     component: orbweave_trust::Component,
-    assets: AssetsLocation,
+    location: AssetsLocation,
 }
 
 impl PackedAssets {
     pub(crate) fn new(component: &orbweave_trust::Component, assets: AssetsLocation) -> Self {
-        Self { component: component.clone(), assets }
+        Self { component: component.clone(), location: assets }
     }
 
     /// Returns the component's bytes without the assets.
-    pub(crate) fn code(&self) -> &[u8] {
-        &self.component.bytes()[..self.assets.code_len]
+    pub(crate) fn bytes_without_assets(&self) -> &[u8] {
+        &self.component.bytes()[..self.location.code_len]
     }
 
     pub(super) fn component_hash(&self) -> Hash {
@@ -97,15 +100,15 @@ impl PackedAssets {
     }
 
     fn unpack(&self, to: &Path) -> io::Result<()> {
-        let bytes = &self.component.bytes()[self.assets.range.clone()];
+        let bytes = &self.component.bytes()[self.location.byte_range.clone()];
         if !has_free_space(statvfs(to), bytes.len() as u64)? {
             return Err(io::Error::other("not enough free space on the node's disk"));
         }
-        unpack(bytes, to)
+        unpack_assets(bytes, to)
     }
 }
 
-fn unpack(bytes: &[u8], to: &Path) -> io::Result<()> {
+fn unpack_assets(bytes: &[u8], to: &Path) -> io::Result<()> {
     let malformed =
         |error: minicbor::decode::Error| io::Error::other(format!("the assets are malformed: {error}"));
     let count = Decoder::new(bytes).map().map_err(malformed)?;
@@ -131,9 +134,9 @@ fn unpack(bytes: &[u8], to: &Path) -> io::Result<()> {
 
 /// Assets unpacked on disk. They are kept as long as a replica uses them.
 #[derive(Default)]
-pub(crate) struct Assets(OnceCell<ManagedDir>);
+pub(crate) struct UnpackedAssets(OnceCell<AsyncTempDir>);
 
-impl Assets {
+impl UnpackedAssets {
     /// Unpacks the assets, unless they are already unpacked.
     pub(super) async fn ensure_unpacked(&self, space: &FileSpace, packed: PackedAssets) -> io::Result<()> {
         let dir = async || {
@@ -185,22 +188,22 @@ mod tests {
         let packed =
             pack_files(COMPONENT, files(&[("a/b.txt", Some(&long)), ("a/empty", None), ("c", Some(""))]))
                 .unwrap();
-        let assets = Outline::parse(&packed).unwrap().assets.unwrap();
+        let assets = ComponentOutline::parse(&packed).unwrap().assets.unwrap();
         assert_eq!(&packed[..assets.code_len], COMPONENT);
         let dir = tempfile::tempdir().unwrap();
-        unpack(&packed[assets.range], dir.path()).unwrap();
+        unpack_assets(&packed[assets.byte_range], dir.path()).unwrap();
         assert_eq!(fs::read_to_string(dir.path().join("a/b.txt")).unwrap(), long);
         assert!(dir.path().join("a/empty").is_dir() && dir.path().join("c").is_file());
         // Packing again replaces the existing assets.
         let one = files(&[("c", Some("new"))]);
         assert_eq!(pack_files(&packed, one.clone()), pack_files(COMPONENT, one));
-        assert!(Outline::parse(COMPONENT).unwrap().assets.is_none());
+        assert!(ComponentOutline::parse(COMPONENT).unwrap().assets.is_none());
     }
 
     #[test]
     fn escaping_paths_and_malformed_assets_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        let refused = |bytes: &[u8]| unpack(bytes, &dir.path().join("in")).unwrap_err().to_string();
+        let refused = |bytes: &[u8]| unpack_assets(bytes, &dir.path().join("in")).unwrap_err().to_string();
         for path in ["../out", "/out", "a/../../out", ""] {
             let bytes = wire::encode(&BTreeMap::from([(path, Some(ByteVec::from(vec![1])))]));
             assert!(refused(&bytes).contains("is not a valid file path"), "{path:?}");

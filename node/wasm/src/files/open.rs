@@ -7,34 +7,38 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use wasmtime_wasi::filesystem::Dir;
 use wasmtime_wasi::{FsPerms, OpenMode};
 
-/// Tracks the open files of all guests, or of a subset. A file stops counting when its last reference is
-/// dropped.
-pub(crate) struct OpenFiles {
+/// A tracker that limits the number of open files, either of all guests on the node or of one group of
+/// guests. A file stops counting when its last reference is dropped.
+pub(crate) struct OpenFileTracker {
     files: Mutex<Vec<Weak<File>>>,
-    max: usize,
+    files_max: usize,
     /// The parent tracker, whose limit also applies.
-    parent: Option<Arc<OpenFiles>>,
+    parent: Option<Arc<OpenFileTracker>>,
 }
 
-impl OpenFiles {
+impl OpenFileTracker {
     pub(super) fn new(max: usize) -> Self {
-        Self { files: Mutex::default(), max, parent: None }
+        Self { files: Mutex::default(), files_max: max, parent: None }
     }
 
     /// Creates a child tracker that may use at most a quarter of the parent's limit, so that other guests get
     /// their share.
     pub(super) fn with_parent(parent: &Arc<Self>) -> Self {
-        Self { files: Mutex::default(), max: parent.max.div_ceil(4), parent: Some(Arc::clone(parent)) }
+        Self {
+            files: Mutex::default(),
+            files_max: parent.files_max.div_ceil(4),
+            parent: Some(Arc::clone(parent)),
+        }
     }
 
     /// Starts tracking `file`. Returns `false` if this tracker or its parent is at its limit.
     pub(crate) fn try_track(&self, file: &Arc<File>) -> bool {
         let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
-        if files.len() >= self.max {
+        if files.len() >= self.files_max {
             files.retain(|file| file.strong_count() > 0);
         }
         let has_capacity =
-            files.len() < self.max && self.parent.as_ref().is_none_or(|parent| parent.try_track(file));
+            files.len() < self.files_max && self.parent.as_ref().is_none_or(|parent| parent.try_track(file));
         if has_capacity {
             files.push(Arc::downgrade(file));
         }
@@ -62,8 +66,8 @@ mod tests {
     #[test]
     fn files_count_while_open_and_a_child_gets_a_quarter_of_the_limit() {
         let file = || Arc::new(tempfile::tempfile().unwrap());
-        let parent = Arc::new(OpenFiles::new(8));
-        let child = OpenFiles::with_parent(&parent);
+        let parent = Arc::new(OpenFileTracker::new(8));
+        let child = OpenFileTracker::with_parent(&parent);
         let held = [file(), file(), file()];
         assert_eq!(held.each_ref().map(|file| child.try_track(file)), [true, true, false]);
         assert_eq!(child.live_files().len(), 2);

@@ -1,8 +1,8 @@
 //! Sets up the directories that are mounted for the guests of one replica.
 
-use super::assets::{Assets, PackedAssets};
-use super::open::{OpenFiles, open_guest_dir};
-use super::scratch::Scratch;
+use super::assets::{PackedAssets, UnpackedAssets};
+use super::open::{OpenFileTracker, open_guest_dir};
+use super::scratch::ScratchDirs;
 use super::space::FileSpace;
 use super::{Files, Mounts};
 use orbweave_model::uses::lies_in;
@@ -16,23 +16,23 @@ use wasmtime_wasi::filesystem::Dir;
 #[derive(Default)]
 pub(crate) struct ReplicaFiles {
     /// The component's packed assets, kept until they are unpacked.
-    packed: StdMutex<Option<PackedAssets>>,
-    assets: OnceCell<Option<Arc<Assets>>>,
+    packed_assets: StdMutex<Option<PackedAssets>>,
+    unpacked_assets: OnceCell<Option<Arc<UnpackedAssets>>>,
     /// The mounted directories that the replica's instances share.
-    shared: Mutex<Option<Arc<MountedDirs>>>,
+    shared_dirs: Mutex<Option<Arc<MountedDirs>>>,
 }
 
 /// The opened directories that a guest can access.
 pub(crate) struct MountedDirs {
     mounts: Arc<Mounts>,
-    pub dirs: Vec<(String, Dir)>,
-    pub scratch: Option<Arc<Scratch>>,
-    pub open_files: Arc<OpenFiles>,
+    pub dirs_by_guest_path: Vec<(String, Dir)>,
+    pub scratch: Option<Arc<ScratchDirs>>,
+    pub open_files: Arc<OpenFileTracker>,
 }
 
 impl ReplicaFiles {
     pub(crate) fn new(packed: Option<PackedAssets>) -> Self {
-        Self { packed: StdMutex::new(packed), ..Self::default() }
+        Self { packed_assets: StdMutex::new(packed), ..Self::default() }
     }
 
     /// Returns the mounted directories for an instance. Instances of a service share their scratch
@@ -47,7 +47,7 @@ impl ReplicaFiles {
         if is_program || mounts.is_empty() {
             return MountedDirs::open(space, mounts, assets, None).await;
         }
-        let mut shared = self.shared.lock().await;
+        let mut shared = self.shared_dirs.lock().await;
         if let Some(mounted) = shared.as_ref().filter(|mounted| Arc::ptr_eq(&mounted.mounts, &mounts)) {
             return Ok(Arc::clone(mounted));
         }
@@ -58,19 +58,19 @@ impl ReplicaFiles {
 
     /// Unpacks the component's assets if necessary, and returns them. Returns `None` if the manifest mounts
     /// no assets or the component has none.
-    pub(crate) async fn unpack_assets(&self, files: &dyn Files) -> io::Result<Option<Arc<Assets>>> {
+    pub(crate) async fn unpack_assets(&self, files: &dyn Files) -> io::Result<Option<Arc<UnpackedAssets>>> {
         if files.mounts().assets.is_empty() {
             return Ok(None);
         }
-        let packed = || self.packed.lock().unwrap_or_else(PoisonError::into_inner);
+        let packed = || self.packed_assets.lock().unwrap_or_else(PoisonError::into_inner);
         let unpack = async || {
             let packed = packed().clone();
             match packed {
-                Some(packed) => files.space().unpack(packed).await.map(Some),
+                Some(packed) => files.space().unpack_assets(packed).await.map(Some),
                 None => Ok(None),
             }
         };
-        let assets = self.assets.get_or_try_init(unpack).await?;
+        let assets = self.unpacked_assets.get_or_try_init(unpack).await?;
         // Release the component's bytes, which are not needed once unpacked.
         *packed() = None;
         Ok(assets.clone())
@@ -81,7 +81,7 @@ impl MountedDirs {
     async fn open(
         space: Arc<FileSpace>,
         mounts: Arc<Mounts>,
-        assets: Option<Arc<Assets>>,
+        assets: Option<Arc<UnpackedAssets>>,
         previous: Option<Arc<MountedDirs>>,
     ) -> io::Result<Arc<Self>> {
         let open =
@@ -92,19 +92,19 @@ impl MountedDirs {
     fn open_blocking(
         space: &Arc<FileSpace>,
         mounts: Arc<Mounts>,
-        assets: Option<&Assets>,
+        assets: Option<&UnpackedAssets>,
         previous: Option<&Self>,
     ) -> io::Result<Self> {
         let open = previous.map_or_else(
-            || Arc::new(OpenFiles::with_parent(&space.open_files)),
+            || Arc::new(OpenFileTracker::with_parent(&space.open_files)),
             |f| Arc::clone(&f.open_files),
         );
         let (mut dirs, mut scratch) = (Vec::new(), None);
         if !mounts.scratch.is_empty() {
             let known = previous.and_then(|mounted| mounted.scratch.clone());
             let is_new = known.is_none();
-            let own = known.map_or_else(|| Scratch::new(space, &open).map(Arc::new), Ok)?;
-            own.set_limit(mounts.scratch_bytes_max);
+            let own = known.map_or_else(|| ScratchDirs::new(space, &open).map(Arc::new), Ok)?;
+            own.set_size_limit(mounts.scratch_bytes_max);
             for path in &mounts.scratch {
                 dirs.push((path.clone(), own.get_or_create_dir(path, assets)?));
             }
@@ -120,6 +120,6 @@ impl MountedDirs {
                 dirs.push((path.to_owned(), open_guest_dir(&host_path, FsPerms::ReadOnly)?));
             }
         }
-        Ok(Self { mounts, dirs, scratch, open_files: open })
+        Ok(Self { mounts, dirs_by_guest_path: dirs, scratch, open_files: open })
     }
 }

@@ -4,9 +4,9 @@
 //! or deleted. Instead, actual usage is recounted when the limit is reached. Only operations that add data
 //! need to be intercepted, and any overestimate lasts only until the next recount.
 
-use super::assets::Assets;
-use super::open::{OpenFiles, open_guest_dir};
-use super::space::{FileSpace, ManagedDir, has_free_space};
+use super::assets::UnpackedAssets;
+use super::open::{OpenFileTracker, open_guest_dir};
+use super::space::{AsyncTempDir, FileSpace, has_free_space};
 use crate::limit;
 use bytes::Bytes;
 use rustix::fs::fstatvfs;
@@ -27,20 +27,21 @@ use wasmtime_wasi::filesystem::Dir;
 const BLOCK_BYTES: u64 = 4096;
 /// The unit of `st_blocks`.
 const SECTOR_BYTES: u64 = 512;
-/// Timeout for acquiring the exclusive lock for a recount. A guest that holds a permit but is not being
-/// polled cannot block others for longer.
+/// Timeout for acquiring the exclusive lock that is needed to recount scratch usage. It limits how long other
+/// guests are blocked by a guest that holds a `ChangePermit` but is not being polled.
 const RECOUNT_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The scratch directories of one replica, or of one run of a program.
-pub(crate) struct Scratch {
+pub(crate) struct ScratchDirs {
     space: Arc<FileSpace>,
-    /// Parent of the scratch directories. Guests get only its subdirectories, so they cannot redirect the
-    /// host's paths.
-    root: ManagedDir,
-    dirs: Mutex<BTreeMap<String, Dir>>,
+    /// The host directory that contains the scratch directories. Guests are given only its subdirectories, so
+    /// they cannot redirect the paths that the host uses.
+    root: AsyncTempDir,
+    dirs_by_guest_path: Mutex<BTreeMap<String, Dir>>,
     usage: Mutex<ScratchUsage>,
-    open_files: Arc<OpenFiles>,
-    /// Held shared during changes, and exclusively during a recount.
+    open_files: Arc<OpenFileTracker>,
+    /// A lock that excludes changes while disk usage is recounted. Changes hold it in shared mode, and a
+    /// recount holds it exclusively.
     recount_lock: Arc<RwLock<()>>,
 }
 
@@ -48,20 +49,20 @@ pub(crate) struct Scratch {
 #[derive(Debug, Clone, Copy, Default)]
 struct ScratchUsage {
     bytes: u64,
-    entries: u64,
+    entry_count: u64,
     bytes_max: u64,
 }
 
 /// A permit to change a scratch directory, held until the change is complete.
 pub(crate) type ChangePermit = OwnedRwLockReadGuard<()>;
 
-impl Scratch {
+impl ScratchDirs {
     /// Creates an empty scratch space. `open` tracks its open files.
-    pub(super) fn new(space: &Arc<FileSpace>, open: &Arc<OpenFiles>) -> io::Result<Self> {
+    pub(super) fn new(space: &Arc<FileSpace>, open: &Arc<OpenFileTracker>) -> io::Result<Self> {
         Ok(Self {
             space: Arc::clone(space),
             root: space.create_dir("scratch-")?,
-            dirs: Mutex::default(),
+            dirs_by_guest_path: Mutex::default(),
             usage: Mutex::default(),
             open_files: Arc::clone(open),
             recount_lock: Arc::default(),
@@ -70,8 +71,8 @@ impl Scratch {
 
     /// Returns the scratch directory mounted at `path`. On first use, creates it with copies of the assets
     /// under that path.
-    pub(super) fn get_or_create_dir(&self, path: &str, assets: Option<&Assets>) -> io::Result<Dir> {
-        let mut dirs = self.dirs.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn get_or_create_dir(&self, path: &str, assets: Option<&UnpackedAssets>) -> io::Result<Dir> {
+        let mut dirs = self.dirs_by_guest_path.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(dir) = dirs.get(path) {
             return Ok(dir.clone());
         }
@@ -86,20 +87,20 @@ impl Scratch {
     }
 
     /// Sets the size limit. Existing data is kept even if it exceeds the limit.
-    pub(super) fn set_limit(&self, bytes_max: u64) {
-        self.usage().bytes_max = bytes_max;
+    pub(super) fn set_size_limit(&self, bytes_max: u64) {
+        self.lock_usage().bytes_max = bytes_max;
     }
 
     /// Checks that the copied assets fit within the size limit.
     pub(super) fn check_assets_fit(&self) -> io::Result<()> {
-        self.recount();
-        let ScratchUsage { bytes, bytes_max, .. } = *self.usage();
+        self.recount_usage();
+        let ScratchUsage { bytes, bytes_max, .. } = *self.lock_usage();
         if bytes <= bytes_max {
             return Ok(());
         }
         Err(io::Error::other(format!(
-            "the assets in scratch directories need {bytes} bytes, but the limit is {bytes_max}: raise \
-             their size in `uses.files`"
+            "the assets in scratch directories need {bytes} bytes, but the limit is {bytes_max}: raise the \
+             scratch size in `uses.files`"
         )))
     }
 
@@ -119,7 +120,7 @@ impl Scratch {
         }
         let this = Arc::clone(self);
         let counted = spawn_blocking(move || {
-            this.recount();
+            this.recount_usage();
             this.try_reserve(bytes, entries).then_some(exclusive)
         });
         counted.await?.map(|exclusive| exclusive.downgrade()).ok_or_else(|| Errno::NOSPC.into())
@@ -145,14 +146,14 @@ impl Scratch {
     }
 
     fn try_reserve(&self, bytes: u64, entries: u64) -> bool {
-        let mut used = self.usage();
+        let mut used = self.lock_usage();
         let updated = ScratchUsage {
             bytes: used.bytes.saturating_add(bytes),
-            entries: used.entries.saturating_add(entries),
+            entry_count: used.entry_count.saturating_add(entries),
             ..*used
         };
         let adds = bytes > 0 || entries > 0;
-        let fits = updated.bytes <= updated.bytes_max && updated.entries <= limit::SCRATCH_FILES_MAX;
+        let fits = updated.bytes <= updated.bytes_max && updated.entry_count <= limit::SCRATCH_FILES_MAX;
         if adds && !(fits && self.space.try_reserve(bytes)) {
             return false;
         }
@@ -160,9 +161,9 @@ impl Scratch {
         true
     }
 
-    /// Recounts actual usage: files, directories, links, and deleted files that are still open. Nothing may
-    /// be added concurrently.
-    fn recount(&self) {
+    /// Recounts the space and entries actually in use: files, directories, links, and deleted files that are
+    /// still open. The caller must ensure that no data is added during the recount.
+    fn recount_usage(&self) {
         let (mut bytes, mut entries, mut seen_inodes) = (0_u64, 0, BTreeSet::new());
         let mut add = |metadata: &fs::Metadata| {
             if metadata.is_dir() || seen_inodes.insert(metadata.ino()) {
@@ -188,19 +189,19 @@ impl Scratch {
                 add(&metadata);
             }
         }
-        let mut used = self.usage();
+        let mut used = self.lock_usage();
         self.space.adjust_usage(used.bytes, bytes);
-        (used.bytes, used.entries) = (bytes, entries);
+        (used.bytes, used.entry_count) = (bytes, entries);
     }
 
-    fn usage(&self) -> MutexGuard<'_, ScratchUsage> {
+    fn lock_usage(&self) -> MutexGuard<'_, ScratchUsage> {
         self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Scratch {
+impl Drop for ScratchDirs {
     fn drop(&mut self) {
-        self.space.adjust_usage(self.usage().bytes, 0);
+        self.space.adjust_usage(self.lock_usage().bytes, 0);
     }
 }
 
@@ -229,19 +230,20 @@ mod tests {
 
     const SIZE_LIMIT: u64 = 1 << 20;
 
-    fn scratch(node_bytes_max: u64) -> (tempfile::TempDir, Arc<Scratch>, std::path::PathBuf) {
+    fn scratch(node_bytes_max: u64) -> (tempfile::TempDir, Arc<ScratchDirs>, std::path::PathBuf) {
         let temp = tempfile::tempdir().unwrap();
         let space = Arc::new(FileSpace::new(temp.path().join("files"), node_bytes_max));
-        let scratch =
-            Arc::new(Scratch::new(&space, &Arc::new(OpenFiles::with_parent(&space.open_files))).unwrap());
+        let scratch = Arc::new(
+            ScratchDirs::new(&space, &Arc::new(OpenFileTracker::with_parent(&space.open_files))).unwrap(),
+        );
         scratch.get_or_create_dir("/tmp", None).unwrap();
-        scratch.set_limit(SIZE_LIMIT);
+        scratch.set_size_limit(SIZE_LIMIT);
         let dir = scratch.root.path().join("0");
         (temp, scratch, dir)
     }
 
     async fn write(
-        scratch: &Arc<Scratch>,
+        scratch: &Arc<ScratchDirs>,
         file: &Arc<File>,
         offset: Option<u64>,
         len: usize,
@@ -294,7 +296,7 @@ mod tests {
         }
         // The entries were reserved but never created, so a recount releases them.
         drop(scratch.reserve(0, 2).await.unwrap());
-        assert!(scratch.usage().entries < 10, "{:?}", scratch.usage());
+        assert!(scratch.lock_usage().entry_count < 10, "{:?}", scratch.lock_usage());
         let file = Arc::new(File::create_new(dir.join("a")).unwrap());
         assert!(is_full(write(&scratch, &file, None, 600_000).await));
         write(&scratch, &file, None, 400_000).await.unwrap();

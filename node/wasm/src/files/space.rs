@@ -1,7 +1,7 @@
 //! The directory in which a node stores the files of its guests.
 
-use super::assets::{Assets, PackedAssets};
-use super::open::OpenFiles;
+use super::assets::{PackedAssets, UnpackedAssets};
+use super::open::OpenFileTracker;
 use crate::limit;
 use orbweave_model::Hash;
 use rustix::fs::StatVfs;
@@ -18,19 +18,19 @@ use tempfile::TempDir;
 /// and never outlives the process.
 pub struct FileSpace {
     root: PathBuf,
-    scratch_usage: Mutex<ScratchUsage>,
-    assets: Mutex<BTreeMap<Hash, Weak<Assets>>>,
-    pub(super) open_files: Arc<OpenFiles>,
+    scratch_usage: Mutex<TotalScratchUsage>,
+    assets_by_component: Mutex<BTreeMap<Hash, Weak<UnpackedAssets>>>,
+    pub(super) open_files: Arc<OpenFileTracker>,
 }
 
 /// Current and maximum total size of all scratch directories.
-struct ScratchUsage {
+struct TotalScratchUsage {
     bytes: u64,
     bytes_max: u64,
 }
 
 /// A temporary directory that is removed on drop, on a blocking thread so that async tasks are not delayed.
-pub(super) struct ManagedDir(Option<TempDir>);
+pub(super) struct AsyncTempDir(Option<TempDir>);
 
 impl FileSpace {
     /// Creates a file space in `root`, which no other process may use at the same time. Files left there by a
@@ -50,21 +50,24 @@ impl FileSpace {
             usize::try_from(process_limit / 4).unwrap_or(usize::MAX).min(limit::FILES_OPEN_MAX);
         Self {
             root,
-            scratch_usage: Mutex::new(ScratchUsage { bytes: 0, bytes_max: scratch_bytes_max }),
-            assets: Mutex::default(),
-            open_files: Arc::new(OpenFiles::new(open_files_max)),
+            scratch_usage: Mutex::new(TotalScratchUsage { bytes: 0, bytes_max: scratch_bytes_max }),
+            assets_by_component: Mutex::default(),
+            open_files: Arc::new(OpenFileTracker::new(open_files_max)),
         }
     }
 
-    pub(super) fn create_dir(&self, prefix: &str) -> io::Result<ManagedDir> {
+    pub(super) fn create_dir(&self, prefix: &str) -> io::Result<AsyncTempDir> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.root)?;
-        tempfile::Builder::new().prefix(prefix).tempdir_in(&self.root).map(|dir| ManagedDir(Some(dir)))
+        tempfile::Builder::new().prefix(prefix).tempdir_in(&self.root).map(|dir| AsyncTempDir(Some(dir)))
     }
 
     /// Unpacks a component's assets once for all of its replicas on this node.
-    pub(super) async fn unpack(self: &Arc<Self>, packed: PackedAssets) -> io::Result<Arc<Assets>> {
+    pub(super) async fn unpack_assets(
+        self: &Arc<Self>,
+        packed: PackedAssets,
+    ) -> io::Result<Arc<UnpackedAssets>> {
         let assets = {
-            let mut all = self.assets.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.assets_by_component.lock().unwrap_or_else(PoisonError::into_inner);
             all.retain(|_, assets| assets.strong_count() > 0);
             let existing = all.get(&packed.component_hash()).and_then(Weak::upgrade);
             let assets = existing.unwrap_or_default();
@@ -86,20 +89,21 @@ impl FileSpace {
         fits
     }
 
-    /// Replaces a scratch directory's estimated size with its actual size in the total.
+    /// Corrects the total scratch usage: subtracts `estimated_bytes`, which were reserved earlier, and adds
+    /// the actual size `bytes`.
     pub(super) fn adjust_usage(&self, estimated_bytes: u64, bytes: u64) {
         let mut usage = self.scratch_usage.lock().unwrap_or_else(PoisonError::into_inner);
         usage.bytes = usage.bytes.saturating_sub(estimated_bytes).saturating_add(bytes);
     }
 }
 
-impl ManagedDir {
+impl AsyncTempDir {
     pub(super) fn path(&self) -> &Path {
         self.0.as_ref().map_or(Path::new(""), TempDir::path)
     }
 }
 
-impl Drop for ManagedDir {
+impl Drop for AsyncTempDir {
     fn drop(&mut self) {
         let dir = self.0.take();
         match tokio::runtime::Handle::try_current() {

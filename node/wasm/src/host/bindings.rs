@@ -11,18 +11,18 @@ use std::sync::Arc;
 pub struct Surroundings<'a> {
     /// Links to other workloads, by import.
     pub links: &'a [Link],
-    /// The component's slot store, if it has one.
+    /// The component's slot store (the data of a replica of exclusive work), if it has one.
     pub data: Option<Arc<dyn Data>>,
 }
 
-/// Everything that a host may provide to a component beyond the default imports. Start from the default
-/// value, which is empty.
+/// Everything that a host may provide to a component beyond the default imports. Build a value from
+/// `HostBindings::default()`, which is empty.
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct HostBindings<'a> {
     /// Links to other workloads, by import.
     pub links: &'a [Link],
-    /// The component's slot store, if it has one.
+    /// The component's slot store (the data of a replica of exclusive work), if it has one.
     pub data: Option<Arc<dyn Data>>,
     /// The message transport, if the component has topics.
     pub messaging: Option<Arc<dyn Messaging>>,

@@ -1,4 +1,4 @@
-//! `wasi:blobstore` over the containers that the driver provides ([`Containers`]).
+//! Implements `wasi:blobstore` on top of the object containers that the node provides ([`Containers`]).
 //!
 //! [`Containers`]: crate::Containers
 

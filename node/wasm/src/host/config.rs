@@ -1,14 +1,14 @@
 //! Implements all supported versions of `wasi:config/store`, which differ only in name.
 
-use crate::component::interfaces::config::{INTERFACE, VERSIONS};
-use crate::instance::state::State;
+use crate::component::interfaces::config::{CONFIG_INTERFACE, CONFIG_VERSIONS};
+use crate::instance::state::InstanceState;
 use wasmtime::Result;
 use wasmtime::component::{ComponentType, Linker, Lower};
 
-/// The interface's error type. This implementation never returns an error.
+/// The error type of `wasi:config/store`. This implementation never returns an error.
 #[derive(ComponentType, Lower)]
 #[component(variant)]
-enum Error {
+enum ConfigError {
     #[component(name = "upstream")]
     #[expect(dead_code, reason = "part of the interface")]
     Upstream(String),
@@ -17,17 +17,18 @@ enum Error {
     Io(String),
 }
 
-/// Adds `wasi:config/store` to `linker`. Whether a component may import it is checked beforehand.
-pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
-    for version in VERSIONS {
-        let mut store = linker.instance(&format!("{INTERFACE}@{version}"))?;
+/// Adds `wasi:config/store` to `linker`. A component's permission to import it is checked separately, before
+/// it starts.
+pub(crate) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
+    for version in CONFIG_VERSIONS {
+        let mut store = linker.instance(&format!("{CONFIG_INTERFACE}@{version}"))?;
         store.func_wrap("get", |store, (key,): (String,)| {
             let config = &store.data().service().providers.config;
-            Ok((Ok::<_, Error>(config.as_ref().and_then(|config| config.get(&key))),))
+            Ok((Ok::<_, ConfigError>(config.as_ref().and_then(|config| config.get(&key))),))
         })?;
         store.func_wrap("get-all", |store, (): ()| {
             let config = &store.data().service().providers.config;
-            Ok((Ok::<_, Error>(config.as_ref().map(|config| config.all()).unwrap_or_default()),))
+            Ok((Ok::<_, ConfigError>(config.as_ref().map(|config| config.all()).unwrap_or_default()),))
         })?;
     }
     Ok(())

@@ -7,39 +7,48 @@
 
 use super::linker;
 use crate::compile::engine;
-use crate::cpu::ticker::Ticker;
-use crate::instance::state::State;
+use crate::cpu::ticker::EpochTicker;
+use crate::instance::state::InstanceState;
 use std::sync::OnceLock;
 use wasmtime::Engine;
 use wasmtime::component::Linker;
 
 /// A node's two engines: one with and one without support for concurrent tasks.
-pub(crate) struct Hosts {
-    plain: Host,
-    concurrent: OnceLock<Result<Host, String>>,
+pub(crate) struct Engines {
+    non_concurrent: LinkedEngine,
+    concurrent: OnceLock<Result<LinkedEngine, String>>,
     instances_max: u32,
 }
 
 /// An engine with its linker and compatibility hash.
-pub(crate) struct Host {
+pub(crate) struct LinkedEngine {
     pub(crate) engine: Engine,
-    pub(crate) linker: Linker<State>,
+    pub(crate) linker: Linker<InstanceState>,
     /// Hash of the engine settings that compiled code must match to be loaded.
-    pub(crate) compatibility: [u8; 32],
+    pub(crate) compatibility_hash: [u8; 32],
 }
 
-impl Hosts {
+impl Engines {
     pub(crate) fn new(instances_max: u32) -> wasmtime::Result<Self> {
-        Ok(Self { plain: Host::new(instances_max, false)?, concurrent: OnceLock::new(), instances_max })
+        Ok(Self {
+            non_concurrent: LinkedEngine::new(instances_max, false)?,
+            concurrent: OnceLock::new(),
+            instances_max,
+        })
     }
 
-    /// Returns the host with or without support for concurrent tasks, creating it on first use.
-    pub(crate) fn get_or_create(&self, concurrent: bool, ticker: &Ticker) -> Result<&Host, String> {
+    /// Returns the engine with or without support for concurrent tasks. The concurrent engine is created on
+    /// first use.
+    pub(crate) fn get_or_create(
+        &self,
+        concurrent: bool,
+        ticker: &EpochTicker,
+    ) -> Result<&LinkedEngine, String> {
         if !concurrent {
-            return Ok(&self.plain);
+            return Ok(&self.non_concurrent);
         }
         let result = self.concurrent.get_or_init(|| {
-            let host = Host::new(self.instances_max, true)
+            let host = LinkedEngine::new(self.instances_max, true)
                 .map_err(|e| format!("cannot start the engine for concurrent components: {e:#}"))?;
             ticker.add_engine(&host.engine);
             Ok(host)
@@ -47,17 +56,17 @@ impl Hosts {
         result.as_ref().map_err(Clone::clone)
     }
 
-    pub(crate) fn plain(&self) -> &Host {
-        &self.plain
+    pub(crate) fn non_concurrent(&self) -> &LinkedEngine {
+        &self.non_concurrent
     }
 }
 
-impl Host {
+impl LinkedEngine {
     fn new(instances_max: u32, concurrent: bool) -> wasmtime::Result<Self> {
-        let engine = engine::for_execution(instances_max, concurrent)?;
+        let engine = engine::create_execution_engine(instances_max, concurrent)?;
         Ok(Self {
             linker: linker::build_linker(&engine, concurrent)?,
-            compatibility: engine::compatibility_hash(&engine),
+            compatibility_hash: engine::compatibility_hash(&engine),
             engine,
         })
     }

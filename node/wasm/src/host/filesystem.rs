@@ -4,9 +4,9 @@ pub(crate) mod p2;
 pub(crate) mod p3;
 pub(crate) mod writer;
 
-use crate::files::scratch::{ChangePermit, Scratch};
+use crate::files::scratch::{ChangePermit, ScratchDirs};
 use crate::instance::files::{InstanceFiles, TrackedResources};
-use crate::instance::state::State;
+use crate::instance::state::InstanceState;
 use rustix::io::Errno;
 use std::fs::File;
 use std::io;
@@ -17,7 +17,7 @@ use wasmtime_wasi::FsPerms;
 use wasmtime_wasi::filesystem::Descriptor;
 
 /// Replaces already linked `wasi:filesystem` functions with versions that enforce limits.
-pub(crate) fn add_to_linker(linker: &mut Linker<State>, concurrent: bool) -> Result<()> {
+pub(crate) fn add_to_linker(linker: &mut Linker<InstanceState>, concurrent: bool) -> Result<()> {
     linker.allow_shadowing(true);
     p2::add_to_linker(linker)?;
     if concurrent {
@@ -27,44 +27,47 @@ pub(crate) fn add_to_linker(linker: &mut Linker<State>, concurrent: bool) -> Res
     Ok(())
 }
 
-impl State {
+impl InstanceState {
     /// Returns the guest's preopened directories.
     async fn preopened_dirs(&mut self) -> Result<Vec<(Resource<Descriptor>, String)>> {
-        let service = Arc::clone(self.shared());
+        let service = Arc::clone(self.service_arc());
         let Some(files) = &service.providers.files else { return Ok(Vec::new()) };
-        let known = self.files().1.as_ref().map(|files| Arc::clone(&files.mounted));
+        let known = self.table_and_files().1.as_ref().map(|files| Arc::clone(&files.mounted_dirs));
         let found = match known {
             Some(found) => found,
             None => {
                 let found = service.files.mounted_dirs(&**files, self.program_stderr().is_some()).await;
                 let found = found.map_err(|e| Error::msg(format!("cannot set up the guest's files: {e}")))?;
-                *self.files().1 = Some(Box::new(InstanceFiles::new(&found)));
+                *self.table_and_files().1 = Some(Box::new(InstanceFiles::new(&found)));
                 found
             }
         };
-        let table = self.files().0;
-        let dirs = found.dirs.iter();
+        let table = self.table_and_files().0;
+        let dirs = found.dirs_by_guest_path.iter();
         dirs.map(|(path, dir)| Ok((table.push(Descriptor::Dir(dir.clone()))?, path.clone()))).collect()
     }
 
     /// Returns the scratch space that contains `descriptor`, or `None` if the descriptor is read-only.
-    fn scratch_for(&mut self, descriptor: &Resource<Descriptor>) -> Result<Option<Arc<Scratch>>> {
-        let (table, files) = self.files();
+    fn scratch_for_descriptor(
+        &mut self,
+        descriptor: &Resource<Descriptor>,
+    ) -> Result<Option<Arc<ScratchDirs>>> {
+        let (table, files) = self.table_and_files();
         let perms = match table.get(descriptor)? {
             Descriptor::File(file) => file.perms,
             Descriptor::Dir(dir) => dir.perms,
         };
         let files = files.as_ref().filter(|_| perms == FsPerms::ReadWrite);
-        Ok(files.and_then(|files| files.mounted.scratch.clone()))
+        Ok(files.and_then(|files| files.mounted_dirs.scratch.clone()))
     }
 
     /// Returns the writable file behind `descriptor` and the scratch space that contains it.
     fn writable_file(
         &mut self,
         descriptor: &Resource<Descriptor>,
-    ) -> Result<io::Result<(Arc<Scratch>, Arc<File>)>> {
-        let scratch = self.scratch_for(descriptor)?;
-        Ok(match (self.resources().get(descriptor)?, scratch) {
+    ) -> Result<io::Result<(Arc<ScratchDirs>, Arc<File>)>> {
+        let scratch = self.scratch_for_descriptor(descriptor)?;
+        Ok(match (self.resource_table().get(descriptor)?, scratch) {
             (Descriptor::Dir(_), _) => Err(Errno::BADF.into()),
             (Descriptor::File(_), None) => Err(Errno::PERM.into()),
             (Descriptor::File(file), Some(scratch)) => Ok((scratch, Arc::clone(&file.file))),
@@ -77,12 +80,12 @@ impl State {
         &mut self,
         descriptor: Resource<Descriptor>,
     ) -> Result<io::Result<Resource<Descriptor>>> {
-        let (table, files) = self.files();
+        let (table, files) = self.table_and_files();
         let file = match table.get(&descriptor)? {
             Descriptor::File(file) => &file.file,
             Descriptor::Dir(dir) => &dir.dir,
         };
-        if files.as_ref().is_some_and(|files| files.mounted.open_files.try_track(file)) {
+        if files.as_ref().is_some_and(|files| files.mounted_dirs.open_files.try_track(file)) {
             return Ok(Ok(descriptor));
         }
         table.delete(descriptor)?;
@@ -98,7 +101,7 @@ impl State {
         kind: fn(&mut InstanceFiles) -> &mut TrackedResources<T>,
         max: usize,
     ) -> Result<io::Result<Resource<T>>> {
-        let (table, files) = self.files();
+        let (table, files) = self.table_and_files();
         if files.as_mut().is_some_and(|files| kind(files).try_track(table, &stream, max)) {
             return Ok(Ok(stream));
         }
@@ -109,7 +112,10 @@ impl State {
 
 /// Reserves capacity for `entries` new directory entries. Returns no permit if `scratch` is `None`, because a
 /// read-only directory cannot change.
-async fn reserve_entries(scratch: Option<Arc<Scratch>>, entries: u64) -> io::Result<Option<ChangePermit>> {
+async fn reserve_entries(
+    scratch: Option<Arc<ScratchDirs>>,
+    entries: u64,
+) -> io::Result<Option<ChangePermit>> {
     match scratch {
         Some(scratch) => scratch.reserve(0, entries).await.map(Some),
         None => Ok(None),

@@ -1,5 +1,5 @@
-//! `wasi:keyvalue` in both drafts in use, over the stores that the driver provides ([`Stores`]) and
-//! the data that exclusive work has of its own ([`Data`](crate::Data)).
+//! Implements both supported drafts of `wasi:keyvalue`, on top of the stores that the node provides
+//! ([`Stores`]) and the slot store of exclusive work ([`Data`](crate::Data)).
 //!
 //! [`Stores`]: crate::Stores
 
@@ -8,8 +8,8 @@ mod draft2;
 
 pub(crate) use draft2::{imports_spin_get_many, link_spin_get_many};
 
-use crate::instance::state::{State, outbound_timeout};
-use crate::providers::data::ExclusiveStore;
+use crate::instance::state::{InstanceState, outbound_timeout};
+use crate::providers::data::SlotStoreAdapter;
 use crate::providers::keyvalue::{KeyPage, Store};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +17,14 @@ use wasmtime::Result;
 use wasmtime::component::{Linker, Resource};
 
 /// Name of the store that is opened when a component passes an empty name.
-const DEFAULT_STORE: &str = "default";
+const DEFAULT_STORE_NAME: &str = "default";
 
 /// A guest's handle to an open store.
 pub struct Bucket(Arc<dyn Store>);
 
 /// A store error that is returned to the guest.
 pub enum Error {
-    /// No store has this name.
+    /// The workload has no store with the requested name.
     NoSuchStore,
     /// Any other error, with its message.
     Other(String),
@@ -40,21 +40,21 @@ type StoreResult<T> = std::result::Result<T, Error>;
 
 /// Links the key-value interfaces. A component's permission to import them is checked separately, before it
 /// starts.
-pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
+pub(crate) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
     draft::add_to_linker(linker)?;
     draft2::add_to_linker(linker)
 }
 
-impl State {
+impl InstanceState {
     fn open_store(&mut self, name: &str) -> StoreResult<Resource<Bucket>> {
         let service = self.service();
-        let name = if name.is_empty() { DEFAULT_STORE } else { name };
-        let slot_store = service.data.as_ref().filter(|_| name == DEFAULT_STORE);
+        let name = if name.is_empty() { DEFAULT_STORE_NAME } else { name };
+        let slot_store = service.slot_store.as_ref().filter(|_| name == DEFAULT_STORE_NAME);
         let store = match slot_store {
-            Some(data) => Some(Arc::new(ExclusiveStore::new(data, &service.swap_lock)) as Arc<dyn Store>),
+            Some(data) => Some(Arc::new(SlotStoreAdapter::new(data, &service.swap_lock)) as Arc<dyn Store>),
             None => {
-                let (opened, providers) = self.providers();
-                opened.store(providers, name)
+                let (opened, providers) = self.backends_and_providers();
+                opened.get_or_open_store(providers, name)
             }
         };
         let Some(store) = store else {
@@ -63,13 +63,13 @@ impl State {
             ));
             return Err(Error::NoSuchStore);
         };
-        self.resources().push(Bucket(store)).map_err(|e| Error::Other(e.to_string()))
+        self.resource_table().push(Bucket(store)).map_err(|e| Error::Other(e.to_string()))
     }
 
     /// Returns the store behind `bucket` and the timeout for an operation on it.
     fn store_and_timeout(&mut self, bucket: &Resource<Bucket>) -> StoreResult<(Arc<dyn Store>, Duration)> {
         let timeout = outbound_timeout(self);
-        let Bucket(store) = self.resources().get(bucket).map_err(|e| Error::Other(e.to_string()))?;
+        let Bucket(store) = self.resource_table().get(bucket).map_err(|e| Error::Other(e.to_string()))?;
         Ok((Arc::clone(store), timeout))
     }
 
@@ -78,7 +78,7 @@ impl State {
         Ok(store.get(vec![key], timeout).await?.pop().flatten())
     }
 
-    async fn read_pairs(
+    async fn read_keys_with_values(
         &mut self,
         bucket: &Resource<Bucket>,
         keys: Vec<String>,
@@ -88,12 +88,12 @@ impl State {
         Ok(keys.into_iter().zip(values).collect())
     }
 
-    async fn read_entries(
+    async fn read_optional_entries(
         &mut self,
         bucket: &Resource<Bucket>,
         keys: Vec<String>,
     ) -> StoreResult<Vec<Option<(String, Vec<u8>)>>> {
-        let pairs = self.read_pairs(bucket, keys).await?;
+        let pairs = self.read_keys_with_values(bucket, keys).await?;
         Ok(pairs.into_iter().map(|(key, value)| Some((key, value?))).collect())
     }
 

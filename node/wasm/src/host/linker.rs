@@ -4,7 +4,7 @@ use super::bindings::HostBindings;
 use super::{blobstore, config, filesystem, keyvalue, logging, messaging, response_body, sockets};
 use crate::component::imports::{Lacking, UnmetImport};
 use crate::component::outline::Import;
-use crate::instance::state::State;
+use crate::instance::state::InstanceState;
 use crate::limit;
 use wasmtime::component::Linker;
 use wasmtime::{Engine, Result};
@@ -12,10 +12,11 @@ use wasmtime_wasi::{p2, p3};
 use wasmtime_wasi_http::p2::bindings::http;
 use wasmtime_wasi_http::{WasiHttp, WasiHttpView};
 
-/// The linker that holds exactly what [`crate::component::imports`] names, for each component what it was granted. WASI 0.3
-/// needs an engine with concurrent tasks.
-pub(crate) fn build_linker(engine: &Engine, concurrent: bool) -> Result<Linker<State>> {
-    let mut linker = Linker::<State>::new(engine);
+/// Builds the linker with all interfaces listed in [`crate::component::imports`]. Whether a component may
+/// import them is checked separately. WASI 0.3 is linked only if `concurrent` is set, because it needs an
+/// engine with concurrent tasks.
+pub(crate) fn build_linker(engine: &Engine, concurrent: bool) -> Result<Linker<InstanceState>> {
+    let mut linker = Linker::<InstanceState>::new(engine);
     let l = &mut linker;
     // Also link unstable functions: components that were built against them need them.
     let mut unstable = p2::bindings::LinkOptions::default();
@@ -23,8 +24,8 @@ pub(crate) fn build_linker(engine: &Engine, concurrent: bool) -> Result<Linker<S
     p2::add_to_linker_with_options_async(l, &unstable)?;
     let mut unstable = http::types::LinkOptions::default();
     unstable.informational_outbound_responses(true);
-    http::types::add_to_linker::<_, WasiHttp>(l, &unstable, State::http)?;
-    http::outgoing_handler::add_to_linker::<_, WasiHttp>(l, State::http)?;
+    http::types::add_to_linker::<_, WasiHttp>(l, &unstable, InstanceState::http)?;
+    http::outgoing_handler::add_to_linker::<_, WasiHttp>(l, InstanceState::http)?;
     if concurrent {
         p3::add_to_linker(l)?;
         wasmtime_wasi_http::p3::add_to_linker(l)?;
@@ -52,7 +53,7 @@ fn is_provided(lacks: &Lacking, bindings: &HostBindings<'_>) -> bool {
 }
 
 /// Describes each import that is neither granted nor linked, with advice on how to fix it.
-pub(crate) fn missing_imports(imports: &[Import], bindings: &HostBindings<'_>) -> Vec<String> {
+pub(crate) fn describe_missing_imports(imports: &[Import], bindings: &HostBindings<'_>) -> Vec<String> {
     let linked = || bindings.links.iter().map(|link| link.import.as_str());
     let unmet = imports.iter().filter_map(UnmetImport::from_import);
     let mut missing: Vec<_> = unmet

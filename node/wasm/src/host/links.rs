@@ -3,7 +3,7 @@
 
 use crate::codec;
 use crate::component::wit;
-use crate::instance::state::{State, outbound_timeout};
+use crate::instance::state::{InstanceState, outbound_timeout};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use wasmtime::component::types::{ComponentFunc, ComponentInstance, ComponentItem
 use wasmtime::component::{Component, Linker, LinkerInstance, Type, Val};
 use wasmtime::{Engine, Error, Result};
 
-/// Minimum remaining time for a linked call to be attempted.
+/// Minimum time that must remain before the deadline for a call to a linked workload to be attempted.
 const CALL_TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
-/// A future for the result of a linked call: the encoded results, or an error message.
+/// A future for the result of a call to a linked workload: the encoded results, or an error message.
 pub type Answered = Pin<Box<dyn Future<Output = std::result::Result<Vec<u8>, String>> + Send>>;
 
-/// Handles calls to the functions of a linked interface.
+/// A handler for a guest's calls to an imported interface that is linked to another workload.
 pub trait Answer: Send + Sync {
     /// Calls a function with encoded parameters. `function` is the full name without the interface version.
     /// The caller waits at most `within`.
@@ -38,11 +38,11 @@ pub struct Link {
 impl Link {
     /// Returns whether this link applies to `import`.
     fn matches_import(&self, import: &str) -> bool {
-        self.import == import || unversioned(import) == self.import
+        self.import == import || strip_version(import) == self.import
     }
 }
 
-fn unversioned(interface: &str) -> &str {
+fn strip_version(interface: &str) -> &str {
     interface.split('@').next().unwrap_or(interface)
 }
 
@@ -53,11 +53,11 @@ pub(crate) fn find_link<'l>(links: &'l [Link], import: &str) -> Option<&'l Link>
 
 /// Returns a copy of the `granted` linker, extended with the component's linked imports.
 pub(crate) fn extend_linker(
-    granted: &Linker<State>,
+    granted: &Linker<InstanceState>,
     component: &Component,
     engine: &Engine,
     links: &[Link],
-) -> Result<Linker<State>> {
+) -> Result<Linker<InstanceState>> {
     let mut linker = granted.clone();
     // A link overrides the host's implementation of the same interface.
     linker.allow_shadowing(true);
@@ -68,26 +68,26 @@ pub(crate) fn extend_linker(
                 "{import} is not an interface, so it cannot be linked to a workload"
             )));
         };
-        bind(&mut linker.instance(import)?, import, &interface, engine, link)?;
+        link_interface(&mut linker.instance(import)?, import, &interface, engine, link)?;
     }
     Ok(linker)
 }
 
-fn bind(
-    linker: &mut LinkerInstance<'_, State>,
+fn link_interface(
+    linker: &mut LinkerInstance<'_, InstanceState>,
     import: &str,
     interface: &ComponentInstance,
     engine: &Engine,
     link: &Link,
 ) -> Result<()> {
     for (name, item) in interface.exports(engine) {
-        let function = format!("{}.{name}", unversioned(import));
+        let function = format!("{}.{name}", strip_version(import));
         let ty = match item.ty {
             ComponentItem::ComponentFunc(ty) => ty,
             ComponentItem::Type(_) => continue,
             _ => return Err(Error::msg(format!("{function} cannot be called over a link"))),
         };
-        if !ty.params().map(|(_, ty)| ty).chain(ty.results()).all(|ty| wit::is_plain(&ty)) {
+        if !ty.params().map(|(_, ty)| ty).chain(ty.results()).all(|ty| wit::is_serializable(&ty)) {
             return Err(Error::msg(format!(
                 "{function} passes a resource or stream, which cannot be sent over a link"
             )));
@@ -99,21 +99,26 @@ fn bind(
             linker.func_new_concurrent(name, move |store, ty, params, results| {
                 let (handler, function) = (Arc::clone(&handler), function.clone());
                 let timeout = store.with(|mut store| outbound_timeout(store.get()));
-                Box::pin(async move { call(&*handler, function, &ty, params, results, timeout).await })
+                Box::pin(async move {
+                    call_linked_function(&*handler, function, &ty, params, results, timeout).await
+                })
             })?;
         } else {
             linker.func_new_async(name, move |store, ty, params, results| {
                 let (handler, function) = (Arc::clone(&handler), function.clone());
                 let timeout = outbound_timeout(store.data());
-                Box::new(async move { call(&*handler, function, &ty, params, results, timeout).await })
+                Box::new(async move {
+                    call_linked_function(&*handler, function, &ty, params, results, timeout).await
+                })
             })?;
         }
     }
     Ok(())
 }
 
-/// Runs each call in a separate task. An async function is polled inside its guest's event loop, the callee
-/// may be another guest, and wasmtime panics if event loops are nested.
+/// A wrapper that runs each call to a linked workload in a separate task. This is needed because an async
+/// import is polled inside its guest's event loop, the callee may be another guest, and wasmtime panics if
+/// event loops are nested.
 struct SpawnedHandler(Arc<dyn Answer>);
 
 impl Answer for SpawnedHandler {
@@ -132,7 +137,7 @@ impl Answer for SpawnedHandler {
     }
 }
 
-async fn call(
+async fn call_linked_function(
     handler: &dyn Answer,
     function: String,
     ty: &ComponentFunc,

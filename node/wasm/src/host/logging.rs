@@ -1,7 +1,7 @@
 //! Implements `wasi:logging`, which writes to the service's log or to a program's standard error.
 
-use crate::component::interfaces::logging::{INTERFACE, VERSION};
-use crate::instance::state::State;
+use crate::component::interfaces::logging::{LOGGING_INTERFACE, LOGGING_VERSION};
+use crate::instance::state::InstanceState;
 use crate::stdio::log::{GuestOutput, LogStream};
 use bytes::Bytes;
 use wasmtime::Result;
@@ -12,7 +12,7 @@ use wasmtime_wasi::cli::StdoutStream;
 #[component(enum)]
 #[repr(u8)]
 #[expect(dead_code, reason = "constructed by guests")]
-enum Level {
+enum LogLevel {
     #[component(name = "trace")]
     Trace,
     #[component(name = "debug")]
@@ -27,7 +27,7 @@ enum Level {
     Critical,
 }
 
-impl Level {
+impl LogLevel {
     fn as_str(self) -> &'static str {
         match self {
             Self::Trace => "TRACE",
@@ -40,17 +40,17 @@ impl Level {
     }
 }
 
-/// Links the interface, which every component may import.
-pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
-    let mut logging = linker.instance(&format!("{INTERFACE}@{VERSION}"))?;
-    logging.func_wrap("log", |store, (level, context, message): (Level, String, String)| {
+/// Adds `wasi:logging` to `linker`. Every component may import it.
+pub(crate) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
+    let mut logging = linker.instance(&format!("{LOGGING_INTERFACE}@{LOGGING_VERSION}"))?;
+    logging.func_wrap("log", |store, (level, context, message): (LogLevel, String, String)| {
         let prefix = if context.is_empty() { String::new() } else { format!("{context}: ") };
-        write(store.data(), format!("{} {prefix}{message}\n", level.as_str()).into());
+        write_log_line(store.data(), format!("{} {prefix}{message}\n", level.as_str()).into());
         Ok(())
     })
 }
 
-fn write(state: &State, line: Bytes) {
+fn write_log_line(state: &InstanceState, line: Bytes) {
     let mut output = match state.program_stderr() {
         Some(output) => output.p2_stream(),
         None => GuestOutput::new(LogStream::Stderr, &state.service().logs).p2_stream(),

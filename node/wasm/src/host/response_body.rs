@@ -1,7 +1,7 @@
 //! Replaces `outgoing-response.body` of `wasi:http`, so that a guest can write a body before it sets the response.
 
 use crate::instance::handover::is_bodiless;
-use crate::instance::state::State;
+use crate::instance::state::InstanceState;
 use wasmtime::component::{Linker, Resource};
 use wasmtime::{Result, StoreContextMut};
 use wasmtime_wasi_http::WasiHttpView;
@@ -13,7 +13,7 @@ use wasmtime_wasi_http::p2::types::HostOutgoingResponse;
 const HTTP_TYPES_INTERFACE: &str = "wasi:http/types@0.2.12";
 
 /// Overrides the function with which a guest opens a response body.
-pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
+pub(crate) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
     linker.allow_shadowing(true);
     linker.instance(HTTP_TYPES_INTERFACE)?.func_wrap("[method]outgoing-response.body", open_body)?;
     linker.allow_shadowing(false);
@@ -23,11 +23,11 @@ pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
 type OpenBodyResult = std::result::Result<Resource<HostOutgoingBody>, ()>;
 
 fn open_body(
-    mut store: StoreContextMut<'_, State>,
+    mut store: StoreContextMut<'_, InstanceState>,
     (response,): (Resource<HostOutgoingResponse>,),
 ) -> Result<(OpenBodyResult,)> {
     let state = store.data_mut();
-    let handover = state.handover().cloned();
+    let handover = state.response_handover().cloned();
     let mut http = state.http();
     let borrowed = Resource::<HostOutgoingResponse>::new_borrow(response.rep());
     let opened = http.body(response)?;

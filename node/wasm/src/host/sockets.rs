@@ -1,15 +1,16 @@
-//! Sockets. Runtimes of Python and C# import them whether or not a program uses them, so everybody can
-//! make one. Where it may connect over TCP, the driver says ([`Network`]); UDP, listening and all other
-//! addresses are denied, and only names that it may reach are looked up.
+//! Limits guests' use of `wasi:sockets`. Every guest may create sockets, because the Python and C# runtimes
+//! import the interfaces whether or not a program uses them. The [`Network`] provider decides which TCP
+//! addresses a guest may connect to. UDP, listening and all other addresses are denied, and only permitted
+//! host names are resolved.
 //!
-//! Each takes an open file of the node's. Where the driver says that there are enough, or without one beyond
-//! [`limit::SOCKETS_MAX`] of them over all guests, making one is denied too.
+//! Each socket uses one of the node's file descriptors. Creating a socket is denied if the provider has no
+//! permit left or, without a provider, if all guests together already have [`limit::SOCKETS_MAX`] sockets.
 //!
 //! [`Network`]: crate::Network
 
 mod lookup;
 
-use crate::instance::state::State;
+use crate::instance::state::InstanceState;
 use crate::limit;
 use crate::providers::network::SocketPlace;
 use std::sync::Arc;
@@ -24,22 +25,23 @@ use wasmtime_wasi::p3::sockets::SocketError;
 use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsCtx, WasiSocketsCtxView, WasiSocketsView};
 
 /// Overrides the already linked socket functions, so that each new socket counts against the limits.
-pub(crate) fn link_with_limits(linker: &mut Linker<State>, concurrent: bool) -> Result<()> {
+pub(crate) fn link_with_limits(linker: &mut Linker<InstanceState>, concurrent: bool) -> Result<()> {
     linker.allow_shadowing(true);
-    tcp_create_socket::add_to_linker::<_, WasiSockets>(linker, State::new_socket)?;
-    udp_create_socket::add_to_linker::<_, WasiSockets>(linker, State::new_socket)?;
+    tcp_create_socket::add_to_linker::<_, WasiSockets>(linker, InstanceState::context_for_new_socket)?;
+    udp_create_socket::add_to_linker::<_, WasiSockets>(linker, InstanceState::context_for_new_socket)?;
     if concurrent {
         // In WASI 0.3, the constructors share an interface with all other socket functions.
         let mut sockets = linker.instance("wasi:sockets/types@0.3.0")?;
         sockets.func_wrap("[static]tcp-socket.create", |mut store, (family,): (IpAddressFamily,)| {
-            let created = HostTcpSocket::create(&mut store.data_mut().new_socket(), family);
+            let created = HostTcpSocket::create(&mut store.data_mut().context_for_new_socket(), family);
             Ok((to_guest_result(store.data_mut(), created)?,))
         })?;
         sockets.func_wrap_async(
             "[static]udp-socket.create",
             |mut store, (family,): (IpAddressFamily,)| {
                 Box::new(async move {
-                    let created = HostUdpSocket::create(&mut store.data_mut().new_socket(), family).await;
+                    let created =
+                        HostUdpSocket::create(&mut store.data_mut().context_for_new_socket(), family).await;
                     Ok((to_guest_result(store.data_mut(), created)?,))
                 })
             },
@@ -52,7 +54,7 @@ pub(crate) fn link_with_limits(linker: &mut Linker<State>, concurrent: bool) -> 
 
 /// Converts the result of creating a socket into the result for the guest: a socket or an error code.
 fn to_guest_result<S>(
-    state: &mut State,
+    state: &mut InstanceState,
     created: std::result::Result<S, SocketError>,
 ) -> Result<std::result::Result<S, types::ErrorCode>> {
     match created {
@@ -61,10 +63,10 @@ fn to_guest_result<S>(
     }
 }
 
-impl State {
-    /// Returns the context for creating a socket. Acquires a permit, or makes the context deny creation if
-    /// none is available.
-    pub(crate) fn new_socket(&mut self) -> WasiSocketsCtxView<'_> {
+impl InstanceState {
+    /// Acquires a permit for a new socket, and returns the WASI context in which to create the socket. If no
+    /// permit is available, the returned context denies socket creation.
+    pub(crate) fn context_for_new_socket(&mut self) -> WasiSocketsCtxView<'_> {
         let is_at_limit = self.socket_permits().0.len() >= limit::SOCKETS_PER_CALL_MAX;
         let service = self.service();
         let permit = match &service.providers.network {

@@ -1,7 +1,7 @@
 //! Admission control for calls. A call needs one permit from its service and one from the runtime's instance
 //! pool.
 
-use super::shared::Shared;
+use super::shared::ServiceState;
 use crate::error::CallError;
 use crate::limit;
 use std::sync::Arc;
@@ -11,18 +11,18 @@ use tokio::sync::{Semaphore, SemaphorePermit, TryAcquireError};
 
 /// Guard that counts a call as outstanding while it is waiting or running.
 pub(crate) struct OutstandingCall {
-    service: Arc<Shared>,
+    service: Arc<ServiceState>,
 }
 
 /// A permit to run one instance. Must outlive the instance's store.
 pub(crate) struct InstancePermit {
-    outstanding: OutstandingCall,
+    outstanding_call: OutstandingCall,
 }
 
 impl OutstandingCall {
     /// Registers a call as outstanding, or returns `NoCapacity` if too many calls are already waiting.
-    pub(crate) fn new(service: &Arc<Shared>) -> Result<Self, CallError> {
-        let before = service.outstanding.fetch_add(1, Relaxed);
+    pub(crate) fn new(service: &Arc<ServiceState>) -> Result<Self, CallError> {
+        let before = service.outstanding_call_count.fetch_add(1, Relaxed);
         let this = Self { service: Arc::clone(service) };
         let max_outstanding = service.limits.concurrent.saturating_add(limit::WAITING_MAX);
         if before >= max_outstanding { Err(CallError::NoCapacity) } else { Ok(this) }
@@ -36,8 +36,8 @@ impl OutstandingCall {
         // Forget the permits only once both are held, so that a caller cancelled while waiting leaks neither.
         service_permit.forget();
         pool_permit.forget();
-        service.runtime.ticker.guest_started();
-        Ok(InstancePermit { outstanding: self })
+        service.runtime.ticker.record_guest_start();
+        Ok(InstancePermit { outstanding_call: self })
     }
 }
 
@@ -58,8 +58,8 @@ async fn acquire_before_deadline(
 
 impl Drop for InstancePermit {
     fn drop(&mut self) {
-        let service = &self.outstanding.service;
-        service.runtime.ticker.guest_exited();
+        let service = &self.outstanding_call.service;
+        service.runtime.ticker.record_guest_exit();
         service.runtime.instance_permits.add_permits(1);
         service.call_permits.add_permits(1);
     }
@@ -67,6 +67,6 @@ impl Drop for InstancePermit {
 
 impl Drop for OutstandingCall {
     fn drop(&mut self) {
-        self.service.outstanding.fetch_sub(1, Relaxed);
+        self.service.outstanding_call_count.fetch_sub(1, Relaxed);
     }
 }

@@ -11,10 +11,10 @@ use wasmtime_wasi::p2::{DynInputStream, DynOutputStream};
 
 /// The mounted directories and open file streams of one instance.
 pub(crate) struct InstanceFiles {
-    pub mounted: Arc<MountedDirs>,
-    pub readers: TrackedResources<DynInputStream>,
-    pub writers: TrackedResources<DynOutputStream>,
-    pub listings: TrackedResources<DirectoryEntryStream>,
+    pub mounted_dirs: Arc<MountedDirs>,
+    pub read_streams: TrackedResources<DynInputStream>,
+    pub write_streams: TrackedResources<DynOutputStream>,
+    pub dir_listings: TrackedResources<DirectoryEntryStream>,
     /// Permits for WASI 0.3 directory listings.
     pub p3_listing_permits: Arc<Semaphore>,
 }
@@ -24,10 +24,10 @@ impl InstanceFiles {
         let (readers, writers, lists) = Default::default();
         let lists_async = Arc::new(Semaphore::new(limit::FILE_LISTS_MAX));
         Self {
-            mounted: Arc::clone(found),
-            readers,
-            writers,
-            listings: lists,
+            mounted_dirs: Arc::clone(found),
+            read_streams: readers,
+            write_streams: writers,
+            dir_listings: lists,
             p3_listing_permits: lists_async,
         }
     }

@@ -21,15 +21,15 @@ use wasmtime_wasi_http::p2::types::HostOutgoingResponse;
 
 /// State that a guest and its host share until the guest sets the response.
 #[derive(Clone)]
-pub(crate) struct Handover(Arc<Shared>);
+pub(crate) struct ResponseHandover(Arc<HandoverState>);
 
-struct Shared {
-    deadline: Instant,
+struct HandoverState {
+    response_deadline: Instant,
     is_head_request: bool,
-    reader: Mutex<ReadAhead>,
+    read_ahead: Mutex<BodyReadAhead>,
 }
 
-struct ReadAhead {
+struct BodyReadAhead {
     is_active: bool,
     /// Body of the most recently created response.
     body: Option<Arc<Mutex<BufferedBody>>>,
@@ -41,34 +41,41 @@ struct ReadAhead {
 struct BufferedBody {
     buffer: BytesMut,
     error: Option<Error>,
-    rest: HyperOutgoingBody,
+    unread_body: HyperOutgoingBody,
 }
 
-/// Error for a guest that exceeded the buffer limit before it set its response.
+/// Error for a guest that wrote more response body than the host can buffer before calling
+/// `response-outparam.set`.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the guest wrote more than {} MiB of the response body before setting the response: call \
      response-outparam.set first, then write the body",
     limit::EARLY_BODY_BYTES_MAX >> 20
 )]
-struct EarlyBodyTooLarge;
+struct BodyBeforeResponseTooLarge;
 
-impl Handover {
+impl ResponseHandover {
     /// Creates the state for a response that is due at `deadline`. A response to a HEAD request has no body.
     pub(crate) fn new(deadline: Instant, method: &http::Method) -> Self {
-        let reader = ReadAhead { is_active: true, body: None, remaining_bytes: limit::EARLY_BODY_BYTES_MAX };
+        let reader =
+            BodyReadAhead { is_active: true, body: None, remaining_bytes: limit::EARLY_BODY_BYTES_MAX };
         let head_request = *method == http::Method::HEAD;
-        Self(Arc::new(Shared { deadline, is_head_request: head_request, reader: Mutex::new(reader) }))
+        Self(Arc::new(HandoverState {
+            response_deadline: deadline,
+            is_head_request: head_request,
+            read_ahead: Mutex::new(reader),
+        }))
     }
 
     /// Returns the deadline for the response, or `None` once the response is set.
     pub(crate) fn response_deadline(&self) -> Option<Instant> {
-        lock(&self.0.reader).is_active.then_some(self.0.deadline)
+        lock(&self.0.read_ahead).is_active.then_some(self.0.response_deadline)
     }
 
-    /// Marks the response as set. Its consumer reads the rest of the body.
-    pub(crate) fn complete(&self) {
-        let mut reader = lock(&self.0.reader);
+    /// Marks the response as set, which stops buffering. From then on, the receiver of the response reads the
+    /// rest of the body.
+    pub(crate) fn mark_response_set(&self) {
+        let mut reader = lock(&self.0.read_ahead);
         (reader.is_active, reader.body) = (false, None);
     }
 
@@ -88,23 +95,27 @@ impl Handover {
         .await
     }
 
-    fn read_ahead(&self, cx: &mut Context<'_>) -> std::result::Result<(), EarlyBodyTooLarge> {
-        let mut reader = lock(&self.0.reader);
-        let ReadAhead { body: Some(body), remaining_bytes, .. } = &mut *reader else { return Ok(()) };
+    fn read_ahead(&self, cx: &mut Context<'_>) -> std::result::Result<(), BodyBeforeResponseTooLarge> {
+        let mut reader = lock(&self.0.read_ahead);
+        let BodyReadAhead { body: Some(body), remaining_bytes, .. } = &mut *reader else { return Ok(()) };
         lock(body).read_ahead(cx, remaining_bytes)
     }
 
-    /// Whether the request's method is HEAD.
+    /// Returns whether the request's method is HEAD.
     pub(crate) fn is_head_request(&self) -> bool {
         self.0.is_head_request
     }
 
     pub(crate) fn start_buffering(&self, response: &mut HostOutgoingResponse) {
-        let mut reader = lock(&self.0.reader);
+        let mut reader = lock(&self.0.read_ahead);
         if let Some(rest) = response.body.take_if(|_| reader.is_active) {
-            let early = Arc::new(Mutex::new(BufferedBody { buffer: BytesMut::new(), error: None, rest }));
+            let early = Arc::new(Mutex::new(BufferedBody {
+                buffer: BytesMut::new(),
+                error: None,
+                unread_body: rest,
+            }));
             reader.body = Some(Arc::clone(&early));
-            response.body = Some(EarlyBody(early).boxed_unsync());
+            response.body = Some(PrebufferedBody(early).boxed_unsync());
         }
     }
 }
@@ -120,13 +131,14 @@ impl BufferedBody {
         &mut self,
         cx: &mut Context<'_>,
         remaining_bytes: &mut usize,
-    ) -> std::result::Result<(), EarlyBodyTooLarge> {
+    ) -> std::result::Result<(), BodyBeforeResponseTooLarge> {
         while self.error.is_none()
-            && let Poll::Ready(Some(frame)) = Pin::new(&mut self.rest).poll_frame(cx)
+            && let Poll::Ready(Some(frame)) = Pin::new(&mut self.unread_body).poll_frame(cx)
         {
             match frame.map(Frame::into_data) {
                 Ok(Ok(data)) => {
-                    *remaining_bytes = remaining_bytes.checked_sub(data.len()).ok_or(EarlyBodyTooLarge)?;
+                    *remaining_bytes =
+                        remaining_bytes.checked_sub(data.len()).ok_or(BodyBeforeResponseTooLarge)?;
                     self.buffer.extend_from_slice(&data);
                 }
                 // Trailers are not forwarded.
@@ -139,9 +151,9 @@ impl BufferedBody {
 }
 
 /// A response body that yields the buffered bytes first, then the rest of the stream.
-struct EarlyBody(Arc<Mutex<BufferedBody>>);
+struct PrebufferedBody(Arc<Mutex<BufferedBody>>);
 
-impl Body for EarlyBody {
+impl Body for PrebufferedBody {
     type Data = Bytes;
     type Error = Error;
 
@@ -155,7 +167,7 @@ impl Body for EarlyBody {
         }
         match early.error.take() {
             Some(error) => Poll::Ready(Some(Err(error))),
-            None => Pin::new(&mut early.rest).poll_frame(cx),
+            None => Pin::new(&mut early.unread_body).poll_frame(cx),
         }
     }
 }

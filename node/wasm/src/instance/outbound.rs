@@ -1,8 +1,8 @@
-//! Outgoing HTTP requests of guests, through `wasi:http` 0.2 and 0.3. The driver supplies the client
-//! ([`HttpClient`]). Without one, every request is denied.
+//! Sends guests' outgoing HTTP requests, made through `wasi:http` 0.2 and 0.3. The node supplies the client
+//! ([`HttpClient`]). Without a client, every request is denied.
 
 use crate::providers::http::{Caller, HttpBody, HttpClient, HttpError, HttpFailure, Timeouts};
-use crate::stdio::log::Logs;
+use crate::stdio::log::ServiceLog;
 use http::{HeaderName, Request, Response};
 use std::future::{Future, ready};
 use std::sync::Arc;
@@ -11,16 +11,17 @@ use wasmtime_wasi_http::{DEFAULT_FORBIDDEN_HEADERS, RequestOptions, WasiHttpHook
 
 /// The `wasi:http` hooks that send one instance's outgoing requests.
 #[derive(Default)]
-pub(crate) struct Outbound {
-    pub(super) granted: Option<HttpGrant>,
-    /// Created with the first request.
+pub(crate) struct OutboundHttp {
+    pub(super) grant: Option<HttpGrant>,
+    /// The extension that identifies this instance to the HTTP client. Created with the first request.
     caller: Option<Caller>,
 }
 
 pub(super) struct HttpGrant {
     pub client: Arc<dyn HttpClient>,
-    pub logs: Arc<Logs>,
-    /// Maximum timeout, based on the call's remaining time when it last used `wasi:http`.
+    pub logs: Arc<ServiceLog>,
+    /// Upper limit for the timeouts of an outgoing request, derived from the time that the guest call had
+    /// left when it last used `wasi:http`.
     pub timeout_max: Duration,
 }
 
@@ -31,8 +32,9 @@ type SendResult = wasmtime_wasi_http::Result<(
     Box<dyn Future<Output = wasmtime_wasi_http::Result<()>> + Send>,
 )>;
 
-impl WasiHttpHooks for Outbound {
-    /// Equivalent to the default implementation, but without an allocation per header.
+impl WasiHttpHooks for OutboundHttp {
+    /// Returns whether guests may not set the header `name`. Equivalent to the default implementation, but
+    /// without an allocation per header.
     fn is_forbidden_header(&mut self, name: &HeaderName) -> bool {
         FORBIDDEN_HEADERS.contains(name)
     }
@@ -43,7 +45,7 @@ impl WasiHttpHooks for Outbound {
         options: Option<RequestOptions>,
         _read: Box<dyn Future<Output = wasmtime_wasi_http::Result<()>> + Send>,
     ) -> Box<dyn Future<Output = SendResult> + Send> {
-        let Some(HttpGrant { client, logs, timeout_max }) = &self.granted else {
+        let Some(HttpGrant { client, logs, timeout_max }) = &self.grant else {
             return Box::new(ready(Err(HttpError::HttpRequestDenied)));
         };
         let options = options.unwrap_or_default();

@@ -6,13 +6,13 @@ use std::sync::atomic::AtomicUsize;
 use tokio::sync::Semaphore;
 
 /// Host resources used by all uploads of one instance.
-pub(crate) struct Uploads {
+pub(crate) struct UploadBudget {
     /// Number of buffered bytes that containers have not read yet.
     pub buffered_bytes: AtomicUsize,
     pub permits: Arc<Semaphore>,
 }
 
-impl Default for Uploads {
+impl Default for UploadBudget {
     fn default() -> Self {
         let places = Arc::new(Semaphore::new(limit::UPLOADS_AT_ONCE_MAX));
         Self { buffered_bytes: AtomicUsize::new(0), permits: places }
@@ -21,9 +21,9 @@ impl Default for Uploads {
 
 /// Host memory, in bytes, that an instance's pending compare-and-swap operations hold.
 #[derive(Default)]
-pub(crate) struct SwapBytes(usize);
+pub(crate) struct PendingSwapBytes(usize);
 
-impl SwapBytes {
+impl PendingSwapBytes {
     pub(crate) fn reserve(&mut self, bytes: usize) -> std::result::Result<(), String> {
         let sum = self.0.saturating_add(bytes);
         if sum > limit::SWAPS_BYTES_MAX {
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn pending_swaps_share_one_memory_limit() {
-        let mut swaps = SwapBytes::default();
+        let mut swaps = PendingSwapBytes::default();
         let half = limit::SWAPS_BYTES_MAX / 2;
         swaps.reserve(half).unwrap();
         swaps.reserve(half).unwrap();

@@ -1,7 +1,7 @@
-//! Drives guests, either entirely on the fair pool, or inline for the first time slice and on the pool
-//! afterwards. A guest never runs past its deadline or the end of its service.
+//! Runs guests, either entirely on the fair thread pool, or on the caller's thread for the first time slice
+//! and on the pool afterwards. A guest never runs past its deadline or after its service has stopped.
 
-use super::shared::Shared;
+use super::shared::ServiceState;
 use crate::cpu::fair::GuestHandle;
 use crate::cpu::slice::{SLICE_END, SLICE_USED_UP, thread_cpu_time};
 use crate::limit;
@@ -12,18 +12,18 @@ use std::time::{Duration, Instant};
 use tokio::time::{Sleep, sleep_until};
 
 /// A future that runs a guest to completion.
-pub(crate) type Guest<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub(crate) type GuestFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A guest that passed its deadline, or whose service was stopped. Dropping it terminates the guest.
-pub(crate) enum Overdue<T> {
+pub(crate) enum OverdueGuest<T> {
     /// The guest was waiting on the caller's thread.
-    Waiting(#[expect(dead_code, reason = "held to be dropped")] Guest<T>),
+    Inline(#[expect(dead_code, reason = "held to be dropped")] GuestFuture<T>),
     /// The guest was running on the pool.
-    Computing(#[expect(dead_code, reason = "held to be dropped")] GuestHandle<T>),
+    OnPool(#[expect(dead_code, reason = "held to be dropped")] GuestHandle<T>),
 }
 
-/// Total CPU time that a guest may use before it moves to the pool.
-const FIRST_SLICE: Duration = limit::EPOCH_STEP;
+/// Total CPU time that a guest may use on the caller's thread before it moves to the fair thread pool.
+const FIRST_SLICE_CPU_TIME: Duration = limit::EPOCH_STEP;
 
 enum InlineOutcome<T> {
     Completed(T),
@@ -31,12 +31,13 @@ enum InlineOutcome<T> {
     DeadlinePassed,
 }
 
-/// Runs a guest to completion, starting inline or on the pool as its service's dispatch policy decides.
+/// Runs a guest to completion. The service's dispatch policy decides whether the guest starts on the current
+/// thread or on the fair thread pool.
 pub(crate) async fn run_to_completion<T: Send + 'static>(
-    shared: &Shared,
+    shared: &ServiceState,
     deadline: Instant,
-    guest: Guest<T>,
-) -> Result<T, Overdue<T>> {
+    guest: GuestFuture<T>,
+) -> Result<T, OverdueGuest<T>> {
     if shared.dispatch_policy.should_start_inline() {
         start_inline(shared, deadline, guest).await
     } else {
@@ -46,13 +47,13 @@ pub(crate) async fn run_to_completion<T: Send + 'static>(
 
 /// Runs a guest to completion, with its first slice on the current thread.
 pub(crate) async fn start_inline<T: Send + 'static>(
-    shared: &Shared,
+    shared: &ServiceState,
     deadline: Instant,
-    mut guest: Guest<T>,
-) -> Result<T, Overdue<T>> {
+    mut guest: GuestFuture<T>,
+) -> Result<T, OverdueGuest<T>> {
     // Most guests finish on the first poll and need no timer.
     let mut timer: Option<(Pin<Box<Sleep>>, Pin<Box<_>>)> = None;
-    let mut slice = FIRST_SLICE;
+    let mut slice = FIRST_SLICE_CPU_TIME;
     let progress = poll_fn(|cx| {
         SLICE_USED_UP.set(false);
         let slice_end = thread_cpu_time() + slice;
@@ -76,7 +77,7 @@ pub(crate) async fn start_inline<T: Send + 'static>(
     .await;
     match progress {
         InlineOutcome::Completed(output) => Ok(output),
-        InlineOutcome::DeadlinePassed => Err(Overdue::Waiting(guest)),
+        InlineOutcome::DeadlinePassed => Err(OverdueGuest::Inline(guest)),
         InlineOutcome::SliceUsedUp => {
             shared.dispatch_policy.record_slice_overrun();
             run_on_pool(shared, deadline, guest).await
@@ -86,16 +87,16 @@ pub(crate) async fn start_inline<T: Send + 'static>(
 
 /// Runs a guest to completion on the fair pool.
 pub(crate) async fn run_on_pool<T: Send + 'static>(
-    shared: &Shared,
+    shared: &ServiceState,
     deadline: Instant,
-    guest: Guest<T>,
-) -> Result<T, Overdue<T>> {
-    let mut placed = shared.runtime.fair_pool.spawn(&shared.share, guest);
+    guest: GuestFuture<T>,
+) -> Result<T, OverdueGuest<T>> {
+    let mut placed = shared.runtime.fair_pool.spawn(&shared.cpu_usage, guest);
     let output = tokio::select! {
         biased;
         output = tokio::time::timeout_at(deadline.into(), &mut placed) => output.ok().flatten(),
         () = shared.wait_for_stop() => None,
     };
     // The pool stops only together with the runtime, which also ends all calls.
-    output.ok_or(Overdue::Computing(placed))
+    output.ok_or(OverdueGuest::OnPool(placed))
 }

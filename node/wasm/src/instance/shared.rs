@@ -1,17 +1,17 @@
 //! The state that instances share: per service, and per runtime.
 
-use super::state::State;
+use super::state::InstanceState;
 use crate::component::exports::ExportTable;
 use crate::config::InstanceLimits;
 use crate::cpu::fair::{CpuUsage, FairPool};
 use crate::cpu::offload::DispatchPolicy;
-use crate::cpu::ticker::Ticker;
+use crate::cpu::ticker::EpochTicker;
 use crate::error::CallError;
 use crate::files::ReplicaFiles;
 use crate::providers::Providers;
 use crate::providers::data::Data;
 use crate::providers::messaging::Messaging;
-use crate::stdio::log::Logs;
+use crate::stdio::log::ServiceLog;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::time::{Duration, Instant};
@@ -24,27 +24,27 @@ pub(crate) struct RuntimeResources {
     pub(crate) instance_permits: Semaphore,
     pub(crate) socket_permits: Arc<Semaphore>,
     pub(crate) fair_pool: FairPool,
-    pub(crate) ticker: Ticker,
+    pub(crate) ticker: EpochTicker,
 }
 
 /// State shared by all calls of one service.
-pub(crate) struct Shared {
+pub(crate) struct ServiceState {
     pub(crate) runtime: Arc<RuntimeResources>,
-    pub(crate) name: String,
-    pub(crate) pre: InstancePre<State>,
+    pub(crate) release_name: String,
+    pub(crate) instance_pre: InstancePre<InstanceState>,
     pub(crate) export_table: ExportTable,
     pub(crate) limits: InstanceLimits,
     pub(crate) env: Vec<(String, String)>,
-    pub(crate) logs: Arc<Logs>,
-    pub(crate) data: Option<Arc<dyn Data>>,
-    /// Locked exclusively during a compare-and-swap on `data`.
+    pub(crate) logs: Arc<ServiceLog>,
+    pub(crate) slot_store: Option<Arc<dyn Data>>,
+    /// A lock that is held exclusively during a compare-and-swap on `slot_store`.
     pub(crate) swap_lock: Arc<RwLock<()>>,
     pub(crate) messaging: Option<Arc<dyn Messaging>>,
     pub(crate) providers: Providers,
     pub(crate) files: ReplicaFiles,
     pub(crate) call_permits: Semaphore,
-    pub(crate) outstanding: AtomicU32,
-    pub(crate) share: Arc<CpuUsage>,
+    pub(crate) outstanding_call_count: AtomicU32,
+    pub(crate) cpu_usage: Arc<CpuUsage>,
     pub(crate) dispatch_policy: DispatchPolicy,
     /// Whether the component has no imports. Its calls then have no side effects, and can be discarded and
     /// repeated.
@@ -53,8 +53,8 @@ pub(crate) struct Shared {
     pub(crate) stop_signal: Notify,
 }
 
-impl Shared {
-    /// Waits until the service is [ended](crate::Service::end).
+impl ServiceState {
+    /// Waits until the service is [stopped](crate::Service::end).
     pub(crate) async fn wait_for_stop(&self) {
         let notified = self.stop_signal.notified();
         if !self.call_permits.is_closed() {
@@ -68,11 +68,11 @@ impl Shared {
     }
 
     pub(crate) fn engine(&self) -> &Engine {
-        self.pre.engine()
+        self.instance_pre.engine()
     }
 
     /// Returns the deadline of a call with the timeout `within`, capped by the service's `call_time`.
-    pub(crate) fn deadline(&self, within: Duration) -> Instant {
+    pub(crate) fn call_deadline(&self, within: Duration) -> Instant {
         let now = Instant::now();
         now.checked_add(within.min(self.limits.call_time)).unwrap_or(now)
     }

@@ -2,7 +2,7 @@
 
 use crate::limit;
 use crate::providers::network::{Network, SocketPlace};
-use crate::stdio::log::Logs;
+use crate::stdio::log::ServiceLog;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use wasmtime_wasi::WasiCtxBuilder;
@@ -12,7 +12,7 @@ use wasmtime_wasi::sockets::SocketAddrUse;
 pub(crate) fn restrict_addresses(
     wasi: &mut WasiCtxBuilder,
     network: Option<&Arc<dyn Network>>,
-    logs: &Arc<Logs>,
+    logs: &Arc<ServiceLog>,
 ) {
     // Without a custom check, every address is denied.
     let Some(network) = network else { return };

@@ -1,10 +1,10 @@
 //! Per-instance state: the memory budget, the deadline, and the host side of WASI.
 
 use super::files::InstanceFiles;
-use super::handover::Handover;
-use super::outbound::{HttpGrant, Outbound};
-use super::quotas::{SwapBytes, Uploads};
-use super::shared::Shared;
+use super::handover::ResponseHandover;
+use super::outbound::{HttpGrant, OutboundHttp};
+use super::quotas::{PendingSwapBytes, UploadBudget};
+use super::shared::ServiceState;
 use super::sockets::{self, SocketPermits};
 use crate::cpu::slice;
 use crate::error::{CallError, truncate_text};
@@ -12,7 +12,7 @@ use crate::limit;
 use crate::providers::{OpenedBackends, Providers};
 use crate::stdio::log::{GuestOutput, LogStream};
 use crate::stdio::output::Output;
-use crate::stdio::streams::Streams;
+use crate::stdio::streams::ProgramStreams;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
@@ -21,14 +21,15 @@ use wasmtime::{PoolConcurrencyLimitError, ResourceLimiter, Store, UpdateDeadline
 use wasmtime_wasi::{I32Exit, WasiCtx, WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 
-/// Number of epoch ticks that a guest runs before it yields: one to two milliseconds.
-const SLICE_STEPS: u64 = 2;
+/// Length of a guest's time slice in epoch ticks, which amounts to one to two milliseconds.
+const SLICE_EPOCH_TICKS: u64 = 2;
 
-/// The data of a wasmtime store. It is created for every call, so it must stay small.
-pub(crate) struct State {
-    service: Arc<Shared>,
+/// The state of one instance, held in its wasmtime store. It is created for every call, so it must stay
+/// small.
+pub(crate) struct InstanceState {
+    service: Arc<ServiceState>,
     deadline: Instant,
-    budget: MemoryBudget,
+    memory_budget: MemoryBudget,
     host: Option<Box<HostState>>,
 }
 
@@ -36,27 +37,29 @@ pub(crate) struct State {
 #[derive(Default)]
 struct HostState {
     table: ResourceTable,
-    sockets: SocketPermits,
-    /// Created when the guest first requests its directories, if it has any.
+    socket_permits: SocketPermits,
+    /// The instance's mounted directories and file streams. Created when the guest first requests its
+    /// directories, if it has any.
     files: Option<Box<InstanceFiles>>,
-    swaps: SwapBytes,
-    opened: OpenedBackends,
-    /// Created when the guest writes its first object.
-    uploads: Option<Arc<Uploads>>,
-    // Most calls of a custom interface never use WASI.
+    pending_swap_bytes: PendingSwapBytes,
+    opened_backends: OpenedBackends,
+    /// The limits shared by the instance's object uploads. Created when the guest writes its first object.
+    uploads: Option<Arc<UploadBudget>>,
+    // Created on first use, because most calls of a custom interface never use WASI.
     wasi: Option<Box<WasiCtx>>,
     /// A program's standard streams, which replace the service's log.
-    streams: Option<Box<Streams>>,
+    program_streams: Option<Box<ProgramStreams>>,
     /// The standard error stream, if the guest is a program.
     program_stderr: Option<Output>,
-    /// Set if the call handles an HTTP request.
-    handover: Option<Handover>,
+    /// The state that buffers a response body until the guest sets the response. `None` unless the call
+    /// handles an HTTP request.
+    handover: Option<ResponseHandover>,
     /// ID of the message, if the call handles one.
     message_id: Option<String>,
-    /// Limits how many message bodies the host buffers concurrently.
+    /// A semaphore that limits how many message bodies the host buffers concurrently.
     message_permits: Option<Arc<Semaphore>>,
     http: Option<WasiHttpCtx>,
-    outbound: Outbound,
+    outbound: OutboundHttp,
 }
 
 impl HostState {
@@ -69,148 +72,148 @@ impl HostState {
     }
 }
 
-impl State {
+impl InstanceState {
     /// Configures the instance to run as a program with the given streams.
-    pub(crate) fn set_program_streams(&mut self, streams: Streams) {
-        let host = self.host();
+    pub(crate) fn set_program_streams(&mut self, streams: ProgramStreams) {
+        let host = self.host_state();
         host.program_stderr = Some(streams.stderr.clone());
-        host.streams = Some(Box::new(streams));
+        host.program_streams = Some(Box::new(streams));
     }
 
     pub(crate) fn program_stderr(&self) -> Option<&Output> {
         self.host.as_ref()?.program_stderr.as_ref()
     }
 
-    pub(crate) fn outbound(&mut self) -> &mut Outbound {
-        &mut self.host().outbound
+    pub(crate) fn outbound_http(&mut self) -> &mut OutboundHttp {
+        &mut self.host_state().outbound
     }
 
     /// Configures the instance to handle an HTTP request whose response goes through `handover`.
-    pub(crate) fn set_handover(&mut self, handover: Handover) {
-        self.host().handover = Some(handover);
+    pub(crate) fn set_handover(&mut self, handover: ResponseHandover) {
+        self.host_state().handover = Some(handover);
     }
 
-    pub(crate) fn handover(&self) -> Option<&Handover> {
+    pub(crate) fn response_handover(&self) -> Option<&ResponseHandover> {
         self.host.as_ref()?.handover.as_ref()
     }
 
     /// Sets the ID of the message that the instance handles.
     pub(crate) fn set_message_id(&mut self, id: String) {
-        self.host().message_id = Some(id);
+        self.host_state().message_id = Some(id);
     }
 
     pub(crate) fn current_message_id(&self) -> Option<&str> {
         self.host.as_ref()?.message_id.as_deref()
     }
 
-    pub(crate) fn service(&self) -> &Shared {
+    pub(crate) fn service(&self) -> &ServiceState {
         &self.service
     }
 
-    pub(crate) fn shared(&self) -> &Arc<Shared> {
+    pub(crate) fn service_arc(&self) -> &Arc<ServiceState> {
         &self.service
     }
 
     /// Returns the instance's resource table and file state.
-    pub(crate) fn files(&mut self) -> (&mut ResourceTable, &mut Option<Box<InstanceFiles>>) {
-        let host = self.host();
+    pub(crate) fn table_and_files(&mut self) -> (&mut ResourceTable, &mut Option<Box<InstanceFiles>>) {
+        let host = self.host_state();
         (&mut host.table, &mut host.files)
     }
 
     pub(crate) fn socket_permits(&mut self) -> &mut SocketPermits {
-        &mut self.host().sockets
+        &mut self.host_state().socket_permits
     }
 
-    pub(crate) fn providers(&mut self) -> (&mut OpenedBackends, &Providers) {
-        (&mut HostState::get_or_init(&mut self.host).opened, &self.service.providers)
+    pub(crate) fn backends_and_providers(&mut self) -> (&mut OpenedBackends, &Providers) {
+        (&mut HostState::get_or_init(&mut self.host).opened_backends, &self.service.providers)
     }
 
-    pub(crate) fn swap_bytes(&mut self) -> &mut SwapBytes {
-        &mut self.host().swaps
+    pub(crate) fn pending_swap_bytes(&mut self) -> &mut PendingSwapBytes {
+        &mut self.host_state().pending_swap_bytes
     }
 
     pub(crate) fn message_permits(&mut self) -> &mut Option<Arc<Semaphore>> {
-        &mut self.host().message_permits
+        &mut self.host_state().message_permits
     }
 
-    pub(crate) fn resources(&mut self) -> &mut ResourceTable {
-        &mut self.host().table
+    pub(crate) fn resource_table(&mut self) -> &mut ResourceTable {
+        &mut self.host_state().table
     }
 
     /// Returns the time until the response is due or, if no response is pending, until the call's deadline.
     pub(crate) fn remaining_time(&self) -> Duration {
-        let due = self.handover().and_then(Handover::response_deadline);
+        let due = self.response_handover().and_then(ResponseHandover::response_deadline);
         due.unwrap_or(self.deadline).saturating_duration_since(Instant::now())
     }
 
-    fn host(&mut self) -> &mut HostState {
+    fn host_state(&mut self) -> &mut HostState {
         HostState::get_or_init(&mut self.host)
     }
 
     /// Returns the state shared by the instance's object uploads.
-    pub(crate) fn uploads(&mut self) -> &Arc<Uploads> {
-        self.host().uploads.get_or_insert_default()
+    pub(crate) fn upload_budget(&mut self) -> &Arc<UploadBudget> {
+        self.host_state().uploads.get_or_insert_default()
     }
 
-    /// Returns the time until the call's deadline, which includes the response body.
+    /// Returns the time until the deadline of the whole call, which includes streaming the response body.
     pub(crate) fn remaining_total_time(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 }
 
 /// Creates a store for one call, which yields after each time slice.
-pub(crate) fn new_store(service: &Arc<Shared>, deadline: Instant) -> Store<State> {
+pub(crate) fn new_store(service: &Arc<ServiceState>, deadline: Instant) -> Store<InstanceState> {
     let mut store = new_single_slice_store(service, deadline);
     store.epoch_deadline_callback(|store| {
         if Instant::now() >= store.data().deadline {
-            return Err(DeadlinePassed.into());
+            return Err(DeadlinePassedError.into());
         }
         Ok(if slice::should_yield() {
-            UpdateDeadline::Yield(SLICE_STEPS)
+            UpdateDeadline::Yield(SLICE_EPOCH_TICKS)
         } else {
-            UpdateDeadline::Continue(SLICE_STEPS)
+            UpdateDeadline::Continue(SLICE_EPOCH_TICKS)
         })
     });
     store
 }
 
 /// Creates a store for a call that is interrupted after one time slice.
-pub(crate) fn new_single_slice_store(service: &Arc<Shared>, deadline: Instant) -> Store<State> {
+pub(crate) fn new_single_slice_store(service: &Arc<ServiceState>, deadline: Instant) -> Store<InstanceState> {
     let limit = usize::try_from(service.limits.memory_bytes).unwrap_or(usize::MAX);
-    let budget = MemoryBudget { limit, used: 0, denied: false };
-    let state = State { service: Arc::clone(service), deadline, budget, host: None };
+    let budget = MemoryBudget { limit_bytes: limit, used_bytes: 0, has_denied_growth: false };
+    let state = InstanceState { service: Arc::clone(service), deadline, memory_budget: budget, host: None };
     let mut store = Store::new(service.engine(), state);
-    store.limiter(|state| &mut state.budget);
+    store.limiter(|state| &mut state.memory_budget);
     store.set_hostcall_fuel(limit::HOST_CALL_BYTES_MAX);
     if let Some(tasks) = store.concurrent_resource_table() {
         tasks.set_max_capacity(limit::TASKS_MAX);
     }
-    store.set_epoch_deadline(SLICE_STEPS);
+    store.set_epoch_deadline(SLICE_EPOCH_TICKS);
     store
 }
 
 /// Error for a guest that ran past its deadline.
 #[derive(Debug, thiserror::Error)]
-#[error("deadline passed")]
-struct DeadlinePassed;
+#[error("the call's deadline passed")]
+struct DeadlinePassedError;
 
 /// The error code that a guest returned instead of a response.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Refused(pub String);
+pub(crate) struct GuestRefusal(pub String);
 
 /// Converts the error that terminated a guest into a `CallError` for the caller.
-pub(crate) fn classify_error(state: &State, error: &wasmtime::Error) -> CallError {
-    if error.is::<DeadlinePassed>() {
+pub(crate) fn classify_error(state: &InstanceState, error: &wasmtime::Error) -> CallError {
+    if error.is::<DeadlinePassedError>() {
         return CallError::DeadlineExceeded;
     }
-    if let Some(Refused(code)) = error.downcast_ref() {
+    if let Some(GuestRefusal(code)) = error.downcast_ref() {
         return CallError::Refused(code.clone());
     }
     if error.is::<PoolConcurrencyLimitError>() {
         return CallError::NoCapacity;
     }
-    if state.budget.denied {
+    if state.memory_budget.has_denied_growth {
         return CallError::OutOfMemory { limit_bytes: state.service.limits.memory_bytes };
     }
     if let Some(I32Exit(status)) = error.downcast_ref() {
@@ -224,9 +227,9 @@ pub(crate) fn classify_error(state: &State, error: &wasmtime::Error) -> CallErro
 
 /// Limits the total linear memory of an instance, across all of its memories.
 struct MemoryBudget {
-    limit: usize,
-    used: usize,
-    denied: bool,
+    limit_bytes: usize,
+    used_bytes: usize,
+    has_denied_growth: bool,
 }
 
 impl ResourceLimiter for MemoryBudget {
@@ -236,12 +239,12 @@ impl ResourceLimiter for MemoryBudget {
         desired: usize,
         _maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        let used = self.used.saturating_add(desired.saturating_sub(current));
-        if used > self.limit {
-            self.denied = true;
+        let used = self.used_bytes.saturating_add(desired.saturating_sub(current));
+        if used > self.limit_bytes {
+            self.has_denied_growth = true;
             return Ok(false);
         }
-        self.used = used;
+        self.used_bytes = used;
         Ok(true)
     }
 
@@ -255,15 +258,15 @@ impl ResourceLimiter for MemoryBudget {
     }
 }
 
-impl WasiView for State {
+impl WasiView for InstanceState {
     fn ctx(&mut self) -> WasiCtxView<'_> {
         let (service, host) = (&self.service, HostState::get_or_init(&mut self.host));
         let ctx = host.wasi.get_or_insert_with(|| {
             let mut wasi = WasiCtx::builder();
             wasi.envs(&service.env);
-            match host.streams.take() {
+            match host.program_streams.take() {
                 Some(streams) => {
-                    let Streams { program, stdin, stdout, stderr } = *streams;
+                    let ProgramStreams { program, stdin, stdout, stderr } = *streams;
                     wasi.args(&program.args).envs(&program.env);
                     wasi.stdin(stdin).stdout(stdout).stderr(stderr);
                 }
@@ -275,7 +278,7 @@ impl WasiView for State {
             // Creating sockets is allowed; each address is checked separately.
             wasi.max_random_size(limit::RANDOM_BYTES_MAX).allow_tcp(true).allow_udp(true);
             sockets::restrict_addresses(&mut wasi, service.providers.network.as_ref(), &service.logs);
-            // wasmtime only sees names that are already resolved: see `sockets::lookup`.
+            // wasmtime only sees names that are already resolved: see `socket_permits::lookup`.
             wasi.allow_ip_name_lookup(true);
             Box::new(wasi.build())
         });
@@ -283,10 +286,10 @@ impl WasiView for State {
     }
 }
 
-impl WasiHttpView for State {
+impl WasiHttpView for InstanceState {
     fn http(&mut self) -> WasiHttpCtxView<'_> {
-        self.prepare_outbound();
-        let host = self.host();
+        self.refresh_http_grant();
+        let host = self.host_state();
         let ctx = host.http.get_or_insert_with(|| {
             let mut http = WasiHttpCtx::new();
             http.set_field_size_limit(limit::HEADER_BYTES_MAX);
@@ -298,13 +301,14 @@ impl WasiHttpView for State {
 
 /// Returns the timeout for a guest's outgoing call: three quarters of its remaining time. This leaves the
 /// guest time to handle a timeout, and terminates cycles of calls between workloads.
-pub(crate) fn outbound_timeout(state: &State) -> Duration {
+pub(crate) fn outbound_timeout(state: &InstanceState) -> Duration {
     state.remaining_time() * 3 / 4
 }
 
-impl State {
-    /// Refreshes the HTTP client and timeout. Called before each `wasi:http` host function.
-    pub(crate) fn prepare_outbound(&mut self) {
+impl InstanceState {
+    /// Refreshes the HTTP client and the maximum timeout for the guest's outgoing requests. Called before
+    /// each `wasi:http` host function.
+    pub(crate) fn refresh_http_grant(&mut self) {
         if self.service().providers.http.is_none() {
             return;
         }
@@ -315,6 +319,6 @@ impl State {
             logs: Arc::clone(&service.logs),
             timeout_max: left,
         });
-        self.outbound().granted = granted;
+        self.outbound_http().grant = granted;
     }
 }

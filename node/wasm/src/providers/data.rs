@@ -1,5 +1,5 @@
-//! The data that exclusive work has of its own, as one of its [stores](crate::host::keyvalue): the one without a
-//! name. Who keeps it is the driver's business ([`Data`]).
+//! Exposes the slot store, the private data of a replica of exclusive work, as the workload's default
+//! [key-value store](crate::host::keyvalue). The node supplies the storage ([`Data`]).
 
 use super::Later;
 use super::keyvalue::{KeyPage, Store};
@@ -22,13 +22,14 @@ pub trait Data: Send + Sync {
 
 /// Adapts [`Data`] to the `Store` trait. There are no other writers, so compare-and-swap needs only a local
 /// lock.
-pub(crate) struct ExclusiveStore {
+pub(crate) struct SlotStoreAdapter {
     data: Arc<dyn Data>,
-    /// Held exclusively for a compare-and-swap, and shared for all other writes.
+    /// A lock that makes compare-and-swap atomic. Held exclusively for a compare-and-swap, and shared for all
+    /// other writes.
     swap_lock: Arc<RwLock<()>>,
 }
 
-impl ExclusiveStore {
+impl SlotStoreAdapter {
     pub(crate) fn new(data: &Arc<dyn Data>, swap_lock: &Arc<RwLock<()>>) -> Self {
         Self { data: Arc::clone(data), swap_lock: Arc::clone(swap_lock) }
     }
@@ -36,7 +37,7 @@ impl ExclusiveStore {
 
 /// The timeout arguments are ignored: requests to the voters have their own timeout, and the call ends at its
 /// deadline.
-impl Store for ExclusiveStore {
+impl Store for SlotStoreAdapter {
     fn get(&self, keys: Vec<String>, _: Duration) -> Later<Vec<Option<Vec<u8>>>> {
         self.data.get(keys)
     }

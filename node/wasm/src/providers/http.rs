@@ -21,7 +21,7 @@ pub struct Timeouts {
 }
 
 impl Timeouts {
-    /// Sets all timeouts to `within`.
+    /// Creates a value with all timeouts set to `within`.
     pub fn each(within: Duration) -> Self {
         Self { connect: within, first_byte: within, between_bytes: within }
     }
@@ -53,8 +53,8 @@ pub trait HttpClient: Send + Sync {
     ) -> BoxFuture<'static, Result<Response<HttpBody>, HttpFailure>>;
 }
 
-/// A request extension that identifies the sending instance. Its single permit reserves a connection for the
-/// instance, which other instances cannot take.
+/// An HTTP request extension that identifies the instance that sent the request. The semaphore's single
+/// permit reserves one connection for that instance, which other instances cannot take.
 #[derive(Debug, Clone)]
 pub struct Caller(pub Arc<Semaphore>);
 

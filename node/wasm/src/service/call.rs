@@ -1,14 +1,14 @@
 //! Calls to exported functions. Each call runs in a fresh instance, which is dropped afterwards.
 
 use super::{Service, direct_call};
-use crate::codec::{self, CodecError, Reader, put_length};
-use crate::component::exports::{Function, FunctionId, SignatureKind};
+use crate::codec::{self, CodecError, Reader, encode_length};
+use crate::component::exports::{ExportedFunction, FunctionId, SignatureKind};
 use crate::component::wave;
 use crate::error::CallError;
 use crate::instance::admission::{InstancePermit, OutstandingCall};
 use crate::instance::run;
-use crate::instance::shared::Shared;
-use crate::instance::state::{self, State};
+use crate::instance::shared::ServiceState;
+use crate::instance::state::{self, InstanceState};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,11 +24,13 @@ impl Service {
         deadline: Duration,
     ) -> Result<String, CallError> {
         let id = self.resolve(function)?;
-        let (_, found) = self.shared.export_table.get(id)?;
+        let (_, found) = self.shared.export_table.get_callable(id)?;
         let values = wave::parse_arguments(wave_args, &found.params)?;
-        match self.invoke(id, Arguments::Values(values), deadline).await? {
+        match self.invoke(id, CallArguments::Values(values), deadline).await? {
             CallOutput::Values(values) => wave::format_results(&values),
-            CallOutput::Encoded(_) => Err(CallError::Host("an untyped call returned a typed result".into())),
+            CallOutput::Encoded(_) => Err(CallError::Host(
+                "a call with dynamic values unexpectedly returned an encoded result".into(),
+            )),
         }
     }
 
@@ -39,8 +41,8 @@ impl Service {
         params: &[u8],
         deadline: Duration,
     ) -> Result<Vec<u8>, CallError> {
-        let (info, found) = self.shared.export_table.get(function)?;
-        let arguments = Arguments::decode(found, params).map_err(|e| {
+        let (info, found) = self.shared.export_table.get_callable(function)?;
+        let arguments = CallArguments::decode(found, params).map_err(|e| {
             CallError::BadArguments(format!("the encoded arguments do not match {info}: {e}"))
         })?;
         match self.invoke(function, arguments, deadline).await? {
@@ -59,15 +61,17 @@ impl Service {
     async fn invoke(
         &self,
         function: FunctionId,
-        arguments: Arguments<'_>,
+        arguments: CallArguments<'_>,
         timeout: Duration,
     ) -> Result<CallOutput, CallError> {
         let shared = &self.shared;
-        let deadline = shared.deadline(timeout);
+        let deadline = shared.call_deadline(timeout);
         let permit = OutstandingCall::new(shared)?.acquire_permit(deadline).await?;
         let starts_inline = shared.dispatch_policy.should_start_inline();
         let use_fast_path = starts_inline && shared.imports_nothing;
-        if use_fast_path && let Some(result) = direct_call::call(shared, function, &arguments, deadline) {
+        if use_fast_path
+            && let Some(result) = direct_call::try_call_in_one_slice(shared, function, &arguments, deadline)
+        {
             return result.inspect_err(|error| shared.log_failure(error));
         }
         let arguments = arguments.into_owned();
@@ -83,69 +87,70 @@ impl Service {
     }
 }
 
-/// Runs one call in a fresh instance. The permit is bound first, so it is dropped after the store.
+/// Runs one call in a fresh instance. The permit is bound to a local before the store is created, so that it
+/// is dropped after the store.
 async fn run_guest(
-    shared: Arc<Shared>,
+    shared: Arc<ServiceState>,
     permit: InstancePermit,
     function: FunctionId,
-    arguments: Arguments<'static>,
+    arguments: CallArguments<'static>,
     deadline: Instant,
 ) -> Result<CallOutput, CallError> {
     let _permit = permit;
-    let (_, function) = shared.export_table.get(function)?;
+    let (_, function) = shared.export_table.get_callable(function)?;
     let mut store = state::new_store(&shared, deadline);
     let result = instantiate_and_call(&shared, &mut store, function, arguments).await;
     result.map_err(|error| state::classify_error(store.data(), &error))
 }
 
 async fn instantiate_and_call(
-    shared: &Shared,
-    store: &mut Store<State>,
-    function: &Function,
-    arguments: Arguments<'static>,
+    shared: &ServiceState,
+    store: &mut Store<InstanceState>,
+    function: &ExportedFunction,
+    arguments: CallArguments<'static>,
 ) -> wasmtime::Result<CallOutput> {
-    let instance = shared.pre.instantiate_async(&mut *store).await?;
+    let instance = shared.instance_pre.instantiate_async(&mut *store).await?;
     let typed = match (arguments, function.signature_kind) {
-        (Arguments::String(v), SignatureKind::StringToString) => {
+        (CallArguments::String(v), SignatureKind::StringToString) => {
             call_typed::<_, String>(store, instance, function, v.into_owned()).await?
         }
-        (Arguments::String(v), SignatureKind::StringToBytes) => {
+        (CallArguments::String(v), SignatureKind::StringToBytes) => {
             call_typed::<_, Vec<u8>>(store, instance, function, v.into_owned()).await?
         }
-        (Arguments::String(v), SignatureKind::StringToStringOrError) => {
+        (CallArguments::String(v), SignatureKind::StringToStringOrError) => {
             call_typed::<_, Result<String, String>>(store, instance, function, v.into_owned()).await?
         }
-        (Arguments::Bytes(v), SignatureKind::BytesToBytes) => {
+        (CallArguments::Bytes(v), SignatureKind::BytesToBytes) => {
             call_typed::<_, Vec<u8>>(store, instance, function, v.into_owned()).await?
         }
-        (Arguments::Bytes(v), SignatureKind::BytesToString) => {
+        (CallArguments::Bytes(v), SignatureKind::BytesToString) => {
             call_typed::<_, String>(store, instance, function, v.into_owned()).await?
         }
-        (Arguments::Bytes(v), SignatureKind::BytesToBytesOrError) => {
+        (CallArguments::Bytes(v), SignatureKind::BytesToBytesOrError) => {
             call_typed::<_, Result<Vec<u8>, String>>(store, instance, function, v.into_owned()).await?
         }
-        (Arguments::Values(values), _) => return call_untyped(store, instance, function, &values).await,
+        (CallArguments::Values(values), _) => return call_untyped(store, instance, function, &values).await,
         _ => return Err(wasmtime::Error::msg("the arguments do not match the function's signature")),
     };
     Ok(CallOutput::Encoded(typed))
 }
 
 async fn call_untyped(
-    store: &mut Store<State>,
+    store: &mut Store<InstanceState>,
     instance: Instance,
-    function: &Function,
+    function: &ExportedFunction,
     arguments: &[Val],
 ) -> wasmtime::Result<CallOutput> {
-    let entry = instance.get_func(&mut *store, function.index).ok_or_else(missing_export_error)?;
+    let entry = instance.get_func(&mut *store, function.export_index).ok_or_else(missing_export_error)?;
     let mut results = vec![Val::Bool(false); function.results.len()];
     entry.call_async(&mut *store, arguments, &mut results).await?;
     Ok(CallOutput::Values(results))
 }
 
 async fn call_typed<P, R>(
-    store: &mut Store<State>,
+    store: &mut Store<InstanceState>,
     instance: Instance,
-    function: &Function,
+    function: &ExportedFunction,
     argument: P,
 ) -> wasmtime::Result<Vec<u8>>
 where
@@ -153,7 +158,7 @@ where
     (R,): ComponentNamedList + Lift + Send + Sync + 'static,
     R: EncodeResult,
 {
-    let entry = instance.get_typed_func::<(P,), (R,)>(&mut *store, function.index)?;
+    let entry = instance.get_typed_func::<(P,), (R,)>(&mut *store, function.export_index)?;
     let (result,) = entry.call_async(&mut *store, (argument,)).await?;
     Ok(result.to_encoded_bytes())
 }
@@ -163,7 +168,7 @@ pub(crate) fn missing_export_error() -> wasmtime::Error {
 }
 
 /// The arguments of a function call.
-pub(crate) enum Arguments<'a> {
+pub(crate) enum CallArguments<'a> {
     String(Cow<'a, str>),
     Bytes(Cow<'a, [u8]>),
     Values(Vec<Val>),
@@ -175,26 +180,28 @@ pub(crate) enum CallOutput {
     Values(Vec<Val>),
 }
 
-impl<'a> Arguments<'a> {
-    fn into_owned(self) -> Arguments<'static> {
+impl<'a> CallArguments<'a> {
+    fn into_owned(self) -> CallArguments<'static> {
         match self {
-            Arguments::String(v) => Arguments::String(v.into_owned().into()),
-            Arguments::Bytes(v) => Arguments::Bytes(v.into_owned().into()),
-            Arguments::Values(values) => Arguments::Values(values),
+            CallArguments::String(v) => CallArguments::String(v.into_owned().into()),
+            CallArguments::Bytes(v) => CallArguments::Bytes(v.into_owned().into()),
+            CallArguments::Values(values) => CallArguments::Values(values),
         }
     }
 
-    fn decode(function: &Function, params: &'a [u8]) -> Result<Self, CodecError> {
+    fn decode(function: &ExportedFunction, params: &'a [u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(params);
         let arguments = match function.signature_kind {
             SignatureKind::StringToString
             | SignatureKind::StringToBytes
-            | SignatureKind::StringToStringOrError => Arguments::String(reader.string()?.into()),
+            | SignatureKind::StringToStringOrError => CallArguments::String(reader.read_string()?.into()),
             SignatureKind::BytesToBytes
             | SignatureKind::BytesToString
-            | SignatureKind::BytesToBytesOrError => Arguments::Bytes(reader.length_prefixed_bytes()?.into()),
+            | SignatureKind::BytesToBytesOrError => {
+                CallArguments::Bytes(reader.read_length_prefixed_bytes()?.into())
+            }
             SignatureKind::Other => {
-                return codec::decode_params(params, &function.params).map(Arguments::Values);
+                return codec::decode_params(params, &function.params).map(CallArguments::Values);
             }
         };
         reader.finish()?;
@@ -217,27 +224,27 @@ pub(crate) trait EncodeResult {
 }
 
 /// Maximum size of a LEB128-encoded length.
-const LENGTH_BYTES_MAX: usize = 5;
+const LENGTH_PREFIX_BYTES_MAX: usize = 5;
 
 impl EncodeResult for String {
     fn encode_into(&self, out: &mut Vec<u8>) {
-        put_length(self.len(), out);
+        encode_length(self.len(), out);
         out.extend_from_slice(self.as_bytes());
     }
 
     fn encoded_len_max(&self) -> usize {
-        LENGTH_BYTES_MAX + self.len()
+        LENGTH_PREFIX_BYTES_MAX + self.len()
     }
 }
 
 impl EncodeResult for Vec<u8> {
     fn encode_into(&self, out: &mut Vec<u8>) {
-        put_length(self.len(), out);
+        encode_length(self.len(), out);
         out.extend_from_slice(self);
     }
 
     fn encoded_len_max(&self) -> usize {
-        LENGTH_BYTES_MAX + self.len()
+        LENGTH_PREFIX_BYTES_MAX + self.len()
     }
 }
 

@@ -1,31 +1,32 @@
 //! Records how the instance that produced an HTTP response terminated, for the reader of the response body.
 
 use crate::error::CallError;
-use crate::instance::shared::Shared;
-use crate::instance::state::{self, State};
+use crate::instance::shared::ServiceState;
+use crate::instance::state::{self, InstanceState};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use wasmtime::Store;
 use wasmtime::component::ResourceTable;
 use wasmtime_wasi::I32Exit;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 
-/// Termination state shared between an instance and the reader of its response.
-pub(crate) struct Termination {
-    service: Arc<Shared>,
+/// The record of how an instance that handles an HTTP request terminated, shared between the instance and the
+/// reader of its response body.
+pub(crate) struct TerminationState {
+    service: Arc<ServiceState>,
     failure: OnceLock<CallError>,
     /// The guest's ends of its streams, kept open if the instance terminated abnormally.
-    streams: Mutex<Option<ResourceTable>>,
+    retained_streams: Mutex<Option<ResourceTable>>,
     /// The read end of a complete response body, kept alive while the guest continues to run.
-    reader: Mutex<Option<HyperOutgoingBody>>,
+    body_reader: Mutex<Option<HyperOutgoingBody>>,
 }
 
-impl Termination {
-    pub(crate) fn new(service: &Arc<Shared>) -> Self {
+impl TerminationState {
+    pub(crate) fn new(service: &Arc<ServiceState>) -> Self {
         Self {
             service: Arc::clone(service),
             failure: OnceLock::new(),
-            streams: Mutex::default(),
-            reader: Mutex::default(),
+            retained_streams: Mutex::default(),
+            body_reader: Mutex::default(),
         }
     }
 
@@ -45,42 +46,42 @@ impl Termination {
         self.failure.get().cloned().unwrap_or_else(|| CallError::Trapped(fallback.to_owned()))
     }
 
-    pub(crate) fn keep_reader(&self, reader: Option<HyperOutgoingBody>) {
-        *self.reader.lock().unwrap_or_else(PoisonError::into_inner) = reader;
+    pub(crate) fn retain_body_reader(&self, reader: Option<HyperOutgoingBody>) {
+        *self.body_reader.lock().unwrap_or_else(PoisonError::into_inner) = reader;
     }
 }
 
 /// A guest instance that keeps its streams open if it is dropped before finishing successfully. Otherwise, a
 /// body cut off by dropping the store would be indistinguishable from a complete one.
-pub(crate) struct Instance {
-    pub(crate) store: Store<State>,
-    termination: Arc<Termination>,
-    succeeded: bool,
+pub(crate) struct HttpInstance {
+    pub(crate) store: Store<InstanceState>,
+    termination: Arc<TerminationState>,
+    has_succeeded: bool,
 }
 
-impl Instance {
-    pub(crate) fn new(store: Store<State>, termination: Arc<Termination>) -> Self {
-        Self { store, termination, succeeded: false }
+impl HttpInstance {
+    pub(crate) fn new(store: Store<InstanceState>, termination: Arc<TerminationState>) -> Self {
+        Self { store, termination, has_succeeded: false }
     }
 
     /// Records the result of the instance's call. If the guest has responded, exiting with status 0 also
     /// counts as success.
     pub(crate) fn finish(mut self, result: wasmtime::Result<()>, has_responded: bool) {
         match result {
-            Ok(()) => self.succeeded = true,
+            Ok(()) => self.has_succeeded = true,
             Err(error) if has_responded && matches!(error.downcast_ref(), Some(I32Exit(0))) => {
-                self.succeeded = true;
+                self.has_succeeded = true;
             }
             Err(error) => self.termination.record_failure(state::classify_error(self.store.data(), &error)),
         }
     }
 }
 
-impl Drop for Instance {
+impl Drop for HttpInstance {
     fn drop(&mut self) {
-        if !self.succeeded {
-            let streams = std::mem::take(self.store.data_mut().resources());
-            *self.termination.streams.lock().unwrap_or_else(PoisonError::into_inner) = Some(streams);
+        if !self.has_succeeded {
+            let streams = std::mem::take(self.store.data_mut().resource_table());
+            *self.termination.retained_streams.lock().unwrap_or_else(PoisonError::into_inner) = Some(streams);
         }
     }
 }

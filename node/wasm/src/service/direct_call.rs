@@ -5,24 +5,24 @@
 //! restarts on the fair pool, where it can be suspended. Most calls finish within the slice, which saves a
 //! fiber and two context switches.
 
-use super::call::{Arguments, CallOutput, EncodeResult, missing_export_error};
-use crate::component::exports::{Function, FunctionId, SignatureKind};
+use super::call::{CallArguments, CallOutput, EncodeResult, missing_export_error};
+use crate::component::exports::{ExportedFunction, FunctionId, SignatureKind};
 use crate::error::CallError;
-use crate::instance::shared::Shared;
-use crate::instance::state::{self, State};
+use crate::instance::shared::ServiceState;
+use crate::instance::state::{self, InstanceState};
 use std::sync::Arc;
 use std::time::Instant;
 use wasmtime::component::{ComponentNamedList, Instance, Lift, Lower, Val};
 use wasmtime::{Store, Trap};
 
 /// Runs a call for at most one time slice. Returns `None` if the call needs longer and must be restarted.
-pub(crate) fn call(
-    shared: &Arc<Shared>,
+pub(crate) fn try_call_in_one_slice(
+    shared: &Arc<ServiceState>,
     id: FunctionId,
-    arguments: &Arguments<'_>,
+    arguments: &CallArguments<'_>,
     deadline: Instant,
 ) -> Option<Result<CallOutput, CallError>> {
-    let function = match shared.export_table.get(id) {
+    let function = match shared.export_table.get_callable(id) {
         Ok((_, function)) => function,
         Err(error) => return Some(Err(error)),
     };
@@ -39,33 +39,34 @@ pub(crate) fn call(
 }
 
 fn instantiate_and_call(
-    shared: &Shared,
-    store: &mut Store<State>,
-    function: &Function,
-    arguments: &Arguments<'_>,
+    shared: &ServiceState,
+    store: &mut Store<InstanceState>,
+    function: &ExportedFunction,
+    arguments: &CallArguments<'_>,
 ) -> wasmtime::Result<CallOutput> {
-    let instance = shared.pre.instantiate(&mut *store)?;
+    let instance = shared.instance_pre.instantiate(&mut *store)?;
     let typed = match (arguments, function.signature_kind) {
-        (Arguments::String(v), SignatureKind::StringToString) => {
+        (CallArguments::String(v), SignatureKind::StringToString) => {
             call_typed::<_, String>(store, instance, function, &**v)?
         }
-        (Arguments::String(v), SignatureKind::StringToBytes) => {
+        (CallArguments::String(v), SignatureKind::StringToBytes) => {
             call_typed::<_, Vec<u8>>(store, instance, function, &**v)?
         }
-        (Arguments::String(v), SignatureKind::StringToStringOrError) => {
+        (CallArguments::String(v), SignatureKind::StringToStringOrError) => {
             call_typed::<_, Result<String, String>>(store, instance, function, &**v)?
         }
-        (Arguments::Bytes(v), SignatureKind::BytesToBytes) => {
+        (CallArguments::Bytes(v), SignatureKind::BytesToBytes) => {
             call_typed::<_, Vec<u8>>(store, instance, function, &**v)?
         }
-        (Arguments::Bytes(v), SignatureKind::BytesToString) => {
+        (CallArguments::Bytes(v), SignatureKind::BytesToString) => {
             call_typed::<_, String>(store, instance, function, &**v)?
         }
-        (Arguments::Bytes(v), SignatureKind::BytesToBytesOrError) => {
+        (CallArguments::Bytes(v), SignatureKind::BytesToBytesOrError) => {
             call_typed::<_, Result<Vec<u8>, String>>(store, instance, function, &**v)?
         }
-        (Arguments::Values(values), _) => {
-            let entry = instance.get_func(&mut *store, function.index).ok_or_else(missing_export_error)?;
+        (CallArguments::Values(values), _) => {
+            let entry =
+                instance.get_func(&mut *store, function.export_index).ok_or_else(missing_export_error)?;
             let mut results = vec![Val::Bool(false); function.results.len()];
             entry.call(&mut *store, values, &mut results)?;
             return Ok(CallOutput::Values(results));
@@ -76,9 +77,9 @@ fn instantiate_and_call(
 }
 
 fn call_typed<P, R>(
-    store: &mut Store<State>,
+    store: &mut Store<InstanceState>,
     instance: Instance,
-    function: &Function,
+    function: &ExportedFunction,
     argument: P,
 ) -> wasmtime::Result<Vec<u8>>
 where
@@ -86,7 +87,7 @@ where
     (R,): ComponentNamedList + Lift,
     R: EncodeResult,
 {
-    let entry = instance.get_typed_func::<(P,), (R,)>(&mut *store, function.index)?;
+    let entry = instance.get_typed_func::<(P,), (R,)>(&mut *store, function.export_index)?;
     let (result,) = entry.call(&mut *store, (argument,))?;
     Ok(result.to_encoded_bytes())
 }

@@ -1,7 +1,7 @@
 //! A component's entry points for each WASI version: the HTTP handler and the command.
 
 use crate::component::exports::{ExportTable, WasiVersion};
-use crate::instance::state::State;
+use crate::instance::state::InstanceState;
 use wasmtime::component::InstancePre;
 use wasmtime::{Result, Store};
 use wasmtime_wasi::{p2, p3};
@@ -10,25 +10,28 @@ use wasmtime_wasi_http::p3::bindings::ServicePre;
 
 /// The entry point of a component that handles HTTP requests.
 #[derive(Clone)]
-pub(crate) enum Handler {
+pub(crate) enum HttpHandler {
     /// The component exports `wasi:http/incoming-handler@0.2`.
-    P2(ProxyPre<State>),
+    P2(ProxyPre<InstanceState>),
     /// The component exports `wasi:http/handler@0.3`.
-    P3(ServicePre<State>),
+    P3(ServicePre<InstanceState>),
 }
 
 /// The entry point of a component that runs to completion.
 #[derive(Clone)]
-pub(crate) enum Command {
+pub(crate) enum ProgramEntryPoint {
     /// The component exports `wasi:cli/run@0.2`.
-    P2(p2::bindings::CommandPre<State>),
+    P2(p2::bindings::CommandPre<InstanceState>),
     /// The component exports `wasi:cli/run@0.3`.
-    P3(p3::bindings::CommandPre<State>),
+    P3(p3::bindings::CommandPre<InstanceState>),
 }
 
-impl Handler {
-    pub(crate) fn from_exports(pre: &InstancePre<State>, table: &ExportTable) -> Result<Option<Self>> {
-        Ok(Some(match table.http {
+impl HttpHandler {
+    pub(crate) fn from_exports(
+        pre: &InstancePre<InstanceState>,
+        table: &ExportTable,
+    ) -> Result<Option<Self>> {
+        Ok(Some(match table.http_version {
             None => return Ok(None),
             Some(WasiVersion::P2) => Self::P2(ProxyPre::new(pre.clone())?),
             Some(WasiVersion::P3) => Self::P3(ServicePre::new(pre.clone())?),
@@ -36,9 +39,12 @@ impl Handler {
     }
 }
 
-impl Command {
-    pub(crate) fn from_exports(pre: &InstancePre<State>, table: &ExportTable) -> Result<Option<Self>> {
-        Ok(Some(match table.program {
+impl ProgramEntryPoint {
+    pub(crate) fn from_exports(
+        pre: &InstancePre<InstanceState>,
+        table: &ExportTable,
+    ) -> Result<Option<Self>> {
+        Ok(Some(match table.program_version {
             None => return Ok(None),
             Some(WasiVersion::P2) => Self::P2(p2::bindings::CommandPre::new(pre.clone())?),
             Some(WasiVersion::P3) => Self::P3(p3::bindings::CommandPre::new(pre.clone())?),
@@ -46,7 +52,7 @@ impl Command {
     }
 
     /// Runs the program in a fresh instance.
-    pub(crate) async fn run(&self, store: &mut Store<State>) -> Result<std::result::Result<(), ()>> {
+    pub(crate) async fn run(&self, store: &mut Store<InstanceState>) -> Result<std::result::Result<(), ()>> {
         match self {
             Self::P2(command) => {
                 let instance = command.instantiate_async(&mut *store).await?;

@@ -9,15 +9,15 @@
 mod p3;
 
 use super::Service;
-use super::completion::{Instance, Termination};
-use super::entry::Handler;
+use super::completion::{HttpInstance, TerminationState};
+use super::entry::HttpHandler;
 use crate::error::CallError;
 use crate::instance::admission::{InstancePermit, OutstandingCall};
-use crate::instance::handover::{Handover, is_bodiless};
-use crate::instance::run::{self, Guest};
-use crate::instance::shared::Shared;
+use crate::instance::handover::{ResponseHandover, is_bodiless};
+use crate::instance::run::{self, GuestFuture};
+use crate::instance::shared::ServiceState;
 use crate::instance::state;
-use crate::stdio::log::Logs;
+use crate::stdio::log::ServiceLog;
 use bytes::Bytes;
 use http::{Method, Request, Response};
 use http_body::{Frame, SizeHint};
@@ -36,8 +36,9 @@ use wasmtime_wasi_http::WasiHttpView;
 use wasmtime_wasi_http::p2::bindings::http::types::{ErrorCode, Scheme};
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 
-/// How long a body that is not sent, such as that of a response to HEAD, is read and discarded.
-const UNSENT_BODY_TIME_MAX: Duration = Duration::from_secs(10);
+/// Maximum time for which the host reads and discards a response body that will not be sent, such as the body
+/// of a response to HEAD.
+const DISCARD_BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 type ResponseResult = Result<Response<HyperOutgoingBody>, ErrorCode>;
 
@@ -49,12 +50,12 @@ impl Service {
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
     {
-        let deadline = self.shared.deadline(deadline);
+        let deadline = self.shared.call_deadline(deadline);
         self.serve_request(request, deadline, deadline).await
     }
 
-    /// Like [`Service::http`], but only the response head must arrive within `begins_within`. The body may
-    /// stream until the service's `call_time` elapses.
+    /// Handles a request like [`Service::http`], but only the response head must arrive within
+    /// `begins_within`. The body may stream until the service's `call_time` elapses.
     pub async fn http_stream<B>(
         &self,
         request: Request<B>,
@@ -65,7 +66,7 @@ impl Service {
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
     {
         let (head_deadline, body_deadline) =
-            (self.shared.deadline(begins_within), self.shared.deadline(Duration::MAX));
+            (self.shared.call_deadline(begins_within), self.shared.call_deadline(Duration::MAX));
         self.serve_request(request, head_deadline, body_deadline).await
     }
 
@@ -81,7 +82,7 @@ impl Service {
     {
         let shared = &self.shared;
         let Some(proxy) = &self.entry_points.http_handler else {
-            let name = &shared.name;
+            let name = &shared.release_name;
             return Err(CallError::NoSuchFunction(format!(
                 "{name} does not export wasi:http/incoming-handler"
             )));
@@ -90,11 +91,13 @@ impl Service {
         let method = request.method().clone();
         let permit = OutstandingCall::new(shared)?.acquire_permit(head_deadline).await?;
         let (respond, mut head) = oneshot::channel();
-        let ending = Arc::new(Termination::new(shared));
-        let handover = Handover::new(head_deadline, &method);
-        let exchange = Exchange { request, respond, handover, ending: Arc::clone(&ending) };
+        let ending = Arc::new(TerminationState::new(shared));
+        let handover = ResponseHandover::new(head_deadline, &method);
+        let exchange =
+            HttpExchange { request, response_sender: respond, handover, termination: Arc::clone(&ending) };
         let guest = Box::pin(run_guest(Arc::clone(shared), proxy.clone(), permit, exchange, body_deadline));
-        let mut driven = Box::pin(drive(Arc::clone(shared), guest, body_deadline, Arc::clone(&ending)));
+        let mut driven =
+            Box::pin(run_until_deadline(Arc::clone(shared), guest, body_deadline, Arc::clone(&ending)));
         // Most guests finish, including the body, without having to wait, so no task is spawned for them.
         let (head, guest) = tokio::select! {
             biased;
@@ -125,7 +128,12 @@ impl Service {
 }
 
 /// Runs a guest until it exits or its deadline passes.
-async fn drive(shared: Arc<Shared>, guest: Guest<()>, deadline: Instant, ending: Arc<Termination>) {
+async fn run_until_deadline(
+    shared: Arc<ServiceState>,
+    guest: GuestFuture<()>,
+    deadline: Instant,
+    ending: Arc<TerminationState>,
+) {
     if let Err(overdue) = run::run_to_completion(&shared, deadline, guest).await {
         // Record the reason before dropping the instance, so that the body's reader finds it.
         ending.record_failure(shared.abort_error());
@@ -134,37 +142,39 @@ async fn drive(shared: Arc<Shared>, guest: Guest<()>, deadline: Instant, ending:
 }
 
 /// A request for a guest, and the channel for its response.
-struct Exchange {
-    request: Request<Incoming>,
-    respond: oneshot::Sender<ResponseResult>,
-    handover: Handover,
-    ending: Arc<Termination>,
+struct HttpExchange {
+    request: Request<RequestBody>,
+    response_sender: oneshot::Sender<ResponseResult>,
+    handover: ResponseHandover,
+    termination: Arc<TerminationState>,
 }
 
 async fn run_guest(
-    shared: Arc<Shared>,
-    proxy: Handler,
+    shared: Arc<ServiceState>,
+    proxy: HttpHandler,
     permit: InstancePermit,
-    exchange: Exchange,
+    exchange: HttpExchange,
     deadline: Instant,
 ) {
     let _permit = permit;
-    let Exchange { request, respond, handover, ending } = exchange;
-    let mut instance = Instance::new(state::new_store(&shared, deadline), ending);
+    let HttpExchange { request, response_sender: respond, handover, termination: ending } = exchange;
+    let mut instance = HttpInstance::new(state::new_store(&shared, deadline), ending);
     let store = &mut instance.store;
     store.data_mut().set_handover(handover.clone());
     let handed_over = handover.clone();
     let respond = move |head| {
-        handed_over.complete();
+        handed_over.mark_response_set();
         // The receiver is gone if the caller cancelled the request.
         let _ = respond.send(head);
     };
     let served = handover
         .drive_guest(pin!(async {
             let proxy = match proxy {
-                Handler::P2(proxy) => proxy,
+                HttpHandler::P2(proxy) => proxy,
                 // Boxed, so that WASI 0.2 guests do not pay for copying this large future.
-                Handler::P3(service) => return Box::pin(p3::serve(store, &service, request, respond)).await,
+                HttpHandler::P3(service) => {
+                    return Box::pin(p3::serve(store, &service, request, respond)).await;
+                }
             };
             let https = request.uri().scheme() == Some(&http::uri::Scheme::HTTPS);
             let scheme = if https { Scheme::Https } else { Scheme::Http };
@@ -177,11 +187,11 @@ async fn run_guest(
     instance.finish(served, handover.response_deadline().is_none());
 }
 
-type Incoming = http_body_util::combinators::UnsyncBoxBody<Bytes, wasmtime_wasi_http::Error>;
+type RequestBody = http_body_util::combinators::UnsyncBoxBody<Bytes, wasmtime_wasi_http::Error>;
 
 /// Limits the size of the request body, and rejects a request that the host cannot represent. Errors while
 /// reading the body are logged, because the guest would otherwise seem to fail for no reason.
-fn prepare_request<B>(request: Request<B>, logs: &Arc<Logs>) -> Result<Request<Incoming>, CallError>
+fn prepare_request<B>(request: Request<B>, logs: &Arc<ServiceLog>) -> Result<Request<RequestBody>, CallError>
 where
     B: http_body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
@@ -215,7 +225,8 @@ fn content_length(headers: &http::HeaderMap) -> Option<u64> {
 struct GuestTask(Option<JoinHandle<()>>);
 
 impl GuestTask {
-    /// Lets the guest run on in the background until it exits or its deadline passes.
+    /// Detaches the guest's task, so that it keeps running in the background until it exits or its deadline
+    /// passes.
     fn detach(mut self) {
         drop(self.0.take());
     }
@@ -239,11 +250,11 @@ impl Drop for GuestTask {
 
 /// A response body, streamed as the guest writes it.
 pub struct Body {
-    /// `None` once the body is complete or has failed.
+    /// The stream that the guest writes. `None` once the body is complete or has failed.
     inner: Option<HyperOutgoingBody>,
-    /// `None` once the guest has exited.
-    guest: Option<GuestTask>,
-    ending: Arc<Termination>,
+    /// The task of the guest that writes the body. `None` once the guest has exited.
+    guest_task: Option<GuestTask>,
+    termination: Arc<TerminationState>,
     /// Number of bytes still expected according to `content-length`.
     remaining_bytes: Option<u64>,
 }
@@ -259,46 +270,48 @@ impl Body {
         response: Response<HyperOutgoingBody>,
         method: &Method,
         guest: Option<GuestTask>,
-        ending: Arc<Termination>,
+        ending: Arc<TerminationState>,
     ) -> Response<Self> {
         let remaining_bytes = content_length(response.headers());
         let head_only = is_bodiless(*method == Method::HEAD, response.status());
         response.map(|inner| {
-            let mut body = Self { inner: Some(inner), guest, ending, remaining_bytes };
+            let mut body =
+                Self { inner: Some(inner), guest_task: guest, termination: ending, remaining_bytes };
             if head_only {
                 body.discard();
             } else if remaining_bytes == Some(0) {
-                body.complete();
+                body.mark_complete();
             }
             body
         })
     }
 
     /// Marks the body as complete. The guest may keep running until its deadline.
-    fn complete(&mut self) {
+    fn mark_complete(&mut self) {
         let inner = self.inner.take();
-        if let Some(guest) = self.guest.take() {
+        if let Some(guest) = self.guest_task.take() {
             // Keep the reader alive: dropping it would look like a client disconnect to the guest.
-            self.ending.keep_reader(inner);
+            self.termination.retain_body_reader(inner);
             guest.detach();
         }
     }
 
-    /// Discards a body that is not sent, so that a guest that writes it anyway still has a reader.
+    /// Reads and discards, in the background, a body that will not be sent, so that a guest that writes the
+    /// body anyway still has a reader.
     fn discard(&mut self) {
         let inner = self.inner.take();
-        if let (Some(guest), Some(mut inner)) = (self.guest.take(), inner) {
+        if let (Some(guest), Some(mut inner)) = (self.guest_task.take(), inner) {
             guest.detach();
             let discarded = async move { while let Some(Ok(_)) = inner.frame().await {} };
-            tokio::spawn(timeout(UNSENT_BODY_TIME_MAX, discarded));
+            tokio::spawn(timeout(DISCARD_BODY_TIMEOUT, discarded));
         }
     }
 
-    fn count_bytes(&mut self, bytes: usize) {
+    fn record_bytes_read(&mut self, bytes: usize) {
         self.remaining_bytes =
             self.remaining_bytes.map(|remaining_bytes| remaining_bytes.saturating_sub(bytes as u64));
         if self.remaining_bytes == Some(0) {
-            self.complete();
+            self.mark_complete();
         }
     }
 
@@ -311,7 +324,7 @@ impl Body {
             }
             None => "the guest dropped the response body without outgoing-body.finish".to_owned(),
         };
-        BodyError(self.ending.failure_or(&reason))
+        BodyError(self.termination.failure_or(&reason))
     }
 }
 
@@ -327,18 +340,18 @@ impl http_body::Body for Body {
             let Some(inner) = &mut self.inner else { return Poll::Ready(None) };
             return Poll::Ready(match Pin::new(inner).poll_frame(cx) {
                 Poll::Ready(Some(Ok(frame))) => {
-                    self.count_bytes(frame.data_ref().map_or(0, Bytes::len));
+                    self.record_bytes_read(frame.data_ref().map_or(0, Bytes::len));
                     Some(Ok(frame))
                 }
                 Poll::Ready(None) if self.remaining_bytes.is_none() => {
-                    self.complete();
+                    self.mark_complete();
                     None
                 }
                 Poll::Ready(_) => Some(Err(self.fail_incomplete())),
-                Poll::Pending => match &mut self.guest {
+                Poll::Pending => match &mut self.guest_task {
                     Some(guest) => {
                         ready!(Pin::new(guest).poll(cx));
-                        self.guest = None;
+                        self.guest_task = None;
                         // The guest may have finished the body in the meantime.
                         continue;
                     }
@@ -348,7 +361,9 @@ impl http_body::Body for Body {
                     // A guest that failed leaves its end of the body open.
                     None => {
                         self.inner = None;
-                        Some(Err(BodyError(self.ending.failure_or("the guest did not finish its response"))))
+                        Some(Err(BodyError(
+                            self.termination.failure_or("the guest did not finish its response"),
+                        )))
                     }
                 },
             });

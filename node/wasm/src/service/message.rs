@@ -9,8 +9,8 @@ use crate::host::messaging::p3::generated::HandlerServicePre;
 use crate::host::messaging::p3::generated::wasmcloud::messaging::types::HandleMessageError;
 use crate::instance::admission::{InstancePermit, OutstandingCall};
 use crate::instance::run;
-use crate::instance::shared::Shared;
-use crate::instance::state::{self, State};
+use crate::instance::shared::ServiceState;
+use crate::instance::state::{self, InstanceState};
 use crate::limit;
 use crate::providers::messaging::Message;
 use std::future::poll_fn;
@@ -22,14 +22,14 @@ use wasmtime::{Result, Store};
 /// A component's message handler, in the interface version that it was built for.
 #[derive(Clone)]
 pub(crate) enum MessageHandler {
-    /// Exports `wasmcloud:messaging/handler@0.2`.
-    P2(MessagingPre<State>),
-    /// Exports `wasmcloud:messaging/handler@0.3`.
-    P3(HandlerServicePre<State>),
+    /// The component exports `wasmcloud:messaging/handler@0.2`.
+    P2(MessagingPre<InstanceState>),
+    /// The component exports `wasmcloud:messaging/handler@0.3`.
+    P3(HandlerServicePre<InstanceState>),
 }
 
 /// The result of delivering a message to a component.
-enum Outcome {
+enum DeliveryOutcome {
     Handled,
     /// The handler failed, and the message may be redelivered.
     Retry(String),
@@ -38,9 +38,9 @@ enum Outcome {
 }
 
 impl Service {
-    /// Delivers a message to the component, which can query its `id`. `Ok` means that the component either
-    /// handled the message or rejected it permanently; a rejection is logged. After any error the message may
-    /// be redelivered.
+    /// Delivers a message to the component. `id` is the message ID, which the component can query. `Ok` means
+    /// that the component either handled the message or rejected it permanently; a rejection is logged. After
+    /// any error the message may be redelivered.
     pub async fn deliver(
         &self,
         id: String,
@@ -49,12 +49,12 @@ impl Service {
     ) -> std::result::Result<(), CallError> {
         let shared = &self.shared;
         let Some(handler) = &self.entry_points.message_handler else {
-            let name = &shared.name;
+            let name = &shared.release_name;
             return Err(CallError::NoSuchFunction(format!(
                 "{name} does not export wasmcloud:messaging/handler"
             )));
         };
-        let deadline = shared.deadline(within);
+        let deadline = shared.call_deadline(within);
         let permit = OutstandingCall::new(shared)?.acquire_permit(deadline).await?;
         let guest = Box::pin(run_guest(Arc::clone(shared), handler.clone(), permit, (id, message), deadline));
         let result = run::run_to_completion(shared, deadline, guest).await;
@@ -64,7 +64,7 @@ impl Service {
 }
 
 async fn run_guest(
-    shared: Arc<Shared>,
+    shared: Arc<ServiceState>,
     handler: MessageHandler,
     permit: InstancePermit,
     (id, message): (String, Message),
@@ -75,9 +75,9 @@ async fn run_guest(
     store.data_mut().set_message_id(id);
     let truncate = |reason: String| truncate_text(&reason, limit::TRAP_TEXT_BYTES_MAX);
     match handler.handle(&mut store, message).await {
-        Ok(Outcome::Handled) => Ok(()),
-        Ok(Outcome::Retry(reason)) => Err(CallError::Refused(truncate(reason))),
-        Ok(Outcome::Rejected(reason)) => {
+        Ok(DeliveryOutcome::Handled) => Ok(()),
+        Ok(DeliveryOutcome::Retry(reason)) => Err(CallError::Refused(truncate(reason))),
+        Ok(DeliveryOutcome::Rejected(reason)) => {
             shared.logs.log_host_message(format!(
                 "a message was rejected and will not be redelivered: {}",
                 truncate(reason)
@@ -89,26 +89,29 @@ async fn run_guest(
 }
 
 impl MessageHandler {
-    pub(crate) fn from_exports(pre: &InstancePre<State>, table: &ExportTable) -> Result<Option<Self>> {
-        Ok(Some(match table.messages {
+    pub(crate) fn from_exports(
+        pre: &InstancePre<InstanceState>,
+        table: &ExportTable,
+    ) -> Result<Option<Self>> {
+        Ok(Some(match table.messaging_version {
             None => return Ok(None),
             Some(WasiVersion::P2) => Self::P2(MessagingPre::new(pre.clone())?),
             Some(WasiVersion::P3) => Self::P3(HandlerServicePre::new(pre.clone())?),
         }))
     }
 
-    async fn handle(&self, store: &mut Store<State>, message: Message) -> Result<Outcome> {
+    async fn handle(&self, store: &mut Store<InstanceState>, message: Message) -> Result<DeliveryOutcome> {
         match self {
             Self::P2(handler) => {
                 let instance = handler.instantiate_async(&mut *store).await?;
                 let handler = instance.wasmcloud_messaging_handler();
                 let handled = handler.call_handle_message(store, &message.into()).await?;
-                Ok(handled.map_or_else(Outcome::Retry, |()| Outcome::Handled))
+                Ok(handled.map_or_else(DeliveryOutcome::Retry, |()| DeliveryOutcome::Handled))
             }
             Self::P3(handler) => {
                 let instance = handler.instantiate_async(&mut *store).await?;
                 let handled = store.run_concurrent(async move |store| {
-                    let message = p3::into_guest(store, message)?;
+                    let message = p3::to_guest_message(store, message)?;
                     let handler = instance.wasmcloud_messaging_handler();
                     let handled = handler.call_handle_message(store, message).await?;
                     // The guest may still have background tasks.
@@ -116,14 +119,14 @@ impl MessageHandler {
                     wasmtime::error::Ok(handled)
                 });
                 Ok(match handled.await?? {
-                    Ok(()) => Outcome::Handled,
+                    Ok(()) => DeliveryOutcome::Handled,
                     Err(HandleMessageError::Retry) => {
-                        Outcome::Retry("the handler requested a retry".to_owned())
+                        DeliveryOutcome::Retry("the handler requested a retry".to_owned())
                     }
                     Err(HandleMessageError::Reject) => {
-                        Outcome::Rejected("the handler gave no reason".to_owned())
+                        DeliveryOutcome::Rejected("the handler gave no reason".to_owned())
                     }
-                    Err(HandleMessageError::Other(reason)) => Outcome::Rejected(reason),
+                    Err(HandleMessageError::Other(reason)) => DeliveryOutcome::Rejected(reason),
                 })
             }
         }

@@ -2,19 +2,19 @@
 //! and standard input, and produces an exit status and output.
 
 use super::Service;
-use super::entry::Command;
+use super::entry::ProgramEntryPoint;
 use crate::error::CallError;
 use crate::instance::admission::{InstancePermit, OutstandingCall};
-use crate::instance::shared::Shared;
+use crate::instance::shared::ServiceState;
 use crate::instance::{run, state};
 use crate::stdio::output::{Input, Output, OutputError};
-use crate::stdio::streams::{Program, Streams};
+use crate::stdio::streams::{Program, ProgramStreams};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wasmtime_wasi::I32Exit;
 
-/// The exit status and output of a finished run.
+/// The exit status and output of a program that ran to completion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ended {
     /// The exit status; 0 means success.
@@ -25,7 +25,7 @@ pub struct Ended {
     pub stderr: Bytes,
 }
 
-/// The standard streams of a run, for data that may not fit in memory.
+/// The standard streams of a program run, for input and output that may not fit in memory.
 pub struct Stdio {
     stdin: Input,
     stdout: Output,
@@ -41,7 +41,7 @@ impl Stdio {
 
 impl Service {
     /// Runs the program once, until it exits or its deadline passes. A non-zero exit status is not an error.
-    /// Output longer than [`Program::output_max`] is an error, even if the program ignores it.
+    /// Output longer than [`Program::output_max`] is an error, even if the program ignores the failed write.
     pub async fn run(&self, program: Program, within: Duration) -> Result<Ended, CallError> {
         let (stdin, max) = (program.stdin.clone(), program.output_max as u64);
         let (stdout, stderr) = (Output::in_memory(max), Output::in_memory(max));
@@ -54,25 +54,25 @@ impl Service {
         Ok(Ended { status, stdout: bytes(stdout)?, stderr: bytes(stderr)? })
     }
 
-    /// Like [`Service::run`], but uses `stdio` instead of the program's `stdin` and `output_max`, and returns
-    /// the exit status. On success, both outputs are complete.
+    /// Runs the program like [`Service::run`], but uses `stdio` instead of the program's `stdin` and
+    /// `output_max`. Returns the exit status. On success, both outputs are complete.
     pub async fn run_with(&self, program: Program, stdio: Stdio, within: Duration) -> Result<i32, CallError> {
         let shared = &self.shared;
         let Some(command) = &self.entry_points.command else {
-            let name = &shared.name;
+            let name = &shared.release_name;
             return Err(CallError::NoSuchFunction(format!("{name} does not export wasi:cli/run")));
         };
-        let deadline = shared.deadline(within);
+        let deadline = shared.call_deadline(within);
         let permit = OutstandingCall::new(shared)?.acquire_permit(deadline).await?;
         let Stdio { stdin: Input(stdin), stdout, stderr } = stdio;
-        let streams = Streams { program, stdin, stdout: stdout.clone(), stderr: stderr.clone() };
+        let streams = ProgramStreams { program, stdin, stdout: stdout.clone(), stderr: stderr.clone() };
         let guest = Box::pin(run_guest(Arc::clone(shared), command.clone(), permit, streams, deadline));
         // Programs are CPU-bound and many run concurrently, so they never use the threads that serve calls.
         let result = tokio::select! {
             result = run::run_on_pool(shared, deadline, guest) => result.ok(),
             // A program that ignores write errors would otherwise keep running for nothing.
-            () = stdout.failed() => None,
-            () = stderr.failed() => None,
+            () = stdout.wait_for_failure() => None,
+            () = stderr.wait_for_failure() => None,
         };
         match (stdout.failure(), stderr.failure()) {
             (Some(reason), _) => Err(incomplete_output_error("standard output", &reason)),
@@ -87,10 +87,10 @@ fn incomplete_output_error(output: &str, reason: &OutputError) -> CallError {
 }
 
 async fn run_guest(
-    shared: Arc<Shared>,
-    command: Command,
+    shared: Arc<ServiceState>,
+    command: ProgramEntryPoint,
     permit: InstancePermit,
-    streams: Streams,
+    streams: ProgramStreams,
     deadline: Instant,
 ) -> Result<i32, CallError> {
     let _permit = permit;

@@ -4,7 +4,7 @@ mod rate;
 
 use crate::limit;
 use bytes::Bytes;
-use rate::{Dropped, RateDecision, RateLimiter};
+use rate::{DroppedOutput, RateDecision, RateLimiter};
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::AtomicU64;
@@ -37,7 +37,8 @@ pub enum LogStream {
     Host,
 }
 
-/// Receives the log lines of one service. Called from within guest calls, so it must not block.
+/// A callback that receives the log lines of one service. Called from within guest calls, so it must not
+/// block.
 pub type LogSink = Arc<dyn Fn(LogLine) + Send + Sync>;
 
 /// A line exactly as the guest wrote it, or one chunk of a line longer than [`limit::LOG_LINE_BYTES_MAX`].
@@ -54,7 +55,8 @@ pub struct LogChunk {
     pub continues: bool,
 }
 
-/// Receives the raw output of one service's guests. Called from within guest calls, so it must not block.
+/// A callback that receives the raw output of one service's guests. Called from within guest calls, so it
+/// must not block.
 pub type LogChunkSink = Arc<dyn Fn(LogChunk) + Send + Sync>;
 
 impl LogChunk {
@@ -66,7 +68,7 @@ impl LogChunk {
 }
 
 /// The rate-limited log of one service.
-pub(crate) struct Logs {
+pub(crate) struct ServiceLog {
     line_sink: LogSink,
     chunk_sink: OnceLock<LogChunkSink>,
     /// Separate rate limiters for guest and host, so that a noisy guest cannot suppress the host's few
@@ -77,7 +79,7 @@ pub(crate) struct Logs {
 /// The next ID for a long line, unique within the node.
 static NEXT_LONG_LINE_ID: AtomicU64 = AtomicU64::new(0);
 
-impl Logs {
+impl ServiceLog {
     pub(crate) fn new(lines: LogSink) -> Self {
         let rate = || Mutex::new(RateLimiter::new(Instant::now()));
         Self { line_sink: lines, chunk_sink: OnceLock::new(), rate_limiters: [rate(), rate()] }
@@ -90,11 +92,11 @@ impl Logs {
 
     /// Logs a message from the host.
     pub(crate) fn log_host_message(&self, text: String) {
-        self.try_log(host_line(text));
+        self.try_log(host_message_chunk(text));
     }
 
-    /// Logs `chunk` if the rate limit allows, and returns whether it did. The first drop is reported
-    /// immediately, because there may be no later line.
+    /// Logs `chunk` if the rate limit allows, and returns whether it was logged. When the first chunk is
+    /// dropped, a notice is logged immediately, because there may be no later line to attach it to.
     fn try_log(&self, chunk: LogChunk) -> bool {
         let rate = &self.rate_limiters[usize::from(chunk.stream == LogStream::Host)];
         let verdict = lock(rate).admit(chunk.bytes.len() as u64, !chunk.continues, Instant::now());
@@ -107,11 +109,13 @@ impl Logs {
                     "lines are dropped from here on: the guest exceeded the log limit of {burst} MiB in a \
                      burst or {rate} MiB per second"
                 );
-                self.emit(host_line(notice));
+                self.emit(host_message_chunk(notice));
             }
-            RateDecision::AllowedAfterDrop(Dropped { lines, bytes }) => {
+            RateDecision::AllowedAfterDrop(DroppedOutput { line_count: lines, bytes }) => {
                 let lines = lines.max(1);
-                self.emit(host_line(format!("{lines} lines ({bytes} bytes) were dropped before this one")));
+                self.emit(host_message_chunk(format!(
+                    "{lines} lines ({bytes} bytes) were dropped before this one"
+                )));
                 self.emit(chunk);
             }
         }
@@ -126,7 +130,7 @@ impl Logs {
     }
 }
 
-fn host_line(mut text: String) -> LogChunk {
+fn host_message_chunk(mut text: String) -> LogChunk {
     text.push('\n');
     LogChunk { stream: LogStream::Host, bytes: text.into(), line: None, continues: false }
 }
@@ -134,13 +138,13 @@ fn host_line(mut text: String) -> LogChunk {
 /// The standard output or standard error of one instance. All handles that the guest opens share one line
 /// buffer.
 pub(crate) struct GuestOutput {
-    line: Arc<LineBuffer>,
+    line_buffer: Arc<LineBuffer>,
 }
 
 struct LineBuffer {
-    partial: Mutex<PartialLine>,
+    partial_line: Mutex<PartialLine>,
     stream: LogStream,
-    logs: Arc<Logs>,
+    service_log: Arc<ServiceLog>,
 }
 
 /// The part of the current line that has not been emitted yet.
@@ -155,14 +159,20 @@ struct PartialLine {
 }
 
 impl GuestOutput {
-    pub(crate) fn new(stream: LogStream, logs: &Arc<Logs>) -> Self {
-        Self { line: Arc::new(LineBuffer { partial: Mutex::default(), stream, logs: Arc::clone(logs) }) }
+    pub(crate) fn new(stream: LogStream, logs: &Arc<ServiceLog>) -> Self {
+        Self {
+            line_buffer: Arc::new(LineBuffer {
+                partial_line: Mutex::default(),
+                stream,
+                service_log: Arc::clone(logs),
+            }),
+        }
     }
 }
 
 impl LineBuffer {
     fn write(&self, bytes: &[u8]) {
-        let mut partial = lock(&self.partial);
+        let mut partial = lock(&self.partial_line);
         for segment in bytes.split_inclusive(|&b| b == b'\n') {
             let (mut text, has_newline) = match segment.strip_suffix(b"\n") {
                 Some(text) => (text, true),
@@ -192,9 +202,9 @@ impl LineBuffer {
         }
         let chunk = LogChunk { stream: self.stream, bytes, line: partial.line_id, continues };
         if partial.is_dropped {
-            lock(&self.logs.rate_limiters[0]).record_dropped(chunk.bytes.len() as u64, !continues);
+            lock(&self.service_log.rate_limiters[0]).record_dropped(chunk.bytes.len() as u64, !continues);
         } else {
-            partial.is_dropped = !self.logs.try_log(chunk);
+            partial.is_dropped = !self.service_log.try_log(chunk);
         }
         if !continues {
             *partial = PartialLine::default();
@@ -217,7 +227,7 @@ fn incomplete_utf8_len(bytes: &[u8]) -> usize {
 
 impl Drop for LineBuffer {
     fn drop(&mut self) {
-        let mut partial = std::mem::take(self.partial.get_mut().unwrap_or_else(PoisonError::into_inner));
+        let mut partial = std::mem::take(self.partial_line.get_mut().unwrap_or_else(PoisonError::into_inner));
         if !partial.bytes.is_empty() || partial.line_id.is_some() {
             self.emit(&mut partial, false);
         }
@@ -232,21 +242,21 @@ impl IsTerminal for GuestOutput {
 
 impl StdoutStream for GuestOutput {
     fn async_stream(&self) -> Box<dyn AsyncWrite + Send + Sync> {
-        Box::new(Writer { line: Arc::clone(&self.line) })
+        Box::new(LogWriter { line_buffer: Arc::clone(&self.line_buffer) })
     }
 
     fn p2_stream(&self) -> Box<dyn OutputStream> {
-        Box::new(Writer { line: Arc::clone(&self.line) })
+        Box::new(LogWriter { line_buffer: Arc::clone(&self.line_buffer) })
     }
 }
 
-struct Writer {
-    line: Arc<LineBuffer>,
+struct LogWriter {
+    line_buffer: Arc<LineBuffer>,
 }
 
-impl OutputStream for Writer {
+impl OutputStream for LogWriter {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
-        self.line.write(&bytes);
+        self.line_buffer.write(&bytes);
         Ok(())
     }
 
@@ -260,13 +270,13 @@ impl OutputStream for Writer {
 }
 
 #[wasmtime_wasi::async_trait]
-impl Pollable for Writer {
+impl Pollable for LogWriter {
     async fn ready(&mut self) {}
 }
 
-impl AsyncWrite for Writer {
+impl AsyncWrite for LogWriter {
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.line.write(bytes);
+        self.line_buffer.write(bytes);
         Poll::Ready(Ok(bytes.len()))
     }
 

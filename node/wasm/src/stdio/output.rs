@@ -15,7 +15,7 @@ use wasmtime_wasi::cli::{AsyncStdinStream, IsTerminal, StdinStream, StdoutStream
 use wasmtime_wasi::p2::pipe::MemoryInputPipe;
 use wasmtime_wasi::p2::{OutputStream, Pollable, StreamError, StreamResult};
 
-/// The standard input of a run.
+/// The standard input of a program run.
 pub struct Input(pub(crate) Box<dyn StdinStream + Sync>);
 
 impl Input {
@@ -49,18 +49,18 @@ pub enum OutputError {
 /// The standard output or standard error of a run. Clones share one buffer, which the guest writes and the
 /// host reads. The data stays in memory while it is small, and then spills to an anonymous file.
 #[derive(Clone)]
-pub struct Output(Arc<Shared>);
+pub struct Output(Arc<OutputState>);
 
-struct Shared {
+struct OutputState {
     bytes_max: u64,
     spill_dir: Option<PathBuf>,
     buffer: Mutex<OutputBuffer>,
-    failed: Notify,
+    failure_signal: Notify,
 }
 
 struct OutputBuffer {
     file: SpooledTempFile,
-    bytes: u64,
+    len_bytes: u64,
     /// Size of the output when free disk space was last checked.
     bytes_at_last_disk_check: u64,
     failure: Option<OutputError>,
@@ -69,7 +69,7 @@ struct OutputBuffer {
 /// The complete output that a program wrote to one stream, readable from the start.
 pub struct Written {
     file: SpooledTempFile,
-    bytes: u64,
+    len_bytes: u64,
 }
 
 impl Output {
@@ -86,8 +86,9 @@ impl Output {
     }
 
     fn new(bytes_max: u64, dir: Option<PathBuf>, file: SpooledTempFile) -> Self {
-        let buffer = Mutex::new(OutputBuffer { file, bytes: 0, bytes_at_last_disk_check: 0, failure: None });
-        Self(Arc::new(Shared { bytes_max, spill_dir: dir, buffer, failed: Notify::new() }))
+        let buffer =
+            Mutex::new(OutputBuffer { file, len_bytes: 0, bytes_at_last_disk_check: 0, failure: None });
+        Self(Arc::new(OutputState { bytes_max, spill_dir: dir, buffer, failure_signal: Notify::new() }))
     }
 
     /// Returns the reason why the output is incomplete, if it is.
@@ -96,8 +97,8 @@ impl Output {
     }
 
     /// Waits until a write fails.
-    pub(crate) async fn failed(&self) {
-        self.0.failed.notified().await;
+    pub(crate) async fn wait_for_failure(&self) {
+        self.0.failure_signal.notified().await;
     }
 
     /// Returns everything that was written. Further writes, by a guest that is still being terminated, fail.
@@ -109,7 +110,7 @@ impl Output {
         }
         let mut file = std::mem::replace(&mut buffer.file, SpooledTempFile::new(0));
         file.rewind().map_err(|e| OutputError::NotKept(e.to_string()))?;
-        Ok(Written { file, bytes: buffer.bytes })
+        Ok(Written { file, len_bytes: buffer.len_bytes })
     }
 
     /// Appends `bytes`. This may block on file I/O, which is acceptable because programs run on dedicated
@@ -119,18 +120,18 @@ impl Output {
         if let Some(failure) = &buffer.failure {
             return Err(failure.clone());
         }
-        let written = self.write(&mut buffer, bytes);
+        let written = self.write_within_limits(&mut buffer, bytes);
         if let Err(failure) = &written {
             buffer.failure = Some(failure.clone());
             // Partial output is never read, so free its disk space.
             buffer.file = SpooledTempFile::new(0);
-            self.0.failed.notify_one();
+            self.0.failure_signal.notify_one();
         }
         written
     }
 
-    fn write(&self, buffer: &mut OutputBuffer, bytes: &[u8]) -> Result<(), OutputError> {
-        let total = buffer.bytes.saturating_add(bytes.len() as u64);
+    fn write_within_limits(&self, buffer: &mut OutputBuffer, bytes: &[u8]) -> Result<(), OutputError> {
+        let total = buffer.len_bytes.saturating_add(bytes.len() as u64);
         if total > self.0.bytes_max {
             return Err(OutputError::TooLong { bytes_max: self.0.bytes_max });
         }
@@ -150,7 +151,7 @@ impl Output {
             }
         }
         buffer.file.write_all(bytes).map_err(|e| OutputError::NotKept(e.to_string()))?;
-        buffer.bytes = total;
+        buffer.len_bytes = total;
         Ok(())
     }
 }
@@ -163,12 +164,12 @@ const WRITE_BYTES_MAX: usize = 64 << 10;
 impl Written {
     /// Returns the length in bytes.
     pub fn len(&self) -> u64 {
-        self.bytes
+        self.len_bytes
     }
 
     /// Returns whether nothing was written.
     pub fn is_empty(&self) -> bool {
-        self.bytes == 0
+        self.len_bytes == 0
     }
 
     /// Reads the entire output into memory.
@@ -187,7 +188,7 @@ impl Written {
 impl Default for Written {
     /// Returns an empty output.
     fn default() -> Self {
-        Self { file: SpooledTempFile::new(0), bytes: 0 }
+        Self { file: SpooledTempFile::new(0), len_bytes: 0 }
     }
 }
 
@@ -205,17 +206,17 @@ impl IsTerminal for Output {
 
 impl StdoutStream for Output {
     fn async_stream(&self) -> Box<dyn AsyncWrite + Send + Sync> {
-        Box::new(Writer(self.clone()))
+        Box::new(OutputWriter(self.clone()))
     }
 
     fn p2_stream(&self) -> Box<dyn OutputStream> {
-        Box::new(Writer(self.clone()))
+        Box::new(OutputWriter(self.clone()))
     }
 }
 
-struct Writer(Output);
+struct OutputWriter(Output);
 
-impl OutputStream for Writer {
+impl OutputStream for OutputWriter {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
         // Trap, because the guest might ignore an error.
         self.0.append(&bytes).map_err(|failure| StreamError::Trap(failure.into()))
@@ -231,11 +232,11 @@ impl OutputStream for Writer {
 }
 
 #[wasmtime_wasi::async_trait]
-impl Pollable for Writer {
+impl Pollable for OutputWriter {
     async fn ready(&mut self) {}
 }
 
-impl AsyncWrite for Writer {
+impl AsyncWrite for OutputWriter {
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Poll::Ready(self.0.append(bytes).map(|()| bytes.len()).map_err(io::Error::other))
     }

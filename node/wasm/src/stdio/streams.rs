@@ -19,7 +19,7 @@ pub struct Program {
 }
 
 /// The arguments and standard streams passed to a program's instance, for any WASI version.
-pub(crate) struct Streams {
+pub(crate) struct ProgramStreams {
     pub program: Program,
     pub stdin: Box<dyn StdinStream + Sync>,
     pub stdout: Output,

@@ -2,7 +2,7 @@
 //! responses, and floods.
 
 use super::Liar;
-use crate::adversary::mutate::corrupt;
+use crate::adversary::mutate::corrupt_bytes;
 use crate::cluster::Cluster;
 use orbweave_core::Output;
 use orbweave_core::entry::Entry;
@@ -14,9 +14,9 @@ use orbweave_core::messages::{MessageId, Publication};
 use orbweave_model::{Hash, limit, wire};
 
 /// Number of unsolicited responses in one custody message.
-const UNSOLICITED_RESPONSES: usize = 200;
+const UNSOLICITED_RESPONSE_COUNT: usize = 200;
 /// Number of messages in one flood.
-const FLOOD_MESSAGES: u32 = 50;
+const FLOOD_MESSAGE_COUNT: u32 = 50;
 
 impl Liar {
     /// Sends all peers a false custody message about a bundle that is queued on some node, or floods a topic.
@@ -49,22 +49,23 @@ impl Liar {
             (3, _) => {
                 let reply = [Reply::Taken, Reply::Full, Reply::Refused][self.rng.below(3) as usize];
                 let response = |_| Answer { ticket: self.rng.roll(), reply };
-                CustodyMessage::Answer((0..UNSOLICITED_RESPONSES).map(response).collect())
+                CustodyMessage::Answer((0..UNSOLICITED_RESPONSE_COUNT).map(response).collect())
             }
             _ => return self.flood_topic(cluster),
         };
         let mut bytes = Letter::from(message).encode();
         if self.rng.chance(300_000) {
-            corrupt(&mut self.rng, &mut bytes);
+            corrupt_bytes(&mut self.rng, &mut bytes);
         }
-        for to in self.peers(cluster) {
-            cluster.inject_output(self.host, Output::Letter { to, bytes: bytes.clone() });
+        for to in self.linked_peers(cluster) {
+            cluster.inject_output(self.host_index, Output::Letter { to, bytes: bytes.clone() });
         }
     }
 
-    /// Returns a share with a random subset of the existing workloads, regardless of their subscriptions.
+    /// Returns a forged `Share` (the subscribers that a message is for) with a random subset of the existing
+    /// workloads, regardless of their subscriptions.
     fn forge_share(&mut self, cluster: &Cluster) -> Share {
-        let mut names = self.workloads(cluster);
+        let mut names = self.live_workloads(cluster);
         names.retain(|_| self.rng.chance(500_000));
         let subscribers = names.into_iter().filter_map(|(name, ..)| name.parse().ok()).collect();
         Share { subscribers, all_but: self.rng.chance(300_000).then(Vec::new) }
@@ -72,11 +73,11 @@ impl Liar {
 
     /// Makes the host's node publish a flood of messages in the name of a random workload.
     fn flood_topic(&mut self, cluster: &mut Cluster) {
-        let names = self.workloads(cluster);
+        let names = self.live_workloads(cluster);
         let Some(workload) = self.rng.pick(&names).and_then(|(name, ..)| name.parse().ok()) else { return };
         let flood = Publication::new(workload, "news.day", vec![0; self.rng.below(20_000) as usize]);
-        for _ in 0..FLOOD_MESSAGES {
-            cluster.publish_message(self.host, flood.clone());
+        for _ in 0..FLOOD_MESSAGE_COUNT {
+            cluster.publish_message(self.host_index, flood.clone());
         }
         cluster.adversary_action_count += 1;
     }

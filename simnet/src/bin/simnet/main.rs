@@ -7,21 +7,21 @@
 mod print;
 
 mod emulate;
+mod generator;
 mod multi_seed;
 mod plants;
 mod plot;
 mod read;
 mod shrinking;
 mod single_seed;
-mod source;
 mod swarm;
 mod threads;
-mod wall;
+mod wall_clock;
 
 use clap::{Args, Parser, Subcommand};
+use generator::{ScenarioGenerator, ScenarioKind};
 use orbweave_simnet::schedule::{Scenario, TIME_MAX_S};
 use orbweave_simnet::{FaultOptions, RunOptions};
-use source::{Mode, ScenarioGenerator};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -42,7 +42,7 @@ enum Command {
     /// Run a scenario file
     Run(RunArguments),
     /// Run a scenario file on real processes, and compare the results with a simulation
-    Emulate(emulate::Arguments),
+    Emulate(emulate::EmulateArguments),
     /// Run a scenario printed by `shrink`, with the seed that it contains
     Replay(ReplayArguments),
     /// Run many seeds, each with randomly generated faults
@@ -54,7 +54,7 @@ enum Command {
     /// Run a scenario file and plot its timeline
     Plot(PlotArguments),
     /// Inject known defects into the nodes and count the seeds needed to detect each
-    Plants(plants::Arguments),
+    Plants(plants::DefectSearchArguments),
 }
 
 #[derive(Args)]
@@ -65,10 +65,10 @@ struct RunArguments {
     #[arg(long)]
     seed: Option<u64>,
     /// A range of seeds, such as `0..20`; prints each result, then the worst measurements of all
-    #[arg(long, value_parser = read::seeds, conflicts_with_all = ["seed", "trace"])]
+    #[arg(long, value_parser = read::parse_seed_range, conflicts_with_all = ["seed", "trace"])]
     seeds: Option<std::ops::Range<u64>>,
     /// Number of concurrent runs with --seeds; defaults to the number of processors
-    #[arg(long, requires = "seeds", value_parser = read::jobs)]
+    #[arg(long, requires = "seeds", value_parser = read::parse_job_count)]
     jobs: Option<usize>,
     #[command(flatten)]
     output: OutputArguments,
@@ -107,10 +107,10 @@ struct OutputArguments {
 #[derive(Args)]
 struct SwarmArguments {
     /// The range of seeds, such as `0..1000`; the end is exclusive
-    #[arg(long, value_parser = read::seeds)]
+    #[arg(long, value_parser = read::parse_seed_range)]
     seeds: std::ops::Range<u64>,
     /// Number of concurrent runs; defaults to the number of processors
-    #[arg(long, value_parser = read::jobs)]
+    #[arg(long, value_parser = read::parse_job_count)]
     jobs: Option<usize>,
     /// End with one line of JSON
     #[arg(long)]
@@ -153,18 +153,19 @@ struct GenerationArguments {
 
 impl GenerationArguments {
     fn generator(&self) -> Result<ScenarioGenerator, String> {
-        let mut faults = self.options.as_deref().map_or(Ok(FaultOptions::default()), read::options)?;
+        let mut faults =
+            self.options.as_deref().map_or(Ok(FaultOptions::default()), read::read_fault_options)?;
         faults.faults_s = self.faults_s.unwrap_or(faults.faults_s);
         faults.check()?;
         let mode = match (self.paths, self.stores) {
-            (true, _) => Mode::Paths,
-            (_, true) => Mode::Stores,
-            _ => Mode::General,
+            (true, _) => ScenarioKind::Paths,
+            (_, true) => ScenarioKind::Stores,
+            _ => ScenarioKind::General,
         };
-        let source = ScenarioGenerator { options: RunOptions { nodes: self.nodes, faults }, mode };
+        let source = ScenarioGenerator { options: RunOptions { nodes: self.nodes, faults }, kind: mode };
         if self.paths {
             let Scenario { schedule, paths, .. } = source.generate(0);
-            paths.map_or(Ok(()), |paths| paths.check(&schedule))?;
+            paths.map_or(Ok(()), |paths| paths.validate(&schedule))?;
         }
         Ok(source)
     }
@@ -179,11 +180,11 @@ fn main() -> ExitCode {
         Command::Emulate(a) => emulate::run(&a),
         Command::Replay(a) => single_seed::run(&a.file, None, a.output.json, a.output.trace.as_deref()),
         Command::Swarm(a) => a.drawn.generator().and_then(|source| {
-            swarm::run(&swarm::Swarm {
+            swarm::run(&swarm::SwarmOptions {
                 seeds: a.seeds,
-                jobs: a.jobs,
-                json: a.json,
-                shrink: a.shrink,
+                thread_count: a.jobs,
+                print_json: a.json,
+                shrink_failures: a.shrink,
                 generator: source,
             })
         }),

@@ -1,6 +1,6 @@
 //! `simnet run --seeds`: runs one scenario with several seeds, one run per thread.
 
-use crate::{read, single_seed, threads, wall};
+use crate::{read, single_seed, threads, wall_clock};
 use indicatif::ProgressBar;
 use orbweave_simnet::run::Quantiles;
 use orbweave_simnet::{Report, Run};
@@ -9,7 +9,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Mutex;
 
-/// The last line of `--json`: the worst measurements across all seeds.
+/// The summary that `simnet run --seeds --json` prints as its last line: the worst measurements across all
+/// seeds.
 #[derive(Serialize)]
 struct JsonSummary {
     scenario: String,
@@ -27,12 +28,12 @@ struct JsonSummary {
 /// Runs a scenario with each seed and returns whether all checks passed in every run. Prints each report as
 /// its run finishes (as a line of JSON if `json` is set), then the worst measurements.
 pub fn run(file: &Path, seeds: &Range<u64>, jobs: Option<usize>, json: bool) -> Result<bool, String> {
-    let started_at = wall::now();
-    let scenario = read::scenario(file)?;
+    let started_at = wall_clock::now();
+    let scenario = read::read_scenario(file)?;
     let bar = ProgressBar::new(seeds.end - seeds.start);
     let all = Mutex::new(Vec::new());
     threads::for_each_parallel(jobs, seeds.clone(), |seed| {
-        let report = wall::execute_measured(Run::of_scenario(scenario.clone(), seed));
+        let report = wall_clock::execute_measured(Run::of_scenario(scenario.clone(), seed));
         let text =
             if json { single_seed::format_json(&report) } else { Ok(single_seed::format_report(&report)) };
         bar.suspend(|| println!("{}", text.unwrap_or_else(|error| error)));
@@ -43,7 +44,7 @@ pub fn run(file: &Path, seeds: &Range<u64>, jobs: Option<usize>, json: bool) -> 
     });
     bar.finish_and_clear();
     let all = all.into_inner().map_err(|_| "a thread panicked".to_owned())?;
-    let line = summarize_worst(scenario.schedule.name, &all, wall::seconds_since(started_at));
+    let line = summarize_worst(scenario.schedule.name, &all, wall_clock::seconds_since(started_at));
     println!("{}", serde_json::to_string(&line).map_err(|e| e.to_string())?);
     Ok(line.failed.is_empty())
 }
@@ -66,6 +67,6 @@ fn summarize_worst(scenario: String, all: &[Report], wall_s: f64) -> JsonSummary
         first_placer_ms: max_quantiles(|report| report.first_placer_ms),
         nearly_all_ms: max_quantiles(|report| report.nearly_all_ms),
         false_deaths: all.iter().map(|report| report.false_deaths).sum(),
-        max_rss_mib: wall::peak_mib(),
+        max_rss_mib: wall_clock::peak_memory_mib(),
     }
 }

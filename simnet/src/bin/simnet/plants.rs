@@ -5,7 +5,7 @@ use clap::Args;
 use orbweave_simnet::schedule::TIME_MAX_S;
 
 #[derive(Args)]
-pub struct Arguments {
+pub struct DefectSearchArguments {
     /// The defects to inject; defaults to all
     names: Vec<String>,
     /// Number of nodes in each run
@@ -18,7 +18,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     starts: u32,
     /// Number of concurrent searches; defaults to the number of processors
-    #[arg(long, value_parser = read::jobs)]
+    #[arg(long, value_parser = read::parse_job_count)]
     jobs: Option<usize>,
     /// End with one line of JSON
     #[arg(long)]
@@ -38,8 +38,8 @@ pub use sown::run;
 
 #[cfg(feature = "plants")]
 mod sown {
-    use super::Arguments;
-    use crate::{threads, wall};
+    use super::DefectSearchArguments;
+    use crate::{threads, wall_clock};
     use indicatif::{ProgressBar, ProgressStyle};
     use orbweave_simnet::plants::{Defect, PlantReport, SEEDS_MAX};
     use orbweave_simnet::{FaultOptions, RunOptions};
@@ -47,22 +47,23 @@ mod sown {
     use std::collections::BTreeMap;
     use std::sync::Mutex;
 
-    /// The last line of `--json`.
+    /// The summary that `simnet plants --json` prints as its last line.
     #[derive(Serialize)]
     struct JsonSummary {
         plants: Vec<PlantReport>,
     }
 
-    /// Results so far of the searches for one defect, and the checker's message from the first search.
+    /// The results so far of the searches for one injected defect, and the checker's message from the first
+    /// search.
     #[derive(Default)]
     struct SearchResults {
-        searches: Vec<Option<u32>>,
-        message: Option<String>,
+        seeds_needed: Vec<Option<u32>>,
+        checker_message: Option<String>,
     }
 
     /// Searches for each defect and returns whether all were detected.
-    pub fn run(arguments: &Arguments) -> Result<bool, String> {
-        let started_at = wall::now();
+    pub fn run(arguments: &DefectSearchArguments) -> Result<bool, String> {
+        let started_at = wall_clock::now();
         let defects = parse_defects(&arguments.names)?;
         let faults = FaultOptions { faults_s: arguments.faults_s, ..FaultOptions::default() };
         let options = RunOptions { nodes: arguments.nodes, faults };
@@ -79,19 +80,20 @@ mod sown {
             bar.inc(1);
             let Ok(mut found) = found.lock() else { return };
             let found = found.entry(defect).or_default();
-            found.searches.push(outcome.as_ref().map(|(seeds, _)| *seeds));
+            found.seeds_needed.push(outcome.as_ref().map(|(seeds, _)| *seeds));
             // Keep the message of search 0, regardless of which search finishes first.
-            found.message =
-                if start == 0 { outcome.map(|(_, message)| message) } else { found.message.take() };
+            found.checker_message =
+                if start == 0 { outcome.map(|(_, message)| message) } else { found.checker_message.take() };
         });
         bar.finish_and_clear();
         let mut found = found.into_inner().unwrap_or_default();
         let mut reports = Vec::new();
         for defect in defects {
-            let SearchResults { searches, message } = found.remove(&defect).unwrap_or_default();
+            let SearchResults { seeds_needed: searches, checker_message: message } =
+                found.remove(&defect).unwrap_or_default();
             let (min, max) = (searches.iter().min(), searches.iter().max());
             let spread = format!("{:?} to {:?}", min.copied().flatten(), max.copied().flatten());
-            let report = defect.report(searches);
+            let report = defect.summarize_searches(searches);
             if !arguments.json {
                 print_report(&report, &spread, message.as_deref());
             }
@@ -104,7 +106,7 @@ mod sown {
                 serde_json::to_string(&JsonSummary { plants: reports }).map_err(|e| e.to_string())?
             );
         } else {
-            println!("{} defects in {:.0} s", reports.len(), wall::seconds_since(started_at));
+            println!("{} defects in {:.0} s", reports.len(), wall_clock::seconds_since(started_at));
         }
         Ok(all)
     }

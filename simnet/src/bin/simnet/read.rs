@@ -7,24 +7,28 @@ use std::ops::Range;
 use std::path::Path;
 
 /// Maximum number of concurrent runs.
-const JOBS_MAX: usize = 256;
+const CONCURRENT_RUNS_MAX: usize = 256;
 
-pub fn seeds(text: &str) -> Result<Range<u64>, String> {
+pub fn parse_seed_range(text: &str) -> Result<Range<u64>, String> {
     let (from, to) = text.split_once("..").ok_or("expected FROM..TO, such as 0..1000")?;
     let number = |part: &str| {
         part.trim().parse::<u64>().map_err(|e| format!("{part:?}: {e}; expected FROM..TO, such as 0..1000"))
     };
     let range = number(from)?..number(to)?;
-    if range.is_empty() { Err("the range is empty".into()) } else { Ok(range) }
+    if range.is_empty() { Err("the range of seeds is empty".into()) } else { Ok(range) }
 }
 
 /// Parses the number of concurrent runs.
-pub fn jobs(text: &str) -> Result<usize, String> {
+pub fn parse_job_count(text: &str) -> Result<usize, String> {
     let jobs = text.parse::<usize>().map_err(|e| e.to_string())?;
-    if (1..=JOBS_MAX).contains(&jobs) { Ok(jobs) } else { Err(format!("must be between 1 and {JOBS_MAX}")) }
+    if (1..=CONCURRENT_RUNS_MAX).contains(&jobs) {
+        Ok(jobs)
+    } else {
+        Err(format!("must be between 1 and {CONCURRENT_RUNS_MAX}"))
+    }
 }
 
-pub fn options(path: &Path) -> Result<FaultOptions, String> {
+pub fn read_fault_options(path: &Path) -> Result<FaultOptions, String> {
     let options: FaultOptions =
         toml::from_str(&read_text(path)?).map_err(|e| format!("{}: {e}", path.display()))?;
     options.check().map_err(|e| format!("{}: {e}", path.display()))?;
@@ -32,7 +36,7 @@ pub fn options(path: &Path) -> Result<FaultOptions, String> {
 }
 
 /// Reads a scenario file, and the round-trip time matrix that it references.
-pub fn scenario(path: &Path) -> Result<Scenario, String> {
+pub fn read_scenario(path: &Path) -> Result<Scenario, String> {
     let dir = path.parent().unwrap_or(Path::new("."));
     let Scenario { mut schedule, paths, data } =
         Scenario::parse(&read_text(path)?).map_err(|e| format!("{}: {e}", path.display()))?;

@@ -1,6 +1,6 @@
 //! `simnet shrink`: reduces a failing seed to a short scenario.
 
-use crate::source::ScenarioGenerator;
+use crate::generator::ScenarioGenerator;
 use indicatif::ProgressBar;
 use orbweave_simnet::schedule::Scenario;
 use orbweave_simnet::{Run, Schedule, shrink};
@@ -73,7 +73,7 @@ pub fn run(seed: u64, source: &ScenarioGenerator) -> Result<bool, String> {
 /// Combines a schedule with the `[paths]` and `[data]` tables of another scenario.
 fn build_scenario(schedule: &Schedule, tables: &Scenario) -> Scenario {
     let (mut paths, mut data) = (tables.paths.clone(), tables.data.clone());
-    paths.iter_mut().for_each(|plan| plan.retain_hosts_of(schedule));
-    data.iter_mut().for_each(|plan| plan.retain_hosts_of(schedule));
+    paths.iter_mut().for_each(|plan| plan.retain_known_hosts(schedule));
+    data.iter_mut().for_each(|plan| plan.retain_known_hosts(schedule));
     Scenario { schedule: schedule.clone(), paths, data }
 }

@@ -1,6 +1,6 @@
 //! `simnet run` and `simnet replay`: run a scenario with one seed.
 
-use crate::{read, wall};
+use crate::{read, wall_clock};
 use indicatif::{ProgressBar, ProgressStyle};
 use orbweave_simnet::run::{Quantiles, Recovery, Reunion};
 use orbweave_simnet::{Report, Run};
@@ -10,14 +10,14 @@ use std::time::Duration;
 
 /// Runs a scenario and returns whether all checks passed.
 pub fn run(file: &Path, seed: Option<u64>, json: bool, trace: Option<&Path>) -> Result<bool, String> {
-    let scenario = read::scenario(file)?;
+    let scenario = read::read_scenario(file)?;
     let schedule = &scenario.schedule;
     let seed = seed.or(schedule.seed).unwrap_or(0);
     let bar = ProgressBar::new_spinner().with_message(format!("{} with seed {seed}", schedule.name));
     bar.set_style(ProgressStyle::default_spinner());
     bar.enable_steady_tick(Duration::from_millis(100));
     let run = Run::of_scenario(scenario, seed);
-    let report = wall::execute_measured(if trace.is_some() { run.telling_all() } else { run });
+    let report = wall_clock::execute_measured(if trace.is_some() { run.telling_all() } else { run });
     bar.finish_and_clear();
     if let Some(path) = trace {
         fs::write(path, &report.story).map_err(|e| format!("cannot write {}: {e}", path.display()))?;
@@ -89,7 +89,7 @@ pub fn format_report(report: &Report) -> String {
         let metrics: Vec<String> = report.coverage.0.iter().filter_map(format_metric).collect();
         lines.extend((!metrics.is_empty()).then(|| format!("{table} {}", metrics.join(", "))));
     }
-    lines.extend(report.reunions.iter().map(format_reunion));
+    lines.extend(report.reunions.iter().map(format_partition_heal));
     lines.extend(report.violations.iter().map(|violation| format!("VIOLATION {violation}")));
     lines.push(match (&report.unconverged, report.converged_after) {
         (Some(why), _) => format!("NOT CONVERGED: {why}"),
@@ -98,7 +98,7 @@ pub fn format_report(report: &Report) -> String {
     lines.join("\n")
 }
 
-fn format_reunion(reunion: &Reunion) -> String {
+fn format_partition_heal(reunion: &Reunion) -> String {
     let took = reunion.equal_after_ms.map_or("never".to_owned(), |ms| format!("after {ms} ms"));
     format!(
         "a partition ended at {} ms: {} records ({} bytes) differed; in sync {took}, with {} \

@@ -1,7 +1,7 @@
 //! `simnet swarm`: runs many seeds, one run per thread.
 
-use crate::source::{Mode, ScenarioGenerator};
-use crate::{shrinking, threads, wall};
+use crate::generator::{ScenarioGenerator, ScenarioKind};
+use crate::{shrinking, threads, wall_clock};
 use indicatif::{ProgressBar, ProgressStyle};
 use orbweave_simnet::run::{Coverage, Recovery};
 use orbweave_simnet::{FaultOptions, Report, Run};
@@ -12,28 +12,28 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 /// Maximum number of failing seeds to shrink.
-const SHRUNK_MAX: usize = 3;
-/// With the default options, each kind of fault must occur in at least one of this many seeds. Not checked
-/// for fewer than `COVERAGE_SEEDS_MIN` seeds.
-const COVERED_ONE_IN: u64 = 20;
+const SHRUNK_SEEDS_MAX: usize = 3;
+/// The minimum fault coverage of a swarm run with default options: each kind of fault must occur in at least
+/// one of every this many seeds. Not checked for fewer than `COVERAGE_SEEDS_MIN` seeds.
+const COVERAGE_MIN_ONE_IN: u64 = 20;
 const COVERAGE_SEEDS_MIN: u64 = 100;
 
-/// Parameters of a swarm run.
-pub struct Swarm {
+/// Parameters of `simnet swarm`, which runs many seeds with randomly generated faults.
+pub struct SwarmOptions {
     pub seeds: Range<u64>,
-    pub jobs: Option<usize>,
-    pub json: bool,
-    pub shrink: bool,
+    pub thread_count: Option<usize>,
+    pub print_json: bool,
+    pub shrink_failures: bool,
     pub generator: ScenarioGenerator,
 }
 
-/// The last line of `--json`.
+/// The summary that `simnet swarm --json` prints as its last line.
 #[derive(Serialize)]
 struct JsonSummary {
     seeds: u64,
     violations: Vec<SeedViolation>,
     converged: bool,
-    unconverged: Vec<Unconverged>,
+    unconverged: Vec<UnconvergedSeed>,
     fault_coverage: BTreeMap<String, f64>,
     wall_s: f64,
 }
@@ -46,7 +46,7 @@ struct SeedViolation {
 }
 
 #[derive(Serialize, PartialEq, Eq, PartialOrd, Ord)]
-struct Unconverged {
+struct UnconvergedSeed {
     seed: u64,
     why: String,
 }
@@ -55,83 +55,83 @@ struct Unconverged {
 #[derive(Default)]
 struct SwarmResults {
     violations: Vec<SeedViolation>,
-    unconverged: Vec<Unconverged>,
-    /// Number of seeds in which each coverage item occurred.
-    coverage: BTreeMap<String, u64>,
-    converged_ms: Vec<u64>,
+    unconverged_seeds: Vec<UnconvergedSeed>,
+    /// For each coverage item (such as a kind of fault), the number of seeds in which it occurred.
+    seed_count_by_item: BTreeMap<String, u64>,
+    convergence_times_ms: Vec<u64>,
     recovery_p99_ms: Vec<u64>,
     /// The longest recovery, and its seed.
     slowest_recovery: Option<(Recovery, u64)>,
     /// The longest time to converge, and its seed.
     slowest_convergence: Option<(Duration, u64)>,
     bytes_per_node_s: Vec<u64>,
-    /// For runs with paths: seconds during which surplus replicas were checked, and seconds during which they
-    /// were not.
+    /// For runs that simulate network paths: the total seconds during which the check for surplus replicas
+    /// was active, and the total seconds during which it was not.
     surplus_check_s: [u64; 2],
 }
 
 /// Runs the seeds and returns whether all checks passed in every run.
-pub fn run(swarm: &Swarm) -> Result<bool, String> {
-    let started_at = wall::now();
+pub fn run(swarm: &SwarmOptions) -> Result<bool, String> {
+    let started_at = wall_clock::now();
     let count = swarm.seeds.end - swarm.seeds.start;
     let bar = ProgressBar::new(count);
     if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos}/{len} seeds, {eta} left {msg}") {
         bar.set_style(style);
     }
     let results = Mutex::new(SwarmResults::default());
-    threads::for_each_parallel(swarm.jobs, swarm.seeds.clone(), |seed| {
-        let report = wall::execute_measured(Run::of_scenario(swarm.generator.generate(seed), seed));
+    threads::for_each_parallel(swarm.thread_count, swarm.seeds.clone(), |seed| {
+        let report = wall_clock::execute_measured(Run::of_scenario(swarm.generator.generate(seed), seed));
         if let Some(failure) = report.failure() {
             bar.suspend(|| eprintln!("seed {seed}: {failure}: {}", format_failure(&report)));
         }
         if let Ok(mut results) = results.lock() {
-            results.add(&report);
+            results.add_report(&report);
         }
         bar.inc(1);
     });
     bar.finish_and_clear();
     let mut results = results.into_inner().map_err(|_| "a thread of the swarm panicked".to_owned())?;
     results.violations.sort_by_key(|violation| violation.seed);
-    results.unconverged.sort();
-    let ScenarioGenerator { options, mode } = &swarm.generator;
+    results.unconverged_seeds.sort();
+    let ScenarioGenerator { options, kind: mode } = &swarm.generator;
     let usual = FaultOptions { faults_s: options.faults.faults_s, ..FaultOptions::default() };
-    let rare = if count >= COVERAGE_SEEDS_MIN && options.faults == usual && *mode == Mode::General {
+    let rare = if count >= COVERAGE_SEEDS_MIN && options.faults == usual && *mode == ScenarioKind::General {
         results.undercovered_items(count)
     } else {
         Vec::new()
     };
     for item in &rare {
         eprintln!(
-            "{item} occurs in fewer than one in {COVERED_ONE_IN} seeds: the generated scenarios do not \
+            "{item} occurs in fewer than one in {COVERAGE_MIN_ONE_IN} seeds: the generated scenarios do not \
              cover it"
         );
     }
-    let passed = results.violations.is_empty() && results.unconverged.is_empty() && rare.is_empty();
-    if swarm.shrink {
+    let passed = results.violations.is_empty() && results.unconverged_seeds.is_empty() && rare.is_empty();
+    if swarm.shrink_failures {
         let mut failing: Vec<u64> = results.violations.iter().map(|violation| violation.seed).collect();
-        failing.extend(results.unconverged.iter().map(|run| run.seed));
+        failing.extend(results.unconverged_seeds.iter().map(|run| run.seed));
         failing.sort_unstable();
         failing.dedup();
-        for seed in failing.into_iter().take(SHRUNK_MAX) {
+        for seed in failing.into_iter().take(SHRUNK_SEEDS_MAX) {
             shrinking::run(seed, &swarm.generator)?;
         }
     }
-    let wall_s = wall::seconds_since(started_at);
-    if swarm.json {
+    let wall_s = wall_clock::seconds_since(started_at);
+    if swarm.print_json {
         let share = |(item, seeds): (&String, &u64)| {
             (item.clone(), (*seeds as f64 / count as f64 * 1_000.0).round() / 1_000.0)
         };
         let line = JsonSummary {
             seeds: count,
             violations: results.violations,
-            converged: results.unconverged.is_empty(),
-            unconverged: results.unconverged,
-            fault_coverage: results.coverage.iter().map(share).collect(),
+            converged: results.unconverged_seeds.is_empty(),
+            unconverged: results.unconverged_seeds,
+            fault_coverage: results.seed_count_by_item.iter().map(share).collect(),
             wall_s: (wall_s * 10.0).round() / 10.0,
         };
         println!("{}", serde_json::to_string(&line).map_err(|e| e.to_string())?);
     } else {
-        results.print(count, wall_s);
+        results.print_summary(count, wall_s);
     }
     Ok(passed)
 }
@@ -145,21 +145,21 @@ fn format_failure(report: &Report) -> String {
 }
 
 impl SwarmResults {
-    fn add(&mut self, report: &Report) {
+    fn add_report(&mut self, report: &Report) {
         let seed = report.seed;
         for violation in &report.violations {
             let checker = violation.checker.to_owned();
             self.violations.push(SeedViolation { seed, checker, words: violation.to_string() });
         }
-        self.unconverged.extend(report.unconverged.clone().map(|why| Unconverged { seed, why }));
+        self.unconverged_seeds.extend(report.unconverged.clone().map(|why| UnconvergedSeed { seed, why }));
         for item in report.coverage.0.keys() {
-            *self.coverage.entry(item.clone()).or_default() += 1;
+            *self.seed_count_by_item.entry(item.clone()).or_default() += 1;
         }
         // Also list items that never occurred.
         for item in Coverage::wanted().0.into_keys() {
-            self.coverage.entry(item).or_default();
+            self.seed_count_by_item.entry(item).or_default();
         }
-        self.converged_ms.extend(report.converged_after.map(|took| took.as_millis() as u64));
+        self.convergence_times_ms.extend(report.converged_after.map(|took| took.as_millis() as u64));
         self.slowest_convergence =
             self.slowest_convergence.max(report.converged_after.map(|took| (took, seed)));
         self.recovery_p99_ms.extend(report.recovery_ms.p99);
@@ -175,12 +175,12 @@ impl SwarmResults {
 
     /// Returns the coverage items that occurred in too few of the `count` seeds.
     fn undercovered_items(&self, count: u64) -> Vec<String> {
-        let rare = self.coverage.iter().filter(|(_, seeds)| **seeds * COVERED_ONE_IN < count);
+        let rare = self.seed_count_by_item.iter().filter(|(_, seeds)| **seeds * COVERAGE_MIN_ONE_IN < count);
         rare.map(|(item, _)| item.clone()).collect()
     }
 
-    fn print(&mut self, count: u64, wall_s: f64) {
-        for (item, seeds) in &self.coverage {
+    fn print_summary(&mut self, count: u64, wall_s: f64) {
+        for (item, seeds) in &self.seed_count_by_item {
             println!("{item:28} in {:5.1} % of the seeds", *seeds as f64 * 100.0 / count as f64);
         }
         let print_quantiles = |item: &str, all: &mut Vec<u64>, unit: &str| {
@@ -188,7 +188,7 @@ impl SwarmResults {
             let at = |percent: usize| all.get(all.len() * percent / 100).or(all.last()).copied().unwrap_or(0);
             println!("{item}: {} {unit} (median), {} (p99), {} (max)", at(50), at(99), at(100));
         };
-        print_quantiles("time to converge after healing", &mut self.converged_ms, "ms");
+        print_quantiles("time to converge after healing", &mut self.convergence_times_ms, "ms");
         if let Some((_, seed)) = self.slowest_convergence {
             println!("the slowest to converge: seed {seed}");
         }
@@ -204,8 +204,8 @@ impl SwarmResults {
         println!(
             "{count} seeds in {wall_s:.1} s: {} violations, {} seeds did not converge; peak memory {} MiB",
             self.violations.len(),
-            self.unconverged.len(),
-            wall::peak_mib()
+            self.unconverged_seeds.len(),
+            wall_clock::peak_memory_mib()
         );
     }
 }

@@ -1,8 +1,9 @@
-//! Uploads, as `orbweave-data` performs them: register, send to a quorum, commit, and follow a change of voters.
+//! Simulates object uploads as `orbweave-data` performs them: register the upload, send the bytes to a
+//! quorum, commit, and resend if the voters have changed.
 
-use super::{Answer, DataStep, Item, OPERATION_TIMEOUT, PendingOperation, upload_id};
+use super::{DataStep, OPERATION_TIMEOUT, PendingOperation, StoreResult, StoredItem, upload_id};
 use crate::cluster::Cluster;
-use crate::history::Op;
+use crate::history::RegisterOperation;
 use orbweave_core::durability::{StoreError, UploadQuorum};
 use orbweave_core::object::ObjectChange;
 use orbweave_core::register::StoreOperation;
@@ -10,23 +11,23 @@ use orbweave_model::{Hash, Mono, NodeId, WorkloadName};
 use std::time::Duration;
 
 /// The pause before a commit is retried.
-const RETRY_AFTER: Duration = Duration::from_millis(50);
+const COMMIT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// An upload in progress.
 #[derive(Debug)]
 pub(super) struct Upload {
     workload: WorkloadName,
-    item: Item,
-    call: Option<usize>,
+    item: StoredItem,
+    call_index: Option<usize>,
     quorum: UploadQuorum,
     /// The nodes on which the upload is durable.
     holders: Vec<NodeId>,
     /// Number of transfers in progress.
-    active_transfers: usize,
+    active_transfer_count: usize,
     /// Whether the upload is waiting for transfers rather than for a commit.
     is_sending: bool,
     /// Deadline for retrying the commit. `None` before the first attempt.
-    deadline: Option<Mono>,
+    commit_deadline: Option<Mono>,
 }
 
 /// Returns the size in bytes of an upload, from 1 KiB to 8 MiB.
@@ -36,57 +37,79 @@ pub(super) fn size_of_upload(number: u64) -> u64 {
 
 impl Cluster {
     fn upload_mut(&mut self, number: u64) -> Option<&mut Upload> {
-        self.data.as_mut()?.uploads.get_mut(&number)
+        self.data_clients.as_mut()?.uploads.get_mut(&number)
     }
 
-    pub(super) fn begin_upload(&mut self, i: usize, workload: &WorkloadName, item: Item, number: u64) {
+    pub(super) fn begin_upload(&mut self, i: usize, workload: &WorkloadName, item: StoredItem, number: u64) {
         let quorum = self.hosts[i].up().and_then(|node| node.upload_quorum(workload));
-        let Some((data, quorum)) = self.data.as_mut().zip(quorum) else { return };
+        let Some((data, quorum)) = self.data_clients.as_mut().zip(quorum) else { return };
         let upload = Upload {
             workload: workload.clone(),
             item,
-            call: data.begin_call(workload, item, self.time, Op::Write(Some(number))),
+            call_index: data.begin_call(workload, item, self.time, RegisterOperation::Write(Some(number))),
             quorum,
             holders: Vec::new(),
-            active_transfers: 0,
+            active_transfer_count: 0,
             is_sending: false,
-            deadline: None,
+            commit_deadline: None,
         };
         data.uploads.insert(number, upload);
-        data.objects.insert(number, (item, false));
+        data.object_by_upload.insert(number, (item, false));
         let begin = StoreOperation::Change(vec![(item.name(), ObjectChange::Begin(upload_id(number)))]);
-        self.send_store_request(i, (workload, item.store()), begin, Some(PendingOperation::Begin(number)));
+        self.send_store_request(
+            i,
+            (workload, item.store_name()),
+            begin,
+            Some(PendingOperation::BeginUpload(number)),
+        );
     }
 
-    pub(super) fn on_upload_registered(&mut self, i: usize, number: u64, response: Answer) {
+    pub(super) fn on_upload_registered(&mut self, i: usize, number: u64, response: StoreResult) {
         match response {
             Ok(_) => self.send_upload(i, number),
             Err(error) => self.end_upload(i, number, &Err(StoreError::NotApplied(error.to_string()))),
         }
     }
 
-    /// Sends the bytes to the nodes of the quorum that lack them.
+    /// Sends an upload's contents to the nodes of its quorum that lack them.
     fn send_upload(&mut self, i: usize, number: u64) {
         let Some(upload) = self.upload_mut(number) else { return };
         let targets: Vec<NodeId> =
             upload.quorum.targets().filter(|node| !upload.holders.contains(node)).collect();
-        (upload.active_transfers, upload.is_sending) = (upload.active_transfers + targets.len(), true);
+        (upload.active_transfer_count, upload.is_sending) =
+            (upload.active_transfer_count + targets.len(), true);
         let workload = upload.workload.clone();
         for to in targets.iter().filter_map(|node| self.host_of(node)).collect::<Vec<_>>() {
             let accepts = self.hosts[to].up().is_some_and(|node| node.holds_objects(&workload));
-            let incarnation = (accepts && self.can_transfer(i, to)).then_some(self.hosts[to].life);
-            let took =
-                self.transfer_time(i, to, if incarnation.is_some() { size_of_upload(number) } else { 0 });
-            self.step_later(i, took, DataStep::Sent { upload: number, to, incarnation });
+            let incarnation = (accepts && self.can_transfer_objects(i, to)).then_some(self.hosts[to].life);
+            let took = self.object_transfer_time(
+                i,
+                to,
+                if incarnation.is_some() { size_of_upload(number) } else { 0 },
+            );
+            self.schedule_data_step(
+                i,
+                took,
+                DataStep::UploadTransferFinished { upload_number: number, target_host: to, incarnation },
+            );
         }
     }
 
-    pub(super) fn on_sent(&mut self, i: usize, number: u64, to: usize, incarnation: Option<u32>) {
-        let is_stored =
-            incarnation == Some(self.hosts[to].life) && self.can_transfer(i, to) && !self.hosts[to].disk_full;
+    pub(super) fn on_upload_transfer_finished(
+        &mut self,
+        i: usize,
+        number: u64,
+        to: usize,
+        incarnation: Option<u32>,
+    ) {
+        let is_stored = incarnation == Some(self.hosts[to].life)
+            && self.can_transfer_objects(i, to)
+            && !self.hosts[to].disk_full;
         let (node, now) = (self.hosts[to].id, self.time);
-        let Some(upload) = self.data.as_mut().and_then(|data| data.uploads.get_mut(&number)) else { return };
-        upload.active_transfers -= 1;
+        let Some(upload) = self.data_clients.as_mut().and_then(|data| data.uploads.get_mut(&number)) else {
+            return;
+        };
+        upload.active_transfer_count -= 1;
         if is_stored {
             self.hosts[to].disk.objects.insert((upload.workload.clone(), number));
             upload.holders.extend((!upload.holders.contains(&node)).then_some(node));
@@ -96,22 +119,25 @@ impl Cluster {
             return self.forget_upload(number);
         }
         if upload.quorum.is_met_by(&upload.holders) {
-            (upload.is_sending, upload.deadline) = (false, Some(now + OPERATION_TIMEOUT));
-            self.commit(i, number);
-        } else if upload.active_transfers == 0 {
+            (upload.is_sending, upload.commit_deadline) = (false, Some(now + OPERATION_TIMEOUT));
+            self.commit_upload(i, number);
+        } else if upload.active_transfer_count == 0 {
             upload.is_sending = false;
             self.retry_commit(i, number, StoreError::NotApplied("no quorum stored the bytes".into()));
         }
     }
 
-    pub(super) fn commit(&mut self, i: usize, number: u64) {
+    pub(super) fn commit_upload(&mut self, i: usize, number: u64) {
         let Some(Upload { workload, item, holders, .. }) = self.upload_mut(number) else { return };
         let (workload, item, holders) = (workload.clone(), *item, holders.clone());
         let finish =
             ObjectChange::Finish(upload_id(number), size_of_upload(number), Hash::of(&number.to_be_bytes()));
         let finish = StoreOperation::Change(vec![(item.name(), finish)]);
-        let (id, request) =
-            self.prepare_request((&workload, item.store()), finish, Some(PendingOperation::Finish(number)));
+        let (id, request) = self.prepare_store_request(
+            (&workload, item.store_name()),
+            finish,
+            Some(PendingOperation::FinishUpload(number)),
+        );
         let now = self.hosts[i].now(self.time);
         if let Some(node) = self.hosts[i].node.as_mut() {
             node.finish_upload(now, id, request, holders);
@@ -119,16 +145,18 @@ impl Cluster {
         self.drain_outputs(i);
     }
 
-    pub(super) fn on_committed(&mut self, i: usize, number: u64, response: Answer) {
+    pub(super) fn on_commit_response(&mut self, i: usize, number: u64, response: StoreResult) {
         let Err(error @ StoreError::NotApplied(_)) = response else {
             return self.end_upload(i, number, &response);
         };
-        let Some(upload) = self.data.as_mut().and_then(|data| data.uploads.get_mut(&number)) else { return };
+        let Some(upload) = self.data_clients.as_mut().and_then(|data| data.uploads.get_mut(&number)) else {
+            return;
+        };
         let quorum = self.hosts[i].up().and_then(|node| node.upload_quorum(&upload.workload));
         match quorum.filter(|quorum| !quorum.is_met_by(&upload.holders)) {
             Some(quorum) => {
                 upload.quorum = quorum;
-                self.data.iter_mut().for_each(|data| data.count("uploads-sent-again"));
+                self.data_clients.iter_mut().for_each(|data| data.increment_counter("uploads-sent-again"));
                 self.send_upload(i, number);
             }
             None => self.retry_commit(i, number, error),
@@ -137,35 +165,39 @@ impl Cluster {
 
     fn retry_commit(&mut self, i: usize, number: u64, error: StoreError) {
         let now = self.time;
-        if self.upload_mut(number).and_then(|upload| upload.deadline).is_some_and(|deadline| now < deadline) {
-            self.step_later(i, RETRY_AFTER, DataStep::Commit(number));
+        if self
+            .upload_mut(number)
+            .and_then(|upload| upload.commit_deadline)
+            .is_some_and(|deadline| now < deadline)
+        {
+            self.schedule_data_step(i, COMMIT_RETRY_DELAY, DataStep::CommitUpload(number));
         } else {
             self.end_upload(i, number, &Err(error));
         }
     }
 
-    fn end_upload(&mut self, i: usize, number: u64, response: &Answer) {
-        let Some(Upload { workload, item, call, .. }) = self.upload_mut(number) else { return };
+    fn end_upload(&mut self, i: usize, number: u64, response: &StoreResult) {
+        let Some(Upload { workload, item, call_index: call, .. }) = self.upload_mut(number) else { return };
         let (workload, item, call) = (workload.clone(), *item, *call);
-        let Some(data) = self.data.as_mut() else { return };
+        let Some(data) = self.data_clients.as_mut() else { return };
         data.end_call((&workload, item, call), self.time, response);
-        data.objects.insert(number, (item, response.is_ok()));
+        data.object_by_upload.insert(number, (item, response.is_ok()));
         if response.is_ok() {
-            self.acknowledge(i, &workload, item);
+            self.record_acknowledged_write(i, &workload, item);
             self.forget_upload(number);
         } else {
             data.uploads.remove(&number);
             let abandon =
                 StoreOperation::Change(vec![(item.name(), ObjectChange::Abandon(upload_id(number)))]);
-            self.send_store_request(i, (&workload, item.store()), abandon, None);
+            self.send_store_request(i, (&workload, item.store_name()), abandon, None);
         }
     }
 
     /// Drops the state of an upload that is acknowledged and has no transfer left.
     fn forget_upload(&mut self, number: u64) {
-        if let Some(data) = self.data.as_mut()
-            && data.objects.get(&number).is_some_and(|(_, is_acknowledged)| *is_acknowledged)
-            && data.uploads.get(&number).is_some_and(|upload| upload.active_transfers == 0)
+        if let Some(data) = self.data_clients.as_mut()
+            && data.object_by_upload.get(&number).is_some_and(|(_, is_acknowledged)| *is_acknowledged)
+            && data.uploads.get(&number).is_some_and(|upload| upload.active_transfer_count == 0)
         {
             data.uploads.remove(&number);
         }

@@ -1,34 +1,35 @@
 //! Generates a small mesh whose machines are added, retired, lost and revoked during faults.
 
-use super::{ScheduleGenerator, choose_fault_kinds, luck};
+use super::{ScheduleGenerator, choose_fault_kinds, rng_stream};
 use crate::dice::Dice;
 use crate::schedule::{
     Action, DataAction, DataEvent, DataKind, DataPlan, FaultOptions, Hosts, Kind, Medium, Net, Scenario,
     Schedule, Timed,
 };
-use orbweave_core::durability::COPIES;
+use orbweave_core::durability::TARGET_COPY_COUNT;
 use std::time::Duration;
 
 /// Possible layouts, as the number of machines in each zone.
-const LAYOUTS: [&[u32]; 10] =
+const ZONE_LAYOUTS: [&[u32]; 10] =
     [&[3], &[3], &[4], &[5], &[6], &[1, 1, 1], &[2, 1, 1], &[2, 2], &[2, 2, 2], &[3, 2, 1]];
-/// The range of the mean time between two actions of the operator.
-const ACTION_EVERY_MS: (u64, u64) = (10_000, 40_000);
-/// A machine and its replacement overlap, or are both absent, for at most this time.
-const OVERLAP_MS: u64 = 30_000;
+/// Range of the mean time between two actions of the simulated operator, in milliseconds.
+const ACTION_INTERVAL_RANGE_MS: (u64, u64) = (10_000, 40_000);
+/// Maximum time in milliseconds by which a replacement machine joins before or after the removal of the old
+/// machine is requested.
+const REPLACEMENT_OFFSET_MAX_MS: u64 = 30_000;
 /// Time for which faults can still affect a machine after its removal was requested.
 const REMOVAL_GRACE_MS: u64 = 30_000;
-const DEPLOY_MS: u64 = 8_000;
-const EXCLUSIVE_WORKLOAD: &str = "counter";
+const INITIAL_DEPLOY_AT_MS: u64 = 8_000;
+const EXCLUSIVE_WORKLOAD_NAME: &str = "counter";
 
-/// Generator of the operator's plan.
-struct Operator {
-    dice: Dice,
+/// Generator of the simulated operator's actions, such as deploys and machine replacements.
+struct OperatorPlanGenerator {
+    rng: Dice,
     hosts: Vec<Hosts>,
     /// Start time of each host, and the time at which its removal is requested.
     service_periods_ms: Vec<(u64, u64)>,
     workloads: Vec<(&'static str, DataKind)>,
-    /// Host starts and workload deletions.
+    /// The scheduled events that start hosts and delete workloads.
     events: Vec<Timed>,
     actions: Vec<DataEvent>,
     end_ms: u64,
@@ -36,12 +37,13 @@ struct Operator {
 
 impl Scenario {
     /// Generates a scenario with a `[data]` table. The seed determines the number of nodes.
-    pub fn draw_data(seed: u64, options: &FaultOptions) -> Self {
+    pub fn generate_with_data(seed: u64, options: &FaultOptions) -> Self {
         let (dice, options) = (Dice::new(seed), without_unrelated_faults(options));
-        let mut operator = Operator::new(dice.child(luck::DATA), options.faults_s * 1_000);
-        operator.plan(options.quiet_s * 1_000);
+        let mut operator =
+            OperatorPlanGenerator::new(dice.child(rng_stream::DATA_STREAM), options.faults_s * 1_000);
+        operator.generate_plan(options.quiet_s * 1_000);
         let mut events = generate_faults(&dice, &operator, &options);
-        let Operator { mut dice, hosts, events: joins, mut actions, .. } = operator;
+        let OperatorPlanGenerator { rng: mut dice, hosts, events: joins, mut actions, .. } = operator;
         events.extend(joins);
         events.sort_by_key(|event| event.at_ms);
         actions.sort_by_key(|event| event.at_ms);
@@ -76,8 +78,9 @@ impl Scenario {
     }
 }
 
-/// Disables faults that are irrelevant to stored data. Only the operator's plan destroys disks, since it
-/// waits for three copies. Voters are trusted.
+/// Returns the options with the faults that are irrelevant to stored data disabled. Random disk loss is
+/// disabled because only the simulated operator waits for three copies before destroying a disk. Attacks are
+/// disabled because voters are trusted.
 fn without_unrelated_faults(options: &FaultOptions) -> FaultOptions {
     FaultOptions {
         lost_disk: 0,
@@ -94,20 +97,21 @@ fn without_unrelated_faults(options: &FaultOptions) -> FaultOptions {
 
 /// Generates faults for the machines that are in service at each time. Partitions and crashes are always
 /// enabled.
-fn generate_faults(dice: &Dice, operator: &Operator, options: &FaultOptions) -> Vec<Timed> {
-    let mut enabled = choose_fault_kinds(&mut dice.child(luck::FLEET), options);
+fn generate_faults(dice: &Dice, operator: &OperatorPlanGenerator, options: &FaultOptions) -> Vec<Timed> {
+    let mut enabled = choose_fault_kinds(&mut dice.child(rng_stream::HOSTS_STREAM), options);
     enabled.extend([Kind::Crash, Kind::Partition]);
     let weighted = Kind::EVENTS.into_iter().filter(|kind| enabled.contains(kind));
     // Capped, since weights come from a file.
     let weighted: Vec<Kind> = weighted
         .flat_map(|kind| std::iter::repeat_n(kind, options.weight(kind).min(1_000) as usize))
         .collect();
-    let mut draw = ScheduleGenerator::new(dice.child(luck::FAULTS), Vec::new(), enabled, options);
-    let mean = Duration::from_millis(draw.dice.between(options.every_ms.0, options.every_ms.1));
+    let mut draw =
+        ScheduleGenerator::new(dice.child(rng_stream::FAULTS_STREAM), Vec::new(), enabled, options);
+    let mean = Duration::from_millis(draw.rng.between(options.every_ms.0, options.every_ms.1));
     let mut at = options.quiet_s * 1_000;
     loop {
-        at += draw.dice.exponential(mean).as_millis() as u64 + 1;
-        let Some(kind) = draw.dice.pick(&weighted).copied().filter(|_| at < operator.end_ms) else {
+        at += draw.rng.exponential(mean).as_millis() as u64 + 1;
+        let Some(kind) = draw.rng.pick(&weighted).copied().filter(|_| at < operator.end_ms) else {
             return draw.into_events();
         };
         let present = operator.hosts.iter().zip(&operator.service_periods_ms);
@@ -120,11 +124,11 @@ fn generate_faults(dice: &Dice, operator: &Operator, options: &FaultOptions) -> 
     }
 }
 
-impl Operator {
+impl OperatorPlanGenerator {
     fn new(dice: Dice, end_ms: u64) -> Self {
         let (hosts, service, workloads) = (Vec::new(), Vec::new(), Vec::new());
         Self {
-            dice,
+            rng: dice,
             hosts,
             service_periods_ms: service,
             workloads,
@@ -134,35 +138,37 @@ impl Operator {
         }
     }
 
-    fn plan(&mut self, quiet_ms: u64) {
-        let layout = self.dice.pick(&LAYOUTS).copied().unwrap_or_default();
-        let grows = self.dice.chance(400_000);
+    fn generate_plan(&mut self, quiet_ms: u64) {
+        let layout = self.rng.pick(&ZONE_LAYOUTS).copied().unwrap_or_default();
+        let grows = self.rng.chance(400_000);
         let mut at = quiet_ms;
         for (site, count) in (0..).zip(layout) {
             for _ in 0..*count {
                 let is_late = grows && !self.hosts.is_empty();
-                at += if is_late { self.dice.between(500, 20_000) } else { 0 };
+                at += if is_late { self.rng.between(500, 20_000) } else { 0 };
                 self.add_machine(site, if is_late { at } else { 0 });
             }
         }
         self.workloads.push(("accounts", DataKind::Stores));
-        for other in [("photos", DataKind::StoresAcrossZones), (EXCLUSIVE_WORKLOAD, DataKind::Exclusive)] {
-            self.workloads.extend(self.dice.chance(500_000).then_some(other));
+        for other in [("photos", DataKind::StoresAcrossZones), (EXCLUSIVE_WORKLOAD_NAME, DataKind::Exclusive)]
+        {
+            self.workloads.extend(self.rng.chance(500_000).then_some(other));
         }
         for (workload, kind) in self.workloads.clone() {
-            self.deploy(DEPLOY_MS, (workload, kind), self.hosts[0].name.clone());
+            self.add_deploy_action(INITIAL_DEPLOY_AT_MS, (workload, kind), self.hosts[0].name.clone());
         }
-        let mean = Duration::from_millis(self.dice.between(ACTION_EVERY_MS.0, ACTION_EVERY_MS.1));
+        let mean =
+            Duration::from_millis(self.rng.between(ACTION_INTERVAL_RANGE_MS.0, ACTION_INTERVAL_RANGE_MS.1));
         loop {
-            at += self.dice.exponential(mean).as_millis() as u64 + 1;
+            at += self.rng.exponential(mean).as_millis() as u64 + 1;
             if at >= self.end_ms {
                 break;
             }
             self.add_random_action(at);
         }
         // Exclusive work stays in its zone, so it needs three nodes there in the end.
-        if self.workloads.iter().any(|(name, _)| *name == EXCLUSIVE_WORKLOAD) {
-            for _ in layout[0] as usize..COPIES {
+        if self.workloads.iter().any(|(name, _)| *name == EXCLUSIVE_WORKLOAD_NAME) {
+            for _ in layout[0] as usize..TARGET_COPY_COUNT {
                 self.add_machine(0, self.end_ms);
             }
         }
@@ -179,8 +185,8 @@ impl Operator {
         self.service_periods_ms.push((at_ms, u64::MAX));
     }
 
-    fn deploy(&mut self, at_ms: u64, (workload, kind): (&str, DataKind), at: String) {
-        let replicas = self.dice.between(1, 3) as u32;
+    fn add_deploy_action(&mut self, at_ms: u64, (workload, kind): (&str, DataKind), at: String) {
+        let replicas = self.rng.between(1, 3) as u32;
         let action = DataAction::Deploy { workload: workload.into(), kind, replicas, at };
         self.actions.push(DataEvent { at_ms: at_ms.min(self.end_ms), action });
     }
@@ -189,13 +195,13 @@ impl Operator {
         let serves =
             |i: &usize| (self.service_periods_ms[*i].0..self.service_periods_ms[*i].1).contains(&at_ms);
         let mut serving: Vec<usize> = (0..self.hosts.len()).filter(serves).collect();
-        self.dice.shuffle(&mut serving);
-        let ([victim, entry, ..], Some(&(workload, kind))) = (&serving[..], self.dice.pick(&self.workloads))
+        self.rng.shuffle(&mut serving);
+        let ([victim, entry, ..], Some(&(workload, kind))) = (&serving[..], self.rng.pick(&self.workloads))
         else {
             return;
         };
         let (node, at) = (self.hosts[*victim].name.clone(), self.hosts[*entry].name.clone());
-        let removal = match self.dice.below(16) {
+        let removal = match self.rng.below(16) {
             0..5 => DataAction::Retire { node, at },
             5..9 => DataAction::Lose(node),
             9..11 => DataAction::Revoke { node, at },
@@ -203,25 +209,30 @@ impl Operator {
                 let may_vote = |host: &&Hosts| kind != DataKind::Exclusive || host.site == 0;
                 let eligible = serving.iter().map(|i| &self.hosts[*i]).filter(may_vote);
                 let mut voters: Vec<String> = eligible.map(|host| host.name.clone()).collect();
-                voters.truncate(if voters.len() >= 5 && self.dice.chance(200_000) { 5 } else { COPIES });
-                if voters.len() >= COPIES {
+                voters.truncate(if voters.len() >= 5 && self.rng.chance(200_000) {
+                    5
+                } else {
+                    TARGET_COPY_COUNT
+                });
+                if voters.len() >= TARGET_COPY_COUNT {
                     let action = DataAction::Order { workload: workload.into(), voters, at };
                     self.actions.push(DataEvent { at_ms, action });
                 }
                 return;
             }
-            14 => return self.deploy(at_ms, (workload, kind), at),
+            14 => return self.add_deploy_action(at_ms, (workload, kind), at),
             _ => {
                 // A deleted workload's data is kept, and migrates like any other data.
                 let action = Action::Delete { workload: workload.into(), node };
                 self.events.push(Timed { at_ms, action, part_of: None });
-                let again = at_ms + self.dice.between(5_000, 60_000);
-                return self.deploy(again, (workload, kind), at);
+                let again = at_ms + self.rng.between(5_000, 60_000);
+                return self.add_deploy_action(again, (workload, kind), at);
             }
         };
         self.actions.push(DataEvent { at_ms, action: removal });
         self.service_periods_ms[*victim].1 = at_ms;
-        let joins = (at_ms + self.dice.below(2 * OVERLAP_MS)).saturating_sub(OVERLAP_MS);
-        self.add_machine(self.hosts[*victim].site, joins.max(DEPLOY_MS));
+        let joins =
+            (at_ms + self.rng.below(2 * REPLACEMENT_OFFSET_MAX_MS)).saturating_sub(REPLACEMENT_OFFSET_MAX_MS);
+        self.add_machine(self.hosts[*victim].site, joins.max(INITIAL_DEPLOY_AT_MS));
     }
 }

@@ -10,8 +10,8 @@ use crate::schedule::{Action, Hosts, Timed};
 use orbweave_core::job::ticket::STEWARDS_MAX;
 use std::collections::BTreeSet;
 
-/// Probability that a seed has jobs, in parts per million.
-const JOBS_PPM: u32 = 500_000;
+/// Probability that a generated schedule has jobs, in parts per million.
+const JOBS_PROBABILITY_PPM: u32 = 500_000;
 
 impl ScheduleGenerator<'_> {
     /// Adds jobs at random times in the fault phase.
@@ -19,7 +19,7 @@ impl ScheduleGenerator<'_> {
         let o = self.options;
         // Hosts with capacity for only one or two replicas can never run a task.
         let low_capacity = self.hosts.iter().any(|host| host.cpu_milli.is_some());
-        if o.jobs == 0 || low_capacity || !dice.chance(JOBS_PPM) {
+        if o.jobs == 0 || low_capacity || !dice.chance(JOBS_PROBABILITY_PPM) {
             return;
         }
         let reliable = self.reliable_hosts();
@@ -58,8 +58,8 @@ impl ScheduleGenerator<'_> {
                 _ => None,
             })
             .collect();
-        let is_reliable = |i: &usize| !self.lost.contains(i) && !self.malicious_hosts.contains(i);
-        let hosts = (0..self.initial_hosts).filter(is_reliable).map(|i| &self.hosts[i]);
+        let is_reliable = |i: &usize| !self.lost_hosts.contains(i) && !self.malicious_hosts.contains(i);
+        let hosts = (0..self.initial_host_count).filter(is_reliable).map(|i| &self.hosts[i]);
         hosts.filter(|host| !revoked.contains(host.name.as_str())).cloned().collect()
     }
 }

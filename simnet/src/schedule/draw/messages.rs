@@ -9,22 +9,22 @@ use crate::schedule::adversaries::LIARS;
 use crate::schedule::{Action, Deploy, PublishLine, Timed, TopicsLine};
 use orbweave_core::messages::Urgency;
 
-/// Probability that a seed has messages, in parts per million.
-const MESSAGES_PPM: u32 = 700_000;
+/// Probability that a generated schedule has workloads that exchange messages, in parts per million.
+const MESSAGES_PROBABILITY_PPM: u32 = 700_000;
 /// Maximum number of publish events.
-const PUBLICATIONS_MAX: u64 = 40;
+const PUBLISH_EVENTS_MAX: u64 = 40;
 /// Maximum number of subscribing workloads.
 const SUBSCRIBERS_MAX: u64 = 3;
 /// Maximum number of messages per publish event.
-const BURST_MAX: u64 = 20;
+const MESSAGES_PER_EVENT_MAX: u64 = 20;
 /// Maximum size of a message body, apart from rare messages of 1 MB.
-const BYTES_MAX: u64 = 50_000;
+const MESSAGE_BODY_BYTES_MAX: u64 = 50_000;
 
 impl ScheduleGenerator<'_> {
     /// Adds messaging workloads, and publish events at random times in the fault phase.
     pub(super) fn add_messages(&mut self, dice: &mut Dice) {
         let o = self.options;
-        if !dice.chance(MESSAGES_PPM) {
+        if !dice.chance(MESSAGES_PROBABILITY_PPM) {
             return;
         }
         let deploy_at_ms = o.quiet_s * 300;
@@ -55,20 +55,23 @@ impl ScheduleGenerator<'_> {
         {
             let at_ms = dice.between(o.quiet_s * 1_000, o.faults_s * 1_000);
             let (adversary, node, seed) =
-                (adversary.to_string(), self.name(*malicious_host), dice.roll() >> 12);
+                (adversary.to_string(), self.host_name(*malicious_host), dice.roll() >> 12);
             self.events.push(Timed { at_ms, action: Action::Admit { adversary, node, seed }, part_of: None });
         }
-        for _ in 0..dice.between(1, PUBLICATIONS_MAX) {
+        for _ in 0..dice.between(1, PUBLISH_EVENTS_MAX) {
             let at_ms = dice.between(o.quiet_s * 1_000, o.faults_s * 1_000);
             let topic = if dice.chance(800_000) { "news.day" } else { "news.night" };
-            let bytes =
-                if dice.chance(20_000) { 1_000_000 } else { dice.between(8, BYTES_MAX) >> dice.below(12) };
+            let bytes = if dice.chance(20_000) {
+                1_000_000
+            } else {
+                dice.between(8, MESSAGE_BODY_BYTES_MAX) >> dice.below(12)
+            };
             let lifetime_s = if dice.chance(200_000) { dice.between(5, 120) } else { 24 * 3_600 };
             let urgency = [Urgency::Bulk, Urgency::Normal, Urgency::Expedited];
             let line = PublishLine {
                 workload: "sender".to_owned(),
                 topic: topic.to_owned(),
-                times: dice.between(1, BURST_MAX) as u32,
+                times: dice.between(1, MESSAGES_PER_EVENT_MAX) as u32,
                 bytes: bytes as u32,
                 lifetime_s,
                 urgency: dice.pick(&urgency).map_or(1, |urgency| *urgency as u8),

@@ -9,10 +9,11 @@ use orbweave_scheduler::quota::Bounds;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// At most one in this many nodes is cordoned or drained.
-const OUT_OF_SERVICE_ONE_IN: usize = 5;
+/// Limit on the share of nodes that are out of service: at most one in this many nodes is cordoned or
+/// drained.
+const NODES_PER_CORDONED_NODE: usize = 5;
 /// Maximum number of nodes whose key is revoked.
-const REVOKED_MAX: u32 = 2;
+const REVOKED_NODES_MAX: u32 = 2;
 
 impl ScheduleGenerator<'_> {
     /// Adds operator commands at random times in the fault phase.
@@ -28,7 +29,7 @@ impl ScheduleGenerator<'_> {
             let weights = [
                 o.deploy,
                 if known.is_empty() { 0 } else { o.delete },
-                if nodes_revoked < REVOKED_MAX && !known.is_empty() { o.revoke_node } else { 0 },
+                if nodes_revoked < REVOKED_NODES_MAX && !known.is_empty() { o.revoke_node } else { 0 },
                 if publisher_revoked || known.is_empty() { 0 } else { o.revoke_publisher },
                 if known.is_empty() { 0 } else { o.cordon },
                 if known.is_empty() { 0 } else { o.quota },
@@ -41,7 +42,7 @@ impl ScheduleGenerator<'_> {
                 }
                 None => true,
             });
-            let node = self.hosts[dice.below(self.initial_hosts as u64) as usize].name.clone();
+            let node = self.hosts[dice.below(self.initial_host_count as u64) as usize].name.clone();
             let action = match which {
                 Some(0) => {
                     let deploy = self.random_deploy(dice, &mut known, node, publisher_revoked);
@@ -53,7 +54,7 @@ impl ScheduleGenerator<'_> {
                 }
                 Some(2) => {
                     nodes_revoked += 1;
-                    let victim = self.hosts[dice.below(self.initial_hosts as u64) as usize].name.clone();
+                    let victim = self.hosts[dice.below(self.initial_host_count as u64) as usize].name.clone();
                     (victim != node).then_some(Action::RevokeNode { node: victim, at: node })
                 }
                 Some(3) => {
@@ -61,11 +62,11 @@ impl ScheduleGenerator<'_> {
                     Some(Action::RevokePublisher { at: node })
                 }
                 Some(4) => {
-                    let which = self.hosts[dice.below(self.initial_hosts as u64) as usize].name.clone();
+                    let which = self.hosts[dice.below(self.initial_host_count as u64) as usize].name.clone();
                     let service = [ServiceLine::Drained, ServiceLine::Drained, ServiceLine::Cordoned];
                     let service = if out_of_service.remove(&which) {
                         Some(ServiceLine::Open)
-                    } else if out_of_service.len() * OUT_OF_SERVICE_ONE_IN < self.initial_hosts {
+                    } else if out_of_service.len() * NODES_PER_CORDONED_NODE < self.initial_host_count {
                         out_of_service.insert(which.clone());
                         dice.pick(&service).copied()
                     } else {
@@ -83,7 +84,8 @@ impl ScheduleGenerator<'_> {
         }
     }
 
-    /// Returns a new workload, or an update of a known one, which may have been deleted.
+    /// Returns a random deploy command, which either creates a workload or updates one of the `known`
+    /// workloads, including deleted ones.
     fn random_deploy(&self, dice: &mut Dice, known: &mut Vec<Deploy>, node: String, revoked: bool) -> Deploy {
         let o = self.options;
         let which = dice.below(u64::from(o.workloads)) as usize;
@@ -92,7 +94,7 @@ impl ScheduleGenerator<'_> {
             known.iter().enumerate().filter(|(i, _)| *i != which).map(|(_, d)| d.workload.clone()).collect();
         let Some(existing) = known.get_mut(which) else {
             let new = Deploy {
-                requires: random_requirement(dice),
+                requires: random_label_requirement(dice),
                 bytes: dice.between(o.component_bytes.0, o.component_bytes.1) >> dice.below(8),
                 second_publisher: !revoked && dice.chance(250_000),
                 policy: random_policy(dice, &others),
@@ -106,7 +108,7 @@ impl ScheduleGenerator<'_> {
         existing.node = node;
         match dice.below(6) {
             0 => existing.replicas = replicas,
-            1 => existing.requires = random_requirement(dice),
+            1 => existing.requires = random_label_requirement(dice),
             2 => existing.release += 1,
             3 => existing.policy = random_policy(dice, &others),
             4 => existing.cpu_milli = if existing.cpu_milli == 100 { 200 } else { 100 },
@@ -119,13 +121,15 @@ impl ScheduleGenerator<'_> {
     }
 }
 
-/// Returns the `tenant` namespace for half of all workloads. That namespace sometimes has a quota.
+/// Returns the `tenant` namespace with a probability of 50 %, and otherwise `None`. Generated runs sometimes
+/// set a quota on that namespace.
 fn random_namespace(dice: &mut Dice) -> Option<Namespace> {
     let tenant = "tenant".parse().ok();
     tenant.filter(|_| dice.chance(500_000))
 }
 
-/// Returns an action that removes a quota, or sets an often insufficient limit on replicas or CPU.
+/// Returns a random action that either removes a namespace's quota, or limits its replicas or CPU. The limit
+/// is often lower than the workloads need.
 fn random_quota(dice: &mut Dice, at: String) -> Action {
     let bounds = match dice.below(4) {
         0 => Bounds::default(),
@@ -136,7 +140,7 @@ fn random_quota(dice: &mut Dice, at: String) -> Action {
     Action::Quota { namespace, bounds, at }
 }
 
-fn random_requirement(dice: &mut Dice) -> String {
+fn random_label_requirement(dice: &mut Dice) -> String {
     match dice.below(6) {
         0 => "tier=edge".to_owned(),
         1 => "tier!=edge".to_owned(),
@@ -144,7 +148,7 @@ fn random_requirement(dice: &mut Dice) -> String {
     }
 }
 
-/// Returns rollout settings for half of all workloads.
+/// Returns random rollout settings with a probability of 50 %, and otherwise `None`.
 fn random_rollout(dice: &mut Dice) -> Option<RolloutLine> {
     let line = RolloutLine { at_a_time: dice.between(1, 2) as u32, settle_ms: dice.between(500, 8_000) };
     dice.chance(500_000).then_some(line)

@@ -1,22 +1,23 @@
 //! Generates a partially connected network, with relay crashes and address changes.
 
-use super::luck;
+use super::rng_stream;
 use crate::dice::Dice;
 use crate::schedule::{FaultOptions, Medium, PathAction, PathEvent, PathsPlan, Scenario, Schedule};
 use std::time::Duration;
 
-/// Maximum number of groups in a chain. Its ends are then five relays apart.
-const CHAIN_MAX: u64 = 7;
-/// The mean time between two path faults.
-const FAULT_EVERY: Duration = Duration::from_secs(50);
+/// Maximum number of host groups in a chain topology, in which each group reaches only its neighbours. At
+/// this length, the two ends are five relays apart.
+const CHAIN_GROUPS_MAX: u64 = 7;
+/// Mean time between two relay crashes or address changes.
+const MEAN_PATH_FAULT_INTERVAL: Duration = Duration::from_secs(50);
 
 impl Scenario {
     /// Generates a scenario with a `[paths]` table. In every topology, the link graph is connected while all
     /// hosts are up.
-    pub fn draw(seed: u64, nodes: u32, options: &FaultOptions) -> Self {
+    pub fn generate_with_paths(seed: u64, nodes: u32, options: &FaultOptions) -> Self {
         let options = without_unrelated_faults(options);
         let mut schedule = Schedule::draw_with_messages(seed, nodes, &options);
-        let mut dice = Dice::new(seed).child(luck::PATHS);
+        let mut dice = Dice::new(seed).child(rng_stream::PATHS_STREAM);
         if dice.chance(500_000) {
             (schedule.links.between, schedule.links.between_ms) = (Medium::Wan, dice.between(5, 60));
         }
@@ -39,7 +40,8 @@ impl Scenario {
     }
 }
 
-/// Keeps only process and link faults. Other faults would cause or hide surplus replicas.
+/// Returns the options with only process and link faults enabled. Other faults would cause or hide surplus
+/// replicas, which runs with a `[paths]` table check for.
 fn without_unrelated_faults(options: &FaultOptions) -> FaultOptions {
     FaultOptions {
         // Make faults rarer: the checker should apply to most of a run, but pauses after each real partition.
@@ -87,7 +89,7 @@ fn restrict_connectivity(dice: &mut Dice, names: &[String], plan: &mut PathsPlan
         }
         // A chain of groups: each reaches only the groups next to it.
         3 => {
-            let length = dice.between(3, CHAIN_MAX.min(count)) as usize;
+            let length = dice.between(3, CHAIN_GROUPS_MAX.min(count)) as usize;
             let group = |k: usize| names.iter().skip(k).step_by(length).cloned();
             for k in 0..length - 2 {
                 plan.apart.push((group(k).collect(), (k + 2..length).flat_map(group).collect()));
@@ -106,7 +108,7 @@ fn restrict_connectivity(dice: &mut Dice, names: &[String], plan: &mut PathsPlan
 fn generate_path_faults(dice: &mut Dice, names: &[String], options: &FaultOptions) -> Vec<PathEvent> {
     let (mut events, mut at_ms, end_ms) = (Vec::new(), options.quiet_s * 1_000, options.faults_s * 1_000);
     loop {
-        at_ms += dice.exponential(FAULT_EVERY).as_millis() as u64 + 1;
+        at_ms += dice.exponential(MEAN_PATH_FAULT_INTERVAL).as_millis() as u64 + 1;
         let Some(name) = dice.pick(names).filter(|_| at_ms < end_ms) else { return events };
         let action = if dice.chance(400_000) {
             PathAction::CrashRelay { back_after_ms: dice.between(500, 40_000).min(end_ms - at_ms) }

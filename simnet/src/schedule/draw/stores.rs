@@ -6,12 +6,12 @@ use super::ScheduleGenerator;
 use crate::dice::Dice;
 use crate::schedule::{Action, Deploy, Place, StoresLine, Timed};
 
-/// Probability that a seed has a shared store, in parts per million.
-const SHARED_STORE_PPM: u32 = 600_000;
+/// Probability that a generated schedule has a shared store, in parts per million.
+const SHARED_STORE_PROBABILITY_PPM: u32 = 600_000;
 
 impl ScheduleGenerator<'_> {
     pub(super) fn add_shared_store(&mut self, dice: &mut Dice) {
-        if !dice.chance(SHARED_STORE_PPM) {
+        if !dice.chance(SHARED_STORE_PROBABILITY_PPM) {
             return;
         }
         let (at_ms, node) = (self.options.quiet_s * 300, self.hosts[0].name.clone());

@@ -1,11 +1,11 @@
 //! `revoke`: lists the records that depend on a key, replaces them, and publishes the revocation.
 
-use super::submit;
-use super::successors::{Action, Signers};
+use super::submit_trust_statement;
+use super::successors::{Action, SuccessorSigners};
 use crate::args::RevokeArgs;
 use crate::args::trust::RevokeFlags;
 use crate::client::naming::find_node;
-use crate::output::{self, Format, cell, table};
+use crate::output::{self, Format, cell, format_table};
 use crate::signing;
 use crate::workload::wait;
 use http::StatusCode;
@@ -22,27 +22,27 @@ use tokio::time::Instant;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Outcome<'a> {
+struct RevocationOutcome<'a> {
     key: PublicKey,
     revoked: bool,
-    affected: &'a [Affected],
+    affected: &'a [AffectedRecord],
     certified_nodes: &'a [String],
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Affected {
+struct AffectedRecord {
     kind: DependentKind,
     name: String,
     roles: Vec<&'static str>,
     action: Action,
     has_data: bool,
     used_by: Vec<String>,
-    /// Why the action failed.
+    /// The error message, if replacing the record failed.
     error: Option<String>,
 }
 
-impl Affected {
+impl AffectedRecord {
     fn new(dependent: &Dependent, action: Action) -> Self {
         let author = if dependent.kind == DependentKind::Quota { "admission" } else { "operator" };
         let roles = [(dependent.as_author, author), (dependent.as_publisher, "publisher")];
@@ -65,30 +65,31 @@ pub async fn revoke(
     args: RevokeArgs,
     flags: RevokeFlags,
 ) -> Result<(), Failure> {
-    let roots = if flags.dry_run { Vec::new() } else { signing::root_keys(dir, &args.root_keys)? };
+    let roots = if flags.dry_run { Vec::new() } else { signing::load_root_keys(dir, &args.root_keys)? };
     let roots: Vec<&SecretKey> = roots.iter().collect();
-    let (key, node) = resolve_subject(client, &args.subject).await?;
+    let (key, node) = resolve_key_or_node(client, &args.subject).await?;
     let report = match fetch_key_report(client, key).await? {
         Some(report) => report,
         None if flags.dry_run || flags.resign => {
             return Err(Failure::new("this node is too old to list the records that depend on a key")
-                .fix("upgrade it, or run the command on a node of this version"));
+                .fix("upgrade the node, or run the command on a node of this version"));
         }
         None => {
             output::warn(
-                "this node is too old to list the key's workloads and secrets; they are removed with it",
+                "this node is too old to list the key's workloads and secrets; revoking the key removes \
+                 them",
             );
             KeyReport::default()
         }
     };
-    let plan = |dependent| Affected::new(dependent, Action::for_dependent(dependent, flags.resign));
-    let mut affected: Vec<Affected> = report.dependents.iter().map(plan).collect();
-    let mut signers = Signers::new(client, dir, &flags, &report, (key, &roots))?;
+    let plan = |dependent| AffectedRecord::new(dependent, Action::for_dependent(dependent, flags.resign));
+    let mut affected: Vec<AffectedRecord> = report.dependents.iter().map(plan).collect();
+    let mut signers = SuccessorSigners::new(client, dir, &flags, &report, (key, &roots))?;
     if !flags.dry_run {
-        check_roots(client, dir, &roots, key).await?;
+        check_root_keys(client, dir, &roots, key).await?;
         let mut restarting = Vec::new();
         for (dependent, affected) in report.dependents.iter().zip(&mut affected) {
-            match signers.replace(dependent, affected.action).await {
+            match signers.replace_record(dependent, affected.action).await {
                 Ok(generation) => restarting.extend(generation),
                 Err(failure) if flags.resign => {
                     return Err(Failure::new(format!(
@@ -96,48 +97,50 @@ pub async fn revoke(
                         dependent.name,
                         failure.message()
                     ))
-                    .fix("fix that and repeat the command, or revoke without --resign"));
+                    .fix("fix the error and repeat the command, or revoke without --resign"));
                 }
-                // A record signed by the key must never block its revocation. `stop_remaining` retries it.
+                // A record signed by the key must never block its revocation. `replace_remaining_records`
+                // retries it.
                 Err(failure) => affected.error = Some(failure.message().to_owned()),
             }
         }
         wait_until_restarted(client, &restarting, flags.timeout).await;
-        submit(client, &roots, &TrustStatement::Revoke { key }).await?;
-        stop_remaining(client, key, &mut signers, &mut affected).await?;
+        submit_trust_statement(client, &roots, &TrustStatement::Revoke { key }).await?;
+        replace_remaining_records(client, key, &mut signers, &mut affected).await?;
     }
     let certified_nodes = &report.certified_nodes;
     match flags.output.format {
-        Format::Json => output::print_json(&Outcome {
+        Format::Json => output::print_json(&RevocationOutcome {
             key,
             revoked: !flags.dry_run,
             affected: &affected,
             certified_nodes,
         })?,
-        Format::Text => {
-            output::print(&(format_affected(&affected) + &summary(key, node.as_ref(), &affected, &flags)))?
-        }
+        Format::Text => output::print(
+            &(format_affected_records(&affected)
+                + &format_revocation_summary(key, node.as_ref(), &affected, &flags)),
+        )?,
     }
     print_advice(key, &affected, certified_nodes);
     if report.is_unknown {
         output::warn(&format!(
-            "this node knows no role, member or record of the key {key}. Unless it is a node of another zone, \
-             check it for a typing error: the key that you meant would still be valid"
+            "this node knows no role, member or record of the key {key}. Unless the key belongs to a node \
+             of another zone, check it for a typing error: the key that you meant would still be valid"
         ));
     }
     match affected.iter().find_map(|affected| Some((&affected.name, affected.error.as_ref()?))) {
         None => Ok(()),
         Some((name, why)) => Err(Failure::new(format!(
-            "the key is revoked, but {name} has no new record: {why}"
+            "the key is revoked, but the record of {name} could not be replaced: {why}"
         ))
         .fix(format!(
-            "fix that and repeat `orbweave revoke {key}`; until then, nodes that join will not receive \
+            "fix the error and repeat `orbweave revoke {key}`; until then, nodes that join will not receive \
              {name}"
         ))),
     }
 }
 
-async fn resolve_subject(client: &Client, text: &str) -> Result<(PublicKey, Option<NodeView>), Failure> {
+async fn resolve_key_or_node(client: &Client, text: &str) -> Result<(PublicKey, Option<NodeView>), Failure> {
     let Ok(key) = text.parse::<PublicKey>() else {
         let node = find_node(client, text).await?;
         return Ok((node.id.into(), Some(node)));
@@ -155,7 +158,7 @@ pub(super) async fn fetch_key_report(client: &Client, key: PublicKey) -> Result<
 }
 
 /// Checks that the root keys can sign the revocation, before any workload is stopped.
-async fn check_roots(
+async fn check_root_keys(
     client: &Client,
     dir: &StateDir,
     roots: &[&SecretKey],
@@ -173,7 +176,8 @@ async fn check_roots(
     verified.map(drop).map_err(|e| Failure::new(e).fix("pass the mesh's root keys with --root-key"))
 }
 
-/// Waits for the re-signed replicas to start, because the revocation stops those of the old releases.
+/// Waits until the replicas of the re-signed workloads are running, because the revocation will stop the
+/// replicas that still run the old releases.
 async fn wait_until_restarted(client: &Client, workloads: &[(WorkloadName, u64)], timeout: Span) {
     let deadline = Instant::now() + timeout.0;
     for (name, generation) in workloads {
@@ -188,24 +192,25 @@ async fn wait_until_restarted(client: &Client, workloads: &[(WorkloadName, u64)]
 }
 
 /// Replaces records that the key signed while the command ran, and retries replacements that failed earlier.
-async fn stop_remaining(
+async fn replace_remaining_records(
     client: &Client,
     key: PublicKey,
-    signers: &mut Signers<'_>,
-    affected: &mut Vec<Affected>,
+    signers: &mut SuccessorSigners<'_>,
+    affected: &mut Vec<AffectedRecord>,
 ) -> Result<(), Failure> {
     let remaining = fetch_key_report(client, key).await?.unwrap_or_default().dependents;
     for dependent in remaining.iter().filter(|dependent| dependent.as_author) {
-        let mut item = Affected::new(dependent, Action::for_dependent(dependent, false));
-        item.error = signers.replace(dependent, item.action).await.err().map(|e| e.message().to_owned());
+        let mut item = AffectedRecord::new(dependent, Action::for_dependent(dependent, false));
+        item.error =
+            signers.replace_record(dependent, item.action).await.err().map(|e| e.message().to_owned());
         affected.retain(|other| (other.kind, &other.name) != (item.kind, &item.name));
         affected.push(item);
     }
     Ok(())
 }
 
-fn format_affected(affected: &[Affected]) -> String {
-    let row = |item: &Affected| {
+fn format_affected_records(affected: &[AffectedRecord]) -> String {
+    let row = |item: &AffectedRecord| {
         let kind = match item.kind {
             DependentKind::Workload => "workload",
             DependentKind::KeptData => "kept data",
@@ -229,24 +234,33 @@ fn format_affected(affected: &[Affected]) -> String {
         Some([kind.to_owned(), item.name.clone(), roles, effect].map(|text| cell(text, None)).into())
     };
     let rows: Vec<_> = affected.iter().filter_map(row).collect();
-    if rows.is_empty() { String::new() } else { table(&["KIND", "NAME", "SIGNED AS", "EFFECT"], rows) }
+    if rows.is_empty() { String::new() } else { format_table(&["KIND", "NAME", "SIGNED AS", "EFFECT"], rows) }
 }
 
-fn summary(key: PublicKey, node: Option<&NodeView>, affected: &[Affected], flags: &RevokeFlags) -> String {
+fn format_revocation_summary(
+    key: PublicKey,
+    node: Option<&NodeView>,
+    affected: &[AffectedRecord],
+    flags: &RevokeFlags,
+) -> String {
     let name = node.map_or_else(|| key.short(), |node| node.name.clone());
     match (flags.dry_run, node) {
         (true, _) if affected.is_empty() => format!("Dry run: no workload or secret depends on {name}\n"),
         (true, _) => format!("Dry run: {name} was not revoked\n"),
         (false, Some(_)) => format!(
-            "Revoked {name}: other nodes drop it and replace its replicas. Its own replicas keep running: switch it off\n"
+            "Revoked {name}: other nodes drop it and replace its replicas. The replicas on the revoked node \
+             keep running: switch that node off\n"
         ),
         (false, None) => format!("Revoked {name}: its signatures are no longer valid\n"),
     }
 }
 
-fn print_advice(key: PublicKey, affected: &[Affected], certified_nodes: &[String]) {
+fn print_advice(key: PublicKey, affected: &[AffectedRecord], certified_nodes: &[String]) {
     if affected.iter().any(|item| matches!(item.action, Action::Stop | Action::Withhold)) {
-        output::note(&format!("To run these under your own keys: `orbweave revoke {key} --resign`"));
+        output::note(&format!(
+            "To run the affected workloads and secrets under your own keys: `orbweave revoke {key} \
+             --resign`"
+        ));
     }
     if affected.iter().any(|item| item.kind == DependentKind::Secret) {
         output::note(

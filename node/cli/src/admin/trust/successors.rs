@@ -1,7 +1,7 @@
-//! Signs successors for the records that a revocation removes. Without a successor, an older record would
-//! take effect, or none.
+//! Signs replacements (successors) for the records that a revocation removes. Without a successor, an older
+//! record would take effect, or there would be no record at all.
 
-use super::submit;
+use super::submit_trust_statement;
 use crate::args::trust::RevokeFlags;
 use crate::client::workloads::{describe, fetch_options, fetch_spec, submit_with_options};
 use crate::{output, signing};
@@ -18,17 +18,18 @@ use orbweave_trust::{Release, ReleaseStatement, Roles, SecretKey, Strict, TrustS
 use serde::Serialize;
 use std::time::Duration;
 
-/// Validity period of the delegation to a temporary key. Records stay valid after it expires.
+/// Validity period of the delegation to a temporary signing key. Records signed with that key stay valid
+/// after the delegation expires.
 const TEMPORARY_KEY_VALIDITY: Duration = Duration::from_secs(30 * 60);
-/// Highest generation that a successor continues from. The revoked key's holder may have chosen a higher one
-/// to exhaust the numbers.
-const GENERATION_MAX: u64 = u32::MAX as u64;
+/// Highest workload generation for which a replacement record is signed. The holder of the revoked key may
+/// have chosen a higher generation in order to exhaust the generation numbers.
+const PLAUSIBLE_GENERATION_MAX: u64 = u32::MAX as u64;
 
 /// The effect of a revocation on one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Action {
-    /// The workload or secret keeps working under the caller's keys.
+    /// The workload or secret is signed again with the caller's keys, and keeps working.
     Resign,
     /// The workload stays listed and keeps its data, but runs nothing.
     Stop,
@@ -49,23 +50,24 @@ impl Action {
     }
 }
 
-/// The keys that sign successors.
-pub struct Signers<'a> {
+/// The keys that sign replacements for the records that a revocation removes.
+pub struct SuccessorSigners<'a> {
     client: &'a Client,
-    revoked: PublicKey,
-    roots: &'a [&'a SecretKey],
-    /// The caller's keys, if they stay valid after the revocation.
-    operator: Option<SecretKey>,
-    publisher: Option<SecretKey>,
-    admission: Option<SecretKey>,
-    /// The publishers whose releases stay valid.
-    publishers: Vec<PublicKey>,
-    /// The time used as the sequence number of all new releases, because workloads may share a release's
-    /// name.
-    now: Wall,
+    revoked_key: PublicKey,
+    root_keys: &'a [&'a SecretKey],
+    /// The caller's operator key, if it stays valid after the revocation. The same condition applies to
+    /// `publisher_key` and `admission_key`.
+    operator_key: Option<SecretKey>,
+    publisher_key: Option<SecretKey>,
+    admission_key: Option<SecretKey>,
+    /// The publisher keys whose releases stay valid after the revocation.
+    valid_publishers: Vec<PublicKey>,
+    /// The timestamp that is used as the sequence number of every new release. All releases get the same
+    /// number, because several workloads may share a release's name.
+    signing_time: Wall,
 }
 
-impl<'a> Signers<'a> {
+impl<'a> SuccessorSigners<'a> {
     /// Loads the signing keys. Fails if `--resign` or another flag needs a key that is missing or will not
     /// stay valid.
     pub fn new(
@@ -82,44 +84,45 @@ impl<'a> Signers<'a> {
             }
             Err(Failure::new(format!("the key {} may not {role} after the revocation", key.public().short()))
                 .fix(format!(
-                    "create one with `orbweave grant --role {role} --key-file FILE`, and pass {flag} FILE"
+                    "create a new key with `orbweave grant --role {role} --key-file FILE`, and pass {flag} \
+                     FILE"
                 )))
         };
-        let operator = signing::operator_key(dir, flags.operator_key.as_deref());
+        let operator = signing::load_operator_key(dir, flags.operator_key.as_deref());
         let operator = valid(operator, &report.operators, Roles::OPERATE, "--operator-key");
-        let publisher = signing::publisher_key(dir, flags.key.as_deref());
+        let publisher = signing::load_publisher_key(dir, flags.key.as_deref());
         let publisher = valid(publisher, &report.publishers, Roles::PUBLISH, "--key");
         let required =
             |key: Result<SecretKey, Failure>, is_needed| if is_needed { key.map(Some) } else { Ok(key.ok()) };
         let has_releases = report.dependents.iter().any(|dependent| dependent.as_publisher);
-        let admission = signing::admission_key(dir, None).ok();
+        let admission = signing::load_admission_key(dir, None).ok();
         Ok(Self {
             client,
-            revoked,
-            roots,
-            operator: required(operator, flags.resign || flags.operator_key.is_some())?,
-            publisher: required(publisher, flags.resign && has_releases)?,
-            admission: admission.filter(|key| report.admitters.contains(&key.public())),
-            publishers: report.publishers.clone(),
-            now: Wall(output::now_ms()),
+            revoked_key: revoked,
+            root_keys: roots,
+            operator_key: required(operator, flags.resign || flags.operator_key.is_some())?,
+            publisher_key: required(publisher, flags.resign && has_releases)?,
+            admission_key: admission.filter(|key| report.admitters.contains(&key.public())),
+            valid_publishers: report.publishers.clone(),
+            signing_time: Wall(output::now_ms()),
         })
     }
 
     /// Returns the caller's key with this role. If there is none, the root keys delegate the role to a
     /// temporary key that exists only in memory.
     async fn key_for_role(&mut self, role: Roles) -> Result<&SecretKey, Failure> {
-        let slot = if role == Roles::ADMIT { &mut self.admission } else { &mut self.operator };
+        let slot = if role == Roles::ADMIT { &mut self.admission_key } else { &mut self.operator_key };
         let key = match slot.take() {
             Some(key) => key,
             None => {
                 let roots: Vec<_> =
-                    self.roots.iter().copied().filter(|root| root.public() != self.revoked).collect();
+                    self.root_keys.iter().copied().filter(|root| root.public() != self.revoked_key).collect();
                 if roots.is_empty() {
                     return Err(Failure::new(format!("no key may {role} after the revocation")));
                 }
                 let key = SecretKey::from_bytes(random_bytes().map_err(Failure::new)?);
                 let not_after = Wall(output::now_ms()) + TEMPORARY_KEY_VALIDITY;
-                submit(
+                submit_trust_statement(
                     self.client,
                     &roots,
                     &TrustStatement::Delegate { key: key.public(), roles: role, not_after },
@@ -131,8 +134,9 @@ impl<'a> Signers<'a> {
         Ok(slot.insert(key))
     }
 
-    /// Submits the successor of a record. Returns the workload and its generation if replicas have to start.
-    pub async fn replace(
+    /// Signs and submits a replacement for a record that depends on the revoked key. Returns the workload's
+    /// name and new generation if the replacement causes replicas to start.
+    pub async fn replace_record(
         &mut self,
         dependent: &Dependent,
         action: Action,
@@ -146,17 +150,20 @@ impl<'a> Signers<'a> {
             DependentKind::Cordon => (RecordKind::CORDON, Roles::OPERATE, dependent.body.clone()),
             DependentKind::Quota => (RecordKind::QUOTA, Roles::ADMIT, dependent.body.clone()),
             DependentKind::Secret | DependentKind::DeletedSecret => {
-                let (secret, revoked) = Secret::decode_stored(&dependent.body).map_err(Failure::new)?;
+                let (secret, revoked) =
+                    Secret::decode_including_withheld(&dependent.body).map_err(Failure::new)?;
                 let body = match action {
-                    Action::Withhold => secret.encode_withheld(revoked.unwrap_or(self.revoked)),
+                    Action::Withhold => secret.encode_withheld(revoked.unwrap_or(self.revoked_key)),
                     _ => secret.encode(),
                 };
                 (RecordKind::SECRET, Roles::OPERATE, body)
             }
             DependentKind::Workload | DependentKind::KeptData | DependentKind::DeletedWorkload => {
                 let name: WorkloadName = dependent.record_key.parse().map_err(Failure::new)?;
-                let (spec, options) =
-                    (self.next_spec(&name, dependent, action).await?, fetch_options(client, &name).await?);
+                let (spec, options) = (
+                    self.build_successor_spec(&name, dependent, action).await?,
+                    fetch_options(client, &name).await?,
+                );
                 submit_with_options(
                     client,
                     self.key_for_role(Roles::OPERATE).await?,
@@ -177,7 +184,7 @@ impl<'a> Signers<'a> {
         Ok(None)
     }
 
-    async fn next_spec(
+    async fn build_successor_spec(
         &self,
         name: &WorkloadName,
         dependent: &Dependent,
@@ -186,8 +193,11 @@ impl<'a> Signers<'a> {
         let current = fetch_spec(self.client, name).await?;
         let current =
             current.ok_or_else(|| Failure::new(format!("the node no longer has a record of {name}")))?;
-        if current.generation > GENERATION_MAX && dependent.as_author {
-            return Err(Failure::new(format!("its generation {} is implausibly high", current.generation)));
+        if current.generation > PLAUSIBLE_GENERATION_MAX && dependent.as_author {
+            return Err(Failure::new(format!(
+                "the workload's generation {} is implausibly high",
+                current.generation
+            )));
         }
         let generation = current.generation.saturating_add(1);
         // The revision before an unfinished or failed rollout is still needed. Any other must not run again.
@@ -195,7 +205,7 @@ impl<'a> Signers<'a> {
         let needs_previous =
             dependent.is_stopped || state.is_some_and(|state| state != RolloutState::Complete);
         if action != Action::Resign {
-            let mut spec = WorkloadSpec { generation, ..current.stopped_by(self.revoked) };
+            let mut spec = WorkloadSpec { generation, ..current.stopped_by(self.revoked_key) };
             if let Some(rollout) = spec.rollout.as_mut().filter(|_| needs_previous) {
                 rollout.previous = current.rollout.and_then(|rollout| rollout.previous);
             }
@@ -203,31 +213,31 @@ impl<'a> Signers<'a> {
         }
         let mut spec = match current.before_stop() {
             None if dependent.is_stopped => {
-                return Err(Failure::new("its release was not kept: deploy it again"));
+                return Err(Failure::new("the workload's release was not kept: deploy the workload again"));
             }
             before => WorkloadSpec { generation, ..before.unwrap_or(current) },
         };
-        if let (true, Some(publisher)) = (dependent.as_publisher, &self.publisher) {
-            spec.release = self.sign_again(&spec.release, publisher)?;
+        if let (true, Some(publisher)) = (dependent.as_publisher, &self.publisher_key) {
+            spec.release = self.re_sign_release(&spec.release, publisher)?;
             if let Some(rollout) = &mut spec.rollout {
                 rollout.previous.take_if(|_| !needs_previous);
                 rollout.proven = None;
                 if let Some(previous) = &mut rollout.previous {
-                    previous.release = self.sign_again(&previous.release, publisher)?;
+                    previous.release = self.re_sign_release(&previous.release, publisher)?;
                 }
             }
         }
         Ok(spec)
     }
 
-    /// Signs a release of the same component and version with the caller's key, unless the release stays
-    /// valid.
-    fn sign_again(&self, bytes: &[u8], publisher: &SecretKey) -> Result<Vec<u8>, Failure> {
+    /// Returns the release in `bytes`, signed again with `publisher` for the same component and version.
+    /// Returns the release unchanged if its original publisher stays valid.
+    fn re_sign_release(&self, bytes: &[u8], publisher: &SecretKey) -> Result<Vec<u8>, Failure> {
         let statement = Release::read(bytes, &Strict).map_err(Failure::new)?;
-        if self.publishers.contains(&statement.publisher) {
+        if self.valid_publishers.contains(&statement.publisher) {
             return Ok(bytes.to_vec());
         }
-        let (sequence, expires) = (self.now.0, self.now + signing::DEPLOY_VALIDITY);
+        let (sequence, expires) = (self.signing_time.0, self.signing_time + signing::DEPLOY_RELEASE_VALIDITY);
         Ok(ReleaseStatement { publisher: publisher.public(), sequence, expires, ..statement }.sign(publisher))
     }
 }

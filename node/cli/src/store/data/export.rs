@@ -1,7 +1,7 @@
-//! `store export`.
+//! The `store export` command, which backs up stores and containers to a file.
 
 use super::remote::{RETRY_TIMEOUT, StoreClient, is_unavailable};
-use super::{Transferred, is_standard_stream, progress, summary};
+use super::{TransferTotals, format_transfer_summary, is_stdio_path, new_progress_bar};
 use crate::args::store::ExportArgs;
 use crate::client::workloads::fetch_options;
 use crate::output;
@@ -10,34 +10,36 @@ use indicatif::ProgressBar;
 use orbweave_api::Client;
 use orbweave_api::store_data::KeyInfo;
 use orbweave_core::object::PIECE_BYTES;
-use orbweave_data::archive::{ArchiveError, Reader, Record, Writer, entry_cost, object_cost};
+use orbweave_data::archive::{ArchiveError, Reader, Record, Writer, entry_quota_bytes, object_quota_bytes};
 use orbweave_failure::Failure;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Number of small objects that are requested in advance.
-const PREFETCH: usize = 8;
-/// How long `--skip-unreadable` retries an object.
-const SKIP_AFTER: Duration = Duration::from_secs(2);
+/// Maximum number of small objects that an export fetches concurrently, ahead of writing them.
+const PREFETCH_OBJECT_COUNT: usize = 8;
+/// Time for which an export with `--skip-unreadable` retries reading an object before skipping it.
+const SKIP_UNREADABLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn run(client: &Client, args: ExportArgs) -> Result<(), Failure> {
     let stores = args.name.resolve(client).await?;
     if args.name.store.is_none() {
-        for shared in fetch_options(client, &args.name.owner).await?.uses.unwrap_or_default().shared() {
-            output::warn(&format!("{} also uses {shared}, which needs an export of its own", args.name));
+        for shared in
+            fetch_options(client, &args.name.owner).await?.uses.unwrap_or_default().shared_store_names()
+        {
+            output::warn(&format!("{} also uses {shared}, which must be exported separately", args.name));
         }
     }
-    if is_standard_stream(&args.file) {
+    if is_stdio_path(&args.file) {
         if io::stdout().is_terminal() {
             return Err(Failure::new("a backup is binary data, and standard output is a terminal")
                 .fix("name a file, or redirect the output"));
         }
         let exported = export(&stores, &args, &mut io::stdout()).await?;
-        output::note(summary("Exported", &exported, args.output.format)?.trim_end());
+        output::note(format_transfer_summary("Exported", &exported, args.output.format)?.trim_end());
         return Ok(());
     }
     // A signal must not leave the temporary file behind.
@@ -46,25 +48,28 @@ pub async fn run(client: &Client, args: ExportArgs) -> Result<(), Failure> {
     let stopped =
         |code| Failure::new(format!("interrupted: {} was not written", args.file.display())).code(code);
     let exported = tokio::select! {
-        exported = to_file(&stores, &args) => exported?,
+        exported = export_to_file(&stores, &args) => exported?,
         _ = interrupt.recv() => return Err(stopped(130)),
         _ = terminate.recv() => return Err(stopped(143)),
     };
-    output::print(&summary("Exported", &exported, args.output.format)?)
+    output::print(&format_transfer_summary("Exported", &exported, args.output.format)?)
 }
 
-fn cannot_write(file: &Path, error: io::Error) -> Failure {
-    let name = if is_standard_stream(file) { "standard output".into() } else { file.display().to_string() };
+fn backup_write_error(file: &Path, error: io::Error) -> Failure {
+    let name = if is_stdio_path(file) { "standard output".into() } else { file.display().to_string() };
     Failure::new(format!("cannot write the backup to {name}: {error}"))
 }
 
-/// Writes a temporary file with mode 0600, and renames it once it is complete and durable.
-async fn to_file(stores: &[StoreClient<'_>], args: &ExportArgs) -> Result<Vec<Transferred>, Failure> {
-    let failed = |error| cannot_write(&args.file, error);
+/// Exports the stores to a temporary file with mode 0600, and renames that file to the destination once it is
+/// complete and durable.
+async fn export_to_file(
+    stores: &[StoreClient<'_>],
+    args: &ExportArgs,
+) -> Result<Vec<TransferTotals>, Failure> {
+    let failed = |error| backup_write_error(&args.file, error);
     if args.file.symlink_metadata().is_ok_and(|existing| !existing.is_file()) {
-        return Err(
-            failed(io::Error::other("it is not a regular file")).fix("name a file, or - for standard output")
-        );
+        return Err(failed(io::Error::other("the path is not a regular file"))
+            .fix("name a file, or - for standard output"));
     }
     if let Ok(existing) = File::open(&args.file)
         && matches!(Reader::open(existing), Err(ArchiveError::NotABackup))
@@ -85,79 +90,80 @@ async fn export(
     stores: &[StoreClient<'_>],
     args: &ExportArgs,
     out: &mut dyn Write,
-) -> Result<Vec<Transferred>, Failure> {
-    let bar = progress("exporting", stores.iter().map(|store| store.info.bytes).sum());
-    let writer = Writer::new(out).map_err(|e| cannot_write(&args.file, e))?;
-    let mut export = Export { writer, bar, args };
-    let source = SharedName::display_owner(&args.name.owner);
-    export.write(&Record::Origin { created_ms: output::now_ms(), source })?;
+) -> Result<Vec<TransferTotals>, Failure> {
+    let bar = new_progress_bar("exporting", stores.iter().map(|store| store.info.bytes).sum());
+    let writer = Writer::new(out).map_err(|e| backup_write_error(&args.file, e))?;
+    let mut export = Exporter { writer, progress_bar: bar, args };
+    let source = SharedStoreName::display_owner(&args.name.owner);
+    export.write_record(&Record::Origin { created_ms: output::now_ms(), source })?;
     let mut exported = Vec::new();
     for store in stores {
-        export.bar.set_message(store.to_string());
+        export.progress_bar.set_message(store.to_string());
         exported.push(match store.info.container {
-            true => export.container(store).await?,
-            false => export.store(store).await?,
+            true => export.export_container(store).await?,
+            false => export.export_store(store).await?,
         });
     }
-    export.write(&Record::End)?;
+    export.write_record(&Record::End)?;
     Ok(exported)
 }
 
-struct Export<'a> {
+struct Exporter<'a> {
     writer: Writer<'a>,
-    bar: ProgressBar,
+    progress_bar: ProgressBar,
     args: &'a ExportArgs,
 }
 
-impl Export<'_> {
-    fn write(&mut self, record: &Record) -> Result<(), Failure> {
-        self.writer.write(record).map_err(|e| cannot_write(&self.args.file, e))
+impl Exporter<'_> {
+    fn write_record(&mut self, record: &Record) -> Result<(), Failure> {
+        self.writer.write(record).map_err(|e| backup_write_error(&self.args.file, e))
     }
 
-    /// Advances the progress bar. Its total is an estimate, because the stores change during the export.
-    fn advance(&self, bytes: u64) {
-        self.bar.inc(bytes);
-        if self.bar.length() < Some(self.bar.position()) {
-            self.bar.set_length(self.bar.position());
+    /// Advances the progress bar by `bytes`, and raises the bar's total if necessary. The total is only an
+    /// estimate, because the stores change during the export.
+    fn advance_progress(&self, bytes: u64) {
+        self.progress_bar.inc(bytes);
+        if self.progress_bar.length() < Some(self.progress_bar.position()) {
+            self.progress_bar.set_length(self.progress_bar.position());
         }
     }
 
-    async fn store(&mut self, store: &StoreClient<'_>) -> Result<Transferred, Failure> {
-        self.write(&Record::Store(store.info.name.clone()))?;
-        let (mut total, mut after) = (Transferred::new(store, 0, 0), None);
+    async fn export_store(&mut self, store: &StoreClient<'_>) -> Result<TransferTotals, Failure> {
+        self.write_record(&Record::Store(store.info.name.clone()))?;
+        let (mut total, mut after) = (TransferTotals::new(store, 0, 0), None);
         loop {
-            let (mut page, mut cost) = (store.entries(after.as_deref()).await?, 0);
-            after = page.next.take();
+            let (mut page, mut cost) = (store.fetch_entries(after.as_deref()).await?, 0);
+            after = page.next_cursor.take();
             for (key, value) in page.into_entries() {
                 total.keys += 1;
                 total.bytes += value.len() as u64;
-                cost += entry_cost(&key, &value);
-                self.write(&Record::Entry(key, value))?;
+                cost += entry_quota_bytes(&key, &value);
+                self.write_record(&Record::Entry(key, value))?;
             }
-            self.advance(cost);
+            self.advance_progress(cost);
             if after.is_none() {
                 return Ok(total);
             }
         }
     }
 
-    async fn container(&mut self, store: &StoreClient<'_>) -> Result<Transferred, Failure> {
-        self.write(&Record::Container(store.info.name.clone()))?;
-        let (mut total, mut after) = (Transferred::new(store, 0, 0), None);
-        let retry_for = if self.args.skip_unreadable { SKIP_AFTER } else { RETRY_TIMEOUT };
+    async fn export_container(&mut self, store: &StoreClient<'_>) -> Result<TransferTotals, Failure> {
+        self.write_record(&Record::Container(store.info.name.clone()))?;
+        let (mut total, mut after) = (TransferTotals::new(store, 0, 0), None);
+        let retry_for = if self.args.skip_unreadable { SKIP_UNREADABLE_TIMEOUT } else { RETRY_TIMEOUT };
         loop {
-            let page = store.keys(after.as_deref()).await?;
+            let page = store.fetch_keys(after.as_deref()).await?;
             // A large object is not requested ahead: its stalled stream would use up the link's window.
             let requests = stream::iter(page.keys).map(|KeyInfo { key, bytes }| async move {
                 let is_small = bytes <= Some(PIECE_BYTES as u64);
-                let response = if is_small { Some(store.value(&key, retry_for).await) } else { None };
+                let response = if is_small { Some(store.fetch_value(&key, retry_for).await) } else { None };
                 (key, response)
             });
-            let mut objects = requests.buffered(PREFETCH);
+            let mut objects = requests.buffered(PREFETCH_OBJECT_COUNT);
             while let Some((name, response)) = objects.next().await {
                 let response = match response {
                     Some(response) => response,
-                    None => store.value(&name, retry_for).await,
+                    None => store.fetch_value(&name, retry_for).await,
                 };
                 let unreadable = |error| Failure::new(format!("cannot read {name:?} of {store}: {error}"));
                 let mut chunks = match response {
@@ -165,7 +171,7 @@ impl Export<'_> {
                     // It was deleted after it was listed.
                     Ok(None) => continue,
                     Err(error) if is_unavailable(&error) && self.args.skip_unreadable => {
-                        self.bar.suspend(|| output::warn(unreadable(error).message()));
+                        self.progress_bar.suspend(|| output::warn(unreadable(error).message()));
                         *total.skipped.get_or_insert(0) += 1;
                         continue;
                     }
@@ -175,17 +181,17 @@ impl Export<'_> {
                              --skip-unreadable",
                         ));
                     }
-                    Err(error) => return Err(store.failure(error)),
+                    Err(error) => return Err(store.to_failure(error)),
                 };
-                self.write(&Record::Object(name.clone()))?;
-                self.advance(object_cost(&name, 0));
+                self.write_record(&Record::Object(name.clone()))?;
+                self.advance_progress(object_quota_bytes(&name, 0));
                 total.keys += 1;
                 while let Some(chunk) =
                     chunks.next().await.map_err(|e| unreadable(e).fix("run the export again"))?
                 {
                     total.bytes += chunk.len() as u64;
-                    self.advance(chunk.len() as u64);
-                    self.write(&Record::Data(chunk.into()))?;
+                    self.advance_progress(chunk.len() as u64);
+                    self.write_record(&Record::Data(chunk.into()))?;
                 }
             }
             after = page.next;

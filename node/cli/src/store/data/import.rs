@@ -1,7 +1,7 @@
-//! `store import`.
+//! The `store import` command, which restores stores and containers from a backup file.
 
-use super::remote::{StoreClient, format_names};
-use super::{Transferred, is_standard_stream, progress, summary};
+use super::remote::{StoreClient, format_store_names};
+use super::{TransferTotals, format_transfer_summary, is_stdio_path, new_progress_bar};
 use crate::args::store::{ImportArgs, StoreName};
 use crate::output;
 use bytes::Bytes;
@@ -9,52 +9,59 @@ use futures::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
 use orbweave_api::Client;
 use orbweave_data::Page;
-use orbweave_data::archive::{ArchiveError, Reader, Record, Section, Summary};
+use orbweave_data::archive::{ArchiveError, BackupSection, Reader, Record, Summary};
 use orbweave_failure::Failure;
 use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
-/// A batch of entries ends at this many keys, or once it has this many bytes.
-const BATCH_KEYS: usize = 250;
-const BATCH_BYTES: u64 = 256 << 10;
-/// Maximum number of concurrent batches, and of concurrent objects.
-const BATCHES_MAX: usize = 4;
-const OBJECTS_MAX: usize = 8;
+/// Maximum number of keys in one batch of imported entries. A batch also ends once it has
+/// `BATCH_BYTES_TARGET` bytes.
+const BATCH_KEYS_MAX: usize = 250;
+const BATCH_BYTES_TARGET: u64 = 256 << 10;
+/// Maximum number of batches of entries that an import writes concurrently. `CONCURRENT_OBJECTS_MAX` is the
+/// same limit for objects.
+const CONCURRENT_BATCHES_MAX: usize = 4;
+const CONCURRENT_OBJECTS_MAX: usize = 8;
 
 pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
     let stores = args.name.resolve(client).await?;
-    let backup = verify(&args.file)?;
+    let backup = verify_backup(&args.file)?;
     let pairs = match_sections(&backup.sections, &stores, &args.name)?;
     for (section, store) in &pairs {
-        check_fit(section, store)?;
+        check_store_capacity(section, store)?;
     }
     for (_, store) in &pairs {
-        if !args.replace && !is_empty(store).await? {
+        if !args.replace && !is_store_empty(store).await? {
             return Err(Failure::new(format!("{store} is not empty, so nothing was imported"))
                 .fix("add --replace to replace its contents with those of the file"));
         }
     }
     let (source, created) = (&backup.source, output::moment(backup.created_ms));
     output::note(&format!("The backup of {source} from {created} is intact."));
-    let bar =
-        progress("importing", pairs.iter().map(|(section, _)| section.end - section.start.offset()).sum());
+    let bar = new_progress_bar(
+        "importing",
+        pairs.iter().map(|(section, _)| section.end_offset - section.start_reader.offset()).sum(),
+    );
     let mut imported = Vec::new();
     for (section, store) in pairs {
         bar.set_message(store.to_string());
-        import(section, store, args.replace, &bar).await.map_err(|failure| {
+        import_section(section, store, args.replace, &bar).await.map_err(|failure| {
             let first = failure.way_out().map(|fix| format!("{fix}; then ")).unwrap_or_default();
-            failure.about("the import is incomplete").fix(format!("{first}run it again with --replace"))
+            failure
+                .about("the import is incomplete")
+                .fix(format!("{first}run the import again with --replace"))
         })?;
-        imported.push(Transferred::new(store, section.keys, section.bytes));
+        imported.push(TransferTotals::new(store, section.key_count, section.data_bytes));
     }
     drop(bar);
-    output::print(&summary("Imported", &imported, args.output.format)?)
+    output::print(&format_transfer_summary("Imported", &imported, args.output.format)?)
 }
 
-/// Reads the whole file. A pipe is copied to a temporary file first, since the import reads it again.
-fn verify(path: &Path) -> Result<Summary, Failure> {
-    let is_stdin = is_standard_stream(path);
+/// Verifies a backup by reading the whole file, and returns a summary of its contents. Input from a pipe is
+/// first copied to a temporary file, because the import reads it again.
+fn verify_backup(path: &Path) -> Result<Summary, Failure> {
+    let is_stdin = is_stdio_path(path);
     if is_stdin && io::stdin().is_terminal() {
         return Err(Failure::new("standard input is a terminal").fix("name a file, or redirect the input"));
     }
@@ -68,7 +75,7 @@ fn verify(path: &Path) -> Result<Summary, Failure> {
             false if path.metadata()?.is_file() => File::open(path)?,
             false => spool(&mut File::open(path)?)?,
         };
-        let bar = progress("verifying", file.metadata()?.len());
+        let bar = new_progress_bar("verifying", file.metadata()?.len());
         Summary::from_reader(Reader::open(file)?, &|offset| bar.set_position(offset))
     };
     read().map_err(|error| {
@@ -78,10 +85,12 @@ fn verify(path: &Path) -> Result<Summary, Failure> {
             ArchiveError::Truncated(_) | ArchiveError::Damaged { .. } => {
                 failure.fix("copy the file again, or use another backup")
             }
-            ArchiveError::Version(_) => {
-                failure.fix("import it with the release that exported it, or a later one")
+            ArchiveError::UnsupportedVersion(_) => {
+                failure.fix("import the backup with the release that exported it, or a later one")
             }
-            ArchiveError::NotABackup => failure.fix("if it is compressed or encrypted, unpack it first"),
+            ArchiveError::NotABackup => {
+                failure.fix("if the file is compressed or encrypted, unpack it first")
+            }
             ArchiveError::Io(_) => failure,
         }
     })
@@ -90,18 +99,19 @@ fn verify(path: &Path) -> Result<Summary, Failure> {
 /// Assigns the file's sections to stores of the same name and kind. If `name` selects a store that the file does not
 /// have, the file's only section of that kind is imported under the new name.
 fn match_sections<'a>(
-    sections: &'a [Section],
+    sections: &'a [BackupSection],
     stores: &'a [StoreClient<'a>],
     name: &StoreName,
-) -> Result<Vec<(&'a Section, &'a StoreClient<'a>)>, Failure> {
-    let is_same_kind = |section: &Section, store: &StoreClient| section.is_container == store.info.container;
-    let is_same = |section: &Section, store: &StoreClient| {
+) -> Result<Vec<(&'a BackupSection, &'a StoreClient<'a>)>, Failure> {
+    let is_same_kind =
+        |section: &BackupSection, store: &StoreClient| section.is_container == store.info.container;
+    let is_same = |section: &BackupSection, store: &StoreClient| {
         is_same_kind(section, store) && section.name == store.info.name
     };
     let mut pairs = Vec::new();
     if name.store.is_some() {
         for store in stores {
-            let of_kind: Vec<&Section> =
+            let of_kind: Vec<&BackupSection> =
                 sections.iter().filter(|section| is_same_kind(section, store)).collect();
             let only = of_kind.first().filter(|_| of_kind.len() == 1);
             let found = of_kind.iter().find(|section| is_same(section, store)).or(only);
@@ -111,7 +121,7 @@ fn match_sections<'a>(
         for section in sections {
             match stores.iter().find(|store| is_same(section, store)) {
                 Some(store) => pairs.push((section, store)),
-                None if section.keys == 0 => {}
+                None if section.key_count == 0 => {}
                 None => {
                     let (kind, field) = match section.is_container {
                         true => ("container", "uses.blobstore"),
@@ -122,8 +132,9 @@ fn match_sections<'a>(
                         section.name
                     );
                     return Err(Failure::new(why).fix(format!(
-                        "add it to `{field}` in the manifest and deploy, or import one store at a time into: {}",
-                        format_names(stores)
+                        "add that name to `{field}` in the manifest and deploy, or import one store at a \
+                         time into: {}",
+                        format_store_names(stores)
                     )));
                 }
             }
@@ -140,26 +151,30 @@ fn match_sections<'a>(
     Ok(pairs)
 }
 
-fn check_fit(section: &Section, store: &StoreClient) -> Result<(), Failure> {
+fn check_store_capacity(section: &BackupSection, store: &StoreClient) -> Result<(), Failure> {
     match store.info.bytes_max {
-        Some(limit) if section.cost <= limit => Ok(()),
+        Some(limit) if section.quota_bytes <= limit => Ok(()),
         Some(limit) => {
-            let (needed, limit) = (output::bytes(section.cost), output::bytes(limit));
-            let mib = section.cost.div_ceil(1 << 20);
+            let (needed, limit) = (output::bytes(section.quota_bytes), output::bytes(limit));
+            let mib = section.quota_bytes.div_ceil(1 << 20);
             Err(Failure::new(format!(
                 "{store} is limited to {limit}, but the backup needs {needed}, so nothing was imported"
             ))
-            .fix(format!("raise its limit in the manifest to at least `{{ mesh: {mib}Mi }}`, and deploy")))
+            .fix(format!(
+                "raise the store's limit in the manifest to at least `{{ mesh: {mib}Mi }}`, and deploy"
+            )))
         }
-        None => Err(Failure::new(format!("{store} is read-only, since the workload no longer uses it"))
-            .fix("deploy a manifest that names it, or swap its provider back to `mesh` with `provider set`")),
+        None => Err(Failure::new(format!("{store} is read-only, since the workload no longer uses it")).fix(
+            "deploy a manifest that names the store, or swap its provider back to `mesh` with `provider \
+                 set`",
+        )),
     }
 }
 
-async fn is_empty(store: &StoreClient<'_>) -> Result<bool, Failure> {
+async fn is_store_empty(store: &StoreClient<'_>) -> Result<bool, Failure> {
     let mut after = None;
     loop {
-        let page = store.keys(after.as_deref()).await?;
+        let page = store.fetch_keys(after.as_deref()).await?;
         if !page.keys.is_empty() || page.next.is_none() {
             return Ok(page.keys.is_empty());
         }
@@ -167,25 +182,25 @@ async fn is_empty(store: &StoreClient<'_>) -> Result<bool, Failure> {
     }
 }
 
-/// The records of one section.
-struct Records {
+/// A reader for the records in one section of a backup file. Each section holds one store or container.
+struct SectionReader {
     reader: Reader,
-    end: u64,
+    end_offset: u64,
 }
 
-impl Records {
-    fn new(section: &Section) -> Self {
-        Self { reader: section.start.clone(), end: section.end }
+impl SectionReader {
+    fn new(section: &BackupSection) -> Self {
+        Self { reader: section.start_reader.clone(), end_offset: section.end_offset }
     }
 
-    fn next(&mut self) -> Result<Option<Record>, Failure> {
-        let record = (self.reader.offset() < self.end).then(|| self.reader.read()).transpose();
+    fn next_record(&mut self) -> Result<Option<Record>, Failure> {
+        let record = (self.reader.offset() < self.end_offset).then(|| self.reader.read_record()).transpose();
         record.map_err(|error| Failure::new(format!("the file changed after it was verified: {error}")))
     }
 
     /// Returns the next key or object name.
     fn next_key(&mut self) -> Result<Option<String>, Failure> {
-        while let Some(record) = self.next()? {
+        while let Some(record) = self.next_record()? {
             if let Record::Entry(key, _) | Record::Object(key) = record {
                 return Ok(Some(key));
             }
@@ -196,9 +211,9 @@ impl Records {
     /// Returns the next batch of entries, and its length in the file.
     fn next_batch(&mut self) -> Result<Option<(Page, u64)>, Failure> {
         let (mut page, mut keys, start) = (Page::default(), 0, self.reader.offset());
-        while keys < BATCH_KEYS
-            && self.reader.offset() - start < BATCH_BYTES
-            && let Some(Record::Entry(key, value)) = self.next()?
+        while keys < BATCH_KEYS_MAX
+            && self.reader.offset() - start < BATCH_BYTES_TARGET
+            && let Some(Record::Entry(key, value)) = self.next_record()?
         {
             page.push(key, value);
             keys += 1;
@@ -207,8 +222,8 @@ impl Records {
     }
 }
 
-async fn import(
-    section: &Section,
+async fn import_section(
+    section: &BackupSection,
     store: &StoreClient<'_>,
     replace: bool,
     bar: &ProgressBar,
@@ -216,26 +231,26 @@ async fn import(
     if replace {
         delete_keys_not_in_backup(section, store).await?;
     }
-    let mut records = Records::new(section);
+    let mut records = SectionReader::new(section);
     if !section.is_container {
         let batches = stream::iter(std::iter::from_fn(|| records.next_batch().transpose()));
         let write =
             |(page, length)| async move { store.write_entries(&page).await.map(|()| bar.inc(length)) };
-        return batches.try_for_each_concurrent(BATCHES_MAX, write).await;
+        return batches.try_for_each_concurrent(CONCURRENT_BATCHES_MAX, write).await;
     }
-    let end = bar.position() + section.end - section.start.offset();
+    let end = bar.position() + section.end_offset - section.start_reader.offset();
     let next = || records.next_key().transpose().map(|name| Ok((name?, records.reader.clone())));
     let write = |(name, start): (String, Reader)| async move {
         store.write_object(&name, || object_body(start.clone(), bar.clone()).boxed()).await
     };
-    stream::iter(std::iter::from_fn(next)).try_for_each_concurrent(OBJECTS_MAX, write).await?;
+    stream::iter(std::iter::from_fn(next)).try_for_each_concurrent(CONCURRENT_OBJECTS_MAX, write).await?;
     bar.set_position(end);
     Ok(())
 }
 
 /// Streams the bytes of the object whose data starts at `reader`. An error aborts the upload.
 fn object_body(mut reader: Reader, bar: ProgressBar) -> impl futures::Stream<Item = io::Result<Bytes>> {
-    let chunks = std::iter::from_fn(move || match reader.read() {
+    let chunks = std::iter::from_fn(move || match reader.read_record() {
         Ok(Record::Data(bytes)) => {
             bar.inc(bytes.len() as u64);
             Some(Ok(bytes.into()))
@@ -246,12 +261,13 @@ fn object_body(mut reader: Reader, bar: ProgressBar) -> impl futures::Stream<Ite
     stream::iter(chunks.fuse())
 }
 
-/// Deletes the store's keys that the file does not have. Both are in ascending order.
-async fn delete_keys_not_in_backup(section: &Section, store: &StoreClient<'_>) -> Result<(), Failure> {
-    let mut records = Records::new(section);
+/// Deletes the store's keys that are not in the backup's section. Relies on the store and the backup both
+/// listing their keys in ascending order.
+async fn delete_keys_not_in_backup(section: &BackupSection, store: &StoreClient<'_>) -> Result<(), Failure> {
+    let mut records = SectionReader::new(section);
     let (mut wanted, mut after) = (records.next_key()?, None);
     loop {
-        let (page, mut others) = (store.keys(after.as_deref()).await?, Vec::new());
+        let (page, mut others) = (store.fetch_keys(after.as_deref()).await?, Vec::new());
         for key in page.keys.into_iter().map(|info| info.key) {
             while wanted.as_ref().is_some_and(|wanted| *wanted < key) {
                 wanted = records.next_key()?;
@@ -260,7 +276,7 @@ async fn delete_keys_not_in_backup(section: &Section, store: &StoreClient<'_>) -
                 others.push(key);
             }
         }
-        for keys in others.chunks(BATCH_KEYS) {
+        for keys in others.chunks(BATCH_KEYS_MAX) {
             store.delete(keys).await?;
         }
         after = page.next;

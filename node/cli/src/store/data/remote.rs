@@ -1,4 +1,5 @@
-//! The names of stores, and a client for their admin routes.
+//! Resolves store names, and provides a client for the admin API routes that read and write a store's
+//! contents.
 
 use crate::args::store::StoreName;
 use crate::output;
@@ -11,7 +12,7 @@ use orbweave_api::{Client, ClientError};
 use orbweave_data::Page;
 use orbweave_failure::Failure;
 use orbweave_model::WorkloadName;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use std::fmt::{self, Write};
 use std::sync::Once;
 use std::time::{Duration, Instant};
@@ -29,7 +30,7 @@ impl StoreName {
         let (selected, others): (Vec<_>, Vec<_>) = stores.partition(is_named);
         if selected.is_empty() {
             return Err(Failure::new(format!("there is no store {self}"))
-                .fix(format!("name one of these: {}", format_names(&others))));
+                .fix(format!("name one of these stores: {}", format_store_names(&others))));
         }
         for store in selected.iter().filter(|store| store.info.bytes_max.is_none()) {
             output::warn(&format!(
@@ -41,7 +42,7 @@ impl StoreName {
 }
 
 /// Formats the stores' names as a comma-separated list.
-pub fn format_names(stores: &[StoreClient]) -> String {
+pub fn format_store_names(stores: &[StoreClient]) -> String {
     stores.iter().map(StoreClient::to_string).collect::<Vec<_>>().join(", ")
 }
 
@@ -54,7 +55,7 @@ pub struct StoreClient<'a> {
 
 impl fmt::Display for StoreClient<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", SharedName::display_owner(&self.owner), self.info.name)
+        write!(f, "{}/{}", SharedStoreName::display_owner(&self.owner), self.info.name)
     }
 }
 
@@ -68,7 +69,7 @@ pub fn is_unavailable(error: &ClientError) -> bool {
 }
 
 /// Retries an idempotent request while the store is unavailable, for up to `time` after the first failure.
-async fn retry<T>(
+async fn retry_while_unavailable<T>(
     time: Duration,
     request: impl AsyncFn() -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
@@ -79,10 +80,10 @@ async fn retry<T>(
                 if is_unavailable(&error)
                     && first_failure.get_or_insert_with(Instant::now).elapsed() < time =>
             {
-                static NOTICE: Once = Once::new();
+                static RETRY_NOTICE: Once = Once::new();
                 if time == RETRY_TIMEOUT {
                     let seconds = time.as_secs();
-                    NOTICE.call_once(|| {
+                    RETRY_NOTICE.call_once(|| {
                         output::note(&format!("The store is unavailable; retrying for {seconds} s."))
                     });
                 }
@@ -93,7 +94,7 @@ async fn retry<T>(
     }
 }
 
-fn percent_encoded(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     text.bytes().fold(String::new(), |mut encoded, byte| {
         if byte.is_ascii_alphanumeric() {
             encoded.push(byte.into());
@@ -105,38 +106,40 @@ fn percent_encoded(text: &str) -> String {
 }
 
 impl StoreClient<'_> {
-    fn path(&self, route: &str, parameter: &str, value: Option<&str>) -> String {
-        let (Self { owner, info, .. }, store) = (self, percent_encoded(&self.info.name));
+    fn build_request_path(&self, route: &str, parameter: &str, value: Option<&str>) -> String {
+        let (Self { owner, info, .. }, store) = (self, percent_encode(&self.info.name));
         let parameter =
-            value.map(|value| format!("&{parameter}={}", percent_encoded(value))).unwrap_or_default();
+            value.map(|value| format!("&{parameter}={}", percent_encode(value))).unwrap_or_default();
         format!("/v1/store-data/{owner}/{route}?store={store}&container={}{parameter}", info.container)
     }
 
     /// Converts a client error to a failure that names the store.
-    pub fn failure(&self, error: ClientError) -> Failure {
+    pub fn to_failure(&self, error: ClientError) -> Failure {
         let is_unavailable = is_unavailable(&error);
         let failure = Failure::from(error).about(self);
         if is_unavailable { failure.fix("see the store's health in `orbweave store ls`") } else { failure }
     }
 
     /// Fetches the page of keys after a cursor.
-    pub async fn keys(&self, after: Option<&str>) -> Result<KeyPage, Failure> {
-        let path = self.path("keys", "after", after);
-        retry(RETRY_TIMEOUT, async || self.client.get(&path).await).await.map_err(|e| self.failure(e))
+    pub async fn fetch_keys(&self, after: Option<&str>) -> Result<KeyPage, Failure> {
+        let path = self.build_request_path("keys", "after", after);
+        retry_while_unavailable(RETRY_TIMEOUT, async || self.client.get(&path).await)
+            .await
+            .map_err(|e| self.to_failure(e))
     }
 
     /// Fetches the page of keys and values after a cursor.
-    pub async fn entries(&self, after: Option<&str>) -> Result<Page, Failure> {
-        let path = self.path("entries", "after", after);
-        let bytes = retry(RETRY_TIMEOUT, async || self.client.get_bytes(&path).await).await;
-        let page = Page::from_bytes(&bytes.map_err(|e| self.failure(e))?);
-        page.map_err(|e| self.failure(ClientError::Malformed(e.to_string())))
+    pub async fn fetch_entries(&self, after: Option<&str>) -> Result<Page, Failure> {
+        let path = self.build_request_path("entries", "after", after);
+        let bytes = retry_while_unavailable(RETRY_TIMEOUT, async || self.client.get_bytes(&path).await).await;
+        let page = Page::from_bytes(&bytes.map_err(|e| self.to_failure(e))?);
+        page.map_err(|e| self.to_failure(ClientError::Malformed(e.to_string())))
     }
 
     /// Streams a value or an object. Returns `None` if it does not exist.
-    pub async fn value(&self, key: &str, retry_for: Duration) -> Result<Option<Pieces>, ClientError> {
-        let path = self.path("value", "key", Some(key));
-        match retry(retry_for, async || self.client.get_pieces(&path).await).await {
+    pub async fn fetch_value(&self, key: &str, retry_for: Duration) -> Result<Option<Pieces>, ClientError> {
+        let path = self.build_request_path("value", "key", Some(key));
+        match retry_while_unavailable(retry_for, async || self.client.get_pieces(&path).await).await {
             Err(error) if has_status(&error, StatusCode::NOT_FOUND) => Ok(None),
             result => result.map(Some),
         }
@@ -144,9 +147,12 @@ impl StoreClient<'_> {
 
     /// Writes a page of keys and values.
     pub async fn write_entries(&self, page: &Page) -> Result<(), Failure> {
-        let (path, body) = (self.path("entries", "", None), Bytes::from(page.to_bytes()));
-        let written = retry(RETRY_TIMEOUT, async || self.client.post_bytes(&path, body.clone()).await).await;
-        written.map(drop).map_err(|e| self.failure(e))
+        let (path, body) = (self.build_request_path("entries", "", None), Bytes::from(page.to_bytes()));
+        let written = retry_while_unavailable(RETRY_TIMEOUT, async || {
+            self.client.post_bytes(&path, body.clone()).await
+        })
+        .await;
+        written.map(drop).map_err(|e| self.to_failure(e))
     }
 
     /// Writes an object. `body` provides its bytes for each attempt.
@@ -155,15 +161,17 @@ impl StoreClient<'_> {
         name: &str,
         body: impl Fn() -> BoxStream<'static, std::io::Result<Bytes>>,
     ) -> Result<(), Failure> {
-        let path = self.path("object", "key", Some(name));
-        retry(RETRY_TIMEOUT, async || self.client.post_stream(&path, body()).await)
+        let path = self.build_request_path("object", "key", Some(name));
+        retry_while_unavailable(RETRY_TIMEOUT, async || self.client.post_stream(&path, body()).await)
             .await
-            .map_err(|e| self.failure(e))
+            .map_err(|e| self.to_failure(e))
     }
 
     /// Deletes keys or objects.
     pub async fn delete(&self, keys: &[String]) -> Result<(), Failure> {
-        let path = self.path("deletions", "", None);
-        retry(RETRY_TIMEOUT, async || self.client.post(&path, &keys).await).await.map_err(|e| self.failure(e))
+        let path = self.build_request_path("deletions", "", None);
+        retry_while_unavailable(RETRY_TIMEOUT, async || self.client.post(&path, &keys).await)
+            .await
+            .map_err(|e| self.to_failure(e))
     }
 }

@@ -1,23 +1,23 @@
 //! Changes a workload's voters: `voters --to`, `--replace` and `--wait`.
 
-use super::{Voters, ids, is_live, may_vote};
+use super::{VotersReport, is_eligible_voter, is_live, voter_ids};
 use crate::args::{VotersArgs, VotersFlags};
-use crate::client::interrupt::unless_interrupted;
-use crate::client::naming::workload_not_found;
-use crate::client::nodes::find_in_any_zone;
+use crate::client::interrupt::run_until_interrupted;
+use crate::client::naming::workload_not_found_error;
+use crate::client::nodes::find_node_in_any_zone;
 use crate::client::workloads::{fetch_options, fetch_spec, submit_with_options};
 use crate::output::progress::Progress;
 use crate::{output, signing};
 use orbweave_api::Client;
 use orbweave_api::types::{NodeView, Service, Status};
 use orbweave_api::voters::{GroupKind, VoterView};
-use orbweave_core::durability::{COPIES, VoterOrder};
+use orbweave_core::durability::{TARGET_COPY_COUNT, VoterOrder};
 use orbweave_core::exclusive::VOTERS_MAX;
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_input::manifest::quantity::Span;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{Hlc, NodeId, Wall, WorkloadName};
 use orbweave_scheduler::rank;
 use orbweave_state::record::{Record, RecordKind};
@@ -27,46 +27,50 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum time for the voters to start the change when `--wait` is not given.
-const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum time that the command waits for a change of voters to start, when `--wait` is not given.
+const CHANGE_START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Requests the change, and returns the voters once it has started or, with `--wait`, completed.
+/// Requests a change of voters, and returns the voters once the change has started or, with `--wait`,
+/// completed.
 pub(super) async fn run(
     client: &Client,
     dir: &StateDir,
     (args, flags): (&VotersArgs, &VotersFlags),
-    voters: Voters,
+    voters: VotersReport,
     nodes: &[NodeView],
-) -> Result<Voters, Failure> {
-    let (name, shown) = (&args.name, SharedName::display_owner(&args.name));
+) -> Result<VotersReport, Failure> {
+    let (name, shown) = (&args.name, SharedStoreName::display_owner(&args.name));
     let is_requested = args.replace || !args.to.is_empty();
-    if is_requested && !is_majority(&voters.current, is_live) {
+    if is_requested && !is_majority(&voters.current_voters, is_live) {
         return Err(Failure::new(format!(
             "a majority of the voters of {shown} is unreachable, and choosing new voters needs a majority"
         ))
-        .fix(format!("restart one of them; if they are permanently lost: orbweave store recover {shown}")));
+        .fix(format!(
+            "restart one of the unreachable voters; if they are permanently lost: orbweave store recover \
+             {shown}"
+        )));
     }
     let target = match args.replace {
-        true => replacements(client, name, &voters, nodes).await?,
-        false if is_requested => resolve_targets(client, &args.to, &voters).await?,
+        true => choose_replacement_voters(client, name, &voters, nodes).await?,
+        false if is_requested => resolve_target_voters(client, &args.to, &voters).await?,
         false => voters.sets.voters.clone(),
     };
-    if !args.to.is_empty() && target.len() < COPIES {
+    if !args.to.is_empty() && target.len() < TARGET_COPY_COUNT {
         output::warn(&format!(
-            "with fewer than {COPIES} voters, the loss of one stops {shown}. The set stays this small until you run \
-             `orbweave voters {shown} --replace`"
+            "with fewer than {TARGET_COPY_COUNT} voters, the loss of one voter stops {shown}. The voter set stays this \
+             small until you run `orbweave voters {shown} --replace`"
         ));
     }
     let operator = if !is_same_set(&target, &voters.sets.voters) {
-        Some(signing::operator_key(dir, args.operator_key.as_deref())?)
+        Some(signing::load_operator_key(dir, args.operator_key.as_deref())?)
     } else {
         if args.replace && voters.sets.before.is_empty() {
-            if let Some(missing) = voters.current.iter().find(|voter| !is_live(voter)) {
+            if let Some(missing) = voters.current_voters.iter().find(|voter| !is_live(voter)) {
                 let name = &missing.name;
                 return Err(Failure::new(format!(
                     "{name} is missing, and no spare node can replace it as a voter of {shown}"
                 ))
-                .fix(format!("add a node to the mesh, uncordon one, or start {name} again")));
+                .fix(format!("add a node to the mesh, uncordon a node, or start {name} again")));
             }
             output::note(&format!("{shown} keeps its voters: all are in service, or there is no spare node"));
         } else if is_requested && voters.sets.before.is_empty() {
@@ -75,7 +79,7 @@ pub(super) async fn run(
         None
     };
     let hint = || format!("the change continues: see `orbweave voters {shown}`");
-    unless_interrupted(request_and_wait(client, name, (&target, operator.as_ref()), flags, voters), hint)
+    run_until_interrupted(request_and_wait(client, name, (&target, operator.as_ref()), flags, voters), hint)
         .await
 }
 
@@ -86,10 +90,12 @@ async fn request_and_wait(
     name: &WorkloadName,
     (target, operator): (&[NodeId], Option<&SecretKey>),
     flags: &VotersFlags,
-    mut voters: Voters,
-) -> Result<Voters, Failure> {
-    let (shown, timeout) =
-        (SharedName::display_owner(name), if flags.wait { flags.timeout.0 } else { START_TIMEOUT });
+    mut voters: VotersReport,
+) -> Result<VotersReport, Failure> {
+    let (shown, timeout) = (
+        SharedStoreName::display_owner(name),
+        if flags.wait { flags.timeout.0 } else { CHANGE_START_TIMEOUT },
+    );
     let (started, mut progress, mut requested_after) = (Instant::now(), Progress::new(), None);
     loop {
         let set = voters.group.as_ref().map(|group| group.set);
@@ -105,7 +111,7 @@ async fn request_and_wait(
             requested_after = Some(set);
         }
         let state = match voters.group.as_ref().and_then(|group| group.change.as_ref()) {
-            Some(change) => format!("the new voters of {shown} have copied {} %", change.percent()),
+            Some(change) => format!("the new voters of {shown} have copied {} %", change.progress_percent()),
             None if is_settled => format!("the voters of {shown} have not started the change"),
             None => format!("the new voters of {shown} are copying"),
         };
@@ -116,30 +122,31 @@ async fn request_and_wait(
             )));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        voters = Voters::fetch(client, name).await?;
+        voters = VotersReport::fetch(client, name).await?;
     }
 }
 
-/// Submits a voter order, or a new specification if the node or too many voters are too old to support
-/// orders.
+/// Requests a change of voters by submitting a voter order record. Submits a new workload specification
+/// instead if the node, or too many voters, run a version that does not support such records.
 async fn request_change(
     client: &Client,
     operator: &SecretKey,
     name: &WorkloadName,
-    voters: &Voters,
+    voters: &VotersReport,
     target: &[NodeId],
 ) -> Result<(), Failure> {
     let status: Status = client.get("/v1/status").await?;
-    let supports_orders = is_majority(&voters.current, |voter| is_live(voter) && !voter.too_old);
+    let supports_orders = is_majority(&voters.current_voters, |voter| is_live(voter) && !voter.too_old);
     if let Some(group) = voters.group.as_ref().filter(|_| supports_orders) {
-        let order = VoterOrder { after: group.set.0, voters: target.to_vec() }.encode();
+        let order = VoterOrder { replaced_voter_set: group.set.0, voters: target.to_vec() }.encode();
         let hlc = Hlc { wall: Wall(output::now_ms()), count: 0 };
-        let record = Record::sign(operator, status.mesh, RecordKind::VOTER_ORDER, name.as_str(), hlc, order);
+        let record =
+            Record::sign(operator, status.mesh, RecordKind::VOTER_CHANGE_REQUEST, name.as_str(), hlc, order);
         client.post_bytes("/v1/records", record.into()).await?;
         return Ok(());
     }
     let Some(known) = fetch_spec(client, name).await? else {
-        return Err(workload_not_found(client, name).await);
+        return Err(workload_not_found_error(client, name).await);
     };
     let mut options = fetch_options(client, name).await?;
     let exclusive = known.exclusive.as_ref().map(|exclusive| exclusive.followed_by(target.to_vec()));
@@ -154,21 +161,25 @@ async fn request_change(
     submit_with_options(client, operator, status.mesh, name, (&spec, &options)).await
 }
 
-fn is_exclusive(voters: &Voters) -> bool {
+fn is_exclusive(voters: &VotersReport) -> bool {
     voters.group.as_ref().map_or(voters.sets.lease_ms != 0, |group| group.kind == GroupKind::Exclusive)
 }
 
 /// Returns the zone to which the voters of exclusive work are confined, or `None` for the voters of stores.
-fn fixed_zone(voters: &Voters) -> Option<&str> {
-    voters.current.iter().find_map(|voter| voter.zone.as_deref()).filter(|_| is_exclusive(voters))
+fn required_voter_zone(voters: &VotersReport) -> Option<&str> {
+    voters.current_voters.iter().find_map(|voter| voter.zone.as_deref()).filter(|_| is_exclusive(voters))
 }
 
 /// Resolves and validates the nodes of `--to`.
-async fn resolve_targets(client: &Client, names: &[String], voters: &Voters) -> Result<Vec<NodeId>, Failure> {
+async fn resolve_target_voters(
+    client: &Client,
+    names: &[String],
+    voters: &VotersReport,
+) -> Result<Vec<NodeId>, Failure> {
     let mut target = Vec::new();
     for name in names {
-        let node = find_in_any_zone(client, name).await?;
-        if !may_vote(&node) {
+        let node = find_node_in_any_zone(client, name).await?;
+        if !is_eligible_voter(&node) {
             let (why, fix) = match node.service {
                 _ if node.scheduled => {
                     ("is on scheduled links", "choose nodes that are not on scheduled links".to_owned())
@@ -180,7 +191,7 @@ async fn resolve_targets(client: &Client, names: &[String], voters: &Voters) -> 
             };
             return Err(Failure::new(format!("{} cannot vote: it {why}", node.name)).fix(fix));
         }
-        if let Some(zone) = fixed_zone(voters).filter(|zone| *zone != node.zone) {
+        if let Some(zone) = required_voter_zone(voters).filter(|zone| *zone != node.zone) {
             let why = format!(
                 "{} is in zone {}, but the voters of exclusive work must stay in one zone",
                 node.name, node.zone
@@ -196,27 +207,30 @@ async fn resolve_targets(client: &Client, names: &[String], voters: &Voters) -> 
 }
 
 /// Returns the target voter set for `--replace`.
-async fn replacements(
+async fn choose_replacement_voters(
     client: &Client,
     name: &WorkloadName,
-    voters: &Voters,
+    voters: &VotersReport,
     nodes: &[NodeView],
 ) -> Result<Vec<NodeId>, Failure> {
     if let Some(change) = voters.group.as_ref().and_then(|group| group.change.as_ref())
         && change.to.iter().all(|voter| is_live(voter) && !voter.drained)
     {
-        return Ok(ids(&change.to));
+        return Ok(voter_ids(&change.to));
     }
     let mut preferred: Vec<NodeId> = Vec::new();
     if !is_exclusive(voters) {
         // The node's own choice spreads voters by labels, so that no site has a majority.
         preferred = client.get(&format!("/v1/workloads/{name}/store-voters?acrossZones=false")).await?;
     }
-    let fits = |node: &&NodeView| may_vote(node) && fixed_zone(voters).is_none_or(|zone| zone == node.zone);
+    let fits = |node: &&NodeView| {
+        is_eligible_voter(node) && required_voter_zone(voters).is_none_or(|zone| zone == node.zone)
+    };
     let eligible: Vec<(NodeId, &str)> =
         nodes.iter().filter(fits).map(|node| (node.id, &*node.zone)).collect();
-    let zones: BTreeSet<&str> = voters.current.iter().filter_map(|voter| voter.zone.as_deref()).collect();
-    Ok(next_voter_set(name, (&ids(&voters.current), zones.len() > 1), &eligible, &preferred))
+    let zones: BTreeSet<&str> =
+        voters.current_voters.iter().filter_map(|voter| voter.zone.as_deref()).collect();
+    Ok(next_voter_set(name, (&voter_ids(&voters.current_voters), zones.len() > 1), &eligible, &preferred))
 }
 
 /// Computes the next voter set: keeps the voters that are `eligible`, and adds spare nodes up to the current
@@ -233,7 +247,7 @@ fn next_voter_set(
     let spare = eligible.iter().map(|(id, _)| *id).filter(|node| !voters.contains(node));
     let mut spare = rank::placers(name.as_str(), 0, spare, eligible.len());
     spare.sort_by_key(|node| !preferred.contains(node));
-    while next.len() < voters.len().max(COPIES) && !spare.is_empty() {
+    while next.len() < voters.len().max(TARGET_COPY_COUNT) && !spare.is_empty() {
         let fits = |node: &NodeId| next.iter().all(|kept| zone_of(kept) != zone_of(node)) == spans_zones;
         let best = spare.iter().position(fits).unwrap_or(0);
         next.push(spare.remove(best));

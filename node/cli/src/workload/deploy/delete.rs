@@ -1,8 +1,9 @@
-//! `delete`: a generation without replicas, which keeps or drops the workload's data.
+//! The `delete` command. A deletion is submitted as a new generation without replicas, which either keeps or
+//! drops the workload's data.
 
 use super::shared;
 use crate::args::DeleteArgs;
-use crate::client::naming::{application_workloads, workload_not_found};
+use crate::client::naming::{fetch_application_workloads, workload_not_found_error};
 use crate::client::workloads::{fetch_options, fetch_spec, submit_with_options};
 use crate::workload::{manifests, provider};
 use crate::{output, signing};
@@ -11,17 +12,18 @@ use orbweave_api::types::{Status, WorkloadView};
 use orbweave_core::workload::{PartOf, WorkloadOptions, WorkloadSpec};
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{Namespace, WorkloadName};
 use orbweave_trust::SecretKey;
 use std::collections::BTreeSet;
 
-/// The application generation of a deleted workload. No deployed one has it, so no rollout waits for it.
-const NO_GENERATION: u64 = u64::MAX;
+/// Placeholder application generation that is recorded in a deleted workload. No deployed application has
+/// this generation, so no rollout waits for the deleted workload.
+const DELETED_APPLICATION_GENERATION: u64 = u64::MAX;
 
 /// Deletes workloads, applications or shared stores.
 pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result<(), Failure> {
-    let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
+    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let mut names: Vec<_> = args.names.into_iter().map(|name| (name, None)).collect();
     if let Some(path) = &args.file {
         let first_file = manifests::read_workloads(path, false)?.into_iter().next();
@@ -34,7 +36,7 @@ pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result
     let (mut workloads, mut stores) = (BTreeSet::new(), BTreeSet::new());
     for (name, namespace) in names {
         let is_deployed = fetch_spec(client, &name).await?.is_some_and(|spec| !spec.deleted);
-        match SharedName::from_owner(&name).filter(|_| !is_deployed) {
+        match SharedStoreName::from_owner(&name).filter(|_| !is_deployed) {
             Some(store) => drop(stores.insert(store)),
             None => {
                 let targets = if is_deployed {
@@ -53,25 +55,27 @@ pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result
 
     let mut used = BTreeSet::new();
     for name in &workloads {
-        used.extend(fetch_options(client, name).await?.uses.iter().flat_map(|uses| uses.shared()));
-        delete_one(client, &operator, name, args.data).await?;
+        used.extend(
+            fetch_options(client, name).await?.uses.iter().flat_map(|uses| uses.shared_store_names()),
+        );
+        delete_workload(client, &operator, name, args.data).await?;
         output::print(&format!("Deleted {name}\n"))?;
-        if !args.data && keeps_data(client, name).await? {
+        if !args.data && has_stored_data(client, name).await? {
             output::note(&format!(
-                "its data in the mesh is kept for the next deployment: `orbweave delete {name} --data` \
-                 deletes it"
+                "the data of {name} in the mesh is kept for the next deployment: `orbweave delete {name} \
+                 --data` deletes it"
             ));
         }
     }
     for store in &stores {
-        delete_one(client, &operator, store.owner(), true).await?;
+        delete_workload(client, &operator, store.owner_workload(), true).await?;
         output::print(&format!("Deleted {store}\n"))?;
     }
     for store in used.difference(&stores) {
-        let users = shared::users(client, store, &[]).await?;
+        let users = shared::fetch_store_users(client, store, &[]).await?;
         if !users.is_empty() {
             output::note(&format!("{store} is kept, and is still used by {}", users.join(", ")));
-        } else if keeps_data(client, store.owner()).await? {
+        } else if has_stored_data(client, store.owner_workload()).await? {
             output::note(&format!(
                 "{store} is kept, and is now unused: `orbweave delete {store} --data` deletes it"
             ));
@@ -80,16 +84,19 @@ pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result
     Ok(())
 }
 
-/// Resolves a name that no deployed workload has: a deleted workload, or the parts of an application.
+/// Returns the workloads to delete for a name that no deployed workload has: either an already deleted
+/// workload whose data remains, or the workloads of the application with that name.
 async fn resolve_undeployed_name(
     client: &Client,
     name: WorkloadName,
     with_data: bool,
 ) -> Result<Vec<WorkloadName>, Failure> {
-    if with_data && (fetch_options(client, &name).await?.uses.is_some() || keeps_data(client, &name).await?) {
+    if with_data
+        && (fetch_options(client, &name).await?.uses.is_some() || has_stored_data(client, &name).await?)
+    {
         return Ok(vec![name]);
     }
-    let mut targets = application_workloads(client, &name).await?;
+    let mut targets = fetch_application_workloads(client, &name).await?;
     if with_data {
         let all: Vec<WorkloadView> = client.get("/v1/workloads").await?;
         let has_parts = !targets.is_empty();
@@ -101,10 +108,11 @@ async fn resolve_undeployed_name(
             }
         }
     }
-    if targets.is_empty() { Err(workload_not_found(client, &name).await) } else { Ok(targets) }
+    if targets.is_empty() { Err(workload_not_found_error(client, &name).await) } else { Ok(targets) }
 }
 
-/// Limits the targets of a name to the manifest's namespace, or without a manifest to a single namespace.
+/// Filters the workloads that `name` resolved to, keeping those in the manifest's `namespace`. Without a
+/// manifest, fails if the workloads are in more than one namespace.
 async fn restrict_to_namespace(
     client: &Client,
     name: &WorkloadName,
@@ -131,7 +139,7 @@ async fn restrict_to_namespace(
         .fix("check `metadata.namespace`; nothing was deleted")),
         (Some(namespace), Some(holder)) if !is_stated => {
             Err(Failure::new(format!("{name} has workloads in the namespaces {namespace} and {holder}"))
-                .fix("name the workloads, or the manifest with -f"))
+                .fix("name the workloads individually, or specify the manifest with -f"))
         }
         _ => Ok(own),
     }
@@ -139,14 +147,14 @@ async fn restrict_to_namespace(
 
 async fn check_store_deletable(
     client: &Client,
-    store: &SharedName,
+    store: &SharedStoreName,
     leaving: &[&WorkloadName],
     with_data: bool,
 ) -> Result<(), Failure> {
-    if !keeps_data(client, store.owner()).await? {
+    if !has_stored_data(client, store.owner_workload()).await? {
         return Err(Failure::new(format!("there is no store {store}")).fix("see `orbweave store ls`"));
     }
-    let users = shared::users(client, store, leaving).await?;
+    let users = shared::fetch_store_users(client, store, leaving).await?;
     if !users.is_empty() {
         return Err(Failure::new(format!("{store} is used by {}", users.join(", ")))
             .fix("delete these workloads first, or deploy them without the store"));
@@ -158,13 +166,13 @@ async fn check_store_deletable(
 }
 
 /// Returns whether the mesh stores data of a workload, even a deleted one.
-async fn keeps_data(client: &Client, name: &WorkloadName) -> Result<bool, Failure> {
+async fn has_stored_data(client: &Client, name: &WorkloadName) -> Result<bool, Failure> {
     let options = fetch_options(client, name).await?;
     Ok(options.stores.is_some() && options.drops_stores != Some(true))
 }
 
-/// Submits the deletion of one workload, which may be deleted already except for its data.
-pub async fn delete_one(
+/// Submits the deletion of one workload. The workload may already be deleted, with only its data remaining.
+pub async fn delete_workload(
     client: &Client,
     operator: &SecretKey,
     name: &WorkloadName,
@@ -172,7 +180,7 @@ pub async fn delete_one(
 ) -> Result<(), Failure> {
     let status: Status = client.get("/v1/status").await?;
     let Some(current) = fetch_spec(client, name).await? else {
-        return Err(workload_not_found(client, name).await);
+        return Err(workload_not_found_error(client, name).await);
     };
     if with_data && current.exclusive.is_some() {
         output::warn(&format!("{name} is exclusive: --data does not delete its data or free its name"));
@@ -181,7 +189,7 @@ pub async fn delete_one(
         // Explicit also for the default namespace: deletions by older versions have none.
         namespace: if current.deleted { current.namespace.clone() } else { Some(current.namespace()) },
         // So that `delete APPLICATION --data` finds it later.
-        part_of: current.part_of.map(|part| PartOf { generation: NO_GENERATION, ..part }),
+        part_of: current.part_of.map(|part| PartOf { generation: DELETED_APPLICATION_GENERATION, ..part }),
         // The next deploy of this name uses the same voters.
         exclusive: current.exclusive,
         ..WorkloadSpec::deletion(current.generation + 1)
@@ -198,8 +206,11 @@ pub async fn delete_one(
     submit_with_options(client, operator, status.mesh, name, (&spec, &options)).await
 }
 
-/// Refuses to take a name, and the data kept under it, from another namespace. The node checks this too, but only
-/// when a part is submitted, which may be after other parts of an application have changed.
+/// Fails if deploying the workload would take over a name, and the data kept under it, from another
+/// namespace.
+///
+/// The node checks this too, but only when each workload is submitted, which may be after other workloads of
+/// the same application have already changed.
 pub fn check_namespace(
     name: &WorkloadName,
     wanted: &Namespace,

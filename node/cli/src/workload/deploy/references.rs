@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 
 /// Prints a note for each referenced workload that does not exist, with a suggested name and the effect until
 /// it is deployed.
-pub async fn warn_of_missing(client: &Client, workloads: &[PreparedWorkload]) {
+pub async fn warn_of_missing_workloads(client: &Client, workloads: &[PreparedWorkload]) {
     let referenced = workloads.iter().flat_map(|prepared| referenced_workloads(&prepared.spec));
     let others = referenced.filter(|(name, _)| workloads.iter().all(|prepared| prepared.name() != *name));
-    for (missing, effect) in naming::describe_missing(client, others.collect()).await {
+    for (missing, effect) in naming::describe_missing_workloads(client, others.collect()).await {
         output::note(&format!("{missing}; until then, {effect}"));
     }
 }
@@ -23,7 +23,8 @@ pub async fn warn_of_missing(client: &Client, workloads: &[PreparedWorkload]) {
 /// Returns the workloads that a specification refers to, each with the effect of its absence.
 fn referenced_workloads(spec: &WorkloadSpec) -> BTreeSet<(&WorkloadName, &'static str)> {
     let policy = spec.policy();
-    let links = spec.links.iter().flatten().map(|link| (&link.workload, "calls over the link to it fail"));
+    let links =
+        spec.links.iter().flatten().map(|link| (&link.workload, "calls over the link to that workload fail"));
     let apart = policy.apart_from.iter().map(|name| (name, "`apartFrom` has no effect"));
     let near = policy.near.iter().filter_map(|near| match (&near.to, near.within_ms) {
         (Target::Workload(name), Some(_)) => Some((name, "`near` rejects every node")),

@@ -8,16 +8,17 @@ use orbweave_model::{Hash, PublicKey, Wall, limit};
 use orbweave_trust::{Release, Strict};
 use std::path::Path;
 
-/// Returns the deployed release if it has the same component, version and publisher, and remains valid for
-/// more than half of a new release's validity. Reusing it leaves an unchanged workload as it is.
-pub fn reusable_release(
+/// Returns the currently deployed release if it can be reused: it has the same component, version and
+/// publisher, and remains valid for more than half of a new release's validity period. Reusing the release
+/// keeps an otherwise unchanged workload from being updated.
+pub fn find_reusable_release(
     current: &WorkloadSpec,
     publisher: &PublicKey,
     file: &ManifestFile,
     bytes: &[u8],
 ) -> Option<Vec<u8>> {
     let statement = Release::read(&current.release, &Strict).ok()?;
-    let min_expiry = Wall(output::now_ms()) + signing::DEPLOY_VALIDITY / 2;
+    let min_expiry = Wall(output::now_ms()) + signing::DEPLOY_RELEASE_VALIDITY / 2;
     let same = statement.publisher == *publisher
         && statement.name == file.manifest.metadata.name.as_str()
         && statement.version == file.manifest.spec.version.0
@@ -29,7 +30,7 @@ pub fn reusable_release(
 pub fn read_release(path: &Path) -> Result<Vec<u8>, Failure> {
     let failed = |e: std::io::Error| {
         Failure::new(format!("cannot read the release {}: {e}", path.display()))
-            .fix("create one with `orbweave sign`, or omit it and `deploy` signs one")
+            .fix("create a release with `orbweave sign`, or omit the release so that `deploy` signs one")
     };
     let size = std::fs::metadata(path).map_err(failed)?.len();
     if size > limit::RELEASE_BYTES_MAX as u64 {
@@ -48,13 +49,13 @@ pub fn check_release_matches(
 ) -> Result<(), Failure> {
     let path = path.display();
     let statement = Release::read(release, &Strict)
-        .map_err(|e| Failure::new(format!("{path}: {e}")).fix("create one with `orbweave sign`"))?;
+        .map_err(|e| Failure::new(format!("{path}: {e}")).fix("create a release with `orbweave sign`"))?;
     let (name, version) = (&file.manifest.metadata.name, &file.manifest.spec.version.0);
     let hash = Hash::of(bytes);
     let differs = |what: &str, release: &str, manifest: &str| {
         Err(Failure::new(format!("the release {path} has {what} {release}, but the manifest has {manifest}"))
             .fix(if file.manifest.spec.uses.files.is_empty() {
-                "pass the release of this component, or omit it and `deploy` signs one"
+                "pass the release of this component, or omit the release so that `deploy` signs one"
             } else {
                 "sign the component together with its files (`orbweave sign --file PATH=FILE`), or omit the \
              release"

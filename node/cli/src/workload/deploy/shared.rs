@@ -1,11 +1,12 @@
-//! Stores shared by name: `deploy` creates or updates their owner records before the workloads that use them.
+//! Stores that workloads share by name. Each is represented by an owner record, which `deploy` creates or
+//! updates before the workloads that use the store.
 
 use super::PreparedWorkload;
 use crate::client::workloads::{fetch_options, fetch_spec};
 use crate::output;
 use crate::store::voters;
 use crate::workload::changes::Change;
-use crate::workload::uses::{container_provider, store_provider};
+use crate::workload::uses::{format_container_provider, format_store_provider};
 use orbweave_api::Client;
 use orbweave_api::types::WorkloadView;
 use orbweave_core::object::CONTAINER_BYTES;
@@ -15,54 +16,64 @@ use orbweave_failure::Failure;
 use orbweave_input::manifest::SharedUse;
 use orbweave_input::words;
 use orbweave_model::WorkloadName;
-use orbweave_model::uses::{MESH, SHARED_STORE, SharedName};
+use orbweave_model::uses::{MESH, SHARED_STORE_ENTRY_NAME, SharedStoreName};
 use std::collections::BTreeSet;
 
-/// The next record of a shared store.
-pub struct OwnerRecord {
+/// The next generation of the record that represents a shared store (its owner record), prepared for
+/// submission.
+pub struct SharedStoreRecord {
     /// The store's name.
-    pub name: SharedName,
+    pub name: SharedStoreName,
     /// The specification in the store's owner record.
     pub spec: WorkloadSpec,
     /// The store's limits and voters.
     pub options: WorkloadOptions,
-    /// Whether the mesh already has these settings.
+    /// Whether the store's record in the mesh already has these settings, so that nothing needs to be
+    /// submitted.
     pub is_unchanged: bool,
-    /// The current limits; empty for a new store.
+    /// The store's current limits and voters; empty for a new store.
     current_options: WorkloadOptions,
 }
 
-impl OwnerRecord {
-    /// Returns the settings that differ, for `plan`.
+impl SharedStoreRecord {
+    /// Returns the store settings whose desired value differs from the current one, for `plan` to show.
     pub fn changes(&self) -> Vec<Change> {
-        let pairs = settings(&self.current_options).into_iter().zip(settings(&self.options));
+        let pairs =
+            list_store_settings(&self.current_options).into_iter().zip(list_store_settings(&self.options));
         let change = |((field, from), (_, to))| Change { field: format!("{} {field}", self.name), from, to };
         pairs.filter(|(current, desired)| current != desired).map(change).collect()
     }
 
-    /// Returns the line that `deploy` prints, or `None` if no setting changed.
-    pub fn summary(&self) -> Option<String> {
+    /// Returns the line that `deploy` prints about creating or updating the store, or `None` if no setting
+    /// changed.
+    pub fn format_summary(&self) -> Option<String> {
         let verb = if self.current_options.uses.is_none() { "Created" } else { "Updated" };
-        let settings = settings(&self.options).into_iter();
+        let settings = list_store_settings(&self.options).into_iter();
         let settings: Vec<_> =
             settings.filter_map(|(field, value)| Some(format!("{field} {}", value?))).collect();
         (!self.changes().is_empty()).then(|| format!("{verb} {}: {}\n", self.name, settings.join("; ")))
     }
 }
 
-fn settings(options: &WorkloadOptions) -> [(&'static str, Option<String>); 3] {
+fn list_store_settings(options: &WorkloadOptions) -> [(&'static str, Option<String>); 3] {
     let uses = options.uses.as_ref();
     [
-        ("keyvalue", uses.and_then(|uses| uses.stores.get(SHARED_STORE)).map(store_provider)),
-        ("blobstore", uses.and_then(|uses| uses.containers.get(SHARED_STORE)).map(container_provider)),
+        (
+            "keyvalue",
+            uses.and_then(|uses| uses.stores.get(SHARED_STORE_ENTRY_NAME)).map(format_store_provider),
+        ),
+        (
+            "blobstore",
+            uses.and_then(|uses| uses.containers.get(SHARED_STORE_ENTRY_NAME)).map(format_container_provider),
+        ),
         ("acrossZones", options.across_zones.map(|across| across.to_string())),
     ]
 }
 
 /// Returns the deployed workloads that use a shared store, except those in `ignored`.
-pub async fn users(
+pub async fn fetch_store_users(
     client: &Client,
-    name: &SharedName,
+    name: &SharedStoreName,
     ignored: &[&WorkloadName],
 ) -> Result<Vec<String>, Failure> {
     let all: Vec<WorkloadView> = client.get("/v1/workloads").await?;
@@ -72,7 +83,7 @@ pub async fn users(
             && fetch_options(client, &workload.name)
                 .await?
                 .uses
-                .is_some_and(|uses| uses.shared().contains(name))
+                .is_some_and(|uses| uses.shared_store_names().contains(name))
         {
             users.push(workload.name.to_string());
         }
@@ -80,48 +91,56 @@ pub async fn users(
     Ok(users)
 }
 
-/// Warns when a private store becomes a shared one, which does not have its data.
-pub fn warn_of_private_data(name: &WorkloadName, current: &WorkloadOptions, desired: &WorkloadOptions) {
+/// Warns if a manifest replaces a workload's private store with a shared store, because the existing data is
+/// not copied.
+pub fn warn_of_uncopied_private_data(
+    name: &WorkloadName,
+    current: &WorkloadOptions,
+    desired: &WorkloadOptions,
+) {
     let (Some(current), Some(desired)) = (&current.uses, &desired.uses) else { return };
     let stores = current.stores.iter().filter(|(_, store)| store.is_of_mesh());
-    let stores = stores.filter_map(|(key, _)| Some((key, desired.stores.get(key)?.shared()?)));
+    let stores = stores.filter_map(|(key, _)| Some((key, desired.stores.get(key)?.shared_store_name()?)));
     let containers = current.containers.iter().filter(|(_, container)| container.mesh.is_some());
-    let containers = containers.filter_map(|(key, _)| Some((key, desired.containers.get(key)?.shared()?)));
+    let containers =
+        containers.filter_map(|(key, _)| Some((key, desired.containers.get(key)?.shared_store_name()?)));
     for (key, shared) in stores.chain(containers) {
         output::warn(&format!(
-            "the data in the private store {key} of {name} is not copied to {shared}: move it with \
-             `orbweave store export` before the change and `import` after it. The previous manifest opens it again"
+            "the data in the private store {key} of {name} is not copied to {shared}: move the data with \
+             `orbweave store export` before the change and `import` after it. Deploying the previous \
+             manifest makes the private store accessible again"
         ));
     }
 }
 
-/// Builds the next records of all shared stores that a manifest uses. Submits nothing.
-pub async fn prepare(
+/// Builds the next generation of the record of each shared store that a manifest uses. Submits nothing.
+pub async fn prepare_shared_stores(
     client: &Client,
     workloads: &[PreparedWorkload],
     dropped: &[WorkloadName],
-) -> Result<Vec<OwnerRecord>, Failure> {
-    let all = || workloads.iter().flat_map(|prepared| prepared.file.shared());
+) -> Result<Vec<SharedStoreRecord>, Failure> {
+    let all = || workloads.iter().flat_map(|prepared| prepared.file.shared_stores());
     let own: Vec<&WorkloadName> = workloads.iter().map(PreparedWorkload::name).chain(dropped).collect();
     let mut owners = Vec::new();
     for name in all().map(|used| &used.name).collect::<BTreeSet<_>>() {
-        let record = fetch_spec(client, name.owner()).await?;
+        let record = fetch_spec(client, name.owner_workload()).await?;
         if record.as_ref().is_some_and(|record| !record.deleted) {
-            let owner = name.owner();
+            let owner = name.owner_workload();
             return Err(Failure::new(format!(
                 "{name} needs the name {owner}, which a workload already uses"
             ))
             .fix("choose another name for the store"));
         }
-        let recorded = fetch_options(client, name.owner()).await?;
+        let recorded = fetch_options(client, name.owner_workload()).await?;
         let current =
             if recorded.drops_stores == Some(true) { WorkloadOptions::default() } else { recorded.clone() };
         let specified: Vec<&SharedUse> = all().filter(|used| used.name == *name).collect();
-        let mut options = resolve(name, &specified, &current, &users(client, name, &own).await?)?;
+        let mut options =
+            merge_store_settings(name, &specified, &current, &fetch_store_users(client, name, &own).await?)?;
 
         // Voters retain a replaced object for the longest call that may be reading it.
         let readers = workloads.iter().filter(|prepared| {
-            prepared.file.shared().iter().any(|used| used.name == *name && used.is_container)
+            prepared.file.shared_stores().iter().any(|used| used.name == *name && used.is_container)
         });
         let known_call_ms = record.as_ref().map_or(0, |record| record.call_time_ms);
         let spec = WorkloadSpec {
@@ -130,9 +149,9 @@ pub async fn prepare(
             ..WorkloadSpec::deletion(record.map_or(1, |record| record.generation + 1))
         };
         options.stores =
-            voters::choose_store_voters(client, name.owner(), &spec, (&recorded, &options)).await?;
+            voters::choose_store_voters(client, name.owner_workload(), &spec, (&recorded, &options)).await?;
         let is_unchanged = options == recorded && spec.call_time_ms == known_call_ms;
-        owners.push(OwnerRecord {
+        owners.push(SharedStoreRecord {
             name: name.clone(),
             spec,
             options,
@@ -143,10 +162,13 @@ pub async fn prepare(
     Ok(owners)
 }
 
-/// Combines a manifest's settings with the current ones. Omitted settings stay. A manifest that specifies a size
-/// and has all users defines the store completely. While `others` use it, it only grows and keeps its `ttl`.
-fn resolve(
-    name: &SharedName,
+/// Merges the settings that a manifest specifies for a shared store with the store's current settings.
+///
+/// Omitted settings keep their values, except that a manifest that specifies a size and contains all of the
+/// store's users defines the store completely. While the workloads in `others` also use the store, its size
+/// can only grow and its `ttl` cannot change.
+fn merge_store_settings(
+    name: &SharedStoreName,
     specified: &[&SharedUse],
     current: &WorkloadOptions,
     others: &[String],
@@ -168,8 +190,8 @@ fn resolve(
     if !stores.is_empty() {
         let bytes_max = unique_value(name, "mesh", stores.iter().map(|used| used.bytes_max))?;
         let lifetime_ms = unique_value(name, "ttl", stores.iter().map(|used| used.lifetime_ms))?;
-        let exists = uses.stores.contains_key(SHARED_STORE);
-        let store = uses.stores.entry(SHARED_STORE.to_owned()).or_default();
+        let exists = uses.stores.contains_key(SHARED_STORE_ENTRY_NAME);
+        let store = uses.stores.entry(SHARED_STORE_ENTRY_NAME.to_owned()).or_default();
         if exists && !is_sole_user && lifetime_ms.is_some() && lifetime_ms != store.lifetime_ms {
             let ttl =
                 store.lifetime_ms.map_or("no ttl".to_owned(), |ms| format!("a ttl of {}", words::age(ms)));
@@ -184,7 +206,7 @@ fn resolve(
     }
     if !containers.is_empty() {
         let bytes_max = unique_value(name, "mesh", containers.iter().map(|used| used.bytes_max))?;
-        let container = uses.containers.entry(SHARED_STORE.to_owned()).or_default();
+        let container = uses.containers.entry(SHARED_STORE_ENTRY_NAME.to_owned()).or_default();
         container.mesh = size(bytes_max, container.mesh).or(Some(CONTAINER_BYTES));
     }
     let across_zones = unique_value(name, "acrossZones", specified.iter().map(|used| used.across_zones))?;
@@ -196,16 +218,17 @@ fn resolve(
     Ok(options)
 }
 
-/// Returns the value that a manifest specifies for a setting, if any. Fails if it specifies different values.
+/// Returns the value that a manifest specifies for one setting of a shared store, if any. Fails if the
+/// manifest specifies different values in different places.
 fn unique_value<T: Ord>(
-    name: &SharedName,
+    name: &SharedStoreName,
     field: &str,
     values: impl Iterator<Item = Option<T>>,
 ) -> Result<Option<T>, Failure> {
     let mut values: BTreeSet<T> = values.flatten().collect();
     if values.len() > 1 {
         return Err(Failure::new(format!("the manifest specifies different values of `{field}` for {name}"))
-            .fix("specify it in one place only"));
+            .fix("specify the setting in one place only"));
     }
     Ok(values.pop_first())
 }

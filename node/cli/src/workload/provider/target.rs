@@ -3,12 +3,12 @@
 
 use orbweave_failure::Failure;
 use orbweave_input::manifest::{ContainerSource, NO_SECRET_NAME, StoreSource, parse_yaml};
-use orbweave_model::uses::{ContainerUse, SharedName, StoreUse, Uses, is_plain_name};
+use orbweave_model::uses::{ContainerUse, SharedStoreName, StoreUse, Uses, is_plain_name};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-const SYNTAX_HINT: &str = "write `keyvalue=` and mesh, memory, redis://HOST or nats://HOST/BUCKET; \
+const PROVIDER_SYNTAX_HINT: &str = "write `keyvalue=` and mesh, memory, redis://HOST or nats://HOST/BUCKET; \
     or `blobstore=` and mesh or https://HOST/BUCKET";
 
 #[derive(Debug, PartialEq)]
@@ -18,9 +18,10 @@ pub enum Target {
 }
 
 impl Target {
-    /// Parses the argument. Errors do not repeat the provider, which may contain a password.
-    pub fn read(text: &str, secret: Option<String>, uses: &Uses) -> Result<Self, Failure> {
-        let unknown = || Failure::new("invalid provider for a store or container").fix(SYNTAX_HINT);
+    /// Parses the `KIND[.NAME]=PROVIDER` argument of `provider set`. Error messages omit the provider,
+    /// because it may contain a password.
+    pub fn parse_argument(text: &str, secret: Option<String>, uses: &Uses) -> Result<Self, Failure> {
+        let unknown = || Failure::new("invalid provider for a store or container").fix(PROVIDER_SYNTAX_HINT);
         let (selector, provider) = text.split_once('=').ok_or_else(unknown)?;
         let (kind, name) =
             selector.split_once('.').map_or((selector, None), |(kind, name)| (kind, Some(name)));
@@ -46,23 +47,23 @@ impl Target {
         };
         match kind {
             "keyvalue" => {
-                let mut store = parse::<StoreSource>(&source)?.as_agreed();
+                let mut store = parse_provider::<StoreSource>(&source)?.as_agreed();
                 store.secret = login(store.url.is_some() && !store.is_of_mesh(), store.secret)?;
                 let name = select_name(&uses.stores, kind, name)?;
-                ensure_not_shared(kind, &name, uses.stores[&name].shared())?;
+                ensure_not_shared(kind, &name, uses.stores[&name].shared_store_name())?;
                 Ok(Self::Store(name, store))
             }
             "blobstore" => {
-                let mut container = parse::<ContainerSource>(&source)?.as_agreed();
+                let mut container = parse_provider::<ContainerSource>(&source)?.as_agreed();
                 container.secret = login(container.s3.is_some(), container.secret)?;
                 let name = select_name(&uses.containers, kind, name)?;
-                ensure_not_shared(kind, &name, uses.containers[&name].shared())?;
+                ensure_not_shared(kind, &name, uses.containers[&name].shared_store_name())?;
                 if container.folder.is_some() && uses.replaced.containers.get(&name) != Some(&container) {
                     return Err(Failure::new(
-                        "cannot switch to a directory provider, because it determines the nodes on which \
-                         the workload runs",
+                        "cannot switch to a directory provider, because the directory determines the nodes \
+                         on which the workload runs",
                     )
-                    .fix("specify it in the manifest, and deploy that"));
+                    .fix("specify the directory in the manifest, and deploy the manifest"));
                 }
                 Ok(Self::Container(name, container))
             }
@@ -71,17 +72,17 @@ impl Target {
     }
 }
 
-/// Fails for a shared store. A swap coordinates the replicas of one workload, and the store's other users
-/// would continue to write.
-fn ensure_not_shared(kind: &str, name: &str, shared: Option<SharedName>) -> Result<(), Failure> {
+/// Fails if the store is shared between workloads. A provider swap coordinates the replicas of only one
+/// workload, so the other workloads would continue to write to the old provider.
+fn ensure_not_shared(kind: &str, name: &str, shared: Option<SharedStoreName>) -> Result<(), Failure> {
     let Some(shared) = shared else { return Ok(()) };
     Err(Failure::new(format!(
         "{kind}.{name} is {shared}, and the provider of a shared store cannot be swapped"
     ))
-    .fix("change the manifests that use it, and deploy them"))
+    .fix("change the manifests that use the shared store, and deploy them"))
 }
 
-fn parse<T: DeserializeOwned>(source: &str) -> Result<T, Failure> {
+fn parse_provider<T: DeserializeOwned>(source: &str) -> Result<T, Failure> {
     parse_yaml(source)
         .map_err(|error| Failure::new(error.message.replace("`secret` names", "--secret names")))
 }
@@ -96,7 +97,7 @@ fn select_name<T>(all: &BTreeMap<String, T>, kind: &str, name: Option<&str>) -> 
     }
     let names: Vec<_> = all.keys().map(|name| format!("`{kind}.{name}=`")).collect();
     Err(Failure::new(format!("the workload has no {kind}.{name}")).fix(match names.is_empty() {
-        true => format!("name one in `uses.{kind}` of its manifest"),
+        true => format!("declare a name under `uses.{kind}` in the workload's manifest"),
         false => format!("write {}", names.join(" or ")),
     }))
 }
@@ -109,14 +110,15 @@ mod tests {
     fn a_provider_is_parsed_with_the_manifest_rules() {
         let mut uses = Uses::default();
         uses.stores.insert("carts".into(), StoreUse::default());
-        let read = |text, secret: Option<&str>| Target::read(text, secret.map(str::to_owned), &uses);
+        let read =
+            |text, secret: Option<&str>| Target::parse_argument(text, secret.map(str::to_owned), &uses);
         for (text, secret, manifest) in [
             ("keyvalue=mesh", None, "mesh"),
             ("keyvalue.carts=mesh:8Mi", None, "{ mesh: 8Mi }"),
             ("keyvalue={ mesh: 8Mi, ttl: 1h }", None, "{ mesh: 8Mi, ttl: 1h }"),
             ("keyvalue=redis://c/2", Some("login"), "{ redis: \"redis://c/2\", secret: login }"),
         ] {
-            let store = parse::<StoreSource>(manifest).unwrap().as_agreed();
+            let store = parse_provider::<StoreSource>(manifest).unwrap().as_agreed();
             assert_eq!(read(text, secret).unwrap(), Target::Store("carts".into(), store));
         }
         for (text, secret, why) in [

@@ -11,19 +11,23 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Time without progress after which a migration counts as stalled. Longer than nodes wait for one another.
-const STALLED_AFTER: Duration = Duration::from_secs(45);
-/// Time that the other nodes get to report their pause once one node has reported the outcome.
+/// Time without progress after which a migration counts as stalled. It exceeds the timeout with which the
+/// nodes wait for one another.
+const MIGRATION_STALL_TIMEOUT: Duration = Duration::from_secs(45);
+/// Maximum time to wait, after one node has reported a migration's outcome, for the other nodes to report how
+/// long they paused the store.
 const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum time to wait for the results of a bucket test. Longer than a node's own timeout.
+/// Maximum time to wait for the nodes to report the results of a bucket test. It exceeds each node's own
+/// timeout for the test.
 const BUCKET_REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 const CHECK_ADDRESS_HINT: &str =
     "check the address (its port, and whether the server uses TLS) and the credentials (--secret NAME)";
 /// Interval between progress lines when standard error is not a terminal.
-const LINE_INTERVAL: Duration = Duration::from_secs(5);
+const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Fetches the migration state of each reachable node of this zone that runs the workload. Fails if there is
-/// none. With `needs_all`, which a copy requires, also fails if any is down.
+/// Fetches the migration state of each reachable node in this zone that runs the workload. Fails if there is
+/// no such node. If `needs_all` is set, as it must be for a copy, also fails if any of the workload's nodes
+/// is down.
 pub async fn fetch_node_states(
     client: &Client,
     name: &WorkloadName,
@@ -36,8 +40,8 @@ pub async fn fetch_node_states(
             "{node} is unreachable, and may still be running {name} and writing to the store"
         ))
         .fix(format!(
-            "wait until it is back; or make sure that it is switched off, and run `orbweave drain \
-                 {node}`"
+            "wait until {node} is reachable again; or make sure that it is switched off, and run `orbweave \
+             drain {node}`"
         )));
     }
     nodes.retain(|node| node.state != State::Down);
@@ -46,14 +50,15 @@ pub async fn fetch_node_states(
             "no node of this zone runs {name}, so none can check the provider"
         ))
         .fix(
-            "`orbweave ps` shows where it runs; `provider set --force` changes the provider without a check",
+            "`orbweave ps` shows where the workload runs; `provider set --force` changes the provider \
+             without a check",
         ));
     }
     Ok(nodes)
 }
 
 /// Waits until every node has checked the new provider.
-pub async fn wait_until_checked(
+pub async fn wait_until_provider_checked(
     client: &Client,
     name: &WorkloadName,
     needs_all: bool,
@@ -65,7 +70,7 @@ pub async fn wait_until_checked(
             return Err(Failure::new(why).fix(CHECK_ADDRESS_HINT));
         }
         let Some(late) = nodes.iter().find(|node| node.state < State::Checked) else { return Ok(()) };
-        if started.elapsed() > STALLED_AFTER {
+        if started.elapsed() > MIGRATION_STALL_TIMEOUT {
             return Err(Failure::new(format!("{} has not checked the provider", late.node))
                 .fix(format!("see `orbweave describe {name}`")));
         }
@@ -74,8 +79,8 @@ pub async fn wait_until_checked(
     }
 }
 
-/// Waits until every node has listed the new bucket. Nodes of earlier releases never report, so a missing
-/// report only causes a note.
+/// Waits until every node has tested the new bucket by listing its objects. If a node does not report in
+/// time, prints a note instead of failing, because nodes of earlier releases never report.
 pub async fn wait_until_bucket_tested(client: &Client, name: &WorkloadName) -> Result<(), Failure> {
     let (bar, started) = (output::spinner().with_finish(ProgressFinish::AndClear), Instant::now());
     loop {
@@ -93,7 +98,7 @@ pub async fn wait_until_bucket_tested(client: &Client, name: &WorkloadName) -> R
     }
 }
 
-/// Waits until the store has moved or the move has been cancelled.
+/// Waits until the migration of a store to a new provider has completed or been cancelled.
 pub async fn wait_for_outcome(client: &Client, name: &WorkloadName) -> Result<MigrationView, Failure> {
     let bar = output::spinner().with_finish(ProgressFinish::AndClear);
     let (mut last, mut changed, mut last_printed) = (Default::default(), Instant::now(), Instant::now());
@@ -109,7 +114,9 @@ pub async fn wait_for_outcome(client: &Client, name: &WorkloadName) -> Result<Mi
             return Ok(MigrationView { paused_ms, ..first });
         }
         let no_response = (first.state < State::Gathering).then(|| "no node is responding".to_owned());
-        if let Some(why) = first_error(&nodes).or(no_response).filter(|_| changed.elapsed() > STALLED_AFTER) {
+        if let Some(why) =
+            first_error(&nodes).or(no_response).filter(|_| changed.elapsed() > MIGRATION_STALL_TIMEOUT)
+        {
             return Err(Failure::new(format!("the outcome of the copy is unknown: {why}")).fix(format!(
                 "once the old provider responds, run `orbweave provider resume {name}`; if it is lost, use \
                  `provider set --force`"
@@ -119,7 +126,7 @@ pub async fn wait_for_outcome(client: &Client, name: &WorkloadName) -> Result<Mi
             true => format!("{} keys copied, {}", first.keys, words::bytes(first.bytes)),
             false => "preparing the nodes and emptying the new provider".to_owned(),
         });
-        if bar.is_hidden() && last_printed.elapsed() > LINE_INTERVAL {
+        if bar.is_hidden() && last_printed.elapsed() > PROGRESS_LINE_INTERVAL {
             last_printed = Instant::now();
             output::note(&bar.message());
         }

@@ -4,7 +4,7 @@ use super::bench::{Bench, OTHER};
 use crate::agent::OfferDecision;
 use crate::message::Offer;
 use crate::workload::WorkloadSpec;
-use crate::zones::Assignment;
+use crate::zones::SlotZoneAssignment;
 use orbweave_model::{Resources, SlotRange, limit};
 use orbweave_scheduler::rivals::Phase;
 use orbweave_scheduler::verdict::Verdict;
@@ -55,7 +55,7 @@ fn cut_off_node_refuses_workloads_that_need_a_majority() {
 
 #[test]
 fn offer_of_a_held_slot_is_accepted_once_its_claim_is_durable() {
-    assert_eq!(decide(|bench, offer| bench.claim(offer)), OfferDecision::Wait);
+    assert_eq!(decide(|bench, offer| bench.claim(offer)), OfferDecision::WaitForDurableClaim);
     assert_eq!(decide(|bench, _| bench.hold(0)), OfferDecision::Respond(Verdict::Fits));
 }
 
@@ -81,7 +81,7 @@ fn offer_based_on_a_stale_view_is_refused() {
     let stale = "holds more replicas of this workload than the placer expected";
     assert_eq!(refusal(|_, offer| offer.slot = 4), stale, "there are four slots");
     assert_eq!(refusal(|bench, _| bench.deploy(|spec| *spec = WorkloadSpec::deletion(2))), stale);
-    assert_eq!(refusal(|bench, _| bench.mock.assignment = Assignment::Elsewhere), stale);
+    assert_eq!(refusal(|bench, _| bench.mock.assignment = SlotZoneAssignment::PreparingInOtherZone), stale);
     assert_eq!(refusal(|bench, _| bench.hold(1)), stale, "the placer has seen no slot on this node");
     assert_eq!(refusal(|bench, _| bench.claim_elsewhere(0, 1, Phase::Preparing)), stale);
 }

@@ -1,8 +1,8 @@
 //! Test harness for the agent without its node. The test controls the rest of the node; fetches and instance
 //! starts complete immediately.
 
-use crate::agent::view::{LocalPlacement, Members, View, Zones};
-use crate::agent::{Agent, Changes, OfferDecision, SlotAction};
+use crate::agent::view::{AgentView, LocalPlacement, MemberQueries, ZoneQueries};
+use crate::agent::{Agent, AgentChanges, OfferDecision, SlotAction};
 use crate::catalogue::{self, Catalogue};
 use crate::claim::{Claim, ClaimRange};
 use crate::context::{AfterCommit, Context};
@@ -13,7 +13,7 @@ use crate::node_info::NodeInfo;
 use crate::quota::Quota;
 use crate::testing::{START_TIME, ShortIdNames, TestMesh, node_info};
 use crate::workload::WorkloadSpec;
-use crate::zones::Assignment;
+use crate::zones::SlotZoneAssignment;
 use orbweave_model::{InstanceId, Label, NodeId, Resources, WorkloadName};
 use orbweave_scheduler::quota::Bounds;
 use orbweave_scheduler::rivals::Phase;
@@ -38,7 +38,7 @@ pub struct MockNode {
     /// Whether the other node joined only recently.
     pub is_new: bool,
     pub is_cut_off: bool,
-    pub assignment: Assignment,
+    pub assignment: SlotZoneAssignment,
     /// The placement verdict for this node.
     pub verdict: Verdict,
     /// Whether the other node is loaded enough that this node may take over its slots.
@@ -47,8 +47,8 @@ pub struct MockNode {
     pub has_remote_capacity: bool,
 }
 
-impl Members for MockNode {
-    fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
+impl MemberQueries for MockNode {
+    fn alive_members(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
         Box::new([self.me, OTHER].into_iter())
     }
 
@@ -60,30 +60,31 @@ impl Members for MockNode {
         self.is_new
     }
 
-    fn claims_count(&self, _: NodeId) -> bool {
+    fn has_effective_claims(&self, _: NodeId) -> bool {
         true
     }
 
-    fn serves(&self, _: &WorkloadName, _: NodeId) -> bool {
+    fn is_serving(&self, _: &WorkloadName, _: NodeId) -> bool {
         true
     }
 
-    fn is_cut_off_from(&self, _: &WorkloadName) -> bool {
+    fn is_cut_off_too_long_for(&self, _: &WorkloadName) -> bool {
         self.is_cut_off
     }
 
-    fn name(&self, node: NodeId) -> String {
+    fn display_name(&self, node: NodeId) -> String {
         if node == OTHER { "other".to_owned() } else { node.short() }
     }
 }
 
-impl Zones for MockNode {
-    fn assignment(&self, _: &WorkloadName, _: u32) -> Assignment {
+impl ZoneQueries for MockNode {
+    fn assignment(&self, _: &WorkloadName, _: u32) -> SlotZoneAssignment {
         self.assignment
     }
 
     fn describe_remote_holder(&self, _: &WorkloadName, _: u32) -> Option<String> {
-        (self.assignment == Assignment::RunsElsewhere).then(|| "another zone keeps the slot".to_owned())
+        (self.assignment == SlotZoneAssignment::RunningInOtherZone)
+            .then(|| "another zone keeps the slot".to_owned())
     }
 
     fn remote_claims(&self, _: &WorkloadName) -> Vec<(NodeId, &Claim)> {
@@ -100,15 +101,15 @@ impl Zones for MockNode {
 }
 
 impl LocalPlacement for MockNode {
-    fn evaluate(&self, _: &WorkloadName, _: u32) -> Verdict {
+    fn evaluate_fit(&self, _: &WorkloadName, _: u32) -> Verdict {
         self.verdict.clone()
     }
 
-    fn used_by_jobs(&self) -> Resources {
+    fn resources_used_by_jobs(&self) -> Resources {
         Resources::default()
     }
 
-    fn may_relieve(&self, _: NodeId) -> bool {
+    fn may_take_load_from(&self, _: NodeId) -> bool {
         self.may_relieve
     }
 }
@@ -157,7 +158,7 @@ impl Bench {
             is_suspected: false,
             is_new: false,
             is_cut_off: false,
-            assignment: Assignment::Here,
+            assignment: SlotZoneAssignment::ThisZone,
             verdict: Verdict::Fits,
             may_relieve: false,
             all_running: false,
@@ -208,12 +209,13 @@ impl Bench {
         let by_admission = self.papers.sign_record(&self.papers.admission, kind, key, body);
         let mut store = Store::new(1);
         for bytes in [bytes, by_admission] {
-            store.merge(Record::open(&bytes, self.papers.mesh, &*self.ctx.check).unwrap());
+            store.merge(Record::open(&bytes, self.papers.mesh, &*self.ctx.signature_verifier).unwrap());
         }
         let (store, authority) = (&store, &self.papers.authority);
-        let view = catalogue::view::View { store, authority, is_multi_zone: false, names: &ShortIdNames };
-        self.catalogue.review_cordon(&mut self.ctx, &view, self.mock.me);
-        self.catalogue.review_quota(&mut self.ctx, &view, &self.papers.spec(1).namespace());
+        let view =
+            catalogue::view::CatalogueView { store, authority, is_multi_zone: false, names: &ShortIdNames };
+        self.catalogue.resolve_cordon(&mut self.ctx, &view, self.mock.me);
+        self.catalogue.resolve_quota(&mut self.ctx, &view, &self.papers.spec(1).namespace());
         self.run_until_idle();
     }
 
@@ -243,10 +245,10 @@ impl Bench {
         self.run_until_idle();
     }
 
-    pub fn view(&self) -> View<'_> {
-        View {
+    pub fn view(&self) -> AgentView<'_> {
+        AgentView {
             me: self.ctx.me,
-            info: &self.info,
+            local_info: &self.info,
             is_leaving: self.is_leaving,
             nodes: &self.nodes,
             catalogue: &self.catalogue,
@@ -259,7 +261,7 @@ impl Bench {
 
     /// Builds an offer from the other node, with the correct count of slots that this node holds.
     pub fn offer(&self, slot: u32) -> Offer {
-        let held = self.agent.held_count(&shop());
+        let held = self.agent.held_slot_count(&shop());
         Offer { id: 1, workload: shop(), generation: 1, slot, epoch_seen: 0, held, score: 0, count: None }
     }
 
@@ -270,7 +272,7 @@ impl Bench {
     /// Claims the offered slots, without making the claim durable.
     pub fn claim(&mut self, offer: &Offer) {
         let OfferDecision::Claim(slots) = self.evaluate_offer(offer) else { panic!("{offer:?} is refused") };
-        self.agent.claim(&self.ctx, &self.catalogue, OTHER, offer, slots);
+        self.agent.claim_slots(&self.ctx, &self.catalogue, OTHER, offer, slots);
     }
 
     /// Claims a slot, and runs it if possible.
@@ -283,8 +285,8 @@ impl Bench {
     /// executor.
     pub fn run_until_idle(&mut self) {
         loop {
-            let Changes { mut touched, fetches } = self.agent.take_changes();
-            touched.extend(self.catalogue.take_changes().touched);
+            let AgentChanges { workloads_to_evaluate: mut touched, fetches } = self.agent.take_changes();
+            touched.extend(self.catalogue.take_changes().workloads_to_evaluate);
             let claims = self.agent.take_due_claims(self.ctx.now.mono);
             let output = self.ctx.poll_output();
             if touched.is_empty() && fetches.is_empty() && claims.is_empty() && output.is_none() {
@@ -299,7 +301,7 @@ impl Bench {
             }
             touched.iter().for_each(|name| self.review(name));
             for (name, pending) in claims {
-                let claim = Arc::new(self.agent.claim_of(&name));
+                let claim = Arc::new(self.agent.build_claim(&name));
                 self.catalogue.on_claim(&mut self.ctx, name, self.mock.me, claim);
                 pending.after_commit.into_iter().for_each(|after| self.on_durable(after));
             }
@@ -308,29 +310,29 @@ impl Bench {
     }
 
     fn review(&mut self, name: &WorkloadName) {
-        let rollout = self.agent.read_rollout(&self.view(), name);
+        let rollout = self.agent.compute_rollout_state(&self.view(), name);
         self.agent.update_rollout(&mut self.ctx, &self.catalogue, name, rollout);
-        let review = self.agent.review(&self.view(), name);
+        let review = self.agent.start_slot_review(&self.view(), name);
         for slot in &review.slots {
             let key = (name.clone(), *slot);
-            let action = match self.agent.decide_action(&self.view(), &key, &review) {
+            let action = match self.agent.decide_slot_action(&self.view(), &key, &review) {
                 SlotAction::Run if !self.has_lease => SlotAction::Suspend(NO_LEASE),
                 action => action,
             };
-            self.agent.apply(&mut self.ctx, &self.catalogue, &key, action);
+            self.agent.apply_slot_action(&mut self.ctx, &self.catalogue, &key, action);
         }
         if let Some(release) = self.agent.release_to_prepare(&self.view(), name) {
-            self.agent.prepare(&mut self.ctx, name, release);
+            self.agent.prepare_as_standby(&mut self.ctx, name, release);
         }
     }
 
     fn on_durable(&mut self, after: AfterCommit) {
         match after {
-            AfterCommit::Claimed { workload, slots } => {
-                self.agent.on_claimed(&mut self.ctx, &workload, slots);
+            AfterCommit::StartClaimedSlots { workload, slots } => {
+                self.agent.on_claim_durable(&mut self.ctx, &workload, slots);
             }
             AfterCommit::AcceptOffer { workload, slot, .. }
-                if self.agent.holds(&(workload.clone(), slot)) =>
+                if self.agent.holds_slot(&(workload.clone(), slot)) =>
             {
                 self.accepted.push(slot);
             }
@@ -362,7 +364,7 @@ impl Bench {
 
     fn report(&mut self, instance: InstanceId, event: ExecutorEvent) {
         let Self { agent, ctx, catalogue, .. } = self;
-        agent.on_executor(ctx, catalogue, instance, event, self.has_contact);
+        agent.on_executor_event(ctx, catalogue, instance, event, self.has_contact);
     }
 
     /// Advances time in steps of 250 ms.
@@ -372,12 +374,12 @@ impl Bench {
             let step = Duration::from_millis(250);
             (now.mono, now.wall) = (now.mono + step, now.wall + step);
             let now = now.mono;
-            self.agent.advance_prefetches(now, &self.catalogue);
+            self.agent.retry_due_prefetches(now, &self.catalogue);
             for key in self.agent.due_slots(now).into_iter().flatten() {
-                self.agent.advance(&mut self.ctx, &self.catalogue, &key);
+                self.agent.handle_slot_deadlines(&mut self.ctx, &self.catalogue, &key);
                 self.run_until_idle();
             }
-            self.agent.schedule(now);
+            self.agent.update_next_deadline(now);
             self.run_until_idle();
         }
     }

@@ -12,12 +12,12 @@ fn claim_epoch_exceeds_earlier_epochs_and_an_offer_cannot_exhaust_it() {
         let mut bench = Bench::new();
         bench.claim_elsewhere(0, 5, Phase::Draining);
         bench.claim(&Offer { epoch_seen: offered, ..bench.offer(0) });
-        assert_eq!(bench.agent.claim_of(&shop()).ranges[0].epoch, claimed);
+        assert_eq!(bench.agent.build_claim(&shop()).ranges[0].epoch, claimed);
     }
     let mut bench = Bench::new();
     bench.claim_elsewhere(0, EPOCH_MAX, Phase::Draining);
     bench.claim(&bench.offer(0));
-    assert_eq!(bench.agent.claim_of(&shop()).ranges[0].epoch, EPOCH_MAX);
+    assert_eq!(bench.agent.build_claim(&shop()).ranges[0].epoch, EPOCH_MAX);
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn node_with_many_slots_batches_progress_updates() {
         claim.at(7).is_some_and(|range| range.phase == Phase::Running)
     };
     assert!(!is_running(&bench));
-    bench.agent.schedule(bench.ctx.now.mono);
+    bench.agent.update_next_deadline(bench.ctx.now.mono);
     assert_eq!(bench.agent.next_deadline(), bench.ctx.now.mono + Duration::from_millis(100));
     bench.advance_secs(1);
     assert!(is_running(&bench));

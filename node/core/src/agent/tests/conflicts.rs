@@ -3,7 +3,7 @@
 use super::bench::{Bench, NO_LEASE, shop};
 use crate::exclusive::Exclusive;
 use crate::workload::WorkloadSpec;
-use crate::zones::Assignment;
+use crate::zones::SlotZoneAssignment;
 use orbweave_model::NodeId;
 use orbweave_scheduler::policy::{OVER_NODES, Policy, Spread};
 use orbweave_scheduler::rivals::Phase;
@@ -42,7 +42,7 @@ fn the_winner_of_a_slot_keeps_it() {
 fn slot_that_runs_in_another_zone_is_drained() {
     let mut bench = Bench::new();
     bench.hold(0);
-    bench.mock.assignment = Assignment::RunsElsewhere;
+    bench.mock.assignment = SlotZoneAssignment::RunningInOtherZone;
     bench.deploy(|_| {});
     assert_eq!(bench.last_cause("is draining"), Some("another zone keeps the slot"));
 }
@@ -66,7 +66,7 @@ fn highest_slots_yield_when_a_spread_limit_is_exceeded() {
     (0..3).for_each(|slot| bench.hold(slot));
     let spread = vec![Spread { over: OVER_NODES.into(), at_most: Some(2), max_skew: None }];
     bench.deploy(|spec| spec.policy = Some(Policy { spread, ..Policy::default() }));
-    let yields = |slot| bench.agent.yields(&bench.view(), &shop(), slot, bench.mock.me);
+    let yields = |slot| bench.agent.should_yield(&bench.view(), &shop(), slot, bench.mock.me);
     assert_eq!([0, 1, 2].map(yields), [false, false, true]);
 }
 

@@ -15,10 +15,11 @@ fn a_slot_runs_once_its_claim_is_durable() {
     bench.run_until_idle();
     assert_eq!((bench.started, bench.slots()), (0, vec![(0, false)]));
     let [(_, PendingClaim { after_commit: after, .. })] = &claims[..] else { panic!("{claims:?}") };
-    let [AfterCommit::Claimed { slots, .. }, AfterCommit::AcceptOffer { slot: 0, .. }] = after[..] else {
+    let [AfterCommit::StartClaimedSlots { slots, .. }, AfterCommit::AcceptOffer { slot: 0, .. }] = after[..]
+    else {
         panic!("{after:?}")
     };
-    bench.agent.on_claimed(&mut bench.ctx, &shop(), slots);
+    bench.agent.on_claim_durable(&mut bench.ctx, &shop(), slots);
     bench.run_until_idle();
     assert_eq!((bench.running.len(), bench.slots()), (1, vec![(0, true)]));
 }
@@ -119,7 +120,7 @@ fn generation_that_does_not_affect_an_instance_does_not_restart_it() {
     bench.hold(0);
     bench.deploy(|spec| spec.replicas = 3);
     assert_eq!((bench.started, bench.running.len()), (1, 1));
-    assert_eq!(bench.agent.claim_of(&shop()).ranges[0].generation, Some(2));
+    assert_eq!(bench.agent.build_claim(&shop()).ranges[0].generation, Some(2));
     bench.deploy(|spec| spec.concurrency = 7);
     assert_eq!((bench.started, bench.running.iter().collect::<Vec<_>>()), (2, vec![&InstanceId(2)]));
 }
@@ -130,7 +131,7 @@ fn draining_instance_keeps_serving_for_the_drain_time() {
     bench.hold(3);
     bench.deploy(|spec| spec.replicas = 2);
     assert_eq!(bench.last_cause("is draining"), Some("the workload was scaled down"));
-    assert_eq!(bench.agent.claim_of(&shop()).ranges[0].phase, Phase::Draining);
+    assert_eq!(bench.agent.build_claim(&shop()).ranges[0].phase, Phase::Draining);
     bench.advance_secs(1);
     assert_eq!(bench.running.len(), 1);
     bench.advance_secs(1);
@@ -167,7 +168,7 @@ fn leaving_node_keeps_slots_that_must_not_be_replaced() {
         bench.hold(0);
         bench.is_leaving = true;
         let Bench { agent, ctx, catalogue, .. } = &mut bench;
-        agent.leave(ctx, catalogue, false);
+        agent.drain_all_slots(ctx, catalogue, false);
         bench.advance_secs(2);
         assert_eq!((bench.running.len(), bench.slots()), (0, stay), "{replace:?}");
     }
@@ -181,7 +182,7 @@ fn restarted_node_resumes_its_slots() {
     let before = bench.agent.instances_started();
     bench.agent = crate::agent::Agent::new(bench.ctx.now.mono, before);
     bench.running.clear();
-    bench.agent.resume(&bench.ctx, &bench.catalogue);
+    bench.agent.restore_slots(&bench.ctx, &bench.catalogue);
     bench.run_until_idle();
     assert_eq!(bench.slots(), [(0, true), (2, true)]);
     assert_eq!(bench.running.iter().collect::<Vec<_>>(), [&InstanceId(3), &InstanceId(4)]);

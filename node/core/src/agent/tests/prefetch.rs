@@ -10,7 +10,7 @@ fn a_standby_prepares_the_component_once_the_workload_runs() {
     assert_eq!(bench.fetched, 0);
     bench.mock.all_running = true;
     let release = bench.agent.release_to_prepare(&bench.view(), &shop()).unwrap();
-    bench.agent.prepare(&mut bench.ctx, &shop(), release);
+    bench.agent.prepare_as_standby(&mut bench.ctx, &shop(), release);
     bench.run_until_idle();
     assert_eq!(bench.fetched, 1);
     assert!(bench.agent.release_to_prepare(&bench.view(), &shop()).is_none());
@@ -20,7 +20,7 @@ fn a_standby_prepares_the_component_once_the_workload_runs() {
 fn prefetch_for_other_nodes_is_retried_until_it_succeeds() {
     let mut bench = Bench::new();
     bench.fetches_fail = true;
-    let prefetch = |bench: &mut Bench| bench.agent.prefetch(&bench.catalogue, &shop());
+    let prefetch = |bench: &mut Bench| bench.agent.prefetch_for_other_nodes(&bench.catalogue, &shop());
     assert_eq!(prefetch(&mut bench), [false]);
     bench.run_until_idle();
     assert_eq!((prefetch(&mut bench), bench.fetched), (vec![false], 1));
@@ -34,7 +34,7 @@ fn prefetch_for_other_nodes_is_retried_until_it_succeeds() {
     // As a standby, the node compiles the component without fetching it again.
     bench.mock.all_running = true;
     let release = bench.agent.release_to_prepare(&bench.view(), &shop()).unwrap();
-    bench.agent.prepare(&mut bench.ctx, &shop(), release);
+    bench.agent.prepare_as_standby(&mut bench.ctx, &shop(), release);
     let mut outputs = std::iter::from_fn(|| bench.ctx.poll_output());
     assert!(outputs.any(|output| matches!(output, Output::Prepare { .. })));
     bench.run_until_idle();

@@ -27,7 +27,7 @@ fn rolling_out(starts_fail: bool) -> Bench {
 
 /// Returns the generation that each slot runs.
 fn generations(bench: &Bench) -> Vec<Option<u64>> {
-    let claim = bench.agent.claim_of(&shop());
+    let claim = bench.agent.build_claim(&shop());
     (0..4).map(|slot| claim.at(slot).and_then(|range| range.generation)).collect()
 }
 
@@ -42,7 +42,7 @@ fn new_revision_is_rolled_out_one_slot_at_a_time() {
     assert_eq!(generations(&bench), [2, 2, 1, 1].map(Some));
     bench.advance_secs(6);
     assert_eq!(generations(&bench), [2, 2, 2, 2].map(Some));
-    assert!(bench.agent.progress(&bench.view(), &shop()).is_some_and(|progress| progress.is_over));
+    assert!(bench.agent.rollout_progress(&bench.view(), &shop()).is_some_and(|progress| progress.is_over));
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn revision_that_fails_to_start_is_rolled_back() {
     assert_eq!(bench.last_cause("is rolled back"), None);
     bench.advance_secs(1);
     assert_eq!(bench.last_cause("generation 2 of shop is rolled back"), Some("3 failures: it trapped"));
-    let progress = bench.agent.progress(&bench.view(), &shop()).unwrap();
+    let progress = bench.agent.rollout_progress(&bench.view(), &shop()).unwrap();
     assert_eq!((progress.failed, progress.updated), (Some(bench.mock.me), 0));
     let started = bench.started;
     bench.advance_secs(60);

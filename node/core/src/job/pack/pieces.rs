@@ -7,11 +7,12 @@ use orbweave_model::wire::WireError;
 use std::convert::Infallible;
 
 /// Maximum length, in bytes, of a task's failure reason.
-const FAILURE_BYTES_MAX: u64 = 1 << 20;
+const FAILURE_REASON_BYTES_MAX: u64 = 1 << 20;
 
-/// Returns the header that precedes the first task in a pack of `tasks` tasks.
+/// Returns the encoded header of an output pack that contains `tasks` tasks. The header precedes the first
+/// task.
 pub fn head(tasks: u64) -> Vec<u8> {
-    encoded(|e| e.map(1)?.u8(0)?.array(tasks).map(drop))
+    encode_cbor(|e| e.map(1)?.u8(0)?.array(tasks).map(drop))
 }
 
 /// The encoded bytes that surround one task's standard output and standard error in a pack.
@@ -30,7 +31,7 @@ impl Frame {
     /// `stderr` fields of `end` are ignored.
     pub fn new(end: &TaskOutput, stdout_bytes: u64, stderr_bytes: u64) -> Self {
         let fields = 3 + u64::from(end.status.is_some()) + u64::from(end.failure.is_some());
-        let before = encoded(|e| {
+        let before = encode_cbor(|e| {
             e.map(fields)?;
             if let Some(status) = end.status {
                 e.u8(0)?.i32(status)?;
@@ -40,8 +41,8 @@ impl Frame {
             }
             e.u8(2)?.bytes_len(stdout_bytes).map(drop)
         });
-        let between = encoded(|e| e.u8(3)?.bytes_len(stderr_bytes).map(drop));
-        Self { before, between, after: encoded(|e| e.u8(4)?.u32(end.runs).map(drop)) }
+        let between = encode_cbor(|e| e.u8(3)?.bytes_len(stderr_bytes).map(drop));
+        Self { before, between, after: encode_cbor(|e| e.u8(4)?.u32(end.runs).map(drop)) }
     }
 
     /// Returns the encoded size of the task, including its outputs.
@@ -51,7 +52,7 @@ impl Frame {
     }
 }
 
-fn encoded(
+fn encode_cbor(
     write: impl FnOnce(&mut Encoder<Vec<u8>>) -> Result<(), minicbor::encode::Error<Infallible>>,
 ) -> Vec<u8> {
     let mut encoder = Encoder::new(Vec::new());
@@ -81,32 +82,35 @@ pub enum Part<'a> {
 /// A streaming decoder for an output pack. The input may be split at any byte.
 #[derive(Debug, Default)]
 pub struct Reader {
-    expected: Expected,
+    expected_item: ExpectedItem,
     /// The bytes received so far of the current CBOR item's header.
-    head: Vec<u8>,
-    /// The field of the string being read, and its remaining length.
-    string: Option<(Field, u64)>,
+    partial_header: Vec<u8>,
+    /// The byte or text string that is being read: the task field to which it belongs, and the number of
+    /// bytes left.
+    current_string: Option<(TaskField, u64)>,
     keys_left: u64,
     tasks_left: u64,
     fields_left: u64,
     /// Bit set of the keys read so far for the current task.
     seen_fields: u8,
-    has_tasks: bool,
-    task: TaskOutput,
-    failure: Option<Vec<u8>>,
+    has_seen_task_list: bool,
+    current_task: TaskOutput,
+    failure_reason_bytes: Option<Vec<u8>>,
 }
 
 /// The kind of CBOR item that the reader expects next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-enum Expected {
+enum ExpectedItem {
     #[default]
     Pack,
     Key,
     Tasks,
     Task,
     Field,
-    Value(Field),
-    /// This many items of an unknown key from a newer version, located in a task or at the top level.
+    Value(TaskField),
+    /// The value of an unknown key, written by a newer version, which the reader skips. `items` is the number
+    /// of CBOR items left to skip, and `in_task` is whether the key is inside a task rather than at the top
+    /// level.
     Unknown {
         items: u64,
         in_task: bool,
@@ -115,15 +119,15 @@ enum Expected {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Field {
+enum TaskField {
     Status,
     Failure,
     Output(Stream),
-    Runs,
+    RunCount,
     Unknown,
 }
 
-impl Field {
+impl TaskField {
     /// Returns the field's bit in the set of keys that were read.
     fn bit(self) -> u8 {
         match self {
@@ -131,56 +135,60 @@ impl Field {
             Self::Failure => 1 << 1,
             Self::Output(Stream::Stdout) => 1 << 2,
             Self::Output(Stream::Stderr) => 1 << 3,
-            Self::Runs => 1 << 4,
+            Self::RunCount => 1 << 4,
             Self::Unknown => 0,
         }
     }
 }
 
-/// Major types of CBOR items.
-const UNSIGNED: u8 = 0;
-const NEGATIVE: u8 = 1;
-const BYTES: u8 = 2;
-const TEXT: u8 = 3;
-const ARRAY: u8 = 4;
-const MAP: u8 = 5;
-const TAG: u8 = 6;
-const SIMPLE: u8 = 7;
+/// The CBOR major type of unsigned integers. The constants that follow are the other major types.
+const MAJOR_UNSIGNED: u8 = 0;
+const MAJOR_NEGATIVE: u8 = 1;
+const MAJOR_BYTES: u8 = 2;
+const MAJOR_TEXT: u8 = 3;
+const MAJOR_ARRAY: u8 = 4;
+const MAJOR_MAP: u8 = 5;
+const MAJOR_TAG: u8 = 6;
+const MAJOR_SIMPLE: u8 = 7;
 /// The CBOR simple value for null.
-const NULL: u64 = 22;
-/// The fields that every task must have. Without this check, a pack that lacks one would appear to have
-/// shorter outputs.
+const CBOR_NULL: u64 = 22;
+/// Bit set of the fields that every task must have: standard output, standard error and run count. They are
+/// required because a missing output field would otherwise look like an empty output.
 const REQUIRED_FIELDS: u8 = 1 << 2 | 1 << 3 | 1 << 4;
 
-fn malformed(why: &str) -> WireError {
+fn malformed_pack_error(why: &str) -> WireError {
     WireError::Malformed { what: "the output of a batch", why: why.to_owned() }
 }
 
 impl Reader {
-    /// If an output comes next, marks it as read and returns its stream and length. The caller must then
-    /// continue feeding from the end of that output.
+    /// Skips the task's standard output or standard error if its bytes come next in the pack, and returns
+    /// which stream it is and its remaining length. The caller must then continue to call `feed` with the
+    /// bytes that follow that output.
     pub fn skip_output(&mut self) -> Option<(Stream, u64)> {
-        let (Field::Output(stream), left) = self.string? else { return None };
-        self.string = None;
+        let (TaskField::Output(stream), left) = self.current_string? else { return None };
+        self.current_string = None;
         Some((stream, left))
     }
 
-    /// Consumes bytes up to the next part or the start of an output, and returns the number of bytes
-    /// consumed. Call it repeatedly until it has consumed all bytes and returns no part.
+    /// Decodes `bytes` until a [`Part`] is complete or a task's output starts. Returns the number of bytes
+    /// consumed and the part, if any. Call this repeatedly until all bytes are consumed and no part is
+    /// returned.
     pub fn feed<'a>(&mut self, bytes: &'a [u8]) -> Result<(usize, Option<Part<'a>>), WireError> {
         let mut read = 0;
         loop {
-            if let Some((field, left)) = self.string {
+            if let Some((field, left)) = self.current_string {
                 let length = usize::try_from(left).unwrap_or(usize::MAX).min(bytes.len() - read);
                 let chunk = &bytes[read..read + length];
                 read += length;
                 let left = left - length as u64;
-                self.string = (left > 0).then_some((field, left));
+                self.current_string = (left > 0).then_some((field, left));
                 match field {
-                    Field::Output(stream) if length > 0 => {
+                    TaskField::Output(stream) if length > 0 => {
                         return Ok((read, Some(Part::Output(stream, chunk))));
                     }
-                    Field::Failure => self.failure.get_or_insert_default().extend_from_slice(chunk),
+                    TaskField::Failure => {
+                        self.failure_reason_bytes.get_or_insert_default().extend_from_slice(chunk)
+                    }
                     _ => {}
                 }
                 if left > 0 {
@@ -189,21 +197,21 @@ impl Reader {
                 continue;
             }
             // Report the end of a task only after all its fields were read.
-            if self.expected == Expected::Field && self.fields_left == 0 {
+            if self.expected_item == ExpectedItem::Field && self.fields_left == 0 {
                 return Ok((read, Some(Part::End(self.end_task()?))));
             }
             if read == bytes.len() {
                 return Ok((read, None));
             }
-            if self.expected == Expected::End {
-                return Err(malformed("it has trailing bytes"));
+            if self.expected_item == ExpectedItem::End {
+                return Err(malformed_pack_error("it has trailing bytes"));
             }
-            self.head.push(bytes[read]);
+            self.partial_header.push(bytes[read]);
             read += 1;
-            if let Some((major, value)) = parse_header(&self.head)? {
-                self.head.clear();
+            if let Some((major, value)) = parse_header(&self.partial_header)? {
+                self.partial_header.clear();
                 self.handle_item(major, value)?;
-                if matches!(self.string, Some((Field::Output(_), _))) {
+                if matches!(self.current_string, Some((TaskField::Output(_), _))) {
                     return Ok((read, None));
                 }
             }
@@ -212,100 +220,108 @@ impl Reader {
 
     /// Checks that the pack is complete. Must be called after all bytes were fed, to detect truncation.
     pub fn finish(&self) -> Result<(), WireError> {
-        let is_complete = self.expected == Expected::End && self.string.is_none() && self.has_tasks;
-        if is_complete { Ok(()) } else { Err(malformed("it is truncated")) }
+        let is_complete = self.expected_item == ExpectedItem::End
+            && self.current_string.is_none()
+            && self.has_seen_task_list;
+        if is_complete { Ok(()) } else { Err(malformed_pack_error("it is truncated")) }
     }
 
     fn end_task(&mut self) -> Result<TaskOutput, WireError> {
         if std::mem::take(&mut self.seen_fields) & REQUIRED_FIELDS != REQUIRED_FIELDS {
-            return Err(malformed("a task lacks a required field"));
+            return Err(malformed_pack_error("a task lacks a required field"));
         }
-        let mut task = std::mem::take(&mut self.task);
-        if let Some(failure) = self.failure.take() {
-            let failure =
-                String::from_utf8(failure).map_err(|_| malformed("a failure reason is not valid UTF-8"))?;
+        let mut task = std::mem::take(&mut self.current_task);
+        if let Some(failure) = self.failure_reason_bytes.take() {
+            let failure = String::from_utf8(failure)
+                .map_err(|_| malformed_pack_error("a failure reason is not valid UTF-8"))?;
             task.failure = Some(failure);
         }
         self.tasks_left -= 1;
-        self.expected = if self.tasks_left > 0 { Expected::Task } else { self.after_key() };
+        self.expected_item =
+            if self.tasks_left > 0 { ExpectedItem::Task } else { self.finish_top_level_entry() };
         Ok(task)
     }
 
-    fn after_key(&mut self) -> Expected {
+    fn finish_top_level_entry(&mut self) -> ExpectedItem {
         self.keys_left = self.keys_left.saturating_sub(1);
-        if self.keys_left == 0 { Expected::End } else { Expected::Key }
+        if self.keys_left == 0 { ExpectedItem::End } else { ExpectedItem::Key }
     }
 
-    fn after_field(&mut self) -> Expected {
+    fn finish_task_field(&mut self) -> ExpectedItem {
         self.fields_left = self.fields_left.saturating_sub(1);
-        Expected::Field
+        ExpectedItem::Field
     }
 
     fn handle_item(&mut self, major: u8, value: u64) -> Result<(), WireError> {
-        self.expected = match (self.expected, major) {
-            (Expected::Pack, MAP) => {
+        self.expected_item = match (self.expected_item, major) {
+            (ExpectedItem::Pack, MAJOR_MAP) => {
                 self.keys_left = value;
-                if value == 0 { Expected::End } else { Expected::Key }
+                if value == 0 { ExpectedItem::End } else { ExpectedItem::Key }
             }
-            (Expected::Key, UNSIGNED) if value == 0 && !self.has_tasks => {
-                self.has_tasks = true;
-                Expected::Tasks
+            (ExpectedItem::Key, MAJOR_UNSIGNED) if value == 0 && !self.has_seen_task_list => {
+                self.has_seen_task_list = true;
+                ExpectedItem::Tasks
             }
-            (Expected::Key, UNSIGNED) if value == 0 => return Err(malformed("it has two task lists")),
-            (Expected::Key, UNSIGNED) => Expected::Unknown { items: 1, in_task: false },
-            (Expected::Tasks, ARRAY) => {
+            (ExpectedItem::Key, MAJOR_UNSIGNED) if value == 0 => {
+                return Err(malformed_pack_error("it has two task lists"));
+            }
+            (ExpectedItem::Key, MAJOR_UNSIGNED) => ExpectedItem::Unknown { items: 1, in_task: false },
+            (ExpectedItem::Tasks, MAJOR_ARRAY) => {
                 self.tasks_left = value;
-                if value == 0 { self.after_key() } else { Expected::Task }
+                if value == 0 { self.finish_top_level_entry() } else { ExpectedItem::Task }
             }
-            (Expected::Task, MAP) => {
+            (ExpectedItem::Task, MAJOR_MAP) => {
                 self.fields_left = value;
-                Expected::Field
+                ExpectedItem::Field
             }
-            (Expected::Field, UNSIGNED) if value < 5 && self.seen_fields >> value & 1 == 1 => {
-                return Err(malformed("a task has a duplicate field"));
+            (ExpectedItem::Field, MAJOR_UNSIGNED) if value < 5 && self.seen_fields >> value & 1 == 1 => {
+                return Err(malformed_pack_error("a task has a duplicate field"));
             }
-            (Expected::Field, UNSIGNED) => match value {
-                0 => Expected::Value(Field::Status),
-                1 => Expected::Value(Field::Failure),
-                2 => Expected::Value(Field::Output(Stream::Stdout)),
-                3 => Expected::Value(Field::Output(Stream::Stderr)),
-                4 => Expected::Value(Field::Runs),
-                _ => Expected::Unknown { items: 1, in_task: true },
+            (ExpectedItem::Field, MAJOR_UNSIGNED) => match value {
+                0 => ExpectedItem::Value(TaskField::Status),
+                1 => ExpectedItem::Value(TaskField::Failure),
+                2 => ExpectedItem::Value(TaskField::Output(Stream::Stdout)),
+                3 => ExpectedItem::Value(TaskField::Output(Stream::Stderr)),
+                4 => ExpectedItem::Value(TaskField::RunCount),
+                _ => ExpectedItem::Unknown { items: 1, in_task: true },
             },
-            (Expected::Value(field), _) => {
+            (ExpectedItem::Value(field), _) => {
                 self.seen_fields |= field.bit();
                 self.handle_field_value(field, major, value)?;
-                self.after_field()
+                self.finish_task_field()
             }
-            (Expected::Unknown { items, in_task }, _) => self.skip_unknown(items, in_task, major, value)?,
-            _ => return Err(malformed("it does not have the structure of a pack")),
+            (ExpectedItem::Unknown { items, in_task }, _) => {
+                self.skip_unknown(items, in_task, major, value)?
+            }
+            _ => return Err(malformed_pack_error("it does not have the structure of a pack")),
         };
         Ok(())
     }
 
-    fn handle_field_value(&mut self, field: Field, major: u8, value: u64) -> Result<(), WireError> {
-        let status =
-            |value: u64| i32::try_from(value).map_err(|_| malformed("an exit status is out of range"));
+    fn handle_field_value(&mut self, field: TaskField, major: u8, value: u64) -> Result<(), WireError> {
+        let status = |value: u64| {
+            i32::try_from(value).map_err(|_| malformed_pack_error("an exit status is out of range"))
+        };
         match (field, major) {
-            (Field::Status, UNSIGNED) => self.task.status = Some(status(value)?),
-            (Field::Status, NEGATIVE) => self.task.status = Some(-1 - status(value)?),
-            (Field::Status | Field::Failure, SIMPLE) if value == NULL => {}
-            (Field::Runs, UNSIGNED) => {
-                self.task.runs =
-                    u32::try_from(value).map_err(|_| malformed("a run count is out of range"))?;
+            (TaskField::Status, MAJOR_UNSIGNED) => self.current_task.status = Some(status(value)?),
+            (TaskField::Status, MAJOR_NEGATIVE) => self.current_task.status = Some(-1 - status(value)?),
+            (TaskField::Status | TaskField::Failure, MAJOR_SIMPLE) if value == CBOR_NULL => {}
+            (TaskField::RunCount, MAJOR_UNSIGNED) => {
+                self.current_task.runs =
+                    u32::try_from(value).map_err(|_| malformed_pack_error("a run count is out of range"))?;
             }
-            (Field::Output(_), BYTES) => self.start_string(field, value),
-            (Field::Failure, TEXT) if value <= FAILURE_BYTES_MAX => {
-                self.failure = Some(Vec::new());
+            (TaskField::Output(_), MAJOR_BYTES) => self.start_string(field, value),
+            (TaskField::Failure, MAJOR_TEXT) if value <= FAILURE_REASON_BYTES_MAX => {
+                self.failure_reason_bytes = Some(Vec::new());
                 self.start_string(field, value);
             }
-            _ => return Err(malformed("a task field has an invalid type or size")),
+            _ => return Err(malformed_pack_error("a task field has an invalid type or size")),
         }
         Ok(())
     }
 
-    fn start_string(&mut self, field: Field, length: u64) {
-        self.string = (length > 0).then_some((field, length));
+    fn start_string(&mut self, field: TaskField, length: u64) {
+        self.current_string = (length > 0).then_some((field, length));
     }
 
     /// Skips an item that is unknown to this version. Its nested items are added to the number of items to
@@ -316,22 +332,23 @@ impl Reader {
         in_task: bool,
         major: u8,
         value: u64,
-    ) -> Result<Expected, WireError> {
+    ) -> Result<ExpectedItem, WireError> {
         let within = match major {
-            BYTES | TEXT => {
-                self.start_string(Field::Unknown, value);
+            MAJOR_BYTES | MAJOR_TEXT => {
+                self.start_string(TaskField::Unknown, value);
                 0
             }
-            ARRAY => value,
-            MAP => value.saturating_mul(2),
-            TAG => 1,
+            MAJOR_ARRAY => value,
+            MAJOR_MAP => value.saturating_mul(2),
+            MAJOR_TAG => 1,
             _ => 0,
         };
-        let items = (items - 1).checked_add(within).ok_or_else(|| malformed("it has too many items"))?;
+        let items =
+            (items - 1).checked_add(within).ok_or_else(|| malformed_pack_error("it has too many items"))?;
         Ok(match (items, in_task) {
-            (0, true) => self.after_field(),
-            (0, false) => self.after_key(),
-            _ => Expected::Unknown { items, in_task },
+            (0, true) => self.finish_task_field(),
+            (0, false) => self.finish_top_level_entry(),
+            _ => ExpectedItem::Unknown { items, in_task },
         })
     }
 }
@@ -344,11 +361,11 @@ fn parse_header(head: &[u8]) -> Result<Option<(u8, u64)>, WireError> {
     let length = match info {
         0..24 => return Ok(Some((major, info.into()))),
         24..28 => 1 << (info - 24),
-        _ => return Err(malformed("an item has no definite length")),
+        _ => return Err(malformed_pack_error("an item has no definite length")),
     };
     let value = rest.iter().fold(0, |value, byte| value << 8 | u64::from(*byte));
     // A float or a two-byte simple value: map both to a type that no field accepts.
-    let major = if major == SIMPLE { SIMPLE + 1 } else { major };
+    let major = if major == MAJOR_SIMPLE { MAJOR_SIMPLE + 1 } else { major };
     Ok((rest.len() == length).then_some((major, value)))
 }
 

@@ -5,31 +5,31 @@ use super::{JobCoordinator, TOMBSTONES_MAX};
 use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::io::Output;
-use crate::job::message::{JobMessage, StewardMessage, name_taken};
+use crate::job::message::{JobMessage, StewardMessage, name_taken_message};
 use crate::job::ticket::{JobSpec, Pack};
 use crate::job::{JOBS_MAX, Kept};
 use crate::jobs::Jobs;
 use crate::jobs::tickets::TicketError;
-use crate::jobs::view::View;
+use crate::jobs::view::JobsView;
 use orbweave_model::{Hash, NodeId, WorkloadName};
 use orbweave_state::record::Record;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Why this node refuses to coordinate a job.
+/// The reason why this node refuses to coordinate a job.
 #[derive(Debug, thiserror::Error)]
-enum TakeError {
-    #[error("{}", name_taken(.name))]
+enum JobAdmissionError {
+    #[error("{}", name_taken_message(.name))]
     NameTaken { name: WorkloadName },
     #[error(
         "a job named {name} has already finished, and is not run again; its output was deleted to free \
          capacity for other jobs"
     )]
-    Forgotten { name: WorkloadName },
+    FinishedAndEvicted { name: WorkloadName },
     #[error("node {} already coordinates {JOBS_MAX} unfinished jobs", .node.short())]
     TooManyRunning { node: NodeId },
     #[error("node {} has reached its limit of stored job names", .node.short())]
-    TooManyForgotten { node: NodeId },
+    TooManyTombstones { node: NodeId },
     #[error(transparent)]
     Ticket(#[from] TicketError),
 }
@@ -39,7 +39,7 @@ impl Jobs {
     pub(in crate::jobs) fn on_admit_request(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
         bytes: &[u8],
     ) {
@@ -47,7 +47,7 @@ impl Jobs {
             Ok(examined) => examined,
             Err(why) => {
                 let event = Event::new(EventKind::JobRefused, "a job was refused").about(from);
-                return ctx.notify(event.because(why.to_string()));
+                return ctx.emit_event(event.because(why.to_string()));
             }
         };
         let digest = ticket.digest();
@@ -59,21 +59,22 @@ impl Jobs {
         ctx.send(from, JobMessage::Taken(name, digest, refusal));
     }
 
-    /// Starts to admit a job. Returns `true` if it is already durable on this node with all its blobs.
+    /// Begins admitting a job to this coordinator. Returns `true` if the job and all its blobs are already
+    /// durable on this node.
     fn admit_job(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
         name: &WorkloadName,
         ticket: Record,
         spec: Arc<JobSpec>,
-    ) -> Result<bool, TakeError> {
-        if let Some(known) = self.coordinated.get_mut(name) {
+    ) -> Result<bool, JobAdmissionError> {
+        if let Some(known) = self.coordinated_jobs.get_mut(name) {
             if known.identity != spec.identity(&ticket.id().author) {
                 known.has_name_conflict = true;
-                if known.missing.is_empty() || !known.has_failed_fetch {
-                    return Err(TakeError::NameTaken { name: name.clone() });
+                if known.missing_blobs.is_empty() || !known.has_failed_fetch {
+                    return Err(JobAdmissionError::NameTaken { name: name.clone() });
                 }
                 // The stored job has made no promises and cannot fetch its blobs, so the new job replaces it.
                 view.check_admission(ctx, &ticket, &spec)?;
@@ -82,9 +83,9 @@ impl Jobs {
             }
             known.awaiting_ack.insert(from);
             if spec.cancelled && !known.spec.cancelled {
-                (known.ticket, known.spec, known.is_newest_durable) = (ticket, spec, false);
+                (known.ticket, known.spec, known.is_newest_ticket_durable) = (ticket, spec, false);
                 // If blobs are still missing, the ticket is written once they have arrived.
-                if known.missing.is_empty() {
+                if known.missing_blobs.is_empty() {
                     self.persist_ticket(ctx, name);
                 }
                 return Ok(false);
@@ -93,49 +94,53 @@ impl Jobs {
                 return Ok(false);
             }
             if known.is_durable {
-                let (promised, is_newest) = (known.promised, known.is_newest_durable);
+                let (promised, is_newest) = (known.promised_ballot, known.is_newest_ticket_durable);
                 if promised > 0 && known.ballot_owner(0) == from {
                     // The sender may intend to lead under the first ballot, which is already superseded.
                     self.send_to_coordinator(ctx, from, name, StewardMessage::Outdated(promised));
                 }
                 return Ok(is_newest);
             }
-            self.fetch_for_job(ctx, from, name);
+            self.fetch_missing_blobs(ctx, from, name);
             return Ok(false);
         }
         if self.tombstones.contains_key(name) {
-            return Err(TakeError::Forgotten { name: name.clone() });
+            return Err(JobAdmissionError::FinishedAndEvicted { name: name.clone() });
         }
         let release = view.check_admission(ctx, &ticket, &spec)?;
         self.ensure_job_capacity(ctx, view)?;
         let component = release.statement().blake3;
-        let recovery = self.recovery_for_received(view, &ticket);
+        let recovery = self.recovery_for_received_job(view, &ticket);
         let mut coordinator = JobCoordinator::new(ticket, spec, Some(release), ctx.now.mono);
         // A job that this node coordinated before it lost its store has already had a leader.
-        (coordinator.is_new, coordinator.recovery) = (recovery.is_none(), recovery);
-        coordinator.missing =
+        (coordinator.may_use_first_ballot, coordinator.recovery) = (recovery.is_none(), recovery);
+        coordinator.missing_blobs =
             coordinator.spec.inputs.iter().map(|pack| pack.hash).chain([component]).collect();
         coordinator.awaiting_ack.insert(from);
-        self.coordinated.insert(name.clone(), coordinator);
-        self.fetch_for_job(ctx, from, name);
+        self.coordinated_jobs.insert(name.clone(), coordinator);
+        self.fetch_missing_blobs(ctx, from, name);
         Ok(false)
     }
 
-    /// Evicts the oldest finished job if the job limit is reached. Its name stays reserved; otherwise a
-    /// coordinator that missed its end would have it run again.
-    fn ensure_job_capacity(&mut self, ctx: &mut Context, view: &View<'_>) -> Result<(), TakeError> {
-        if self.coordinated.len() < JOBS_MAX {
+    /// Evicts the oldest finished job if the job limit is reached. The evicted job's name stays reserved,
+    /// because otherwise a coordinator that missed the job's completion could make it run again.
+    fn ensure_job_capacity(
+        &mut self,
+        ctx: &mut Context,
+        view: &JobsView<'_>,
+    ) -> Result<(), JobAdmissionError> {
+        if self.coordinated_jobs.len() < JOBS_MAX {
             return Ok(());
         }
-        let finished = self.coordinated.iter().filter(|(_, coordinator)| coordinator.is_finished);
+        let finished = self.coordinated_jobs.iter().filter(|(_, coordinator)| coordinator.is_finished);
         let first =
             finished.min_by_key(|(_, coordinator)| coordinator.ticket.hlc()).map(|(name, _)| name.clone());
-        let first = first.ok_or(TakeError::TooManyRunning { node: ctx.me })?;
+        let first = first.ok_or(JobAdmissionError::TooManyRunning { node: ctx.me })?;
         if self.tombstones.len() >= TOMBSTONES_MAX {
-            return Err(TakeError::TooManyForgotten { node: ctx.me });
+            return Err(JobAdmissionError::TooManyTombstones { node: ctx.me });
         }
-        if let Some(until) = self.coordinated.get(&first).map(|coordinator| coordinator.expires_at) {
-            self.persist(ctx, Kept::key(&first, "gone"), Kept::Gone(first.clone(), until));
+        if let Some(until) = self.coordinated_jobs.get(&first).map(|coordinator| coordinator.expires_at) {
+            self.persist_entry(ctx, Kept::key(&first, "gone"), Kept::Gone(first.clone(), until));
             self.tombstones.insert(first.clone(), until);
         }
         self.remove_job(ctx, view, &first);
@@ -143,8 +148,8 @@ impl Jobs {
     }
 
     /// Fetches the job's missing component and inputs from the sender or the other coordinators.
-    fn fetch_for_job(&mut self, ctx: &mut Context, from: NodeId, name: &WorkloadName) {
-        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+    fn fetch_missing_blobs(&mut self, ctx: &mut Context, from: NodeId, name: &WorkloadName) {
+        let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
         coordinator.has_failed_fetch = false;
         let Some(release) = &coordinator.release else { return };
         let mut providers = vec![from];
@@ -152,7 +157,7 @@ impl Jobs {
         let component = Pack { hash: release.statement().blake3, size: release.statement().size };
         let packs: BTreeMap<Hash, u64> =
             coordinator.spec.inputs.iter().chain([&component]).map(|pack| (pack.hash, pack.size)).collect();
-        let missing = packs.into_iter().filter(|(hash, _)| coordinator.missing.contains(hash));
+        let missing = packs.into_iter().filter(|(hash, _)| coordinator.missing_blobs.contains(hash));
         for (hash, size) in missing.collect::<Vec<_>>() {
             ctx.emit(Output::Fetch { hash, size, providers: providers.clone() });
         }

@@ -6,32 +6,32 @@ use crate::io::Write;
 use crate::job::message::{JobMessage, StewardMessage};
 use crate::jobs::Jobs;
 use crate::jobs::leader::Leadership;
-use crate::jobs::view::View;
+use crate::jobs::view::JobsView;
 use orbweave_model::{NodeId, WorkloadName};
 use std::time::Duration;
 
 /// Time without a message from the leader after which the next coordinator in order takes over. Each further
 /// coordinator waits this much longer.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The leader timeout when the first coordinator may have a different job of the same name, and so may never
-/// lead this one.
+/// The shorter leader timeout that applies during a job name conflict. The first coordinator may then hold a
+/// different job with the same name, and so may never lead this job.
 const NAME_CONFLICT_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl JobCoordinator {
     /// Returns whether the first coordinator may have a different job of the same name, and this job has
     /// never had a leader.
     fn may_lack_leader(&self) -> bool {
-        self.has_name_conflict && self.promised == 0 && !self.is_accepted
+        self.has_name_conflict && self.promised_ballot == 0 && !self.is_accepted
     }
 
     /// Returns the number of coordinators that take over before this node when the leader is silent.
     fn takeover_rank(&self, me: NodeId) -> u32 {
-        (self.next_ballot(me) - self.promised).saturating_sub(1) as u32
+        (self.next_ballot(me) - self.promised_ballot).saturating_sub(1) as u32
     }
 }
 
 impl Jobs {
-    /// Handles a candidate's request for a promise.
+    /// Handles a Paxos prepare message, in which a candidate for leadership requests a promise.
     pub(in crate::jobs) fn on_prepare(
         &mut self,
         ctx: &mut Context,
@@ -39,18 +39,19 @@ impl Jobs {
         name: WorkloadName,
         ballot: u64,
     ) {
-        let Some(coordinator) = self.coordinated.get_mut(&name).filter(|coordinator| coordinator.can_vote())
+        let Some(coordinator) =
+            self.coordinated_jobs.get_mut(&name).filter(|coordinator| coordinator.can_vote())
         else {
             return;
         };
         if coordinator.ballot_owner(ballot) != from || coordinator.is_implausible_ballot(ballot) {
             return;
         }
-        if ballot <= coordinator.promised {
-            let promised = coordinator.promised;
+        if ballot <= coordinator.promised_ballot {
+            let promised = coordinator.promised_ballot;
             return self.send_to_coordinator(ctx, from, &name, StewardMessage::Outdated(promised));
         }
-        coordinator.promised = ballot;
+        coordinator.promised_ballot = ballot;
         coordinator.leader_last_seen = ctx.now.mono;
         // Conclusions under lower ballots must be recorded again.
         let was_finished = std::mem::take(&mut coordinator.is_finished);
@@ -58,10 +59,10 @@ impl Jobs {
             coordinator.leadership = None;
         }
         // Registers that are not yet durable become durable no later than this promise.
-        let promised = StewardMessage::Promised(ballot, coordinator.all_registers());
-        self.persist(ctx, Kept::key(&name, "promised"), Kept::Promised(name.clone(), ballot));
+        let promised = StewardMessage::Promised(ballot, coordinator.all_batch_reports());
+        self.persist_entry(ctx, Kept::key(&name, "promised"), Kept::Promised(name.clone(), ballot));
         if was_finished {
-            ctx.write(Write::DropEntry { key: Kept::key(&name, "over") });
+            ctx.queue_write(Write::DropEntry { key: Kept::key(&name, "over") });
         }
         self.send_to_coordinator_after_commit(ctx, from, &name, promised);
     }
@@ -75,16 +76,17 @@ impl Jobs {
         ballot: u64,
         is_finished: bool,
     ) {
-        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
-        if coordinator.ballot_owner(ballot) != from || ballot < coordinator.promised {
+        let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
+        if coordinator.ballot_owner(ballot) != from || ballot < coordinator.promised_ballot {
             return;
         }
         (coordinator.leader_last_seen, coordinator.is_accepted) = (ctx.now.mono, true);
         coordinator.replication.held_by.insert(from);
         // A coordinator that lacks a conclusion does not mark the job as finished, so that it takes over if
         // the leader disappears.
-        let has =
-            |batch| coordinator.registers.get(&batch).is_some_and(|r| r.is_durable && r.ballot == ballot);
+        let has = |batch| {
+            coordinator.registers_by_batch.get(&batch).is_some_and(|r| r.is_durable && r.ballot == ballot)
+        };
         let has_all = is_finished && !coordinator.is_finished && (0..coordinator.spec.lots()).all(has);
         if coordinator.spec.cancelled && !is_finished {
             // The leader may not have received the cancellation.
@@ -97,13 +99,13 @@ impl Jobs {
     }
 
     /// Takes over jobs whose leader is silent, and removes expired jobs.
-    pub(in crate::jobs) fn tick_coordinators(&mut self, ctx: &mut Context, view: &View<'_>) {
-        let (now, wall, me) = (ctx.now.mono, ctx.wall(), ctx.me);
-        let grace = self.grace.unwrap_or(CLOCK_CORRECTION_TIME);
+    pub(in crate::jobs) fn tick_coordinators(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
+        let (now, wall, me) = (ctx.now.mono, ctx.wall_time(), ctx.me);
+        let grace = self.expiry_grace_period.unwrap_or(CLOCK_CORRECTION_TIME);
         let is_old = |coordinator: &JobCoordinator| {
             coordinator.expires_at <= wall && now >= coordinator.known_since + grace
         };
-        let old = self.coordinated.iter().filter(|(_, coordinator)| is_old(coordinator));
+        let old = self.coordinated_jobs.iter().filter(|(_, coordinator)| is_old(coordinator));
         for name in old.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.remove_job(ctx, view, &name);
         }
@@ -112,7 +114,7 @@ impl Jobs {
         self.query_name_conflicts(ctx);
         self.offer_finished_job(ctx, view);
         let mut silent = Vec::new();
-        for (name, coordinator) in &self.coordinated {
+        for (name, coordinator) in &self.coordinated_jobs {
             let is_idle =
                 coordinator.is_finished || !coordinator.can_vote() || coordinator.leadership.is_some();
             let first =
@@ -129,7 +131,7 @@ impl Jobs {
 
     pub(super) fn start_election(&mut self, ctx: &mut Context, name: &WorkloadName) {
         let (me, now) = (ctx.me, ctx.now.mono);
-        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+        let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
         let ballot = coordinator.next_ballot(me);
         coordinator.leader_last_seen = now;
         coordinator.leadership = Some(Leadership::candidate(ballot, now));

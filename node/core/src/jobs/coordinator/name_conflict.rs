@@ -10,7 +10,7 @@ use crate::job::message::JobMessage;
 use crate::job::outcome::JobReport;
 use crate::job::ticket::JobSpec;
 use crate::jobs::Jobs;
-use crate::jobs::view::View;
+use crate::jobs::view::JobsView;
 use orbweave_model::{Hash, NodeId, WorkloadName};
 use orbweave_state::record::Record;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,19 +21,21 @@ fn have_same_coordinators(one: &JobSpec, other: &JobSpec) -> bool {
 }
 
 impl JobCoordinator {
-    /// Returns whether another job may still win the name, as far as this coordinator can determine.
-    fn is_undecided(&self) -> bool {
+    /// Returns whether this job has a name conflict that another job may still win, as far as this
+    /// coordinator can determine.
+    fn has_unresolved_name_conflict(&self) -> bool {
         self.has_name_conflict && self.is_durable && !self.is_accepted
     }
 }
 
 impl Jobs {
-    /// Handles a leader's notice that a majority has a job. A different local job with the same name and
-    /// coordinators cannot have been accepted, and is replaced.
+    /// Handles a leader's notice that a majority of the coordinators have stored a job. If this node has a
+    /// different job with the same name and coordinators, that job cannot have been accepted, and is
+    /// replaced.
     pub(in crate::jobs) fn on_job_accepted(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
         bytes: &[u8],
     ) {
@@ -42,28 +44,30 @@ impl Jobs {
             return;
         }
         let identity = spec.identity(&ticket.id().author);
-        let other = self.coordinated.get(&name).filter(|known| known.identity != identity);
+        let other = self.coordinated_jobs.get(&name).filter(|known| known.identity != identity);
         let is_superseded =
             other.is_some_and(|other| !other.is_accepted && have_same_coordinators(&other.spec, &spec));
         if is_superseded && view.check_admission(ctx, &ticket, &spec).is_ok() {
             self.remove_job(ctx, view, &name);
         }
         self.on_admit_request(ctx, view, from, bytes);
-        let held = self.coordinated.get_mut(&name).filter(|known| known.identity == identity);
+        let held = self.coordinated_jobs.get_mut(&name).filter(|known| known.identity == identity);
         if let Some(coordinator) = held {
             // The job already has a leader, possibly under a later ballot.
-            coordinator.is_new = false;
+            coordinator.may_use_first_ballot = false;
             coordinator.replication.held_by.insert(from);
         }
     }
 
-    /// Queries the other coordinators of each job with an unresolved name conflict for the job that they
-    /// have.
+    /// For each job with an unresolved name conflict, queries the other coordinators for the job that they
+    /// have stored under that name.
     pub(super) fn query_name_conflicts(&mut self, ctx: &mut Context) {
         let me = ctx.me;
         let mut queries = Vec::new();
-        for (name, coordinator) in
-            self.coordinated.iter_mut().filter(|(_, coordinator)| coordinator.is_undecided())
+        for (name, coordinator) in self
+            .coordinated_jobs
+            .iter_mut()
+            .filter(|(_, coordinator)| coordinator.has_unresolved_name_conflict())
         {
             // Earlier responses may be outdated.
             coordinator.conflicting_jobs.clear();
@@ -74,18 +78,19 @@ impl Jobs {
         }
     }
 
-    /// Handles a coordinator's report of the job that it has under a name. A local submission of that name
-    /// may be waiting for the report, or this node may coordinate a conflicting job.
+    /// Handles a coordinator's report of the job that it has stored under a name. The report is used if a
+    /// local submission with that name is waiting for it, or if this node coordinates a conflicting job.
     pub(in crate::jobs) fn on_same_name_report(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
         name: &WorkloadName,
         report: &JobReport,
     ) {
-        let is_undecided = self.coordinated.get(name).is_some_and(JobCoordinator::is_undecided);
-        if report.steward != from || !(is_undecided || self.awaits_job(name)) {
+        let is_undecided =
+            self.coordinated_jobs.get(name).is_some_and(JobCoordinator::has_unresolved_name_conflict);
+        if report.steward != from || !(is_undecided || self.has_pending_submission(name)) {
             return;
         }
         let Ok((signed, ticket, spec)) = view.verify_ticket(ctx, &report.ticket) else { return };
@@ -101,13 +106,13 @@ impl Jobs {
     fn resolve_name_conflict(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         from: NodeId,
         name: &WorkloadName,
         ticket: Record,
         spec: &JobSpec,
     ) {
-        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+        let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
         if !have_same_coordinators(&coordinator.spec, spec) {
             return;
         }

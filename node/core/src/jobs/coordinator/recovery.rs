@@ -1,20 +1,21 @@
-//! Recovers a coordinator whose store was lost or restored from a backup, and which may therefore have lost
-//! promises and conclusions.
+//! Recovers a job coordinator whose database was lost or restored from a backup, and which may therefore have
+//! lost promises and batch results.
 //!
-//! The other coordinators send it the jobs that they share with it, so that losing the stores one after
-//! another loses no job. It counts towards no majority until enough of them have reported their state that
-//! one of them took part in every decision that it lost.
+//! The other coordinators send the recovering node the jobs that they share with it, so that no job is lost
+//! even if the coordinators lose their databases one after another. The recovering node does not count
+//! towards a majority until enough other coordinators have reported their state to cover every decision that
+//! it may have lost.
 //!
-//! Coordinators of the first release do not respond. Among them, a coordinator that lost its store takes no
-//! part in older jobs.
+//! Coordinators of the first Orbweave release do not respond to recovery requests. If the other coordinators
+//! run that release, the recovering node takes no part in older jobs.
 
-use super::{JOB_RETENTION, JobCoordinator, Kept, Register};
+use super::{BatchRegister, JOB_RETENTION, JobCoordinator, Kept};
 use crate::context::Context;
 use crate::context::STATE_LOSS_DETECTION_TIME;
 use crate::job::message::{JobMessage, StewardMessage};
 use crate::job::outcome::LotReport;
 use crate::jobs::Jobs;
-use crate::jobs::view::View;
+use crate::jobs::view::JobsView;
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use orbweave_state::record::Record;
@@ -22,25 +23,25 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Delay before a request to an unresponsive coordinator is repeated.
-const RETRY_AFTER: Duration = Duration::from_secs(5);
+const RECOVERY_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The recovery state of a coordinator that does not count towards a majority yet.
 #[derive(Debug)]
 pub(crate) enum Recovery {
-    /// The node has just started. Until this time, peers may report an incarnation that is missing from its
-    /// store.
+    /// The node has just started. Until the given time, peers may still reveal that it lost state, by
+    /// reporting an incarnation that is missing from its database.
     Starting(Mono),
     /// The node is requesting the state of the other coordinators.
     Querying {
-        last_request: Option<Mono>,
+        last_request_at: Option<Mono>,
         /// The coordinators that responded, and whether the state of each is complete.
         responses: BTreeMap<NodeId, bool>,
     },
 }
 
 impl Recovery {
-    fn start() -> Self {
-        Self::Querying { last_request: None, responses: BTreeMap::new() }
+    fn querying() -> Self {
+        Self::Querying { last_request_at: None, responses: BTreeMap::new() }
     }
 }
 
@@ -59,49 +60,57 @@ impl JobCoordinator {
         responses.len() + 1 >= coordinators || complete > coordinators - self.spec.majority()
     }
 
-    pub(super) fn all_registers(&self) -> Vec<LotReport> {
-        let report = |(batch, register): (&u32, &Register)| LotReport {
+    pub(super) fn all_batch_reports(&self) -> Vec<LotReport> {
+        let report = |(batch, register): (&u32, &BatchRegister)| LotReport {
             lot: *batch,
             ballot: register.ballot,
             conclusion: register.conclusion.clone(),
         };
-        self.registers.iter().map(report).collect()
+        self.registers_by_batch.iter().map(report).collect()
     }
 }
 
 impl Jobs {
-    /// Returns the recovery that a newly received job needs, if its ticket predates a loss of this node's
-    /// store.
-    pub(super) fn recovery_for_received(&self, view: &View<'_>, ticket: &Record) -> Option<Recovery> {
-        view.store_lost_at.filter(|at| ticket.hlc().wall <= *at).map(|_| Recovery::start())
+    /// Returns the initial recovery state of a newly received job. Returns `None` unless the job's ticket
+    /// predates a loss of this node's database.
+    pub(super) fn recovery_for_received_job(&self, view: &JobsView<'_>, ticket: &Record) -> Option<Recovery> {
+        view.store_lost_at.filter(|at| ticket.hlc().wall <= *at).map(|_| Recovery::querying())
     }
 
     /// Returns the initial recovery state of a job that was restored from disk.
-    pub(super) fn recovery_for_restored(&self, ctx: &Context, view: &View<'_>, ticket: &Record) -> Recovery {
-        self.recovery_for_received(view, ticket)
+    pub(super) fn recovery_for_restored_job(
+        &self,
+        ctx: &Context,
+        view: &JobsView<'_>,
+        ticket: &Record,
+    ) -> Recovery {
+        self.recovery_for_received_job(view, ticket)
             .unwrap_or(Recovery::Starting(ctx.now.mono + STATE_LOSS_DETECTION_TIME))
     }
 
-    /// Starts recovery for all jobs, after a peer reported an incarnation that is missing from the store.
+    /// Starts recovery for all jobs. Called when a peer reveals that this node lost state, by reporting an
+    /// incarnation that is missing from its database.
     pub fn start_recovery(&mut self) {
-        for coordinator in self.coordinated.values_mut() {
-            (coordinator.recovery, coordinator.leadership) = (Some(Recovery::start()), None);
+        for coordinator in self.coordinated_jobs.values_mut() {
+            (coordinator.recovery, coordinator.leadership) = (Some(Recovery::querying()), None);
         }
     }
 
-    /// Requests lost jobs from a newly connected peer, if this node lost its store within the job retention
-    /// time.
-    pub fn request_lost_jobs(&mut self, ctx: &mut Context, view: &View<'_>, peer: NodeId) {
-        if view.store_lost_at.is_some_and(|at| ctx.wall() < at + JOB_RETENTION) {
+    /// Requests lost jobs from a newly connected peer, if this node lost its database within the job
+    /// retention time.
+    pub fn request_lost_jobs(&mut self, ctx: &mut Context, view: &JobsView<'_>, peer: NodeId) {
+        if view.store_lost_at.is_some_and(|at| ctx.wall_time() < at + JOB_RETENTION) {
             ctx.send(peer, JobMessage::Forgot);
         }
     }
 
     /// Returns the tickets of the jobs that this node coordinates together with `peer`, which has lost its
-    /// store.
+    /// database.
     pub fn tickets_shared_with(&mut self, peer: NodeId) -> Vec<ByteVec> {
-        let shared =
-            self.coordinated.values_mut().filter(|coordinator| coordinator.spec.stewards.contains(&peer));
+        let shared = self
+            .coordinated_jobs
+            .values_mut()
+            .filter(|coordinator| coordinator.spec.stewards.contains(&peer));
         let ticket = |coordinator: &mut JobCoordinator| {
             coordinator.replication.on_store_lost(peer);
             coordinator.can_vote().then(|| coordinator.ticket.bytes().to_vec().into())
@@ -113,14 +122,14 @@ impl Jobs {
         let (now, me) = (ctx.now.mono, ctx.me);
         let mut requests = Vec::new();
         for (name, coordinator) in
-            self.coordinated.iter_mut().filter(|(_, coordinator)| coordinator.is_durable)
+            self.coordinated_jobs.iter_mut().filter(|(_, coordinator)| coordinator.is_durable)
         {
             let others = coordinator.other_coordinators(me);
             match &mut coordinator.recovery {
                 Some(Recovery::Starting(until)) if now >= *until => coordinator.recovery = None,
                 Some(Recovery::Querying { .. }) if others.is_empty() => coordinator.recovery = None,
-                Some(Recovery::Querying { last_request, responses })
-                    if last_request.is_none_or(|last_request| now >= last_request + RETRY_AFTER) =>
+                Some(Recovery::Querying { last_request_at: last_request, responses })
+                    if last_request.is_none_or(|last_request| now >= last_request + RECOVERY_RETRY_DELAY) =>
                 {
                     *last_request = Some(now);
                     let silent = others.into_iter().filter(|other| !responses.contains_key(other));
@@ -141,7 +150,7 @@ impl Jobs {
         from: NodeId,
         name: &WorkloadName,
     ) {
-        let Some(coordinator) = self.coordinated.get(name).filter(|coordinator| coordinator.is_durable)
+        let Some(coordinator) = self.coordinated_jobs.get(name).filter(|coordinator| coordinator.is_durable)
         else {
             return;
         };
@@ -150,15 +159,16 @@ impl Jobs {
         {
             return;
         }
-        let promised = coordinator.promised;
+        let promised = coordinator.promised_ballot;
         let recalled =
-            StewardMessage::Recalled(promised, coordinator.all_registers(), coordinator.can_vote());
+            StewardMessage::Recalled(promised, coordinator.all_batch_reports(), coordinator.can_vote());
         // Registers that are not yet durable become durable no later than this entry.
-        self.persist(ctx, Kept::key(name, "promised"), Kept::Promised(name.clone(), promised));
+        self.persist_entry(ctx, Kept::key(name, "promised"), Kept::Promised(name.clone(), promised));
         self.send_to_coordinator_after_commit(ctx, from, name, recalled);
     }
 
-    /// Handles a recovery response, with another coordinator's promise and recorded conclusions.
+    /// Handles a recovery response, which contains another coordinator's promised ballot and recorded batch
+    /// results.
     pub(in crate::jobs) fn on_recovery_response(
         &mut self,
         ctx: &Context,
@@ -169,27 +179,32 @@ impl Jobs {
         is_complete: bool,
     ) {
         let now = ctx.now.mono;
-        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+        let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
         if !coordinator.spec.stewards.contains(&from) || coordinator.is_implausible_ballot(promised) {
             return;
         }
-        let Some(Recovery::Querying { last_request, mut responses }) = coordinator.recovery.take() else {
+        let Some(Recovery::Querying { last_request_at: last_request, mut responses }) =
+            coordinator.recovery.take()
+        else {
             return;
         };
         let promised = batches.iter().map(|batch| batch.ballot).fold(promised, u64::max);
-        coordinator.promised = coordinator.promised.max(promised);
+        coordinator.promised_ballot = coordinator.promised_ballot.max(promised);
         for LotReport { lot: batch, ballot, conclusion } in batches {
-            let is_newer = coordinator.registers.get(&batch).is_none_or(|known| known.ballot < ballot);
+            let is_newer =
+                coordinator.registers_by_batch.get(&batch).is_none_or(|known| known.ballot < ballot);
             if is_newer && batch < coordinator.spec.lots() {
                 // The output is not stored here, so the leader must have the conclusion recorded again.
-                coordinator.registers.insert(batch, Register { ballot, conclusion, is_durable: false });
+                coordinator
+                    .registers_by_batch
+                    .insert(batch, BatchRegister { ballot, conclusion, is_durable: false });
             }
         }
         responses.insert(from, is_complete);
         if coordinator.has_enough_responses(&responses) {
             coordinator.leader_last_seen = now;
         } else {
-            coordinator.recovery = Some(Recovery::Querying { last_request, responses });
+            coordinator.recovery = Some(Recovery::Querying { last_request_at: last_request, responses });
         }
     }
 }

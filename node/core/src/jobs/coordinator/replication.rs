@@ -1,19 +1,21 @@
 //! Offers finished jobs, at a low rate, to coordinators that were unreachable while the job ran. Every
-//! coordinator thus eventually has the results, and losing the stores one after another loses no job.
+//! coordinator thus eventually has the results, so no job is lost even if the coordinators lose their
+//! databases one after another.
 
 use super::JobCoordinator;
 use crate::common::Backoff;
 use crate::context::Context;
 use crate::job::message::JobMessage;
 use crate::jobs::Jobs;
-use crate::jobs::view::View;
+use crate::jobs::view::JobsView;
 use orbweave_model::{Mono, NodeId};
 use orbweave_state::membership::MemberState;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Backoff between offers of one job. Some coordinators never accept: one that evicted the job, or all of
-/// them if its operator was revoked.
+/// Backoff between offers of one finished job to coordinators that lack it. A backoff is needed because some
+/// offers are never accepted: a coordinator may have evicted the job, or the job's operator key may be
+/// revoked.
 const OFFER_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(10), max: Duration::from_secs(3_600) };
 
 /// Tracks which other coordinators are known to have a job.
@@ -21,49 +23,51 @@ const OFFER_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(10), max: 
 pub(crate) struct JobReplication {
     pub held_by: BTreeSet<NodeId>,
     /// Number of times that the job was offered to the other coordinators.
-    offers: u32,
-    next_offer: Mono,
+    offer_count: u32,
+    next_offer_at: Mono,
 }
 
 impl JobReplication {
-    /// Records that a coordinator lost its store, and resets the backoff.
+    /// Records that a coordinator lost its database and so no longer has the job, and resets the offer
+    /// backoff.
     pub fn on_store_lost(&mut self, coordinator: NodeId) {
         self.held_by.remove(&coordinator);
-        (self.offers, self.next_offer) = (0, Mono(0));
+        (self.offer_count, self.next_offer_at) = (0, Mono(0));
     }
 }
 
 impl JobCoordinator {
     /// Returns the live coordinators that may lack the job.
-    fn coordinators_lacking_job(&self, me: NodeId, view: &View<'_>) -> Vec<NodeId> {
+    fn coordinators_lacking_job(&self, me: NodeId, view: &JobsView<'_>) -> Vec<NodeId> {
         let mut others = self.other_coordinators(me);
         others.retain(|other| {
-            !self.replication.held_by.contains(other) && view.mesh.state(*other) == MemberState::Alive
+            !self.replication.held_by.contains(other) && view.mesh.member_state(*other) == MemberState::Alive
         });
         others
     }
 }
 
 impl Jobs {
-    /// Offers the finished job that is due next. A coordinator that accepts it becomes its leader, and so
-    /// receives the conclusions that the others recorded.
-    pub(super) fn offer_finished_job(&mut self, ctx: &mut Context, view: &View<'_>) {
+    /// Offers the next due finished job to the coordinators that may lack it. A coordinator that accepts the
+    /// job becomes its leader, and so receives the batch results that the other coordinators recorded.
+    pub(super) fn offer_finished_job(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
         let (now, me) = (ctx.now.mono, ctx.me);
         let is_due = |coordinator: &&mut JobCoordinator| {
             coordinator.is_finished
                 && coordinator.leadership.is_none()
                 && coordinator.can_vote()
-                && coordinator.replication.next_offer <= now
+                && coordinator.replication.next_offer_at <= now
         };
-        let due = self.coordinated.values_mut().filter(is_due);
+        let due = self.coordinated_jobs.values_mut().filter(is_due);
         let due = due.filter(|coordinator| !coordinator.coordinators_lacking_job(me, view).is_empty());
-        let Some(coordinator) = due.min_by_key(|coordinator| coordinator.replication.next_offer) else {
+        let Some(coordinator) = due.min_by_key(|coordinator| coordinator.replication.next_offer_at) else {
             return;
         };
         for to in coordinator.coordinators_lacking_job(me, view) {
             ctx.send(to, JobMessage::Held(coordinator.ticket.bytes().to_vec().into()));
         }
-        coordinator.replication.next_offer = now + OFFER_BACKOFF.delay(coordinator.replication.offers);
-        coordinator.replication.offers += 1;
+        coordinator.replication.next_offer_at =
+            now + OFFER_BACKOFF.delay_after_failures(coordinator.replication.offer_count);
+        coordinator.replication.offer_count += 1;
     }
 }

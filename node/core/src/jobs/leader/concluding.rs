@@ -1,22 +1,24 @@
 //! Concludes batches: the leader proposes the result of each batch, and a majority of the coordinators
 //! records it.
 
-use super::{LAGGARD_RETRY_AFTER, PROPOSAL_TIMEOUT, Proposal, RETRY_AFTER, WINDOW};
+use super::{
+    LAGGING_COORDINATOR_RETRY_DELAY, PROPOSAL_TIMEOUT, Proposal, REQUEST_RETRY_DELAY, WINDOW_SIZE_RANGE,
+};
 use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::job::message::{JobMessage, StewardMessage};
 use crate::job::outcome::{Conclusion, LotReport, Receipt, truncate_reason};
 use crate::jobs::Jobs;
 use crate::jobs::coordinator::PendingConclusion;
-use crate::jobs::view::View;
+use crate::jobs::view::JobsView;
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use std::collections::BTreeSet;
 
 impl Jobs {
-    /// Proposes a conclusion to all coordinators. Only the first proposal for a batch under this ballot takes
-    /// effect.
-    pub(in crate::jobs) fn propose(
+    /// Proposes a batch's final result to all coordinators. Only the first proposal for a batch under the
+    /// current ballot takes effect.
+    pub(in crate::jobs) fn propose_conclusion(
         &mut self,
         ctx: &mut Context,
         name: &WorkloadName,
@@ -28,13 +30,13 @@ impl Jobs {
         if leadership.proposals.contains_key(&batch) {
             return;
         }
-        leadership.ready.remove(&batch);
-        leadership.awaiting_input.remove(&batch);
+        leadership.ready_batches.remove(&batch);
+        leadership.batches_awaiting_input.remove(&batch);
         let proposal = Proposal {
             conclusion: conclusion.clone(),
             recorded_by: BTreeSet::new(),
             proposed_at: now,
-            last_request: now,
+            last_request_at: now,
         };
         leadership.proposals.insert(batch, proposal);
         let message = StewardMessage::Record(LotReport { lot: batch, ballot: leadership.ballot, conclusion });
@@ -46,9 +48,9 @@ impl Jobs {
     pub(super) fn abandon_batch(&mut self, ctx: &mut Context, name: &WorkloadName, batch: u32, why: &str) {
         let Some((leadership, _)) = self.leadership_mut(name) else { return };
         // Under the first ballot, no earlier leader can have dispatched the batch.
-        let never_ran = leadership.ballot == 0 && !leadership.ever_sent.contains(&batch);
+        let never_ran = leadership.ballot == 0 && !leadership.ever_dispatched_batches.contains(&batch);
         let why = truncate_reason(why);
-        self.propose(
+        self.propose_conclusion(
             ctx,
             name,
             batch,
@@ -56,8 +58,8 @@ impl Jobs {
         );
     }
 
-    /// Handles a coordinator's confirmation that it has persisted a batch's conclusion.
-    pub(in crate::jobs) fn on_recorded(
+    /// Handles a coordinator's confirmation that it has persisted a batch's final result.
+    pub(in crate::jobs) fn on_conclusion_recorded(
         &mut self,
         ctx: &mut Context,
         from: NodeId,
@@ -71,37 +73,41 @@ impl Jobs {
         }
         let Some(proposal) = leadership.proposals.get_mut(&batch) else { return };
         proposal.recorded_by.insert(from);
-        if proposal.recorded_by.len() < spec.majority() || !leadership.concluded.insert(batch) {
+        if proposal.recorded_by.len() < spec.majority() || !leadership.concluded_batches.insert(batch) {
             return;
         }
-        let worker = leadership.unassign(batch);
-        let is_finished = leadership.concluded.len() as u64 == u64::from(spec.lots());
+        let worker = leadership.unassign_batch(batch);
+        let is_finished = leadership.concluded_batches.len() as u64 == u64::from(spec.lots());
         if let Some(worker) = worker {
             ctx.send(worker, JobMessage::Over(name.clone(), batch));
         }
         if is_finished {
             self.finish_job(ctx, name);
-            ctx.notify(Event::new(EventKind::JobOver, format!("all batches of job {name} have finished")));
+            ctx.emit_event(Event::new(
+                EventKind::JobOver,
+                format!("all batches of job {name} have finished"),
+            ));
             self.send_heartbeats(ctx, name);
         }
     }
 
-    /// Handles a worker's receipt. It is proposed only after its output has been fetched, because the worker
-    /// may disappear at any time.
+    /// Handles a worker's receipt for a batch. The receipt is proposed as the final result only after the
+    /// batch's output has been fetched, because the worker may disappear at any time.
     pub(super) fn on_receipt(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         name: &WorkloadName,
         batch: u32,
         bytes: ByteVec,
     ) {
-        let opened = Receipt::open(&bytes, ctx.mesh, name, &*ctx.check);
+        let opened = Receipt::open(&bytes, ctx.mesh, name, &*ctx.signature_verifier);
         let Ok((worker, receipt)) = opened else { return };
-        let Some(coordinator) = self.coordinated.get(name) else { return };
-        let runs = coordinator.leadership.as_ref().and_then(|leadership| leadership.dispatched.get(&batch));
-        let is_worker =
-            runs.is_some_and(|run| run.worker == worker) || view.may_work_for(&coordinator.spec, worker);
+        let Some(coordinator) = self.coordinated_jobs.get(name) else { return };
+        let runs =
+            coordinator.leadership.as_ref().and_then(|leadership| leadership.dispatched_batches.get(&batch));
+        let is_worker = runs.is_some_and(|run| run.worker == worker)
+            || view.is_possible_worker(&coordinator.spec, worker);
         if !coordinator.is_valid_receipt(batch, &receipt)
             || !is_worker
             || view.authority.is_revoked(&worker.into())
@@ -109,7 +115,7 @@ impl Jobs {
             return;
         }
         let Some((leadership, _)) = self.leadership_mut(name) else { return };
-        if leadership.concluded.contains(&batch) {
+        if leadership.concluded_batches.contains(&batch) {
             return ctx.send(worker, JobMessage::Over(name.clone(), batch));
         }
         if !leadership.proposals.contains_key(&batch) && leadership.fetching_outputs.insert((batch, worker)) {
@@ -127,7 +133,7 @@ impl Jobs {
     pub(in crate::jobs) fn on_output_fetched(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &JobsView<'_>,
         (name, batch): (&WorkloadName, u32),
         worker: NodeId,
         receipt: ByteVec,
@@ -139,35 +145,41 @@ impl Jobs {
         };
         leadership.fetching_outputs.remove(&(batch, worker));
         // Other nodes may send receipts too: for batches from an earlier leader, or forged ones.
-        let is_assigned_worker = leadership.dispatched.get(&batch).is_some_and(|run| run.worker == worker);
+        let is_assigned_worker =
+            leadership.dispatched_batches.get(&batch).is_some_and(|run| run.worker == worker);
         if is_fetched {
             if is_assigned_worker {
-                let window = leadership.window(worker);
-                window.size = (window.size + 1).min(WINDOW.1);
+                let window = leadership.worker_window_mut(worker);
+                window.size = (window.size + 1).min(WINDOW_SIZE_RANGE.1);
                 window.paused_until = Mono(0);
             }
             (leadership.refusal_rounds, leadership.wait_reason) = (0, None);
-            self.propose(ctx, name, batch, Conclusion::Ran(receipt));
-        } else if is_assigned_worker && leadership.requeue(batch, true) {
-            self.abandon_batch(ctx, name, batch, "cannot fetch its output");
+            self.propose_conclusion(ctx, name, batch, Conclusion::Ran(receipt));
+        } else if is_assigned_worker && leadership.requeue_batch(batch, true) {
+            self.abandon_batch(ctx, name, batch, "cannot fetch the batch's output");
         }
-        self.dispatch(ctx, view, name);
+        self.dispatch_batches(ctx, view, name);
     }
 
     pub(super) fn resend_proposals(&mut self, ctx: &mut Context, name: &WorkloadName) {
         let now = ctx.now.mono;
-        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+        let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
         let coordinators = coordinator.spec.stewards.clone();
         let Some(leadership) = &mut coordinator.leadership else { return };
         let ballot = leadership.ballot;
         let mut again = Vec::new();
         for (batch, proposal) in &mut leadership.proposals {
-            let retry_after =
-                if leadership.concluded.contains(batch) { LAGGARD_RETRY_AFTER } else { RETRY_AFTER };
-            if proposal.recorded_by.len() == coordinators.len() || now < proposal.last_request + retry_after {
+            let retry_after = if leadership.concluded_batches.contains(batch) {
+                LAGGING_COORDINATOR_RETRY_DELAY
+            } else {
+                REQUEST_RETRY_DELAY
+            };
+            if proposal.recorded_by.len() == coordinators.len()
+                || now < proposal.last_request_at + retry_after
+            {
                 continue;
             }
-            proposal.last_request = now;
+            proposal.last_request_at = now;
             let missing =
                 coordinators.iter().filter(|coordinator| !proposal.recorded_by.contains(coordinator));
             let report = LotReport { lot: *batch, ballot, conclusion: proposal.conclusion.clone() };
@@ -176,7 +188,7 @@ impl Jobs {
         // The coordinators cannot record the conclusion, perhaps because the output is lost. Step down: under
         // the next ballot they report their state, and the batch may run again.
         let is_stuck = |(batch, proposal): (&u32, &Proposal)| {
-            !leadership.concluded.contains(batch) && now >= proposal.proposed_at + PROPOSAL_TIMEOUT
+            !leadership.concluded_batches.contains(batch) && now >= proposal.proposed_at + PROPOSAL_TIMEOUT
         };
         if leadership.proposals.iter().any(is_stuck) {
             (coordinator.leadership, coordinator.leader_last_seen) = (None, now);

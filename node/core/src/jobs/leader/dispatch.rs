@@ -8,16 +8,21 @@ use crate::job::message::JobMessage;
 use crate::job::outcome::Conclusion;
 use crate::jobs::Jobs;
 use crate::jobs::coordinator::JobCoordinator;
-use crate::jobs::view::View;
+use crate::jobs::view::JobsView;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_state::membership::MemberState;
 use rand::RngExt;
 
 impl Jobs {
     /// Dispatches as many ready batches as the workers' windows allow.
-    pub(in crate::jobs) fn dispatch(&mut self, ctx: &mut Context, view: &View<'_>, name: &WorkloadName) {
-        let (now, wall, me) = (ctx.now.mono, ctx.wall(), ctx.me);
-        let Some(coordinator) = self.coordinated.get(name) else { return };
+    pub(in crate::jobs) fn dispatch_batches(
+        &mut self,
+        ctx: &mut Context,
+        view: &JobsView<'_>,
+        name: &WorkloadName,
+    ) {
+        let (now, wall, me) = (ctx.now.mono, ctx.wall_time(), ctx.me);
+        let Some(coordinator) = self.coordinated_jobs.get(name) else { return };
         let Some(leadership) = coordinator.leadership.as_ref().filter(|leadership| leadership.is_elected)
         else {
             return;
@@ -27,19 +32,24 @@ impl Jobs {
         }
         if coordinator.spec.deadline <= wall {
             // Batches that are already running may finish.
-            for batch in leadership.ready.union(&leadership.awaiting_input).copied().collect::<Vec<_>>() {
+            for batch in leadership
+                .ready_batches
+                .union(&leadership.batches_awaiting_input)
+                .copied()
+                .collect::<Vec<_>>()
+            {
                 self.abandon_batch(ctx, name, batch, "the job's deadline has passed");
             }
             return;
         }
-        if leadership.ready.is_empty() {
+        if leadership.ready_batches.is_empty() {
             return;
         }
         let mut workers = self.eligible_workers(ctx, view, coordinator);
         if workers.is_empty() {
             let is_backing_off =
                 |node: &NodeId| leadership.refused_until.get(node).is_some_and(|until| *until > now);
-            workers = view.gateways_for(&coordinator.spec);
+            workers = view.gateways_for_forwarding(&coordinator.spec);
             workers.retain(|node| !is_backing_off(node));
         }
         if workers.is_empty() {
@@ -47,16 +57,20 @@ impl Jobs {
         }
         loop {
             let Some((leadership, _)) = self.leadership_mut(name) else { return };
-            leadership.all_refused = false;
-            let Some(batch) = leadership.ready.first().copied() else { return };
+            leadership.is_refused_by_all = false;
+            let Some(batch) = leadership.ready_batches.first().copied() else { return };
             let has_capacity = |worker: &NodeId| {
-                leadership.windows.get(worker).is_none_or(|w| w.used < w.size && w.paused_until <= now)
+                leadership
+                    .windows
+                    .get(worker)
+                    .is_none_or(|w| w.batches_in_flight < w.size && w.paused_until <= now)
             };
             let ready: Vec<NodeId> = workers.iter().copied().filter(has_capacity).collect();
             if ready.is_empty() {
                 return;
             }
-            let used = |worker: &NodeId| leadership.windows.get(worker).map_or(0, |window| window.used);
+            let used =
+                |worker: &NodeId| leadership.windows.get(worker).map_or(0, |window| window.batches_in_flight);
             let loads: Vec<u32> = ready.iter().map(used).collect();
             let worker = if ready.contains(&me) {
                 me
@@ -66,19 +80,20 @@ impl Jobs {
                 ready[if loads[other] < loads[one] { other } else { one }]
             };
             let Some((leadership, _)) = self.leadership_mut(name) else { return };
-            leadership.ready.remove(&batch);
-            leadership.window(worker).used += 1;
+            leadership.ready_batches.remove(&batch);
+            leadership.worker_window_mut(worker).batches_in_flight += 1;
             self.send_batch(ctx, name, batch, worker);
         }
     }
 
-    /// Concludes all remaining batches of a cancelled job, and stops those that are running.
+    /// Proposes `Cancelled` as the result of all remaining batches of a cancelled job, and stops those that
+    /// are running.
     fn cancel_batches(&mut self, ctx: &mut Context, name: &WorkloadName) {
         let Some((leadership, spec)) = self.leadership_mut(name) else { return };
-        let running = leadership.dispatched.clone();
+        let running = leadership.dispatched_batches.clone();
         let batches = (0..spec.lots()).filter(|batch| !leadership.proposals.contains_key(batch));
         for batch in batches.collect::<Vec<_>>() {
-            self.propose(ctx, name, batch, Conclusion::Cancelled);
+            self.propose_conclusion(ctx, name, batch, Conclusion::Cancelled);
             if let Some(run) = running.get(&batch) {
                 ctx.send(run.worker, JobMessage::Over(name.clone(), batch));
             }
@@ -96,13 +111,15 @@ impl Jobs {
                 Some("no live node in service meets the job's label and resource requirements".to_owned());
             return;
         }
-        if !leadership.dispatched.is_empty() || std::mem::replace(&mut leadership.all_refused, true) {
+        if !leadership.dispatched_batches.is_empty()
+            || std::mem::replace(&mut leadership.is_refused_by_all, true)
+        {
             return;
         }
         leadership.refusal_rounds += 1;
         if leadership.refusal_rounds >= REFUSAL_ROUNDS_MAX && spec.source.is_none() {
             let why = leadership.wait_reason.clone().unwrap_or_default();
-            for batch in leadership.ready.clone() {
+            for batch in leadership.ready_batches.clone() {
                 self.abandon_batch(ctx, name, batch, &why);
             }
         }
@@ -110,31 +127,36 @@ impl Jobs {
 
     pub(super) fn send_batch(&mut self, ctx: &mut Context, name: &WorkloadName, batch: u32, worker: NodeId) {
         let now = ctx.now.mono;
-        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+        let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
         let Some(leadership) = &mut coordinator.leadership else { return };
-        leadership.ever_sent.insert(batch);
-        let run = leadership.dispatched.entry(batch).or_insert(DispatchedBatch {
+        leadership.ever_dispatched_batches.insert(batch);
+        let run = leadership.dispatched_batches.entry(batch).or_insert(DispatchedBatch {
             worker,
             dispatched_at: now,
-            last_request: now,
-            last_seen: now,
+            last_request_at: now,
+            worker_last_seen: now,
         });
-        (run.worker, run.last_request) = (worker, now);
+        (run.worker, run.last_request_at) = (worker, now);
         let ticket =
             leadership.ticket_sent_to.insert(worker).then(|| coordinator.ticket.bytes().to_vec().into());
-        let input = leadership.source_outputs.for_batch(&coordinator.spec, batch).and_then(Result::ok);
+        let input = leadership.source_outputs.input_for_batch(&coordinator.spec, batch).and_then(Result::ok);
         ctx.send(worker, JobMessage::Run(name.clone(), batch, ticket, input));
     }
 
     /// Returns the nodes that could run a job, regardless of their current load.
-    fn eligible_workers(&self, ctx: &Context, view: &View<'_>, coordinator: &JobCoordinator) -> Vec<NodeId> {
+    fn eligible_workers(
+        &self,
+        ctx: &Context,
+        view: &JobsView<'_>,
+        coordinator: &JobCoordinator,
+    ) -> Vec<NodeId> {
         let Some(leadership) = &coordinator.leadership else { return Vec::new() };
         let is_available = |node: &NodeId| {
-            view.mesh.state(*node) == MemberState::Alive
-                && view.mesh.service(*node) == Service::Open
+            view.mesh.member_state(*node) == MemberState::Alive
+                && view.mesh.service_state(*node) == Service::Open
                 && leadership.refused_until.get(node).is_none_or(|until| *until <= ctx.now.mono)
         };
         let all = view.nodes.iter().filter(|(node, _)| is_available(node));
-        view.filter_eligible(coordinator, all.map(|(node, info)| (*node, &**info)).collect())
+        view.filter_eligible_workers(coordinator, all.map(|(node, info)| (*node, &**info)).collect())
     }
 }

@@ -8,7 +8,7 @@ use crate::job::message::JobMessage;
 use crate::job::outcome::{Conclusion, concluded};
 use crate::job::ticket::{JobSpec, Pack};
 use crate::jobs::Jobs;
-use crate::jobs::view::{MeshQueries, View};
+use crate::jobs::view::{JobsView, MeshQueries};
 use crate::letter::Letter;
 use crate::node_info::NodeInfo;
 use crate::testing::{START_TIME, TestMesh, node_info};
@@ -47,11 +47,11 @@ pub struct Zone {
 }
 
 impl MeshQueries for Zone {
-    fn state(&self, node: NodeId) -> MemberState {
+    fn member_state(&self, node: NodeId) -> MemberState {
         if self.unreachable.contains(&node) { MemberState::Down } else { MemberState::Alive }
     }
 
-    fn service(&self, node: NodeId) -> Service {
+    fn service_state(&self, node: NodeId) -> Service {
         if self.cordoned.contains(&node) { Service::Cordoned } else { Service::Open }
     }
 
@@ -63,11 +63,11 @@ impl MeshQueries for Zone {
         NEED.times(2).minus(jobs)
     }
 
-    fn local_outputs(&self) -> BTreeSet<Hash> {
+    fn local_output_hashes(&self) -> BTreeSet<Hash> {
         BTreeSet::new()
     }
 
-    fn name(&self, node: NodeId) -> String {
+    fn display_name(&self, node: NodeId) -> String {
         node.short()
     }
 
@@ -84,10 +84,15 @@ impl MeshQueries for Zone {
     }
 }
 
-fn view<'a>(papers: &'a TestMesh, zone: &'a Zone, guard: &'a RollbackGuard, labels: &'a Labels) -> View<'a> {
-    View {
+fn view<'a>(
+    papers: &'a TestMesh,
+    zone: &'a Zone,
+    guard: &'a RollbackGuard,
+    labels: &'a Labels,
+) -> JobsView<'a> {
+    JobsView {
         authority: &papers.authority,
-        guard,
+        rollback_guard: guard,
         labels,
         is_leaving: false,
         store_lost_at: None,
@@ -149,7 +154,11 @@ impl Bench {
     }
 
     /// Calls `act` with the job state of node `i`.
-    pub fn with_jobs<T>(&mut self, i: usize, act: impl FnOnce(&mut Jobs, &mut Context, &View<'_>) -> T) -> T {
+    pub fn with_jobs<T>(
+        &mut self,
+        i: usize,
+        act: impl FnOnce(&mut Jobs, &mut Context, &JobsView<'_>) -> T,
+    ) -> T {
         let Member { jobs, ctx, .. } = &mut self.members[i];
         act(jobs, ctx, &view(&self.papers, &self.zone, &RollbackGuard::new(), &Labels::default()))
     }
@@ -158,7 +167,7 @@ impl Bench {
     pub fn with_worker<T>(
         &mut self,
         i: usize,
-        act: impl FnOnce(&mut Worker, &mut Context, &View<'_>) -> T,
+        act: impl FnOnce(&mut Worker, &mut Context, &JobsView<'_>) -> T,
     ) -> T {
         let Member { worker, ctx, .. } = &mut self.members[i];
         act(worker, ctx, &view(&self.papers, &self.zone, &RollbackGuard::new(), &Labels::default()))
@@ -168,7 +177,7 @@ impl Bench {
     fn deliver(&mut self, from: NodeId, i: usize, message: JobMessage) {
         match message {
             JobMessage::Run(job, batch, ticket, input) => self.with_worker(i, |worker, ctx, view| {
-                worker.on_run(ctx, view, from, (job, batch), ticket, input);
+                worker.on_run_request(ctx, view, from, (job, batch), ticket, input);
             }),
             JobMessage::Over(job, batch) => {
                 self.with_worker(i, |worker, ctx, view| {
@@ -210,7 +219,7 @@ impl Bench {
             return true;
         }
         if ctx.has_writes() {
-            ctx.commit();
+            ctx.commit_batch();
         }
         let Some(output) = ctx.poll_output() else { return false };
         match output {
@@ -232,8 +241,8 @@ impl Bench {
                 }
             }
             Output::Fetch { hash, .. } => {
-                self.with_worker(i, |worker, ctx, view| worker.on_blob(ctx, view, hash, true));
-                self.with_jobs(i, |jobs, ctx, view| jobs.on_blob(ctx, view, hash, &Ok(())));
+                self.with_worker(i, |worker, ctx, view| worker.on_blob_fetch_finished(ctx, view, hash, true));
+                self.with_jobs(i, |jobs, ctx, view| jobs.on_blob_fetched(ctx, view, hash, &Ok(())));
             }
             Output::RunLot(run) => drop(self.members[i].running.insert(run.lot)),
             Output::StopLot { lot: batch, .. } => drop(self.members[i].running.remove(&batch)),
@@ -280,7 +289,8 @@ impl Bench {
     /// Returns the conclusions of a job that a majority of the coordinators reports.
     pub fn concluded(&self, name: &str, spec: &JobSpec) -> BTreeMap<u32, Conclusion> {
         let name: WorkloadName = name.parse().unwrap();
-        let reports = self.members.iter().flat_map(|member| member.jobs.reports(&member.ctx, Some(&name)));
+        let reports =
+            self.members.iter().flat_map(|member| member.jobs.job_reports(&member.ctx, Some(&name)));
         concluded(spec, &reports.collect::<Vec<_>>())
     }
 }

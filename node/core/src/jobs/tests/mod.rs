@@ -147,12 +147,12 @@ fn returning_coordinator_receives_a_finished_job() {
     bench.finish_batch(0, "job", 0);
     bench.advance_secs(2);
     // Simulate a restart of the leader: the finished job then has no leader.
-    bench.members[0].jobs.coordinated.get_mut(&name()).unwrap().leadership = None;
+    bench.members[0].jobs.coordinated_jobs.get_mut(&name()).unwrap().leadership = None;
     bench.advance_secs(20);
-    assert!(bench.members[2].jobs.coordinated.is_empty());
+    assert!(bench.members[2].jobs.coordinated_jobs.is_empty());
     bench.zone.unreachable.clear();
     bench.advance_secs(40);
-    assert!(bench.members.iter().all(|member| member.jobs.coordinated[&name()].is_finished));
+    assert!(bench.members.iter().all(|member| member.jobs.coordinated_jobs[&name()].is_finished));
     assert!(all_ran(&bench, &spec));
 }
 
@@ -161,7 +161,7 @@ fn coordinator_that_lost_its_state_votes_again_after_recovery() {
     let mut bench = Bench::new(3);
     let spec = bench.spec(1);
     bench.submit(0, "job", &spec);
-    let can_vote = |bench: &Bench| bench.members[1].jobs.coordinated[&name()].can_vote();
+    let can_vote = |bench: &Bench| bench.members[1].jobs.coordinated_jobs[&name()].can_vote();
     assert!(can_vote(&bench));
     bench.members[1].jobs.start_recovery();
     let others = [bench.id(0), bench.id(2)];
@@ -261,10 +261,10 @@ fn messages_from_unauthorized_senders_do_not_affect_a_job() {
     // The first sender is not a coordinator, and the second uses an implausibly high ballot.
     for (from, ballot) in [(3, 3), (2, u64::MAX - 1)] {
         bench.send_message(from, 1, JobMessage::Among(name(), identity, StewardMessage::Prepare(ballot)));
-        assert_eq!(bench.members[1].jobs.coordinated[&name()].promised, 0);
+        assert_eq!(bench.members[1].jobs.coordinated_jobs[&name()].promised_ballot, 0);
     }
     bench.send_message(3, 0, JobMessage::Ran(name(), 0, Ran::Unable("a lie".to_owned())));
     assert_eq!(bench.running().len(), 1);
-    let lead = bench.members[0].jobs.coordinated[&name()].leadership.as_ref().unwrap();
+    let lead = bench.members[0].jobs.coordinated_jobs[&name()].leadership.as_ref().unwrap();
     assert_eq!(lead.wait_reason, None);
 }

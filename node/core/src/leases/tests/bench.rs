@@ -1,10 +1,10 @@
 //! Test harness that runs only the lease logic of several nodes. Messages are delivered and writes are
 //! persisted immediately.
 
-use crate::context::{AfterCommit, Context, Draft};
+use crate::context::{AfterCommit, Context, RecordDraft};
 use crate::exclusive::Exclusive;
 use crate::io::{CommandId, Output};
-use crate::leases::view::{LeaseQueries, View};
+use crate::leases::view::{LeaseQueries, LeasesView};
 use crate::leases::{Leases, VoterRole};
 use crate::letter::Letter;
 use crate::message::Message;
@@ -40,7 +40,7 @@ impl LeaseQueries for Zone {
         !self.offline.contains(&node)
     }
 
-    fn in_self_doubt(&self) -> bool {
+    fn is_isolation_suspected(&self) -> bool {
         false
     }
 
@@ -115,17 +115,26 @@ impl Bench {
     }
 
     pub fn exclusive(&self, i: usize) -> Exclusive {
-        self.members[i].leases.exclusive(&self.slot.0).unwrap().clone()
+        self.members[i].leases.exclusive_voters(&self.slot.0).unwrap().clone()
     }
 
     pub fn with_node<T>(
         &mut self,
         i: usize,
-        act: impl FnOnce(&mut Leases, &mut Context, &View<'_>) -> T,
+        act: impl FnOnce(&mut Leases, &mut Context, &LeasesView<'_>) -> T,
     ) -> T {
         let Member { leases, ctx, .. } = &mut self.members[i];
         let watched_since = ctx.started_at;
-        act(leases, ctx, &View { generation: 1, is_leaving: false, watched_since, queries: &self.zone })
+        act(
+            leases,
+            ctx,
+            &LeasesView {
+                node_generation: 1,
+                is_leaving: false,
+                liveness_observed_since: watched_since,
+                queries: &self.zone,
+            },
+        )
     }
 
     /// Returns the indices of the nodes that currently have a valid lease.
@@ -154,15 +163,19 @@ impl Bench {
     fn advance(&mut self, i: usize) {
         let slot = self.slot.clone();
         if self.members[i].wants_lease {
-            self.with_node(i, |leases, ctx, view| leases.may_run(ctx, view, &slot));
+            self.with_node(i, |leases, ctx, view| leases.check_or_request_lease(ctx, view, &slot));
         } else {
             self.members[i].leases.drop_lease(&slot);
         }
-        if self.members[i].leases.lease_state(&self.members[i].ctx, &slot).is_some_and(|(_, is_due)| is_due) {
+        if self.members[i]
+            .leases
+            .lease_expired_and_request_due(&self.members[i].ctx, &slot)
+            .is_some_and(|(_, is_due)| is_due)
+        {
             self.with_node(i, |leases, ctx, view| leases.request_lease(ctx, view, &slot));
         }
         self.with_node(i, Leases::advance_stores);
-        self.with_node(i, Leases::advance_successions);
+        self.with_node(i, Leases::advance_voter_handovers);
     }
 
     /// Submits an operation on the slot store at node `i`.
@@ -185,7 +198,7 @@ impl Bench {
             self.with_node(i, |leases, ctx, view| leases.handle_message(ctx, view, me, message));
             return true;
         }
-        if let Some(Draft { body, after_commit: after, .. }) = ctx.next_draft() {
+        if let Some(RecordDraft { body, after_commit: after, .. }) = ctx.next_draft() {
             self.zone.votes.insert(me, Votes::decode(&body).unwrap());
             for after in after {
                 match after {
@@ -201,7 +214,7 @@ impl Bench {
             return true;
         }
         if ctx.has_writes() {
-            ctx.commit();
+            ctx.commit_batch();
         }
         let Some(output) = ctx.poll_output() else { return false };
         let mut sent = None;

@@ -8,10 +8,12 @@ use orbweave_model::{NodeId, Wall};
 use orbweave_scheduler::rank;
 use std::collections::BTreeMap;
 
-/// Number of contacts after which prediction stops: enough for the next passes over a few stations.
+/// Maximum number of contacts to predict for one node. This is enough for the next passes over a few
+/// stations.
 const PREDICTED_CONTACTS_MAX: usize = 16;
-/// Upper bound on the propagation delay between a station and a visible satellite in low orbit.
-const DELAY_US: u64 = 15_000;
+/// Upper bound, in microseconds, on the propagation delay between a station and a visible satellite in low
+/// orbit.
+const PROPAGATION_DELAY_US_MAX: u64 = 15_000;
 
 impl Links {
     /// Returns the next contacts between a node on scheduled links and its hosts, considering only hosts in
@@ -19,8 +21,8 @@ impl Links {
     ///
     /// Takes tenths of a second with hundreds of stations. Call it only to route queued messages, not on
     /// every tick.
-    pub fn contacts(&self, node: NodeId, from: Wall, alive: &[NodeId]) -> Vec<Contact<NodeId>> {
-        let Some(other) = self.fleet.scheduled.get(&node) else { return Vec::new() };
+    pub fn predict_contacts(&self, node: NodeId, from: Wall, alive: &[NodeId]) -> Vec<Contact<NodeId>> {
+        let Some(other) = self.fleet.scheduled_nodes.get(&node) else { return Vec::new() };
         let stations = self.fleet.live_stations(|station| alive.contains(&station));
         let (mut contacts, mut open) = (Vec::new(), BTreeMap::<NodeId, Wall>::new());
         let ends = from + CONTACT_LOOKAHEAD;
@@ -36,7 +38,7 @@ impl Links {
             at = at + SAMPLE;
         }
         contacts.extend(open.into_iter().map(|open| (open, at)));
-        let delay = DelayRange::constant(DELAY_US);
+        let delay = DelayRange::constant(PROPAGATION_DELAY_US_MAX);
         let contact =
             |((host, begins), ends)| Contact { from: host, to: node, window: Window { begins, ends, delay } };
         contacts.into_iter().map(contact).collect()
@@ -52,12 +54,15 @@ impl ScheduledNode {
         alive: &[NodeId],
         stations: &[(NodeId, &GroundStation)],
     ) -> Vec<NodeId> {
-        if let Some(pass) = self.chart.pass_at(at) {
+        if let Some(pass) = self.link_schedule.pass_at(at) {
             let all = || rank::placers(&node.short(), 0, alive.iter().copied(), HOSTS);
             return pass.host.map_or_else(all, |host| vec![host]);
         }
-        let position =
-            self.chart.satellite.as_ref().and_then(|satellite| satellite.whereabouts(&Moment::at(at)));
+        let position = self
+            .link_schedule
+            .satellite
+            .as_ref()
+            .and_then(|satellite| satellite.whereabouts(&Moment::at(at)));
         let Some(position) = position else { return Vec::new() };
         let visible = stations.iter().filter(|(_, station)| station.range_if_seen(position).is_some());
         rank::placers(&node.short(), 0, visible.map(|(host, _)| *host), HOSTS)

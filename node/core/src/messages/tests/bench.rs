@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::entry::Entry;
 use crate::io::{BatchId, CommandId, Output, Write};
 use crate::letter::Letter;
-use crate::messages::view::{MessagingQueries, View, WorkloadStatus};
+use crate::messages::view::{MessagingQueries, MessagingView, WorkloadStatus};
 use crate::messages::{
     Delivery, MessageId, MessageOutput, Messages, Publication, PublishError, Topic, Topics, inbox,
 };
@@ -80,7 +80,7 @@ impl MessagingQueries for NodePerspective<'_> {
         self.0.workloads.keys().filter(subscribes).cloned().collect()
     }
 
-    fn instances(&self, workload: &WorkloadName) -> Vec<(u32, InstanceId)> {
+    fn local_instances(&self, workload: &WorkloadName) -> Vec<(u32, InstanceId)> {
         let runs = self.0.placements.contains(&(workload.clone(), self.1));
         runs.then_some((0, InstanceId(7))).into_iter().collect()
     }
@@ -89,11 +89,11 @@ impl MessagingQueries for NodePerspective<'_> {
         Duration::from_secs(10)
     }
 
-    fn concurrency(&self, _: &WorkloadName) -> u32 {
+    fn concurrency_limit(&self, _: &WorkloadName) -> u32 {
         u32::MAX
     }
 
-    fn holders(&self, workload: &WorkloadName) -> Vec<NodeId> {
+    fn other_holders(&self, workload: &WorkloadName) -> Vec<NodeId> {
         let runs = self.0.placements.iter().filter(|(name, node)| name == workload && *node != self.1);
         runs.map(|(_, node)| self.0.ids[*node]).collect()
     }
@@ -110,7 +110,7 @@ impl MessagingQueries for NodePerspective<'_> {
         (0..self.0.ids.len()).filter(is_eligible).map(|node| self.0.ids[node]).collect()
     }
 
-    fn hosts(&self) -> Vec<NodeId> {
+    fn attached_hosts(&self) -> Vec<NodeId> {
         let linked = |other: &usize| self.0.are_linked(self.1, *other) && !self.0.satellites.contains(other);
         (0..self.0.ids.len()).filter(linked).map(|node| self.0.ids[node]).collect()
     }
@@ -123,11 +123,11 @@ impl MessagingQueries for NodePerspective<'_> {
         self.0.satellites.contains(&self.0.index_of(node))
     }
 
-    fn round_trip(&self, _: NodeId) -> Duration {
+    fn round_trip_time(&self, _: NodeId) -> Duration {
         Duration::from_millis(10)
     }
 
-    fn contacts(&self, node: NodeId, from: Wall) -> Vec<Contact<NodeId>> {
+    fn predict_contacts(&self, node: NodeId, from: Wall) -> Vec<Contact<NodeId>> {
         use orbweave_contact::{DelayRange, Window};
         let delay = DelayRange::constant(5_000);
         let of = |(satellite, host, begins, ends): &(usize, usize, u64, u64)| Contact {
@@ -139,7 +139,7 @@ impl MessagingQueries for NodePerspective<'_> {
         all.filter(|contact| contact.to == node && contact.window.ends > from).collect()
     }
 
-    fn name(&self, node: NodeId) -> String {
+    fn display_name(&self, node: NodeId) -> String {
         format!("node-{}", self.0.index_of(node))
     }
 }
@@ -216,13 +216,13 @@ impl Bench {
     pub fn with_node<T>(
         &mut self,
         i: usize,
-        act: impl FnOnce(&mut Messages, &mut Context, &View<'_>) -> T,
+        act: impl FnOnce(&mut Messages, &mut Context, &MessagingView<'_>) -> T,
     ) -> T {
         let (perspective, Member { messages, ctx, .. }) =
             (NodePerspective(&self.world, i), &mut self.members[i]);
-        let view = View {
-            is_scheduled: self.world.satellites.contains(&i),
-            is_settled: !self.world.is_unsettled,
+        let view = MessagingView {
+            is_on_scheduled_links: self.world.satellites.contains(&i),
+            has_learned_members: !self.world.is_unsettled,
             is_drained: self.world.drained.contains(&i),
             queries: &perspective,
         };
@@ -273,8 +273,8 @@ impl Bench {
         self.with_node(i, Messages::advance);
         let Member { messages, ctx, .. } = &mut self.members[i];
         if ctx.has_writes() {
-            let batch = ctx.commit();
-            messages.on_commit(batch);
+            let batch = ctx.commit_batch();
+            messages.on_batch_started(batch);
         }
         if !self.members[i].is_stalled && self.persist_next(i) {
             return true;
@@ -402,7 +402,7 @@ impl Bench {
 
     /// Returns the number of non-empty message queues across all nodes.
     pub fn queue_count(&self) -> usize {
-        self.members.iter().map(|member| member.messages.queues(member.ctx.now.mono).len()).sum()
+        self.members.iter().map(|member| member.messages.queue_summaries(member.ctx.now.mono).len()).sum()
     }
 
     pub fn inbox(&self, i: usize, workload: &str, number: u64) -> String {

@@ -100,7 +100,7 @@ fn a_drained_node_forwards_messages_that_cannot_be_delivered_yet() {
     bench.publish_order("orders.new", b"shoes");
     bench.publish_order("orders.old", b"boots");
     bench.run_for(Duration::from_secs(2));
-    let queues = |i: usize| bench.members[i].messages.queues(bench.members[i].ctx.now.mono);
+    let queues = |i: usize| bench.members[i].messages.queue_summaries(bench.members[i].ctx.now.mono);
     assert_eq!(
         (queues(0), queues(1), queues(2).len()),
         (vec![], vec![], 2),

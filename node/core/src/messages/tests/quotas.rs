@@ -68,15 +68,23 @@ fn a_flooding_peer_is_limited_to_its_quota() {
         bench.in_flight.push((1, 0, CustodyMessage::Transfer(transfer(&bench, n, "orders.new"))));
     }
     bench.settle();
-    let used: u64 =
-        bench.members[0].messages.queues(bench.members[0].ctx.now.mono).iter().map(|q| q.bytes).sum();
+    let used: u64 = bench.members[0]
+        .messages
+        .queue_summaries(bench.members[0].ctx.now.mono)
+        .iter()
+        .map(|q| q.bytes)
+        .sum();
     assert!(used <= SMALL_QUEUE_BYTES / 4, "{used}");
     bench.publish_order("orders.new", b"shoes");
     assert!(bench.members[0].published[0].1.is_ok());
     bench.in_flight.push((2, 0, CustodyMessage::Transfer(transfer(&bench, 99, "orders.new"))));
     bench.settle();
-    let now: u64 =
-        bench.members[0].messages.queues(bench.members[0].ctx.now.mono).iter().map(|q| q.bytes).sum();
+    let now: u64 = bench.members[0]
+        .messages
+        .queue_summaries(bench.members[0].ctx.now.mono)
+        .iter()
+        .map(|q| q.bytes)
+        .sum();
     assert!(now > used + 1_000, "each peer has its own quota");
 }
 

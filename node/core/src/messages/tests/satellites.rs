@@ -21,7 +21,7 @@ fn a_message_for_a_satellite_waits_at_the_station_with_the_earliest_contact() {
     bench.deploy("camera", topics("", "orders.>"), &[3]);
     bench.publish_order("orders.photo", b"the sea");
     bench.run_for(Duration::from_secs(2));
-    let queues = bench.members[2].messages.queues(bench.members[2].ctx.now.mono);
+    let queues = bench.members[2].messages.queue_summaries(bench.members[2].ctx.now.mono);
     let begins = START_TIME.wall + Duration::from_secs(600);
     assert_eq!(
         queues.iter().map(|queue| queue.way).collect::<Vec<_>>(),

@@ -1,14 +1,16 @@
 //! The API for replicated data that drivers and the simulator use.
 
-use super::members::{Members, sources};
-use crate::durability::roster::Usage;
-use crate::durability::{COPIES, FetchOutcome, GroupReport, Risk, StoreEvent, StoreUsage, UploadQuorum};
+use super::members::{WorkloadVoterView, sources};
+use crate::durability::roster::RosterStoreUsage;
+use crate::durability::{
+    FetchOutcome, GroupReport, NodeStopRisk, StoreEvent, StoreUsage, TARGET_COPY_COUNT, UploadQuorum,
+};
 use crate::exclusive::Exclusive;
 use crate::io::CommandId;
 use crate::node::Node;
 use crate::object;
 use crate::register::{STORE_BYTES, StoreRequest};
-use crate::voters::view::{Group, Nodes};
+use crate::voters::view::{VoterGroup, VoterNodeLookup};
 use crate::{migration, voters};
 use orbweave_model::{NodeId, Now, WorkloadName};
 use std::collections::BTreeMap;
@@ -22,16 +24,18 @@ impl Node {
     }
 
     /// Reports the result of a [`StoreEvent::FetchObject`]. Drain the outputs afterwards.
-    pub fn object_fetched(&mut self, now: Now, id: u64, outcome: FetchOutcome) {
+    pub fn on_object_fetched(&mut self, now: Now, id: u64, outcome: FetchOutcome) {
         self.advance_clock(now);
         self.with_registers(|registers, ctx, _| registers.on_object_fetched(ctx, id, &outcome));
         self.run_pending_work(false);
     }
 
-    /// Returns the nodes to which an upload must currently be sent.
+    /// Returns the nodes to which an object upload must currently be sent: the workload's voters, and the
+    /// reachable nodes that are becoming voters.
     pub fn upload_quorum(&self, workload: &WorkloadName) -> Option<UploadQuorum> {
         let voters = self.store_voters(workload)?.lenders().to_vec();
-        let mut learners: Vec<NodeId> = self.with_group(workload, |group| group.invited().collect())?;
+        let mut learners: Vec<NodeId> =
+            self.with_voter_group(workload, |group| group.invited_nodes().collect())?;
         learners
             .retain(|node| !voters.contains(node) && (*node == self.ctx.me || self.links.is_linked(*node)));
         learners.sort_unstable();
@@ -39,9 +43,12 @@ impl Node {
         Some(UploadQuorum { voters, learners })
     }
 
-    /// Like [`Input::Store`](crate::Input::Store), for the `Finish` of an upload that is durable on
-    /// `holders`. It fails as not applied if they are not a majority of the voters that would commit it. In
-    /// that case get a new [`Node::upload_quorum`], send the bytes to the voters that lack them, and retry.
+    /// Commits an object upload whose bytes are durable on the nodes `holders`. Otherwise like
+    /// [`Input::Store`](crate::Input::Store) with a `Finish` change.
+    ///
+    /// The request fails without effect if `holders` are not a majority of the voters that would commit it.
+    /// In that case get a new [`Node::upload_quorum`], send the bytes to the voters that lack them, and
+    /// retry.
     pub fn finish_upload(&mut self, now: Now, id: CommandId, request: StoreRequest, holders: Vec<NodeId>) {
         self.advance_clock(now);
         self.start_store_operation(id, request, Some(holders));
@@ -56,73 +63,75 @@ impl Node {
     }
 
     /// Returns whether a node is drained with its data kept in place.
-    pub fn keeps_data(&self, node: NodeId) -> bool {
+    pub fn is_drained_keeping_data(&self, node: NodeId) -> bool {
         self.catalogue.keeps_data(node)
     }
 
     /// Sets how long a voter may be dead before this node proposes its replacement.
-    pub fn set_replace_after(&mut self, delay: Duration) {
-        self.voters.set_replace_after(delay);
+    pub fn set_voter_replacement_delay(&mut self, delay: Duration) {
+        self.voters.set_replacement_delay(delay);
     }
 
-    /// Returns the current voters of a workload's stores or exclusive work. A deploy records them in the
-    /// specification.
+    /// Returns the current voters of a workload's stores or exclusive work. Each deployment copies them into
+    /// the workload's specification.
     pub fn current_voters(&self, workload: &WorkloadName) -> Option<&Exclusive> {
         self.leases.voters(workload)
     }
 
     /// Chooses the initial voters for new stores. `across_zones` is the setting from the manifest.
-    pub fn first_voters(&self, workload: &WorkloadName, across_zones: bool) -> Vec<NodeId> {
-        let members = Members::new(sources!(self), workload);
+    pub fn choose_initial_voters(&self, workload: &WorkloadName, across_zones: bool) -> Vec<NodeId> {
+        let members = WorkloadVoterView::new(sources!(self), workload);
         let mut candidates = members.candidates();
-        if candidates.len() < COPIES {
+        if candidates.len() < TARGET_COPY_COUNT {
             // Nodes of older releases vote only within their zone.
             let mut local = candidates.clone();
             local.retain(|node| *node == self.ctx.me || self.nodes.contains_key(node));
             local.extend(members.legacy_candidates());
-            if local.len() >= COPIES || candidates.is_empty() {
+            if local.len() >= TARGET_COPY_COUNT || candidates.is_empty() {
                 candidates = local;
             }
         }
-        voters::first_voters(workload, &members, (&self.info.zone, across_zones), &candidates)
+        voters::choose_initial_voters(workload, &members, (&self.local_info.zone, across_zones), &candidates)
     }
 
-    /// Returns a report for every workload that has voters, except those whose data was deleted.
-    pub fn voter_groups(&self) -> Vec<GroupReport> {
-        self.leases.groups().filter_map(|(name, _)| self.voter_group(name)).collect()
+    /// Returns a report on the voters of every workload that has any, except workloads whose data was
+    /// deleted.
+    pub fn voter_group_reports(&self) -> Vec<GroupReport> {
+        self.leases.voter_groups().filter_map(|(name, _)| self.voter_group_report(name)).collect()
     }
 
     /// Returns the report on one workload's voters, or `None` if it has none or its data was deleted.
-    pub fn voter_group(&self, workload: &WorkloadName) -> Option<GroupReport> {
+    pub fn voter_group_report(&self, workload: &WorkloadName) -> Option<GroupReport> {
         let spec = &self.catalogue.workloads().get(workload)?.spec;
-        let report = |group: &Group<'_>| {
+        let report = |group: &VoterGroup<'_>| {
             let owner = (spec.namespace(), spec.deleted);
-            (!group.is_dropped)
-                .then(|| self.voters.report(self.ctx.now.mono, group, owner, self.store_usage(group)))
+            (!group.is_data_deleted)
+                .then(|| self.voters.group_report(self.ctx.now.mono, group, owner, self.store_usage(group)))
         };
-        self.with_group(workload, report)?
+        self.with_voter_group(workload, report)?
     }
 
     /// Returns the risks to stores and exclusive work if `node` were stopped now.
-    pub fn risks_of_stopping(&self, node: NodeId) -> Vec<Risk> {
-        let risk = |group: &Group<'_>| {
-            self.voters.risk(self.ctx.now.mono, group, node).filter(|_| !group.is_dropped)
+    pub fn risks_of_stopping(&self, node: NodeId) -> Vec<NodeStopRisk> {
+        let risk = |group: &VoterGroup<'_>| {
+            self.voters.risk_of_stopping(self.ctx.now.mono, group, node).filter(|_| !group.is_data_deleted)
         };
-        self.leases.groups().filter_map(|(name, _)| self.with_group(name, risk)?).collect()
+        self.leases.voter_groups().filter_map(|(name, _)| self.with_voter_group(name, risk)?).collect()
     }
 }
 
 impl Node {
-    pub(in crate::node) fn with_group<T>(
+    pub(in crate::node) fn with_voter_group<T>(
         &self,
         name: &WorkloadName,
-        read: impl FnOnce(&Group<'_>) -> T,
+        read: impl FnOnce(&VoterGroup<'_>) -> T,
     ) -> Option<T> {
-        Members::new(sources!(self), name).group().as_ref().map(read)
+        WorkloadVoterView::new(sources!(self), name).voter_group().as_ref().map(read)
     }
 
-    /// Returns the usage of the stores that the manifest names, and of any others that hold data.
-    fn store_usage(&self, group: &Group<'_>) -> Vec<StoreUsage> {
+    /// Returns the key and byte counts of a workload's stores and containers: those that its manifest names,
+    /// and any others that hold data.
+    fn store_usage(&self, group: &VoterGroup<'_>) -> Vec<StoreUsage> {
         let Some((since, desired)) = group.stores_created_at.zip(self.catalogue.workloads().get(group.name))
         else {
             return Vec::new();
@@ -134,7 +143,8 @@ impl Node {
                 false => uses.mesh_store(name).map(|store| store.bytes_max.unwrap_or(STORE_BYTES)),
             };
             if bytes_max.is_some() || keys > 0 {
-                let usage = StoreUsage { name: name.to_owned(), is_container, keys, bytes, bytes_max };
+                let usage =
+                    StoreUsage { name: name.to_owned(), is_container, key_count: keys, bytes, bytes_max };
                 all.insert((is_container, name.to_owned()), usage);
             }
         };
@@ -142,7 +152,9 @@ impl Node {
         uses.containers.keys().for_each(|name| add(name, true, (0, 0)));
         let is_voter = self.votes_on_stores(group.name);
         let held = if is_voter { self.registers.usage(group.name, since) } else { group.published_usage() };
-        for Usage { store, keys, bytes } in held.iter().filter(|usage| usage.store != migration::LEDGERS) {
+        for RosterStoreUsage { store, key_count: keys, bytes } in
+            held.iter().filter(|usage| usage.store != migration::LEDGERS)
+        {
             let container = object::container_of(store);
             add(container.unwrap_or(store), container.is_some(), (*keys, *bytes));
         }

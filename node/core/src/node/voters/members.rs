@@ -1,15 +1,17 @@
-//! This node's view of a workload's voters and of the candidates.
+//! This node's view of a workload's voters, and of the nodes that could become voters.
 
 use super::{latest_voter_order, voter_records};
 use crate::catalogue::Catalogue;
 use crate::cordon::Service;
-use crate::durability::COPIES;
+use crate::durability::TARGET_COPY_COUNT;
 use crate::leases::{Leases, effective_voters};
-use crate::node::links::{load_of, name_of};
+use crate::node::links::{node_display_name, reported_load};
 use crate::node_info::NodeInfo;
 use crate::summary::Office;
-use crate::voters::RemoteVoters;
-use crate::voters::view::{Group, Member, Nodes, PublishedRecords, Reachability};
+use crate::voters::RemoteVoterTracker;
+use crate::voters::view::{
+    PublishedVoterRecords, Reachability, VoterGroup, VoterNodeLookup, VoterNodeStatus,
+};
 use crate::zones::Zones;
 use orbweave_model::uses::PROVIDES;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
@@ -21,11 +23,11 @@ use std::sync::Arc;
 
 /// References to the parts of the node that voter selection reads.
 #[derive(Clone, Copy)]
-pub(in crate::node) struct Sources<'a> {
+pub(in crate::node) struct VoterSources<'a> {
     pub me: NodeId,
     pub now: Mono,
     pub info: &'a NodeInfo,
-    pub store: &'a Store,
+    pub record_store: &'a Store,
     pub authority: &'a Authority,
     pub catalogue: &'a Catalogue,
     pub leases: &'a Leases,
@@ -33,18 +35,19 @@ pub(in crate::node) struct Sources<'a> {
     pub zones: &'a Zones,
     pub nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
     pub certificates: &'a BTreeMap<NodeId, Arc<Certificate>>,
-    pub remote: &'a RemoteVoters,
+    pub remote_voters: &'a RemoteVoterTracker,
     pub legacy_nodes: &'a BTreeSet<NodeId>,
 }
 
-/// Builds `Sources` by borrowing individual fields of a node, so that its other fields can still be mutated.
+/// Builds `VoterSources` by borrowing individual fields of a node, so that the node's other fields can still
+/// be mutated.
 macro_rules! sources {
     ($node:expr) => {
-        $crate::node::voters::Sources {
+        $crate::node::voters::VoterSources {
             me: $node.ctx.me,
             now: $node.ctx.now.mono,
-            info: &$node.info,
-            store: $node.records.store(),
+            info: &$node.local_info,
+            record_store: $node.records.store(),
             authority: &$node.authority,
             catalogue: &$node.catalogue,
             leases: &$node.leases,
@@ -52,49 +55,49 @@ macro_rules! sources {
             zones: &$node.zones,
             nodes: &$node.nodes,
             certificates: &$node.certificates,
-            remote: &$node.remote_voters,
+            remote_voters: &$node.remote_voters,
             legacy_nodes: &$node.legacy_nodes,
         }
     };
 }
 pub(in crate::node) use sources;
 
-pub(in crate::node) struct Members<'a> {
-    sources: Sources<'a>,
-    name: &'a WorkloadName,
-    records: PublishedRecords,
+pub(in crate::node) struct WorkloadVoterView<'a> {
+    sources: VoterSources<'a>,
+    workload: &'a WorkloadName,
+    records: PublishedVoterRecords,
 }
 
-impl<'a> Members<'a> {
-    pub fn new(all: Sources<'a>, name: &'a WorkloadName) -> Self {
+impl<'a> WorkloadVoterView<'a> {
+    pub fn new(all: VoterSources<'a>, name: &'a WorkloadName) -> Self {
         Self {
             sources: all,
-            name,
-            records: voter_records(all.store, name, all.leases.exclusive(name).is_none()),
+            workload: name,
+            records: voter_records(all.record_store, name, all.leases.exclusive_voters(name).is_none()),
         }
     }
 
     /// Returns the workload's voter group, or `None` if it has no voters.
-    pub fn group(&self) -> Option<Group<'_>> {
-        let Sources { me, now, store, catalogue, leases, .. } = self.sources;
-        let desired = catalogue.workloads().get(self.name)?;
-        let stores = desired.stores.as_ref().filter(|_| desired.spec.exclusive.is_none());
-        let voters = leases.voters(self.name)?;
+    pub fn voter_group(&self) -> Option<VoterGroup<'_>> {
+        let VoterSources { me, now, record_store: store, catalogue, leases, .. } = self.sources;
+        let desired = catalogue.workloads().get(self.workload)?;
+        let stores = desired.store_voters.as_ref().filter(|_| desired.spec.exclusive.is_none());
+        let voters = leases.voters(self.workload)?;
         let first = desired.spec.exclusive.as_ref().or(stores.map(|stores| &stores.voters))?;
         let is_sealed =
-            || effective_voters(first.clone(), &voter_records(store, self.name, false).votes) == *voters;
-        Some(Group {
-            name: self.name,
+            || effective_voters(first.clone(), &voter_records(store, self.workload, false).votes) == *voters;
+        Some(VoterGroup {
+            name: self.workload,
             voters,
             is_known_to_legacy_nodes: self.sources.legacy_nodes.is_empty() || first == voters || is_sealed(),
             stores_created_at: stores.map(|stores| stores.since),
-            is_dropped: desired.drops_stores && stores.is_some(),
-            across_zones: desired.across_zones,
+            is_data_deleted: desired.drops_stores && stores.is_some(),
+            spans_zones_by_request: desired.spreads_voters_across_zones,
             rosters: self.records.rosters.clone(),
             votes: self.records.votes.iter().cloned().collect(),
-            order: latest_voter_order(store, self.name),
+            operator_order: latest_voter_order(store, self.workload),
             me,
-            tenure: leases.voter_status((me, now), self.name),
+            own_status: leases.voter_status((me, now), self.workload),
             nodes: self,
         })
     }
@@ -103,42 +106,50 @@ impl<'a> Members<'a> {
     pub fn legacy_candidates(&self) -> impl Iterator<Item = NodeId> {
         let has_stores =
             |node: &NodeId| self.sources.nodes.get(node).is_some_and(|i| i.labels.get(PROVIDES).is_some());
-        self.sources.legacy_nodes.iter().copied().filter(move |node| has_stores(node) && self.is_open(*node))
+        self.sources
+            .legacy_nodes
+            .iter()
+            .copied()
+            .filter(move |node| has_stores(node) && self.is_available_as_voter(*node))
     }
 
-    fn is_open(&self, node: NodeId) -> bool {
-        self.sources.catalogue.service(node) == Service::Open
-            && self.member(node).reachability == Reachability::Alive
+    fn is_available_as_voter(&self, node: NodeId) -> bool {
+        self.sources.catalogue.service_state(node) == Service::Open
+            && self.node_status(node).reachability == Reachability::Alive
             && !self.sources.nodes.get(&node).is_some_and(|info| info.is_scheduled())
     }
 
     fn zone_of(&self, node: NodeId) -> Option<&str> {
-        let Sources { me, info, nodes, zones, .. } = self.sources;
+        let VoterSources { me, info, nodes, zones, .. } = self.sources;
         if node == me || nodes.contains_key(&node) {
             return Some(&info.zone);
         }
         zones.zone_of(node).or_else(|| Some(&self.records.rosters.get(&node)?.zone))
     }
 
-    /// Returns whether a node in another zone, which this node does not probe, is presumed alive: its zone is
-    /// reachable, and no live voter reports it missing.
+    /// Returns whether a node in another zone, which this node does not probe, is presumed alive: that zone
+    /// is reachable, and no live voter reports the node missing.
     fn is_presumed_alive(&self, node: NodeId) -> bool {
         let is_alive = |node: NodeId| match self.sources.nodes.contains_key(&node) {
             true => node != self.sources.me && self.sources.membership.is_alive(node),
             false => self.zone_of(node).is_some_and(|zone| self.sources.zones.may_be_alive(zone, node)),
         };
-        let voters = self.sources.leases.voters(self.name).map_or(&[][..], |voters| voters.lenders());
+        let voters = self.sources.leases.voters(self.workload).map_or(&[][..], |voters| voters.lenders());
         let reports_missing = |voter: NodeId, other: NodeId| {
             is_alive(voter)
-                && self.records.rosters.get(&voter).is_some_and(|roster| roster.missing.contains(&other))
+                && self
+                    .records
+                    .rosters
+                    .get(&voter)
+                    .is_some_and(|roster| roster.unreachable_voters.contains(&other))
         };
         is_alive(node) && !voters.iter().any(|voter| reports_missing(*voter, node))
     }
 }
 
-impl Nodes for Members<'_> {
-    fn member(&self, node: NodeId) -> Member<'_> {
-        let Sources {
+impl VoterNodeLookup for WorkloadVoterView<'_> {
+    fn node_status(&self, node: NodeId) -> VoterNodeStatus<'_> {
+        let VoterSources {
             me,
             now,
             info,
@@ -146,7 +157,7 @@ impl Nodes for Members<'_> {
             catalogue,
             membership,
             nodes,
-            remote,
+            remote_voters: remote,
             legacy_nodes: released,
             ..
         } = self.sources;
@@ -164,39 +175,41 @@ impl Nodes for Members<'_> {
             false => Reachability::Unreachable,
         };
         let known = if node == me { Some(info) } else { nodes.get(&node).map(|info| &**info) };
-        let free = load_of(membership, node, now).map(|load| load.free).or(known.map(|info| info.capacity));
-        Member {
+        let free =
+            reported_load(membership, node, now).map(|load| load.free).or(known.map(|info| info.capacity));
+        VoterNodeStatus {
             reachability: reach,
             zone,
             labels: known.map(|info| &info.labels),
-            free_memory: free.map(|free| free.memory_bytes),
+            free_memory_bytes: free.map(|free| free.memory_bytes),
             is_legacy: released.contains(&node),
-            is_drained: catalogue.service(node) == Service::Drained,
+            is_drained: catalogue.service_state(node) == Service::Drained,
             keeps_data: catalogue.keeps_data(node),
         }
     }
 
     fn candidates(&self) -> Vec<NodeId> {
-        let Sources { me, info, nodes, zones, legacy_nodes: released, .. } = self.sources;
+        let VoterSources { me, info, nodes, zones, legacy_nodes: released, .. } = self.sources;
         let gateways = zones.summaries().filter(|(_, s)| s.zone != info.zone && s.office != Office::None);
         let all: BTreeSet<NodeId> =
             nodes.keys().copied().chain([me]).chain(gateways.map(|(n, _)| n)).collect();
-        all.into_iter().filter(|node| !released.contains(node) && self.is_open(*node)).collect()
+        all.into_iter().filter(|node| !released.contains(node) && self.is_available_as_voter(*node)).collect()
     }
 
-    fn has_large_zone(&self) -> bool {
-        let Sources { info, nodes, zones, .. } = self.sources;
-        let here = nodes.keys().filter(|node| self.is_open(**node)).take(COPIES).count();
+    fn has_zone_for_all_copies(&self) -> bool {
+        let VoterSources { info, nodes, zones, .. } = self.sources;
+        let here =
+            nodes.keys().filter(|node| self.is_available_as_voter(**node)).take(TARGET_COPY_COUNT).count();
         let is_large = |(node, summary): (NodeId, &Arc<crate::summary::Summary>)| {
             summary.zone != info.zone
-                && summary.members as usize >= COPIES
+                && summary.members as usize >= TARGET_COPY_COUNT
                 && zones.may_be_alive(&summary.zone, node)
         };
-        here >= COPIES || zones.summaries().any(is_large)
+        here >= TARGET_COPY_COUNT || zones.summaries().any(is_large)
     }
 
-    fn name(&self, node: NodeId) -> String {
-        let Sources { authority, certificates, .. } = self.sources;
+    fn node_name(&self, node: NodeId) -> String {
+        let VoterSources { authority, certificates, .. } = self.sources;
         let published = self.records.rosters.get(&node).filter(|_| !certificates.contains_key(&node));
         // The record was verified when it arrived. Only the name is needed, so any time will do.
         let read = |bytes: &[u8]| {
@@ -204,6 +217,6 @@ impl Nodes for Members<'_> {
                 .ok()
         };
         let certificate = published.and_then(|roster| read(&roster.certificate));
-        certificate.map_or_else(|| name_of(certificates, node), |certificate| certificate.name)
+        certificate.map_or_else(|| node_display_name(certificates, node), |certificate| certificate.name)
     }
 }

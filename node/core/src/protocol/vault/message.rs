@@ -13,7 +13,7 @@ pub type Version = (u64, u64, u64);
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Copy {
-    /// Version of the last write.
+    /// The store's version as of the last write in the snapshot.
     #[n(0)]
     pub version: Version,
     /// The keys and values, sorted by key.
@@ -24,14 +24,14 @@ pub struct Copy {
 /// A set of writes: each key with its new value, or `None` to delete it.
 pub type Changes = Vec<(String, Option<ByteVec>)>;
 
-/// A message about the slot store of one slot.
+/// A message between the holder of a slot of exclusive work and a voter, about that slot's store.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct VaultMessage {
-    /// The workload.
+    /// The workload that the slot belongs to.
     #[n(0)]
     pub workload: WorkloadName,
-    /// The slot.
+    /// The number of the slot whose store the message concerns.
     #[n(1)]
     pub slot: u32,
     /// The ballot of the holder's lease on the slot.
@@ -40,10 +40,10 @@ pub struct VaultMessage {
     /// The session number, which increases each time the holder opens the store.
     #[n(3)]
     pub opening: u64,
-    /// The request or response.
+    /// The request or response that the message carries.
     #[n(4)]
     pub words: Words,
-    /// In a message from a voter, the change that created its voter set.
+    /// ID of the sender's voter set, if the sender is a voter.
     #[n(5)]
     pub change: Option<Change>,
 }
@@ -60,16 +60,18 @@ pub enum Words {
     /// Requests that a voter replace its whole copy with this snapshot.
     #[n(2)]
     Replace(#[n(0)] Copy),
-    /// Requests that a voter apply these changes, as the write with the given number.
+    /// Requests that a voter apply these changes. The number is the write's sequence number within the
+    /// session.
     #[n(3)]
     Change(#[n(0)] u64, #[n(1)] Changes),
-    /// The voter has persisted all writes up to the given number.
+    /// Response to a write: the voter has persisted all writes up to the given sequence number.
     #[n(4)]
     Durable(#[n(0)] u64),
-    /// The voter is missing earlier writes.
+    /// Response to a write: the voter cannot apply it because it is missing earlier writes.
     #[n(5)]
     Behind,
-    /// The voter has since granted the lease to another node, or under another ballot.
+    /// The request is rejected because the voter has since granted the slot's lease to another node, or under
+    /// another ballot.
     #[n(6)]
     Fenced,
     /// Requests the final snapshot from a voter that has sealed (stopped granting leases). Sent by a member

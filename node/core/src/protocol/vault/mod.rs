@@ -45,10 +45,10 @@ pub enum Outcome {
 /// An entry that a voter persists for a slot store.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum VaultEntry {
-    /// The version of the store of a workload's slot.
+    /// The current version of a slot store, with the workload and slot number that identify the store.
     #[n(0)]
     Head(#[n(0)] WorkloadName, #[n(1)] u32, #[n(2)] Version),
-    /// A key and its value in the store of a workload's slot.
+    /// One key and its value in a slot store, with the workload and slot number that identify the store.
     #[n(1)]
     Value(#[n(0)] WorkloadName, #[n(1)] u32, #[n(2)] String, #[n(3)] ByteVec),
 }

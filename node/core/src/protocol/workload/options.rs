@@ -11,7 +11,8 @@ use orbweave_model::limit;
 use orbweave_model::uses::Uses;
 use orbweave_model::wire::{self, WireError};
 
-/// Additional options of a workload record; see the [module](self). Start from the default, which sets none.
+/// Options that a workload record contains in addition to its `WorkloadSpec`; see the [module](self). To
+/// create a value, start from `default()`, which sets no options.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 #[non_exhaustive]
@@ -51,27 +52,33 @@ impl WorkloadOptions {
     }
 }
 
-/// The workload options without the `uses` field.
+/// The fields of `WorkloadOptions` other than `uses`. Decoded as a fallback if the full options cannot be
+/// decoded.
 #[derive(Default, Decode)]
 #[cbor(map)]
 struct OptionsWithoutUses {
     #[n(21)]
     topics: Option<Topics>,
     #[n(23)]
-    stores: Option<StoreVoters>,
+    store_voters: Option<StoreVoters>,
     #[n(24)]
-    drops_stores: Option<bool>,
+    deletes_stores: Option<bool>,
     #[n(25)]
-    across_zones: Option<bool>,
+    stores_span_zones: Option<bool>,
 }
 
 impl WorkloadOptions {
     /// Decodes as many options as possible. A later version may add a kind of external resource that this
-    /// version cannot decode; the workload then still gets its topics.
+    /// version cannot decode; in that case `uses` is dropped and the other options still apply.
     pub(crate) fn decode_lenient(body: &[u8]) -> Self {
         Self::decode(body).unwrap_or_else(|_| {
             let rest = wire::decode_open("the options of a workload", body, limit::RECORD_BYTES_MAX);
-            let OptionsWithoutUses { topics, stores, drops_stores, across_zones } = rest.unwrap_or_default();
+            let OptionsWithoutUses {
+                topics,
+                store_voters: stores,
+                deletes_stores: drops_stores,
+                stores_span_zones: across_zones,
+            } = rest.unwrap_or_default();
             let topics = topics.filter(|topics| topics.beyond().is_none());
             let stores = stores.filter(|stores| stores.voters.exceeded_limit(0).is_none());
             Self { topics, uses: None, stores, drops_stores, across_zones }

@@ -1,11 +1,12 @@
-//! The source side of a copy. A session lists all keys once, and then the keys written since it started.
+//! Serves copies of a workload's stores to other nodes. A copy session lists all keys once, and then the keys
+//! written since the session started.
 
 use crate::context::Context;
-use crate::durability::extension::{CopyMessage, Page, SourceState};
+use crate::durability::extension::{CopyMessage, KeyListingPage, SourceState};
 use crate::exclusive::Change;
 use crate::io::BatchId;
 use crate::registers::Registers;
-use crate::registers::view::View;
+use crate::registers::view::RegistersView;
 use crate::registers::voting::register_entry;
 use crate::replica::{Key, Replica};
 use orbweave_model::{Mono, NodeId, WorkloadName};
@@ -15,11 +16,11 @@ use std::time::Duration;
 
 /// Time without a request after which a session expires.
 const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Size limit of a page of keys. `ENTRIES_BYTES_MAX` limits the registers in a response, which always
-/// includes at least one.
-const PAGE_BYTES_MAX: usize = 128 * 1024;
-const ENTRIES_BYTES_MAX: u64 = 384 * 1024;
-/// Estimated size of a listed key, excluding its store name and key.
+/// Maximum size in bytes of one page of listed keys in a copy session. The separate `COPY_ENTRIES_BYTES_MAX`
+/// limits the size of the registers in one response, which always includes at least one register.
+const KEY_PAGE_BYTES_MAX: usize = 128 * 1024;
+const COPY_ENTRIES_BYTES_MAX: u64 = 384 * 1024;
+/// Estimated size of one entry in a page of listed keys, excluding the bytes of the store name and the key.
 const LISTED_KEY_OVERHEAD_BYTES: usize = 32;
 
 /// The copy sessions that this node serves, by workload and receiver.
@@ -29,28 +30,29 @@ pub(in crate::registers) struct CopySessions(BTreeMap<WorkloadName, BTreeMap<Nod
 #[derive(Debug)]
 struct CopySession {
     id: u64,
-    base: Change,
-    /// `false` if this node never voted in the base set, and so has nothing to list.
+    base_voter_set: Change,
+    /// Whether this node has data to serve. `false` if it never voted in the voter set being copied from.
     has_data: bool,
-    /// The last key listed in the initial scan, or `None` once that scan is complete.
-    cursor: Option<Option<Key>>,
+    /// Position of the initial scan over all keys: `Some(None)` at the start, then the last key listed, and
+    /// `None` once the scan is complete.
+    scan_cursor: Option<Option<Key>>,
     dirty_keys: BTreeSet<Key>,
-    /// The last page, and the batch that must be durable before it is sent. A repeated request gets the same
-    /// page.
-    page: (Page, BatchId),
-    last_used: Mono,
+    /// The most recent page of keys, and the batch of disk writes that must be durable before the page is
+    /// sent. A repeated request gets the same page.
+    current_page: (KeyListingPage, BatchId),
+    last_used_at: Mono,
 }
 
 impl CopySessions {
-    /// Returns whether a copy of a workload is in progress. Tombstones are retained meanwhile, or the
-    /// receiver would miss the deletions.
+    /// Returns whether another node is copying a workload's stores from this node. Tombstones are retained
+    /// during a copy, because the receiver would otherwise miss the deletions.
     pub fn is_serving(&self, workload: &WorkloadName) -> bool {
         self.0.contains_key(workload)
     }
 
     pub fn record_write(&mut self, workload: &WorkloadName, key: &Key) {
         for session in self.0.get_mut(workload).into_iter().flat_map(BTreeMap::values_mut) {
-            let is_listed = session.cursor.as_ref().is_none_or(|cursor| Some(key) <= cursor.as_ref());
+            let is_listed = session.scan_cursor.as_ref().is_none_or(|cursor| Some(key) <= cursor.as_ref());
             if is_listed && session.has_data {
                 session.dirty_keys.insert(key.clone());
             }
@@ -61,7 +63,7 @@ impl CopySessions {
         self.0.remove(workload);
     }
 
-    /// Closes one session.
+    /// Closes the copy session that has the given receiver, workload and session ID.
     pub fn close_session(&mut self, (from, workload, id): (NodeId, &WorkloadName, u64)) {
         let Some(sessions) = self.0.get_mut(workload) else { return };
         sessions.retain(|node, session| (*node, session.id) != (from, id));
@@ -72,7 +74,7 @@ impl CopySessions {
 
     pub fn expire(&mut self, now: Mono) {
         self.0.retain(|_, sessions| {
-            sessions.retain(|_, session| now < session.last_used + SESSION_IDLE_TIMEOUT);
+            sessions.retain(|_, session| now < session.last_used_at + SESSION_IDLE_TIMEOUT);
             !sessions.is_empty()
         });
     }
@@ -83,121 +85,136 @@ impl CopySessions {
 }
 
 impl CopySession {
-    fn next_page(&mut self, workload: &WorkloadName, replica: &Replica, standing: SourceState) {
+    fn build_next_page(&mut self, workload: &WorkloadName, replica: &Replica, source_state: SourceState) {
         let (mut keys, mut bytes) = (Vec::new(), 0);
         let mut add_key = |key: Key| {
             bytes += key.0.len() + key.1.len() + LISTED_KEY_OVERHEAD_BYTES;
             keys.push(key);
-            bytes < PAGE_BYTES_MAX
+            bytes < KEY_PAGE_BYTES_MAX
         };
         let mut has_capacity = true;
-        if let Some(cursor) = self.cursor.take() {
+        if let Some(cursor) = self.scan_cursor.take() {
             let last = replica.keys_after(cursor.as_ref()).find(|key| !add_key((*key).clone()));
-            (self.cursor, has_capacity) = (last.map(|key| Some(key.clone())), last.is_none());
+            (self.scan_cursor, has_capacity) = (last.map(|key| Some(key.clone())), last.is_none());
         }
         while has_capacity && let Some(key) = self.dirty_keys.pop_first() {
             has_capacity = add_key(key);
         }
-        let is_last = self.cursor.is_none() && self.dirty_keys.is_empty();
+        let is_last = self.scan_cursor.is_none() && self.dirty_keys.is_empty();
         // Writes are paused from the seal until the receiver has these registers, so they are sent inline.
-        let is_urgent = is_last && standing.sealed_for.is_some_and(|next| next.number() > self.base.number());
-        let mut page = Page {
-            number: self.page.0.number,
-            nonce: self.page.0.nonce,
-            end: is_last.then_some(standing),
+        let is_urgent = is_last
+            && source_state.sealed_for.is_some_and(|next| next.number() > self.base_voter_set.number());
+        let mut page = KeyListingPage {
+            number: self.current_page.0.number,
+            nonce: self.current_page.0.nonce,
+            final_source_state: is_last.then_some(source_state),
             highest_ballot: replica.highest_possible_promise(),
             total_bytes: replica.total_bytes(),
-            ..Page::default()
+            ..KeyListingPage::default()
         };
         let (mut durable_in, mut inlined) = (BatchId(0), 0);
         for key in keys {
             let Some(held) = replica.written_register(&key) else { continue };
-            durable_in = durable_in.max(held.written_in);
+            durable_in = durable_in.max(held.write_batch);
             inlined += held.wire_bytes;
-            if is_urgent && inlined <= ENTRIES_BYTES_MAX {
+            if is_urgent && inlined <= COPY_ENTRIES_BYTES_MAX {
                 page.entries.push(register_entry(workload, &key, held.ballot, held.content));
             }
-            page.keys.push((key.0, key.1, held.ballot, held.bytes));
+            page.keys.push((key.0, key.1, held.ballot, held.size_bytes));
         }
-        self.page = (page, durable_in);
+        self.current_page = (page, durable_in);
     }
 }
 
 impl Registers {
-    pub(super) fn on_scan(
+    pub(super) fn on_scan_request(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &RegistersView<'_>,
         id: (NodeId, WorkloadName, u64),
         (base, nonce, number): (Change, u64, u64),
     ) {
         let (from, workload, _) = &id;
-        let Some((standing, has_data)) = view.lookup.source_status(workload, *from, base) else { return };
+        let Some((standing, has_data)) = view.lookup.copy_source_status(workload, *from, base) else {
+            return;
+        };
         let started = self.started_at;
         let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
         if number == 0 && self.copy_sessions.get_mut(&id).is_none() {
-            let page = (Page { nonce: ctx.rng.next_u64(), ..Page::default() }, BatchId(0));
+            let page =
+                (KeyListingPage { nonce: ctx.rng.next_u64(), ..KeyListingPage::default() }, BatchId(0));
             let (cursor, written, used) = (has_data.then_some(None), BTreeSet::new(), ctx.now.mono);
-            let mut session =
-                CopySession { id: id.2, base, has_data, cursor, dirty_keys: written, page, last_used: used };
-            session.next_page(workload, replica, standing);
+            let mut session = CopySession {
+                id: id.2,
+                base_voter_set: base,
+                has_data,
+                scan_cursor: cursor,
+                dirty_keys: written,
+                current_page: page,
+                last_used_at: used,
+            };
+            session.build_next_page(workload, replica, standing);
             self.copy_sessions.0.entry(workload.clone()).or_default().insert(*from, session);
         }
         let is_same = |session: &&mut CopySession| {
-            (session.base, session.has_data) == (base, has_data)
-                && (number == 0 || session.page.0.nonce == nonce)
+            (session.base_voter_set, session.has_data) == (base, has_data)
+                && (number == 0 || session.current_page.0.nonce == nonce)
         };
         let Some(session) = self.copy_sessions.get_mut(&id).filter(is_same) else {
-            return self.outbox.send_copy(id, CopyMessage::Restart, None);
+            return self.outbox.send_copy_message(id, CopyMessage::Restart, None);
         };
-        session.last_used = ctx.now.mono;
-        if number == session.page.0.number + 1 {
-            session.page.0.number = number;
-            session.next_page(workload, replica, standing);
+        session.last_used_at = ctx.now.mono;
+        if number == session.current_page.0.number + 1 {
+            session.current_page.0.number = number;
+            session.build_next_page(workload, replica, standing);
         }
-        let (page, durable_in) = &session.page;
+        let (page, durable_in) = &session.current_page;
         if number == page.number {
-            self.outbox.send_copy(id, CopyMessage::Page(Box::new(page.clone())), Some(*durable_in));
+            self.outbox.send_copy_message(id, CopyMessage::Page(Box::new(page.clone())), Some(*durable_in));
         }
     }
 
-    pub(super) fn on_fetch(
+    pub(super) fn on_fetch_request(
         &mut self,
         ctx: &Context,
-        view: &View<'_>,
+        view: &RegistersView<'_>,
         id: (NodeId, WorkloadName, u64),
         keys: &[Key],
     ) {
         let (from, workload, _) = &id;
         let Some((session, replica)) = self.copy_sessions.get_mut(&id).zip(self.replicas.get(workload))
         else {
-            return self.outbox.send_copy(id, CopyMessage::Restart, None);
+            return self.outbox.send_copy_message(id, CopyMessage::Restart, None);
         };
-        if !view.lookup.source_status(workload, *from, session.base).is_some_and(|(_, has_data)| has_data) {
+        if !view
+            .lookup
+            .copy_source_status(workload, *from, session.base_voter_set)
+            .is_some_and(|(_, has_data)| has_data)
+        {
             return;
         }
-        session.last_used = ctx.now.mono;
+        session.last_used_at = ctx.now.mono;
         let (mut entries, mut bytes, mut durable_in) = (Vec::new(), 0, BatchId(0));
         for (key, held) in keys.iter().filter_map(|key| Some((key, replica.written_register(key)?))) {
             bytes += held.wire_bytes;
-            if bytes > ENTRIES_BYTES_MAX && !entries.is_empty() {
+            if bytes > COPY_ENTRIES_BYTES_MAX && !entries.is_empty() {
                 break;
             }
-            durable_in = durable_in.max(held.written_in);
+            durable_in = durable_in.max(held.write_batch);
             entries.push(register_entry(workload, key, held.ballot, held.content));
         }
-        self.outbox.send_copy(id, CopyMessage::Entries(entries), Some(durable_in));
+        self.outbox.send_copy_message(id, CopyMessage::Entries(entries), Some(durable_in));
     }
 
-    /// Handles a copy request from a legacy node, which fetches whole registers. It is served once this node
-    /// has sealed, or while both nodes vote.
+    /// Handles a copy request from a node of an older release, which fetches whole registers. The request is
+    /// served only after this node has sealed (stopped accepting writes), or while both nodes are voters.
     pub(in crate::registers) fn serve_legacy_copy(
         &mut self,
-        view: &View<'_>,
+        view: &RegistersView<'_>,
         (to, round): (NodeId, u64),
         (workload, after): (WorkloadName, Option<Key>),
     ) {
-        if !view.lookup.may_copy(&workload, to) {
+        if !view.lookup.may_serve_legacy_copy(&workload, to) {
             return;
         }
         let started = self.started_at;

@@ -1,17 +1,17 @@
 //! The receiving side of a copy: handles messages from the sources, sends follow-up requests, and finishes
 //! the copy.
 
-use super::{BALLOT_OFFSET_MAX, CopyState, SOURCES_MAX, UNSYNCED_BYTES_MAX};
+use super::{COPY_SOURCES_MAX, CopyState, UNCONFIRMED_BALLOT_OFFSET_MAX, UNSYNCED_BYTES_MAX};
 use crate::common::Quorum;
 use crate::context::Context;
-use crate::durability::extension::{CopyMessage, Page};
+use crate::durability::extension::{CopyMessage, KeyListingPage};
 use crate::durability::roster::CopyProgress;
 use crate::durability::{FetchOutcome, StoreEvent};
 use crate::io::{BatchId, Write};
 use crate::register::{Ballot, RegisterEntry};
 use crate::registers::Registers;
-use crate::registers::view::View;
-use crate::registers::voting::{disk_key, put_promise, put_register};
+use crate::registers::view::RegistersView;
+use crate::registers::voting::{promise_disk_write, register_disk_key, register_disk_write};
 use crate::replica::objects::{self, ObjectCopy};
 use crate::replica::plan::{CopyGoal, CopyPlan, CopyResult};
 use crate::replica::source::{self, CopySource};
@@ -22,70 +22,73 @@ use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 impl Registers {
-    /// Starts, updates or ends the copy of a workload's stores.
-    pub fn plan_copy(&mut self, ctx: &Context, workload: &WorkloadName, plan: Option<CopyPlan>) {
+    /// Starts, updates or, if `plan` is `None`, ends this node's copying of a workload's stores.
+    pub fn set_copy_plan(&mut self, ctx: &Context, workload: &WorkloadName, plan: Option<CopyPlan>) {
         let now = ctx.now.mono;
-        let Some(plan) = plan else { return drop(self.copies.remove(workload)) };
+        let Some(plan) = plan else { return drop(self.copies_by_workload.remove(workload)) };
         let continues = |copying: &&mut CopyState| {
             let old = &copying.plan;
-            (old.since, &old.base, old.keeps_local_replica) == (plan.since, &plan.base, plan.keeps_local_replica)
+            (old.stores_created_at, &old.base_voter_set, old.keeps_local_replica) == (plan.stores_created_at, &plan.base_voter_set, plan.keeps_local_replica)
                 // A catch-up adopts a key when the sources list it, so it needs a new listing.
                 && (old.goal == plan.goal || (old.goal == CopyGoal::Prepare && plan.goal != CopyGoal::CatchUp))
         };
-        if let Some(copying) = self.copies.get_mut(workload).filter(continues) {
+        if let Some(copying) = self.copies_by_workload.get_mut(workload).filter(continues) {
             if copying.plan.goal != plan.goal {
                 copying.sources.values_mut().for_each(|source| source.expedite(now));
             }
             if copying.plan != plan {
-                (copying.plan, copying.due) = (plan, now);
+                (copying.plan, copying.next_step_at) = (plan, now);
             }
             return;
         }
         let started = self.started_at;
-        self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started)).clear_listed(u16::MAX);
+        self.replicas
+            .entry(workload.clone())
+            .or_insert_with(|| Replica::new(started))
+            .clear_listed_marks(u16::MAX);
         let copying = CopyState {
             plan,
             sources: BTreeMap::new(),
             stash: BTreeMap::new(),
             stash_bytes: 0,
-            highest_promised: Ballot::default(),
-            unsynced: VecDeque::new(),
+            highest_promised_ballot: Ballot::default(),
+            unsynced_bytes_by_batch: VecDeque::new(),
             objects: ObjectCopy::default(),
-            completed_sources: None,
+            completed_source_mask: None,
             is_ready: false,
-            due: now,
+            next_step_at: now,
         };
-        self.copies.insert(workload.clone(), copying);
+        self.copies_by_workload.insert(workload.clone(), copying);
     }
 
     pub fn copy_progress(&self, workload: &WorkloadName) -> Option<CopyProgress> {
-        self.copies
+        self.copies_by_workload
             .get(workload)
             .filter(|copying| copying.plan.goal != CopyGoal::CatchUp)
             .map(CopyState::progress)
     }
 
     /// Returns the number of objects that no voter had when this node last copied a workload's stores.
-    pub fn lost_objects(&self, workload: &WorkloadName) -> u64 {
+    pub fn lost_object_count(&self, workload: &WorkloadName) -> u64 {
         let lost = self.lost_uploads.get(workload).zip(self.replicas.get(workload));
-        lost.map_or(0, |(lost, replica)| objects::count_still_listed(lost, replica))
+        lost.map_or(0, |(lost, replica)| objects::count_remaining_lost_objects(lost, replica))
     }
 
     /// Handles a message of the copy protocol, as either source or receiver.
-    pub fn handle_copy(
+    pub fn handle_copy_message(
         &mut self,
         ctx: &mut Context,
-        view: &View<'_>,
+        view: &RegistersView<'_>,
         (from, workload, session): (NodeId, WorkloadName, u64),
         message: CopyMessage,
     ) {
         match message {
-            CopyMessage::Scan { base, nonce, page } => {
-                self.on_scan(ctx, view, (from, workload, session), (base, nonce, page));
+            CopyMessage::Scan { source_voter_set: base, nonce, page_number: page } => {
+                self.on_scan_request(ctx, view, (from, workload, session), (base, nonce, page));
             }
-            CopyMessage::Fetch(keys) => self.on_fetch(ctx, view, (from, workload, session), &keys),
-            CopyMessage::Page(page) => self.on_page(ctx, (from, &workload, session), *page),
-            CopyMessage::Entries(entries) => self.on_entries(ctx, (from, &workload, session), entries),
+            CopyMessage::Fetch(keys) => self.on_fetch_request(ctx, view, (from, workload, session), &keys),
+            CopyMessage::Page(page) => self.on_key_page(ctx, (from, &workload, session), *page),
+            CopyMessage::Entries(entries) => self.on_copied_entries(ctx, (from, &workload, session), entries),
             CopyMessage::Close => self.copy_sessions.close_session((from, &workload, session)),
             CopyMessage::Restart => {
                 let Some((copying, replica)) = self.copy_for_session(from, &workload, session) else {
@@ -93,40 +96,41 @@ impl Registers {
                 };
                 // Keep the marks once the final state is copied, because the keys are not scanned again.
                 if let Some(source) = copying.sources.get_mut(&from)
-                    && copying.completed_sources.is_none()
+                    && copying.completed_source_mask.is_none()
                 {
-                    replica.clear_listed(source.bit);
-                    *source = CopySource::new(ctx, source.bit, None);
-                    copying.due = ctx.now.mono;
+                    replica.clear_listed_marks(source.mask_bit);
+                    *source = CopySource::new(ctx, source.mask_bit, None);
+                    copying.next_step_at = ctx.now.mono;
                 }
             }
         }
         self.advance_copies(ctx);
     }
 
-    /// Returns the copy that a source's session belongs to, and the local replica.
+    /// Returns the state of the copy to which a session with the source `from` belongs, together with the
+    /// local replica of the workload's stores.
     fn copy_for_session(
         &mut self,
         from: NodeId,
         workload: &WorkloadName,
         session: u64,
     ) -> Option<(&mut CopyState, &mut Replica)> {
-        let copying = self.copies.get_mut(workload)?;
-        copying.sources.get(&from).filter(|source| source.session == session)?;
+        let copying = self.copies_by_workload.get_mut(workload)?;
+        copying.sources.get(&from).filter(|source| source.session_id == session)?;
         Some((copying, self.replicas.get_mut(workload)?))
     }
 
-    fn on_page(&mut self, ctx: &mut Context, id: (NodeId, &WorkloadName, u64), mut page: Page) {
+    fn on_key_page(&mut self, ctx: &mut Context, id: (NodeId, &WorkloadName, u64), mut page: KeyListingPage) {
         let (entries, highest) = (std::mem::take(&mut page.entries), page.highest_ballot);
         let Some((copying, _)) = self.copy_for_session(id.0, id.1, id.2) else { return };
         let Some(source) = copying.sources.get_mut(&id.0) else { return };
         if source.on_page(ctx.now.mono, page) {
-            copying.highest_promised = copying.highest_promised.max(highest);
-            self.on_entries(ctx, id, entries);
+            copying.highest_promised_ballot = copying.highest_promised_ballot.max(highest);
+            self.on_copied_entries(ctx, id, entries);
         }
     }
 
-    fn on_entries(
+    fn on_copied_entries(
         &mut self,
         ctx: &mut Context,
         id: (NodeId, &WorkloadName, u64),
@@ -134,31 +138,36 @@ impl Registers {
     ) {
         let Some((copying, replica)) = self.copy_for_session(id.0, id.1, id.2) else { return };
         let Some(source) = copying.sources.get_mut(&id.0) else { return };
-        let is_wanted = |entry: &RegisterEntry| entry.workload == *id.1 && source.needs(entry);
+        let is_wanted = |entry: &RegisterEntry| entry.workload == *id.1 && source.needs_entry(entry);
         let entries: Vec<RegisterEntry> = entries.into_iter().filter(is_wanted).collect();
         if !entries.is_empty() {
             source.on_response(ctx.now.mono);
         }
-        let bit = source.bit;
+        let bit = source.mask_bit;
         if ctx.disk.is_writable() {
             entries.into_iter().for_each(|entry| copying.store_entry(ctx, replica, bit, entry));
         }
-        copying.due = ctx.now.mono;
+        copying.next_step_at = ctx.now.mono;
     }
 
-    /// Handles a page from a legacy node, which sends whole registers.
+    /// Handles a page of a store copy from a node of an older release, which sends whole registers instead of
+    /// a list of keys.
     pub(in crate::registers) fn on_legacy_page(
         &mut self,
         ctx: &mut Context,
         (from, session): (NodeId, u64),
         (entries, highest, has_more): (Vec<RegisterEntry>, Ballot, bool),
     ) {
-        let page = self.copies.iter().find_map(|(workload, copying)| {
-            let source = copying.sources.get(&from).filter(|source| source.session == session)?;
-            Some((workload.clone(), source.legacy_page(&entries, has_more)?))
+        let page = self.copies_by_workload.iter().find_map(|(workload, copying)| {
+            let source = copying.sources.get(&from).filter(|source| source.session_id == session)?;
+            Some((workload.clone(), source.page_from_legacy_response(&entries, has_more)?))
         });
         if let Some((workload, page)) = page.filter(|_| ctx.disk.is_writable()) {
-            self.on_page(ctx, (from, &workload, session), Page { entries, highest_ballot: highest, ..page });
+            self.on_key_page(
+                ctx,
+                (from, &workload, session),
+                KeyListingPage { entries, highest_ballot: highest, ..page },
+            );
             self.advance_copies(ctx);
         }
     }
@@ -168,9 +177,10 @@ impl Registers {
         self.advance_copies(ctx);
     }
 
-    /// Like `on_object_fetched`, but the copy continues only at the next timeout.
+    /// Records the result of fetching an object for a store copy. Unlike with `on_object_fetched`, the copy
+    /// does not continue until the next timer tick.
     pub fn record_object_fetched(&mut self, ctx: &Context, id: u64, outcome: &FetchOutcome) {
-        for CopyState { objects, plan, due, .. } in self.copies.values_mut() {
+        for CopyState { objects, plan, next_step_at: due, .. } in self.copies_by_workload.values_mut() {
             if objects.on_fetched(ctx, plan, id, outcome) {
                 *due = ctx.now.mono;
             }
@@ -179,61 +189,68 @@ impl Registers {
 
     /// Resumes the copies that were waiting for `batch` to become durable.
     pub(in crate::registers) fn on_copies_persisted(&mut self, ctx: &mut Context, batch: BatchId) {
-        for copying in self.copies.values_mut() {
-            while copying.unsynced.pop_front_if(|(written_in, _)| *written_in <= batch).is_some() {
-                copying.due = ctx.now.mono;
+        for copying in self.copies_by_workload.values_mut() {
+            while copying
+                .unsynced_bytes_by_batch
+                .pop_front_if(|(written_in, _)| *written_in <= batch)
+                .is_some()
+            {
+                copying.next_step_at = ctx.now.mono;
             }
         }
         self.advance_copies(ctx);
     }
 
     pub(in crate::registers) fn advance_copies(&mut self, ctx: &mut Context) {
-        let due = self.copies.iter().filter(|(_, copying)| copying.due <= ctx.now.mono);
+        let due = self.copies_by_workload.iter().filter(|(_, copying)| copying.next_step_at <= ctx.now.mono);
         for workload in due.map(|(workload, _)| workload.clone()).collect::<Vec<_>>() {
-            self.advance_keys(ctx, &workload);
-            if self.advance_objects(ctx, &workload) && ctx.disk.is_writable() {
+            self.advance_key_copy(ctx, &workload);
+            if self.advance_object_copy(ctx, &workload) && ctx.disk.is_writable() {
                 self.finish_copy(ctx, &workload);
             }
         }
     }
 
-    /// Sends the requests that are due.
-    fn advance_keys(&mut self, ctx: &mut Context, workload: &WorkloadName) {
-        let Some((copying, replica)) = self.copies.get_mut(workload).zip(self.replicas.get_mut(workload))
+    /// Advances the copying of a workload's keys, by sending the requests that are due to each source.
+    fn advance_key_copy(&mut self, ctx: &mut Context, workload: &WorkloadName) {
+        let Some((copying, replica)) =
+            self.copies_by_workload.get_mut(workload).zip(self.replicas.get_mut(workload))
         else {
             return;
         };
         for (node, legacy) in &copying.plan.sources {
             let count = copying.sources.len();
             match copying.sources.get_mut(node) {
-                None if count < SOURCES_MAX => {
+                None if count < COPY_SOURCES_MAX => {
                     copying.sources.insert(*node, CopySource::new(ctx, 1 << count, *legacy));
                 }
                 // The source was upgraded, or its voter status has changed.
-                Some(source) if source.legacy_status != *legacy && copying.completed_sources.is_none() => {
-                    replica.clear_listed(source.bit);
-                    *source = CopySource::new(ctx, source.bit, *legacy);
+                Some(source)
+                    if source.legacy_status != *legacy && copying.completed_source_mask.is_none() =>
+                {
+                    replica.clear_listed_marks(source.mask_bit);
+                    *source = CopySource::new(ctx, source.mask_bit, *legacy);
                 }
                 _ => {}
             }
         }
-        let unsynced: u64 = copying.unsynced.iter().map(|(_, bytes)| bytes).sum();
+        let unsynced: u64 = copying.unsynced_bytes_by_batch.iter().map(|(_, bytes)| bytes).sum();
         let may_write = ctx.disk.is_writable();
         let may_fetch = unsynced < UNSYNCED_BYTES_MAX && may_write;
         let catches_up = copying.plan.goal == CopyGoal::CatchUp;
         let mut sources = std::mem::take(&mut copying.sources);
         for source in sources.values_mut().filter(|_| !catches_up || may_write) {
-            let bit = source.bit;
-            source.drop_copied(|key, listed| {
+            let bit = source.mask_bit;
+            source.remove_copied_keys(|key, listed| {
                 let is_copied = copying.has_register(replica, key, listed);
                 if is_copied {
                     replica.mark_listed(key, bit, listed);
-                    if catches_up && copying.confirm(ctx, replica, (key, listed), bit) {
+                    if catches_up && copying.confirm_stashed_ballot(ctx, replica, (key, listed), bit) {
                         self.copy_sessions.record_write(workload, key);
                         let held = replica
                             .written_register(key)
-                            .map(|held| put_register(workload, key, listed, held.content.clone()));
-                        held.into_iter().for_each(|write| ctx.write(write));
+                            .map(|held| register_disk_write(workload, key, listed, held.content.clone()));
+                        held.into_iter().for_each(|write| ctx.queue_write(write));
                     }
                 }
                 is_copied
@@ -241,8 +258,8 @@ impl Registers {
         }
         let now = ctx.now.mono;
         let mut requested: BTreeSet<Key> =
-            sources.values().flat_map(|source| source.requested(now)).cloned().collect();
-        copying.due = now + source::POLL_INTERVAL;
+            sources.values().flat_map(|source| source.keys_in_flight(now)).cloned().collect();
+        copying.next_step_at = now + source::POLL_INTERVAL;
         for (node, source) in &mut sources {
             if copying.plan.sources.contains_key(node) && may_fetch {
                 source.send_next_request(
@@ -251,29 +268,33 @@ impl Registers {
                     &mut requested,
                     &mut self.outbox,
                 );
-                copying.due = copying.due.min(source.next_due().max(now + source::FAST_POLL_INTERVAL));
+                copying.next_step_at =
+                    copying.next_step_at.min(source.next_due().max(now + source::FAST_POLL_INTERVAL));
             }
         }
         copying.sources = sources;
     }
 
-    /// Fetches the objects that the copied indexes list. Returns whether the copy is complete.
-    fn advance_objects(&mut self, ctx: &mut Context, workload: &WorkloadName) -> bool {
-        let Some((copying, replica)) = self.copies.get_mut(workload).zip(self.replicas.get(workload)) else {
+    /// Fetches the bytes of the objects listed in the copied container indexes. Returns whether the whole
+    /// copy of the workload's stores is complete.
+    fn advance_object_copy(&mut self, ctx: &mut Context, workload: &WorkloadName) -> bool {
+        let Some((copying, replica)) =
+            self.copies_by_workload.get_mut(workload).zip(self.replicas.get(workload))
+        else {
             return false;
         };
-        if copying.completed_sources.is_none() {
-            copying.completed_sources = copying.final_sources();
-            if copying.completed_sources.is_some() {
+        if copying.completed_source_mask.is_none() {
+            copying.completed_source_mask = copying.final_source_mask();
+            if copying.completed_source_mask.is_some() {
                 copying.objects.schedule_last_pass();
             }
         }
-        if copying.completed_sources.is_none() && !copying.has_majority() {
+        if copying.completed_source_mask.is_none() && !copying.has_copied_majority() {
             return false;
         }
         let CopyState { objects, plan, stash, .. } = copying;
         for fetch in objects.advance(ctx, (workload, plan), (replica, stash)) {
-            self.outputs.push_back(StoreEvent::FetchObject(Box::new(fetch)));
+            self.pending_events.push_back(StoreEvent::FetchObject(Box::new(fetch)));
         }
         let skips = HandoverDefect::SkipsObjects.is_on();
         if !copying.is_ready && (objects.is_ready() || skips) {
@@ -282,11 +303,12 @@ impl Registers {
                 self.copy_results.push((workload.clone(), CopyResult::Prepared));
             }
         }
-        copying.completed_sources.is_some() && (copying.objects.is_complete() || skips)
+        copying.completed_source_mask.is_some() && (copying.objects.is_complete() || skips)
     }
 
     fn finish_copy(&mut self, ctx: &mut Context, workload: &WorkloadName) {
-        let Some((copying, replica)) = self.copies.remove(workload).zip(self.replicas.get_mut(workload))
+        let Some((copying, replica)) =
+            self.copies_by_workload.remove(workload).zip(self.replicas.get_mut(workload))
         else {
             return;
         };
@@ -294,41 +316,47 @@ impl Registers {
             plan,
             sources,
             stash,
-            highest_promised: highest,
+            highest_promised_ballot: highest,
             objects,
-            completed_sources: complete,
+            completed_source_mask: complete,
             ..
         } = copying;
-        self.lost_uploads.insert(workload.clone(), objects.into_lost());
+        self.lost_uploads.insert(workload.clone(), objects.into_lost_uploads());
         if plan.goal == CopyGoal::CatchUp {
             for (node, source) in &sources {
-                self.outbox.send_copy((*node, workload.clone(), source.session), CopyMessage::Close, None);
+                self.outbox.send_copy_message(
+                    (*node, workload.clone(), source.session_id),
+                    CopyMessage::Close,
+                    None,
+                );
             }
             return self.copy_results.push((workload.clone(), CopyResult::CaughtUp));
         }
-        let (base, voters) = &plan.base;
+        let (base, voters) = &plan.base_voter_set;
         let newer = stash.into_iter().filter(|(key, (ballot, ..))| *ballot > replica.ballot(key));
         let mut unconfirmed: Vec<_> =
             newer.map(|(key, (ballot, content, _))| (key, (ballot, content))).collect();
         if !plan.keeps_local_replica {
             for key in replica.remove_unlisted(complete.unwrap_or(0)) {
-                ctx.write(Write::DropEntry { key: disk_key(workload, &key) });
+                ctx.queue_write(Write::DropEntry { key: register_disk_key(workload, &key) });
             }
             let of_base = sources.iter().filter(|(node, _)| voters.contains(node));
-            let bits = of_base.fold(0, |bits, (_, source)| bits | source.bit);
-            unconfirmed = replica.unconfirmed(bits, Quorum(voters).size());
+            let bits = of_base.fold(0, |bits, (_, source)| bits | source.mask_bit);
+            unconfirmed = replica.unconfirmed_registers(bits, Quorum(voters).size());
         }
         for (key, (ballot, content)) in unconfirmed {
-            let ballot =
-                Ballot(ballot.0, ballot.1.saturating_add(ctx.rng.random_range(1..=BALLOT_OFFSET_MAX)));
-            ctx.write(put_register(workload, &key, ballot, content.clone()));
+            let ballot = Ballot(
+                ballot.0,
+                ballot.1.saturating_add(ctx.rng.random_range(1..=UNCONFIRMED_BALLOT_OFFSET_MAX)),
+            );
+            ctx.queue_write(register_disk_write(workload, &key, ballot, content.clone()));
             self.copy_sessions.record_write(workload, &key);
-            replica.adopt(key, ballot, content, ctx.next_batch());
+            replica.store_copied_register(key, ballot, content, ctx.next_batch_id());
         }
         // Persist the floor, so that ballots that the sources had promised are rejected even after a restart.
-        ctx.write(put_promise(
+        ctx.queue_write(promise_disk_write(
             workload,
-            replica.raise_above(highest, plan.has_lost_state.then(|| ctx.wall())),
+            replica.raise_ballot_floor_above(highest, plan.has_lost_state.then(|| ctx.wall_time())),
         ));
         let change = if let CopyGoal::Join(next) = plan.goal { next } else { *base };
         self.copy_results.push((workload.clone(), CopyResult::ReadyToVote(change)));

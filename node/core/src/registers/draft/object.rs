@@ -1,15 +1,15 @@
 //! Changes to the objects of a container. Each object has one register in the container's index.
 
-use super::{Draft, Piece, Result};
+use super::{Piece, RegisterDraft, Result};
 use crate::durability::StoreError::Refused;
 use crate::object::{self, ObjectChange, ObjectEntry, UPLOAD_TIME_MAX};
 
-impl Draft<'_> {
+impl RegisterDraft<'_> {
     pub(super) fn change_object(&mut self, change: ObjectChange) -> Result<Piece> {
         let previous = self.content.value.as_ref().map(|value| value.as_slice());
         let mut entry = ObjectEntry::decode(previous).map_err(|e| Refused(e.to_string()))?;
         let before = previous.map_or(0, |value| object::counted(self.key, value));
-        entry.change(change, self.wall).map_err(Refused)?;
+        entry.change(change, self.now).map_err(Refused)?;
         let value = entry.encode();
         if value.as_deref() == previous {
             return Ok(Piece::Done);
@@ -22,7 +22,7 @@ impl Draft<'_> {
         }
         self.is_changed = true;
         // If no object has been committed yet, the register expires together with its uploads.
-        self.content.expires = entry.current.is_none().then(|| self.wall + UPLOAD_TIME_MAX);
+        self.content.expires = entry.current.is_none().then(|| self.now + UPLOAD_TIME_MAX);
         self.content.value = value.map(Into::into);
         let ObjectChange::Begin(_) = change else { return Ok(Piece::Done) };
         let free_bytes = self.limits.bytes_max.saturating_sub(other_bytes);

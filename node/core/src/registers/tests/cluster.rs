@@ -1,16 +1,16 @@
 //! A simulated cluster whose nodes run only the shared stores. Messages are delayed, lost and reordered,
 //! disks are slow, and nodes crash and lose their disks.
 
-use super::history::{Call, Op, check};
+use super::history::{Call, RegisterOperation, check};
 use crate::context::Context;
-use crate::durability::extension::{Extension, SourceState};
+use crate::durability::extension::{ExtensionMessage, SourceState};
 use crate::durability::{FetchOutcome, StoreError, StoreEvent};
 use crate::exclusive::Change;
 use crate::io::{BatchId, CommandId, Output, Write};
 use crate::letter::Letter;
 use crate::register::{StoreOperation, StoreOutcome, StoreRequest};
 use crate::registers::Registers;
-use crate::registers::view::{StoreCreation, StoreLimits, StoreLookup, View, Voters};
+use crate::registers::view::{RegistersView, StoreCreation, StoreLimits, StoreLookup, VoterSet};
 use crate::replica::plan::{CopyGoal, CopyPlan};
 use crate::testing::TestMesh;
 use orbweave_model::{NodeId, Wall, WorkloadName, limit, wire};
@@ -36,7 +36,7 @@ pub struct Member {
 
 /// A mock of the node state that the registers read.
 pub struct MockLookup {
-    pub voters: Voters,
+    pub voters: VoterSet,
     pub limits: StoreLimits,
     me: NodeId,
     needs_copy: bool,
@@ -44,11 +44,11 @@ pub struct MockLookup {
 }
 
 impl StoreLookup for MockLookup {
-    fn voters(&self, _: &WorkloadName) -> Option<Voters> {
+    fn voters(&self, _: &WorkloadName) -> Option<VoterSet> {
         Some(self.voters.clone())
     }
 
-    fn local_voter_set(&self, _: &WorkloadName) -> Option<Change> {
+    fn own_voter_set_id(&self, _: &WorkloadName) -> Option<Change> {
         (!self.needs_copy && self.voters.nodes.contains(&self.me)).then_some(self.voters.change)
     }
 
@@ -56,11 +56,11 @@ impl StoreLookup for MockLookup {
         self.members.contains(&node)
     }
 
-    fn source_status(&self, _: &WorkloadName, _: NodeId, _: Change) -> Option<(SourceState, bool)> {
+    fn copy_source_status(&self, _: &WorkloadName, _: NodeId, _: Change) -> Option<(SourceState, bool)> {
         (!self.needs_copy).then_some((SourceState::default(), true))
     }
 
-    fn may_copy(&self, _: &WorkloadName, _: NodeId) -> bool {
+    fn may_serve_legacy_copy(&self, _: &WorkloadName, _: NodeId) -> bool {
         !self.needs_copy
     }
 
@@ -68,11 +68,11 @@ impl StoreLookup for MockLookup {
         Some(self.limits)
     }
 
-    fn is_replaced(&self, _: &WorkloadName) -> bool {
+    fn is_replaced_as_voter(&self, _: &WorkloadName) -> bool {
         false
     }
 
-    fn stores_created(&self, _: &WorkloadName) -> StoreCreation {
+    fn store_creation(&self, _: &WorkloadName) -> StoreCreation {
         StoreCreation::Unknown
     }
 }
@@ -162,7 +162,7 @@ impl TestCluster {
     fn lookup(&self, i: usize) -> MockLookup {
         let nodes = (0..self.voter_count).map(|i| self.id(i)).collect();
         MockLookup {
-            voters: Voters { change: Change::default(), nodes },
+            voters: VoterSet { change: Change::default(), nodes },
             limits: self.limits,
             me: self.id(i),
             needs_copy: self.members[i].needs_copy,
@@ -170,13 +170,13 @@ impl TestCluster {
         }
     }
 
-    fn with_node(&mut self, i: usize, act: impl FnOnce(&mut Registers, &mut Context, &View<'_>)) {
+    fn with_node(&mut self, i: usize, act: impl FnOnce(&mut Registers, &mut Context, &RegistersView<'_>)) {
         if self.members[i].is_down {
             return;
         }
         let lookup = self.lookup(i);
         let Member { registers, ctx, .. } = &mut self.members[i];
-        act(registers, ctx, &View { lookup: &lookup });
+        act(registers, ctx, &RegistersView { lookup: &lookup });
         if !registers.take_copy_results().is_empty() {
             self.members[i].needs_copy = false;
         }
@@ -187,7 +187,7 @@ impl TestCluster {
         let now = self.now_ms;
         let Member { registers, ctx, pending_writes: writing, .. } = &mut self.members[i];
         if ctx.has_writes() {
-            ctx.commit();
+            ctx.commit_batch();
         }
         while let Some(output) = ctx.poll_output() {
             if let Output::Persist { batch, writes } = output {
@@ -198,7 +198,7 @@ impl TestCluster {
         while let Some((to, messages)) = registers.poll_messages() {
             packets.push((to, Letter::Registers(messages).encode()));
         }
-        while let Some((to, message)) = registers.poll_copy() {
+        while let Some((to, message)) = registers.poll_copy_message() {
             packets.push((to, wire::encode(&message)));
         }
         let events: Vec<_> = std::iter::from_fn(|| registers.poll_event()).collect();
@@ -237,7 +237,7 @@ impl TestCluster {
                 let (key, index, _) = self.pending.remove(&id).unwrap();
                 if !matches!(why, StoreError::Indeterminate(_)) {
                     // The operation had no effect, so treat it as if it had never been issued.
-                    self.calls.get_mut(&key).unwrap()[index].op = Op::Read(None);
+                    self.calls.get_mut(&key).unwrap()[index].operation = RegisterOperation::Read(None);
                 }
                 return self.errors.push(why.to_string());
             }
@@ -245,17 +245,23 @@ impl TestCluster {
         let (key, index, _) = self.pending.remove(&id).expect("one response per command");
         let call = &mut self.calls.get_mut(&key).unwrap()[index];
         call.end = Some(self.now_ms);
-        call.op = match (call.op, outcome) {
-            (Op::Read(_), StoreOutcome::Values(values)) => Op::Read(parse_number(values[0].as_ref())),
-            (Op::Write(value), StoreOutcome::Done) => Op::Write(value),
-            (Op::Swap(expected, new, _), StoreOutcome::Swapped(done)) => Op::Swap(expected, new, done),
-            (Op::Add(delta, _), StoreOutcome::Number(sum)) => Op::Add(delta, sum as u64),
+        call.operation = match (call.operation, outcome) {
+            (RegisterOperation::Read(_), StoreOutcome::Values(values)) => {
+                RegisterOperation::Read(parse_number(values[0].as_ref()))
+            }
+            (RegisterOperation::Write(value), StoreOutcome::Done) => RegisterOperation::Write(value),
+            (RegisterOperation::Swap(expected, new, _), StoreOutcome::Swapped(done)) => {
+                RegisterOperation::Swap(expected, new, done)
+            }
+            (RegisterOperation::Add(delta, _), StoreOutcome::Number(sum)) => {
+                RegisterOperation::Add(delta, sum as u64)
+            }
             (op, outcome) => panic!("unexpected result for {op:?}: {outcome:?}"),
         };
     }
 
     /// Starts an operation on `key` at node `i`, and records it in the history.
-    pub fn submit(&mut self, i: usize, key: &str, op: Op) {
+    pub fn submit(&mut self, i: usize, key: &str, op: RegisterOperation) {
         let concurrent = self.pending.values().filter(|(pending_key, ..)| pending_key == key).count();
         if self.members[i].is_down || concurrent >= self.concurrency_max {
             return;
@@ -264,13 +270,15 @@ impl TestCluster {
         let id = CommandId(self.command_count);
         let calls = self.calls.entry(key.to_owned()).or_default();
         self.pending.insert(id, (key.to_owned(), calls.len(), i));
-        calls.push(Call { start: self.now_ms, end: None, op });
+        calls.push(Call { start: self.now_ms, end: None, operation: op });
         let (key, digits) = (key.to_owned(), |value: u64| value.to_string().into_bytes());
         let operation = match op {
-            Op::Read(_) => StoreOperation::Get(vec![key]),
-            Op::Write(value) => StoreOperation::Set(vec![(key, value.map(digits))]),
-            Op::Swap(expected, new, _) => StoreOperation::Swap(key, expected.map(digits), digits(new)),
-            Op::Add(delta, _) => StoreOperation::Add(key, delta as i64),
+            RegisterOperation::Read(_) => StoreOperation::Get(vec![key]),
+            RegisterOperation::Write(value) => StoreOperation::Set(vec![(key, value.map(digits))]),
+            RegisterOperation::Swap(expected, new, _) => {
+                StoreOperation::Swap(key, expected.map(digits), digits(new))
+            }
+            RegisterOperation::Add(delta, _) => StoreOperation::Add(key, delta as i64),
         };
         self.start_operation(i, id, STORE, operation);
     }
@@ -326,12 +334,12 @@ impl TestCluster {
             for (_, from, to, messages) in packets {
                 let from = self.id(from);
                 self.with_node(to, |registers, ctx, view| {
-                    match (Letter::decode(&messages), Extension::decode(&messages)) {
+                    match (Letter::decode(&messages), ExtensionMessage::decode(&messages)) {
                         (Ok(Letter::Registers(messages)), _) => {
                             registers.handle_messages(ctx, view, from, messages)
                         }
-                        (_, Ok(Extension::Copy(workload, session, message))) => {
-                            registers.handle_copy(ctx, view, (from, workload, session), message);
+                        (_, Ok(ExtensionMessage::Copy(workload, session, message))) => {
+                            registers.handle_copy_message(ctx, view, (from, workload, session), message);
                         }
                         other => panic!("{other:?}"),
                     }
@@ -375,16 +383,16 @@ impl TestCluster {
             let voters: Vec<NodeId> = (0..self.voter_count).map(|voter| self.id(voter)).collect();
             let holders: Vec<NodeId> = voters.iter().copied().filter(|voter| *voter != self.id(i)).collect();
             let plan = CopyPlan {
-                since: Wall(0),
-                base: (Change::default(), voters),
+                stores_created_at: Wall(0),
+                base_voter_set: (Change::default(), voters),
                 goal: CopyGoal::Repair,
                 keeps_local_replica: false,
-                counts_itself: false,
+                counts_own_replica: false,
                 has_lost_state: true,
                 sources: holders.iter().map(|holder| (*holder, None)).collect(),
-                holders,
+                object_holders: holders,
             };
-            self.with_node(i, |registers, ctx, _| registers.plan_copy(ctx, &workload(), Some(plan)));
+            self.with_node(i, |registers, ctx, _| registers.set_copy_plan(ctx, &workload(), Some(plan)));
         }
     }
 

@@ -6,9 +6,9 @@ mod history;
 mod objects;
 
 use crate::register::Ballot;
-use crate::replica::{Replica, ballot_at};
+use crate::replica::{Replica, ballot_time_at};
 use cluster::TestCluster;
-use history::Op;
+use history::RegisterOperation;
 use orbweave_model::Wall;
 use orbweave_model::uses::STORES_MAX;
 use rand::RngExt;
@@ -16,8 +16,8 @@ use std::time::Duration;
 
 /// Returns the result of the last completed read of `key`.
 fn last_read(cluster: &TestCluster, key: &str) -> Option<u64> {
-    match cluster.calls[key].iter().rev().find(|call| call.end.is_some()).map(|call| call.op) {
-        Some(Op::Read(value)) => value,
+    match cluster.calls[key].iter().rev().find(|call| call.end.is_some()).map(|call| call.operation) {
+        Some(RegisterOperation::Read(value)) => value,
         other => panic!("{other:?} is not the result of a read"),
     }
 }
@@ -25,16 +25,16 @@ fn last_read(cluster: &TestCluster, key: &str) -> Option<u64> {
 #[test]
 fn a_write_on_one_node_is_visible_on_another() {
     let mut cluster = TestCluster::new(4, 3, 1);
-    cluster.submit(3, "a", Op::Write(Some(7)));
+    cluster.submit(3, "a", RegisterOperation::Write(Some(7)));
     cluster.advance_ms(100);
-    cluster.submit(0, "a", Op::Read(None));
+    cluster.submit(0, "a", RegisterOperation::Read(None));
     cluster.advance_ms(100);
     assert_eq!(last_read(&cluster, "a"), Some(7));
-    cluster.submit(1, "a", Op::Swap(Some(7), 8, false));
+    cluster.submit(1, "a", RegisterOperation::Swap(Some(7), 8, false));
     cluster.advance_ms(100);
-    cluster.submit(2, "a", Op::Swap(Some(7), 9, false));
+    cluster.submit(2, "a", RegisterOperation::Swap(Some(7), 9, false));
     cluster.advance_ms(100);
-    cluster.submit(3, "a", Op::Read(None));
+    cluster.submit(3, "a", RegisterOperation::Read(None));
     cluster.advance_ms(100);
     assert_eq!((last_read(&cluster, "a"), cluster.errors.len()), (Some(8), 0));
     cluster.list(3);
@@ -47,22 +47,22 @@ fn a_store_tolerates_losing_a_minority_and_is_unavailable_without_a_quorum() {
     let mut cluster = TestCluster::new(4, 3, 2);
     cluster.kill(0);
     for round in 1..=20 {
-        cluster.submit(3, "a", Op::Add(1, 0));
+        cluster.submit(3, "a", RegisterOperation::Add(1, 0));
         cluster.advance_ms(100);
-        cluster.submit(3, "a", Op::Read(None));
+        cluster.submit(3, "a", RegisterOperation::Read(None));
         cluster.advance_ms(100);
         assert_eq!(last_read(&cluster, "a"), Some(round));
     }
     cluster.kill(1);
-    cluster.submit(3, "a", Op::Write(Some(7)));
+    cluster.submit(3, "a", RegisterOperation::Write(Some(7)));
     cluster.advance_ms(6_000);
     assert!(cluster.errors[0].contains("may have been written"), "{:?}", cluster.errors);
-    cluster.submit(3, "b", Op::Write(Some(7)));
+    cluster.submit(3, "b", RegisterOperation::Write(Some(7)));
     cluster.advance_ms(6_000);
     assert!(cluster.errors[1].starts_with("unavailable"), "{:?}", cluster.errors);
     cluster.start(0, false);
     cluster.advance_ms(10);
-    cluster.submit(3, "a", Op::Read(None));
+    cluster.submit(3, "a", RegisterOperation::Read(None));
     cluster.advance_ms(3_000);
     // The write that timed out may have taken effect on one node.
     assert!([Some(20), Some(7)].contains(&last_read(&cluster, "a")));
@@ -71,21 +71,21 @@ fn a_store_tolerates_losing_a_minority_and_is_unavailable_without_a_quorum() {
 #[test]
 fn deleted_and_expired_values_are_removed_from_all_disks() {
     let mut cluster = TestCluster::new(3, 3, 3);
-    cluster.submit(0, "a", Op::Write(Some(1)));
-    cluster.submit(1, "b", Op::Write(Some(2)));
+    cluster.submit(0, "a", RegisterOperation::Write(Some(1)));
+    cluster.submit(1, "b", RegisterOperation::Write(Some(2)));
     cluster.advance_ms(100);
-    cluster.submit(2, "a", Op::Write(None));
+    cluster.submit(2, "a", RegisterOperation::Write(None));
     cluster.advance_ms(400_000);
     let entries = |cluster: &TestCluster| (0..3).map(|i| cluster.disk_entry_count(i)).collect::<Vec<_>>();
     assert_eq!(entries(&cluster), [1, 1, 1]);
     cluster.limits.ttl = Some(Duration::from_secs(10));
-    cluster.submit(1, "b", Op::Write(Some(3)));
+    cluster.submit(1, "b", RegisterOperation::Write(Some(3)));
     cluster.advance_ms(9_000);
-    cluster.submit(0, "b", Op::Read(None));
+    cluster.submit(0, "b", RegisterOperation::Read(None));
     cluster.advance_ms(100);
     assert_eq!(last_read(&cluster, "b"), Some(3));
     cluster.advance_ms(1_000);
-    cluster.submit(0, "b", Op::Read(None));
+    cluster.submit(0, "b", RegisterOperation::Read(None));
     cluster.advance_ms(100);
     assert_eq!(last_read(&cluster, "b"), None);
     cluster.advance_ms(400_000);
@@ -98,7 +98,7 @@ fn concurrent_increments_of_one_key_make_progress() {
     cluster.concurrency_max = 60;
     cluster.advance_ms(5_000);
     for _ in 0..2_000 {
-        (0..3).for_each(|i| (0..4).for_each(|_| cluster.submit(i, "a", Op::Add(1, 0))));
+        (0..3).for_each(|i| (0..4).for_each(|_| cluster.submit(i, "a", RegisterOperation::Add(1, 0))));
         cluster.advance_ms(5);
     }
     let counted = cluster.calls["a"].iter().filter(|call| call.end.is_some()).count();
@@ -114,14 +114,14 @@ fn undeclared_stores_are_limited_in_number_and_expire() {
     let try_create = |replica: &mut Replica, store: String| {
         let is_allowed = replica.accepts_undeclared_store(&store);
         if is_allowed {
-            replica.prepare((store, "a".to_owned()), Ballot(ballot_at(wall), 1), wall);
+            replica.prepare((store, "a".to_owned()), Ballot(ballot_time_at(wall), 1), wall);
         }
         is_allowed
     };
     assert_eq!((0..1_000).filter(|n| try_create(&mut replica, format!("store-{n}"))).count(), 2 * STORES_MAX);
     assert!(try_create(&mut replica, "store-0".to_owned()), "an existing store is still accepted");
     replica.expire_promises(u64::MAX);
-    assert_eq!(replica.size(), (0, 0));
+    assert_eq!(replica.key_and_byte_counts(), (0, 0));
     assert!(try_create(&mut replica, "another".to_owned()));
 }
 
@@ -134,17 +134,17 @@ fn run_with_faults(seed: u64) -> TestCluster {
             let (i, key) = (cluster.rng.random_range(0..5), ["a", "b", "c"][cluster.rng.random_range(0..3)]);
             let fresh = cluster.unique_value();
             let last = cluster.calls.get(key).and_then(|calls| {
-                calls.iter().rev().find_map(|call| match call.op {
-                    Op::Read(value) | Op::Write(value) => value,
+                calls.iter().rev().find_map(|call| match call.operation {
+                    RegisterOperation::Read(value) | RegisterOperation::Write(value) => value,
                     _ => None,
                 })
             });
             let op = match (key, cluster.rng.random_range(0..5)) {
-                (_, 0 | 1) => Op::Read(None),
-                ("c", _) => Op::Add(1, 0),
-                (_, 2) => Op::Swap(last, fresh, false),
-                (_, 3) if cluster.rng.random_range(0..4) == 0 => Op::Write(None),
-                _ => Op::Write(Some(fresh)),
+                (_, 0 | 1) => RegisterOperation::Read(None),
+                ("c", _) => RegisterOperation::Add(1, 0),
+                (_, 2) => RegisterOperation::Swap(last, fresh, false),
+                (_, 3) if cluster.rng.random_range(0..4) == 0 => RegisterOperation::Write(None),
+                _ => RegisterOperation::Write(Some(fresh)),
             };
             cluster.submit(i, key, op);
         }
@@ -191,9 +191,9 @@ fn a_busy_store_stays_linearizable_when_its_coordinator_crashes() {
                     (cluster.rng.random_range(0..4), &keys[cluster.rng.random_range(0..keys.len())]);
                 let fresh = cluster.unique_value();
                 let op = match cluster.rng.random_range(0..4) {
-                    0 => Op::Read(None),
-                    1 => Op::Swap(None, fresh, false),
-                    _ => Op::Write(Some(fresh)),
+                    0 => RegisterOperation::Read(None),
+                    1 => RegisterOperation::Swap(None, fresh, false),
+                    _ => RegisterOperation::Write(Some(fresh)),
                 };
                 cluster.submit(i, key, op);
                 asked += 1;

@@ -1,21 +1,21 @@
 //! Metrics of replicated data.
 
-use super::{Labels, MetricWriter, WORKLOADS_MAX};
+use super::{Labels, MetricWriter, WORKLOAD_SERIES_MAX};
 use orbweave_api::voters::{GroupView, Health, UsageView};
 use std::cmp::Reverse;
 use std::fmt;
 
-fn labels(group: &GroupView) -> Labels {
+fn group_labels(group: &GroupView) -> Labels {
     vec![("namespace", group.namespace.to_string()), ("workload", group.name.clone())]
 }
 
-pub fn write(groups: &[GroupView], out: &mut MetricWriter<'_>) -> fmt::Result {
+pub fn write_store_metrics(groups: &[GroupView], out: &mut MetricWriter<'_>) -> fmt::Result {
     let count = |health: Health| {
         let groups = groups.iter().filter(|group| group.health == health);
         (vec![("health", health.to_string())], groups.count() as f64)
     };
     let healths = [Health::Healthy, Health::Unreplicated, Health::Degraded, Health::Unavailable];
-    out.gauge(
+    out.write_gauge(
         "orbweave_voter_groups",
         "Workloads and shared stores with voters, by health",
         healths.map(count),
@@ -24,9 +24,13 @@ pub fn write(groups: &[GroupView], out: &mut MetricWriter<'_>) -> fmt::Result {
     // Beyond the limit, healthy groups are the ones left out.
     let mut groups: Vec<&GroupView> = groups.iter().collect();
     groups.sort_by_key(|group| Reverse(group.health));
-    groups.truncate(WORKLOADS_MAX);
+    groups.truncate(WORKLOAD_SERIES_MAX);
     let mut per_group = |name, help, value: fn(&GroupView) -> Option<f64>| {
-        out.gauge(name, help, groups.iter().filter_map(|group| Some((labels(group), value(group)?))))
+        out.write_gauge(
+            name,
+            help,
+            groups.iter().filter_map(|group| Some((group_labels(group), value(group)?))),
+        )
     };
     per_group("orbweave_store_copies", "Voters that are alive and have all data", |g| Some(g.copies as f64))?;
     per_group("orbweave_store_copies_wanted", "Target number of copies", |g| Some(g.wanted as f64))?;
@@ -36,7 +40,7 @@ pub fn write(groups: &[GroupView], out: &mut MetricWriter<'_>) -> fmt::Result {
     per_group(
         "orbweave_store_change_ratio",
         "Share of the data that is copied, during a change of voters",
-        |g| g.change.as_ref().map(|change| f64::from(change.percent()) / 100.0),
+        |g| g.change.as_ref().map(|change| f64::from(change.progress_percent()) / 100.0),
     )?;
     per_group("orbweave_store_lost_objects", "Objects whose bytes no voter has", |g| {
         Some(g.lost_objects as f64)
@@ -50,11 +54,11 @@ pub fn write(groups: &[GroupView], out: &mut MetricWriter<'_>) -> fmt::Result {
         let samples = stores.filter_map(|(group, store)| {
             let kind = if store.container { "blobstore" } else { "keyvalue" };
             let own = [("store", store.name.clone()), ("kind", kind.to_owned())];
-            Some((labels(group).into_iter().chain(own).collect(), value(store)? as f64))
+            Some((group_labels(group).into_iter().chain(own).collect(), value(store)? as f64))
         });
-        out.gauge(name, help, samples)
+        out.write_gauge(name, help, samples)
     };
     per_store("orbweave_store_keys", "Keys of a store, or objects of a container", |store| Some(store.keys))?;
     per_store("orbweave_store_bytes", "Bytes that count towards a store's limit", |store| Some(store.bytes))?;
-    per_store("orbweave_store_limit_bytes", "The limit of a store", |store| store.bytes_max)
+    per_store("orbweave_store_limit_bytes", "Size limit of a store, in bytes", |store| store.bytes_max)
 }

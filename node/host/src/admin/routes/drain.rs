@@ -1,5 +1,5 @@
 //! Determines what stopping a node would put at risk, using this node's state and reports from the drained
-//! node and its fellow voters.
+//! node and from the other voters of its stores.
 
 mod assess;
 
@@ -8,7 +8,7 @@ use crate::peers::query;
 use crate::queries::zones::{self, ZoneQueries};
 use crate::secrets::{self, SecretsHandle};
 use crate::view;
-use assess::{Facts, Reply};
+use assess::{DrainFacts, Reply};
 use axum::extract::{Path, State};
 use axum::routing::get;
 use axum::{Json, Router};
@@ -33,17 +33,18 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Maximum encoded size of a [`StopReport`].
-pub const REPORT_BYTES_MAX: usize = 128 * 1024;
-/// Timeout of a drain query. The drained node first counts the copies of its secrets, which takes up to 2 s.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of components in a report.
-const COMPONENTS_MAX: usize = 1_024;
-/// Maximum number of jobs, and of secrets, that a report names.
-const NAMES_MAX: usize = 64;
-/// Maximum number of other nodes that must confirm the drain record.
-const WITNESSES_MAX: usize = 32;
+pub const STOP_REPORT_BYTES_MAX: usize = 128 * 1024;
+/// Timeout for querying a node about a drain. It allows for the drained node first counting the copies of its
+/// secrets, which takes up to 2 s.
+const DRAIN_QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of component hashes that a node lists in a [`StopReport`].
+const REPORTED_COMPONENTS_MAX: usize = 1_024;
+/// Maximum number of names in each of a [`StopReport`]'s lists of jobs, secrets and workloads.
+const REPORTED_NAMES_MAX: usize = 64;
+/// Maximum number of other nodes that are queried to confirm that they have received the drain record.
+const CONFIRMING_NODES_MAX: usize = 32;
 
-/// The sources of the facts about a drain.
+/// Handles to the subsystems that provide the information needed to assess a drain.
 #[derive(Clone)]
 pub struct DrainQueries {
     pub actor: ActorHandle,
@@ -54,82 +55,89 @@ pub struct DrainQueries {
 
 pub fn read_routes() -> Router<DrainQueries> {
     Router::new()
-        .route("/v1/nodes/everywhere", get(nodes_of_all_zones))
-        .route("/v1/nodes/{id}/cordon", get(cordon_of))
-        .route("/v1/nodes/{id}/needed-by", get(needed_by))
-        .route("/v1/nodes/{id}/drain", get(drain))
+        .route("/v1/nodes/everywhere", get(list_nodes_of_all_zones))
+        .route("/v1/nodes/{id}/cordon", get(get_cordon))
+        .route("/v1/nodes/{id}/needed-by", get(list_dependent_workloads))
+        .route("/v1/nodes/{id}/drain", get(get_drain_status))
 }
 
-/// A node's response to a query about a drain. Only the drained node fills in more than `generation`,
-/// `components` and `alive`.
+/// A node's response to a query about whether a drained node can be stopped. Nodes other than the drained
+/// node fill in only `cordon_generation`, `components` and `live_members`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct StopReport {
     /// The generation of the reporting node's newest cordon record for the drained node.
     #[n(0)]
-    generation: u64,
+    cordon_generation: u64,
     #[n(1)]
-    replicas: u32,
+    replica_count: u32,
     #[n(2)]
-    messages: u64,
+    queued_message_count: u64,
     /// Number of queued messages that no other node can take over.
     #[n(3)]
-    stranded_messages: u64,
-    /// Unfinished jobs whose other coordinators do not form a majority.
+    stranded_message_count: u64,
+    /// Unfinished jobs that need the drained node, because their other coordinators do not form a majority.
     #[n(4)]
     running_jobs: Vec<WorkloadName>,
-    /// Finished jobs whose other coordinators do not form a majority.
+    /// Finished jobs that need the drained node, because their other coordinators do not form a majority.
     #[n(5)]
     finished_jobs: Vec<WorkloadName>,
-    /// The drained node's secrets that lack copies elsewhere: the name, the number of other copies, and
-    /// whether waiting helps.
+    /// The drained node's secrets that have too few copies on other nodes. Each entry is the secret's name,
+    /// the number of other copies, and whether waiting will produce more copies.
     #[n(6)]
-    secrets: Vec<(String, u32, bool)>,
+    secrets_at_risk: Vec<(String, u32, bool)>,
     /// The workload components that the reporting node stores.
     #[n(7)]
     components: Vec<Hash>,
-    /// Some of the live members of the reporting node's zone. A member that has just joined may be unknown to
-    /// the querying node.
+    /// A subset of the live members of the reporting node's zone. It lets the querying node detect members
+    /// that have just joined and that it does not know yet.
     #[n(8)]
-    alive: Option<Vec<NodeId>>,
-    /// The workloads whose data needs the drained node, in that node's own view. The querying node's view may
-    /// be out of date.
+    live_members: Option<Vec<NodeId>>,
+    /// The workloads whose data still needs the drained node, according to the drained node itself. It is
+    /// included because the querying node's view may be out of date.
     #[n(9)]
-    needed_by: Option<Vec<WorkloadName>>,
+    dependent_workloads: Option<Vec<WorkloadName>>,
 }
 
 /// Builds this node's report on the drain of `drained`.
-pub async fn report(handle: &DrainQueries, drained: NodeId) -> Option<StopReport> {
+pub async fn build_stop_report(handle: &DrainQueries, drained: NodeId) -> Option<StopReport> {
     let (mut report, jobs, alive) = handle
         .actor
-        .ask(move |node| {
+        .query_node(move |node| {
             let generation = node.cordon(drained).map_or(0, |(cordon, _)| cordon.generation);
-            let alive = Some(node.alive().into_iter().take(WITNESSES_MAX).collect());
-            let mut report = StopReport { generation, alive, ..StopReport::default() };
+            let alive = Some(node.alive().into_iter().take(CONFIRMING_NODES_MAX).collect());
+            let mut report =
+                StopReport { cordon_generation: generation, live_members: alive, ..StopReport::default() };
             if drained != node.id() {
                 return (report, Vec::new(), Vec::new());
             }
-            report.replicas = node.workloads().iter().map(|known| node.held_of(&known.name, drained)).sum();
+            report.replica_count =
+                node.workloads().iter().map(|known| node.held_of(&known.name, drained)).sum();
             let risks = node.risks_of_stopping(drained).into_iter();
-            let blocking = risks.filter(|risk| risk.kind != RiskKind::Moving || risk.obstacle.is_none());
-            report.needed_by = Some(blocking.map(|risk| risk.workload).take(NAMES_MAX).collect());
+            let blocking =
+                risks.filter(|risk| risk.kind != RiskKind::CopyBeingMoved || risk.obstacle.is_none());
+            report.dependent_workloads =
+                Some(blocking.map(|risk| risk.workload).take(REPORTED_NAMES_MAX).collect());
             for queue in node.message_queues() {
-                report.messages += queue.messages as u64;
-                report.stranded_messages += if queue.way == Way::Nowhere { queue.messages as u64 } else { 0 };
+                report.queued_message_count += queue.messages as u64;
+                report.stranded_message_count +=
+                    if queue.way == Way::Nowhere { queue.messages as u64 } else { 0 };
             }
             (report, node.jobs(None), node.alive())
         })
         .await?;
-    for (name, is_finished) in jobs.iter().filter_map(|job| depends_on_this_node(handle, job, &alive)) {
+    for (name, is_finished) in jobs.iter().filter_map(|job| job_needing_this_node(handle, job, &alive)) {
         let list = if is_finished { &mut report.finished_jobs } else { &mut report.running_jobs };
-        if list.len() < NAMES_MAX {
+        if list.len() < REPORTED_NAMES_MAX {
             list.push(name);
         }
     }
     if drained == handle.actor.id() {
-        report.secrets = secrets_at_risk(handle, drained).await;
+        report.secrets_at_risk = secrets_at_risk(handle, drained).await;
     }
-    for component in handle.actor.ask(Node::components).await?.into_iter().take(COMPONENTS_MAX) {
+    for component in
+        handle.actor.query_node(Node::components).await?.into_iter().take(REPORTED_COMPONENTS_MAX)
+    {
         if handle.net.has_blob(component).await.unwrap_or(false) {
             report.components.push(component);
         }
@@ -137,15 +145,21 @@ pub async fn report(handle: &DrainQueries, drained: NodeId) -> Option<StopReport
     Some(report)
 }
 
-/// Returns the secrets that stopping `drained` puts at risk, those with the fewest other copies first.
+/// Returns the secrets that stopping `drained` puts at risk, sorted so that those with the fewest other
+/// copies come first.
 async fn secrets_at_risk(handle: &DrainQueries, drained: NodeId) -> Vec<(String, u32, bool)> {
-    let mut risks = secrets::at_risk(&handle.secrets, drained).await;
+    let mut risks = secrets::secrets_at_risk(&handle.secrets, drained).await;
     risks.sort_by_key(|risk| (risk.other_copies, !risk.waiting_helps));
-    risks.into_iter().take(NAMES_MAX).map(|risk| (risk.name, risk.other_copies, risk.waiting_helps)).collect()
+    risks
+        .into_iter()
+        .take(REPORTED_NAMES_MAX)
+        .map(|risk| (risk.name, risk.other_copies, risk.waiting_helps))
+        .collect()
 }
 
-/// Returns the job's name and whether it is finished, if its other live coordinators do not form a majority.
-fn depends_on_this_node(
+/// Returns a job's name and whether the job is finished, if the job needs this node because its other live
+/// coordinators do not form a majority. Otherwise returns `None`.
+fn job_needing_this_node(
     handle: &DrainQueries,
     job: &JobReport,
     alive: &[NodeId],
@@ -159,8 +173,8 @@ fn depends_on_this_node(
 
 /// Returns the nodes of this zone, and those of other zones as they were last reported.
 async fn all_nodes(handle: &DrainQueries) -> Vec<NodeView> {
-    let mut nodes = handle.actor.ask(view::nodes).await.unwrap_or_default();
-    let zones = handle.actor.ask(view::zones::zones).await.unwrap_or_default();
+    let mut nodes = handle.actor.query_node(view::node_views).await.unwrap_or_default();
+    let zones = handle.actor.query_node(view::zones::zone_views).await.unwrap_or_default();
     for content in zones::cached_zones(&handle.zones) {
         let is_lost = zones.iter().any(|zone| zone.name == content.zone && zone.state == ZoneState::Lost);
         let state = |node: &NodeView| if is_lost { NodeState::Down } else { node.state };
@@ -169,12 +183,12 @@ async fn all_nodes(handle: &DrainQueries) -> Vec<NodeView> {
     nodes
 }
 
-async fn nodes_of_all_zones(State(handle): State<DrainQueries>) -> Json<Vec<NodeView>> {
-    zones::refresh(&handle.zones).await;
+async fn list_nodes_of_all_zones(State(handle): State<DrainQueries>) -> Json<Vec<NodeView>> {
+    zones::refresh_zone_cache(&handle.zones).await;
     Json(all_nodes(&handle).await)
 }
 
-fn node_id(text: &str) -> Result<NodeId, ApiError> {
+fn parse_node_id(text: &str) -> Result<NodeId, ApiError> {
     text.parse::<NodeId>().map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
@@ -182,11 +196,11 @@ fn node_stopping_error() -> ApiError {
     ApiError::unavailable("the node is stopping")
 }
 
-async fn cordon_of(
+async fn get_cordon(
     State(handle): State<DrainQueries>,
     Path(id): Path<String>,
 ) -> Result<Json<CordonView>, ApiError> {
-    let id = node_id(&id)?;
+    let id = parse_node_id(&id)?;
     let view = move |node: &Node| {
         let Some((record, since)) = node.cordon(id) else { return CordonView::default() };
         let service = match record.service {
@@ -198,74 +212,85 @@ async fn cordon_of(
             service,
             generation: record.generation,
             since_ms: since.0,
-            keeps_data: node.keeps_data(id),
+            keeps_data: node.is_drained_keeping_data(id),
         }
     };
-    handle.actor.ask(view).await.map(Json).ok_or_else(node_stopping_error)
+    handle.actor.query_node(view).await.map(Json).ok_or_else(node_stopping_error)
 }
 
-/// Returns the workloads whose data depends on a node. A previous voter is needed until its successors have
-/// the data.
-async fn needed_by(
+/// Returns the workloads whose data depends on a node. A node that has been replaced as a voter is still
+/// needed until the new voters have the data.
+async fn list_dependent_workloads(
     State(handle): State<DrainQueries>,
     Path(id): Path<String>,
 ) -> Result<Json<Vec<WorkloadName>>, ApiError> {
-    let id = node_id(&id)?;
+    let id = parse_node_id(&id)?;
     let workloads =
         move |node: &Node| node.risks_of_stopping(id).into_iter().map(|risk| risk.workload).collect();
-    handle.actor.ask(workloads).await.map(Json).ok_or_else(node_stopping_error)
+    handle.actor.query_node(workloads).await.map(Json).ok_or_else(node_stopping_error)
 }
 
-async fn drain(
+async fn get_drain_status(
     State(handle): State<DrainQueries>,
     Path(id): Path<String>,
 ) -> Result<Json<DrainView>, ApiError> {
-    let id = node_id(&id)?;
+    let id = parse_node_id(&id)?;
     let nodes = all_nodes(&handle).await;
     let is_gone =
         nodes.iter().any(|node| node.id == id && matches!(node.state, NodeState::Down | NodeState::Left));
-    let own = if is_gone { Reply::Gone } else { query(&handle, id, id).await };
-    let (mut facts, witnesses) =
-        handle.actor.ask(move |node| local_facts(node, id, own)).await.ok_or_else(node_stopping_error)?;
+    let own = if is_gone { Reply::NotRunning } else { fetch_drain_reply(&handle, id, id).await };
+    let (mut facts, witnesses) = handle
+        .actor
+        .query_node(move |node| local_facts(node, id, own))
+        .await
+        .ok_or_else(node_stopping_error)?;
     let is_open =
         |node: &NodeView| node.state == NodeState::Alive && node.service == Service::Open && !node.scheduled;
     let alive: Vec<NodeId> =
         nodes.iter().filter(|node| node.state == NodeState::Alive).map(|node| node.id).collect();
-    facts.open_nodes = nodes.into_iter().filter(is_open).map(|node| (node.id, node.zone)).collect();
-    facts.secrets = match &facts.drained_reply {
-        // Another node's census may miss the drained node.
-        Reply::Report(report) => report.secrets.clone(),
-        Reply::TooOld | Reply::Gone | Reply::Unresponsive => secrets_at_risk(&handle, id).await,
+    facts.schedulable_nodes = nodes.into_iter().filter(is_open).map(|node| (node.id, node.zone)).collect();
+    facts.secrets_at_risk = match &facts.drained_reply {
+        // Prefer the drained node's own report, because another node's count of copies may miss the drained
+        // node.
+        Reply::Report(report) => report.secrets_at_risk.clone(),
+        Reply::UnsupportedVersion | Reply::NotRunning | Reply::Unresponsive => {
+            secrets_at_risk(&handle, id).await
+        }
     };
-    let view = facts.assess();
+    let view = facts.assess_drain();
     if !view.blockers.is_empty() {
         return Ok(Json(view));
     }
     // This also finds a voter that has died and is still listed as alive.
-    let replies = join_all(witnesses.iter().map(|(witness, _)| query(&handle, *witness, id)));
-    let stores = facts.open_nodes.iter().take(WITNESSES_MAX).map(|(node, _)| query(&handle, *node, id));
+    let replies = join_all(witnesses.iter().map(|(witness, _)| fetch_drain_reply(&handle, *witness, id)));
+    let stores = facts
+        .schedulable_nodes
+        .iter()
+        .take(CONFIRMING_NODES_MAX)
+        .map(|(node, _)| fetch_drain_reply(&handle, *node, id));
     let (replies, stores) = tokio::join!(replies, join_all(stores));
     let sees_more = |reply: &Reply| match reply {
-        Reply::Report(report) => report.alive.iter().flatten().any(|node| !alive.contains(node)),
-        Reply::TooOld | Reply::Gone | Reply::Unresponsive => false,
+        Reply::Report(report) => report.live_members.iter().flatten().any(|node| !alive.contains(node)),
+        Reply::UnsupportedVersion | Reply::NotRunning | Reply::Unresponsive => false,
     };
-    facts.misses_nodes = replies.iter().chain(&stores).chain([&facts.drained_reply]).any(sees_more);
+    facts.has_unseen_nodes = replies.iter().chain(&stores).chain([&facts.drained_reply]).any(sees_more);
     // If a node could not be queried, it may have any component.
-    if facts.open_nodes.len() <= WITNESSES_MAX {
+    if facts.schedulable_nodes.len() <= CONFIRMING_NODES_MAX {
         let lists = stores.into_iter().map(|reply| match reply {
             Reply::Report(report) => Some(report.components),
-            Reply::TooOld | Reply::Gone | Reply::Unresponsive => None,
+            Reply::UnsupportedVersion | Reply::NotRunning | Reply::Unresponsive => None,
         });
-        facts.components_elsewhere = lists.collect::<Option<Vec<_>>>().map(|lists| lists.concat());
+        facts.components_on_other_nodes = lists.collect::<Option<Vec<_>>>().map(|lists| lists.concat());
     }
-    facts.witnesses = witnesses.into_iter().map(|(_, name)| name).zip(replies).collect();
-    Ok(Json(facts.assess()))
+    facts.confirmation_replies = witnesses.into_iter().map(|(_, name)| name).zip(replies).collect();
+    Ok(Json(facts.assess_drain()))
 }
 
-/// Returns the facts that need no query, and the nodes that must confirm the drain record.
-fn local_facts(node: &Node, id: NodeId, own: Reply) -> (Facts, Vec<(NodeId, String)>) {
+/// Returns the facts about a drain that are known without querying other nodes, and the nodes that must
+/// confirm that they have received the drain record.
+fn local_facts(node: &Node, id: NodeId, own: Reply) -> (DrainFacts, Vec<(NodeId, String)>) {
     let risks = node.risks_of_stopping(id);
-    let mut groups = node.voter_groups();
+    let mut groups = node.voter_group_reports();
     groups.retain(|group| {
         group.voters.iter().any(|voter| voter.node == id)
             || risks.iter().any(|risk| risk.workload == group.workload)
@@ -279,39 +304,39 @@ fn local_facts(node: &Node, id: NodeId, own: Reply) -> (Facts, Vec<(NodeId, Stri
         witnesses
             .extend(node.alive().into_iter().find(|other| is_other(other) && !node.is_scheduled(*other)));
     }
-    let witnesses = witnesses.into_iter().filter(is_other).take(WITNESSES_MAX);
-    let facts = Facts {
-        node: id,
-        name: node.name(id),
-        generation: node.cordon(id).map_or(0, |(cordon, _)| cordon.generation),
+    let witnesses = witnesses.into_iter().filter(is_other).take(CONFIRMING_NODES_MAX);
+    let facts = DrainFacts {
+        drained_node: id,
+        drained_node_name: node.name(id),
+        cordon_generation: node.cordon(id).map_or(0, |(cordon, _)| cordon.generation),
         is_drained: node.service(id) == cordon::Service::Drained,
-        keeps_data: node.keeps_data(id),
+        keeps_data: node.is_drained_keeping_data(id),
         risks,
-        groups,
-        secrets: Vec::new(),
-        components_elsewhere: None,
-        open_nodes: Vec::new(),
-        misses_nodes: false,
+        voter_groups: groups,
+        secrets_at_risk: Vec::new(),
+        components_on_other_nodes: None,
+        schedulable_nodes: Vec::new(),
+        has_unseen_nodes: false,
         drained_reply: own,
-        witnesses: Vec::new(),
+        confirmation_replies: Vec::new(),
     };
     (facts, witnesses.map(|witness| (witness, node.name(witness))).collect())
 }
 
-async fn query(handle: &DrainQueries, node: NodeId, drained: NodeId) -> Reply {
+async fn fetch_drain_reply(handle: &DrainQueries, node: NodeId, drained: NodeId) -> Reply {
     if node == handle.actor.id() {
-        return report(handle, drained).await.map_or(Reply::Unresponsive, Reply::Report);
+        return build_stop_report(handle, drained).await.map_or(Reply::Unresponsive, Reply::Report);
     }
-    match timeout(QUERY_TIMEOUT, query_drain(&handle.net, node, drained)).await {
+    match timeout(DRAIN_QUERY_TIMEOUT, query_remote_stop_report(&handle.net, node, drained)).await {
         Ok(Ok(report)) => Reply::Report(report),
         // An older version responds with an abort marker, which is not a valid head.
-        Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => Reply::TooOld,
+        Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => Reply::UnsupportedVersion,
         Ok(Err(_)) | Err(_) => Reply::Unresponsive,
     }
 }
 
 /// Queries a node for its report on the drain of `drained`.
-async fn query_drain(net: &Net, node: NodeId, drained: NodeId) -> io::Result<StopReport> {
+async fn query_remote_stop_report(net: &Net, node: NodeId, drained: NodeId) -> io::Result<StopReport> {
     let workload = "all".parse().map_err(io::Error::other)?;
     let mut recv = query::send_request(
         net,
@@ -319,5 +344,5 @@ async fn query_drain(net: &Net, node: NodeId, drained: NodeId) -> io::Result<Sto
         &query::Request { kind: 11, workload, follow: false, node: Some(drained) },
     )
     .await?;
-    frame::read_sole_head("a node's report on a drain", &mut recv, REPORT_BYTES_MAX).await
+    frame::read_sole_head("a node's report on a drain", &mut recv, STOP_REPORT_BYTES_MAX).await
 }

@@ -16,35 +16,40 @@ use drain::DrainQueries;
 use orbweave_api::ApiError;
 use orbweave_api::backend::{Routes, StopReasons};
 use orbweave_api::uses::OutageView;
-use orbweave_data::Driver;
+use orbweave_data::StoreDriver;
 use orbweave_model::WorkloadName;
 use store_data::StoreAccess;
 
-/// Builds the routes.
-pub fn of(drain: &DrainQueries, providers: &ProviderQueries, stores: &Driver, clock: &MeshClock) -> Routes {
+/// Builds the admin API routes that are not part of the `Backend` trait.
+pub fn of(
+    drain: &DrainQueries,
+    providers: &ProviderQueries,
+    stores: &StoreDriver,
+    clock: &MeshClock,
+) -> Routes {
     let actor = &drain.actor;
     let reading = voters::read_routes()
-        .route("/v1/stopped", get(stopped))
+        .route("/v1/stopped", get(list_stop_reasons))
         .with_state(actor.clone())
         .merge(drain::read_routes().with_state(drain.clone()))
         .merge(trust::read_routes(actor.clone(), clock.clone(), drain.secrets.clone()))
-        .route("/v1/workloads/{name}/outages", get(failing_providers).with_state(providers.clone()));
-    let access = StoreAccess { actor: actor.clone(), stores: stores.clone() };
+        .route("/v1/workloads/{name}/outages", get(list_provider_outages).with_state(providers.clone()));
+    let access = StoreAccess { actor: actor.clone(), store_driver: stores.clone() };
     Routes { read_only: reading, full_access: store_data::write_routes().with_state(access) }
 }
 
-async fn failing_providers(
+async fn list_provider_outages(
     State(handle): State<ProviderQueries>,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<OutageView>>, ApiError> {
     let name = name.parse::<WorkloadName>().map_err(|error| ApiError::bad_request(error.to_string()))?;
     let (own, others) = tokio::join!(
         outages::local_outages(&handle, Some(&name)),
-        outages::remote_outages(&handle, Some(&name))
+        outages::query_remote_outages(&handle, Some(&name))
     );
     Ok(Json([own, others].concat()))
 }
 
-async fn stopped(State(actor): State<ActorHandle>) -> Json<StopReasons> {
-    Json(actor.ask(view::stop_reasons).await.unwrap_or_default())
+async fn list_stop_reasons(State(actor): State<ActorHandle>) -> Json<StopReasons> {
+    Json(actor.query_node(view::stop_reasons).await.unwrap_or_default())
 }

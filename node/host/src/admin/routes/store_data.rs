@@ -1,4 +1,5 @@
-//! The contents of stores. [`orbweave_api::store_data`] describes the routes.
+//! Admin routes that read and write the contents of stores and containers. [`orbweave_api::store_data`]
+//! describes the routes.
 
 use crate::inbox::ActorHandle;
 use axum::body::Body;
@@ -16,9 +17,9 @@ use orbweave_core::durability::StoreError;
 use orbweave_core::migration::LEDGERS;
 use orbweave_core::register::{KEY_BYTES_MAX, STORE_BYTES};
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
-use orbweave_data::{Driver, MeshContainer, Page, SharedStore};
+use orbweave_data::{MeshContainer, Page, SharedStore, StoreDriver};
 use orbweave_model::WorkloadName;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,25 +29,25 @@ use tokio::sync::Mutex;
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for listing keys or reading a single value.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum size of a batch of entries or deletions.
+/// Maximum size of a request body that contains a batch of entries to write or keys to delete.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// Looks up stores in the core, and opens them.
+/// The state of the store data routes: handles for looking up stores in the core and for opening them.
 #[derive(Clone)]
 pub struct StoreAccess {
     pub actor: ActorHandle,
-    pub stores: Driver,
+    pub store_driver: StoreDriver,
 }
 
 pub fn write_routes() -> Router<StoreAccess> {
     let limit = DefaultBodyLimit::max(BATCH_BYTES_MAX);
     Router::new()
-        .route("/v1/store-data/{workload}", get(list))
-        .route("/v1/store-data/{workload}/keys", get(keys))
-        .route("/v1/store-data/{workload}/value", get(value))
-        .route("/v1/store-data/{workload}/entries", get(entries).post(write_entries).layer(limit))
+        .route("/v1/store-data/{workload}", get(list_stores))
+        .route("/v1/store-data/{workload}/keys", get(list_keys))
+        .route("/v1/store-data/{workload}/value", get(get_value))
+        .route("/v1/store-data/{workload}/entries", get(read_entries).post(write_entries).layer(limit))
         .route("/v1/store-data/{workload}/object", post(write_object))
-        .route("/v1/store-data/{workload}/deletions", post(delete).layer(limit))
+        .route("/v1/store-data/{workload}/deletions", post(delete_keys).layer(limit))
 }
 
 fn to_api_error(error: StoreError) -> ApiError {
@@ -56,8 +57,8 @@ fn to_api_error(error: StoreError) -> ApiError {
     }
 }
 
-/// Converts the error of a read. Removes the sentence about writes from the core's message for a missing
-/// quorum.
+/// Converts the error of a read operation to an API error. Removes "Nothing was written" from the core's
+/// message for a missing quorum, because that sentence applies only to writes.
 fn to_read_error(error: StoreError) -> ApiError {
     let mut error = to_api_error(error);
     error.error.truncate(error.error.trim_end_matches(". Nothing was written").len());
@@ -65,14 +66,14 @@ fn to_read_error(error: StoreError) -> ApiError {
 }
 
 /// Returns the stores that the workload's manifest names, and those that still hold data.
-fn stores_of(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo>, ApiError> {
-    let name = SharedName::display_owner(workload);
+fn workload_stores(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo>, ApiError> {
+    let name = SharedStoreName::display_owner(workload);
     let refused = |why: &str| ApiError::refused(format!("{name} {why}"));
     let body = node.spec_of(workload).ok_or_else(|| {
-        let shared = format!("shared:{workload}").parse::<SharedName>().ok();
-        let fix = match shared.filter(|shared| node.spec_of(shared.owner()).is_some()) {
+        let shared = format!("shared:{workload}").parse::<SharedStoreName>().ok();
+        let fix = match shared.filter(|shared| node.spec_of(shared.owner_workload()).is_some()) {
             Some(shared) => format!("for the shared store, write {shared}"),
-            None => "see `orbweave store ls`; before an import, deploy it".to_owned(),
+            None => "see `orbweave store ls`; before an import, deploy the workload".to_owned(),
         };
         refused("is not deployed in this mesh").fix(fix)
     })?;
@@ -82,7 +83,7 @@ fn stores_of(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo>, Api
     }
     let options = WorkloadOptions::decode(&body).map_err(|e| ApiError::internal(e.to_string()))?;
     if options.drops_stores == Some(true) {
-        return Err(refused("was deleted with its data").fix("before an import, deploy it again"));
+        return Err(refused("was deleted with its data").fix("before an import, deploy the workload again"));
     }
     let uses = options.uses.unwrap_or_default();
     let info = |name: &String, container, bytes_max, ttl_ms| StoreInfo {
@@ -99,7 +100,7 @@ fn stores_of(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo>, Api
     let containers = uses.containers.iter().filter(|(_, container)| container.mesh.is_some());
     let containers = containers.map(|(name, container)| info(name, true, container.mesh, None));
     let mut stores: Vec<StoreInfo> = keyvalue.chain(containers).collect();
-    let usage = node.voter_group(workload).into_iter().flat_map(|group| group.stores);
+    let usage = node.voter_group_report(workload).into_iter().flat_map(|group| group.stores);
     for usage in usage.filter(|usage| usage.name != LEDGERS) {
         match stores
             .iter_mut()
@@ -111,8 +112,8 @@ fn stores_of(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo>, Api
         }
     }
     if stores.is_empty() {
-        let fix = match uses.shared().first() {
-            Some(shared) => format!("name the shared store that it uses: {shared}"),
+        let fix = match uses.shared_store_names().first() {
+            Some(shared) => format!("name the shared store that the workload uses: {shared}"),
             None => "see `orbweave store ls`".to_owned(),
         };
         return Err(refused("has no store or container of its own in the mesh").fix(fix));
@@ -120,23 +121,24 @@ fn stores_of(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo>, Api
     Ok(stores)
 }
 
-/// The workload of a request, and its stores.
-struct Owner(WorkloadName, Vec<StoreInfo>);
+/// An extractor for the workload that a request's path names, together with that workload's stores.
+struct StoreOwner(WorkloadName, Vec<StoreInfo>);
 
-impl FromRequestParts<StoreAccess> for Owner {
+impl FromRequestParts<StoreAccess> for StoreOwner {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, handle: &StoreAccess) -> Result<Self, ApiError> {
         let path = Path::<WorkloadName>::from_request_parts(parts, handle).await;
         let Path(workload) = path.map_err(|e| ApiError::bad_request(e.body_text()))?;
-        let owner =
-            handle.actor.ask(move |node| stores_of(node, &workload).map(|stores| Self(workload, stores)));
+        let owner = handle
+            .actor
+            .query_node(move |node| workload_stores(node, &workload).map(|stores| Self(workload, stores)));
         owner.await.ok_or_else(|| ApiError::unavailable("the node is stopping"))?
     }
 }
 
 #[derive(Deserialize)]
-struct Selection {
+struct StoreDataQuery {
     store: String,
     #[serde(default)]
     container: bool,
@@ -150,54 +152,60 @@ enum OpenedStore {
 }
 
 /// The existing store or container that a request addresses.
-struct Target {
-    opened: OpenedStore,
+struct TargetStore {
+    opened_store: OpenedStore,
     key: Option<String>,
-    after: Option<String>,
+    after_key: Option<String>,
 }
 
-impl FromRequestParts<StoreAccess> for Target {
+impl FromRequestParts<StoreAccess> for TargetStore {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, handle: &StoreAccess) -> Result<Self, ApiError> {
         let query = Query::try_from_uri(&parts.uri).map_err(|e| ApiError::bad_request(e.body_text()))?;
-        let Query(Selection { store, container, key, after }) = query;
+        let Query(StoreDataQuery { store, container, key, after }) = query;
         if key.iter().chain(&after).any(|key| key.len() > KEY_BYTES_MAX) {
-            return Err(ApiError::bad_request(format!("a key has at most {KEY_BYTES_MAX} bytes")));
+            return Err(ApiError::bad_request(format!(
+                "the key is too long: the limit is {KEY_BYTES_MAX} bytes"
+            )));
         }
-        let Owner(workload, stores) = Owner::from_request_parts(parts, handle).await?;
+        let StoreOwner(workload, stores) = StoreOwner::from_request_parts(parts, handle).await?;
         if !stores.iter().any(|info| info.name == store && info.container == container) {
-            let owner = SharedName::display_owner(&workload);
+            let owner = SharedStoreName::display_owner(&workload);
             return Err(
                 ApiError::refused(format!("{owner} has no such store")).fix("see `orbweave store ls`")
             );
         }
         let opened = match container {
-            true => OpenedStore::Container(MeshContainer::new(&handle.stores, workload, store)),
-            false => OpenedStore::Store(SharedStore::new(&handle.stores, workload, store)),
+            true => OpenedStore::Container(MeshContainer::new(&handle.store_driver, workload, store)),
+            false => OpenedStore::Store(SharedStore::new(&handle.store_driver, workload, store)),
         };
-        Ok(Self { opened, key, after })
+        Ok(Self { opened_store: opened, key, after_key: after })
     }
 }
 
-impl Target {
-    fn key(&self) -> Result<String, ApiError> {
+impl TargetStore {
+    fn require_key(&self) -> Result<String, ApiError> {
         self.key.clone().ok_or_else(|| ApiError::bad_request("the query has no `key`"))
     }
 
-    fn store(&self) -> Result<&SharedStore, ApiError> {
-        match &self.opened {
+    fn require_key_value_store(&self) -> Result<&SharedStore, ApiError> {
+        match &self.opened_store {
             OpenedStore::Store(store) => Ok(store),
-            OpenedStore::Container(_) => Err(ApiError::bad_request("a container has objects, not entries")),
+            OpenedStore::Container(_) => Err(ApiError::bad_request(
+                "cannot read or write key-value entries in a container, which holds only objects",
+            )),
         }
     }
 }
 
-async fn list(Owner(_, stores): Owner) -> Json<Vec<StoreInfo>> {
+async fn list_stores(StoreOwner(_, stores): StoreOwner) -> Json<Vec<StoreInfo>> {
     Json(stores)
 }
 
-async fn keys(Target { opened, after, .. }: Target) -> Result<Json<KeyPage>, ApiError> {
+async fn list_keys(
+    TargetStore { opened_store: opened, after_key: after, .. }: TargetStore,
+) -> Result<Json<KeyPage>, ApiError> {
     let (keys, next) = match opened {
         OpenedStore::Store(store) => {
             let (keys, next) = store.list(after, LOOKUP_TIMEOUT).await.map_err(to_read_error)?;
@@ -211,9 +219,9 @@ async fn keys(Target { opened, after, .. }: Target) -> Result<Json<KeyPage>, Api
     Ok(Json(KeyPage { keys, next }))
 }
 
-async fn value(target: Target) -> Result<Body, ApiError> {
-    let key = target.key()?;
-    let body = match target.opened {
+async fn get_value(target: TargetStore) -> Result<Body, ApiError> {
+    let key = target.require_key()?;
+    let body = match target.opened_store {
         OpenedStore::Store(store) => store
             .get_values(vec![key], LOOKUP_TIMEOUT)
             .await
@@ -230,26 +238,28 @@ async fn value(target: Target) -> Result<Body, ApiError> {
     body.ok_or_else(|| ApiError::not_found("there is no such key"))
 }
 
-async fn entries(target: Target) -> Result<Vec<u8>, ApiError> {
+async fn read_entries(target: TargetStore) -> Result<Vec<u8>, ApiError> {
     Ok(target
-        .store()?
-        .read_page(target.after.clone(), OPERATION_TIMEOUT)
+        .require_key_value_store()?
+        .read_page(target.after_key.clone(), OPERATION_TIMEOUT)
         .await
         .map_err(to_read_error)?
         .to_bytes())
 }
 
-async fn write_entries(target: Target, body: Result<Bytes, BytesRejection>) -> Result<(), ApiError> {
+async fn write_entries(target: TargetStore, body: Result<Bytes, BytesRejection>) -> Result<(), ApiError> {
     let body = body.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let page = Page::from_bytes(&body).map_err(|e| ApiError::bad_request(format!("invalid entries: {e}")))?;
     let changes = page.into_entries().map(|(key, value)| (key, Some(value))).collect();
-    target.store()?.write(changes, OPERATION_TIMEOUT).await.map_err(to_api_error)
+    target.require_key_value_store()?.write(changes, OPERATION_TIMEOUT).await.map_err(to_api_error)
 }
 
-async fn write_object(target: Target, body: Body) -> Result<(), ApiError> {
-    let key = target.key()?;
-    let OpenedStore::Container(container) = target.opened else {
-        return Err(ApiError::bad_request("a key-value store has entries, not objects"));
+async fn write_object(target: TargetStore, body: Body) -> Result<(), ApiError> {
+    let key = target.require_key()?;
+    let OpenedStore::Container(container) = target.opened_store else {
+        return Err(ApiError::bad_request(
+            "cannot write an object to a key-value store, which holds only entries",
+        ));
     };
     let body = Arc::new(Mutex::new(body.into_data_stream().map_err(|e| e.to_string()).fuse()));
     let chunks = stream::unfold(Arc::clone(&body), |body| async move {
@@ -262,12 +272,12 @@ async fn write_object(target: Target, body: Body) -> Result<(), ApiError> {
     written.map_err(to_api_error)
 }
 
-async fn delete(
-    target: Target,
+async fn delete_keys(
+    target: TargetStore,
     keys: Result<Json<Vec<String>>, JsonRejection>,
 ) -> Result<Json<()>, ApiError> {
     let Json(keys) = keys.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let deleted = match target.opened {
+    let deleted = match target.opened_store {
         OpenedStore::Store(store) => {
             store.write(keys.into_iter().map(|key| (key, None)).collect(), OPERATION_TIMEOUT).await
         }

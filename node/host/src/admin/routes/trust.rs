@@ -12,73 +12,78 @@ use orbweave_api::secret::SecretCopies;
 use orbweave_api::trust::{Dependent, DependentKind, KeyReport};
 use orbweave_core::Node;
 use orbweave_core::secrets::Secret;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{PublicKey, Wall};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Authority, Release, Roles, Strict};
 
 pub fn read_routes(actor: ActorHandle, clock: MeshClock, secrets: SecretsHandle) -> Router {
     Router::new()
-        .route("/v1/keys/{key}", get(key_report).with_state((actor, clock)))
-        .route("/v1/secrets/copies", get(secret_copies).with_state(secrets))
+        .route("/v1/keys/{key}", get(get_key_report).with_state((actor, clock)))
+        .route("/v1/secrets/copies", get(list_secret_copies).with_state(secrets))
 }
 
-async fn secret_copies(State(handle): State<SecretsHandle>) -> Json<Vec<SecretCopies>> {
+async fn list_secret_copies(State(handle): State<SecretsHandle>) -> Json<Vec<SecretCopies>> {
     Json(secrets::current_copies(&handle).await)
 }
 
-async fn key_report(
+async fn get_key_report(
     State((actor, clock)): State<(ActorHandle, MeshClock)>,
     key: Result<Path<String>, PathRejection>,
 ) -> Result<Json<KeyReport>, ApiError> {
     let Path(key) = key.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let key = key.parse::<PublicKey>().map_err(|e| ApiError::bad_request(e.to_string()))?;
     let now = clock.corrected_wall();
-    let report = actor.ask(move |node| Revocation::new(node, key).report(now)).await;
+    let report = actor.query_node(move |node| RevocationAnalysis::new(node, key).build_key_report(now)).await;
     report.map(Json).ok_or_else(|| ApiError::unavailable("the node is stopping"))
 }
 
-/// A planned or completed revocation of a key.
-struct Revocation<'a> {
+/// An analysis of the effects of revoking a key, whether the revocation is planned or has already happened.
+struct RevocationAnalysis<'a> {
     node: &'a Node,
-    key: PublicKey,
-    authority_after: Authority,
+    revoked_key: PublicKey,
+    authority_after_revocation: Authority,
 }
 
-impl<'a> Revocation<'a> {
+impl<'a> RevocationAnalysis<'a> {
     fn new(node: &'a Node, key: PublicKey) -> Self {
-        Self { node, key, authority_after: node.authority().assuming_revoked(key) }
+        Self { node, revoked_key: key, authority_after_revocation: node.authority().preview_revocation(key) }
     }
 
-    /// Returns whether `key` loses `role`, because it is the revoked key or because a revoked root signed its
-    /// delegation.
+    /// Returns whether the revocation removes `role` from `key`, because `key` is the revoked key or because
+    /// a revoked root key signed its delegation.
     fn removes_role(&self, key: &PublicKey, role: Roles) -> bool {
         let is_delegate = || {
             let authority = self.node.authority();
-            authority.genesis().roots.contains(&self.key) && !authority.is_revoked(key)
+            authority.genesis().roots.contains(&self.revoked_key) && !authority.is_revoked(key)
         };
-        !self.authority_after.was_entrusted(key, role) && (*key == self.key || is_delegate())
+        !self.authority_after_revocation.was_entrusted(key, role)
+            && (*key == self.revoked_key || is_delegate())
     }
 
-    fn report(&self, now: Wall) -> KeyReport {
+    fn build_key_report(&self, now: Wall) -> KeyReport {
         let records = self.node.winning_records().into_iter();
-        let mut dependents: Vec<Dependent> = records.filter_map(|record| self.dependent(record)).collect();
+        let mut dependents: Vec<Dependent> =
+            records.filter_map(|record| self.dependent_for_record(record)).collect();
         dependents.sort_by_key(|dependent| dependent.kind);
         let keys = |role| {
-            self.authority_after
-                .keys()
+            self.authority_after_revocation
+                .keys_with_roles()
                 .into_iter()
-                .filter(|key| self.authority_after.may(key, role, now))
+                .filter(|key| self.authority_after_revocation.may(key, role, now))
                 .collect()
         };
         let certified =
             self.node.member_certificates().filter(|c| self.removes_role(&c.issuer, Roles::ADMIT));
-        let (authority, id) = (self.node.authority(), self.key.to_string());
-        let is_revoked = authority.is_revoked(&self.key);
+        let (authority, id) = (self.node.authority(), self.revoked_key.to_string());
+        let is_revoked = authority.is_revoked(&self.revoked_key);
         let is_known = is_revoked
-            || authority.keys().contains(&self.key)
-            || authority.genesis().roots.contains(&self.key)
-            || self.node.records().any(|record| record.id().author == self.key || record.id().key == id);
+            || authority.keys_with_roles().contains(&self.revoked_key)
+            || authority.genesis().roots.contains(&self.revoked_key)
+            || self
+                .node
+                .records()
+                .any(|record| record.id().author == self.revoked_key || record.id().key == id);
         KeyReport {
             is_unknown: !is_known,
             is_revoked,
@@ -90,7 +95,7 @@ impl<'a> Revocation<'a> {
         }
     }
 
-    fn dependent(&self, record: &Record) -> Option<Dependent> {
+    fn dependent_for_record(&self, record: &Record) -> Option<Dependent> {
         let id = record.id();
         let role = if id.kind == RecordKind::QUOTA { Roles::ADMIT } else { Roles::OPERATE };
         let mut dependent = Dependent {
@@ -108,7 +113,7 @@ impl<'a> Revocation<'a> {
         let stopped_by = match id.kind {
             RecordKind::WORKLOAD => self.describe_workload(&mut dependent)?,
             RecordKind::SECRET => {
-                let (secret, revoked) = Secret::decode_stored(record.body()).ok()?;
+                let (secret, revoked) = Secret::decode_including_withheld(record.body()).ok()?;
                 dependent.kind = secret.hash.map_or(DependentKind::DeletedSecret, |_| DependentKind::Secret);
                 let users = self.node.secrets().users(&id.key);
                 dependent.used_by = users.map(|(workload, _)| workload.to_string()).collect();
@@ -131,8 +136,8 @@ impl<'a> Revocation<'a> {
     fn describe_workload(&self, dependent: &mut Dependent) -> Option<Option<PublicKey>> {
         let name = dependent.record_key.parse().ok()?;
         let spec = self.node.workload(&name)?.spec;
-        dependent.name = SharedName::display_owner(&name);
-        dependent.has_data = self.node.has_data(&name);
+        dependent.name = SharedStoreName::display_owner(&name);
+        dependent.has_data = self.node.workload_has_data(&name);
         dependent.kind = match (spec.deleted, dependent.has_data) {
             (false, _) => DependentKind::Workload,
             (true, true) => DependentKind::KeptData,

@@ -8,28 +8,30 @@ use axum::routing::get;
 use axum::{Json, Router};
 use orbweave_api::error::ApiError;
 use orbweave_api::voters::GroupView;
-use orbweave_model::uses::SharedName;
+use orbweave_model::uses::SharedStoreName;
 
 pub fn read_routes() -> Router<ActorHandle> {
-    Router::new().route("/v1/stores", get(list_groups)).route("/v1/stores/{name}", get(get_group))
+    Router::new().route("/v1/stores", get(list_voter_groups)).route("/v1/stores/{name}", get(get_voter_group))
 }
 
 fn node_stopping_error() -> ApiError {
     ApiError::unavailable("the node is stopping")
 }
 
-async fn list_groups(State(actor): State<ActorHandle>) -> Result<Json<Vec<GroupView>>, ApiError> {
-    actor.ask(groups::all).await.map(Json).ok_or_else(node_stopping_error)
+async fn list_voter_groups(State(actor): State<ActorHandle>) -> Result<Json<Vec<GroupView>>, ApiError> {
+    actor.query_node(groups::all_voter_groups).await.map(Json).ok_or_else(node_stopping_error)
 }
 
-async fn get_group(
+async fn get_voter_group(
     State(actor): State<ActorHandle>,
     name: Result<Path<String>, PathRejection>,
 ) -> Result<Json<GroupView>, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let workload = SharedName::parse_owner(&name).map_err(ApiError::bad_request)?;
-    let group =
-        actor.ask(move |node| groups::for_workload(node, &workload)).await.ok_or_else(node_stopping_error)?;
+    let workload = SharedStoreName::parse_owner(&name).map_err(ApiError::bad_request)?;
+    let group = actor
+        .query_node(move |node| groups::workload_voter_group(node, &workload))
+        .await
+        .ok_or_else(node_stopping_error)?;
     let missing =
         || ApiError::not_found(format!("{name} has no data in the mesh")).fix("see `orbweave store ls`");
     group.map(Json).ok_or_else(missing)

@@ -166,7 +166,7 @@ impl Mesh {
 
     /// Returns the container as guests on node `i` access it.
     pub fn container(&self, i: usize) -> Arc<dyn Container> {
-        Arc::new(MeshContainer::new(&self.nodes[i].0.stores, workload(), "images".to_owned()))
+        Arc::new(MeshContainer::new(&self.nodes[i].0.store_driver, workload(), "images".to_owned()))
     }
 
     pub fn place(&self) -> Place {

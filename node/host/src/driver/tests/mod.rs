@@ -70,7 +70,7 @@ async fn full_container_rejects_writes_and_replaced_objects_are_deleted_from_all
     let place = mesh.place();
     wait_until("one object is left", async || {
         for node in &mesh.nodes {
-            node.0.stores.sweep(&place).await.ok()?;
+            node.0.store_driver.sweep_container(&place).await.ok()?;
         }
         (0..3).all(|i| mesh.files(i).len() == 1).then_some(())
     })
@@ -79,7 +79,7 @@ async fn full_container_rejects_writes_and_replaced_objects_are_deleted_from_all
     mesh.submit_spec(None).await;
     wait_until("nothing is left", async || {
         for node in &mesh.nodes {
-            node.0.stores.sweep(&place).await.ok()?;
+            node.0.store_driver.sweep_container(&place).await.ok()?;
         }
         (0..3).all(|i| mesh.files(i).is_empty()).then_some(())
     })
@@ -98,7 +98,7 @@ async fn lost_or_corrupt_object_is_read_from_other_nodes_and_repaired() {
     for i in 0..3 {
         // Two nodes have the object immediately, and the third a little later.
         wait_until("the node has the object", async || {
-            mesh.nodes[i].0.stores.sweep(&place).await.ok()?;
+            mesh.nodes[i].0.store_driver.sweep_container(&place).await.ok()?;
             (mesh.files(i).len() == 1).then_some(())
         })
         .await;
@@ -114,7 +114,7 @@ async fn lost_or_corrupt_object_is_read_from_other_nodes_and_repaired() {
             None => std::fs::remove_file(&file).unwrap(),
         }
         assert!(get(&mesh.container(1), "a", FULL_RANGE).await.unwrap() == text);
-        mesh.nodes[1].0.stores.sweep(&place).await.unwrap();
+        mesh.nodes[1].0.store_driver.sweep_container(&place).await.unwrap();
         assert!(std::fs::read(&file).unwrap() == original);
     }
     let report = mesh.nodes[1].ask(|node| node.container(&workload(), "images")).await.flatten().unwrap();

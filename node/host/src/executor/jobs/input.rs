@@ -15,9 +15,9 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use tokio_util::io::StreamReader;
 
-/// Number of bytes that are read at a time from a pack that is not in memory, to find where its outputs
-/// start.
-const WINDOW_BYTES: u64 = 64 << 10;
+/// Number of bytes that are read at a time when scanning a pack (the combined output of a batch) on disk for
+/// the start of each task's output.
+const PACK_SCAN_WINDOW_BYTES: u64 = 64 << 10;
 
 /// The standard input of a task, as a sequence of chunks.
 #[derive(Debug, Clone, Default)]
@@ -26,11 +26,11 @@ pub struct TaskInput(Vec<InputChunk>);
 #[derive(Debug, Clone)]
 enum InputChunk {
     InMemory(Bytes),
-    Stored(Hash, Range<u64>),
+    InBlobStore(Hash, Range<u64>),
 }
 
-/// The reason why a task could not read all of its input. Most programs treat such an error as the end of the
-/// input.
+/// A shared cell for the reason why a task could not read all of its input. The reason is recorded because
+/// most programs treat a read error as the end of the input.
 pub type ReadFailure = Arc<OnceLock<String>>;
 
 impl From<Bytes> for TaskInput {
@@ -54,7 +54,7 @@ impl TaskInput {
         let (net, failure_slot) = (net.clone(), Arc::clone(&failure));
         let open = move |chunk| match chunk {
             InputChunk::InMemory(bytes) => Either::Left(stream::iter([Ok(bytes)])),
-            InputChunk::Stored(hash, range) => Either::Right(net.blob_in_pieces(hash, range)),
+            InputChunk::InBlobStore(hash, range) => Either::Right(net.blob_in_pieces(hash, range)),
         };
         let chunks = stream::iter(self.0.clone()).map(open).flatten();
         let chunks = chunks.inspect(move |chunk: &io::Result<Bytes>| {
@@ -66,8 +66,9 @@ impl TaskInput {
     }
 }
 
-/// Returns the standard output of each task in a batch's pack, as input for other tasks. The pack must be in
-/// the blob store. If `small` is set, the pack also stays in memory for as long as the inputs exist.
+/// Returns the standard output of each task in a pack (the combined output of a batch), as input for other
+/// tasks. The pack must be in the blob store. If `small` is set, the pack also stays in memory for as long as
+/// the inputs exist.
 pub async fn inputs_from_pack(net: &Net, pack: Pack, small: bool) -> Result<Vec<TaskInput>, String> {
     let whole = if small { net.blob(pack.hash).await.map_err(|e| e.to_string())? } else { None };
     let input = |range: Range<u64>| match &whole {
@@ -75,7 +76,7 @@ pub async fn inputs_from_pack(net: &Net, pack: Pack, small: bool) -> Result<Vec<
             let at = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
             TaskInput::from(bytes.slice(at(range.start)..at(range.end)))
         }
-        None => TaskInput(vec![InputChunk::Stored(pack.hash, range)]),
+        None => TaskInput(vec![InputChunk::InBlobStore(pack.hash, range)]),
     };
     let (mut reader, mut inputs) = (Reader::default(), Vec::new());
     let (mut at, mut window, mut stdout) = (0, whole.clone().unwrap_or_default(), 0..0);
@@ -90,7 +91,7 @@ pub async fn inputs_from_pack(net: &Net, pack: Pack, small: bool) -> Result<Vec<
             continue;
         }
         if window.is_empty() && at < pack.size {
-            window = read_range(net, pack.hash, at..pack.size.min(at + WINDOW_BYTES)).await?;
+            window = read_blob_range(net, pack.hash, at..pack.size.min(at + PACK_SCAN_WINDOW_BYTES)).await?;
         }
         let (length, part) = reader.feed(&window).map_err(|e| e.to_string())?;
         let (is_end, needs_more) = (matches!(part, Some(Part::End(_))), part.is_none());
@@ -106,7 +107,7 @@ pub async fn inputs_from_pack(net: &Net, pack: Pack, small: bool) -> Result<Vec<
     Ok(inputs)
 }
 
-async fn read_range(net: &Net, hash: Hash, range: Range<u64>) -> Result<Bytes, String> {
+async fn read_blob_range(net: &Net, hash: Hash, range: Range<u64>) -> Result<Bytes, String> {
     let chunks: Vec<io::Result<Bytes>> = net.blob_in_pieces(hash, range).collect().await;
     let chunks: Vec<Bytes> = chunks.into_iter().collect::<Result<_, _>>().map_err(|e| e.to_string())?;
     Ok(chunks.concat().into())

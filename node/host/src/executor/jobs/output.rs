@@ -16,23 +16,23 @@ use std::path::{Path, PathBuf};
 use tempfile::SpooledTempFile;
 use tokio::sync::mpsc;
 
-/// Maximum size of a pack that stays in memory until it is stored.
-const IN_MEMORY_BYTES_MAX: usize = 16 << 20;
-/// Size of the chunks in which a larger pack is streamed into the blob store, and the number of chunks that
-/// may be queued.
-const CHUNK_BYTES: usize = 256 << 10;
+/// Maximum size of a pack (the combined output of a batch) that stays in memory until it is stored. A larger
+/// pack spills to disk.
+const PACK_IN_MEMORY_BYTES_MAX: usize = 16 << 20;
+/// Size of the chunks in which a batch's output is streamed from disk into the blob store.
+const STREAM_CHUNK_BYTES: usize = 256 << 10;
 const QUEUED_CHUNKS_MAX: usize = 4;
 /// Space reserved for each task's exit status and failure reason, in addition to its output.
 const OUTCOME_BYTES_MAX: u64 = 4 << 10;
 
-/// The outputs of a batch's tasks, in the order in which the tasks finished.
+/// A temporary file that collects the outputs of a batch's tasks, in the order in which the tasks finish.
 pub struct PackFile {
     file: SpooledTempFile,
     spill_dir: PathBuf,
-    /// The byte range of each task's part of the file.
-    parts: BTreeMap<u32, Range<u64>>,
-    bytes: u64,
-    /// Maximum total output of the tasks.
+    /// The byte range of each task's output in the file, by task number.
+    range_by_task: BTreeMap<u32, Range<u64>>,
+    written_bytes: u64,
+    /// Maximum total size of the tasks' output, in bytes.
     bytes_max: u64,
 }
 
@@ -43,23 +43,23 @@ impl PackFile {
     /// Creates an empty pack for `tasks` tasks, with a total size of at most `bytes_max`.
     pub fn new(dir: &Path, tasks: usize, bytes_max: u64) -> Self {
         Self {
-            file: SpooledTempFile::new_in(IN_MEMORY_BYTES_MAX, dir),
+            file: SpooledTempFile::new_in(PACK_IN_MEMORY_BYTES_MAX, dir),
             spill_dir: dir.to_owned(),
-            parts: BTreeMap::new(),
-            bytes: 0,
+            range_by_task: BTreeMap::new(),
+            written_bytes: 0,
             bytes_max: bytes_max.saturating_sub((tasks as u64 + 1) * OUTCOME_BYTES_MAX),
         }
     }
 
     /// Appends a task's output and outcome. Appends nothing if the output would exceed the limit.
-    pub fn add(
+    pub fn append_task_output(
         &mut self,
         task: u32,
         end: &TaskOutput,
         outputs: [Written; 2],
     ) -> io::Result<Result<(), OutputLimitExceeded>> {
         let [mut stdout, mut stderr] = outputs;
-        let (start, written) = (self.bytes, stdout.len().saturating_add(stderr.len()));
+        let (start, written) = (self.written_bytes, stdout.len().saturating_add(stderr.len()));
         if written > 0 && start.saturating_add(written) > self.bytes_max {
             return Ok(Err(OutputLimitExceeded));
         }
@@ -70,19 +70,19 @@ impl PackFile {
         self.file.write_all(&frame.between)?;
         io::copy(&mut stderr, &mut self.file)?;
         self.file.write_all(&frame.after)?;
-        self.bytes = start + frame.bytes(stdout.len(), stderr.len());
-        self.parts.insert(task, start..self.bytes);
+        self.written_bytes = start + frame.bytes(stdout.len(), stderr.len());
+        self.range_by_task.insert(task, start..self.written_bytes);
         Ok(Ok(()))
     }
 
-    /// Adds the pack to the blob store, ordered by task number.
-    pub async fn store(mut self, net: &Net) -> Result<Pack, String> {
-        let head = pieces::head(self.parts.len() as u64);
-        let size = head.len() as u64 + self.bytes;
+    /// Adds the collected outputs to the blob store as one blob, ordered by task number.
+    pub async fn store_as_blob(mut self, net: &Net) -> Result<Pack, String> {
+        let head = pieces::head(self.range_by_task.len() as u64);
+        let size = head.len() as u64 + self.written_bytes;
         if !self.file.is_rolled() {
             let mut pack = head;
-            for part in std::mem::take(&mut self.parts).into_values() {
-                self.copy_part(part, &mut pack).map_err(|e| e.to_string())?;
+            for part in std::mem::take(&mut self.range_by_task).into_values() {
+                self.copy_range(part, &mut pack).map_err(|e| e.to_string())?;
             }
             let hash = net.add_blob(pack.into()).await.map_err(|e| e.to_string())?;
             return Ok(Pack { hash, size });
@@ -91,8 +91,8 @@ impl PackFile {
         let (sender, mut pieces) = mpsc::channel(QUEUED_CHUNKS_MAX);
         tokio::task::spawn_blocking(move || {
             let mut writer = ChunkWriter { sender, chunk: head };
-            let parts = std::mem::take(&mut self.parts).into_values();
-            let sent = parts.into_iter().try_for_each(|part| self.copy_part(part, &mut writer));
+            let parts = std::mem::take(&mut self.range_by_task).into_values();
+            let sent = parts.into_iter().try_for_each(|part| self.copy_range(part, &mut writer));
             if let Err(error) = sent.and_then(|()| writer.flush()) {
                 // If the receiver is gone, storing has failed and reports its own error.
                 let _ = writer.sender.blocking_send(Err(error));
@@ -103,7 +103,7 @@ impl PackFile {
         Ok(Pack { hash, size })
     }
 
-    fn copy_part(&mut self, part: Range<u64>, to: &mut impl Write) -> io::Result<()> {
+    fn copy_range(&mut self, part: Range<u64>, to: &mut impl Write) -> io::Result<()> {
         self.file.seek(SeekFrom::Start(part.start))?;
         let length = part.end - part.start;
         let copied = io::copy(&mut (&mut self.file).take(length), to)?;
@@ -119,10 +119,10 @@ struct ChunkWriter {
 
 impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.chunk.len() >= CHUNK_BYTES {
+        if self.chunk.len() >= STREAM_CHUNK_BYTES {
             self.flush()?;
         }
-        let length = bytes.len().min(CHUNK_BYTES);
+        let length = bytes.len().min(STREAM_CHUNK_BYTES);
         self.chunk.extend_from_slice(&bytes[..length]);
         Ok(length)
     }

@@ -7,33 +7,34 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Number of cached programs at which eviction starts.
-const PROGRAMS_MAX: usize = 64;
+const CACHED_PROGRAMS_MAX: usize = 64;
 
-/// The cache key: everything that determines how a program is set up.
+/// The key of the program cache: all settings that determine how a job's program is set up.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Key {
     /// The hash of the program's component.
     pub component: Hash,
-    /// The memory limit of a task.
+    /// The memory limit of a task, in bytes.
     pub memory_bytes: u64,
     /// The time limit of a task.
-    pub task_time: Duration,
-    /// The job's identity and grants, if the job is granted additional resources.
-    pub uses: Option<(Hash, Uses)>,
+    pub task_time_limit: Duration,
+    /// The job's identity hash and resource grants, if the job is granted additional resources. The cached
+    /// program is then private to that job.
+    pub job_grants: Option<(Hash, Uses)>,
 }
 
-/// A cache of programs that also tracks which jobs have batches on this node.
+/// A cache of job programs that are ready to run. It also tracks which jobs have batches on this node.
 pub struct ProgramCache<P>(Arc<Mutex<CacheState<P>>>);
 
 struct CacheState<P> {
     /// The cached programs, oldest first.
     programs: Vec<(Key, P)>,
-    batch_counts: BTreeMap<Hash, usize>,
+    batch_count_by_job: BTreeMap<Hash, usize>,
 }
 
 impl<P> Default for ProgramCache<P> {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(CacheState { programs: Vec::new(), batch_counts: BTreeMap::new() })))
+        Self(Arc::new(Mutex::new(CacheState { programs: Vec::new(), batch_count_by_job: BTreeMap::new() })))
     }
 }
 
@@ -47,8 +48,8 @@ impl<P: Clone> ProgramCache<P> {
     /// Registers a batch of this job until the returned guard is dropped. Dropping a job's last guard evicts
     /// the programs that only this job may use, which releases their connections and memory.
     pub fn register_batch(&self, job: Hash) -> BatchGuard<P> {
-        *self.lock_state().batch_counts.entry(job).or_default() += 1;
-        BatchGuard { cache: self.clone(), job }
+        *self.lock_state().batch_count_by_job.entry(job).or_default() += 1;
+        BatchGuard { cache: self.clone(), job_identity: job }
     }
 
     /// Returns the cached program for `key`, if any.
@@ -57,15 +58,15 @@ impl<P: Clone> ProgramCache<P> {
         state.programs.iter().find(|(other, _)| other == key).map(|(_, program)| program.clone())
     }
 
-    /// Caches and returns a program. If another batch has already cached one for `key`, returns that program
-    /// instead.
+    /// Caches and returns a program. If another batch has already cached a program for `key`, returns that
+    /// program instead.
     pub fn get_or_insert(&self, key: Key, program: P) -> P {
         let programs = &mut self.lock_state().programs;
         if let Some((_, first)) = programs.iter().find(|(other, _)| *other == key) {
             return first.clone();
         }
-        if programs.len() >= PROGRAMS_MAX
-            && let Some(oldest) = programs.iter().position(|(key, _)| key.uses.is_none())
+        if programs.len() >= CACHED_PROGRAMS_MAX
+            && let Some(oldest) = programs.iter().position(|(key, _)| key.job_grants.is_none())
         {
             programs.remove(oldest);
         }
@@ -83,19 +84,20 @@ impl<P> ProgramCache<P> {
 /// A guard that keeps a batch registered in the program cache until it is dropped.
 pub struct BatchGuard<P> {
     cache: ProgramCache<P>,
-    job: Hash,
+    job_identity: Hash,
 }
 
 impl<P> Drop for BatchGuard<P> {
     fn drop(&mut self) {
         let mut state = self.cache.lock_state();
-        let remaining = state.batch_counts.get(&self.job).map_or(0, |count| count.saturating_sub(1));
+        let remaining =
+            state.batch_count_by_job.get(&self.job_identity).map_or(0, |count| count.saturating_sub(1));
         if remaining > 0 {
-            state.batch_counts.insert(self.job, remaining);
+            state.batch_count_by_job.insert(self.job_identity, remaining);
             return;
         }
-        state.batch_counts.remove(&self.job);
-        let is_of_job = |key: &Key| key.uses.as_ref().is_some_and(|(job, _)| *job == self.job);
+        state.batch_count_by_job.remove(&self.job_identity);
+        let is_of_job = |key: &Key| key.job_grants.as_ref().is_some_and(|(job, _)| *job == self.job_identity);
         state.programs.retain(|(key, _)| !is_of_job(key));
     }
 }
@@ -106,7 +108,12 @@ mod tests {
 
     fn key(component: u8, job: Option<u8>) -> Key {
         let uses = job.map(|job| (Hash([job; 32]), Uses::default()));
-        Key { component: Hash([component; 32]), memory_bytes: 1, task_time: Duration::ZERO, uses }
+        Key {
+            component: Hash([component; 32]),
+            memory_bytes: 1,
+            task_time_limit: Duration::ZERO,
+            job_grants: uses,
+        }
     }
 
     #[test]

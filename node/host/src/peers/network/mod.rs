@@ -8,11 +8,11 @@ mod port_mapping;
 mod refusals;
 mod report;
 
-pub use own::resolve;
-pub(crate) use own::{OwnState, record_entries};
-pub(crate) use port_mapping::Mapping;
-pub(crate) use refusals::{OTHER_MESH, is_reportable_refusal};
-pub(crate) use report::{paths, working_peers};
+pub use own::resolve_host_port;
+pub(crate) use own::{OwnAddresses, node_record_addresses};
+pub(crate) use port_mapping::PortMappingState;
+pub(crate) use refusals::{OTHER_MESH_REFUSAL_PREFIX, is_reportable_refusal};
+pub(crate) use report::{report_paths, working_peers};
 
 use crate::inbox::ActorHandle;
 use orbweave_input::address::HostPort;
@@ -28,14 +28,15 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
 /// Backlog of TCP listeners. The kernel lowers this to `net.core.somaxconn`.
-const BACKLOG: i32 = i32::MAX;
-/// How long a new ticket waits for the first DNS lookups and port mappings.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time after startup at which a first DNS lookup that is still running is reported. A lookup can take 12 s
-/// to fail.
-pub(crate) const LOOKUP_GRACE: Duration = Duration::from_secs(2);
-/// How long dropped relay packets are reported after the last one was noticed.
-const DROPS_REPORTED_FOR: Duration = Duration::from_secs(60);
+const TCP_LISTEN_BACKLOG: i32 = i32::MAX;
+/// Maximum time for which creating a join ticket waits for the node's first DNS lookups and port mappings,
+/// whose addresses go into the ticket.
+const TICKET_ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time after startup at which `doctor` reports a first DNS lookup that is still running. It does not wait
+/// for the result, because a lookup can take 12 s to fail.
+pub(crate) const FIRST_LOOKUP_GRACE_PERIOD: Duration = Duration::from_secs(2);
+/// Time for which `doctor` keeps reporting dropped relay packets after the last drop was noticed.
+const RELAY_DROP_REPORT_PERIOD: Duration = Duration::from_secs(60);
 
 /// Options for how a node reaches its peers and is reached by them. Start from the default value and set
 /// fields.
@@ -43,12 +44,12 @@ const DROPS_REPORTED_FOR: Duration = Duration::from_secs(60);
 #[non_exhaustive]
 pub struct NetworkOptions {
     /// Addresses at which other nodes can reach this node, in addition to those that it discovers itself.
-    pub advertise: Vec<HostPort>,
+    pub advertised_addresses: Vec<HostPort>,
     /// Peers that are known by DNS name.
     pub named_peers: Vec<(NodeId, HostPort)>,
     /// Whether to disable relaying for other members.
     pub no_relay: bool,
-    /// The relay's rate limit for each peer, if it is not the default.
+    /// The relay's rate limit for each peer, in bytes per second. `None` selects the default.
     pub relay_bytes_per_s: Option<u64>,
     /// An additional TCP port for peers that cannot use UDP.
     pub fallback_port: Option<u16>,
@@ -57,7 +58,7 @@ pub struct NetworkOptions {
 }
 
 impl NetworkOptions {
-    pub(crate) fn traversal(
+    pub(crate) fn traversal_options(
         &self,
         is_scheduled: bool,
         emulated: Option<EmulatedLinks>,
@@ -66,27 +67,28 @@ impl NetworkOptions {
         let limit = self.relay_bytes_per_s.or(options.relay_bytes_per_s);
         options.relay_bytes_per_s = limit.filter(|_| !self.no_relay && !is_scheduled);
         options.fallback_port = self.fallback_port;
-        options.is_scheduled = is_scheduled;
-        options.emulated = emulated;
+        options.is_on_scheduled_links = is_scheduled;
+        options.emulated_links = emulated;
         options
     }
 }
 
-/// State that the tasks of this module share with the rest of the driver.
+/// The address state of this node and its peers, which this module's background tasks share with the rest of
+/// the driver.
 pub struct Network {
     pub(crate) options: NetworkOptions,
     /// The relay's rate limit for each peer, or `None` if this node does not relay.
     pub(crate) relay_bytes_per_s: Option<u64>,
-    /// Peers from `--peer` and from the join ticket.
-    configured: BTreeMap<NodeId, Vec<HostPort>>,
-    own: watch::Sender<OwnState>,
-    /// Names from `--peer` that do not resolve, each with its error. The error is `None` during the first
-    /// lookup.
+    /// The addresses of the peers given with `--peer` or in the join ticket, by node ID.
+    configured_peers: BTreeMap<NodeId, Vec<HostPort>>,
+    own_addresses: watch::Sender<OwnAddresses>,
+    /// The DNS names from `--peer` that do not resolve, each with its peer's ID and its error. The error is
+    /// `None` during the first lookup.
     unresolved_peers: Mutex<Vec<(NodeId, HostPort, Option<String>)>>,
-    pub(crate) started: Instant,
+    pub(crate) started_at: Instant,
     records_changed: Notify,
-    /// The relay's count of dropped packets, and when it last grew.
-    drops: Mutex<(u64, Option<Instant>)>,
+    /// The relay's count of dropped packets, and the time at which the count last grew.
+    relay_drops: Mutex<(u64, Option<Instant>)>,
 }
 
 impl Network {
@@ -107,54 +109,56 @@ impl Network {
         }
         let pending = options.named_peers.iter().map(|(node, name)| (*node, name.clone(), None)).collect();
         Self {
-            own: watch::Sender::new(OwnState::new(&options)),
+            own_addresses: watch::Sender::new(OwnAddresses::new(&options)),
             options,
             relay_bytes_per_s,
-            configured,
+            configured_peers: configured,
             unresolved_peers: Mutex::new(pending),
-            started: Instant::now(),
+            started_at: Instant::now(),
             records_changed: Notify::new(),
-            drops: Mutex::default(),
+            relay_drops: Mutex::default(),
         }
     }
 
     /// Returns whether `--peer` or the join ticket names this peer.
     pub(crate) fn is_configured(&self, peer: NodeId) -> bool {
-        self.configured.contains_key(&peer)
+        self.configured_peers.contains_key(&peer)
     }
 
-    /// Notifies the task that tracks the members' addresses.
+    /// Notifies the task that tracks the members' addresses that the node's records have changed.
     pub(crate) fn on_records_changed(&self) {
         self.records_changed.notify_one();
     }
 
-    pub(crate) fn own_state(&self) -> OwnState {
-        self.own.borrow().clone()
+    pub(crate) fn own_addresses(&self) -> OwnAddresses {
+        self.own_addresses.borrow().clone()
     }
 
     pub(crate) fn unresolved_peers(&self) -> Vec<(NodeId, HostPort, Option<String>)> {
         self.unresolved_peers.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Just after the start, waits until each configured name has a result or is overdue.
+    /// Waits until the startup grace period for DNS lookups has passed, if any first lookup or port mapping
+    /// is still pending.
     pub(crate) async fn await_first_lookups(&self) {
         let is_pending = self.unresolved_peers().iter().any(|(_, _, error)| error.is_none());
-        if is_pending || !self.own_state().is_settled() {
-            tokio::time::sleep_until((self.started + LOOKUP_GRACE).into()).await;
+        if is_pending || !self.own_addresses().are_first_attempts_complete() {
+            tokio::time::sleep_until((self.started_at + FIRST_LOOKUP_GRACE_PERIOD).into()).await;
         }
     }
 
     /// Returns whether the relay's count of dropped packets, currently `count`, has grown recently.
-    pub(crate) fn is_dropping(&self, count: u64) -> bool {
-        let mut drops = self.drops.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn has_relay_dropped_recently(&self, count: u64) -> bool {
+        let mut drops = self.relay_drops.lock().unwrap_or_else(PoisonError::into_inner);
         if count > drops.0 {
             *drops = (count, Some(Instant::now()));
         }
-        drops.1.is_some_and(|at| at.elapsed() < DROPS_REPORTED_FOR)
+        drops.1.is_some_and(|at| at.elapsed() < RELAY_DROP_REPORT_PERIOD)
     }
 }
 
-/// The address state, with the actor and the network layer that it keeps up to date.
+/// A handle to the address state of this node and its peers, together with the actor and the network layer
+/// that must be notified of changes.
 #[derive(Clone)]
 pub struct NetworkHandle {
     pub actor: ActorHandle,
@@ -162,27 +166,31 @@ pub struct NetworkHandle {
     pub state: Arc<Network>,
 }
 
-/// Starts the background tasks. The returned task ends after the node has stopped and its port mappings are
-/// released.
-pub(crate) fn start(handle: &NetworkHandle, listen: SocketAddr) -> JoinHandle<()> {
-    tokio::spawn(own::publish(handle.clone()));
+/// Starts the background tasks that track addresses and maintain port mappings. The returned task ends after
+/// the node has stopped and its port mappings are released.
+pub(crate) fn spawn_address_tasks(handle: &NetworkHandle, listen: SocketAddr) -> JoinHandle<()> {
+    tokio::spawn(own::publish_address_changes(handle.clone()));
     tokio::spawn(own::resolve_advertised(handle.clone(), listen));
     tokio::spawn(peers::track_addresses(handle.clone()));
-    tokio::spawn(port_mapping::maintain(handle.clone(), listen))
+    tokio::spawn(port_mapping::maintain_port_mapping(handle.clone(), listen))
 }
 
-/// Returns the addresses for a new ticket. Just after startup, waits for advertised names and port mappings.
+/// Returns this node's addresses for a new join ticket. Just after startup, first waits for the advertised
+/// names to resolve and for the port mappings.
 pub(crate) async fn ticket_addresses(handle: &NetworkHandle) -> Vec<SocketAddr> {
-    let mut own = handle.state.own.subscribe();
-    let _ = tokio::time::timeout(SETTLE_TIMEOUT, own.wait_for(OwnState::is_settled)).await.map(drop);
-    let published = handle.actor.ask(|node| {
+    let mut own = handle.state.own_addresses.subscribe();
+    let _ =
+        tokio::time::timeout(TICKET_ADDRESS_TIMEOUT, own.wait_for(OwnAddresses::are_first_attempts_complete))
+            .await
+            .map(drop);
+    let published = handle.actor.query_node(|node| {
         node.members().into_iter().map(|member| (member.node, member.info.socket_addresses())).collect()
     });
     handle.net.ticket_addresses(&published.await.unwrap_or_default())
 }
 
 /// Returns the wildcard address for all interfaces: `::`, or `0.0.0.0` on a host without IPv6.
-pub fn wildcard() -> IpAddr {
+pub fn wildcard_address() -> IpAddr {
     match UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)) {
         Ok(_) => Ipv6Addr::UNSPECIFIED.into(),
         Err(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -198,6 +206,6 @@ pub fn listen_tcp(address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
+    socket.listen(TCP_LISTEN_BACKLOG)?;
     Ok(socket.into())
 }

@@ -1,7 +1,8 @@
-//! This node's addresses: resolves `--advertise`, and publishes changes in the node record.
+//! Tracks this node's own addresses: resolves the names given with `--advertise`, and publishes changes in
+//! the node record.
 
 use super::NetworkHandle;
-use super::{Mapping, NetworkOptions};
+use super::{NetworkOptions, PortMappingState};
 use crate::inbox::Report;
 use futures::future::join_all;
 use orbweave_input::address::{HostPort, is_unicast};
@@ -12,56 +13,56 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-/// Interval between lookups of an advertised name.
-const REFRESH: Duration = Duration::from_secs(30);
-/// Interval between lookups of an advertised name after a failure.
-const RETRY: Duration = Duration::from_secs(5);
+/// Interval between DNS lookups of a name given with `--advertise`.
+const LOOKUP_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval between DNS lookups of a name given with `--advertise`, after a lookup has failed.
+const LOOKUP_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout of a DNS lookup. Long enough for the system resolver to try a second name server.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
-/// Maximum number of addresses that are used from one name, for each IP family.
-const FAMILY_ADDRESSES_MAX: usize = 4;
-/// Maximum number of threads that may be blocked in the system resolver.
-const LOOKUPS_MAX: usize = 16;
+/// Maximum number of addresses that are used from one DNS name, for each IP family.
+const ADDRESSES_PER_FAMILY_MAX: usize = 4;
+/// Maximum number of concurrent DNS lookups, each of which blocks a thread in the system resolver.
+const CONCURRENT_LOOKUPS_MAX: usize = 16;
 
-static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
+static LOOKUP_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_LOOKUPS_MAX);
 
 /// The addresses that the operator or the router assigned to this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OwnState {
-    /// The resolution of each `--advertise` address.
-    pub advertised: Vec<Resolution>,
+pub struct OwnAddresses {
+    /// Each address given with `--advertise`, with the result of resolving it.
+    pub advertised: Vec<AdvertisedAddress>,
     /// The state of the port mapping, or `None` without `--port-mapping`.
-    pub mapping: Option<Mapping>,
+    pub port_mapping: Option<PortMappingState>,
 }
 
 /// An advertised address and the result of resolving it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Resolution {
+pub struct AdvertisedAddress {
     pub target: HostPort,
     /// The addresses from the last successful lookup. A DNS outage does not withdraw them.
     pub addresses: Vec<SocketAddr>,
-    /// Why the last lookup failed.
+    /// The error of the last DNS lookup, or `None` if that lookup did not fail.
     pub error: Option<String>,
 }
 
-impl OwnState {
+impl OwnAddresses {
     pub(super) fn new(options: &NetworkOptions) -> Self {
-        let unresolved = |target: &HostPort| Resolution {
+        let unresolved = |target: &HostPort| AdvertisedAddress {
             target: target.clone(),
-            addresses: target.socket().into_iter().collect(),
+            addresses: target.socket_addr().into_iter().collect(),
             error: None,
         };
         Self {
-            advertised: options.advertise.iter().map(unresolved).collect(),
-            mapping: options.port_mapping.then_some(Mapping::Pending),
+            advertised: options.advertised_addresses.iter().map(unresolved).collect(),
+            port_mapping: options.port_mapping.then_some(PortMappingState::Pending),
         }
     }
 
-    /// Returns the advertised addresses, followed by the mapped ones.
+    /// Returns this node's advertised addresses, followed by the addresses that the router has mapped.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let advertised = self.advertised.iter().flat_map(|resolution| resolution.addresses.iter().copied());
         let mut all = Vec::new();
-        for address in advertised.chain(self.mapping.iter().flat_map(Mapping::addresses)) {
+        for address in advertised.chain(self.port_mapping.iter().flat_map(PortMappingState::addresses)) {
             if !all.contains(&address) {
                 all.push(address);
             }
@@ -69,47 +70,51 @@ impl OwnState {
         all
     }
 
-    /// Returns whether every lookup and the port mapping have succeeded or failed at least once.
-    pub(super) fn is_settled(&self) -> bool {
-        self.mapping != Some(Mapping::Pending)
+    /// Returns whether every DNS lookup and the port mapping have succeeded or failed at least once.
+    pub(super) fn are_first_attempts_complete(&self) -> bool {
+        self.port_mapping != Some(PortMappingState::Pending)
             && self.advertised.iter().all(|name| !name.addresses.is_empty() || name.error.is_some())
     }
 }
 
-/// Changes the state, and passes its addresses on to the network layer.
-pub(super) fn update(handle: &NetworkHandle, change: impl FnOnce(&mut OwnState)) {
-    handle.state.own.send_modify(|own| {
+/// Applies `change` to this node's own addresses, and passes the result to the network layer if the addresses
+/// changed.
+pub(super) fn update_own_addresses(handle: &NetworkHandle, change: impl FnOnce(&mut OwnAddresses)) {
+    handle.state.own_addresses.send_modify(|own| {
         let before = own.addresses();
         change(own);
         if own.addresses() != before {
-            handle.net.set_advertised(own.addresses());
+            handle.net.set_advertised_addresses(own.addresses());
         }
     });
 }
 
-/// Returns the addresses for the node record. Advertised names come first, so that the limit does not remove
-/// them.
-pub fn record_entries(
+/// Returns the addresses that this node publishes in its node record. Advertised DNS names come first, so
+/// that the limit on the number of addresses does not remove them.
+pub fn node_record_addresses(
     advertise: &[HostPort],
     fallback_port: Option<u16>,
     addresses: &[SocketAddr],
 ) -> Vec<String> {
     let names = advertise.iter().filter_map(|target| {
-        let HostPort::Name(name, port) = target else { return None };
+        let HostPort::DnsName(name, port) = target else { return None };
         let ports = [*port].into_iter().chain(fallback_port.filter(|other| other != port));
         Some(ports.map(move |port| format!("{name}:{port}")))
     });
     names.flatten().chain(addresses.iter().map(ToString::to_string)).take(ADDRESSES_MAX).collect()
 }
 
-/// Passes each change of the addresses on to the node.
-pub(super) async fn publish(handle: NetworkHandle) {
-    let mut addresses = handle.net.addresses();
+/// Reports each change of this node's addresses to the core, until the node stops.
+pub(super) async fn publish_address_changes(handle: NetworkHandle) {
+    let mut addresses = handle.net.watch_addresses();
     loop {
         let options = &handle.state.options;
-        let entries =
-            record_entries(&options.advertise, options.fallback_port, &addresses.borrow_and_update());
-        if handle.actor.reports().send(Report::Addresses(entries)).await.is_err() {
+        let entries = node_record_addresses(
+            &options.advertised_addresses,
+            options.fallback_port,
+            &addresses.borrow_and_update(),
+        );
+        if handle.actor.report_sender().send(Report::AddressesChanged(entries)).await.is_err() {
             return;
         }
         tokio::select! {
@@ -119,14 +124,14 @@ pub(super) async fn publish(handle: NetworkHandle) {
     }
 }
 
-/// Resolves the advertised names periodically.
+/// Resolves the DNS names given with `--advertise` periodically, until the node stops.
 pub(super) async fn resolve_advertised(handle: NetworkHandle, listen: SocketAddr) {
-    let targets = &handle.state.options.advertise;
+    let targets = &handle.state.options.advertised_addresses;
     let follow = async |index: usize, target: &HostPort| {
-        while target.socket().is_none() {
-            let result = resolve(target).await.and_then(|found| without_loopback(found, listen));
-            let pause = if result.is_ok() { REFRESH } else { RETRY };
-            update(&handle, |own| {
+        while target.socket_addr().is_none() {
+            let result = resolve_host_port(target).await.and_then(|found| without_loopback(found, listen));
+            let pause = if result.is_ok() { LOOKUP_REFRESH_INTERVAL } else { LOOKUP_RETRY_INTERVAL };
+            update_own_addresses(&handle, |own| {
                 let Some(resolution) = own.advertised.get_mut(index) else { return };
                 resolution.error = result.as_ref().err().map(ToString::to_string);
                 if let Ok(addresses) = result {
@@ -147,19 +152,22 @@ pub(super) async fn resolve_advertised(handle: NetworkHandle, listen: SocketAddr
 fn without_loopback(mut addresses: Vec<SocketAddr>, listen: SocketAddr) -> io::Result<Vec<SocketAddr>> {
     addresses.retain(|address| listen.ip().is_loopback() || !address.ip().is_loopback());
     if addresses.is_empty() {
-        return Err(io::Error::other("it has only loopback addresses on this machine (see /etc/hosts)"));
+        return Err(io::Error::other(
+            "the name resolves only to loopback addresses on this machine (see /etc/hosts)",
+        ));
     }
     Ok(addresses)
 }
 
-/// Returns the addresses of a target, sorted and never empty. A name is looked up with the system resolver.
-pub async fn resolve(target: &HostPort) -> io::Result<Vec<SocketAddr>> {
+/// Resolves a host and port to socket addresses, which are sorted and never empty. A DNS name is looked up
+/// with the system resolver.
+pub async fn resolve_host_port(target: &HostPort) -> io::Result<Vec<SocketAddr>> {
     let name = match target {
         HostPort::Socket(address) => return Ok(vec![*address]),
-        HostPort::Name(name, port) => (name.clone(), *port),
+        HostPort::DnsName(name, port) => (name.clone(), *port),
     };
     let lookup = async {
-        let permit = LOOKUPS.acquire().await.map_err(io::Error::other)?;
+        let permit = LOOKUP_PERMITS.acquire().await.map_err(io::Error::other)?;
         // The thread holds the permit, because a lookup cannot be cancelled.
         let blocking = tokio::task::spawn_blocking(move || {
             let _permit = permit;
@@ -174,7 +182,11 @@ pub async fn resolve(target: &HostPort) -> io::Result<Vec<SocketAddr>> {
     found.sort_unstable();
     found.dedup();
     let family = |is_ipv4: bool| {
-        found.iter().copied().filter(move |address| address.is_ipv4() == is_ipv4).take(FAMILY_ADDRESSES_MAX)
+        found
+            .iter()
+            .copied()
+            .filter(move |address| address.is_ipv4() == is_ipv4)
+            .take(ADDRESSES_PER_FAMILY_MAX)
     };
     let addresses: Vec<SocketAddr> = family(true).chain(family(false)).collect();
     if addresses.is_empty() {
@@ -191,7 +203,7 @@ mod tests {
     fn advertised_names_stay_in_a_full_record() {
         let advertise = ["192.0.2.1:8081", "seed.example:443"].map(|text| text.parse().unwrap());
         let addresses: Vec<SocketAddr> = (1..=16).map(|last| ([192, 0, 2, last], 8081).into()).collect();
-        let entries = record_entries(&advertise, Some(8443), &addresses);
+        let entries = node_record_addresses(&advertise, Some(8443), &addresses);
         assert_eq!(entries.len(), ADDRESSES_MAX);
         assert_eq!(entries[..3], ["seed.example:443", "seed.example:8443", "192.0.2.1:8081"]);
     }

@@ -3,14 +3,15 @@
 
 use orbweave_net::REFUSED_BY_PEER;
 
-/// The prefix that all releases use in the reason for refusing a node of another mesh.
-pub const OTHER_MESH: &str = "it is of the mesh ";
+/// The prefix of the reason that a node gives when it refuses a node of another mesh. All releases use this
+/// exact text.
+pub const OTHER_MESH_REFUSAL_PREFIX: &str = "it is of the mesh ";
 
-/// Returns whether a refusal should be reported as an event. `is_expected` means that this node has a record
-/// of the peer, or that the peer presented a valid certificate or was named by the operator.
+/// Returns whether a refused connection should be reported as an event. `is_expected` means that this node
+/// has a record of the peer, or that the peer presented a valid certificate or was named by the operator.
 pub fn is_reportable_refusal(reason: &str, is_expected: bool) -> bool {
     // An unknown peer can give any reason, so its refusal proves nothing about this node.
-    is_expected || !(reason.starts_with(REFUSED_BY_PEER) || reason.starts_with(OTHER_MESH))
+    is_expected || !(reason.starts_with(REFUSED_BY_PEER) || reason.starts_with(OTHER_MESH_REFUSAL_PREFIX))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Reports the paths of this node's links to the admin API.
 
 use super::NetworkHandle;
-use super::record_entries;
+use super::node_record_addresses;
 use orbweave_api::paths::{Nat, NetworkView, PathKind, PathReason, PathView, Paths, PeerPathView};
 use orbweave_core::Node;
 use orbweave_model::NodeId;
@@ -9,38 +9,40 @@ use orbweave_net::traversal::{self, PeerPath, Reason};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns this node's addresses, and the path to every member that has not left.
-pub async fn paths(handle: &NetworkHandle) -> Paths {
-    let report = handle.net.paths();
-    let (network, found) = (&handle.state, report.peers);
-    let own = network.own_state();
+pub async fn report_paths(handle: &NetworkHandle) -> Paths {
+    let report = handle.net.path_report();
+    let (network, found) = (&handle.state, report.peer_paths);
+    let own = network.own_addresses();
     let unresolved = own.advertised.iter().filter(|name| name.addresses.is_empty());
     let view = NetworkView {
-        addresses: record_entries(
-            &network.options.advertise,
+        addresses: node_record_addresses(
+            &network.options.advertised_addresses,
             network.options.fallback_port,
-            &handle.net.addresses().borrow(),
+            &handle.net.watch_addresses().borrow(),
         ),
-        observed: report.observed,
-        nat: match report.nat {
-            traversal::Nat::Unknown => Nat::Unknown,
-            traversal::Nat::None => Nat::None,
-            traversal::Nat::Consistent => Nat::Consistent,
-            traversal::Nat::Undetermined => Nat::Undetermined,
-            traversal::Nat::Symmetric => Nat::Symmetric,
+        observed: report.observed_addresses,
+        nat: match report.nat_type {
+            traversal::NatType::Unknown => Nat::Unknown,
+            traversal::NatType::None => Nat::None,
+            traversal::NatType::Consistent => Nat::Consistent,
+            traversal::NatType::Undetermined => Nat::Undetermined,
+            traversal::NatType::Symmetric => Nat::Symmetric,
         },
         relay_bytes_per_second: network.relay_bytes_per_s,
         fallback_port: network.options.fallback_port,
-        mapped: own.mapping.as_ref().map(|mapping| mapping.addresses()),
-        proxy: traversal::proxy(),
+        mapped: own.port_mapping.as_ref().map(|mapping| mapping.addresses()),
+        proxy: traversal::configured_proxy_url(),
         unresolved: unresolved.map(|name| name.target.to_string()).collect(),
     };
-    let peers = handle.actor.ask(move |node| peer_paths(node, &found)).await.unwrap_or_default();
+    let peers = handle.actor.query_node(move |node| peer_paths(node, &found)).await.unwrap_or_default();
     Paths { network: view, peers }
 }
 
-/// Returns the linked peers that have a working path. A link outlasts its path until it times out.
+/// Returns the linked peers that have a working path. This excludes some linked peers, because a link whose
+/// path has failed stays open until it times out.
 pub fn working_peers(handle: &NetworkHandle) -> Vec<NodeId> {
-    let lost = handle.net.paths().peers.into_iter().filter(|path| path.path == traversal::PathKind::None);
+    let lost =
+        handle.net.path_report().peer_paths.into_iter().filter(|path| path.path == traversal::PathKind::None);
     let lost: BTreeSet<NodeId> = lost.map(|path| path.peer).collect();
     handle.net.peers().into_iter().filter(|peer| !lost.contains(peer)).collect()
 }
@@ -54,7 +56,7 @@ fn peer_paths(node: &Node, found: &[PeerPath]) -> Vec<PeerPathView> {
             let (reason, why) = if is_scheduled {
                 (PathReason::OutOfContact, "the link is scheduled, and there is no contact now")
             } else if member.info.zone != node.zone() {
-                (PathReason::OtherZone, "it is in another zone, and only gateways link zones")
+                (PathReason::OtherZone, "the peer is in another zone, and only gateways link zones")
             } else {
                 (PathReason::NoLink, "there is no link")
             };
@@ -70,17 +72,19 @@ fn peer_paths(node: &Node, found: &[PeerPath]) -> Vec<PeerPathView> {
 
 fn path_view(path: &PeerPath, name: impl Fn(NodeId) -> String) -> PathView {
     let (reason, why) = match &path.reason {
-        Reason::Direct => (PathReason::Dialled, "UDP worked when the link was opened".to_owned()),
-        Reason::Upgraded => (PathReason::Upgraded, "found by hole punching or at a new address".to_owned()),
+        Reason::UdpDialSucceeded => (PathReason::Dialled, "UDP worked when the link was opened".to_owned()),
+        Reason::FoundByProbing => {
+            (PathReason::Upgraded, "found by hole punching or at a new address".to_owned())
+        }
         Reason::UdpFailed => (PathReason::UdpFailed, "no response over UDP".to_owned()),
         Reason::NoDirectPath => (PathReason::NoDirectPath, "no response to direct probes".to_owned()),
-        Reason::RelayRefused { by } => {
+        Reason::RelayRefused { first_relay: by } => {
             (PathReason::RelayRefused, format!("no direct path, and {} does not relay", name(*by)))
         }
-        Reason::Silent => (PathReason::Silent, "no response on any path".to_owned()),
+        Reason::NoResponse => (PathReason::Silent, "no response on any path".to_owned()),
     };
     let mut view = PathView::new(PathKind::None, reason, &why);
-    if let Reason::RelayRefused { by } = &path.reason {
+    if let Reason::RelayRefused { first_relay: by } = &path.reason {
         view.refused_by = Some(name(*by));
     }
     match &path.path {
@@ -88,7 +92,7 @@ fn path_view(path: &PeerPath, name: impl Fn(NodeId) -> String) -> PathView {
             (view.kind, view.address) = (PathKind::Direct, Some(*address))
         }
         traversal::PathKind::Tcp => view.kind = PathKind::Tcp,
-        traversal::PathKind::Relayed { via, hops } => {
+        traversal::PathKind::Relayed { via, relay_count: hops } => {
             (view.kind, view.hops) = (PathKind::Relayed, Some(*hops));
             (view.via, view.via_name) = (Some(*via), Some(name(*via)));
         }

@@ -26,8 +26,12 @@ impl Fixture {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("state.redb");
         let storage = Some(Storage::open(&path).unwrap().0);
-        let mut fixture =
-            Self { directory, storage, store_file: StoreFile::at(&path).unwrap(), expected: BTreeMap::new() };
+        let mut fixture = Self {
+            directory,
+            storage,
+            store_file: StoreFile::open_at(&path).unwrap(),
+            expected: BTreeMap::new(),
+        };
         let others = [
             Write::PutSelf { value: vec![1] },
             Write::PutRecord { key: vec![1], value: vec![2] },
@@ -55,7 +59,7 @@ impl Fixture {
             }
         }
         let mut committed = PendingWrites::default();
-        committed.add(BatchId(1), writes);
+        committed.add_batch(BatchId(1), writes);
         committed
     }
 
@@ -95,12 +99,12 @@ fn writes_during_a_compaction_reach_the_new_file() {
         fixture.step(number);
         number += 1;
     }
-    assert!(fixture.is_small() && !copy_path(&fixture.path()).exists());
+    assert!(fixture.is_small() && !compacted_copy_path(&fixture.path()).exists());
     fixture.assert_survives_a_kill();
 
     // A reopen after a failed write recognises the new file.
     fixture.storage = None;
-    fixture.storage = fixture.store_file.open().unwrap();
+    fixture.storage = fixture.store_file.reopen().unwrap();
     fixture.step(number);
     fixture.assert_survives_a_kill();
 }
@@ -108,7 +112,7 @@ fn writes_during_a_compaction_reach_the_new_file() {
 #[test]
 fn a_copy_that_cannot_be_written_leaves_the_database_in_use() {
     let mut fixture = Fixture::mostly_deleted();
-    std::fs::create_dir(copy_path(&fixture.path())).unwrap();
+    std::fs::create_dir(compacted_copy_path(&fixture.path())).unwrap();
     for number in 0.. {
         fixture.step(number);
         if !fixture.store_file.is_compacting() {
@@ -124,13 +128,13 @@ fn a_failed_write_cancels_the_compaction_and_a_start_removes_a_leftover_copy() {
     let mut fixture = Fixture::mostly_deleted();
     fixture.step(0);
     fixture.storage = None;
-    fixture.storage = fixture.store_file.open().unwrap();
-    let copy = copy_path(&fixture.path());
+    fixture.storage = fixture.store_file.reopen().unwrap();
+    let copy = compacted_copy_path(&fixture.path());
     assert!(!fixture.store_file.is_compacting() && !copy.exists());
     fixture.assert_survives_a_kill();
 
     std::fs::write(&copy, "half a copy").unwrap();
-    StoreFile::at(&fixture.path()).unwrap();
+    StoreFile::open_at(&fixture.path()).unwrap();
     assert!(!copy.exists());
 }
 

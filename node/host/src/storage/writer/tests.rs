@@ -61,7 +61,7 @@ impl StorageBackend for FlakyDisk {
 }
 
 impl StoreLocation for FlakyDisk {
-    fn open(&mut self) -> Result<Option<Storage>, StorageError> {
+    fn reopen(&mut self) -> Result<Option<Storage>, StorageError> {
         Ok(Some(Storage::open_on(self.clone())?.0))
     }
 
@@ -87,17 +87,19 @@ async fn writes_rejected_by_a_full_disk_become_durable_once_space_is_free() {
     let disk = FlakyDisk::new();
     let (writer, mut progress_rx) = disk.spawn_writer();
     writer.write(BatchId(1), put(1));
-    wait_for_progress(&mut progress_rx, |progress| progress.durable == BatchId(1)).await;
+    wait_for_progress(&mut progress_rx, |progress| progress.last_durable_batch == BatchId(1)).await;
     disk.set_full(true);
     for n in 2..5_000 {
         // Far more batches than a bounded queue would hold: `write` must not block.
         writer.write(BatchId(n), put(n));
     }
     let refused =
-        wait_for_progress(&mut progress_rx, |p| p.refusal.as_ref().is_some_and(|r| r.attempts > 1)).await;
-    assert_eq!(refused.durable, BatchId(1), "unwritten batches must not be acknowledged");
+        wait_for_progress(&mut progress_rx, |p| p.refusal.as_ref().is_some_and(|r| r.failed_attempts > 1))
+            .await;
+    assert_eq!(refused.last_durable_batch, BatchId(1), "unwritten batches must not be acknowledged");
     disk.set_full(false);
-    let recovered = wait_for_progress(&mut progress_rx, |progress| progress.durable == BatchId(4_999)).await;
+    let recovered =
+        wait_for_progress(&mut progress_rx, |progress| progress.last_durable_batch == BatchId(4_999)).await;
     assert_eq!(recovered.refusal, None);
     writer.write(BatchId(5_000), put(5_000));
     writer.finish().await;
@@ -119,20 +121,20 @@ fn only_the_original_file_is_reopened() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("state.redb");
     let (storage, _) = Storage::open(&path).unwrap();
-    let mut location = StoreFile::at(&path).unwrap();
+    let mut location = StoreFile::open_at(&path).unwrap();
     storage.commit(&put(1)).unwrap();
     drop(storage);
-    let storage = location.open().unwrap().expect("the file should exist");
+    let storage = location.reopen().unwrap().expect("the file should exist");
     storage.commit(&put(2)).unwrap();
     drop(storage);
 
     let moved = dir.path().join("away");
     std::fs::rename(&path, &moved).unwrap();
-    assert!(location.open().unwrap().is_none(), "the file is missing");
+    assert!(location.reopen().unwrap().is_none(), "the file is missing");
     drop(Storage::open(&path).unwrap());
-    assert!(location.open().unwrap().is_none(), "another file has the same name");
+    assert!(location.reopen().unwrap().is_none(), "another file has the same name");
     std::fs::rename(&moved, &path).unwrap();
-    assert!(location.open().unwrap().is_some());
+    assert!(location.reopen().unwrap().is_some());
     assert_eq!(Storage::open(&path).unwrap().1.records, [2_u64.to_be_bytes()]);
 }
 
@@ -155,7 +157,7 @@ async fn a_long_queue_behind_a_slow_disk_is_reported_until_it_is_written() {
     disk.stalled.store(false, Ordering::SeqCst);
     assert!(refusal.reason.contains("queued"), "{}", refusal.reason);
     wait_for_progress(&mut progress_rx, |progress| {
-        progress.durable == BatchId(3) && progress.refusal.is_none()
+        progress.last_durable_batch == BatchId(3) && progress.refusal.is_none()
     })
     .await;
 }

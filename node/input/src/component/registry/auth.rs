@@ -2,9 +2,9 @@
 //! one. Credentials are read at the first challenge, and never printed.
 
 use super::super::reference::Reference;
-use super::exchange::{ExchangeError, execute};
-use super::retry::Retries;
-use super::{printable, read_body, read_error_message};
+use super::exchange::{RegistryRequestError, execute_with_redirects};
+use super::retry::RetryCounter;
+use super::{read_body, read_error_message, sanitize_for_terminal};
 use docker_credential::{CredentialRetrievalError as NoCredential, DockerCredential};
 use orbweave_failure::Failure;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
@@ -18,21 +18,21 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 /// Maximum size of a token response.
-const TOKEN_BYTES_MAX: usize = 256 << 10;
+const TOKEN_RESPONSE_BYTES_MAX: usize = 256 << 10;
 /// Timeout for a credential helper, which may prompt the user for a passphrase.
-const HELPER_TIME_MAX: Duration = Duration::from_secs(120);
+const CREDENTIAL_HELPER_TIMEOUT: Duration = Duration::from_secs(120);
 /// The OAuth 2 client ID sent when refreshing a token.
-const CLIENT_ID: &str = "orbweave";
+const OAUTH_CLIENT_ID: &str = "orbweave";
 
 /// The authentication state for pulling or pushing one image.
 pub struct RegistryAuth {
     registry: String,
-    /// The registry's key in Docker's configuration.
+    /// The key under which Docker's configuration stores the credentials for this registry.
     credentials_key: String,
     repository: String,
-    scope: String,
+    token_scope: String,
     /// The outcome of the credential lookup, for error messages.
-    lookup: CredentialLookup,
+    credential_lookup: CredentialLookup,
 }
 
 /// The outcome of looking up credentials.
@@ -47,7 +47,7 @@ enum CredentialLookup {
 
 /// An authentication challenge from a registry.
 #[derive(Debug, PartialEq, Eq)]
-enum Challenge {
+enum AuthChallenge {
     Basic,
     Bearer { realm: String, service: Option<String> },
 }
@@ -65,13 +65,13 @@ impl RegistryAuth {
             registry: reference.registry.clone(),
             credentials_key: reference.credentials_key().to_owned(),
             repository: reference.repository.clone(),
-            scope: format!("repository:{}:{actions}", reference.repository),
-            lookup: CredentialLookup::NotAttempted,
+            token_scope: format!("repository:{}:{actions}", reference.repository),
+            credential_lookup: CredentialLookup::NotAttempted,
         }
     }
 
-    /// Returns the `Authorization` header for the challenge in `headers`, or `None` if there is nothing to
-    /// send.
+    /// Returns the `Authorization` header that responds to the authentication challenge in `headers`, or
+    /// `None` if there is no challenge or no credentials for it.
     pub async fn authorize(
         &mut self,
         http: &Client,
@@ -80,12 +80,14 @@ impl RegistryAuth {
         let Some(challenge) = parse_challenge(headers) else { return Ok(None) };
         let credential = self.find_credential().await;
         let basic = match &credential {
-            Some(DockerCredential::UsernamePassword(name, password)) => Some(basic_auth(name, password)),
+            Some(DockerCredential::UsernamePassword(name, password)) => {
+                Some(basic_auth_header(name, password))
+            }
             _ => None,
         };
         let header = match challenge {
-            Challenge::Basic => basic,
-            Challenge::Bearer { realm, service } => {
+            AuthChallenge::Basic => basic,
+            AuthChallenge::Bearer { realm, service } => {
                 let token = self.fetch_token(http, &realm, service.as_deref(), credential, basic).await?;
                 Some(format!("Bearer {token}"))
             }
@@ -102,16 +104,23 @@ impl RegistryAuth {
         basic: Option<String>,
     ) -> Result<String, Failure> {
         let failed = |why: &str| {
-            Failure::new(format!("cannot get a token from {} for {}: {why}", printable(realm), self.registry))
-                .fix(self.login_fix(&self.registry))
+            Failure::new(format!(
+                "cannot get a token from {} for {}: {why}",
+                sanitize_for_terminal(realm),
+                self.registry
+            ))
+            .fix(self.login_fix(&self.registry))
         };
         let mut url = Url::parse(realm).map_err(|e| failed(&e.to_string()))?;
         let service = service.map(|service| ("service", service));
-        let params = service.into_iter().chain([("scope", self.scope.as_str())]);
+        let params = service.into_iter().chain([("scope", self.token_scope.as_str())]);
         let request = if let Some(DockerCredential::IdentityToken(identity)) = &credential {
             // OAuth 2: exchange the long-lived refresh token for a short-lived access token.
-            let renewal =
-                [("grant_type", "refresh_token"), ("client_id", CLIENT_ID), ("refresh_token", identity)];
+            let renewal = [
+                ("grant_type", "refresh_token"),
+                ("client_id", OAUTH_CLIENT_ID),
+                ("refresh_token", identity),
+            ];
             let mut form = url.clone();
             form.query_pairs_mut().clear().extend_pairs(params.chain(renewal));
             let form = form.query().unwrap_or_default().to_owned();
@@ -124,11 +133,11 @@ impl RegistryAuth {
                 None => request,
             }
         };
-        let response = send(http, &request).await.map_err(|e| failed(&e.to_string()))?;
+        let response = send_token_request(http, &request).await.map_err(|e| failed(&e.to_string()))?;
         if !response.status().is_success() {
             return Err(failed(&read_error_message(response).await));
         }
-        let body = read_body(response, TOKEN_BYTES_MAX).await.map_err(|e| failed(&e.to_string()))?;
+        let body = read_body(response, TOKEN_RESPONSE_BYTES_MAX).await.map_err(|e| failed(&e.to_string()))?;
         // The body may contain a token, so it must not appear even in an error.
         let token: Option<TokenResponse> = body.and_then(|body| serde_json::from_slice(&body).ok());
         token
@@ -144,14 +153,17 @@ impl RegistryAuth {
             podman_credential(auth_file, &image)
                 .map_or_else(|| docker_credential::get_credential(&key), Ok)
                 .or_else(|error| {
-                    podman_files().into_iter().find_map(|file| podman_credential(file, &image)).ok_or(error)
+                    podman_auth_files()
+                        .into_iter()
+                        .find_map(|file| podman_credential(file, &image))
+                        .ok_or(error)
                 })
         });
-        let found = match tokio::time::timeout(HELPER_TIME_MAX, lookup_task).await {
+        let found = match tokio::time::timeout(CREDENTIAL_HELPER_TIMEOUT, lookup_task).await {
             Ok(Ok(found)) => found,
             _ => Err(NoCredential::HelperCommunicationError),
         };
-        self.lookup = match &found {
+        self.credential_lookup = match &found {
             Ok(_) => CredentialLookup::Succeeded,
             Err(error) => classify_lookup_error(error),
         };
@@ -160,29 +172,32 @@ impl RegistryAuth {
 
     /// Returns the suggested fix for an authentication failure.
     pub fn login_fix(&self, registry: &str) -> String {
-        match &self.lookup {
+        match &self.credential_lookup {
             CredentialLookup::Succeeded => format!(
                 "the Docker or Podman credentials were not sufficient: run `docker login {registry}` as a \
                  user with access"
             ),
             CredentialLookup::Failed(why) => {
-                format!("{why}: fix that, or run `docker login {registry}` again")
+                format!("{why}: repair the Docker configuration, or run `docker login {registry}` again")
             }
             CredentialLookup::NotAttempted | CredentialLookup::NotFound => {
-                format!("`docker login {registry}`, or correct the name of the image")
+                format!("run `docker login {registry}`, or correct the name of the image")
             }
         }
     }
 }
 
 /// Sends a request to a token service, retrying while the service is busy.
-async fn send(http: &Client, request: &RequestBuilder) -> Result<Response, ExchangeError> {
-    let mut retries = Retries::default();
+async fn send_token_request(
+    http: &Client,
+    request: &RequestBuilder,
+) -> Result<Response, RegistryRequestError> {
+    let mut retries = RetryCounter::default();
     loop {
         // The body is text, so cloning fails only if the request is invalid.
         let request = request.try_clone().unwrap_or_else(|| http.get("")).build()?;
-        let response = execute(http, request, &AtomicU64::new(0)).await?;
-        match retries.after_response(response.status(), response.headers()) {
+        let response = execute_with_redirects(http, request, &AtomicU64::new(0)).await?;
+        match retries.delay_after_response(response.status(), response.headers()) {
             Some(pause) => tokio::time::sleep(pause).await,
             None => return Ok(response),
         }
@@ -190,7 +205,7 @@ async fn send(http: &Client, request: &RequestBuilder) -> Result<Response, Excha
 }
 
 /// Returns the files that `podman login` and `skopeo login` write, in order of precedence.
-fn podman_files() -> [Option<PathBuf>; 2] {
+fn podman_auth_files() -> [Option<PathBuf>; 2] {
     let directory = |name| std::env::var_os(name).map(PathBuf::from);
     let user_file =
         || Some(format!("/run/containers/{}/auth.json", std::env::home_dir()?.metadata().ok()?.uid()).into());
@@ -237,7 +252,7 @@ fn has_docker_config() -> bool {
     dir.is_some_and(|dir: std::path::PathBuf| dir.join("config.json").exists())
 }
 
-fn basic_auth(name: &str, password: &str) -> String {
+fn basic_auth_header(name: &str, password: &str) -> String {
     format!("Basic {}", data_encoding::BASE64.encode(format!("{name}:{password}").as_bytes()))
 }
 
@@ -249,25 +264,25 @@ fn sensitive_header(text: &str) -> Option<HeaderValue> {
 }
 
 /// Parses the authentication challenge in response headers, preferring `Bearer` over `Basic`.
-fn parse_challenge(headers: &HeaderMap) -> Option<Challenge> {
+fn parse_challenge(headers: &HeaderMap) -> Option<AuthChallenge> {
     let values = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
     let mut basic = None;
     for text in values {
         let (scheme, rest) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
         if scheme.eq_ignore_ascii_case("basic") {
-            basic = Some(Challenge::Basic);
+            basic = Some(AuthChallenge::Basic);
         }
         if scheme.eq_ignore_ascii_case("bearer")
-            && let Some(realm) = parameter(rest, "realm")
+            && let Some(realm) = challenge_parameter(rest, "realm")
         {
-            return Some(Challenge::Bearer { realm, service: parameter(rest, "service") });
+            return Some(AuthChallenge::Bearer { realm, service: challenge_parameter(rest, "service") });
         }
     }
     basic
 }
 
 /// Returns the value of `name` in a comma-separated list of `name="value"` pairs.
-fn parameter(mut list: &str, name: &str) -> Option<String> {
+fn challenge_parameter(mut list: &str, name: &str) -> Option<String> {
     loop {
         let (key, rest) = list.split_once('=')?;
         let (value, rest) = match rest.strip_prefix('"') {
@@ -285,7 +300,7 @@ fn parameter(mut list: &str, name: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn parse_lines(lines: &[&'static str]) -> Option<Challenge> {
+    fn parse_lines(lines: &[&'static str]) -> Option<AuthChallenge> {
         let lines = lines.iter().map(|line| (WWW_AUTHENTICATE, HeaderValue::from_static(line)));
         parse_challenge(&lines.collect())
     }
@@ -295,10 +310,10 @@ mod tests {
         let hub =
             r#"Bearer realm="https://auth.docker.io/token",service="registry.docker.io",scope="a:b,c:pull""#;
         let service = Some("registry.docker.io".to_owned());
-        let bearer = Challenge::Bearer { realm: "https://auth.docker.io/token".into(), service };
+        let bearer = AuthChallenge::Bearer { realm: "https://auth.docker.io/token".into(), service };
         assert_eq!(parse_lines(&[r#"Basic realm="x""#, hub]), Some(bearer));
-        assert_eq!(parse_lines(&[r#"Basic realm="x""#]), Some(Challenge::Basic));
-        let plain = Challenge::Bearer { realm: "http://a/b".into(), service: None };
+        assert_eq!(parse_lines(&[r#"Basic realm="x""#]), Some(AuthChallenge::Basic));
+        let plain = AuthChallenge::Bearer { realm: "http://a/b".into(), service: None };
         assert_eq!(parse_lines(&[r#"bearer scope="a=b,c", realm=http://a/b, error="x""#]), Some(plain));
         for invalid in ["", "Bearer", "Bearer realm", "Bearer realm=\"open", "Digest realm=\"x\""] {
             assert_eq!(parse_lines(&[invalid]), None, "{invalid}");

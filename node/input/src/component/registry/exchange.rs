@@ -1,6 +1,6 @@
 //! One HTTP exchange with a registry. It has an idle timeout, but no limit on its total duration.
 
-use super::root_cause;
+use super::root_cause_message;
 use bytes::Bytes;
 use reqwest::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
 use reqwest::{Client, Method, Request, Response};
@@ -8,39 +8,39 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Maximum time without a byte sent or received.
+/// Maximum time that a registry request may go without sending or receiving a byte.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Multiplier of the idle timeout after an upload. The last bytes may still be in buffers, and the registry
-/// needs time to store the blob.
+/// Factor by which the idle timeout is extended once an upload has started. The last bytes may still be in
+/// buffers, and the registry needs time to store the blob.
 const UPLOAD_TIMEOUT_FACTOR: u32 = 4;
 const REDIRECTS_MAX: usize = 10;
 
 #[derive(Debug, thiserror::Error)]
-pub enum ExchangeError {
+pub enum RegistryRequestError {
     #[error("timed out after {} s without any data", .0.as_secs())]
     IdleTimeout(Duration),
     #[error("more than {REDIRECTS_MAX} redirects")]
     TooManyRedirects,
-    #[error("{}", root_cause(.0))]
-    Failed(#[from] reqwest::Error),
+    #[error("{}", root_cause_message(.0))]
+    Http(#[from] reqwest::Error),
 }
 
 /// The reason that a TLS handshake failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TlsFailure {
     /// The server uses TLS, but its certificate was rejected.
-    Certificate,
+    CertificateRejected,
     /// The server's response is not TLS.
     NotTls,
 }
 
-impl ExchangeError {
+impl RegistryRequestError {
     /// Classifies a failed TLS handshake. reqwest has no type for these errors, so this inspects rustls's message.
     pub fn tls_failure(&self) -> Option<TlsFailure> {
-        let Self::Failed(error) = self else { return None };
-        let message = root_cause(error);
+        let Self::Http(error) = self else { return None };
+        let message = root_cause_message(error);
         if message.contains("certificate") {
-            Some(TlsFailure::Certificate)
+            Some(TlsFailure::CertificateRejected)
         } else if message.contains("InvalidContentType") || message.contains("corrupt message") {
             Some(TlsFailure::NotTls)
         } else {
@@ -49,24 +49,24 @@ impl ExchangeError {
     }
 
     pub fn is_timeout(&self) -> bool {
-        matches!(self, Self::IdleTimeout(_)) || matches!(self, Self::Failed(error) if error.is_timeout())
+        matches!(self, Self::IdleTimeout(_)) || matches!(self, Self::Http(error) if error.is_timeout())
     }
 
     /// Returns whether an established connection broke, so that a retry may succeed.
     pub fn is_interruption(&self) -> bool {
-        matches!(self, Self::Failed(error) if !error.is_connect() && !error.is_builder())
+        matches!(self, Self::Http(error) if !error.is_connect() && !error.is_builder())
     }
 }
 
 /// Sends a request and follows redirects. `sent` counts the body bytes passed to the connection.
 ///
-/// The HTTP client must not follow redirects itself, because it restores the credentials when another host
-/// redirects to itself.
-pub async fn execute(
+/// The HTTP client must not follow redirects itself. It would send the credentials to another host if that
+/// host redirects to one of its own URLs.
+pub async fn execute_with_redirects(
     http: &Client,
     mut request: Request,
     sent: &AtomicU64,
-) -> Result<Response, ExchangeError> {
+) -> Result<Response, RegistryRequestError> {
     for _ in 0..=REDIRECTS_MAX {
         // A streamed body cannot be sent again.
         let copy = request.try_clone();
@@ -76,7 +76,7 @@ pub async fn execute(
             None => return Ok(response),
         }
     }
-    Err(ExchangeError::TooManyRedirects)
+    Err(RegistryRequestError::TooManyRedirects)
 }
 
 /// Returns the next request if `response` is a redirect. Credentials are never sent to another origin.
@@ -103,7 +103,11 @@ fn redirect_request(mut request: Request, response: &Response) -> Option<Request
     Some(request)
 }
 
-async fn execute_once(http: &Client, request: Request, sent: &AtomicU64) -> Result<Response, ExchangeError> {
+async fn execute_once(
+    http: &Client,
+    request: Request,
+    sent: &AtomicU64,
+) -> Result<Response, RegistryRequestError> {
     let mut response = std::pin::pin!(http.execute(request));
     let mut idle_periods = 0;
     loop {
@@ -113,22 +117,22 @@ async fn execute_once(http: &Client, request: Request, sent: &AtomicU64) -> Resu
         }
         idle_periods = if sent.load(Relaxed) == before { idle_periods + 1 } else { 0 };
         if idle_periods >= if before > 0 { UPLOAD_TIMEOUT_FACTOR } else { 1 } {
-            return Err(ExchangeError::IdleTimeout(IDLE_TIMEOUT * idle_periods));
+            return Err(RegistryRequestError::IdleTimeout(IDLE_TIMEOUT * idle_periods));
         }
     }
 }
 
 /// Reads the next chunk of a body, subject to the idle timeout.
-pub async fn chunk(response: &mut Response) -> Result<Option<Bytes>, ExchangeError> {
+pub async fn read_chunk(response: &mut Response) -> Result<Option<Bytes>, RegistryRequestError> {
     Ok(timeout(IDLE_TIMEOUT, response.chunk())
         .await
-        .map_err(|_| ExchangeError::IdleTimeout(IDLE_TIMEOUT))??)
+        .map_err(|_| RegistryRequestError::IdleTimeout(IDLE_TIMEOUT))??)
 }
 
 /// Reads a whole body. Returns `None` if it exceeds `max` bytes.
-pub async fn read_body(mut response: Response, max: usize) -> Result<Option<Vec<u8>>, ExchangeError> {
+pub async fn read_body(mut response: Response, max: usize) -> Result<Option<Vec<u8>>, RegistryRequestError> {
     let mut body = Vec::new();
-    while let Some(chunk) = chunk(&mut response).await? {
+    while let Some(chunk) = read_chunk(&mut response).await? {
         if body.len() + chunk.len() > max {
             return Ok(None);
         }

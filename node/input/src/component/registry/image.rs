@@ -3,39 +3,41 @@
 
 use super::super::interfaces::{self, Interfaces};
 use super::super::reference::Reference;
-use super::{digest, printable};
+use super::{sanitize_for_terminal, sha256_digest};
 use crate::words;
 use orbweave_failure::Failure;
 use orbweave_model::limit;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Media type of an image manifest.
-pub const IMAGE_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
-/// All accepted manifest media types. Some are accepted only so that an error can identify them.
+/// Media type of an OCI image manifest.
+pub const IMAGE_MANIFEST_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
+/// The manifest media types listed in the `Accept` header. Some are unsupported, and are listed only so that
+/// an error can name the kind of image.
 pub const ACCEPTED_MEDIA_TYPES: &str = "application/vnd.oci.image.manifest.v1+json, application/vnd.oci.image.index.v1+json, \
      application/vnd.docker.distribution.manifest.v2+json, application/vnd.docker.distribution.manifest.list.v2+json";
-/// Media type of a component's configuration.
-const WASM_CONFIG: &str = "application/vnd.wasm.config.v0+json";
+/// Media type of the image configuration of a WebAssembly component.
+const WASM_CONFIG_MEDIA_TYPE: &str = "application/vnd.wasm.config.v0+json";
 /// Media type of a layer that contains a component or a module.
-const WASM_LAYER: &str = "application/wasm";
+const WASM_LAYER_MEDIA_TYPE: &str = "application/wasm";
 /// Media types that older tools and runwasi use for WebAssembly layers.
-const OTHER_WASM_LAYERS: &[&str] = &[
+const OTHER_WASM_LAYER_MEDIA_TYPES: &[&str] = &[
     "application/vnd.module.wasm.content.layer.v1+wasm",
     "application/vnd.wasm.content.layer.v1+wasm",
     "application/vnd.bytecodealliance.wasm.component.layer.v0+wasm",
     "application/vnd.w3c.wasm.module.v1+wasm",
 ];
-/// Generic media types that do not identify a layer's contents. `oras push` uses the first by default,
-/// although it sends no archive.
-const UNTYPED_LAYERS: &[&str] = &["application/vnd.oci.image.layer.v1.tar", "application/octet-stream"];
-/// Annotation with a layer's file name.
-const TITLE: &str = "org.opencontainers.image.title";
-/// Annotation with an image's authors.
-const AUTHORS: &str = "org.opencontainers.image.authors";
+/// Generic media types that do not identify a layer's contents. `oras push` uses the tar type by default,
+/// even for a file that is not an archive.
+const GENERIC_LAYER_MEDIA_TYPES: &[&str] =
+    &["application/vnd.oci.image.layer.v1.tar", "application/octet-stream"];
+/// Key of the OCI annotation that holds a layer's file name.
+const TITLE_ANNOTATION: &str = "org.opencontainers.image.title";
+/// Key of the OCI annotation that holds an image's authors.
+const AUTHORS_ANNOTATION: &str = "org.opencontainers.image.authors";
 /// A component's metadata sections, each with the annotation that it maps to.
 const METADATA_ANNOTATIONS: &[(&str, &str)] = &[
-    ("authors", AUTHORS),
+    ("authors", AUTHORS_ANNOTATION),
     ("description", "org.opencontainers.image.description"),
     ("homepage", "org.opencontainers.image.url"),
     ("licenses", "org.opencontainers.image.licenses"),
@@ -44,11 +46,11 @@ const METADATA_ANNOTATIONS: &[(&str, &str)] = &[
     ("version", "org.opencontainers.image.version"),
 ];
 /// Maximum size of a metadata section that is copied into an annotation.
-const METADATA_BYTES_MAX: usize = 4 << 10;
+const METADATA_SECTION_BYTES_MAX: usize = 4 << 10;
 /// Maximum number of platforms or layers listed in a message.
-const LISTED_MAX: usize = 6;
+const LISTED_ITEMS_MAX: usize = 6;
 
-/// An image manifest or an image index.
+/// An OCI image manifest, or an OCI image index that lists several images.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Manifest {
@@ -92,34 +94,37 @@ struct Platform {
 impl Descriptor {
     fn for_content(media_type: &str, bytes: &[u8]) -> Self {
         let size = bytes.len() as u64;
-        Self { media_type: media_type.to_owned(), digest: digest(bytes), size, ..Self::default() }
+        Self { media_type: media_type.to_owned(), digest: sha256_digest(bytes), size, ..Self::default() }
     }
 
-    fn is_wasm(&self) -> bool {
+    fn is_wasm_layer(&self) -> bool {
         let kind = self.media_type.as_str();
-        let has_wasm_extension =
-            self.annotations.get(TITLE).is_some_and(|title| title.to_lowercase().ends_with(".wasm"));
-        kind == WASM_LAYER
-            || OTHER_WASM_LAYERS.contains(&kind)
-            || (has_wasm_extension && UNTYPED_LAYERS.contains(&kind))
+        let has_wasm_extension = self
+            .annotations
+            .get(TITLE_ANNOTATION)
+            .is_some_and(|title| title.to_lowercase().ends_with(".wasm"));
+        kind == WASM_LAYER_MEDIA_TYPE
+            || OTHER_WASM_LAYER_MEDIA_TYPES.contains(&kind)
+            || (has_wasm_extension && GENERIC_LAYER_MEDIA_TYPES.contains(&kind))
     }
 
     fn architecture(&self) -> Option<&str> {
         self.platform.as_ref().map(|platform| platform.architecture.as_str())
     }
 
-    fn is_for_wasm(&self) -> bool {
+    fn has_wasm_architecture(&self) -> bool {
         matches!(self.architecture(), Some("wasm" | "wasm32"))
     }
 }
 
 impl Manifest {
-    /// Returns an index's only WebAssembly image or, if it has none, its only image.
-    pub fn only_image(&self) -> Option<&Descriptor> {
-        let has_wasm = self.manifests.iter().any(Descriptor::is_for_wasm);
+    /// Selects the image to use from an index: the single WebAssembly image or, if there are none, the single
+    /// image of any platform. Returns `None` unless exactly one image qualifies.
+    pub fn select_single_image(&self) -> Option<&Descriptor> {
+        let has_wasm = self.manifests.iter().any(Descriptor::has_wasm_architecture);
         // Attestations have the architecture `unknown`.
         let mut images = self.manifests.iter().filter(|image| match has_wasm {
-            true => image.is_for_wasm(),
+            true => image.has_wasm_architecture(),
             false => image.architecture() != Some("unknown"),
         });
         images.next().filter(|_| images.next().is_none())
@@ -128,12 +133,14 @@ impl Manifest {
     /// Returns a note that lists the layers other than the component, if there are any.
     pub fn ignored_layers_note(&self, reference: &Reference, component: &Descriptor) -> Option<String> {
         let others = self.layers.iter().filter(|layer| *layer != component);
-        let name = |layer: &Descriptor| printable(layer.annotations.get(TITLE).unwrap_or(&layer.media_type));
-        let names: Vec<String> = others.clone().take(LISTED_MAX).map(name).collect();
+        let name = |layer: &Descriptor| {
+            sanitize_for_terminal(layer.annotations.get(TITLE_ANNOTATION).unwrap_or(&layer.media_type))
+        };
+        let names: Vec<String> = others.clone().take(LISTED_ITEMS_MAX).map(name).collect();
         (!names.is_empty()).then(|| {
             format!(
-                "Only the component of {reference} is used. Other layers ({}) are ignored: {}. To give it \
-                 files, use `uses.files` in the manifest",
+                "Only the component of {reference} is used. Other layers ({}) are ignored: {}. To give the \
+                 component files, use `uses.files` in the manifest",
                 others.count(),
                 names.join(", ")
             )
@@ -144,13 +151,13 @@ impl Manifest {
     pub fn component(&self, reference: &Reference) -> Result<&Descriptor, Failure> {
         let push = format!("push the component itself: `orbweave push main.wasm {reference}`");
         if !self.manifests.is_empty() {
-            return Err(self.index_failure(reference, &push));
+            return Err(self.image_index_failure(reference, &push));
         }
         let config = self.config.as_ref().map(|config| config.media_type.as_str()).unwrap_or_default();
-        let mut found = self.layers.iter().filter(|layer| layer.is_wasm());
+        let mut found = self.layers.iter().filter(|layer| layer.is_wasm_layer());
         let (Some(layer), None) = (found.next(), found.next()) else {
-            let problem = match self.layers.iter().filter(|layer| layer.is_wasm()).count() {
-                0 if is_container(config) => "is a container image, not a component".to_owned(),
+            let problem = match self.layers.iter().filter(|layer| layer.is_wasm_layer()).count() {
+                0 if is_container_config_type(config) => "is a container image, not a component".to_owned(),
                 0 => format!("contains no component; it contains {}", self.format_media_types(config)),
                 several => format!("contains {several} components, but only one is allowed"),
             };
@@ -166,21 +173,22 @@ impl Manifest {
         Ok(layer)
     }
 
-    fn index_failure(&self, reference: &Reference, push_fix: &str) -> Failure {
+    fn image_index_failure(&self, reference: &Reference, push_fix: &str) -> Failure {
         let platform = |image: &Descriptor| {
             let Platform { os, architecture } = image.platform.clone()?;
-            Some(printable(&format!("{os}/{architecture}")))
+            Some(sanitize_for_terminal(&format!("{os}/{architecture}")))
         };
-        let platforms: Vec<String> = self.manifests.iter().filter_map(platform).take(LISTED_MAX).collect();
+        let platforms: Vec<String> =
+            self.manifests.iter().filter_map(platform).take(LISTED_ITEMS_MAX).collect();
         let failure = Failure::new(format!(
             "{reference} is not a component, but an index of {} images ({})",
             self.manifests.len(),
             platforms.join(", ")
         ));
-        match self.manifests.iter().find(|image| image.is_for_wasm()) {
+        match self.manifests.iter().find(|image| image.has_wasm_architecture()) {
             Some(image) => failure.fix(format!(
-                "select one by its digest, such as {}",
-                reference.at(&printable(&image.digest))
+                "select one image by its digest, such as {}",
+                reference.at(&sanitize_for_terminal(&image.digest))
             )),
             None => failure.fix(push_fix),
         }
@@ -190,7 +198,7 @@ impl Manifest {
         let layers = self.layers.iter().map(|layer| layer.media_type.as_str());
         let types: Vec<&str> =
             std::iter::once(config).chain(layers).filter(|name| !name.is_empty()).collect();
-        if types.is_empty() { "nothing".to_owned() } else { printable(&types.join(", ")) }
+        if types.is_empty() { "nothing".to_owned() } else { sanitize_for_terminal(&types.join(", ")) }
     }
 
     /// Serializes the manifest to the bytes that are uploaded and that determine its digest.
@@ -199,7 +207,7 @@ impl Manifest {
     }
 }
 
-fn is_container(config: &str) -> bool {
+fn is_container_config_type(config: &str) -> bool {
     ["application/vnd.oci.image.config.v1+json", "application/vnd.docker.container.image.v1+json"]
         .contains(&config)
 }
@@ -215,7 +223,7 @@ pub struct Described {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Config<'a> {
+struct ImageConfig<'a> {
     created: &'static str,
     author: Option<&'a str>,
     architecture: &'static str,
@@ -240,14 +248,14 @@ impl Described {
         title: &str,
         overrides: &[(String, String)],
     ) -> Self {
-        let mut layer = Descriptor::for_content(WASM_LAYER, component);
-        layer.annotations.insert(TITLE.to_owned(), title.to_owned());
+        let mut layer = Descriptor::for_content(WASM_LAYER_MEDIA_TYPE, component);
+        layer.annotations.insert(TITLE_ANNOTATION.to_owned(), title.to_owned());
         let mut annotations = metadata_annotations(component);
         annotations.extend(overrides.iter().cloned());
-        let config = Config {
+        let config = ImageConfig {
             // This field is required. A constant keeps pushes reproducible.
             created: "1970-01-01T00:00:00Z",
-            author: annotations.get(AUTHORS).map(String::as_str),
+            author: annotations.get(AUTHORS_ANNOTATION).map(String::as_str),
             architecture: "wasm",
             os: "wasip2",
             layer_digests: [&layer.digest],
@@ -260,8 +268,8 @@ impl Described {
         let config = serde_json::to_vec(&config).unwrap_or_default();
         let manifest = Manifest {
             schema_version: 2,
-            media_type: Some(IMAGE_MEDIA_TYPE.to_owned()),
-            config: Some(Descriptor::for_content(WASM_CONFIG, &config)),
+            media_type: Some(IMAGE_MANIFEST_MEDIA_TYPE.to_owned()),
+            config: Some(Descriptor::for_content(WASM_CONFIG_MEDIA_TYPE, &config)),
             layers: vec![layer],
             manifests: Vec::new(),
             annotations,
@@ -274,7 +282,7 @@ impl Described {
 fn metadata_annotations(component: &[u8]) -> BTreeMap<String, String> {
     let annotation = |(name, data): (&str, &[u8])| {
         let (_, key) = METADATA_ANNOTATIONS.iter().find(|(section, _)| *section == name)?;
-        let text = std::str::from_utf8(data).ok().filter(|text| text.len() <= METADATA_BYTES_MAX)?;
+        let text = std::str::from_utf8(data).ok().filter(|text| text.len() <= METADATA_SECTION_BYTES_MAX)?;
         Some(((*key).to_owned(), text.to_owned()))
     };
     interfaces::custom_sections(component).into_iter().filter_map(annotation).collect()
@@ -313,7 +321,7 @@ mod tests {
                 .contains("contains no component; it contains application/vnd.cncf.helm.config.v1+json")
         );
         assert!(digest_or_error("{}").contains("contains no component; it contains nothing"));
-        for layer in [&[WASM_LAYER], OTHER_WASM_LAYERS].concat() {
+        for layer in [&[WASM_LAYER_MEDIA_TYPE], OTHER_WASM_LAYER_MEDIA_TYPES].concat() {
             let one = format!(r#"{{"mediaType": "{layer}", "digest": "sha256:c", "size": 7}}"#);
             assert_eq!(digest_or_error(&format!(r#"{{"layers": [{one}]}}"#)), "sha256:c");
             assert!(
@@ -335,7 +343,10 @@ mod tests {
                 |name: &&str| serde_json::json!({ "digest": name, "platform": { "architecture": name } });
             let index =
                 serde_json::json!({ "manifests": architectures.iter().map(image).collect::<Vec<_>>() });
-            serde_json::from_value::<Manifest>(index).unwrap().only_image().map(|image| image.digest.clone())
+            serde_json::from_value::<Manifest>(index)
+                .unwrap()
+                .select_single_image()
+                .map(|image| image.digest.clone())
         };
         assert_eq!(chosen(&["amd64", "wasm", "unknown"]).as_deref(), Some("wasm"));
         assert_eq!(chosen(&["", "unknown"]).as_deref(), Some(""));
@@ -356,7 +367,7 @@ mod tests {
         assert_eq!(annotations["org.opencontainers.image.version"], "1");
         let config: serde_json::Value = serde_json::from_slice(&one.config).unwrap();
         assert_eq!(config["component"]["imports"][0], "a:b/c");
-        assert_eq!(config["layerDigests"][0], digest(component));
+        assert_eq!(config["layerDigests"][0], sha256_digest(component));
         let reference = "localhost:5000/app:1".parse().unwrap();
         assert_eq!(one.manifest.component(&reference).unwrap().size, component.len() as u64);
     }

@@ -1,11 +1,11 @@
 //! Pushes a component to a registry.
 
 use super::super::reference::Reference;
-use super::exchange::ExchangeError;
-use super::image::{Described, IMAGE_MEDIA_TYPE};
-use super::retry::Retries;
+use super::exchange::RegistryRequestError;
+use super::image::{Described, IMAGE_MANIFEST_MEDIA_TYPE};
+use super::retry::RetryCounter;
 use super::transfer::Transfer;
-use super::{PlainHttp, Registry, digest};
+use super::{PlainHttp, RegistryClient, sha256_digest};
 use bytes::Bytes;
 use orbweave_failure::Failure;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Size of each chunk passed to the connection.
-const CHUNK_BYTES: usize = 32 << 10;
-/// Interval between progress updates.
+/// Size of each chunk of an upload that is passed to the connection.
+const UPLOAD_CHUNK_BYTES: usize = 32 << 10;
+/// Interval between updates of the upload's progress bar.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The result of pushing an image.
@@ -33,13 +33,15 @@ pub async fn push(
     described: &Described,
     plain_http: &PlainHttp,
 ) -> Result<Pushed, Failure> {
-    let mut registry = Registry::open(reference, plain_http, true)?;
-    registry.upload(component).await?;
-    registry.upload(described.config.clone().into()).await?;
+    let mut registry = RegistryClient::open(reference, plain_http, true)?;
+    registry.upload_blob(component).await?;
+    registry.upload_blob(described.config.clone().into()).await?;
     let manifest = described.manifest.to_json();
-    let (path, digest) = (format!("manifests/{}", reference.version()), digest(&manifest));
+    let (path, digest) = (format!("manifests/{}", reference.version()), sha256_digest(&manifest));
     let response = registry
-        .send(&path, |http, url| http.put(url).header(CONTENT_TYPE, IMAGE_MEDIA_TYPE).body(manifest.clone()))
+        .send(&path, |http, url| {
+            http.put(url).header(CONTENT_TYPE, IMAGE_MANIFEST_MEDIA_TYPE).body(manifest.clone())
+        })
         .await?;
     if !response.status().is_success() {
         return Err(registry.rejection_failure(&format!("to accept {reference}"), response).await);
@@ -47,10 +49,11 @@ pub async fn push(
     Ok(Pushed { digest })
 }
 
-impl Registry {
-    /// Uploads a blob, unless the registry has it. A retry starts a new upload, since a failed one is unusable.
-    async fn upload(&mut self, bytes: Bytes) -> Result<(), Failure> {
-        let (digest, mut retries) = (digest(&bytes), Retries::default());
+impl RegistryClient {
+    /// Uploads a blob, unless the registry already has it. Each retry starts a new upload session, because a
+    /// failed session cannot be resumed.
+    async fn upload_blob(&mut self, bytes: Bytes) -> Result<(), Failure> {
+        let (digest, mut retries) = (sha256_digest(&bytes), RetryCounter::default());
         while self.send(&format!("blobs/{digest}"), Client::head).await?.status() != StatusCode::OK {
             let mut url = self.start_upload().await?;
             url.query_pairs_mut().append_pair("digest", &digest);
@@ -88,7 +91,7 @@ impl Registry {
         &mut self,
         url: Url,
         bytes: &Bytes,
-    ) -> Result<Result<Response, ExchangeError>, Failure> {
+    ) -> Result<Result<Response, RegistryRequestError>, Failure> {
         let sent = Arc::clone(&self.bytes_sent);
         let mut transfer = Transfer::new(format!("pushing {}", self.reference), bytes.len() as u64);
         let put = |http: &Client, url| {
@@ -107,8 +110,9 @@ impl Registry {
 
 /// Creates a body that adds the size of each chunk to `sent` as the chunk is read.
 fn counting_body(bytes: &Bytes, sent: Arc<AtomicU64>) -> Body {
-    let starts = (0..bytes.len()).step_by(CHUNK_BYTES);
-    let chunks: Vec<Bytes> = starts.map(|at| bytes.slice(at..bytes.len().min(at + CHUNK_BYTES))).collect();
+    let starts = (0..bytes.len()).step_by(UPLOAD_CHUNK_BYTES);
+    let chunks: Vec<Bytes> =
+        starts.map(|at| bytes.slice(at..bytes.len().min(at + UPLOAD_CHUNK_BYTES))).collect();
     Body::wrap_stream(futures::stream::iter(chunks.into_iter().map(move |chunk| {
         sent.fetch_add(chunk.len() as u64, Ordering::Relaxed);
         Ok::<_, Infallible>(chunk)

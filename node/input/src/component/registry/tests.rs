@@ -3,7 +3,7 @@
 
 use super::super::interfaces::Interfaces;
 use super::image::Described;
-use super::{PlainHttp, digest, pull, push};
+use super::{PlainHttp, pull, push, sha256_digest};
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{Response, StatusCode, header};
@@ -82,7 +82,7 @@ async fn the_token_is_sent_only_to_the_registry() {
             response.headers_mut().insert(header::WWW_AUTHENTICATE, realm.parse().unwrap());
             response
         }
-        "/v2/team/app/manifests/1" => ok(manifest(&digest(COMPONENT), COMPONENT.len())),
+        "/v2/team/app/manifests/1" => ok(manifest(&sha256_digest(COMPONENT), COMPONENT.len())),
         _ => {
             let mut response = status(307);
             response
@@ -120,7 +120,7 @@ async fn the_target_of_a_redirect_gets_no_token_and_its_challenge_is_ignored() {
         _ if authorization.is_empty() => {
             response_with_header(401, header::WWW_AUTHENTICATE, &format!(r#"Bearer realm="http://{tokens}""#))
         }
-        "/v2/team/app/manifests/1" => ok(manifest(&digest(COMPONENT), COMPONENT.len())),
+        "/v2/team/app/manifests/1" => ok(manifest(&sha256_digest(COMPONENT), COMPONENT.len())),
         _ => response_with_header(307, header::LOCATION, &format!("http://{other_host}/first")),
     })
     .await;
@@ -132,11 +132,11 @@ async fn the_target_of_a_redirect_gets_no_token_and_its_challenge_is_ignored() {
 #[tokio::test]
 async fn a_busy_registry_is_retried_and_an_index_of_one_image_is_followed() {
     let layer = serde_json::json!({
-        "mediaType": "application/vnd.oci.image.layer.v1.tar", "digest": digest(COMPONENT), "size": COMPONENT.len(),
+        "mediaType": "application/vnd.oci.image.layer.v1.tar", "digest": sha256_digest(COMPONENT), "size": COMPONENT.len(),
         "annotations": { "org.opencontainers.image.title": "app.wasm" },
     });
     let image = serde_json::json!({ "layers": [{ "mediaType": "text/plain" }, layer] }).to_string();
-    let index = format!(r#"{{"manifests": [{{"digest": "{}"}}]}}"#, digest(image.as_bytes()));
+    let index = format!(r#"{{"manifests": [{{"digest": "{}"}}]}}"#, sha256_digest(image.as_bytes()));
     let statuses = Arc::new(Mutex::new(vec![200, 502, 200, 503, 200, 429]));
     let remaining = Arc::clone(&statuses);
     let host = serve(move |_, path, _| match (remaining.lock().unwrap().pop().unwrap(), path) {
@@ -154,7 +154,7 @@ async fn a_busy_registry_is_retried_and_an_index_of_one_image_is_followed() {
 
 #[tokio::test]
 async fn registry_responses_are_size_limited_and_verified() {
-    let good = digest(COMPONENT);
+    let good = sha256_digest(COMPONENT);
     type ResponseFn = fn() -> MockResponse;
     let cases: [(String, ResponseFn, &str); 5] = [
         (manifest(&good, COMPONENT.len()), endless_response, "does not match the digest in its manifest"),

@@ -9,8 +9,8 @@ const PROGRESS_BAR_DELAY: Duration = Duration::from_secs(1);
 /// The progress display of a running transfer.
 pub struct Transfer {
     label: String,
-    size: u64,
-    started: Instant,
+    total_bytes: u64,
+    started_at: Instant,
     bar: Option<ProgressBar>,
 }
 
@@ -18,15 +18,15 @@ impl Transfer {
     /// Starts tracking a transfer of `size` bytes. `label` describes it, as in "reading
     /// localhost:5000/app:1".
     pub fn new(label: String, size: u64) -> Self {
-        Self { label, size, started: Instant::now(), bar: None }
+        Self { label, total_bytes: size, started_at: Instant::now(), bar: None }
     }
 
     /// Sets the number of bytes transferred so far.
     pub fn set_progress(&mut self, bytes: u64) {
-        if self.started.elapsed() < PROGRESS_BAR_DELAY {
+        if self.started_at.elapsed() < PROGRESS_BAR_DELAY {
             return;
         }
-        let (label, size) = (&self.label, self.size);
+        let (label, size) = (&self.label, self.total_bytes);
         let bar = self.bar.get_or_insert_with(|| {
             // Draws to standard error, and only if that is a terminal.
             let bar = ProgressBar::new(size).with_message(label.clone());

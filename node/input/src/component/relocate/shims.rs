@@ -1,20 +1,21 @@
 //! Shim functions that translate pointers between a relocated program and WASI.
 
-use super::{OFFSET, PAGE_BYTES};
+use super::{RELOCATION_OFFSET_BYTES, WASM_PAGE_BYTES};
 use wasm_encoder::{BlockType, Function, InstructionSink, MemArg, ValType};
 
-/// Addresses of the shims' variables in the first page: the page last allocated to the adapter, the argument
-/// count, the environment variable count, and one translated `iovec`.
-const LAST_PAGE: i32 = 8;
-const ARGUMENTS: i32 = 12;
-const VARIABLES: i32 = 16;
-const IOVEC: i32 = 24;
+/// Address of the shim variable that holds the page most recently allocated to the adapter. This variable and
+/// the three below are in the first reserved page.
+const LAST_ALLOCATED_PAGE_ADDRESS: i32 = 8;
+const ARGUMENT_COUNT_ADDRESS: i32 = 12;
+const ENV_VAR_COUNT_ADDRESS: i32 = 16;
+const TRANSLATED_IOVEC_ADDRESS: i32 = 24;
 
-/// Functions whose second and third parameters are a list of `iovec`.
-const VECTORED: [&str; 6] = ["fd_read", "fd_write", "fd_pread", "fd_pwrite", "sock_recv", "sock_send"];
+/// The WASI functions whose second and third parameters are the address and length of an `iovec` list.
+const VECTORED_IO_FUNCTIONS: [&str; 6] =
+    ["fd_read", "fd_write", "fd_pread", "fd_pwrite", "sock_recv", "sock_send"];
 
 /// Returns the indices of a WASI function's pointer parameters, excluding `iovec` lists.
-fn pointer_params(function: &str) -> &'static [u32] {
+fn pointer_param_indices(function: &str) -> &'static [u32] {
     match function {
         "random_get" => &[0],
         "args_get" | "args_sizes_get" | "environ_get" | "environ_sizes_get" => &[0, 1],
@@ -40,22 +41,25 @@ fn pointer_params(function: &str) -> &'static [u32] {
 pub fn build_shim(name: &str, import: u32, params: u32) -> Function {
     let mut function = Function::new([(1, ValType::I32)]);
     let mut code = function.instructions();
-    if VECTORED.contains(&name) {
-        select_first_buffer(&mut code);
+    if VECTORED_IO_FUNCTIONS.contains(&name) {
+        emit_select_first_buffer(&mut code);
     }
     for param in 0..params {
         code.local_get(param);
-        if pointer_params(name).contains(&param) {
-            code.i32_const(OFFSET).i32_add();
+        if pointer_param_indices(name).contains(&param) {
+            code.i32_const(RELOCATION_OFFSET_BYTES).i32_add();
         }
     }
     code.call(import);
-    let count = if name.starts_with("args_") { ARGUMENTS } else { VARIABLES };
+    let count = if name.starts_with("args_") { ARGUMENT_COUNT_ADDRESS } else { ENV_VAR_COUNT_ADDRESS };
     match name {
         "args_sizes_get" | "environ_sizes_get" => {
-            code.i32_const(count).local_get(0).i32_load(mem_arg(OFFSET)).i32_store(mem_arg(0));
+            code.i32_const(count)
+                .local_get(0)
+                .i32_load(mem_arg(RELOCATION_OFFSET_BYTES))
+                .i32_store(mem_arg(0));
         }
-        "args_get" | "environ_get" => translate_back(&mut code, count, params),
+        "args_get" | "environ_get" => emit_translate_string_pointers(&mut code, count, params),
         _ => {}
     }
     code.end();
@@ -64,56 +68,64 @@ pub fn build_shim(name: &str, import: u32, params: u32) -> Function {
 
 /// Emits code that replaces a list of `iovec` with its first non-empty buffer, which is the only one that the
 /// adapter uses.
-fn select_first_buffer(code: &mut InstructionSink<'_>) {
+fn emit_select_first_buffer(code: &mut InstructionSink<'_>) {
     let (list, len) = (1, 2);
     code.block(BlockType::Empty).loop_(BlockType::Empty);
     code.local_get(len).i32_eqz().br_if(1);
-    code.local_get(list).i32_load(mem_arg(OFFSET + 4)).i32_eqz().if_(BlockType::Empty);
+    code.local_get(list).i32_load(mem_arg(RELOCATION_OFFSET_BYTES + 4)).i32_eqz().if_(BlockType::Empty);
     code.local_get(list).i32_const(8).i32_add().local_set(list);
     code.local_get(len).i32_const(1).i32_sub().local_set(len);
     code.br(1).end();
-    code.i32_const(IOVEC)
+    code.i32_const(TRANSLATED_IOVEC_ADDRESS)
         .local_get(list)
-        .i32_load(mem_arg(OFFSET))
-        .i32_const(OFFSET)
+        .i32_load(mem_arg(RELOCATION_OFFSET_BYTES))
+        .i32_const(RELOCATION_OFFSET_BYTES)
         .i32_add()
         .i32_store(mem_arg(0));
-    code.i32_const(IOVEC).local_get(list).i32_load(mem_arg(OFFSET + 4)).i32_store(mem_arg(4));
+    code.i32_const(TRANSLATED_IOVEC_ADDRESS)
+        .local_get(list)
+        .i32_load(mem_arg(RELOCATION_OFFSET_BYTES + 4))
+        .i32_store(mem_arg(4));
     code.i32_const(1).local_set(len);
     code.end().end();
-    code.i32_const(IOVEC).local_set(list);
+    code.i32_const(TRANSLATED_IOVEC_ADDRESS).local_set(list);
 }
 
-/// Emits code that translates the string pointers written by the adapter back to program addresses. Their
-/// number was saved by the program's earlier `*_sizes_get` call.
-fn translate_back(code: &mut InstructionSink<'_>, count: i32, remaining: u32) {
+/// Emits code that translates the string pointers written by the adapter back to program addresses. The
+/// number of pointers was saved during the program's earlier `*_sizes_get` call.
+fn emit_translate_string_pointers(code: &mut InstructionSink<'_>, count: i32, remaining: u32) {
     let list = 0;
     code.i32_const(count).i32_load(mem_arg(0)).local_set(remaining);
     code.block(BlockType::Empty).loop_(BlockType::Empty);
     code.local_get(remaining).i32_eqz().br_if(1);
     code.local_get(list)
         .local_get(list)
-        .i32_load(mem_arg(OFFSET))
-        .i32_const(OFFSET)
+        .i32_load(mem_arg(RELOCATION_OFFSET_BYTES))
+        .i32_const(RELOCATION_OFFSET_BYTES)
         .i32_sub()
-        .i32_store(mem_arg(OFFSET));
+        .i32_store(mem_arg(RELOCATION_OFFSET_BYTES));
     code.local_get(list).i32_const(4).i32_add().local_set(list);
     code.local_get(remaining).i32_const(1).i32_sub().local_set(remaining);
     code.br(0).end().end();
 }
 
-/// Builds the `realloc` function for the adapter, which allocates one page twice.
-pub fn allocator() -> Function {
+/// Builds the `realloc` function that the adapter allocates its memory with. The adapter calls it twice, and
+/// gets one reserved page each time.
+pub fn build_allocator() -> Function {
     let (size, page) = (3, 4);
     let mut function = Function::new([(1, ValType::I32)]);
     let mut code = function.instructions();
-    code.i32_const(LAST_PAGE).i32_const(LAST_PAGE).i32_load(mem_arg(0)).i32_const(PAGE_BYTES).i32_add();
+    code.i32_const(LAST_ALLOCATED_PAGE_ADDRESS)
+        .i32_const(LAST_ALLOCATED_PAGE_ADDRESS)
+        .i32_load(mem_arg(0))
+        .i32_const(WASM_PAGE_BYTES)
+        .i32_add();
     code.local_tee(page).i32_store(mem_arg(0));
     code.local_get(page)
-        .i32_const(OFFSET)
+        .i32_const(RELOCATION_OFFSET_BYTES)
         .i32_ge_u()
         .local_get(size)
-        .i32_const(PAGE_BYTES)
+        .i32_const(WASM_PAGE_BYTES)
         .i32_gt_u()
         .i32_or();
     code.if_(BlockType::Empty).unreachable().end();

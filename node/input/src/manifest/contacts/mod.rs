@@ -11,54 +11,56 @@ mod warnings;
 
 pub use warnings::remarks;
 
-use super::tree::{self, Node};
-use super::{ManifestError, de, field, read_file};
-use elements::TwoLines;
+use super::tree::{self, YamlNode};
+use super::{ManifestError, de, field, read_and_parse_file};
+use elements::TwoLineElementSet;
 use orbweave_core::link_plan::{LinkPlan, Orbit, Site, WalkerSlot};
 use orbweave_model::Wall;
-use passes::Pass;
+use passes::ValidatedPass;
 use serde::{Deserialize, Deserializer};
 use std::path::Path;
 use std::str::FromStr;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// Sanity limit for Walker shell parameters and altitudes. `LinkPlan::chart` enforces the real limits.
-const NUMBER_MAX: u32 = 1_000_000;
+/// Sanity limit on the numbers in a contacts file: altitudes and the parameters of a Walker constellation.
+/// `LinkPlan::chart` enforces the real limits.
+const FIELD_VALUE_MAX: u32 = 1_000_000;
 /// The top-level fields of a contacts file.
-const FIELDS: [&str; 5] = ["tle", "omm", "walker", "site", "passes"];
+const TOP_LEVEL_FIELDS: [&str; 5] = ["tle", "omm", "walker", "site", "passes"];
 
-/// Reads and validates a contacts file. A node can start with the returned plan.
+/// Reads and validates a contacts file, and returns the contact plan that it describes. The plan has passed
+/// the checks that a node makes at startup.
 pub fn read(path: &Path) -> Result<LinkPlan, ManifestError> {
-    read_file(path, parse)
+    read_and_parse_file(path, parse_contacts_file)
 }
 
-fn parse(text: &str) -> Result<LinkPlan, ManifestError> {
+fn parse_contacts_file(text: &str) -> Result<LinkPlan, ManifestError> {
     let parsed = tree::parse(text);
-    if notice::is_notice(text, parsed.as_ref().ok()) {
-        return Err(ManifestError::new(elements::notice_error(text)));
+    if notice::is_catalogue_notice(text, parsed.as_ref().ok()) {
+        return Err(ManifestError::new(elements::catalogue_notice_error(text)));
     }
     let tree = match parsed {
         Ok(tree) => tree,
-        Err(error) if has_fields(text) => return Err(error),
-        Err(_) if elements::looks_like_elements(text) || text.trim_start().starts_with('<') => {
+        Err(error) if has_contacts_fields(text) => return Err(error),
+        Err(_) if elements::looks_like_orbital_elements(text) || text.trim_start().starts_with('<') => {
             return plan_from_elements(text.parse());
         }
         Err(error) => return Err(error),
     };
     // The file is an unmodified download from a satellite catalogue.
-    if let Some(elements) = elements::from_tree(&tree) {
+    if let Some(elements) = elements::elements_from_tree(&tree) {
         return plan_from_elements(elements);
     }
     if tree.text().is_some() {
         return plan_from_elements(text.parse());
     }
-    from_tree(&tree)
+    link_plan_from_tree(&tree)
 }
 
 /// Deserializes and validates the fields of a contacts file, which may be embedded in another file.
-pub(super) fn from_tree(tree: &Node) -> Result<LinkPlan, ManifestError> {
-    let file: ContactsFile = de::from_node(tree)?;
+pub(super) fn link_plan_from_tree(tree: &YamlNode) -> Result<LinkPlan, ManifestError> {
+    let file: ContactsFile = de::deserialize_node(tree)?;
     let orbit = match (file.tle, file.walker) {
         (Some(_), Some(_)) => return Err(ManifestError::new("both `tle` and `walker` specify an orbit")),
         (Some(lines), None) => Some(lines.into()),
@@ -81,16 +83,16 @@ pub(super) fn from_tree(tree: &Node) -> Result<LinkPlan, ManifestError> {
 
 /// Returns whether `text` contains a top-level field name of a contacts file, even if it is otherwise
 /// invalid.
-fn has_fields(text: &str) -> bool {
+fn has_contacts_fields(text: &str) -> bool {
     let is_field = |line: &str| {
-        FIELDS.iter().any(|name| {
+        TOP_LEVEL_FIELDS.iter().any(|name| {
             line.trim_start().strip_prefix(name).is_some_and(|rest| rest.trim_start().starts_with(':'))
         })
     };
     text.lines().any(is_field)
 }
 
-fn plan_from_elements(elements: Result<TwoLines, String>) -> Result<LinkPlan, ManifestError> {
+fn plan_from_elements(elements: Result<TwoLineElementSet, String>) -> Result<LinkPlan, ManifestError> {
     let plan = LinkPlan { orbit: Some(elements.map_err(ManifestError::new)?.into()), ..LinkPlan::default() };
     plan.chart("this node").map_err(ManifestError::new)?;
     Ok(plan)
@@ -98,7 +100,7 @@ fn plan_from_elements(elements: Result<TwoLines, String>) -> Result<LinkPlan, Ma
 
 /// Validates the orbit, site and passes of `plan`. An error is attributed to the first of `fields` that
 /// `tree` contains.
-fn validate_plan(plan: LinkPlan, tree: &Node, fields: &[&str]) -> Result<(), ManifestError> {
+fn validate_plan(plan: LinkPlan, tree: &YamlNode, fields: &[&str]) -> Result<(), ManifestError> {
     let Err(reason) = plan.chart("this node") else { return Ok(()) };
     let field = fields.iter().find_map(|name| Some((name, tree.get(name)?)));
     Err(match field {
@@ -111,42 +113,42 @@ fn validate_plan(plan: LinkPlan, tree: &Node, fields: &[&str]) -> Result<(), Man
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct ContactsFile {
     #[serde(default, alias = "omm", deserialize_with = "elements::deserialize_tle")]
-    tle: Option<TwoLines>,
-    walker: Option<Walker>,
-    site: Option<SiteField>,
-    passes: Option<Vec<Pass>>,
+    tle: Option<TwoLineElementSet>,
+    walker: Option<WalkerFields>,
+    site: Option<GroundSiteFields>,
+    passes: Option<Vec<ValidatedPass>>,
 }
 
-/// A satellite's position in a Walker shell.
+/// A satellite's position in a Walker constellation, as written in the `walker` field of a contacts file.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Walker {
+struct WalkerFields {
     #[serde(default)]
     star: bool,
-    #[serde(alias = "inclination-deg", deserialize_with = "field::parsed")]
+    #[serde(alias = "inclination-deg", deserialize_with = "field::deserialize_from_str")]
     inclination_deg: Degrees,
-    #[serde(alias = "altitude-km", deserialize_with = "bounded_number")]
+    #[serde(alias = "altitude-km", deserialize_with = "deserialize_bounded_number")]
     altitude_km: u32,
-    #[serde(deserialize_with = "bounded_number")]
+    #[serde(deserialize_with = "deserialize_bounded_number")]
     planes: u32,
-    #[serde(alias = "satellites-per-plane", deserialize_with = "bounded_number")]
+    #[serde(alias = "satellites-per-plane", deserialize_with = "deserialize_bounded_number")]
     satellites_per_plane: u32,
-    #[serde(deserialize_with = "bounded_number")]
+    #[serde(deserialize_with = "deserialize_bounded_number")]
     phasing: u32,
-    #[serde(deserialize_with = "field::parsed")]
-    epoch: Time,
-    #[serde(deserialize_with = "bounded_number")]
+    #[serde(deserialize_with = "field::deserialize_from_str")]
+    epoch: Rfc3339Time,
+    #[serde(deserialize_with = "deserialize_bounded_number")]
     plane: u32,
-    #[serde(deserialize_with = "bounded_number")]
+    #[serde(deserialize_with = "deserialize_bounded_number")]
     slot: u32,
 }
 
-fn bounded_number<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D::Error> {
-    field::number(d, 0, NUMBER_MAX)
+fn deserialize_bounded_number<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D::Error> {
+    field::number(d, 0, FIELD_VALUE_MAX)
 }
 
-impl From<Walker> for WalkerSlot {
-    fn from(walker: Walker) -> Self {
+impl From<WalkerFields> for WalkerSlot {
+    fn from(walker: WalkerFields) -> Self {
         Self {
             star: walker.star,
             // `LinkPlan::chart` rejects an invalid inclination.
@@ -164,31 +166,31 @@ impl From<Walker> for WalkerSlot {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct SiteField {
-    #[serde(deserialize_with = "field::parsed")]
+struct GroundSiteFields {
+    #[serde(deserialize_with = "field::deserialize_from_str")]
     latitude: Degrees,
-    #[serde(deserialize_with = "field::parsed")]
+    #[serde(deserialize_with = "field::deserialize_from_str")]
     longitude: Degrees,
-    /// Altitude above the ellipsoid, in metres.
-    #[serde(default, alias = "altitude-m", deserialize_with = "altitude")]
+    /// The site's altitude above the Earth's reference ellipsoid, in metres.
+    #[serde(default, alias = "altitude-m", deserialize_with = "deserialize_altitude")]
     altitude_m: i32,
-    #[serde(alias = "min-elevation-deg", deserialize_with = "field::parsed")]
+    #[serde(alias = "min-elevation-deg", deserialize_with = "field::deserialize_from_str")]
     min_elevation: Degrees,
 }
 
 /// Deserializes an altitude, rounded to whole metres because orbits are not known more precisely.
-fn altitude<'de, D: Deserializer<'de>>(d: D) -> Result<i32, D::Error> {
+fn deserialize_altitude<'de, D: Deserializer<'de>>(d: D) -> Result<i32, D::Error> {
     let text = String::deserialize(d)?;
     match text.parse::<f64>() {
-        Ok(metres) if metres.abs() <= f64::from(NUMBER_MAX) => Ok(metres.round() as i32),
+        Ok(metres) if metres.abs() <= f64::from(FIELD_VALUE_MAX) => Ok(metres.round() as i32),
         _ => Err(serde::de::Error::custom(format!(
             "{text:?} is not a valid altitude in metres: write 408 or 408.5"
         ))),
     }
 }
 
-impl From<SiteField> for Site {
-    fn from(site: SiteField) -> Self {
+impl From<GroundSiteFields> for Site {
+    fn from(site: GroundSiteFields) -> Self {
         Self {
             latitude_microdeg: site.latitude.0,
             longitude_microdeg: site.longitude.0,
@@ -219,13 +221,14 @@ impl FromStr for Degrees {
 
 /// A timestamp parsed from RFC 3339 format.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Time(pub(super) Wall);
+pub(super) struct Rfc3339Time(pub(super) Wall);
 
-impl FromStr for Time {
+impl FromStr for Rfc3339Time {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = || format!("{text:?} is not a valid time: write it as 2026-11-27T20:15:00Z (RFC 3339)");
+        let invalid =
+            || format!("{text:?} is not a valid time: use the RFC 3339 format, as in 2026-11-27T20:15:00Z");
         let time = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| invalid())?;
         let ms = u64::try_from(time.unix_timestamp_nanos() / 1_000_000).map_err(|_| invalid())?;
         Ok(Self(Wall(ms)))

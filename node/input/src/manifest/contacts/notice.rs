@@ -1,34 +1,37 @@
-//! Distinguishes a catalogue's error notice from a malformed contacts file. A notice that contains a colon
-//! also parses as YAML fields.
+//! Distinguishes an error notice, which a satellite catalogue returned instead of orbital elements, from a
+//! malformed contacts file. The two can be confused because a notice that contains a colon also parses as
+//! YAML fields.
 
-use super::{FIELDS, elements, has_fields};
-use crate::manifest::tree::{Node, Value};
+use super::{TOP_LEVEL_FIELDS, elements, has_contacts_fields};
+use crate::manifest::tree::{YamlNode, YamlValue};
 
 /// Words that servers use in the name of the field that reports an error.
 const ERROR_KEY_WORDS: [&str; 8] =
     ["error", "message", "msg", "detail", "status", "reason", "warning", "login"];
 
-/// Returns whether `text` is a catalogue's error notice. `tree` is the parsed text, if it is valid YAML.
-pub(super) fn is_notice(text: &str, tree: Option<&Node>) -> bool {
-    if has_fields(&text.to_lowercase()) || tree.is_some_and(may_be_contacts_file) {
+/// Returns whether `text` is an error notice from a satellite catalogue. `tree` is the parsed text, if it is
+/// valid YAML.
+pub(super) fn is_catalogue_notice(text: &str, tree: Option<&YamlNode>) -> bool {
+    if has_contacts_fields(&text.to_lowercase()) || tree.is_some_and(may_be_contacts_file) {
         return false;
     }
-    tree.is_some_and(has_error_key) || (starts_with_prose(text) && !elements::looks_like_elements(text))
+    tree.is_some_and(has_error_key)
+        || (starts_with_prose(text) && !elements::looks_like_orbital_elements(text))
 }
 
-/// Returns whether `tree` may be a contacts file. A plain string may be a TLE, whose parser detects notices
-/// itself.
-fn may_be_contacts_file(tree: &Node) -> bool {
+/// Returns whether `tree` may be a contacts file. A plain string counts, because it may be a two-line element
+/// set, whose parser detects error notices itself.
+fn may_be_contacts_file(tree: &YamlNode) -> bool {
     tree.text().is_some()
-        || FIELDS.iter().any(|name| tree.get(name).is_some())
-        || elements::from_tree(tree).is_some()
+        || TOP_LEVEL_FIELDS.iter().any(|name| tree.get(name).is_some())
+        || elements::elements_from_tree(tree).is_some()
 }
 
-fn has_error_key(node: &Node) -> bool {
+fn has_error_key(node: &YamlNode) -> bool {
     match &node.value {
-        Value::Map(entries) => entries.iter().any(|(key, _)| is_error_key(&key.name)),
-        Value::List(items) => items.iter().any(has_error_key),
-        Value::Null | Value::Scalar(..) => false,
+        YamlValue::Map(entries) => entries.iter().any(|(key, _)| is_error_key(&key.name)),
+        YamlValue::List(items) => items.iter().any(has_error_key),
+        YamlValue::Null | YamlValue::Scalar(..) => false,
     }
 }
 

@@ -1,19 +1,19 @@
 //! Parses orbit mean-elements messages (OMM, CCSDS 502.0-B) in the formats that catalogues provide: JSON,
 //! CSV, XML and `KEY = VALUE`. Satellites with six-digit catalogue numbers are published only as OMMs.
 
-use crate::manifest::tree::{Node, Value};
+use crate::manifest::tree::{YamlNode, YamlValue};
 use orbweave_contact::Elements;
 use std::collections::BTreeMap;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// The fields of one OMM, keyed by their standard names.
+/// The fields of one orbit mean-elements message (OMM), keyed by their standard names.
 pub(super) type OmmFields = BTreeMap<String, String>;
 
-/// The field that identifies a text as an OMM.
-const MARKER_FIELD: &str = "MEAN_MOTION";
+/// Name of the mean motion field, whose presence identifies a text as an orbit mean-elements message (OMM).
+const MEAN_MOTION_FIELD: &str = "MEAN_MOTION";
 /// The fields that specify an OMM's reference system and model, each with its supported values.
-const SUPPORTED_VALUES: [(&str, &[&str]); 5] = [
+const SUPPORTED_VALUES_BY_FIELD: [(&str, &[&str]); 5] = [
     ("CENTER_NAME", &["EARTH"]),
     ("REF_FRAME", &["TEME"]),
     ("TIME_SYSTEM", &["UTC"]),
@@ -23,37 +23,39 @@ const SUPPORTED_VALUES: [(&str, &[&str]); 5] = [
 
 /// Returns whether `text` appears to contain an OMM.
 pub(super) fn is_omm(text: &str) -> bool {
-    text.contains(MARKER_FIELD)
+    text.contains(MEAN_MOTION_FIELD)
 }
 
-/// Parses the OMMs in XML, CSV or `KEY = VALUE` text. JSON is parsed as YAML and handled by `from_tree`.
-pub(super) fn from_text(text: &str) -> Vec<OmmFields> {
+/// Parses orbit mean-elements messages (OMMs) from XML, CSV or `KEY = VALUE` text. JSON is parsed as YAML and
+/// handled by `messages_from_tree`.
+pub(super) fn parse_messages(text: &str) -> Vec<OmmFields> {
     if text.trim_start().starts_with('<') {
-        return from_xml(text);
+        return parse_xml_messages(text);
     }
     let header = text.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
-    match header.contains(MARKER_FIELD).then(|| header.chars().find(|c| ",;\t".contains(*c))).flatten() {
-        Some(separator) => from_csv(text, separator),
-        None => from_key_values(text),
+    match header.contains(MEAN_MOTION_FIELD).then(|| header.chars().find(|c| ",;\t".contains(*c))).flatten() {
+        Some(separator) => parse_csv_messages(text, separator),
+        None => parse_key_value_messages(text),
     }
 }
 
-/// Extracts the OMMs from a tree. The result is empty if the tree contains none.
-pub(super) fn from_tree(tree: &Node) -> Vec<OmmFields> {
-    let message = |node: &Node| {
-        let Value::Map(entries) = &node.value else { return None };
+/// Extracts the orbit mean-elements messages (OMMs) from a parsed JSON document. The result is empty if the
+/// document contains none.
+pub(super) fn messages_from_tree(tree: &YamlNode) -> Vec<OmmFields> {
+    let message = |node: &YamlNode| {
+        let YamlValue::Map(entries) = &node.value else { return None };
         let fields =
             entries.iter().filter_map(|(key, value)| Some((key.name.clone(), value.text()?.to_owned())));
-        Some(fields.collect::<OmmFields>()).filter(|message| message.contains_key(MARKER_FIELD))
+        Some(fields.collect::<OmmFields>()).filter(|message| message.contains_key(MEAN_MOTION_FIELD))
     };
     match &tree.value {
-        Value::List(items) => items.iter().filter_map(message).collect(),
+        YamlValue::List(items) => items.iter().filter_map(message).collect(),
         _ => message(tree).into_iter().collect(),
     }
 }
 
 /// Parses XML by collecting the elements that contain text. Each `omm` element starts a new message.
-fn from_xml(text: &str) -> Vec<OmmFields> {
+fn parse_xml_messages(text: &str) -> Vec<OmmFields> {
     let mut messages = Vec::new();
     for part in text.split('<').skip(1) {
         let (tag, value) = part.split_once('>').unwrap_or((part, ""));
@@ -72,7 +74,7 @@ fn from_xml(text: &str) -> Vec<OmmFields> {
 
 /// Parses CSV with a header row. If the separator is not a comma, as in some spreadsheet exports, commas are
 /// read as decimal points.
-fn from_csv(text: &str, separator: char) -> Vec<OmmFields> {
+fn parse_csv_messages(text: &str, separator: char) -> Vec<OmmFields> {
     let cells = |line: &str| -> Vec<String> {
         let mut cells = vec![String::new()];
         let mut is_quoted = false;
@@ -92,7 +94,7 @@ fn from_csv(text: &str, separator: char) -> Vec<OmmFields> {
 }
 
 /// Parses `KEY = VALUE` lines, ignoring trailing units. Each `CCSDS_OMM_VERS` starts a new message.
-fn from_key_values(text: &str) -> Vec<OmmFields> {
+fn parse_key_value_messages(text: &str) -> Vec<OmmFields> {
     let mut messages = vec![OmmFields::new()];
     for (key, value) in text.lines().filter_map(|line| line.split_once('=')) {
         let (key, value) = (key.trim(), value.split('[').next().unwrap_or_default().trim());
@@ -104,7 +106,7 @@ fn from_key_values(text: &str) -> Vec<OmmFields> {
             message.insert(key.to_owned(), value.to_owned());
         });
     }
-    messages.retain(|message| message.contains_key(MARKER_FIELD));
+    messages.retain(|message| message.contains_key(MEAN_MOTION_FIELD));
     messages
 }
 
@@ -118,7 +120,7 @@ pub(super) fn satellite_name(message: &OmmFields) -> &str {
 
 /// Converts an OMM into the equivalent two-line element set.
 pub(super) fn to_tle_lines(message: &OmmFields) -> Result<[String; 2], String> {
-    for (field, supported) in SUPPORTED_VALUES {
+    for (field, supported) in SUPPORTED_VALUES_BY_FIELD {
         if let Some(value) =
             message.get(field).filter(|value| !supported.contains(&value.to_uppercase().as_str()))
         {
@@ -146,7 +148,7 @@ pub(super) fn to_tle_lines(message: &OmmFields) -> Result<[String; 2], String> {
         eccentricity: number("ECCENTRICITY")?,
         perigee_deg: number("ARG_OF_PERICENTER")?,
         mean_anomaly_deg: number("MEAN_ANOMALY")?,
-        mean_motion: number(MARKER_FIELD)?,
+        mean_motion: number(MEAN_MOTION_FIELD)?,
     };
     elements.lines().ok_or_else(|| "the values do not describe an orbit around the Earth".to_owned())
 }

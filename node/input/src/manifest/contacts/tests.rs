@@ -20,11 +20,11 @@ const CSV: &str = "OBJECT_NAME,OBJECT_ID,EPOCH,MEAN_MOTION,ECCENTRICITY,INCLINAT
                    .0007096,51.6314,83.9591,355.3737,4.7185,0,U,25544,999,57852,.17005E-3,.9023E-4,0\r\n";
 
 fn parse_error(text: &str) -> String {
-    parse(text).unwrap_err().to_string()
+    parse_contacts_file(text).unwrap_err().to_string()
 }
 
 fn parse_elements(text: &str) -> Elements {
-    match parse(text).map(|plan| plan.orbit) {
+    match parse_contacts_file(text).map(|plan| plan.orbit) {
         Ok(Some(Orbit::Elements { line1, line2 })) => {
             Elements::parse_all(&format!("{line1}\n{line2}")).unwrap().remove(0)
         }
@@ -49,19 +49,21 @@ fn json_omm() -> String {
 
 #[test]
 fn each_field_is_converted_to_wire_units() {
-    let plan = parse(SITE).unwrap();
+    let plan = parse_contacts_file(SITE).unwrap();
     let site = plan.site.unwrap();
     assert_eq!((site.latitude_microdeg, site.longitude_microdeg), (47_370_000, -8_540_000));
     assert_eq!((site.altitude_m, site.min_elevation_millideg), (408, 12_500));
     assert!(!plan.is_scheduled());
-    assert_eq!(parse(&SITE.replace("408", "408.5")).unwrap().site.unwrap().altitude_m, 409);
-    let Some(Orbit::Walker(slot)) = parse(WALKER).unwrap().orbit else { panic!("no shell") };
+    assert_eq!(parse_contacts_file(&SITE.replace("408", "408.5")).unwrap().site.unwrap().altitude_m, 409);
+    let Some(Orbit::Walker(slot)) = parse_contacts_file(WALKER).unwrap().orbit else { panic!("no shell") };
     assert_eq!((slot.inclination_microdeg, slot.altitude_m, slot.slot), (53_000_000, 550_000, 4));
     assert_eq!(slot.epoch.to_string(), "2026-11-27 00:00:00");
-    let Some(Orbit::Elements { line1, .. }) = parse(TLE).unwrap().orbit else { panic!("no elements") };
+    let Some(Orbit::Elements { line1, .. }) = parse_contacts_file(TLE).unwrap().orbit else {
+        panic!("no elements")
+    };
     assert!(line1.starts_with("1 25544U"), "the name line is not part of the elements: {line1}");
     let text = "passes:\n  - { begins: 2026-11-27T20:00:00Z, ends: 2026-11-27T22:10:00+02:00 }\n";
-    let passes = parse(text).unwrap().passes.unwrap();
+    let passes = parse_contacts_file(text).unwrap().passes.unwrap();
     assert_eq!(passes[0].ends.0 - passes[0].begins.0, 600_000, "the UTC offset is applied");
 }
 
@@ -125,7 +127,7 @@ fn tle_is_parsed_despite_changed_spaces_line_breaks_and_order() {
     }
     // With few revolutions, a space separates the revolution number from the mean motion.
     let young = |checksum| format!("{line1}\n{}   12{checksum}\n", &line2[..63]);
-    let young = (0..10).map(young).find(|text| parse(text).is_ok()).unwrap();
+    let young = (0..10).map(young).find(|text| parse_contacts_file(text).is_ok()).unwrap();
     assert_eq!(parse_elements(&young.replace("   ", " ").replace("  ", " ")), expected);
     let damaged = parse_error(&collapsed.replace("51.6314", "51.6315"));
     assert!(damaged.contains("spaces between its columns were lost"), "{damaged}");
@@ -197,8 +199,10 @@ fn passes_are_sorted_and_invalid_ones_are_reported_with_their_line() {
         };
         format!("passes:\n{}", passes.iter().map(pass).collect::<String>())
     };
-    let passes =
-        parse(&table(&[("22:00", "22:10"), ("20:00", "20:10"), ("20:10", "20:20")])).unwrap().passes.unwrap();
+    let passes = parse_contacts_file(&table(&[("22:00", "22:10"), ("20:00", "20:10"), ("20:10", "20:20")]))
+        .unwrap()
+        .passes
+        .unwrap();
     let hours: Vec<String> = passes.iter().map(|pass| pass.begins.to_string()[11..16].to_owned()).collect();
     assert_eq!(hours, ["20:00", "20:10", "22:00"]);
     assert_eq!(
@@ -216,8 +220,8 @@ fn passes_are_sorted_and_invalid_ones_are_reported_with_their_line() {
 
 #[test]
 fn outdated_elements_and_passes_produce_warnings() {
-    let at = |text: &str| Time::from_str(text).unwrap().0;
-    let warnings_at = |text: &str, now: &str| remarks(&parse(text).unwrap(), at(now));
+    let at = |text: &str| Rfc3339Time::from_str(text).unwrap().0;
+    let warnings_at = |text: &str, now: &str| remarks(&parse_contacts_file(text).unwrap(), at(now));
     assert!(warnings_at(LINES, "2026-08-20T00:00:00Z").is_empty());
     assert_eq!(
         warnings_at(LINES, "2026-10-10T00:00:00Z"),
@@ -237,7 +241,9 @@ fn outdated_elements_and_passes_produce_warnings() {
 
 #[test]
 fn elements_older_than_half_a_year_are_reported_as_useless() {
-    let warning_at = |now: &str| remarks(&parse(LINES).unwrap(), Time::from_str(now).unwrap().0).remove(0);
+    let warning_at = |now: &str| {
+        remarks(&parse_contacts_file(LINES).unwrap(), Rfc3339Time::from_str(now).unwrap().0).remove(0)
+    };
     assert_eq!(
         warning_at("2032-08-20T00:00:00Z"),
         "the elements are 6 years old (2026-07-30 20:40:53 UTC), and they are useless, because the real \

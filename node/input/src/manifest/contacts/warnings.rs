@@ -4,14 +4,14 @@ use orbweave_core::link_plan::{LinkPlan, Orbit};
 use orbweave_model::Wall;
 
 const DAY_MS: u64 = 86_400_000;
-/// Age of orbital elements above which a warning is shown. SGP4 drifts by one to three kilometres a day, and
-/// faster beyond about this age.
-const ELEMENTS_AGE_DAYS_MAX: u64 = 30;
+/// Age of orbital elements above which a warning is shown. Positions computed with the SGP4 model drift by
+/// one to three kilometres a day, and faster beyond about this age.
+const ELEMENTS_WARNING_AGE_DAYS: u64 = 30;
 /// Age above which orbital elements are useless: drag and manoeuvres may have moved a low satellite anywhere
 /// along its orbit.
-const ELEMENTS_USABLE_DAYS_MAX: u64 = 180;
+const ELEMENTS_UNUSABLE_AGE_DAYS: u64 = 180;
 /// Age of orbital elements above which no passes are computed.
-const ELEMENTS_DAYS_MAX: u64 = 3_650;
+const ELEMENTS_COMPUTABLE_AGE_DAYS_MAX: u64 = 3_650;
 
 /// Returns the warnings to show when a node starts with `plan` at the time `now`.
 pub fn remarks(plan: &LinkPlan, now: Wall) -> Vec<String> {
@@ -21,21 +21,21 @@ pub fn remarks(plan: &LinkPlan, now: Wall) -> Vec<String> {
     if let (Some(Orbit::Elements { .. }), Some(satellite)) = (&plan.orbit, &chart.satellite) {
         let epoch = satellite.epoch();
         let days = now.0.abs_diff(epoch.0) / DAY_MS;
-        if days > ELEMENTS_AGE_DAYS_MAX {
+        if days > ELEMENTS_WARNING_AGE_DAYS {
             let age = format_days(days);
-            let effect = if days > ELEMENTS_DAYS_MAX {
+            let effect = if days > ELEMENTS_COMPUTABLE_AGE_DAYS_MAX {
                 "no pass can be computed from them"
-            } else if days > ELEMENTS_USABLE_DAYS_MAX {
+            } else if days > ELEMENTS_UNUSABLE_AGE_DAYS {
                 "they are useless, because the real passes occur at very different times"
             } else {
                 "computed passes are off by seconds to minutes"
             };
             warnings.push(if epoch < now {
-                format!("the elements are {age} old ({epoch} UTC), and {effect}: fetch newer ones")
+                format!("the orbital elements are {age} old ({epoch} UTC), and {effect}: fetch newer ones")
             } else {
                 format!(
-                    "the elements are dated {epoch} UTC, {age} from now, and {effect}: check them and this \
-                     machine's clock"
+                    "the orbital elements are dated {epoch} UTC, {age} from now, and {effect}: check them \
+                     and this machine's clock"
                 )
             });
         }

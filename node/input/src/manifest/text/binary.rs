@@ -1,7 +1,7 @@
 //! Recognizes binary files by their magic bytes.
 
 /// The magic bytes and description of each known file type.
-const FILE_TYPES: &[(&[u8], &str)] = &[
+const BINARY_FILE_TYPES: &[(&[u8], &str)] = &[
     (b"\0asm\x01\0\0\0", "a WebAssembly module"),
     (b"\0asm", "a WebAssembly component"),
     (b"PK\x03\x04", "a ZIP archive or an office document"),
@@ -18,18 +18,19 @@ const FILE_TYPES: &[(&[u8], &str)] = &[
 ];
 
 /// Returns a description of the file's type, if it is a known binary format.
-pub(super) fn detect_type(bytes: &[u8]) -> Option<&'static str> {
-    FILE_TYPES.iter().find(|(magic, _)| bytes.starts_with(magic)).map(|(_, kind)| *kind)
+pub(super) fn detect_file_type(bytes: &[u8]) -> Option<&'static str> {
+    BINARY_FILE_TYPES.iter().find(|(magic, _)| bytes.starts_with(magic)).map(|(_, kind)| *kind)
 }
 
-/// Returns advice for a user who passed a file of this type instead of a text file.
-pub(super) fn help(kind: &str) -> &'static str {
+/// Returns advice for a user who passed a binary file instead of a text file. `kind` is the description of
+/// the file's type.
+pub(super) fn advice_for_file_type(kind: &str) -> &'static str {
     if kind.contains("WebAssembly") {
-        "put its path in `spec.component` of a manifest"
+        "put the file's path in `spec.component` of a manifest"
     } else if kind.contains("document") {
-        "save it as plain text"
+        "save the document as plain text"
     } else if kind.contains("compressed") || kind.contains("archive") {
-        "unpack it first"
+        "unpack the file first"
     } else {
         "give the path of a text file"
     }

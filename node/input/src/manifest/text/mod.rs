@@ -12,7 +12,7 @@ use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 use std::borrow::Cow;
 use std::str::Utf8Error;
 
-/// Maximum number of bytes per character on disk. UTF-32 uses four.
+/// Maximum number of bytes that one character takes in any supported encoding. UTF-32 uses four.
 pub(super) const BYTES_PER_CHAR_MAX: usize = 4;
 
 const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
@@ -27,8 +27,9 @@ enum UnicodeEncoding {
 
 /// Decodes the bytes of a text file, and converts all line endings to `\n`.
 pub fn decode(bytes: &[u8]) -> Result<String, ManifestError> {
-    if let Some(kind) = binary::detect_type(bytes) {
-        return Err(ManifestError::new(format!("this is {kind}, not a text file")).help(binary::help(kind)));
+    if let Some(kind) = binary::detect_file_type(bytes) {
+        return Err(ManifestError::new(format!("this is {kind}, not a text file"))
+            .help(binary::advice_for_file_type(kind)));
     }
     let (file_encoding, bytes) = detect_encoding(bytes);
     let text = match file_encoding {
@@ -49,7 +50,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, ManifestError> {
             end_position(before),
             "found a NUL byte, which is not valid in a text file",
         )
-        .help("give the path of a text file, or save this one again"));
+        .help("give the path of a text file, or save this file again"));
     }
     Ok(normalize_line_endings(&text).into_owned())
 }
@@ -84,7 +85,7 @@ fn decode_utf32(bytes: &[u8], is_big_endian: bool) -> Option<String> {
 
 fn invalid_encoding_error(encoding: &str) -> ManifestError {
     ManifestError::new(format!("the file starts as {encoding}, but contains invalid data"))
-        .help("open it in an editor and save it again as UTF-8")
+        .help("open the file in an editor and save it again as UTF-8")
 }
 
 /// Builds the error for invalid UTF-8, with the position of the first invalid byte and the likely cause.
@@ -95,7 +96,7 @@ fn invalid_utf8_error(bytes: &[u8], error: &Utf8Error) -> ManifestError {
     // A single trailing byte may instead be a letter in a legacy code page.
     if error.error_len().is_none() && (after.len() > 1 || !before.is_ascii()) {
         return ManifestError::at(place, "the file ends in the middle of a character")
-            .help("it was truncated: copy or save it again");
+            .help("the file was truncated: copy or save it again");
     }
     let byte = after.first().copied().unwrap_or_default();
     let message = format!("the byte 0x{byte:02X} is not valid UTF-8");
@@ -105,10 +106,10 @@ fn invalid_utf8_error(bytes: &[u8], error: &Utf8Error) -> ManifestError {
         > count(|c| c == char::REPLACEMENT_CHARACTER)
     {
         // Converting the whole file would corrupt its valid characters.
-        return ManifestError::at(place, format!("{message}, though the rest of the file is"))
+        return ManifestError::at(place, format!("{message}, though the rest of the file is valid"))
             .help("retype this character, and save the file as UTF-8");
     }
-    let page = code_page::guess(bytes);
+    let page = code_page::guess_code_page(bytes);
     let line_start =
         bytes[..error.valid_up_to()].iter().rposition(|b| matches!(b, b'\n' | b'\r')).map_or(0, |at| at + 1);
     let line = bytes[line_start..].split(|b| matches!(b, b'\n' | b'\r')).next().unwrap_or_default();
@@ -116,19 +117,19 @@ fn invalid_utf8_error(bytes: &[u8], error: &Utf8Error) -> ManifestError {
         place,
         format!(
             "{message}: the file is probably in {}, in which this line is {:?}",
-            page.name,
+            page.display_name,
             page.decode_preview(line)
         ),
     )
     .help(format!(
-        "save it as UTF-8 in its editor, or convert it: iconv -f {} -t UTF-8 OLD > NEW",
-        page.iconv
+        "save the file as UTF-8 in an editor, or convert it: iconv -f {} -t UTF-8 OLD > NEW",
+        page.iconv_name
     ))
 }
 
 /// Returns the position just after the end of `text`.
 fn end_position(text: &str) -> Place {
-    Place { line: 1, column: 1 }.after(&normalize_line_endings(text))
+    Place { line: 1, column: 1 }.advanced_by(&normalize_line_endings(text))
 }
 
 /// Converts all line endings to `\n`.

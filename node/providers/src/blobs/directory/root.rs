@@ -15,14 +15,14 @@ use tokio::runtime::Handle;
 
 /// File name prefix of uploads in progress.
 const UPLOAD_PREFIX: &str = ".orbweave-";
-/// Maximum attempts to move a file into its directory, which a concurrent delete may remove while it is
-/// empty.
-const ATTEMPTS_MAX: usize = 8;
+/// Maximum number of attempts to move an uploaded file into its directory. An attempt can fail because a
+/// concurrent delete removed the directory while it was empty.
+const RENAME_ATTEMPTS_MAX: usize = 8;
 
 /// An open handle to a container's root directory.
-pub(super) struct Root(Arc<OwnedFd>);
+pub(super) struct RootDir(Arc<OwnedFd>);
 
-impl Root {
+impl RootDir {
     pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let opened = rustix::fs::open(path, flags, Mode::empty());
@@ -57,7 +57,7 @@ impl Root {
 
     /// Opens an object's file, and returns it with its length. Returns `None` if there is no regular file at
     /// `path`.
-    pub fn read(&self, path: &str) -> io::Result<Option<(File, u64)>> {
+    pub fn open_object(&self, path: &str) -> io::Result<Option<(File, u64)>> {
         // Without `NONBLOCK`, opening a FIFO would block.
         let file = match self.open_beneath(path, OFlags::RDONLY | OFlags::NONBLOCK) {
             Ok(file) => File::from(file),
@@ -69,7 +69,7 @@ impl Root {
     }
 
     /// Deletes an object, and any parent directories that become empty.
-    pub fn delete(&self, path: &str) -> io::Result<()> {
+    pub fn delete_object(&self, path: &str) -> io::Result<()> {
         match self
             .open_parent(path, false)
             .and_then(|(parent, name)| rustix::fs::unlinkat(parent, name, AtFlags::empty()))
@@ -110,23 +110,23 @@ impl Root {
 }
 
 /// An object that is being written, in a temporary file. The file is deleted unless the upload is finished.
-pub(super) struct Upload {
-    root: Root,
-    name: String,
+pub(super) struct FileUpload {
+    root: RootDir,
+    temp_file_name: String,
     file: File,
     is_finished: bool,
 }
 
-impl Upload {
-    pub fn create(root: Root) -> io::Result<Self> {
-        static COUNT: AtomicU64 = AtomicU64::new(0);
-        let (count, now) = (COUNT.fetch_add(1, Relaxed), SystemTime::now());
+impl FileUpload {
+    pub fn create(root: RootDir) -> io::Result<Self> {
+        static UPLOAD_COUNTER: AtomicU64 = AtomicU64::new(0);
+        let (count, now) = (UPLOAD_COUNTER.fetch_add(1, Relaxed), SystemTime::now());
         // Include the time, because nodes on other machines may share the directory.
         let now_ns = now.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_nanos());
         let name = format!("{UPLOAD_PREFIX}{}-{now_ns}-{count}", std::process::id());
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let file = rustix::fs::openat(&*root.0, &name, flags, Mode::from_raw_mode(0o666))?;
-        let upload = Self { root, name, file: file.into(), is_finished: false };
+        let upload = Self { root, temp_file_name: name, file: file.into(), is_finished: false };
         rustix::fs::flock(&upload.file, FlockOperation::NonBlockingLockExclusive)?;
         Ok(upload)
     }
@@ -147,9 +147,9 @@ impl Upload {
         self.file.sync_all()?;
         let put = || {
             let (parent, name) = self.root.open_parent(path, true)?;
-            rustix::fs::renameat(&*self.root.0, &self.name, parent, name)
+            rustix::fs::renameat(&*self.root.0, &self.temp_file_name, parent, name)
         };
-        let mut attempts = std::iter::repeat_with(put).take(ATTEMPTS_MAX);
+        let mut attempts = std::iter::repeat_with(put).take(RENAME_ATTEMPTS_MAX);
         let last = attempts.find(|put| *put != Err(Errno::NOENT)).unwrap_or(Err(Errno::NOENT));
         last.map_err(|errno| match errno {
             Errno::NOTDIR => io::Error::other("the object's name uses another object as a directory"),
@@ -161,12 +161,12 @@ impl Upload {
     }
 }
 
-impl Drop for Upload {
+impl Drop for FileUpload {
     fn drop(&mut self) {
         if self.is_finished {
             return;
         }
-        let (root, name) = (Arc::clone(&self.root.0), std::mem::take(&mut self.name));
+        let (root, name) = (Arc::clone(&self.root.0), std::mem::take(&mut self.temp_file_name));
         let delete = move || {
             let _ = rustix::fs::unlinkat(&*root, name, AtFlags::empty());
         };
@@ -179,15 +179,15 @@ impl Drop for Upload {
 }
 
 /// An incremental walk over all files below the root directory.
-pub(super) struct Walk {
-    root: Root,
+pub(super) struct DirWalk {
+    root: RootDir,
     /// Directories that have yet to be visited, each with a trailing `/`.
     pending_dirs: Vec<String>,
     current_dir: Option<(String, Dir)>,
 }
 
-impl Walk {
-    pub fn start(root: Root) -> io::Result<Self> {
+impl DirWalk {
+    pub fn start(root: RootDir) -> io::Result<Self> {
         Ok(Self { root, pending_dirs: vec![String::new()], current_dir: None })
     }
 

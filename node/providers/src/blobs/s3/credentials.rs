@@ -1,7 +1,7 @@
 //! Reads the credentials that sign S3 requests.
 
-use crate::connect::Egress;
-use crate::login::{self, Login, SecretRef};
+use crate::connect::WorkloadEgress;
+use crate::login::{self, LoginCredentials, SecretRef};
 use async_trait::async_trait;
 use object_store::aws::AwsCredential;
 use object_store::{CredentialProvider, Error, Result};
@@ -11,22 +11,23 @@ use std::sync::Arc;
 
 /// A provider of S3 credentials. It reads the secret for each request, so that rotating keys needs no
 /// restart.
-pub(super) struct Credentials {
+pub(super) struct S3CredentialProvider {
     pub secret: SecretRef,
     pub server: Server,
-    pub egress: Arc<Egress>,
+    pub egress: Arc<WorkloadEgress>,
 }
 
-impl fmt::Debug for Credentials {
+impl fmt::Debug for S3CredentialProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Credentials({})", self.secret.1)
     }
 }
 
-impl Credentials {
+impl S3CredentialProvider {
     pub async fn read(&self) -> std::result::Result<AwsCredential, String> {
-        let keys =
-            parse_keys(&login::read(&self.secret, std::slice::from_ref(&self.server), &self.egress).await?);
+        let keys = parse_aws_credential(
+            &login::read_credentials(&self.secret, std::slice::from_ref(&self.server), &self.egress).await?,
+        );
         // The signer puts these values into headers, so they must be printable.
         let is_printable = |text: &String| text.bytes().all(|byte| byte.is_ascii_graphic());
         if keys.key_id.is_empty() || ![&keys.key_id].into_iter().chain(&keys.token).all(is_printable) {
@@ -37,7 +38,7 @@ impl Credentials {
 }
 
 #[async_trait]
-impl CredentialProvider for Credentials {
+impl CredentialProvider for S3CredentialProvider {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> Result<Arc<AwsCredential>> {
@@ -48,10 +49,11 @@ impl CredentialProvider for Credentials {
     }
 }
 
-/// Parses `KEY:SECRET`, or the output of the AWS tools: environment variables, a profile or JSON.
-fn parse_keys(login: &Login) -> AwsCredential {
+/// Parses AWS credentials from `KEY:SECRET`, or from the output of the AWS tools: environment variables, a
+/// profile or JSON.
+fn parse_aws_credential(login: &LoginCredentials) -> AwsCredential {
     let field = |name: &str| {
-        login.text.split(['\n', ',', '{', '}']).find_map(|line| {
+        login.provider_format_text.split(['\n', ',', '{', '}']).find_map(|line| {
             let (key, value) = line.split_once(['=', ':'])?;
             let key: String = key.chars().filter(char::is_ascii_alphanumeric).collect();
             key.to_ascii_lowercase()
@@ -64,7 +66,7 @@ fn parse_keys(login: &Login) -> AwsCredential {
     let is_escape =
         |rest: &str| ["2F", "2B", "3D"].iter().any(|code| rest.to_ascii_uppercase().starts_with(code));
     let is_encoded = login.password.split('%').skip(1).all(is_escape);
-    let mut passwords = login.candidates().into_iter();
+    let mut passwords = login.user_password_candidates().into_iter();
     let (user, password) = if is_encoded { passwords.next() } else { passwords.last() }.unwrap_or_default();
     AwsCredential {
         key_id: field("accesskeyid").or(user).unwrap_or_default(),
@@ -84,9 +86,9 @@ mod tests {
             "[default]\r\naws_access_key_id = AKIA\r\naws_secret_access_key = a/b\r\naws_session_token = t==",
             r#"{"Credentials": {"AccessKeyId": "AKIA", "SecretAccessKey": "a/b", "SessionToken": "t=="}}"#,
         ] {
-            let mut login = Login::default();
-            login.text = text.to_owned();
-            let AwsCredential { key_id, secret_key, token } = parse_keys(&login);
+            let mut login = LoginCredentials::default();
+            login.provider_format_text = text.to_owned();
+            let AwsCredential { key_id, secret_key, token } = parse_aws_credential(&login);
             assert_eq!((&*key_id, &*secret_key, token.as_deref()), ("AKIA", "a/b", Some("t==")), "{text}");
         }
     }

@@ -1,7 +1,7 @@
 //! Lists a bucket's keys without `object_store`, which fails the whole listing if one key is not a valid
 //! path, and reports directory markers as objects.
 
-use super::Bucket;
+use super::BucketClient;
 use crate::limit;
 use http_body_util::{BodyExt, Limited};
 use object_store::aws::AwsAuthorizer;
@@ -12,20 +12,20 @@ use std::time::Duration;
 
 /// Maximum size of a listing response. A page has at most 1,000 keys of 1,024 bytes, and encoding may triple
 /// their size.
-const PAGE_BYTES_MAX: usize = 8 << 20;
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const LISTING_PAGE_BYTES_MAX: usize = 8 << 20;
+const LIST_RETRY_DELAY: Duration = Duration::from_millis(200);
+const QUERY_ESCAPE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ListError {
-    #[error("the server has no bucket at {0}: create it, or correct the address")]
+    #[error("the server has no bucket at {0}: create the bucket, or correct the address")]
     NoBucket(String),
     /// The credentials are valid or not required, but listing is not permitted.
     #[error(
         "the server denied the listing (AccessDenied): check the credentials in `secret` and their \
          permissions"
     )]
-    Denied,
+    AccessDenied,
     #[error("{0}")]
     Transient(String),
     #[error("{0}")]
@@ -35,22 +35,22 @@ pub(super) enum ListError {
 /// The root XML element of a listing response.
 #[derive(Deserialize)]
 enum ListResponse {
-    ListBucketResult(Listing),
+    ListBucketResult(BucketListing),
     Error(ErrorResponse),
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Listing {
+struct BucketListing {
     #[serde(default)]
-    contents: Vec<Entry>,
+    contents: Vec<ListedObject>,
     encoding_type: Option<String>,
     next_continuation_token: Option<String>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Entry {
+struct ListedObject {
     key: String,
 }
 
@@ -61,22 +61,26 @@ struct ErrorResponse {
 }
 
 /// One page of keys, and the continuation token for the next page.
-pub(super) type Page = (Vec<String>, Option<String>);
+pub(super) type ObjectKeyPage = (Vec<String>, Option<String>);
 
-impl Bucket {
+impl BucketClient {
     /// Lists up to `count` keys under the prefix, retrying transient errors.
-    pub(super) async fn list_page(&self, token: Option<&str>, count: usize) -> Result<Page, ListError> {
+    pub(super) async fn list_page(
+        &self,
+        token: Option<&str>,
+        count: usize,
+    ) -> Result<ObjectKeyPage, ListError> {
         let mut retries = 0;
         loop {
             match self.request_page(token, count).await {
                 Err(ListError::Transient(_)) if retries < limit::BUCKET_RETRIES_MAX => retries += 1,
                 result => return result,
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(LIST_RETRY_DELAY).await;
         }
     }
 
-    async fn request_page(&self, token: Option<&str>, count: usize) -> Result<Page, ListError> {
+    async fn request_page(&self, token: Option<&str>, count: usize) -> Result<ObjectKeyPage, ListError> {
         let shared = &self.0;
         let mut url = shared.address.bucket_url.clone();
         if url.matches('/').count() == 2 {
@@ -85,9 +89,11 @@ impl Bucket {
         url.push_str(&format!("?list-type=2&encoding-type=url&max-keys={count}"));
         let prefix = Some(shared.address.prefix.as_str()).filter(|prefix| !prefix.is_empty());
         for (name, value) in [("prefix", prefix), ("continuation-token", token)] {
-            url.extend(value.map(|value| format!("&{name}={}", utf8_percent_encode(value, ESCAPED))));
+            url.extend(
+                value.map(|value| format!("&{name}={}", utf8_percent_encode(value, QUERY_ESCAPE_SET))),
+            );
         }
-        let other = |error: &dyn std::error::Error| ListError::Other(super::root_cause(error));
+        let other = |error: &dyn std::error::Error| ListError::Other(super::root_cause_message(error));
         let mut request = HttpRequest::new(HttpRequestBody::empty());
         *request.uri_mut() = url.parse().map_err(|error| other(&error))?;
         if let Some(credentials) = &shared.credentials {
@@ -97,11 +103,11 @@ impl Bucket {
         }
         let response = shared.transport.call(request).await.map_err(|error| match error.kind() {
             HttpErrorKind::Unknown => other(&error),
-            _ => ListError::Transient(super::root_cause(&error)),
+            _ => ListError::Transient(super::root_cause_message(&error)),
         })?;
         let status = response.status();
-        let body = Limited::new(response.into_body(), PAGE_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| ListError::Transient(super::root_cause(&*error)))?.to_bytes();
+        let body = Limited::new(response.into_body(), LISTING_PAGE_BYTES_MAX).collect().await;
+        let body = body.map_err(|error| ListError::Transient(super::root_cause_message(&*error)))?.to_bytes();
         // Show only the error code, because servers echo the access key in their messages.
         let code = match quick_xml::de::from_reader(&body[..]) {
             Ok(ListResponse::ListBucketResult(listing)) if status.is_success() => {
@@ -119,7 +125,7 @@ impl Bucket {
             200 | 404 => {
                 ListError::Other(format!("{} is not a bucket that can be listed", shared.address.bucket_url))
             }
-            403 if code == "AccessDenied" => ListError::Denied,
+            403 if code == "AccessDenied" => ListError::AccessDenied,
             301 | 307 => ListError::Other(format!(
                 "the bucket is at another host or in another region ({status_text})"
             )),
@@ -132,10 +138,10 @@ impl Bucket {
     }
 }
 
-impl Listing {
-    fn into_page(self) -> Page {
+impl BucketListing {
+    fn into_page(self) -> ObjectKeyPage {
         let is_encoded = self.encoding_type.as_deref() == Some("url");
-        let decode = |Entry { key }| match is_encoded {
+        let decode = |ListedObject { key }| match is_encoded {
             true => Some(percent_decode_str(&key.replace('+', " ")).decode_utf8().ok()?.into_owned()),
             false => Some(key),
         };

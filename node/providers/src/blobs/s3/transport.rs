@@ -1,6 +1,6 @@
 //! The HTTP transport of the S3 client.
 
-use crate::http::Client;
+use crate::http::WorkloadHttpClient;
 use crate::limit;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -19,22 +19,22 @@ use std::task::{Context, Poll};
 
 /// An adapter that sends the S3 client's requests to one server through the workload's HTTP client.
 #[derive(Clone)]
-pub(super) struct Transport(pub Client);
+pub(super) struct S3Transport(pub WorkloadHttpClient);
 
-impl fmt::Debug for Transport {
+impl fmt::Debug for S3Transport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Transport")
     }
 }
 
-impl HttpConnector for Transport {
+impl HttpConnector for S3Transport {
     fn connect(&self, _: &ClientOptions) -> Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
     }
 }
 
 #[async_trait]
-impl HttpService for Transport {
+impl HttpService for S3Transport {
     async fn call(&self, request: HttpRequest) -> std::result::Result<HttpResponse, HttpError> {
         // The body is in memory, so reading it cannot fail.
         let request = request.map(|body| body.map_err(|_| Code::InternalError(None)).boxed_unsync());
@@ -55,11 +55,11 @@ fn to_http_error(HttpFailure { code, why }: HttpFailure) -> HttpError {
     HttpError::new(kind, std::io::Error::other(why.unwrap_or_else(|| format!("{code:?}"))))
 }
 
-/// A wrapper that makes a body `Sync`, as the S3 client requires. Only one task reads it.
+/// A wrapper that makes a response body `Sync`, as the S3 client requires. Only one task reads the body.
 struct SyncBody(Mutex<HttpBody>);
 
 impl SyncBody {
-    fn body(&mut self) -> Pin<&mut HttpBody> {
+    fn pinned_body(&mut self) -> Pin<&mut HttpBody> {
         Pin::new(self.0.get_mut().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -72,7 +72,7 @@ impl Body for SyncBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<std::result::Result<Frame<Bytes>, HttpError>>> {
-        self.body().poll_frame(cx).map_err(|code| to_http_error(code.into()))
+        self.pinned_body().poll_frame(cx).map_err(|code| to_http_error(code.into()))
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -6,8 +6,8 @@
 
 use super::connection::{Connection, Dialer};
 use crate::limit;
-use crate::stores::link::{Access, Fault, StoreLink};
-use crate::stores::{SizeLimitError, check_keys};
+use crate::stores::link::{AccessKind, StoreFault, StoreLink};
+use crate::stores::{SizeLimitError, check_key_lengths};
 use async_nats::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use data_encoding::BASE64;
@@ -17,19 +17,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// JetStream's error codes.
-const NO_MESSAGE: u64 = 10_037;
-const NO_STREAM: u64 = 10_059;
-const STORAGE_FAILED: u64 = 10_077;
-const OUT_OF_RESOURCES: [u64; 3] = [10_002, 10_023, 10_047];
-const WRONG_LAST_SEQUENCE: u64 = 10_071;
-/// Since version 2.11, returned instead of `WRONG_LAST_SEQUENCE` while another write to the key is being
-/// replicated.
-const CONCURRENT_WRITE: u64 = 10_164;
+/// JetStream error code for "no message found". The constants below are other JetStream error codes.
+const NO_MESSAGE_CODE: u64 = 10_037;
+const NO_STREAM_CODE: u64 = 10_059;
+const STORAGE_FAILED_CODE: u64 = 10_077;
+const OUT_OF_RESOURCES_CODES: [u64; 3] = [10_002, 10_023, 10_047];
+const WRONG_LAST_SEQUENCE_CODE: u64 = 10_071;
+/// JetStream error code that servers since version 2.11 return instead of `WRONG_LAST_SEQUENCE_CODE` while
+/// another write to the key is being replicated.
+const CONCURRENT_WRITE_CODE: u64 = 10_164;
 
 /// The first server version that is safe for conditional writes on replicated buckets. Earlier ones can
 /// accept two writes with the same revision.
-const SAFE_REPLICAS_SINCE: [u64; 3] = [2, 9, 21];
+const SAFE_REPLICATION_VERSION_MIN: [u64; 3] = [2, 9, 21];
 const OPERATION_HEADER: &str = "KV-Operation";
 /// Maximum number of concurrent reads per operation.
 const CONCURRENT_READS_MAX: usize = 32;
@@ -41,7 +41,7 @@ pub(super) struct Bucket {
 }
 
 /// A key's value and the revision of its last change. The revision is 0 if the key was never written.
-pub(super) struct Entry {
+pub(super) struct KeyEntry {
     pub value: Option<Vec<u8>>,
     revision: u64,
 }
@@ -49,11 +49,11 @@ pub(super) struct Entry {
 impl Bucket {
     pub async fn get(&self, keys: &[String]) -> Result<Vec<Option<Vec<u8>>>, String> {
         keys.iter().try_for_each(|key| self.validate_key(key))?;
-        let (mut entries, mut values, mut bytes) = (std::pin::pin!(self.entries(keys)), Vec::new(), 0);
-        while let Some(Entry { value, .. }) = entries.try_next().await? {
+        let (mut entries, mut values, mut bytes) = (std::pin::pin!(self.read_entries(keys)), Vec::new(), 0);
+        while let Some(KeyEntry { value, .. }) = entries.try_next().await? {
             bytes += value.as_ref().map_or(0, Vec::len);
             if bytes > limit::ANSWER_BYTES_MAX {
-                return Err(self.link.format_error(&SizeLimitError::Response.to_string()));
+                return Err(self.link.format_error(&SizeLimitError::ResponseTooLarge.to_string()));
             }
             values.push(value);
         }
@@ -65,72 +65,87 @@ impl Bucket {
         changes.iter().try_for_each(|(key, _)| self.validate_key(key))?;
         for (done, (key, value)) in changes.into_iter().enumerate() {
             let earlier = if done > 0 { "; earlier keys have been written" } else { "" };
-            self.publish(&key, value.map(Bytes::from), None).await.map_err(|error| error + earlier)?;
+            self.write_key(&key, value.map(Bytes::from), None).await.map_err(|error| error + earlier)?;
         }
         Ok(())
     }
 
-    pub async fn add(&self, key: &str, delta: i64) -> Result<i64, String> {
+    pub async fn increment(&self, key: &str, delta: i64) -> Result<i64, String> {
         self.validate_key(key)?;
         loop {
-            let Entry { value, revision } = self.entry(key).await?;
+            let KeyEntry { value, revision } = self.read_entry(key).await?;
             let number = value.map_or(Some(0), |value| std::str::from_utf8(&value).ok()?.parse::<i64>().ok());
             let number = number
                 .ok_or_else(|| self.link.format_error(&format!("the value of {key:?} is not a number")))?;
             let too_large = || self.link.format_error(&format!("incrementing {key:?} would overflow"));
             let sum = number.checked_add(delta).ok_or_else(too_large)?;
-            if self.publish(key, Some(sum.to_string().into()), Some(revision)).await? {
+            if self.write_key(key, Some(sum.to_string().into()), Some(revision)).await? {
                 return Ok(sum);
             }
         }
     }
 
-    pub async fn swap(&self, key: &str, expected: Option<&[u8]>, value: Bytes) -> Result<bool, String> {
+    pub async fn compare_and_swap(
+        &self,
+        key: &str,
+        expected: Option<&[u8]>,
+        value: Bytes,
+    ) -> Result<bool, String> {
         self.validate_key(key)?;
         loop {
-            let entry = self.entry(key).await?;
+            let entry = self.read_entry(key).await?;
             if entry.value.as_deref() != expected {
                 return Ok(false);
             }
-            if self.publish(key, Some(value.clone()), Some(entry.revision)).await? {
+            if self.write_key(key, Some(value.clone()), Some(entry.revision)).await? {
                 return Ok(true);
             }
         }
     }
 
-    pub fn entries<'a>(&'a self, keys: &'a [String]) -> impl Stream<Item = Result<Entry, String>> + 'a {
-        stream::iter(0..keys.len()).map(|at| self.entry(&keys[at])).buffered(CONCURRENT_READS_MAX)
+    pub fn read_entries<'a>(
+        &'a self,
+        keys: &'a [String],
+    ) -> impl Stream<Item = Result<KeyEntry, String>> + 'a {
+        stream::iter(0..keys.len()).map(|at| self.read_entry(&keys[at])).buffered(CONCURRENT_READS_MAX)
     }
 
     /// Reads a key's entry from the stream's leader.
-    async fn entry(&self, key: &str) -> Result<Entry, String> {
-        let query = &json!({ "last_by_subj": self.subject(key) });
+    async fn read_entry(&self, key: &str) -> Result<KeyEntry, String> {
+        let query = &json!({ "last_by_subj": self.subject_for_key(key) });
         let read = |connection: Arc<Connection>| async move {
-            let response = self.call(&connection, "MSG.GET", query, &[NO_MESSAGE]).await?;
-            let Ok(response) = response else { return Ok(Entry { value: None, revision: 0 }) };
+            let response = self.call_stream_api(&connection, "MSG.GET", query, &[NO_MESSAGE_CODE]).await?;
+            let Ok(response) = response else { return Ok(KeyEntry { value: None, revision: 0 }) };
             let message = &response["message"];
             let bytes = |field: &str| {
                 BASE64
                     .decode(message[field].as_str().unwrap_or_default().as_bytes())
-                    .map_err(|_| malformed_response())
+                    .map_err(|_| malformed_response_fault())
             };
             let value = (!is_deletion(&bytes("hdrs")?)).then_some(bytes("data")?);
-            Ok(Entry { value, revision: message["seq"].as_u64().ok_or_else(malformed_response)? })
+            Ok(KeyEntry { value, revision: message["seq"].as_u64().ok_or_else(malformed_response_fault)? })
         };
-        self.link.request((Access::Read, self.deadline), read).await
+        self.link.request((AccessKind::Read, self.deadline), read).await
     }
 
-    /// Requests the stream's information from the server.
-    pub async fn info(&self, query: &Value) -> Result<Value, String> {
+    /// Requests information about the bucket's JetStream stream (`STREAM.INFO`) from the server.
+    pub async fn fetch_stream_info(&self, query: &Value) -> Result<Value, String> {
         let read = |connection: Arc<Connection>| async move {
-            self.call(&connection, "INFO", query, &[]).await?.map_err(|_| malformed_response())
+            self.call_stream_api(&connection, "INFO", query, &[])
+                .await?
+                .map_err(|_| malformed_response_fault())
         };
-        self.link.request((Access::Read, self.deadline), read).await
+        self.link.request((AccessKind::Read, self.deadline), read).await
     }
 
     /// Writes a key, or deletes it if `value` is `None`. If `revision` is given, returns `false` without
     /// writing unless it is the key's current revision.
-    async fn publish(&self, key: &str, value: Option<Bytes>, revision: Option<u64>) -> Result<bool, String> {
+    async fn write_key(
+        &self,
+        key: &str,
+        value: Option<Bytes>,
+        revision: Option<u64>,
+    ) -> Result<bool, String> {
         let mut headers = HeaderMap::new();
         if value.is_none() {
             headers.insert(OPERATION_HEADER, "DEL");
@@ -138,20 +153,20 @@ impl Bucket {
         if let Some(revision) = revision {
             headers.insert("Nats-Expected-Last-Subject-Sequence", revision.to_string());
         }
-        let (subject, headers, payload) = (&self.subject(key), &headers, &value.unwrap_or_default());
+        let (subject, headers, payload) = (&self.subject_for_key(key), &headers, &value.unwrap_or_default());
         let write = |connection: Arc<Connection>| async move {
             let mut conflicts: &[u64] = &[];
             if revision.is_some() {
-                self.check_version(&connection).await?;
-                conflicts = &[WRONG_LAST_SEQUENCE, CONCURRENT_WRITE];
+                self.check_server_version(&connection).await?;
+                conflicts = &[WRONG_LAST_SEQUENCE_CODE, CONCURRENT_WRITE_CODE];
             }
-            self.read_response(
+            self.parse_response(
                 connection.request(subject, headers.clone(), payload.clone()).await?,
                 conflicts,
             )
         };
-        let response = self.link.request((Access::Write, self.deadline), write).await?;
-        if response == Err(CONCURRENT_WRITE) {
+        let response = self.link.request((AccessKind::Write, self.deadline), write).await?;
+        if response == Err(CONCURRENT_WRITE_CODE) {
             // Reads return the old revision until the other write is committed.
             sleep(Duration::from_millis(2)).await;
         }
@@ -159,55 +174,62 @@ impl Bucket {
     }
 
     /// Fails if this server's version cannot safely perform conditional writes on the bucket.
-    async fn check_version(&self, connection: &Connection) -> Result<(), Fault> {
-        let numbers =
-            connection.version.split(['.', '-', '+']).take(3).map(|number| number.parse().unwrap_or(0));
-        if numbers.ge(SAFE_REPLICAS_SINCE) {
+    async fn check_server_version(&self, connection: &Connection) -> Result<(), StoreFault> {
+        let numbers = connection
+            .server_version
+            .split(['.', '-', '+'])
+            .take(3)
+            .map(|number| number.parse().unwrap_or(0));
+        if numbers.ge(SAFE_REPLICATION_VERSION_MIN) {
             return Ok(());
         }
         if connection.is_replicated.get().is_none() {
-            let info = self.call(connection, "INFO", &json!({}), &[]).await.map_err(Fault::before_write)?;
+            let info = self
+                .call_stream_api(connection, "INFO", &json!({}), &[])
+                .await
+                .map_err(StoreFault::into_unsent_write)?;
             let replicas = info.ok().and_then(|info| info["config"]["num_replicas"].as_u64());
-            let _ = connection.is_replicated.set(replicas.ok_or_else(malformed_response)? > 1);
+            let _ = connection.is_replicated.set(replicas.ok_or_else(malformed_response_fault)? > 1);
         }
         if connection.is_replicated.get() == Some(&false) {
             return Ok(());
         }
-        Err(Fault::Unusable(format!(
+        Err(StoreFault::Unusable(format!(
             "nats-server {} can lose increments and compare-and-swaps on a bucket with replicas: upgrade to 2.9.21 \
              or later, or use a bucket with one replica",
-            connection.version
+            connection.server_version
         )))
     }
 
     /// Calls a JetStream API action on the bucket's stream.
-    async fn call(
+    async fn call_stream_api(
         &self,
         connection: &Connection,
         action: &str,
         query: &Value,
         expected: &[u64],
-    ) -> Result<Result<Value, u64>, Fault> {
+    ) -> Result<Result<Value, u64>, StoreFault> {
         let subject = format!("$JS.API.STREAM.{action}.KV_{}", self.link.dialer.bucket);
-        self.read_response(
+        self.parse_response(
             connection.request(&subject, HeaderMap::new(), query.to_string().into()).await?,
             expected,
         )
     }
 
     /// Parses a JetStream response. The inner result is its content, or one of the `expected` error codes.
-    fn read_response(
+    fn parse_response(
         &self,
         response: async_nats::Message,
         expected: &[u64],
-    ) -> Result<Result<Value, u64>, Fault> {
+    ) -> Result<Result<Value, u64>, StoreFault> {
         let bucket = &self.link.dialer.bucket;
         if response.status == Some(StatusCode::NO_RESPONDERS) {
-            return Err(Fault::Unavailable(format!(
+            return Err(StoreFault::Unavailable(format!(
                 "no server responds for the bucket {bucket}: it does not exist, has no leader, or JetStream is off"
             )));
         }
-        let response: Value = serde_json::from_slice(&response.payload).map_err(|_| malformed_response())?;
+        let response: Value =
+            serde_json::from_slice(&response.payload).map_err(|_| malformed_response_fault())?;
         let error = &response["error"];
         if error.is_null() {
             return Ok(Ok(response));
@@ -216,22 +238,27 @@ impl Bucket {
         Err(match error["err_code"].as_u64().unwrap_or_default() {
             code if expected.contains(&code) => return Ok(Err(code)),
             // A server that has just started may not have loaded its streams yet.
-            NO_STREAM => {
-                Fault::Unavailable(format!("the server has no bucket {bucket}: create it with `nats kv add`"))
+            NO_STREAM_CODE => StoreFault::Unavailable(format!(
+                "the server has no bucket {bucket}: create it with `nats kv add`"
+            )),
+            code if code == STORAGE_FAILED_CODE || OUT_OF_RESOURCES_CODES.contains(&code) => {
+                StoreFault::Unusable(reason)
             }
-            code if code == STORAGE_FAILED || OUT_OF_RESOURCES.contains(&code) => Fault::Unusable(reason),
-            _ if error["code"].as_u64().is_some_and(|status| status >= 500) => Fault::Unavailable(reason),
-            _ => Fault::Rejected(reason),
+            _ if error["code"].as_u64().is_some_and(|status| status >= 500) => {
+                StoreFault::Unavailable(reason)
+            }
+            _ => StoreFault::Rejected(reason),
         })
     }
 
-    pub fn subject(&self, key: &str) -> String {
+    pub fn subject_for_key(&self, key: &str) -> String {
         format!("$KV.{}.{key}", self.link.dialer.bucket)
     }
 
     /// Rejects keys that other NATS clients reject, because a key becomes part of a subject.
     fn validate_key(&self, key: &str) -> Result<(), String> {
-        check_keys([key].into_iter()).map_err(|too_long| self.link.format_error(&too_long.to_string()))?;
+        check_key_lengths([key].into_iter())
+            .map_err(|too_long| self.link.format_error(&too_long.to_string()))?;
         let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-/_=.".contains(&b);
         if key.bytes().all(is_allowed) && key.split('.').all(|part| !part.is_empty()) {
             return Ok(());
@@ -250,6 +277,6 @@ fn is_deletion(headers: &[u8]) -> bool {
     })
 }
 
-fn malformed_response() -> Fault {
-    Fault::Interrupted("the server's response is not a valid JetStream response".to_owned())
+fn malformed_response_fault() -> StoreFault {
+    StoreFault::Interrupted("the server's response is not a valid JetStream response".to_owned())
 }

@@ -5,10 +5,10 @@
 //! announced servers.
 
 use crate::connect::ConnectionTask;
-use crate::login::Login;
+use crate::login::LoginCredentials;
 use crate::share::ConnectionPermit;
-use crate::stores::link::{Dial, Fault};
-use crate::stores::servers::{Servers, first_success};
+use crate::stores::link::{Dial, StoreFault};
+use crate::stores::servers::{StoreServers, first_success};
 use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event, HeaderMap, Message, ServerError};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -24,35 +24,36 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Time after which a request without a response is considered lost, unless a large transfer explains the
 /// delay. JetStream silently drops requests during a leader election.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// A transfer counts as large if it moves at least this many bytes within `RESPONSE_TIMEOUT`.
+/// Minimum number of bytes transferred per `RESPONSE_TIMEOUT` for a transfer to count as large, which extends
+/// the wait for a response.
 const LARGE_TRANSFER_BYTES: u64 = 256 * 1024;
 /// Maximum size of an incoming message; NATS servers send at most 64 MiB. The client would buffer a message
 /// of any length, so the supervisor monitors the bytes received.
 const MESSAGE_BYTES_MAX: u64 = 64 << 20;
 const SUPERVISOR_INTERVAL: Duration = Duration::from_millis(100);
 /// Capacity of the queues for client events and for permission errors.
-const EVENTS_MAX: usize = 64;
+const EVENT_QUEUE_CAPACITY: usize = 64;
 
 pub(super) struct Dialer {
-    pub servers: Arc<Servers>,
+    pub servers: Arc<StoreServers>,
     pub bucket: String,
 }
 
 impl Dial for Dialer {
     type Connection = Connection;
 
-    async fn dial(&self) -> Result<Connection, Fault> {
-        let login = self.servers.login().await?;
+    async fn dial(&self) -> Result<Connection, StoreFault> {
+        let login = self.servers.read_login().await?;
         let login = login.as_ref();
         let connect = |server: Server| async move {
-            let (addresses, server) = (self.servers.addresses(&server).await?, &server);
+            let (addresses, server) = (self.servers.resolve_allowed_addresses(&server).await?, &server);
             first_success(addresses, |ip| self.connect(server, SocketAddr::new(ip, server.port), login)).await
         };
-        first_success(self.servers.all(), connect).await
+        first_success(self.servers.all_servers(), connect).await
     }
 
     fn is_open(connection: &Connection) -> bool {
-        connection.client().is_some()
+        connection.connected_client().is_some()
     }
 }
 
@@ -61,12 +62,12 @@ impl Dialer {
         &self,
         server: &Server,
         address: SocketAddr,
-        login: Option<&Login>,
-    ) -> Result<Connection, Fault> {
+        login: Option<&LoginCredentials>,
+    ) -> Result<Connection, StoreFault> {
         let (mut attempts, host) = (login_options(login)?.into_iter().peekable(), server.authority());
         let permit = self.servers.acquire_permit().await?;
         while let Some(options) = attempts.next() {
-            let (events, received) = mpsc::channel(EVENTS_MAX);
+            let (events, received) = mpsc::channel(EVENT_QUEUE_CAPACITY);
             let options =
                 self.with_tls(options, server)?.name("orbweave").no_echo().ignore_discovered_servers();
             let options =
@@ -85,72 +86,79 @@ impl Dialer {
                 ConnectErrorKind::AuthorizationViolation if attempts.peek().is_some() => {}
                 ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication => break,
                 _ if error.to_string().contains("require_tls") => {
-                    return Err(Fault::Unusable(format!(
-                        "{host} does not offer TLS: enable it on the server, or use nats://"
+                    return Err(StoreFault::Unusable(format!(
+                        "{host} does not offer TLS: enable TLS on the server, or use nats://"
                     )));
                 }
-                ConnectErrorKind::Tls => return Err(Fault::Unusable(format!("{host}: {error}"))),
+                ConnectErrorKind::Tls => return Err(StoreFault::Unusable(format!("{host}: {error}"))),
                 ConnectErrorKind::TimedOut => {
-                    return Err(Fault::Unavailable(format!("{host} did not respond in time")));
+                    return Err(StoreFault::Unavailable(format!("{host} did not respond in time")));
                 }
-                _ => return Err(Fault::Unavailable(format!("{host} cannot be reached: {error}"))),
+                _ => return Err(StoreFault::Unavailable(format!("{host} cannot be reached: {error}"))),
             }
         }
-        Err(Fault::Unusable(match login {
+        Err(StoreFault::Unusable(match login {
             Some(_) => {
                 format!("{host} rejected the login (Authorization Violation): check the store's `secret`")
             }
-            None => format!("{host} requires a login (Authorization Violation): specify one in `secret`"),
+            None => {
+                format!("{host} requires a login (Authorization Violation): specify the login in `secret`")
+            }
         }))
     }
 
     /// Adds the TLS settings to `options`. With `nats://`, TLS is used only if the server requires it.
-    fn with_tls(&self, options: ConnectOptions, server: &Server) -> Result<ConnectOptions, Fault> {
+    fn with_tls(&self, options: ConnectOptions, server: &Server) -> Result<ConnectOptions, StoreFault> {
         // Servers are announced before the TLS handshake, so announced names are not authenticated.
         let options = options.tls_server_name(self.servers.listed_tls_name(server));
         match (self.servers.tls.config(), server.scheme.is_tls()) {
             (Ok(config), true) => Ok(options.tls_client_config(config).require_tls(true)),
             (Ok(config), false) => Ok(options.tls_client_config(config).tls_optional()),
-            (Err(reason), true) => Err(Fault::Unusable(reason)),
+            (Err(reason), true) => Err(StoreFault::Unusable(reason)),
             (Err(_), false) => Ok(options.tls_optional()),
         }
     }
 }
 
 /// Returns the connect options for each possible interpretation of a login, most likely first.
-fn login_options(login: Option<&Login>) -> Result<Vec<ConnectOptions>, Fault> {
+fn login_options(login: Option<&LoginCredentials>) -> Result<Vec<ConnectOptions>, StoreFault> {
     let Some(login) = login else { return Ok(vec![ConnectOptions::new()]) };
-    if login.text.contains("-BEGIN NATS USER JWT-") {
-        let unreadable = |_| Fault::Unusable("the `secret` is not a complete .creds file".to_owned());
-        return Ok(vec![ConnectOptions::with_credentials(&format!("{}\n", login.text)).map_err(unreadable)?]);
+    if login.provider_format_text.contains("-BEGIN NATS USER JWT-") {
+        let unreadable = |_| StoreFault::Unusable("the `secret` is not a complete .creds file".to_owned());
+        return Ok(vec![
+            ConnectOptions::with_credentials(&format!("{}\n", login.provider_format_text))
+                .map_err(unreadable)?,
+        ]);
     }
     let is_seed = |word: &&str| {
         word.len() == 58
             && word.starts_with("SU")
             && word.bytes().all(|b| matches!(b, b'A'..=b'Z' | b'2'..=b'7'))
     };
-    if let Some(seed) = login.text.split_whitespace().chain([login.password.as_str()]).find(is_seed) {
+    if let Some(seed) =
+        login.provider_format_text.split_whitespace().chain([login.password.as_str()]).find(is_seed)
+    {
         return Ok(vec![ConnectOptions::with_nkey(seed.to_owned())]);
     }
     let options = |(user, password)| match user {
         Some(user) => ConnectOptions::with_user_and_password(user, password),
         None => ConnectOptions::with_token(password),
     };
-    Ok(login.candidates().into_iter().map(options).collect())
+    Ok(login.user_password_candidates().into_iter().map(options).collect())
 }
 
 pub(super) struct Connection {
     /// The server's version.
-    pub version: String,
+    pub server_version: String,
     /// Whether the bucket is replicated. Determined on first use.
     pub is_replicated: OnceLock<bool>,
-    shared: Arc<Shared>,
-    inbox: String,
+    shared: Arc<ConnectionState>,
+    inbox_prefix: String,
     request_count: AtomicU64,
     _supervisor: ConnectionTask,
 }
 
-struct Shared {
+struct ConnectionState {
     /// The client, or `None` once the connection has closed.
     client: Mutex<Option<Client>>,
     /// The reason why the connection closed, or `None` while it is open.
@@ -162,54 +170,59 @@ impl Connection {
     fn new(
         client: Client,
         events: mpsc::Receiver<Event>,
-        servers: Arc<Servers>,
+        servers: Arc<StoreServers>,
         permit: ConnectionPermit,
     ) -> Self {
         let (version, inbox) = (client.server_info().version, client.new_inbox());
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ConnectionState {
             client: Mutex::new(Some(client.clone())),
             close_reason: watch::Sender::new(None),
-            permission_errors: broadcast::Sender::new(EVENTS_MAX),
+            permission_errors: broadcast::Sender::new(EVENT_QUEUE_CAPACITY),
         });
         let supervised = Arc::clone(&shared);
         let supervisor = tokio::spawn(async move {
             let _permit = permit;
-            let reason = supervise(client, events, &supervised, &servers).await;
+            let reason = supervise_connection(client, events, &supervised, &servers).await;
             supervised.client.lock().unwrap_or_else(PoisonError::into_inner).take();
             supervised.close_reason.send_replace(Some(reason));
         });
         let (is_replicated, requests) = Default::default();
         Self {
-            version,
+            server_version: version,
             is_replicated,
             shared,
-            inbox,
+            inbox_prefix: inbox,
             request_count: requests,
             _supervisor: ConnectionTask(supervisor.abort_handle()),
         }
     }
 
-    fn client(&self) -> Option<Client> {
+    fn connected_client(&self) -> Option<Client> {
         let client = self.shared.client.lock().unwrap_or_else(PoisonError::into_inner).clone();
         client.filter(|client| client.connection_state() == async_nats::connection::State::Connected)
     }
 
     /// Publishes a message, and waits for the response.
-    pub async fn request(&self, subject: &str, headers: HeaderMap, payload: Bytes) -> Result<Message, Fault> {
-        let closed = || Fault::Unavailable("the connection was closed".to_owned());
-        let client = self.client().ok_or_else(closed)?;
+    pub async fn request(
+        &self,
+        subject: &str,
+        headers: HeaderMap,
+        payload: Bytes,
+    ) -> Result<Message, StoreFault> {
+        let closed = || StoreFault::Unavailable("the connection was closed".to_owned());
+        let client = self.connected_client().ok_or_else(closed)?;
         let (mut denied, mut close_reason) =
             (self.shared.permission_errors.subscribe(), self.shared.close_reason.subscribe());
         // Use a dedicated inbox: the client's shared inbox leaks an entry for every request that gets no
         // response.
-        let inbox = format!("{}.{}", self.inbox, self.request_count.fetch_add(1, Relaxed) + 1);
+        let inbox = format!("{}.{}", self.inbox_prefix, self.request_count.fetch_add(1, Relaxed) + 1);
         let mut responses = client.subscribe(inbox.clone()).await.map_err(|_| closed())?;
         let (statistics, len) = (client.statistics(), payload.len() as u64);
         let published =
             client.publish_with_reply_and_headers(subject.to_owned(), inbox.clone(), headers, payload);
         published.await.map_err(|error| match error.kind() {
             async_nats::PublishErrorKind::Send => closed(),
-            _ => Fault::Rejected(error.to_string()),
+            _ => StoreFault::Rejected(error.to_string()),
         })?;
         let response_timeout = async {
             sleep(RESPONSE_TIMEOUT * u32::try_from(len / LARGE_TRANSFER_BYTES).unwrap_or(0)).await;
@@ -225,11 +238,13 @@ impl Connection {
             loop {
                 let Ok(error) = denied.recv().await else { continue };
                 if error.contains(&format!("\"{subject}\"")) {
-                    return Fault::Rejected(format!("{error}: allow it for the store's user"));
+                    return StoreFault::Rejected(format!(
+                        "{error}: grant this permission to the store's user"
+                    ));
                 }
                 // The server accepted the request but cannot deliver the response.
                 if error.contains(&format!("\"{inbox}\"")) {
-                    return Fault::Interrupted(format!(
+                    return StoreFault::Interrupted(format!(
                         "{error}: allow the store's user to subscribe to _INBOX.>"
                     ));
                 }
@@ -240,19 +255,19 @@ impl Connection {
             Some(response) = responses.next() => Ok(response),
             fault = permission_error => Err(fault),
             reason = async { close_reason.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()) } => {
-                Err(Fault::Interrupted(reason.unwrap_or_default()))
+                Err(StoreFault::Interrupted(reason.unwrap_or_default()))
             }
-            () = response_timeout => Err(Fault::TimedOut { was_sent: true }),
+            () = response_timeout => Err(StoreFault::TimedOut { was_sent: true }),
         }
     }
 }
 
 /// Monitors a connection until it becomes unusable, and returns the reason.
-async fn supervise(
+async fn supervise_connection(
     client: Client,
     mut events: mpsc::Receiver<Event>,
-    shared: &Shared,
-    servers: &Servers,
+    shared: &ConnectionState,
+    servers: &StoreServers,
 ) -> String {
     let (statistics, mut ticks) = (client.statistics(), interval(SUPERVISOR_INTERVAL));
     let (mut messages, mut bytes_before, mut announced) = (0, 0, Vec::new());

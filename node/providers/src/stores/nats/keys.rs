@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 /// Memory limit for the names of all keys. Each name counts as its length plus `NAME_OVERHEAD_BYTES`.
-const NAMES_BYTES_MAX: usize = 128 << 20;
+const KEY_NAMES_BYTES_MAX: usize = 128 << 20;
 const NAME_OVERHEAD_BYTES: usize = 48;
 /// Number of subjects by which consecutive pages of the index overlap. Pages are requested by offset, and
 /// keys that expire between requests shift the remaining ones.
@@ -26,12 +26,12 @@ const INDEX_PAGE_OVERLAP: u64 = 1_000;
 pub(super) struct KeyListings {
     /// For each cursor, the start time of its listing and the last key of the previous page.
     cursors: Cursors<(Instant, String)>,
-    /// The most recent index and the time it was requested. Reused by every listing that started before that
-    /// time.
-    names: Option<(Instant, Arc<BTreeSet<String>>)>,
+    /// The names of all keys as last fetched from the subject index, and the time when they were requested.
+    /// Reused by every listing that started before that time.
+    cached_key_names: Option<(Instant, Arc<BTreeSet<String>>)>,
 }
 
-fn lock(listings: &Mutex<KeyListings>) -> MutexGuard<'_, KeyListings> {
+fn lock_listings(listings: &Mutex<KeyListings>) -> MutexGuard<'_, KeyListings> {
     listings.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -40,9 +40,11 @@ pub(super) async fn list_page(
     listings: &Mutex<KeyListings>,
     cursor_id: Option<u64>,
 ) -> Result<KeyPage, String> {
-    let (started, after) = cursor_id.map(|cursor| lock(listings).cursors.get(cursor)).transpose()?.unzip();
+    let (started, after) =
+        cursor_id.map(|cursor| lock_listings(listings).cursors.get(cursor)).transpose()?.unzip();
     let started = started.unwrap_or_else(Instant::now);
-    let cached = lock(listings).names.clone().filter(|(requested, _)| *requested >= started);
+    let cached =
+        lock_listings(listings).cached_key_names.clone().filter(|(requested, _)| *requested >= started);
     let (requested, names) = match cached {
         Some(cached) => cached,
         None => (Instant::now(), Arc::new(fetch_key_names(bucket).await?)),
@@ -50,28 +52,29 @@ pub(super) async fn list_page(
     let mut rest = names.range::<String, _>((after.as_ref().map_or(Unbounded, Excluded), Unbounded));
     let page: Vec<String> = rest.by_ref().take(limit::KEYS_LISTED_MAX).cloned().collect();
     let last = page.last().filter(|_| rest.next().is_some()).cloned();
-    let exist: Vec<bool> = bucket.entries(&page).map_ok(|entry| entry.value.is_some()).try_collect().await?;
-    let mut listings = lock(listings);
-    if listings.names.as_ref().is_none_or(|(other, _)| *other <= requested) {
+    let exist: Vec<bool> =
+        bucket.read_entries(&page).map_ok(|entry| entry.value.is_some()).try_collect().await?;
+    let mut listings = lock_listings(listings);
+    if listings.cached_key_names.as_ref().is_none_or(|(other, _)| *other <= requested) {
         // If the cached index is dropped, a listing that continues requests it again.
-        listings.names = last.is_some().then(|| (requested, Arc::clone(&names)));
+        listings.cached_key_names = last.is_some().then(|| (requested, Arc::clone(&names)));
     }
     let keys = page.into_iter().zip(exist).filter_map(|(key, exists)| exists.then_some(key));
     Ok((keys.collect(), last.map(|last| listings.cursors.keep((started, last)))))
 }
 
 async fn fetch_key_names(bucket: &Bucket) -> Result<BTreeSet<String>, String> {
-    let (prefix, filter) = (bucket.subject(""), bucket.subject(">"));
+    let (prefix, filter) = (bucket.subject_for_key(""), bucket.subject_for_key(">"));
     let (mut names, mut bytes, mut offset) = (BTreeSet::new(), 0, 0);
     loop {
-        let info = bucket.info(&json!({ "subjects_filter": filter, "offset": offset })).await?;
+        let info = bucket.fetch_stream_info(&json!({ "subjects_filter": filter, "offset": offset })).await?;
         let subjects = info["state"]["subjects"].as_object();
         for name in
             subjects.iter().flat_map(|all| all.keys()).filter_map(|subject| subject.strip_prefix(&prefix))
         {
             bytes += if names.insert(name.to_owned()) { name.len() + NAME_OVERHEAD_BYTES } else { 0 };
         }
-        if bytes > NAMES_BYTES_MAX {
+        if bytes > KEY_NAMES_BYTES_MAX {
             return Err(bucket.link.format_error("cannot list the keys: their names exceed 128 MiB"));
         }
         let count = subjects.map_or(0, |all| all.len() as u64);

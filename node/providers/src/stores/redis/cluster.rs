@@ -3,9 +3,9 @@
 //! This module opens the client's connections itself, so that every announced address is checked against the
 //! address policy. The client's retries are disabled, because it would repeat writes whose response was lost.
 
-use super::node::{Node, classify_redis_error};
-use crate::stores::link::Fault;
-use crate::stores::servers::Servers;
+use super::node::{ServerConnection, classify_redis_error};
+use crate::stores::link::StoreFault;
+use crate::stores::servers::StoreServers;
 use orbweave_model::Server;
 use redis::cluster::ClusterClientBuilder;
 use redis::cluster_async::{ClusterConnection, Connect};
@@ -31,31 +31,31 @@ const FAILED_CONNECTS_MAX: u64 = 32;
 /// that identifies the shard.
 const SHARD_CURSOR_BITS: u32 = 50;
 
-/// Settings of each open cluster. The client's connection hook accepts no state, so the key into this map is
-/// passed to the hook as the password.
-static CLUSTERS: Mutex<BTreeMap<String, Arc<Settings>>> = Mutex::new(BTreeMap::new());
-static NEXT_KEY: AtomicU64 = AtomicU64::new(0);
+/// Settings of each open cluster. The `redis` crate's connection hook cannot be given any state, so a
+/// cluster's key in this map is passed to the hook in place of the password.
+static CLUSTER_SETTINGS_BY_KEY: Mutex<BTreeMap<String, Arc<ClusterSettings>>> = Mutex::new(BTreeMap::new());
+static NEXT_CLUSTER_KEY: AtomicU64 = AtomicU64::new(0);
 
-struct Settings {
-    servers: Arc<Servers>,
+struct ClusterSettings {
+    servers: Arc<StoreServers>,
     /// Number of failed connection attempts since the last successful request.
-    failed_connects: AtomicU64,
+    failed_connect_count: AtomicU64,
     /// Cause of the most recent failed connection attempt.
-    last_fault: Mutex<Option<Fault>>,
+    last_connect_fault: Mutex<Option<StoreFault>>,
 }
 
-impl Settings {
-    async fn connect(&self, server: &Server) -> Result<Node, Fault> {
-        Node::connect(&self.servers, server, self.servers.login().await?.as_ref(), 0).await
+impl ClusterSettings {
+    async fn connect(&self, server: &Server) -> Result<ServerConnection, StoreFault> {
+        ServerConnection::connect(&self.servers, server, self.servers.read_login().await?.as_ref(), 0).await
     }
 }
 
-/// Guard for an entry in [`CLUSTERS`]. Removes the entry when dropped.
-struct Registration(String, Arc<Settings>);
+/// Guard for an entry in [`CLUSTER_SETTINGS_BY_KEY`]. Removes the entry when dropped.
+struct SettingsRegistration(String, Arc<ClusterSettings>);
 
-impl Drop for Registration {
+impl Drop for SettingsRegistration {
     fn drop(&mut self) {
-        lock(&CLUSTERS).remove(&self.0);
+        lock(&CLUSTER_SETTINGS_BY_KEY).remove(&self.0);
     }
 }
 
@@ -63,25 +63,27 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Connect for Node {
+impl Connect for ServerConnection {
     fn connect_with_config<'a, T>(info: T, _: AsyncConnectionConfig) -> RedisFuture<'a, Self>
     where
         T: IntoConnectionInfo + Send + 'a,
     {
         Box::pin(async move {
             let info = info.into_connection_info()?;
-            let settings = lock(&CLUSTERS).get(info.redis_settings().password().unwrap_or_default()).cloned();
+            let settings = lock(&CLUSTER_SETTINGS_BY_KEY)
+                .get(info.redis_settings().password().unwrap_or_default())
+                .cloned();
             let (Some(settings), ConnectionAddr::Tcp(host, port)) = (settings, info.addr()) else {
                 return Err((ErrorKind::Client, "the store is closed").into());
             };
             let server = settings.servers.announced_server(host, *port);
             let connect = settings.connect(&server);
             let timed_out =
-                |_| Err(Fault::Unavailable(format!("{} did not respond in time", server.authority())));
+                |_| Err(StoreFault::Unavailable(format!("{} did not respond in time", server.authority())));
             timeout(NODE_CONNECT_TIMEOUT, connect).await.unwrap_or_else(timed_out).map_err(|fault| {
                 let error = io::Error::new(io::ErrorKind::ConnectionRefused, fault.reason().to_owned());
-                *lock(&settings.last_fault) = Some(fault);
-                settings.failed_connects.fetch_add(1, Relaxed);
+                *lock(&settings.last_connect_fault) = Some(fault);
+                settings.failed_connect_count.fetch_add(1, Relaxed);
                 error.into()
             })
         })
@@ -103,10 +105,10 @@ pub(super) fn slots_command() -> Cmd {
 
 /// Parses the response of `server` to [`slots_command`]. Returns the shards, sorted by their first hash slot.
 pub(super) fn parse_shards(
-    response: Result<Vec<Vec<Value>>, Fault>,
-    servers: &Servers,
+    response: Result<Vec<Vec<Value>>, StoreFault>,
+    servers: &StoreServers,
     server: &Server,
-) -> Result<Vec<Shard>, Fault> {
+) -> Result<Vec<Shard>, StoreFault> {
     let node =
         |fields: &Value| {
             let [host, port, ..] = fields.as_sequence()? else { return None };
@@ -123,7 +125,7 @@ pub(super) fn parse_shards(
     };
     let shards: Option<Vec<Shard>> = response?.into_iter().map(shard).collect();
     let mut shards =
-        shards.ok_or_else(|| Fault::Rejected("the cluster's list of slots is malformed".into()))?;
+        shards.ok_or_else(|| StoreFault::Rejected("the cluster's list of slots is malformed".into()))?;
     shards.sort_by_key(|shard| shard.first_slot);
     let mut seen = std::collections::BTreeSet::new();
     shards.retain(|shard| seen.insert(shard.primary.authority()));
@@ -131,18 +133,22 @@ pub(super) fn parse_shards(
 }
 
 pub(super) struct Cluster {
-    connection: ClusterConnection<Node>,
-    seed: Server,
-    registration: Registration,
+    connection: ClusterConnection<ServerConnection>,
+    seed_server: Server,
+    registration: SettingsRegistration,
 }
 
 impl Cluster {
     /// Connects to the cluster whose `shards` were announced by the server `seed`.
-    pub async fn connect(servers: &Arc<Servers>, seed: &Server, shards: &[Shard]) -> Result<Self, Fault> {
+    pub async fn connect(
+        servers: &Arc<StoreServers>,
+        seed: &Server,
+        shards: &[Shard],
+    ) -> Result<Self, StoreFault> {
         // Reject the whole cluster if the policy forbids a shard. Otherwise only some keys would work.
         for Shard { primary, .. } in shards {
-            if let Err(Fault::Unusable(reason)) = servers.addresses(primary).await {
-                return Err(Fault::Unusable(format!(
+            if let Err(StoreFault::Unusable(reason)) = servers.resolve_allowed_addresses(primary).await {
+                return Err(StoreFault::Unusable(format!(
                     "the cluster announces {}: {reason}",
                     primary.authority()
                 )));
@@ -151,31 +157,33 @@ impl Cluster {
         let primaries = shards.iter().map(|shard| shard.primary.clone());
         servers
             .set_announced(primaries.clone().chain(shards.iter().flat_map(|shard| shard.replicas.clone())));
-        let settings = Settings {
+        let settings = ClusterSettings {
             servers: Arc::clone(servers),
-            failed_connects: AtomicU64::new(0),
-            last_fault: Mutex::default(),
+            failed_connect_count: AtomicU64::new(0),
+            last_connect_fault: Mutex::default(),
         };
-        let registration = Registration(NEXT_KEY.fetch_add(1, Relaxed).to_string(), Arc::new(settings));
-        lock(&CLUSTERS).insert(registration.0.clone(), Arc::clone(&registration.1));
+        let registration =
+            SettingsRegistration(NEXT_CLUSTER_KEY.fetch_add(1, Relaxed).to_string(), Arc::new(settings));
+        lock(&CLUSTER_SETTINGS_BY_KEY).insert(registration.0.clone(), Arc::clone(&registration.1));
         let mut initial: Vec<Server> = primaries.filter(|primary| primary != seed).take(2).collect();
         initial.push(seed.clone());
         let initial = initial.into_iter().map(|server| ConnectionAddr::Tcp(server.host, server.port));
-        let failed = |error: RedisError| Fault::Unavailable(format!("the cluster cannot be used: {error}"));
+        let failed =
+            |error: RedisError| StoreFault::Unavailable(format!("the cluster cannot be used: {error}"));
         let client = ClusterClientBuilder::new(initial).password(&registration.0).retries(0).build();
         let connection = client.map_err(failed)?.get_async_generic_connection().await.map_err(failed)?;
-        Ok(Self { connection, seed: seed.clone(), registration })
+        Ok(Self { connection, seed_server: seed.clone(), registration })
     }
 
     pub fn is_open(&self) -> bool {
-        self.registration.1.failed_connects.load(Relaxed) < FAILED_CONNECTS_MAX
+        self.registration.1.failed_connect_count.load(Relaxed) < FAILED_CONNECTS_MAX
     }
 
-    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Fault> {
+    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, StoreFault> {
         let mut connection = self.connection.clone();
         let error = match command.query_async(&mut connection).await {
             Ok(response) => {
-                self.registration.1.failed_connects.store(0, Relaxed);
+                self.registration.1.failed_connect_count.store(0, Relaxed);
                 return Ok(response);
             }
             Err(error) => error,
@@ -188,22 +196,27 @@ impl Cluster {
         // use a separate connection.
         let settings = &self.registration.1;
         let port = port.parse().map_err(|_| classify_redis_error(error.clone()))?;
-        let target =
-            settings.servers.announced_server(if host.is_empty() { &self.seed.host } else { host }, port);
+        let target = settings
+            .servers
+            .announced_server(if host.is_empty() { &self.seed_server.host } else { host }, port);
         let node = settings.connect(&target).await?;
         node.query::<()>(&cmd("ASKING")).await?;
         node.query(command).await
     }
 
-    /// Returns the next cursor and one page of keys. Shards are scanned one after another.
-    pub async fn scan(&self, cursor: u64) -> Result<(u64, Vec<Vec<u8>>), Fault> {
+    /// Scans one page of the cluster's keys, and returns the next cursor and the keys. Shards are scanned one
+    /// after another.
+    pub async fn scan(&self, cursor: u64) -> Result<(u64, Vec<Vec<u8>>), StoreFault> {
         let (slot, shard_cursor) = (cursor >> SHARD_CURSOR_BITS, cursor & ((1 << SHARD_CURSOR_BITS) - 1));
-        let shards =
-            parse_shards(self.query(&slots_command()).await, &self.registration.1.servers, &self.seed)?;
+        let shards = parse_shards(
+            self.query(&slots_command()).await,
+            &self.registration.1.servers,
+            &self.seed_server,
+        )?;
         let mut rest = shards.iter().skip_while(|shard| u64::from(shard.first_slot) < slot);
         let Some(shard) = rest.next().filter(|shard| cursor == 0 || u64::from(shard.first_slot) == slot)
         else {
-            return Err(Fault::Rejected(
+            return Err(StoreFault::Rejected(
                 "the cluster's slots have moved: list the keys from the start".into(),
             ));
         };
@@ -216,19 +229,19 @@ impl Cluster {
         match next {
             0 => Ok((rest.next().map_or(0, start_of), keys)),
             _ if next >> SHARD_CURSOR_BITS == 0 => Ok((start_of(shard) | next, keys)),
-            _ => Err(Fault::Rejected(
+            _ => Err(StoreFault::Rejected(
                 "the server's cursors are too large to list the keys of a cluster".into(),
             )),
         }
     }
 
-    /// Converts a client error to a `Fault`. An unreachable node surfaces as a redirect to that node, so the
+    /// Converts a client error to a `StoreFault`. An unreachable node surfaces as a redirect to that node, so the
     /// last connection failure is reported instead.
-    fn classify_error(&self, error: RedisError) -> Fault {
+    fn classify_error(&self, error: RedisError) -> StoreFault {
         let is_unrouted =
             [ErrorKind::ClusterConnectionNotFound, ServerErrorKind::Moved.into()].contains(&error.kind());
-        match lock(&self.registration.1.last_fault).as_ref().filter(|_| is_unrouted) {
-            Some(cause) => Fault::Unavailable(cause.reason().to_owned()),
+        match lock(&self.registration.1.last_connect_fault).as_ref().filter(|_| is_unrouted) {
+            Some(cause) => StoreFault::Unavailable(cause.reason().to_owned()),
             None => classify_redis_error(error),
         }
     }

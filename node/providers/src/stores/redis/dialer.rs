@@ -2,12 +2,12 @@
 //! report, or a cluster.
 
 use super::cluster::{self, Cluster};
-use super::node::Node;
+use super::node::ServerConnection;
 use super::sentinel::Sentinel;
 use crate::connect::ConnectionTask;
-use crate::login::Login;
-use crate::stores::link::{Dial, Fault};
-use crate::stores::servers::{Servers, first_success};
+use crate::login::LoginCredentials;
+use crate::stores::link::{Dial, StoreFault};
+use crate::stores::servers::{StoreServers, first_success};
 use orbweave_model::Server;
 use redis::{Cmd, FromRedisValue, Value, cmd};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,20 +19,20 @@ const REPLICA_USE_DURATION: Duration = Duration::from_secs(5);
 
 pub(super) enum Connection {
     /// A connection to one server. The optional task finishes when it is time to select a server again.
-    Single(Node, Option<ConnectionTask>),
+    Single(ServerConnection, Option<ConnectionTask>),
     Cluster(Cluster),
 }
 
 impl Connection {
-    fn single(node: Node) -> Self {
+    fn single(node: ServerConnection) -> Self {
         Self::Single(node, None)
     }
 
-    fn single_until(node: Node, end: impl Future<Output = ()> + Send + 'static) -> Self {
+    fn single_until_reselect(node: ServerConnection, end: impl Future<Output = ()> + Send + 'static) -> Self {
         Self::Single(node, Some(ConnectionTask(tokio::spawn(end).abort_handle())))
     }
 
-    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Fault> {
+    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, StoreFault> {
         match self {
             Self::Single(node, _) => node.query(command).await,
             Self::Cluster(cluster) => Box::pin(cluster.query(command)).await,
@@ -42,7 +42,7 @@ impl Connection {
 
 #[derive(Clone)]
 pub(super) struct Dialer {
-    servers: Arc<Servers>,
+    servers: Arc<StoreServers>,
     /// The name under which the sentinels monitor the primary. `None` if the servers are not sentinels.
     primary_name: Option<String>,
     database: u32,
@@ -51,9 +51,9 @@ pub(super) struct Dialer {
 impl Dial for Dialer {
     type Connection = Connection;
 
-    async fn dial(&self) -> Result<Connection, Fault> {
-        let login = self.servers.login().await?;
-        let (login, all) = (login.as_ref(), self.servers.all());
+    async fn dial(&self) -> Result<Connection, StoreFault> {
+        let login = self.servers.read_login().await?;
+        let (login, all) = (login.as_ref(), self.servers.all_servers());
         if let Some(name) = &self.primary_name {
             return first_success(all, |sentinel| self.connect_via_sentinel(sentinel, name, login)).await;
         }
@@ -62,7 +62,7 @@ impl Dial for Dialer {
         let found = first_success(all, |server| self.connect_direct(server, login, &replica)).await;
         found.or_else(|fault| {
             let replica = replica.into_inner().unwrap_or_else(PoisonError::into_inner).ok_or(fault)?;
-            Ok(Connection::single_until(replica, sleep(REPLICA_USE_DURATION)))
+            Ok(Connection::single_until_reselect(replica, sleep(REPLICA_USE_DURATION)))
         })
     }
 
@@ -75,7 +75,7 @@ impl Dial for Dialer {
 }
 
 impl Dialer {
-    pub fn new(servers: Servers, primary: Option<String>, database: u32) -> Self {
+    pub fn new(servers: StoreServers, primary: Option<String>, database: u32) -> Self {
         Self { servers: Arc::new(servers), primary_name: primary, database }
     }
 
@@ -84,32 +84,34 @@ impl Dialer {
     async fn connect_direct(
         &self,
         server: Server,
-        login: Option<&Login>,
-        replica: &Mutex<Option<Node>>,
-    ) -> Result<Connection, Fault> {
-        let connect = || Node::connect(&self.servers, &server, login, self.database);
+        login: Option<&LoginCredentials>,
+        replica: &Mutex<Option<ServerConnection>>,
+    ) -> Result<Connection, StoreFault> {
+        let connect = || ServerConnection::connect(&self.servers, &server, login, self.database);
         let node = connect().await?;
         let role = match query_role(&node).await {
             // Some proxies close the connection when they receive an unknown command.
-            Err(Fault::Interrupted(_)) => return connect().await.map(Connection::single),
+            Err(StoreFault::Interrupted(_)) => return connect().await.map(Connection::single),
             role => role?,
         };
         if role.as_deref() == Some("sentinel") {
             let host = server.authority();
-            return Err(Fault::Unusable(format!("{host} is a sentinel: use redis+sentinel://{host}/NAME")));
+            return Err(StoreFault::Unusable(format!(
+                "{host} is a sentinel: use redis+sentinel://{host}/NAME"
+            )));
         }
         match cluster::parse_shards(node.query(&cluster::slots_command()).await, &self.servers, &server) {
             Ok(shards) => {
                 drop(node);
                 return Cluster::connect(&self.servers, &server, &shards).await.map(Connection::Cluster);
             }
-            Err(Fault::Rejected(_)) => {}
-            Err(Fault::Interrupted(_)) => return connect().await.map(Connection::single),
+            Err(StoreFault::Rejected(_)) => {}
+            Err(StoreFault::Interrupted(_)) => return connect().await.map(Connection::single),
             Err(fault) => return Err(fault),
         }
         if role.as_deref() == Some("slave") {
             replica.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(node);
-            return Err(Fault::Unavailable(format!("{} is a replica", server.authority())));
+            return Err(StoreFault::Unavailable(format!("{} is a replica", server.authority())));
         }
         Ok(Connection::single(node))
     }
@@ -119,20 +121,20 @@ impl Dialer {
         &self,
         sentinel_server: Server,
         name: &str,
-        login: Option<&Login>,
-    ) -> Result<Connection, Fault> {
+        login: Option<&LoginCredentials>,
+    ) -> Result<Connection, StoreFault> {
         let (sentinel, (host, port)) =
             Sentinel::connect(&self.servers, &sentinel_server, name, login).await?;
         let primary = self.servers.announced_server(&host, port);
-        let node = Node::connect(&self.servers, &primary, login, self.database).await?;
+        let node = ServerConnection::connect(&self.servers, &primary, login, self.database).await?;
         match query_role(&node).await {
             Ok(role) if role.as_deref() != Some("slave") => {
                 let failover =
                     sentinel.wait_for_failover(Arc::clone(&self.servers), login.cloned(), (host, port));
-                Ok(Connection::single_until(node, failover))
+                Ok(Connection::single_until_reselect(node, failover))
             }
-            Err(Fault::Unusable(reason)) => Err(Fault::Unusable(reason)),
-            _ => Err(Fault::Unavailable(format!(
+            Err(StoreFault::Unusable(reason)) => Err(StoreFault::Unusable(reason)),
+            _ => Err(StoreFault::Unavailable(format!(
                 "the sentinel {} reports a server that is not the primary yet",
                 sentinel_server.authority()
             ))),
@@ -142,10 +144,10 @@ impl Dialer {
 
 /// Returns the server's role: `master`, `slave` or `sentinel`. Returns `None` if the server rejects `ROLE`
 /// for this user.
-async fn query_role(node: &Node) -> Result<Option<String>, Fault> {
+async fn query_role(node: &ServerConnection) -> Result<Option<String>, StoreFault> {
     match node.query::<Vec<Value>>(&cmd("ROLE")).await {
         Ok(fields) => Ok(fields.into_iter().next().and_then(|role| String::from_redis_value(role).ok())),
-        Err(Fault::Rejected(_)) => Ok(None),
+        Err(StoreFault::Rejected(_)) => Ok(None),
         Err(fault) => Err(fault),
     }
 }

@@ -2,11 +2,11 @@
 
 use super::reply::ReplyLimitedStream;
 use crate::connect::ConnectionTask;
-use crate::login::Login;
+use crate::login::LoginCredentials;
 use crate::share::ConnectionPermit;
 use crate::stores::SizeLimitError;
-use crate::stores::link::Fault;
-use crate::stores::servers::Servers;
+use crate::stores::link::StoreFault;
+use crate::stores::servers::StoreServers;
 use orbweave_model::Server;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{
@@ -19,31 +19,32 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Error message for a command that was not written to the socket.
-const NOT_SENT: &str = "the connection was closed before the request was sent";
+const NOT_SENT_MESSAGE: &str = "the connection was closed before the request was sent";
 
 /// A connection to one Redis server. Closed when the last clone is dropped.
 #[derive(Clone)]
-pub(super) struct Node {
+pub(super) struct ServerConnection {
     connection: MultiplexedConnection,
-    state: Arc<State>,
+    state: Arc<ConnectionState>,
 }
 
-struct State {
-    /// Whether the server has become a replica or is part of a cluster. Reconnecting may reach the right
-    /// server.
+struct ConnectionState {
+    /// Whether the server turned out to be a read-only replica or redirected a command to another cluster
+    /// node. Reconnecting may reach the right server.
     is_wrong_server: AtomicBool,
-    reply_too_long: Arc<AtomicBool>,
-    driver: ConnectionTask,
+    is_reply_too_long: Arc<AtomicBool>,
+    driver_task: ConnectionTask,
 }
 
-impl Node {
+impl ServerConnection {
     pub async fn connect(
-        servers: &Servers,
+        servers: &StoreServers,
         server: &Server,
-        login: Option<&Login>,
+        login: Option<&LoginCredentials>,
         database: u32,
-    ) -> Result<Self, Fault> {
-        let mut passwords = login.map(Login::candidates).unwrap_or_default().into_iter();
+    ) -> Result<Self, StoreFault> {
+        let mut passwords =
+            login.map(LoginCredentials::user_password_candidates).unwrap_or_default().into_iter();
         let mut password = passwords.next();
         loop {
             let mut info = RedisConnectionInfo::default().set_db(database.into()).set_skip_set_lib_name();
@@ -53,8 +54,9 @@ impl Node {
             let (stream, permit) = servers.connect(server).await?;
             let opened = if server.scheme.is_tls() {
                 let stream = servers.tls.handshake(servers.tls_name(server), stream).await;
-                let failed =
-                    |e: io::Error| Fault::Unavailable(format!("TLS with {}: {e}", server.authority()));
+                let failed = |e: io::Error| {
+                    StoreFault::Unavailable(format!("TLS handshake with {} failed: {e}", server.authority()))
+                };
                 Self::log_in(&info, stream.map_err(failed)?, permit).await
             } else {
                 Self::log_in(&info, stream, permit).await
@@ -64,12 +66,12 @@ impl Node {
                 Ok(node) => return Ok(node),
                 Err(error) if error.kind() == ErrorKind::Parse => return Err(not_redis_fault(server)),
                 Err(error) if error.kind() != ErrorKind::AuthenticationFailed => {
-                    return Err(Fault::Unavailable(format!("{}: {error}", server.authority())));
+                    return Err(StoreFault::Unavailable(format!("{}: {error}", server.authority())));
                 }
                 Err(_) if password.is_some() => {}
                 Err(_) => {
                     let server = server.authority();
-                    return Err(Fault::Unusable(format!(
+                    return Err(StoreFault::Unusable(format!(
                         "{server} rejected the login: check the store's `secret`, or use redis+sentinel:// \
                          if the server is a sentinel"
                     )));
@@ -92,25 +94,25 @@ impl Node {
             let _permit = permit;
             driver.await;
         });
-        let state = State {
+        let state = ConnectionState {
             is_wrong_server: AtomicBool::new(false),
-            reply_too_long: too_long,
-            driver: ConnectionTask(driver.abort_handle()),
+            is_reply_too_long: too_long,
+            driver_task: ConnectionTask(driver.abort_handle()),
         };
         Ok(Self { connection, state: Arc::new(state) })
     }
 
     pub fn is_open(&self) -> bool {
-        !self.state.driver.0.is_finished() && !self.state.is_wrong_server.load(Relaxed)
+        !self.state.driver_task.0.is_finished() && !self.state.is_wrong_server.load(Relaxed)
     }
 
-    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Fault> {
+    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, StoreFault> {
         self.ensure_connected().map_err(classify_redis_error)?;
         command.query_async(&mut self.connection.clone()).await.map_err(|error| self.handle_error(error))
     }
 
     /// Runs commands atomically. Returns false if a watched key has changed.
-    pub async fn transaction(&self, commands: &[Cmd]) -> Result<bool, Fault> {
+    pub async fn run_transaction(&self, commands: &[Cmd]) -> Result<bool, StoreFault> {
         self.ensure_connected().map_err(classify_redis_error)?;
         let mut all = redis::pipe();
         all.atomic();
@@ -123,30 +125,30 @@ impl Node {
 
     /// Performs a compare-and-swap with `WATCH` instead of a script. The caller must have exclusive use of
     /// the connection.
-    pub async fn swap_by_watch(&self, key: &str, expected: &[u8], value: &[u8]) -> Result<bool, Fault> {
+    pub async fn swap_by_watch(&self, key: &str, expected: &[u8], value: &[u8]) -> Result<bool, StoreFault> {
         loop {
             // An earlier swap may have left a key watched.
-            self.query::<()>(&cmd("UNWATCH")).await.map_err(Fault::before_write)?;
-            self.query::<()>(cmd("WATCH").arg(key)).await.map_err(Fault::before_write)?;
+            self.query::<()>(&cmd("UNWATCH")).await.map_err(StoreFault::into_unsent_write)?;
+            self.query::<()>(cmd("WATCH").arg(key)).await.map_err(StoreFault::into_unsent_write)?;
             let current: Option<Vec<u8>> =
-                self.query(cmd("GET").arg(key)).await.map_err(Fault::before_write)?;
+                self.query(cmd("GET").arg(key)).await.map_err(StoreFault::into_unsent_write)?;
             if current.as_deref() != Some(expected) {
                 return Ok(false);
             }
-            if self.transaction(&[super::write_command(key, Some(value))]).await? {
+            if self.run_transaction(&[super::set_or_delete_command(key, Some(value))]).await? {
                 return Ok(true);
             }
         }
     }
 
     fn ensure_connected(&self) -> RedisResult<()> {
-        if self.state.driver.0.is_finished() {
-            return Err(io::Error::new(io::ErrorKind::NotConnected, NOT_SENT).into());
+        if self.state.driver_task.0.is_finished() {
+            return Err(io::Error::new(io::ErrorKind::NotConnected, NOT_SENT_MESSAGE).into());
         }
         Ok(())
     }
 
-    fn handle_error(&self, error: RedisError) -> Fault {
+    fn handle_error(&self, error: RedisError) -> StoreFault {
         if is_read_only(&error) || error.redirect_node().is_some() {
             self.state.is_wrong_server.store(true, Relaxed);
         }
@@ -156,15 +158,15 @@ impl Node {
     /// Replaces `error` with a specific one if a reply exceeded the size limit. The client's own error does
     /// not report that cause.
     fn explain_error(&self, error: RedisError) -> RedisError {
-        if self.state.reply_too_long.load(Relaxed) {
-            return (ErrorKind::Client, "too long", SizeLimitError::Response.to_string()).into();
+        if self.state.is_reply_too_long.load(Relaxed) {
+            return (ErrorKind::Client, "too long", SizeLimitError::ResponseTooLarge.to_string()).into();
         }
         error
     }
 }
 
-/// Allows the cluster client to use these connections.
-impl ConnectionLike for Node {
+/// Allows the `redis` crate's cluster client to send commands over connections that this module opens.
+impl ConnectionLike for ServerConnection {
     fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
         Box::pin(async move {
             self.ensure_connected()?;
@@ -190,8 +192,8 @@ impl ConnectionLike for Node {
     }
 }
 
-fn not_redis_fault(server: &Server) -> Fault {
-    Fault::Unusable(format!("{} does not use the Redis protocol: check the port", server.authority()))
+fn not_redis_fault(server: &Server) -> StoreFault {
+    StoreFault::Unusable(format!("{} does not use the Redis protocol: check the port", server.authority()))
 }
 
 /// Returns the server's error messages verbatim. A transaction may produce several.
@@ -206,24 +208,24 @@ fn is_read_only(error: &RedisError) -> bool {
 }
 
 /// Classifies an error by whether the command may have been applied and whether a retry may succeed.
-pub(super) fn classify_redis_error(error: RedisError) -> Fault {
+pub(super) fn classify_redis_error(error: RedisError) -> StoreFault {
     let reason = server_errors(&error).into_iter().next().unwrap_or_else(|| error.to_string());
     let code = reason.split(' ').next().unwrap_or_default();
     match error.kind() {
-        _ if is_read_only(&error) => Fault::Unavailable(format!("the server is a replica: {reason}")),
+        _ if is_read_only(&error) => StoreFault::Unavailable(format!("the server is a replica: {reason}")),
         _ if ["LOADING", "MASTERDOWN", "CLUSTERDOWN", "TRYAGAIN", "MOVED", "ASK", "BUSY"].contains(&code) => {
-            Fault::Unavailable(reason)
+            StoreFault::Unavailable(reason)
         }
         _ if code == "NOAUTH" => {
-            Fault::Unusable("the server requires a login: specify one in `secret`".to_owned())
+            StoreFault::Unusable("the server requires a login: specify the login in `secret`".to_owned())
         }
-        _ if ["OOM", "MISCONF", "NOREPLICAS", "DENIED"].contains(&code) => Fault::Unusable(reason),
-        ErrorKind::Server(ServerErrorKind::ExecAbort) => Fault::Rejected(reason),
+        _ if ["OOM", "MISCONF", "NOREPLICAS", "DENIED"].contains(&code) => StoreFault::Unusable(reason),
+        ErrorKind::Server(ServerErrorKind::ExecAbort) => StoreFault::Rejected(reason),
         ErrorKind::Server(_) | ErrorKind::Extension | ErrorKind::UnexpectedReturnType => {
-            Fault::Rejected(reason)
+            StoreFault::Rejected(reason)
         }
-        ErrorKind::Client => Fault::Aborted(error.detail().map_or(reason, str::to_owned)),
-        ErrorKind::Io if reason == NOT_SENT => Fault::Unavailable(reason),
-        _ => Fault::Interrupted(format!("the connection was lost: {reason}")),
+        ErrorKind::Client => StoreFault::Aborted(error.detail().map_or(reason, str::to_owned)),
+        ErrorKind::Io if reason == NOT_SENT_MESSAGE => StoreFault::Unavailable(reason),
+        _ => StoreFault::Interrupted(format!("the connection was lost: {reason}")),
     }
 }

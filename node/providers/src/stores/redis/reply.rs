@@ -19,13 +19,14 @@ const LINE_PREFIX_BYTES_MAX: usize = 32;
 pub(super) struct ReplyLimitedStream<S> {
     stream: S,
     parser: ReplyParser,
-    /// Set when a reply exceeds the limit, because the client's own error does not report that cause.
-    too_long: Arc<AtomicBool>,
+    /// Set when a reply exceeds the size limit, because the Redis client's own error does not report that
+    /// cause.
+    is_reply_too_long: Arc<AtomicBool>,
 }
 
 impl<S> ReplyLimitedStream<S> {
     pub fn new(stream: S, too_long: &Arc<AtomicBool>) -> Self {
-        Self { stream, parser: ReplyParser::default(), too_long: Arc::clone(too_long) }
+        Self { stream, parser: ReplyParser::default(), is_reply_too_long: Arc::clone(too_long) }
     }
 }
 
@@ -39,7 +40,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReplyLimitedStream<S> {
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
         let read = self.parser.feed(&buffer.filled()[before..]);
         Poll::Ready(read.map_err(|too_much| {
-            self.too_long.store(true, Relaxed);
+            self.is_reply_too_long.store(true, Relaxed);
             buffer.set_filled(before);
             io::Error::new(io::ErrorKind::ConnectionAborted, too_much)
         }))
@@ -70,7 +71,7 @@ struct ReplyParser {
     remaining_values: u64,
     /// Number of bytes still expected in the current bulk string.
     remaining_string_bytes: u64,
-    line: Vec<u8>,
+    line_prefix: Vec<u8>,
 }
 
 impl ReplyParser {
@@ -83,14 +84,14 @@ impl ReplyParser {
                 bytes = &bytes[consumed..];
                 continue;
             }
-            if self.remaining_values == 0 && self.line.is_empty() {
+            if self.remaining_values == 0 && self.line_prefix.is_empty() {
                 (self.remaining_values, self.reply_bytes) = (1, 0);
             }
             let end = bytes.iter().position(|byte| *byte == b'\n');
             let (part, rest) = bytes.split_at(end.map_or(bytes.len(), |end| end + 1));
-            self.add_bytes(part.len() as u64)?;
-            let prefix_len = LINE_PREFIX_BYTES_MAX.saturating_sub(self.line.len()).min(part.len());
-            self.line.extend(&part[..prefix_len]);
+            self.add_to_reply_size(part.len() as u64)?;
+            let prefix_len = LINE_PREFIX_BYTES_MAX.saturating_sub(self.line_prefix.len()).min(part.len());
+            self.line_prefix.extend(&part[..prefix_len]);
             bytes = rest;
             if end.is_some() {
                 self.end_line()?;
@@ -100,17 +101,17 @@ impl ReplyParser {
     }
 
     fn end_line(&mut self) -> Result<(), SizeLimitError> {
-        let line = std::mem::take(&mut self.line);
+        let line = std::mem::take(&mut self.line_prefix);
         // A null value has length -1. The client itself rejects lengths that are not numbers.
         let number = line.get(1..).and_then(|digits| std::str::from_utf8(digits).ok()?.trim().parse().ok());
         self.remaining_values = self.remaining_values.saturating_sub(1);
         match (line.first(), number) {
             (Some(b'$'), Some(len)) => {
-                self.add_bytes(len)?;
+                self.add_to_reply_size(len)?;
                 self.remaining_string_bytes = len + 2;
             }
             (Some(b'*'), Some(count)) => {
-                self.add_bytes(count.saturating_mul(VALUE_OVERHEAD_BYTES))?;
+                self.add_to_reply_size(count.saturating_mul(VALUE_OVERHEAD_BYTES))?;
                 self.remaining_values += count;
             }
             _ => {}
@@ -118,9 +119,13 @@ impl ReplyParser {
         Ok(())
     }
 
-    fn add_bytes(&mut self, more: u64) -> Result<(), SizeLimitError> {
+    fn add_to_reply_size(&mut self, more: u64) -> Result<(), SizeLimitError> {
         self.reply_bytes = self.reply_bytes.saturating_add(more);
-        if self.reply_bytes > limit::ANSWER_BYTES_MAX as u64 { Err(SizeLimitError::Response) } else { Ok(()) }
+        if self.reply_bytes > limit::ANSWER_BYTES_MAX as u64 {
+            Err(SizeLimitError::ResponseTooLarge)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -138,7 +143,7 @@ mod tests {
             let mut reply = ReplyParser::default();
             assert!(all.as_bytes().chunks(chunk_size).all(|bytes| reply.feed(bytes).is_ok()), "{chunk_size}");
             assert_eq!(
-                (reply.remaining_values, reply.remaining_string_bytes, reply.line.len()),
+                (reply.remaining_values, reply.remaining_string_bytes, reply.line_prefix.len()),
                 (0, 0, 0),
                 "{chunk_size}"
             );
@@ -157,7 +162,7 @@ mod tests {
                 reply.feed(&vec![0; 9_000_002]).unwrap();
                 read = reply.feed(b"$9000000\r\n");
             }
-            assert_eq!(read, Err(SizeLimitError::Response), "{prefix}");
+            assert_eq!(read, Err(SizeLimitError::ResponseTooLarge), "{prefix}");
         }
         // An unterminated line.
         let mut reply = ReplyParser::default();

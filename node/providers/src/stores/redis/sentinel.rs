@@ -3,10 +3,10 @@
 //! The `redis` crate's Sentinel client is not used, because it sends the login to any address that a sentinel
 //! announces.
 
-use super::node::Node;
-use crate::login::Login;
-use crate::stores::link::Fault;
-use crate::stores::servers::{Servers, first_success};
+use super::node::ServerConnection;
+use crate::login::LoginCredentials;
+use crate::stores::link::StoreFault;
+use crate::stores::servers::{StoreServers, first_success};
 use orbweave_model::Server;
 use redis::cmd;
 use std::sync::Arc;
@@ -20,53 +20,60 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// Host and port of a primary, as reported by a sentinel.
-type Primary = (String, u16);
+type PrimaryAddress = (String, u16);
 
 /// A connection to one sentinel.
 pub(super) struct Sentinel {
-    node: Node,
+    connection: ServerConnection,
     /// The name under which the sentinel monitors the primary.
-    name: String,
+    primary_name: String,
 }
 
 impl Sentinel {
     pub async fn connect(
-        servers: &Servers,
+        servers: &StoreServers,
         server: &Server,
         name: &str,
-        login: Option<&Login>,
-    ) -> Result<(Self, Primary), Fault> {
+        login: Option<&LoginCredentials>,
+    ) -> Result<(Self, PrimaryAddress), StoreFault> {
         let lookup = async |login| {
-            let sentinel =
-                Self { node: Node::connect(servers, server, login, 0).await?, name: name.to_owned() };
+            let sentinel = Self {
+                connection: ServerConnection::connect(servers, server, login, 0).await?,
+                primary_name: name.to_owned(),
+            };
             sentinel.query_primary().await.map(|primary| (sentinel, primary))
         };
         // Sentinels often have no password, although the servers have one.
         let found = match lookup(None).await {
-            Err(Fault::Unusable(_) | Fault::Rejected(_)) if login.is_some() => lookup(login).await,
+            Err(StoreFault::Unusable(_) | StoreFault::Rejected(_)) if login.is_some() => lookup(login).await,
             found => found,
         };
         let authority = server.authority();
         match found {
             Ok((sentinel, Some(primary))) => Ok((sentinel, primary)),
-            Ok((_, None)) => Err(Fault::Unusable(format!(
+            Ok((_, None)) => Err(StoreFault::Unusable(format!(
                 "the sentinel {authority} does not monitor a primary named {name}"
             ))),
-            Err(Fault::Rejected(reason)) => {
-                Err(Fault::Unusable(format!("{authority} is not a sentinel: {reason}")))
+            Err(StoreFault::Rejected(reason)) => {
+                Err(StoreFault::Unusable(format!("{authority} is not a sentinel: {reason}")))
             }
-            Err(Fault::Interrupted(reason)) => Err(Fault::Unavailable(reason)),
+            Err(StoreFault::Interrupted(reason)) => Err(StoreFault::Unavailable(reason)),
             Err(fault) => Err(fault),
         }
     }
 
-    async fn query_primary(&self) -> Result<Option<Primary>, Fault> {
-        self.node.query(cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(&self.name)).await
+    async fn query_primary(&self) -> Result<Option<PrimaryAddress>, StoreFault> {
+        self.connection.query(cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(&self.primary_name)).await
     }
 
     /// Waits until the sentinels report a primary other than `current`. Keeps waiting while no sentinel
     /// responds.
-    pub async fn wait_for_failover(mut self, servers: Arc<Servers>, login: Option<Login>, current: Primary) {
+    pub async fn wait_for_failover(
+        mut self,
+        servers: Arc<StoreServers>,
+        login: Option<LoginCredentials>,
+        current: PrimaryAddress,
+    ) {
         loop {
             sleep(POLL_INTERVAL).await;
             match timeout(RESPONSE_TIMEOUT, self.query_primary()).await {
@@ -74,9 +81,9 @@ impl Sentinel {
                 Ok(Ok(Some(_))) => continue,
                 _ => {}
             }
-            let (servers, name, login) = (&*servers, &self.name, login.as_ref());
+            let (servers, name, login) = (&*servers, &self.primary_name, login.as_ref());
             let connect = |server| async move { Self::connect(servers, &server, name, login).await };
-            match timeout(crate::limit::STORE_CONNECT, first_success(servers.all(), connect)).await {
+            match timeout(crate::limit::STORE_CONNECT, first_success(servers.all_servers(), connect)).await {
                 Ok(Ok((sentinel, _))) => self = sentinel,
                 _ => sleep(RECONNECT_DELAY).await,
             }

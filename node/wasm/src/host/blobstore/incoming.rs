@@ -9,23 +9,24 @@ use tokio::time::timeout_at;
 use wasmtime_wasi::p2::{InputStream, Pollable, StreamError, StreamResult};
 
 /// Error message for an operation that timed out.
-pub(super) const TIMED_OUT: &str = "the operation did not complete in time";
+pub(super) const TIMED_OUT_MESSAGE: &str = "the operation did not complete in time";
 
 /// An object that a guest has requested (`incoming-value`).
-pub struct Incoming {
+pub struct IncomingObject {
     /// Description of the object, for error messages.
     pub(super) description: String,
     pub(super) object: Object,
     pub(super) deadline: Instant,
 }
 
-impl Incoming {
+impl IncomingObject {
     /// Reads the whole object into memory.
     pub(super) async fn read_all(self) -> Result<Vec<u8>, String> {
         let max_bytes = limit::OBJECT_BYTES_AT_ONCE_MAX;
         if self.object.size_bytes > max_bytes as u64 {
             return Err(format!(
-                "{} has {} bytes, more than the {} MiB that can be read in one call: read it as a stream",
+                "{} has {} bytes, more than the {} MiB that can be read in one call: read the object as a \
+                 stream",
                 self.description,
                 self.object.size_bytes,
                 max_bytes >> 20
@@ -42,8 +43,8 @@ impl Incoming {
         Ok(all)
     }
 
-    pub(super) fn into_reader(self) -> Reader {
-        Reader {
+    pub(super) fn into_reader(self) -> ObjectReader {
+        ObjectReader {
             description: self.description,
             chunks: self.object.chunks,
             deadline: self.deadline,
@@ -54,7 +55,7 @@ impl Incoming {
 }
 
 /// The input stream through which a guest reads an object.
-pub(super) struct Reader {
+pub(super) struct ObjectReader {
     description: String,
     chunks: Chunks,
     deadline: Instant,
@@ -63,11 +64,11 @@ pub(super) struct Reader {
     is_finished: bool,
 }
 
-impl Reader {
+impl ObjectReader {
     async fn next_chunk(&mut self) -> Option<Result<Bytes, String>> {
         while !self.is_finished {
             let next = timeout_at(self.deadline.into(), self.chunks.next()).await;
-            let next = next.unwrap_or_else(|_| Some(Err(TIMED_OUT.to_owned())));
+            let next = next.unwrap_or_else(|_| Some(Err(TIMED_OUT_MESSAGE.to_owned())));
             self.is_finished = !matches!(next, Some(Ok(_)));
             match next {
                 Some(Ok(chunk)) if chunk.is_empty() => {}
@@ -81,7 +82,7 @@ impl Reader {
 }
 
 #[wasmtime_wasi::async_trait]
-impl Pollable for Reader {
+impl Pollable for ObjectReader {
     async fn ready(&mut self) {
         if self.buffered.is_none() {
             self.buffered = self.next_chunk().await;
@@ -90,7 +91,7 @@ impl Pollable for Reader {
 }
 
 #[wasmtime_wasi::async_trait]
-impl InputStream for Reader {
+impl InputStream for ObjectReader {
     fn read(&mut self, size: usize) -> StreamResult<Bytes> {
         // A guest may read without polling for readiness first.
         let _ = self.ready().now_or_never();
@@ -108,20 +109,20 @@ impl InputStream for Reader {
 }
 
 /// An object listing that a guest reads (`stream-object-names`).
-pub struct Listing {
+pub struct ObjectListing {
     /// Description of the container, for error messages.
     pub(super) description: String,
     pub(super) names: Names,
     pub(super) deadline: Instant,
 }
 
-impl Listing {
+impl ObjectListing {
     /// Returns up to `count` names, and whether the listing has ended.
     pub(super) async fn next_names(&mut self, count: u64) -> Result<(Vec<String>, bool), String> {
         let (mut read, mut bytes) = (Vec::new(), 0);
         while (read.len() as u64) < count && bytes < limit::NAMES_BYTES_AT_ONCE_MAX {
             let next = timeout_at(self.deadline.into(), self.names.next()).await;
-            match next.unwrap_or_else(|_| Some(Err(TIMED_OUT.to_owned()))) {
+            match next.unwrap_or_else(|_| Some(Err(TIMED_OUT_MESSAGE.to_owned()))) {
                 Some(Ok(name)) => {
                     bytes += name.len() + size_of::<String>();
                     read.push(name);

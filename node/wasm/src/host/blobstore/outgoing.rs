@@ -3,8 +3,8 @@
 //! A guest may call `write-data` before or after writing a value's bytes. If before, the bytes are streamed
 //! to the container. If after, they are buffered in host memory, up to a limit.
 
-use super::incoming::TIMED_OUT;
-use crate::instance::quotas::Uploads;
+use super::incoming::TIMED_OUT_MESSAGE;
+use crate::instance::quotas::UploadBudget;
 use crate::limit;
 use crate::providers::blobstore::{Chunks, Container};
 use bytes::{Bytes, BytesMut};
@@ -18,20 +18,20 @@ use wasmtime_wasi::p2::{OutputStream, Pollable, StreamError, StreamResult};
 use wasmtime_wasi::runtime::{AbortOnDropJoinHandle, spawn};
 
 /// A value that a guest writes (`outgoing-value`).
-pub struct Outgoing {
-    pipe: Arc<Pipe>,
+pub struct OutgoingValue {
+    pipe: Arc<UploadPipe>,
     has_writer: bool,
     upload: Option<Upload>,
 }
 
 struct Upload {
-    result: AbortOnDropJoinHandle<Result<(), String>>,
+    task: AbortOnDropJoinHandle<Result<(), String>>,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Outgoing {
-    pub(super) fn new(uploads: &Arc<Uploads>) -> Self {
-        let pipe = Pipe {
+impl OutgoingValue {
+    pub(super) fn new(uploads: &Arc<UploadBudget>) -> Self {
+        let pipe = UploadPipe {
             uploads: Arc::clone(uploads),
             state: Mutex::default(),
             readable: Notify::new(),
@@ -41,9 +41,9 @@ impl Outgoing {
     }
 
     /// Returns the value's output stream, or `None` if it was already taken.
-    pub(super) fn take_writer(&mut self) -> Option<Writer> {
+    pub(super) fn take_writer(&mut self) -> Option<ObjectWriter> {
         let is_first = !std::mem::replace(&mut self.has_writer, true);
-        is_first.then(|| Writer(Arc::clone(&self.pipe)))
+        is_first.then(|| ObjectWriter(Arc::clone(&self.pipe)))
     }
 
     /// Starts uploading the value to the object `name` in `container`.
@@ -60,27 +60,31 @@ impl Outgoing {
         }
         let permit = Arc::clone(&self.pipe.uploads.permits).try_acquire_owned();
         let permit = permit.map_err(|_| {
-            format!("{} objects are already being written: finish one first", limit::UPLOADS_AT_ONCE_MAX)
+            format!(
+                "{} objects are already being written, which is the limit: finish one of them first",
+                limit::UPLOADS_AT_ONCE_MAX
+            )
         })?;
-        self.pipe.state().has_consumer = true;
+        self.pipe.lock_state().has_consumer = true;
         self.pipe.writable.notify_one();
         let (container, pipe) = (Arc::clone(container), Arc::clone(&self.pipe));
         let result = spawn(async move {
-            let put = container.put(name, pipe.chunks());
-            let put = timeout_at(deadline.into(), put).await.unwrap_or_else(|_| Err(TIMED_OUT.to_owned()));
+            let put = container.put(name, pipe.chunk_stream());
+            let put =
+                timeout_at(deadline.into(), put).await.unwrap_or_else(|_| Err(TIMED_OUT_MESSAGE.to_owned()));
             // Further writes by the guest fail with this error.
             let reason = put.as_ref().err().cloned();
-            pipe.state().close_reason =
+            pipe.lock_state().close_reason =
                 Some(reason.unwrap_or_else(|| "the upload has already completed".to_owned()));
             pipe.writable.notify_one();
             put
         });
-        self.upload = Some(Upload { result, _permit: permit });
+        self.upload = Some(Upload { task: result, _permit: permit });
         Ok(())
     }
 
     /// Returns whether dropping the value would abort an upload.
-    pub(super) fn is_unfinished(&self) -> bool {
+    pub(super) fn has_unfinished_upload(&self) -> bool {
         self.upload.is_some()
     }
 
@@ -91,22 +95,22 @@ impl Outgoing {
                 "this value was not passed to a container: call `write-data` before `finish`".to_owned()
             );
         };
-        self.pipe.state().is_complete = true;
+        self.pipe.lock_state().is_complete = true;
         self.pipe.readable.notify_one();
-        timeout(time_limit, upload.result).await.unwrap_or_else(|_| Err(TIMED_OUT.to_owned()))
+        timeout(time_limit, upload.task).await.unwrap_or_else(|_| Err(TIMED_OUT_MESSAGE.to_owned()))
     }
 }
 
 /// Buffer between the guest that writes a value and the container that reads it.
-struct Pipe {
-    uploads: Arc<Uploads>,
-    state: Mutex<State>,
+struct UploadPipe {
+    uploads: Arc<UploadBudget>,
+    state: Mutex<PipeState>,
     readable: Notify,
     writable: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct PipeState {
     /// Bytes that the guest has written and the container has not read yet.
     buffer: BytesMut,
     has_consumer: bool,
@@ -115,17 +119,17 @@ struct State {
     close_reason: Option<String>,
 }
 
-impl Pipe {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl UploadPipe {
+    fn lock_state(&self) -> MutexGuard<'_, PipeState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns a stream of the written bytes, which ends when the value is complete.
-    fn chunks(self: &Arc<Self>) -> Chunks {
+    fn chunk_stream(self: &Arc<Self>) -> Chunks {
         stream::unfold(Arc::clone(self), |pipe| async move {
             loop {
                 let (chunk, is_complete) = {
-                    let mut state = pipe.state();
+                    let mut state = pipe.lock_state();
                     (std::mem::take(&mut state.buffer).freeze(), state.is_complete)
                 };
                 if !chunk.is_empty() {
@@ -146,7 +150,7 @@ impl Pipe {
     /// wait.
     fn write_capacity(&self) -> StreamResult<usize> {
         let failed = |reason: String| Err(StreamError::LastOperationFailed(wasmtime::Error::msg(reason)));
-        let state = self.state();
+        let state = self.lock_state();
         if let Some(reason) = &state.close_reason {
             return failed(reason.clone());
         }
@@ -165,18 +169,18 @@ impl Pipe {
     }
 }
 
-impl Drop for Pipe {
+impl Drop for UploadPipe {
     fn drop(&mut self) {
-        let bytes = self.state().buffer.len();
+        let bytes = self.lock_state().buffer.len();
         self.uploads.buffered_bytes.fetch_sub(bytes, Relaxed);
     }
 }
 
 /// The output stream through which a guest writes a value.
-pub(super) struct Writer(Arc<Pipe>);
+pub(super) struct ObjectWriter(Arc<UploadPipe>);
 
 #[wasmtime_wasi::async_trait]
-impl Pollable for Writer {
+impl Pollable for ObjectWriter {
     async fn ready(&mut self) {
         while matches!(self.0.write_capacity(), Ok(0)) {
             self.0.writable.notified().await;
@@ -185,13 +189,13 @@ impl Pollable for Writer {
 }
 
 #[wasmtime_wasi::async_trait]
-impl OutputStream for Writer {
+impl OutputStream for ObjectWriter {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
         if bytes.len() > self.0.write_capacity()? {
             return Err(StreamError::trap("the write exceeds the size permitted by `check-write`"));
         }
         self.0.uploads.buffered_bytes.fetch_add(bytes.len(), Relaxed);
-        self.0.state().buffer.extend_from_slice(&bytes);
+        self.0.lock_state().buffer.extend_from_slice(&bytes);
         self.0.readable.notify_one();
         Ok(())
     }
@@ -209,7 +213,7 @@ impl OutputStream for Writer {
 mod tests {
     use super::*;
 
-    fn write_until_full(value: &mut Outgoing) -> (usize, Option<String>) {
+    fn write_until_full(value: &mut OutgoingValue) -> (usize, Option<String>) {
         let mut writer = value.take_writer().unwrap();
         let mut written = 0;
         loop {
@@ -225,7 +229,7 @@ mod tests {
     #[test]
     fn early_write_buffer_limit_is_shared_by_all_values_of_an_instance() {
         let uploads = Arc::default();
-        let mut values = [Outgoing::new(&uploads), Outgoing::new(&uploads)];
+        let mut values = [OutgoingValue::new(&uploads), OutgoingValue::new(&uploads)];
         let (bytes, error) = write_until_full(&mut values[0]);
         assert_eq!(bytes, limit::EARLY_OBJECT_BYTES_MAX);
         assert!(error.unwrap().contains("call `write-data` first"));
@@ -268,15 +272,15 @@ mod tests {
     #[tokio::test]
     async fn stalled_container_times_out_the_writer_with_bounded_memory_use() {
         let (uploads, stalled) = (Arc::default(), Arc::new(StalledContainer) as Arc<dyn Container>);
-        let mut value = Outgoing::new(&uploads);
+        let mut value = OutgoingValue::new(&uploads);
         let deadline = Instant::now() + Duration::from_millis(50);
         value.start_upload(&stalled, "a".into(), deadline).unwrap();
         assert!(value.start_upload(&stalled, "b".into(), deadline).is_err());
         let mut writer = value.take_writer().unwrap();
         let all = Bytes::from(vec![0; 4 * limit::WRITTEN_AT_ONCE_MAX]);
         let error = writer.blocking_write_and_flush(all).await.unwrap_err().to_string();
-        assert!(error.contains(TIMED_OUT), "{error}");
+        assert!(error.contains(TIMED_OUT_MESSAGE), "{error}");
         assert!(uploads.buffered_bytes.load(Relaxed) <= limit::WRITTEN_AT_ONCE_MAX);
-        assert_eq!(value.finish(Duration::from_secs(1)).await, Err(TIMED_OUT.to_owned()));
+        assert_eq!(value.finish(Duration::from_secs(1)).await, Err(TIMED_OUT_MESSAGE.to_owned()));
     }
 }

@@ -1,8 +1,8 @@
 //! Host implementation of `wasi:blobstore@0.2.0-draft`.
 
-use super::incoming::{Incoming, Listing, TIMED_OUT};
-use super::outgoing::Outgoing;
-use crate::instance::state::{State, outbound_timeout};
+use super::incoming::{IncomingObject, ObjectListing, TIMED_OUT_MESSAGE};
+use super::outgoing::OutgoingValue;
+use crate::instance::state::{InstanceState, outbound_timeout};
 use crate::limit;
 use crate::providers::blobstore::{Container, Object, ObjectInfo};
 use generated::wasi::blobstore::{blobstore, container, types};
@@ -22,55 +22,56 @@ mod generated {
         imports: { default: async | trappable },
         with: {
             "wasi:io": wasmtime_wasi::p2::bindings::io,
-            "wasi:blobstore/container.container": crate::host::blobstore::wasi::Open,
-            "wasi:blobstore/container.stream-object-names": crate::host::blobstore::incoming::Listing,
-            "wasi:blobstore/types.incoming-value": crate::host::blobstore::incoming::Incoming,
-            "wasi:blobstore/types.outgoing-value": crate::host::blobstore::outgoing::Outgoing,
+            "wasi:blobstore/container.container": crate::host::blobstore::wasi::OpenContainer,
+            "wasi:blobstore/container.stream-object-names": crate::host::blobstore::incoming::ObjectListing,
+            "wasi:blobstore/types.incoming-value": crate::host::blobstore::incoming::IncomingObject,
+            "wasi:blobstore/types.outgoing-value": crate::host::blobstore::outgoing::OutgoingValue,
         },
     });
 }
 
 /// A container that a guest has opened.
-pub struct Open {
+pub struct OpenContainer {
     name: String,
     container: Arc<dyn Container>,
 }
 
-type Outcome<T> = std::result::Result<T, String>;
+type GuestResult<T> = std::result::Result<T, String>;
 /// The result of a host function. The outer error traps; the inner error is a message for the guest.
-type HostResult<T> = Result<Outcome<T>>;
+type HostResult<T> = Result<GuestResult<T>>;
 
-/// Adds the `wasi:blobstore` interfaces to `linker`. Whether a component may import them is checked
-/// beforehand.
-pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
-    types::add_to_linker::<State, HasSelf<State>>(linker, |state| state)?;
-    container::add_to_linker::<State, HasSelf<State>>(linker, |state| state)?;
-    blobstore::add_to_linker::<State, HasSelf<State>>(linker, |state| state)
+/// Adds the `wasi:blobstore` interfaces to `linker`. A component's permission to import them is checked
+/// separately, before it starts.
+pub(crate) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
+    types::add_to_linker::<InstanceState, HasSelf<InstanceState>>(linker, |state| state)?;
+    container::add_to_linker::<InstanceState, HasSelf<InstanceState>>(linker, |state| state)?;
+    blobstore::add_to_linker::<InstanceState, HasSelf<InstanceState>>(linker, |state| state)
 }
 
-impl Open {
+impl OpenContainer {
     /// Awaits `operation` with a timeout, and prefixes any error with the container's name.
     async fn run_with_timeout<T>(
         &self,
         time_limit: Duration,
-        operation: impl Future<Output = Outcome<T>>,
-    ) -> Outcome<T> {
-        let operation = timeout(time_limit, operation).await.unwrap_or_else(|_| Err(TIMED_OUT.to_owned()));
+        operation: impl Future<Output = GuestResult<T>>,
+    ) -> GuestResult<T> {
+        let operation =
+            timeout(time_limit, operation).await.unwrap_or_else(|_| Err(TIMED_OUT_MESSAGE.to_owned()));
         operation.map_err(|reason| format!("the container {}: {reason}", self.name))
     }
 
-    async fn get_object(&self, time_limit: Duration, name: &str, range: Range<u64>) -> Outcome<Object> {
+    async fn get_object(&self, time_limit: Duration, name: &str, range: Range<u64>) -> GuestResult<Object> {
         validate_object_name(name)?;
         let found = self.run_with_timeout(time_limit, self.container.get(name.to_owned(), range)).await?;
         found.ok_or_else(|| self.not_found_error(name))
     }
 
-    async fn object_info(&self, time_limit: Duration, name: &str) -> Outcome<Option<ObjectInfo>> {
+    async fn object_info(&self, time_limit: Duration, name: &str) -> GuestResult<Option<ObjectInfo>> {
         validate_object_name(name)?;
         self.run_with_timeout(time_limit, self.container.info(name.to_owned())).await
     }
 
-    async fn delete(&self, time_limit: Duration, names: Vec<String>) -> Outcome<()> {
+    async fn delete_objects_by_name(&self, time_limit: Duration, names: Vec<String>) -> GuestResult<()> {
         names.iter().try_for_each(|name| validate_object_name(name))?;
         if names.is_empty() {
             return Ok(());
@@ -83,7 +84,7 @@ impl Open {
     }
 }
 
-fn validate_object_name(name: &str) -> Outcome<()> {
+fn validate_object_name(name: &str) -> GuestResult<()> {
     let max_bytes = limit::OBJECT_NAME_BYTES_MAX;
     match name.len() {
         len if (1..=max_bytes).contains(&len) => Ok(()),
@@ -91,39 +92,39 @@ fn validate_object_name(name: &str) -> Outcome<()> {
     }
 }
 
-impl State {
-    fn container(&mut self, name: &str) -> Outcome<Open> {
-        let (opened, providers) = self.providers();
-        let Some(container) = opened.container(providers, name) else {
+impl InstanceState {
+    fn find_container(&mut self, name: &str) -> GuestResult<OpenContainer> {
+        let (opened, providers) = self.backends_and_providers();
+        let Some(container) = opened.get_or_open_container(providers, name) else {
             let reason =
-                format!("there is no container {name:?}: name it in `uses.blobstore` of the manifest");
+                format!("there is no container {name:?}: add it to `uses.blobstore` in the manifest");
             self.service().logs.log_host_message(reason.clone());
             return Err(reason);
         };
-        Ok(Open { name: name.to_owned(), container })
+        Ok(OpenContainer { name: name.to_owned(), container })
     }
 
-    fn open_container(&mut self, name: &str) -> HostResult<Resource<Open>> {
-        let open = match self.container(name) {
+    fn open_container(&mut self, name: &str) -> HostResult<Resource<OpenContainer>> {
+        let open = match self.find_container(name) {
             Ok(open) => open,
             Err(reason) => return Ok(Err(reason)),
         };
-        Ok(Ok(self.resources().push(open)?))
+        Ok(Ok(self.resource_table().push(open)?))
     }
 
-    fn container_handle(&mut self, container: &Resource<Open>) -> Result<Open> {
-        let Open { name, container } = self.resources().get(container)?;
-        Ok(Open { name: name.clone(), container: Arc::clone(container) })
+    fn resolve_container_resource(&mut self, container: &Resource<OpenContainer>) -> Result<OpenContainer> {
+        let OpenContainer { name, container } = self.resource_table().get(container)?;
+        Ok(OpenContainer { name: name.clone(), container: Arc::clone(container) })
     }
 
-    /// Returns the deadline for a stream that starts at this moment. The stream may continue after the
-    /// response headers were sent.
+    /// Returns the deadline for an object stream that starts at this moment. It is based on the deadline of
+    /// the whole call, because the stream may continue after the response headers were sent.
     fn stream_deadline(&self) -> Instant {
         Instant::now() + self.remaining_total_time() * 3 / 4
     }
 
-    async fn copy(&mut self, from: &types::ObjectId, to: &types::ObjectId) -> Outcome<()> {
-        let (source, target) = (self.container(&from.container)?, self.container(&to.container)?);
+    async fn copy_object_data(&mut self, from: &types::ObjectId, to: &types::ObjectId) -> GuestResult<()> {
+        let (source, target) = (self.find_container(&from.container)?, self.find_container(&to.container)?);
         validate_object_name(&to.object)?;
         let (open_timeout, deadline) = (outbound_timeout(self), self.stream_deadline());
         let object = source.get_object(open_timeout, &from.object, 0..u64::MAX).await?;
@@ -132,13 +133,13 @@ impl State {
     }
 }
 
-impl blobstore::Host for State {
-    /// Opens the container, because containers declared in the manifest always exist.
-    async fn create_container(&mut self, name: String) -> HostResult<Resource<Open>> {
+impl blobstore::Host for InstanceState {
+    /// Opens the container instead of creating it, because containers declared in the manifest always exist.
+    async fn create_container(&mut self, name: String) -> HostResult<Resource<OpenContainer>> {
         self.open_container(&name)
     }
 
-    async fn get_container(&mut self, name: String) -> HostResult<Resource<Open>> {
+    async fn get_container(&mut self, name: String) -> HostResult<Resource<OpenContainer>> {
         self.open_container(&name)
     }
 
@@ -148,7 +149,7 @@ impl blobstore::Host for State {
                 "the container {name} is declared in the manifest and cannot be deleted: clear it instead"
             ))
         };
-        Ok(self.container(&name).and_then(delete))
+        Ok(self.find_container(&name).and_then(delete))
     }
 
     async fn container_exists(&mut self, name: String) -> HostResult<bool> {
@@ -157,88 +158,111 @@ impl blobstore::Host for State {
     }
 
     async fn copy_object(&mut self, src: types::ObjectId, dest: types::ObjectId) -> HostResult<()> {
-        Ok(self.copy(&src, &dest).await)
+        Ok(self.copy_object_data(&src, &dest).await)
     }
 
     async fn move_object(&mut self, src: types::ObjectId, dest: types::ObjectId) -> HostResult<()> {
         if (&src.container, &src.object) == (&dest.container, &dest.object) {
             return self.copy_object(src, dest).await;
         }
-        if let Err(reason) = self.copy(&src, &dest).await {
+        if let Err(reason) = self.copy_object_data(&src, &dest).await {
             return Ok(Err(reason));
         }
-        match self.container(&src.container) {
-            Ok(source) => Ok(source.delete(outbound_timeout(self), vec![src.object]).await),
+        match self.find_container(&src.container) {
+            Ok(source) => Ok(source.delete_objects_by_name(outbound_timeout(self), vec![src.object]).await),
             Err(reason) => Ok(Err(reason)),
         }
     }
 }
 
-impl container::Host for State {}
+impl container::Host for InstanceState {}
 
-impl container::HostContainer for State {
-    async fn name(&mut self, container: Resource<Open>) -> HostResult<String> {
-        Ok(Ok(self.container_handle(&container)?.name))
+impl container::HostContainer for InstanceState {
+    async fn name(&mut self, container: Resource<OpenContainer>) -> HostResult<String> {
+        Ok(Ok(self.resolve_container_resource(&container)?.name))
     }
 
-    async fn info(&mut self, container: Resource<Open>) -> HostResult<types::ContainerMetadata> {
+    async fn info(&mut self, container: Resource<OpenContainer>) -> HostResult<types::ContainerMetadata> {
         // The container's creation time is unknown.
-        Ok(Ok(types::ContainerMetadata { name: self.container_handle(&container)?.name, created_at: 0 }))
+        Ok(Ok(types::ContainerMetadata {
+            name: self.resolve_container_resource(&container)?.name,
+            created_at: 0,
+        }))
     }
 
     async fn get_data(
         &mut self,
-        container: Resource<Open>,
+        container: Resource<OpenContainer>,
         name: String,
         start: u64,
         end: u64,
-    ) -> HostResult<Resource<Incoming>> {
-        let (open, deadline) = (self.container_handle(&container)?, self.stream_deadline());
+    ) -> HostResult<Resource<IncomingObject>> {
+        let (open, deadline) = (self.resolve_container_resource(&container)?, self.stream_deadline());
         // The end is inclusive.
         let object = open.get_object(outbound_timeout(self), &name, start..end.saturating_add(1)).await;
         let description = format!("the object {name:?} of the container {}", open.name);
         match object {
-            Ok(object) => Ok(Ok(self.resources().push(Incoming { description, object, deadline })?)),
+            Ok(object) => {
+                Ok(Ok(self.resource_table().push(IncomingObject { description, object, deadline })?))
+            }
             Err(reason) => Ok(Err(reason)),
         }
     }
 
     async fn write_data(
         &mut self,
-        container: Resource<Open>,
+        container: Resource<OpenContainer>,
         name: String,
-        data: Resource<Outgoing>,
+        data: Resource<OutgoingValue>,
     ) -> HostResult<()> {
-        let (open, deadline) = (self.container_handle(&container)?, self.stream_deadline());
-        let value = self.resources().get_mut(&data)?;
+        let (open, deadline) = (self.resolve_container_resource(&container)?, self.stream_deadline());
+        let value = self.resource_table().get_mut(&data)?;
         Ok(validate_object_name(&name).and_then(|()| value.start_upload(&open.container, name, deadline)))
     }
 
-    async fn list_objects(&mut self, container: Resource<Open>) -> HostResult<Resource<Listing>> {
-        let (open, deadline) = (self.container_handle(&container)?, self.stream_deadline());
+    async fn list_objects(
+        &mut self,
+        container: Resource<OpenContainer>,
+    ) -> HostResult<Resource<ObjectListing>> {
+        let (open, deadline) = (self.resolve_container_resource(&container)?, self.stream_deadline());
         let description = format!("the container {}", open.name);
-        Ok(Ok(self.resources().push(Listing { description, names: open.container.list(), deadline })?))
+        Ok(Ok(self.resource_table().push(ObjectListing {
+            description,
+            names: open.container.list(),
+            deadline,
+        })?))
     }
 
-    async fn delete_object(&mut self, container: Resource<Open>, name: String) -> HostResult<()> {
-        Ok(self.container_handle(&container)?.delete(outbound_timeout(self), vec![name]).await)
+    async fn delete_object(&mut self, container: Resource<OpenContainer>, name: String) -> HostResult<()> {
+        Ok(self
+            .resolve_container_resource(&container)?
+            .delete_objects_by_name(outbound_timeout(self), vec![name])
+            .await)
     }
 
-    async fn delete_objects(&mut self, container: Resource<Open>, names: Vec<String>) -> HostResult<()> {
-        Ok(self.container_handle(&container)?.delete(outbound_timeout(self), names).await)
+    async fn delete_objects(
+        &mut self,
+        container: Resource<OpenContainer>,
+        names: Vec<String>,
+    ) -> HostResult<()> {
+        Ok(self
+            .resolve_container_resource(&container)?
+            .delete_objects_by_name(outbound_timeout(self), names)
+            .await)
     }
 
-    async fn has_object(&mut self, container: Resource<Open>, name: String) -> HostResult<bool> {
-        let info = self.container_handle(&container)?.object_info(outbound_timeout(self), &name).await;
+    async fn has_object(&mut self, container: Resource<OpenContainer>, name: String) -> HostResult<bool> {
+        let info =
+            self.resolve_container_resource(&container)?.object_info(outbound_timeout(self), &name).await;
         Ok(info.map(|info| info.is_some()))
     }
 
     async fn object_info(
         &mut self,
-        container: Resource<Open>,
+        container: Resource<OpenContainer>,
         name: String,
     ) -> HostResult<types::ObjectMetadata> {
-        let open = self.container_handle(&container)?;
+        let open = self.resolve_container_resource(&container)?;
         let info = open.object_info(outbound_timeout(self), &name).await;
         let info = info.and_then(|info| info.ok_or_else(|| open.not_found_error(&name)));
         Ok(info.map(|ObjectInfo { size_bytes, written }| types::ObjectMetadata {
@@ -249,44 +273,45 @@ impl container::HostContainer for State {
         }))
     }
 
-    async fn clear(&mut self, container: Resource<Open>) -> HostResult<()> {
-        let (open, deadline) = (self.container_handle(&container)?, Instant::now() + outbound_timeout(self));
+    async fn clear(&mut self, container: Resource<OpenContainer>) -> HostResult<()> {
+        let (open, deadline) =
+            (self.resolve_container_resource(&container)?, Instant::now() + outbound_timeout(self));
         let description = format!("the container {}", open.name);
-        let mut listing = Listing { description, names: open.container.list(), deadline };
+        let mut listing = ObjectListing { description, names: open.container.list(), deadline };
         loop {
             let (names, is_last) = match listing.next_names(limit::DELETED_AT_ONCE_MAX).await {
                 Ok(listed) => listed,
                 Err(reason) => return Ok(Err(reason)),
             };
             let remaining = deadline.saturating_duration_since(Instant::now());
-            let deleted = open.delete(remaining, names).await;
+            let deleted = open.delete_objects_by_name(remaining, names).await;
             if is_last || deleted.is_err() {
                 return Ok(deleted);
             }
         }
     }
 
-    async fn drop(&mut self, container: Resource<Open>) -> Result<()> {
-        self.resources().delete(container)?;
+    async fn drop(&mut self, container: Resource<OpenContainer>) -> Result<()> {
+        self.resource_table().delete(container)?;
         Ok(())
     }
 }
 
-impl container::HostStreamObjectNames for State {
+impl container::HostStreamObjectNames for InstanceState {
     async fn read_stream_object_names(
         &mut self,
-        names: Resource<Listing>,
+        names: Resource<ObjectListing>,
         len: u64,
     ) -> HostResult<(Vec<String>, bool)> {
-        Ok(self.resources().get_mut(&names)?.next_names(len).await)
+        Ok(self.resource_table().get_mut(&names)?.next_names(len).await)
     }
 
     async fn skip_stream_object_names(
         &mut self,
-        names: Resource<Listing>,
+        names: Resource<ObjectListing>,
         num: u64,
     ) -> HostResult<(u64, bool)> {
-        let listing = self.resources().get_mut(&names)?;
+        let listing = self.resource_table().get_mut(&names)?;
         let mut skipped = 0;
         while skipped < num {
             match listing.next_names(num - skipped).await {
@@ -302,62 +327,63 @@ impl container::HostStreamObjectNames for State {
         Ok(Ok((skipped, false)))
     }
 
-    async fn drop(&mut self, names: Resource<Listing>) -> Result<()> {
-        self.resources().delete(names)?;
+    async fn drop(&mut self, names: Resource<ObjectListing>) -> Result<()> {
+        self.resource_table().delete(names)?;
         Ok(())
     }
 }
 
-impl types::Host for State {}
+impl types::Host for InstanceState {}
 
-impl types::HostOutgoingValue for State {
-    async fn new_outgoing_value(&mut self) -> Result<Resource<Outgoing>> {
-        let value = Outgoing::new(self.uploads());
-        Ok(self.resources().push(value)?)
+impl types::HostOutgoingValue for InstanceState {
+    async fn new_outgoing_value(&mut self) -> Result<Resource<OutgoingValue>> {
+        let value = OutgoingValue::new(self.upload_budget());
+        Ok(self.resource_table().push(value)?)
     }
 
     async fn outgoing_value_write_body(
         &mut self,
-        value: Resource<Outgoing>,
+        value: Resource<OutgoingValue>,
     ) -> Result<std::result::Result<Resource<DynOutputStream>, ()>> {
-        let Some(writer) = self.resources().get_mut(&value)?.take_writer() else { return Ok(Err(())) };
+        let Some(writer) = self.resource_table().get_mut(&value)?.take_writer() else { return Ok(Err(())) };
         let writer: DynOutputStream = Box::new(writer);
-        Ok(Ok(self.resources().push_child(writer, &value)?))
+        Ok(Ok(self.resource_table().push_child(writer, &value)?))
     }
 
-    async fn finish(&mut self, value: Resource<Outgoing>) -> HostResult<()> {
-        let value = self.resources().delete(value)?;
+    async fn finish(&mut self, value: Resource<OutgoingValue>) -> HostResult<()> {
+        let value = self.resource_table().delete(value)?;
         Ok(value.finish(outbound_timeout(self)).await)
     }
 
-    async fn drop(&mut self, value: Resource<Outgoing>) -> Result<()> {
-        if self.resources().delete(value)?.is_unfinished() {
-            let reason = "an object was not written: the value was dropped and not finished";
+    async fn drop(&mut self, value: Resource<OutgoingValue>) -> Result<()> {
+        if self.resource_table().delete(value)?.has_unfinished_upload() {
+            let reason =
+                "an object was not written: the guest dropped its outgoing value without calling `finish`";
             self.service().logs.log_host_message(reason.to_owned());
         }
         Ok(())
     }
 }
 
-impl types::HostIncomingValue for State {
-    async fn incoming_value_consume_sync(&mut self, value: Resource<Incoming>) -> HostResult<Vec<u8>> {
-        Ok(self.resources().delete(value)?.read_all().await)
+impl types::HostIncomingValue for InstanceState {
+    async fn incoming_value_consume_sync(&mut self, value: Resource<IncomingObject>) -> HostResult<Vec<u8>> {
+        Ok(self.resource_table().delete(value)?.read_all().await)
     }
 
     async fn incoming_value_consume_async(
         &mut self,
-        value: Resource<Incoming>,
+        value: Resource<IncomingObject>,
     ) -> HostResult<Resource<DynInputStream>> {
-        let reader: DynInputStream = Box::new(self.resources().delete(value)?.into_reader());
-        Ok(Ok(self.resources().push(reader)?))
+        let reader: DynInputStream = Box::new(self.resource_table().delete(value)?.into_reader());
+        Ok(Ok(self.resource_table().push(reader)?))
     }
 
-    async fn size(&mut self, value: Resource<Incoming>) -> Result<u64> {
-        Ok(self.resources().get(&value)?.object.size_bytes)
+    async fn size(&mut self, value: Resource<IncomingObject>) -> Result<u64> {
+        Ok(self.resource_table().get(&value)?.object.size_bytes)
     }
 
-    async fn drop(&mut self, value: Resource<Incoming>) -> Result<()> {
-        self.resources().delete(value)?;
+    async fn drop(&mut self, value: Resource<IncomingObject>) -> Result<()> {
+        self.resource_table().delete(value)?;
         Ok(())
     }
 }

@@ -1,8 +1,8 @@
 //! Wraps the `wasi:filesystem@0.2` functions that need resource limits.
 
 use super::reserve_entries;
-use super::writer::{WriteTarget, Writer};
-use crate::instance::state::State;
+use super::writer::{FileOutputStream, WriteTarget};
+use crate::instance::state::InstanceState;
 use crate::limit;
 use bytes::Bytes;
 use wasmtime::component::{Linker, Resource};
@@ -13,17 +13,17 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{
 };
 use wasmtime_wasi::p2::{DynOutputStream, FsResult};
 
-/// Must match the version under which wasmtime-wasi links these functions. The tests of the limits fail if it
-/// does not.
-const TYPES: &str = "wasi:filesystem/types@0.2.12";
-const PREOPENS: &str = "wasi:filesystem/preopens@0.2.12";
+/// Name of the `wasi:filesystem/types` interface whose functions are overridden. Its version must match the
+/// one under which wasmtime-wasi links them, or the tests of the file limits fail.
+const TYPES_INTERFACE: &str = "wasi:filesystem/types@0.2.12";
+const PREOPENS_INTERFACE: &str = "wasi:filesystem/preopens@0.2.12";
 
-type Outcome<T> = std::result::Result<T, ErrorCode>;
-type Store<'a> = StoreContextMut<'a, State>;
+type GuestResult<T> = std::result::Result<T, ErrorCode>;
+type StoreCtx<'a> = StoreContextMut<'a, InstanceState>;
 type Fd = Resource<Descriptor>;
 
 /// Converts a file system result to the value or error code that the guest receives.
-fn to_guest_result<T>(state: &mut State, result: FsResult<T>) -> Result<(Outcome<T>,)> {
+fn to_guest_result<T>(state: &mut InstanceState, result: FsResult<T>) -> Result<(GuestResult<T>,)> {
     match result {
         Ok(value) => Ok((Ok(value),)),
         Err(error) => Ok((Err(state.filesystem().convert_error_code(error)?),)),
@@ -34,10 +34,10 @@ fn to_guest_result<T>(state: &mut State, result: FsResult<T>) -> Result<(Outcome
 /// calls the original function.
 macro_rules! link_with_entry_limit {
     ($linker:ident, $name:literal, $names:literal, $method:ident($($arg:ident: $type:ty),*)) => {
-        $linker.func_wrap_async($name, |mut store: Store<'_>, (fd, $($arg),*): (Fd, $($type),*)| {
+        $linker.func_wrap_async($name, |mut store: StoreCtx<'_>, (fd, $($arg),*): (Fd, $($type),*)| {
             Box::new(async move {
                 let state = store.data_mut();
-                let scratch = state.scratch_for(&fd)?;
+                let scratch = state.scratch_for_descriptor(&fd)?;
                 let _turn = match reserve_entries(scratch, $names).await {
                     Ok(turn) => turn,
                     Err(error) => return Ok((Err(error.into()),)),
@@ -49,12 +49,12 @@ macro_rules! link_with_entry_limit {
     };
 }
 
-pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
-    let mut preopens = linker.instance(PREOPENS)?;
-    preopens.func_wrap_async("get-directories", |mut store: Store<'_>, (): ()| {
+pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
+    let mut preopens = linker.instance(PREOPENS_INTERFACE)?;
+    preopens.func_wrap_async("get-directories", |mut store: StoreCtx<'_>, (): ()| {
         Box::new(async move { Ok((store.data_mut().preopened_dirs().await?,)) })
     })?;
-    let mut types = linker.instance(TYPES)?;
+    let mut types = linker.instance(TYPES_INTERFACE)?;
     link_with_entry_limit!(types, "[method]descriptor.create-directory-at", 1, create_directory_at(path: String));
     link_with_entry_limit!(types, "[method]descriptor.symlink-at", 1, symlink_at(to: String, path: String));
     link_with_entry_limit!(
@@ -64,11 +64,12 @@ pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
         link_at(flags: PathFlags, path: String, folder: Fd, new: String)
     );
     link_with_entry_limit!(types, "[method]descriptor.rename-at", 0, rename_at(path: String, folder: Fd, new: String));
-    types.func_wrap_async("[method]descriptor.open-at", |mut store: Store<'_>, arguments| {
+    types.func_wrap_async("[method]descriptor.open-at", |mut store: StoreCtx<'_>, arguments| {
         let (fd, follow, path, open, flags): (Fd, PathFlags, String, OpenFlags, DescriptorFlags) = arguments;
         Box::new(async move {
             let state = store.data_mut();
-            let (scratch, names) = (state.scratch_for(&fd)?, open.contains(OpenFlags::CREATE).into());
+            let (scratch, names) =
+                (state.scratch_for_descriptor(&fd)?, open.contains(OpenFlags::CREATE).into());
             let _permit = match reserve_entries(scratch, names).await {
                 Ok(turn) => turn,
                 Err(error) => return Ok((Err(error.into()),)),
@@ -79,7 +80,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
             }
         })
     })?;
-    types.func_wrap_async("[method]descriptor.write", |mut store: Store<'_>, arguments| {
+    types.func_wrap_async("[method]descriptor.write", |mut store: StoreCtx<'_>, arguments| {
         let (fd, bytes, offset): (Fd, Vec<u8>, u64) = arguments;
         Box::new(async move {
             let len = bytes.len() as u64;
@@ -92,34 +93,37 @@ pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
     })?;
     types.func_wrap(
         "[method]descriptor.write-via-stream",
-        |mut store: Store<'_>, (fd, offset): (Fd, u64)| {
-            Ok((store.data_mut().write_stream(&fd, Some(offset))?,))
+        |mut store: StoreCtx<'_>, (fd, offset): (Fd, u64)| {
+            Ok((store.data_mut().open_write_stream(&fd, Some(offset))?,))
         },
     )?;
-    types.func_wrap("[method]descriptor.append-via-stream", |mut store: Store<'_>, (fd,): (Fd,)| {
-        Ok((store.data_mut().write_stream(&fd, None)?,))
+    types.func_wrap("[method]descriptor.append-via-stream", |mut store: StoreCtx<'_>, (fd,): (Fd,)| {
+        Ok((store.data_mut().open_write_stream(&fd, None)?,))
     })?;
     types.func_wrap(
         "[method]descriptor.read-via-stream",
-        |mut store: Store<'_>, (fd, offset): (Fd, u64)| {
+        |mut store: StoreCtx<'_>, (fd, offset): (Fd, u64)| {
             let state = store.data_mut();
             match state.filesystem().read_via_stream(fd, offset) {
                 Ok(stream) => {
-                    let held =
-                        state.track_stream(stream, |files| &mut files.readers, limit::FILE_STREAMS_MAX)?;
+                    let held = state.track_stream(
+                        stream,
+                        |files| &mut files.read_streams,
+                        limit::FILE_STREAMS_MAX,
+                    )?;
                     Ok((held.map_err(ErrorCode::from),))
                 }
                 refused => to_guest_result(state, refused),
             }
         },
     )?;
-    types.func_wrap_async("[method]descriptor.read-directory", |mut store: Store<'_>, (fd,): (Fd,)| {
+    types.func_wrap_async("[method]descriptor.read-directory", |mut store: StoreCtx<'_>, (fd,): (Fd,)| {
         Box::new(async move {
             let state = store.data_mut();
             match state.filesystem().read_directory(fd).await {
                 Ok(list) => {
                     let held =
-                        state.track_stream(list, |files| &mut files.listings, limit::FILE_LISTS_MAX)?;
+                        state.track_stream(list, |files| &mut files.dir_listings, limit::FILE_LISTS_MAX)?;
                     Ok((held.map_err(ErrorCode::from),))
                 }
                 refused => to_guest_result(state, refused),
@@ -128,20 +132,24 @@ pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
     })?;
     // Syncing is a no-op: scratch directories do not outlive the process, and the node's disk is shared.
     for name in ["[method]descriptor.sync", "[method]descriptor.sync-data"] {
-        types.func_wrap(name, |_: Store<'_>, (_,): (Fd,)| Ok((Outcome::Ok(()),)))?;
+        types.func_wrap(name, |_: StoreCtx<'_>, (_,): (Fd,)| Ok((GuestResult::Ok(()),)))?;
     }
     Ok(())
 }
 
-impl State {
-    fn write_stream(&mut self, fd: &Fd, offset: Option<u64>) -> Result<Outcome<Resource<DynOutputStream>>> {
+impl InstanceState {
+    fn open_write_stream(
+        &mut self,
+        fd: &Fd,
+        offset: Option<u64>,
+    ) -> Result<GuestResult<Resource<DynOutputStream>>> {
         let file = match self.writable_file(fd)? {
             Ok(file) => file,
             Err(error) => return Ok(Err(error.into())),
         };
-        let stream: DynOutputStream = Box::new(Writer::new(WriteTarget::new(file, offset)));
-        let stream = self.resources().push(stream)?;
-        let held = self.track_stream(stream, |files| &mut files.writers, limit::FILE_STREAMS_MAX)?;
+        let stream: DynOutputStream = Box::new(FileOutputStream::new(WriteTarget::new(file, offset)));
+        let stream = self.resource_table().push(stream)?;
+        let held = self.track_stream(stream, |files| &mut files.write_streams, limit::FILE_STREAMS_MAX)?;
         Ok(held.map_err(ErrorCode::from))
     }
 }

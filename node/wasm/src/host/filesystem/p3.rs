@@ -1,8 +1,8 @@
 //! Wraps the `wasi:filesystem@0.3` functions that need resource limits.
 
 use super::reserve_entries;
-use super::writer::{Consumer, WriteTarget};
-use crate::instance::state::State;
+use super::writer::{FileStreamConsumer, WriteTarget};
+use crate::instance::state::InstanceState;
 use rustix::fs::{Dir, FileType};
 use rustix::io::Errno;
 use std::io;
@@ -21,14 +21,17 @@ use wasmtime_wasi::p3::bindings::filesystem::types::{
 };
 use wasmtime_wasi::p3::filesystem::FilesystemResult;
 
-const TYPES: &str = "wasi:filesystem/types@0.3.0";
-const PREOPENS: &str = "wasi:filesystem/preopens@0.3.0";
+const TYPES_INTERFACE: &str = "wasi:filesystem/types@0.3.0";
+const PREOPENS_INTERFACE: &str = "wasi:filesystem/preopens@0.3.0";
 
-type Outcome<T> = std::result::Result<T, ErrorCode>;
-type Store<'a> = StoreContextMut<'a, State>;
+type GuestResult<T> = std::result::Result<T, ErrorCode>;
+type StoreCtx<'a> = StoreContextMut<'a, InstanceState>;
 type Fd = Resource<Descriptor>;
 
-fn to_guest_result<T>(store: &Accessor<State>, result: FilesystemResult<T>) -> Result<(Outcome<T>,)> {
+fn to_guest_result<T>(
+    store: &Accessor<InstanceState>,
+    result: FilesystemResult<T>,
+) -> Result<(GuestResult<T>,)> {
     match result {
         Ok(value) => Ok((Ok(value),)),
         Err(error) => {
@@ -42,14 +45,14 @@ fn to_guest_result<T>(store: &Accessor<State>, result: FilesystemResult<T>) -> R
 /// calls the original function.
 macro_rules! link_with_entry_limit {
     ($linker:ident, $name:literal, $names:literal, $method:ident($($arg:ident: $type:ty),*)) => {
-        $linker.func_wrap_concurrent($name, |store: &Accessor<State>, (fd, $($arg),*): (Fd, $($type),*)| {
+        $linker.func_wrap_concurrent($name, |store: &Accessor<InstanceState>, (fd, $($arg),*): (Fd, $($type),*)| {
             Box::pin(async move {
-                let scratch = store.with(|mut store| store.get().scratch_for(&fd))?;
+                let scratch = store.with(|mut store| store.get().scratch_for_descriptor(&fd))?;
                 let _turn = match reserve_entries(scratch, $names).await {
                     Ok(turn) => turn,
                     Err(error) => return Ok((Err(error.into()),)),
                 };
-                let files = store.with_getter::<WasiFilesystem>(State::filesystem);
+                let files = store.with_getter::<WasiFilesystem>(InstanceState::filesystem);
                 let done = WasiFilesystem::$method(&files, fd, $($arg),*).await;
                 to_guest_result(store, done)
             })
@@ -57,12 +60,12 @@ macro_rules! link_with_entry_limit {
     };
 }
 
-pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
-    let mut preopens = linker.instance(PREOPENS)?;
-    preopens.func_wrap_async("get-directories", |mut store: Store<'_>, (): ()| {
+pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
+    let mut preopens = linker.instance(PREOPENS_INTERFACE)?;
+    preopens.func_wrap_async("get-directories", |mut store: StoreCtx<'_>, (): ()| {
         Box::new(async move { Ok((store.data_mut().preopened_dirs().await?,)) })
     })?;
-    let mut types = linker.instance(TYPES)?;
+    let mut types = linker.instance(TYPES_INTERFACE)?;
     link_with_entry_limit!(types, "[method]descriptor.create-directory-at", 1, create_directory_at(path: String));
     link_with_entry_limit!(types, "[method]descriptor.symlink-at", 1, symlink_at(to: String, path: String));
     link_with_entry_limit!(
@@ -72,33 +75,37 @@ pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
         link_at(flags: PathFlags, path: String, folder: Fd, new: String)
     );
     link_with_entry_limit!(types, "[method]descriptor.rename-at", 0, rename_at(path: String, folder: Fd, new: String));
-    types.func_wrap_concurrent("[method]descriptor.open-at", |store: &Accessor<State>, arguments| {
-        let (fd, follow, path, open, flags): (Fd, PathFlags, String, OpenFlags, DescriptorFlags) = arguments;
-        Box::pin(async move {
-            let scratch = store.with(|mut store| store.get().scratch_for(&fd))?;
-            let _permit = match reserve_entries(scratch, open.contains(OpenFlags::CREATE).into()).await {
-                Ok(turn) => turn,
-                Err(error) => return Ok((Err(error.into()),)),
-            };
-            let files = store.with_getter::<WasiFilesystem>(State::filesystem);
-            match WasiFilesystem::open_at(&files, fd, follow, path, open, flags).await {
-                Ok(opened) => {
-                    let opened = store.with(|mut store| store.get().track_open_file(opened))?;
-                    Ok((opened.map_err(ErrorCode::from),))
+    types.func_wrap_concurrent(
+        "[method]descriptor.open-at",
+        |store: &Accessor<InstanceState>, arguments| {
+            let (fd, follow, path, open, flags): (Fd, PathFlags, String, OpenFlags, DescriptorFlags) =
+                arguments;
+            Box::pin(async move {
+                let scratch = store.with(|mut store| store.get().scratch_for_descriptor(&fd))?;
+                let _permit = match reserve_entries(scratch, open.contains(OpenFlags::CREATE).into()).await {
+                    Ok(turn) => turn,
+                    Err(error) => return Ok((Err(error.into()),)),
+                };
+                let files = store.with_getter::<WasiFilesystem>(InstanceState::filesystem);
+                match WasiFilesystem::open_at(&files, fd, follow, path, open, flags).await {
+                    Ok(opened) => {
+                        let opened = store.with(|mut store| store.get().track_open_file(opened))?;
+                        Ok((opened.map_err(ErrorCode::from),))
+                    }
+                    refused => to_guest_result(store, refused),
                 }
-                refused => to_guest_result(store, refused),
-            }
-        })
-    })?;
-    types.func_wrap("[method]descriptor.write-via-stream", |store: Store<'_>, arguments| {
+            })
+        },
+    )?;
+    types.func_wrap("[method]descriptor.write-via-stream", |store: StoreCtx<'_>, arguments| {
         let (fd, bytes, offset): (Fd, StreamReader<u8>, u64) = arguments;
-        Ok((write(store, &fd, bytes, Some(offset))?,))
+        Ok((write_stream_to_file(store, &fd, bytes, Some(offset))?,))
     })?;
-    types.func_wrap("[method]descriptor.append-via-stream", |store: Store<'_>, arguments| {
+    types.func_wrap("[method]descriptor.append-via-stream", |store: StoreCtx<'_>, arguments| {
         let (fd, bytes): (Fd, StreamReader<u8>) = arguments;
-        Ok((write(store, &fd, bytes, None)?,))
+        Ok((write_stream_to_file(store, &fd, bytes, None)?,))
     })?;
-    types.func_wrap_async("[method]descriptor.read-directory", |mut store: Store<'_>, (fd,): (Fd,)| {
+    types.func_wrap_async("[method]descriptor.read-directory", |mut store: StoreCtx<'_>, (fd,): (Fd,)| {
         Box::new(async move {
             let listed = store.data_mut().list_directory(&fd).await?;
             let (list, result) = match listed {
@@ -110,23 +117,25 @@ pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
         })
     })?;
     for name in ["[method]descriptor.sync", "[method]descriptor.sync-data"] {
-        types.func_wrap_concurrent(name, |_: &Accessor<State>, (_,): (Fd,)| {
-            Box::pin(async { Ok((Outcome::Ok(()),)) })
+        types.func_wrap_concurrent(name, |_: &Accessor<InstanceState>, (_,): (Fd,)| {
+            Box::pin(async { Ok((GuestResult::Ok(()),)) })
         })?;
     }
     Ok(())
 }
 
 /// Writes a stream to a file, and returns a future through which the guest receives the result.
-fn write(
-    mut store: Store<'_>,
+fn write_stream_to_file(
+    mut store: StoreCtx<'_>,
     fd: &Fd,
     mut bytes: StreamReader<u8>,
     offset: Option<u64>,
-) -> Result<FutureReader<Outcome<()>>> {
+) -> Result<FutureReader<GuestResult<()>>> {
     let (result_sender, result) = oneshot::channel();
     match store.data_mut().writable_file(fd)? {
-        Ok(file) => bytes.pipe(&mut store, Consumer::new(WriteTarget::new(file, offset), result_sender))?,
+        Ok(file) => {
+            bytes.pipe(&mut store, FileStreamConsumer::new(WriteTarget::new(file, offset), result_sender))?
+        }
         Err(error) => {
             bytes.close(&mut store)?;
             let _ = result_sender.send(Err(error.into()));
@@ -167,9 +176,9 @@ impl<D> StreamProducer<D> for DirListing {
     }
 }
 
-impl State {
+impl InstanceState {
     async fn list_directory(&mut self, fd: &Fd) -> Result<io::Result<DirListing>> {
-        let (table, files) = self.files();
+        let (table, files) = self.table_and_files();
         let Descriptor::Dir(dir) = table.get(fd)? else { return Ok(Err(Errno::NOTDIR.into())) };
         let permit =
             files.as_ref().and_then(|files| Arc::clone(&files.p3_listing_permits).try_acquire_owned().ok());

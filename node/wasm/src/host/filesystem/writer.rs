@@ -1,6 +1,6 @@
 //! Streams through which guests write files in scratch directories.
 
-use crate::files::scratch::Scratch;
+use crate::files::scratch::ScratchDirs;
 use crate::limit;
 use bytes::Bytes;
 use std::fs::File;
@@ -17,7 +17,7 @@ use wasmtime_wasi::runtime::{AbortOnDropJoinHandle, spawn};
 
 /// The file and offset that a stream writes to.
 pub(super) struct WriteTarget {
-    scratch: Arc<Scratch>,
+    scratch: Arc<ScratchDirs>,
     file: Arc<File>,
     /// Offset of the next write, or `None` to append.
     offset: Option<u64>,
@@ -26,7 +26,7 @@ pub(super) struct WriteTarget {
 type WriteTask = AbortOnDropJoinHandle<io::Result<()>>;
 
 impl WriteTarget {
-    pub(super) fn new((scratch, file): (Arc<Scratch>, Arc<File>), offset: Option<u64>) -> Self {
+    pub(super) fn new((scratch, file): (Arc<ScratchDirs>, Arc<File>), offset: Option<u64>) -> Self {
         Self { scratch, file, offset }
     }
 
@@ -38,31 +38,32 @@ impl WriteTarget {
 }
 
 /// A WASI 0.2 output stream that writes to a file.
-pub(super) struct Writer {
+pub(super) struct FileOutputStream {
     target: WriteTarget,
-    state: State,
+    state: WriteState,
 }
 
-enum State {
+enum WriteState {
     Ready,
     Busy(WriteTask),
     Failed(io::Error),
     Closed,
 }
 
-impl Writer {
+impl FileOutputStream {
     pub(super) fn new(target: WriteTarget) -> Self {
-        Self { target, state: State::Ready }
+        Self { target, state: WriteState::Ready }
     }
 
     /// Returns the number of bytes that may be written. An error is reported once, and then the stream is
     /// closed.
     fn write_capacity(&mut self) -> StreamResult<usize> {
-        match std::mem::replace(&mut self.state, State::Closed) {
-            State::Failed(error) => Err(StreamError::LastOperationFailed(error.into())),
-            State::Closed => Err(StreamError::Closed),
+        match std::mem::replace(&mut self.state, WriteState::Closed) {
+            WriteState::Failed(error) => Err(StreamError::LastOperationFailed(error.into())),
+            WriteState::Closed => Err(StreamError::Closed),
             state => {
-                let capacity = if matches!(state, State::Ready) { limit::WRITTEN_AT_ONCE_MAX } else { 0 };
+                let capacity =
+                    if matches!(state, WriteState::Ready) { limit::WRITTEN_AT_ONCE_MAX } else { 0 };
                 self.state = state;
                 Ok(capacity)
             }
@@ -71,29 +72,30 @@ impl Writer {
 }
 
 #[wasmtime_wasi::async_trait]
-impl Pollable for Writer {
+impl Pollable for FileOutputStream {
     async fn ready(&mut self) {
-        if let State::Busy(write) = &mut self.state {
-            self.state = write.await.map_or_else(State::Failed, |()| State::Ready);
+        if let WriteState::Busy(write) = &mut self.state {
+            self.state = write.await.map_or_else(WriteState::Failed, |()| WriteState::Ready);
         }
     }
 }
 
 #[wasmtime_wasi::async_trait]
-impl OutputStream for Writer {
+impl OutputStream for FileOutputStream {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
         if bytes.len() > self.write_capacity()? {
             return Err(StreamError::trap("the guest wrote more bytes than check-write permitted"));
         }
-        self.state = State::Busy(spawn(self.target.write(bytes)));
+        self.state = WriteState::Busy(spawn(self.target.write(bytes)));
         Ok(())
     }
 
-    /// Writes without spawning a task, because most guests use this method.
+    /// Writes `bytes` and waits for the write to finish. Avoids spawning a task, because most guests write
+    /// through this method.
     async fn blocking_write_and_flush(&mut self, bytes: Bytes) -> StreamResult<()> {
         self.ready().await;
         self.write_capacity()?;
-        self.state = self.target.write(bytes).await.map_or_else(State::Failed, |()| State::Ready);
+        self.state = self.target.write(bytes).await.map_or_else(WriteState::Failed, |()| WriteState::Ready);
         self.write_capacity().map(drop)
     }
 
@@ -111,33 +113,33 @@ impl OutputStream for Writer {
     }
 }
 
-/// Copies a WASI 0.3 stream into a file.
-pub(super) struct Consumer {
+/// A consumer that copies a WASI 0.3 byte stream into a file.
+pub(super) struct FileStreamConsumer {
     target: WriteTarget,
     pending_write: Option<(usize, WriteTask)>,
-    result: Option<oneshot::Sender<Result<(), ErrorCode>>>,
+    result_sender: Option<oneshot::Sender<Result<(), ErrorCode>>>,
 }
 
-impl Consumer {
+impl FileStreamConsumer {
     pub(super) fn new(target: WriteTarget, result: oneshot::Sender<Result<(), ErrorCode>>) -> Self {
-        Self { target, pending_write: None, result: Some(result) }
+        Self { target, pending_write: None, result_sender: Some(result) }
     }
 
     fn send_result(&mut self, result: Result<(), ErrorCode>) {
-        if let Some(sender) = self.result.take() {
+        if let Some(sender) = self.result_sender.take() {
             // The guest may have dropped the receiver.
             let _ = sender.send(result);
         }
     }
 }
 
-impl Drop for Consumer {
+impl Drop for FileStreamConsumer {
     fn drop(&mut self) {
         self.send_result(Ok(()));
     }
 }
 
-impl<D> StreamConsumer<D> for Consumer {
+impl<D> StreamConsumer<D> for FileStreamConsumer {
     type Item = u8;
 
     fn poll_consume(

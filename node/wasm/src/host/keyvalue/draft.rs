@@ -1,7 +1,7 @@
 //! Implements `wasi:keyvalue@0.2.0-draft`.
 
 use super::{Bucket, Error, StoreResult};
-use crate::instance::state::State;
+use crate::instance::state::InstanceState;
 use generated::wasi::keyvalue::{atomics, batch, store};
 use wasmtime::Result;
 use wasmtime::component::{HasSelf, Linker, Resource};
@@ -16,13 +16,13 @@ mod generated {
     });
 }
 
-pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
-    store::add_to_linker::<State, HasSelf<State>>(linker, |state| state)?;
-    atomics::add_to_linker::<State, HasSelf<State>>(linker, |state| state)?;
-    batch::add_to_linker::<State, HasSelf<State>>(linker, |state| state)
+pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
+    store::add_to_linker::<InstanceState, HasSelf<InstanceState>>(linker, |state| state)?;
+    atomics::add_to_linker::<InstanceState, HasSelf<InstanceState>>(linker, |state| state)?;
+    batch::add_to_linker::<InstanceState, HasSelf<InstanceState>>(linker, |state| state)
 }
 
-impl store::Host for State {
+impl store::Host for InstanceState {
     async fn open(&mut self, identifier: String) -> StoreResult<Resource<Bucket>> {
         self.open_store(&identifier)
     }
@@ -35,7 +35,7 @@ impl store::Host for State {
     }
 }
 
-impl store::HostBucket for State {
+impl store::HostBucket for InstanceState {
     async fn get(&mut self, bucket: Resource<Bucket>, key: String) -> StoreResult<Option<Vec<u8>>> {
         self.read_value(&bucket, key).await
     }
@@ -62,28 +62,29 @@ impl store::HostBucket for State {
     }
 
     async fn drop(&mut self, bucket: Resource<Bucket>) -> Result<()> {
-        self.resources().delete(bucket)?;
+        self.resource_table().delete(bucket)?;
         Ok(())
     }
 }
 
-impl atomics::Host for State {
+impl atomics::Host for InstanceState {
     async fn increment(&mut self, bucket: Resource<Bucket>, key: String, delta: u64) -> StoreResult<u64> {
         let (store, timeout) = self.store_and_timeout(&bucket)?;
         let delta = i64::try_from(delta).map_err(|_| format!("the increment {delta} is too large"))?;
         let sum = store.add(key, delta, timeout).await?;
-        Ok(u64::try_from(sum)
-            .map_err(|_| format!("the counter is {sum}, which this interface cannot represent"))?)
+        Ok(u64::try_from(sum).map_err(|_| {
+            format!("the counter is negative ({sum}), which this version of `wasi:keyvalue` cannot represent")
+        })?)
     }
 }
 
-impl batch::Host for State {
+impl batch::Host for InstanceState {
     async fn get_many(
         &mut self,
         bucket: Resource<Bucket>,
         keys: Vec<String>,
     ) -> StoreResult<Vec<Option<(String, Vec<u8>)>>> {
-        self.read_entries(&bucket, keys).await
+        self.read_optional_entries(&bucket, keys).await
     }
 
     async fn set_many(

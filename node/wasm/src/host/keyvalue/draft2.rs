@@ -1,7 +1,7 @@
 //! Implements `wasi:keyvalue@0.2.0-draft2`, which has string cursors, signed counters and compare-and-swap.
 
 use super::{Bucket, Error, StoreResult};
-use crate::instance::state::State;
+use crate::instance::state::InstanceState;
 use generated::wasi::keyvalue::{atomics, batch, store};
 use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, HasSelf, Linker, Resource, Type};
@@ -14,60 +14,61 @@ mod generated {
         imports: { default: async | trappable },
         with: {
             "wasi:keyvalue/store.bucket": crate::host::keyvalue::Bucket,
-            "wasi:keyvalue/atomics.cas": crate::host::keyvalue::draft2::Swap,
+            "wasi:keyvalue/atomics.cas": crate::host::keyvalue::draft2::PendingSwap,
         },
         trappable_error_type: { "wasi:keyvalue/store.error" => crate::host::keyvalue::Error },
     });
 }
 
 /// A pending compare-and-swap operation: a key and the value that it is expected to have.
-pub struct Swap {
+pub struct PendingSwap {
     store: std::sync::Arc<dyn crate::providers::keyvalue::Store>,
     key: String,
     expected: Option<Vec<u8>>,
 }
 
-impl Swap {
-    fn bytes(&self) -> usize {
+impl PendingSwap {
+    fn size_bytes(&self) -> usize {
         self.key.len() + self.expected.as_ref().map_or(0, Vec::len)
     }
 }
 
-impl State {
-    fn insert_swap(&mut self, swap: Swap) -> std::result::Result<Resource<Swap>, String> {
-        let bytes = swap.bytes();
-        self.swap_bytes().reserve(bytes)?;
-        self.resources().push(swap).map_err(|e| {
-            self.swap_bytes().release(bytes);
+impl InstanceState {
+    fn insert_swap(&mut self, swap: PendingSwap) -> std::result::Result<Resource<PendingSwap>, String> {
+        let bytes = swap.size_bytes();
+        self.pending_swap_bytes().reserve(bytes)?;
+        self.resource_table().push(swap).map_err(|e| {
+            self.pending_swap_bytes().release(bytes);
             e.to_string()
         })
     }
 
-    fn remove_swap(&mut self, cas: Resource<Swap>) -> Result<Swap> {
-        let swap = self.resources().delete(cas)?;
-        self.swap_bytes().release(swap.bytes());
+    fn remove_swap(&mut self, cas: Resource<PendingSwap>) -> Result<PendingSwap> {
+        let swap = self.resource_table().delete(cas)?;
+        self.pending_swap_bytes().release(swap.size_bytes());
         Ok(swap)
     }
 }
 
-pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
-    store::add_to_linker::<State, HasSelf<State>>(linker, |state| state)?;
-    atomics::add_to_linker::<State, HasSelf<State>>(linker, |state| state)?;
-    batch::add_to_linker::<State, HasSelf<State>>(linker, |state| state)
+pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
+    store::add_to_linker::<InstanceState, HasSelf<InstanceState>>(linker, |state| state)?;
+    atomics::add_to_linker::<InstanceState, HasSelf<InstanceState>>(linker, |state| state)?;
+    batch::add_to_linker::<InstanceState, HasSelf<InstanceState>>(linker, |state| state)
 }
 
-const BATCH: &str = "wasi:keyvalue/batch@0.2.0-draft2";
-const GET_MANY: &str = "get-many";
+const BATCH_INTERFACE: &str = "wasi:keyvalue/batch@0.2.0-draft2";
+const GET_MANY_FUNCTION: &str = "get-many";
 
-/// Returns whether a component imports Spin's variant of `get-many`, which has the same version as the
-/// standard one. It returns each key with an optional value, whereas the standard returns optional pairs.
+/// Returns whether a component imports Spin's variant of `get-many`, which has the same interface version as
+/// the standard function but a different type. Spin's variant returns each key with an optional value,
+/// whereas the standard returns optional pairs.
 pub(crate) fn imports_spin_get_many(component: &Component, engine: &Engine) -> bool {
     let element = || {
         let imports = component.component_type();
-        let ComponentItem::ComponentInstance(batch) = imports.get_import(engine, BATCH)?.ty else {
+        let ComponentItem::ComponentInstance(batch) = imports.get_import(engine, BATCH_INTERFACE)?.ty else {
             return None;
         };
-        let ComponentItem::ComponentFunc(function) = batch.get_export(engine, GET_MANY)?.ty else {
+        let ComponentItem::ComponentFunc(function) = batch.get_export(engine, GET_MANY_FUNCTION)?.ty else {
             return None;
         };
         let Type::Result(result) = function.results().next()? else { return None };
@@ -78,16 +79,16 @@ pub(crate) fn imports_spin_get_many(component: &Component, engine: &Engine) -> b
 }
 
 /// Replaces `get-many` with Spin's variant.
-pub(crate) fn link_spin_get_many(linker: &mut Linker<State>) -> Result<()> {
+pub(crate) fn link_spin_get_many(linker: &mut Linker<InstanceState>) -> Result<()> {
     linker.allow_shadowing(true);
     // Reopening a linker instance clears it, so all of its functions must be defined again.
-    let mut batch = linker.instance(BATCH)?;
-    type Context<'a> = StoreContextMut<'a, State>;
+    let mut batch = linker.instance(BATCH_INTERFACE)?;
+    type Context<'a> = StoreContextMut<'a, InstanceState>;
     batch.func_wrap_async(
-        GET_MANY,
+        GET_MANY_FUNCTION,
         |mut store: Context<'_>, (bucket, keys): (Resource<Bucket>, Vec<String>)| {
             Box::new(async move {
-                let pairs = store.data_mut().read_pairs(&bucket, keys).await;
+                let pairs = store.data_mut().read_keys_with_values(&bucket, keys).await;
                 Ok((pairs.map_err(store::Error::from),))
             })
         },
@@ -104,7 +105,7 @@ pub(crate) fn link_spin_get_many(linker: &mut Linker<State>) -> Result<()> {
     })
 }
 
-impl store::Host for State {
+impl store::Host for InstanceState {
     async fn open(&mut self, identifier: String) -> StoreResult<Resource<Bucket>> {
         self.open_store(&identifier)
     }
@@ -123,7 +124,7 @@ impl From<Error> for store::Error {
     }
 }
 
-impl store::HostBucket for State {
+impl store::HostBucket for InstanceState {
     async fn get(&mut self, bucket: Resource<Bucket>, key: String) -> StoreResult<Option<Vec<u8>>> {
         self.read_value(&bucket, key).await
     }
@@ -152,12 +153,12 @@ impl store::HostBucket for State {
     }
 
     async fn drop(&mut self, bucket: Resource<Bucket>) -> Result<()> {
-        self.resources().delete(bucket)?;
+        self.resource_table().delete(bucket)?;
         Ok(())
     }
 }
 
-impl atomics::Host for State {
+impl atomics::Host for InstanceState {
     async fn increment(&mut self, bucket: Resource<Bucket>, key: String, delta: i64) -> StoreResult<i64> {
         let (store, timeout) = self.store_and_timeout(&bucket)?;
         Ok(store.add(key, delta, timeout).await?)
@@ -165,11 +166,11 @@ impl atomics::Host for State {
 
     async fn swap(
         &mut self,
-        cas: Resource<Swap>,
+        cas: Resource<PendingSwap>,
         value: Vec<u8>,
     ) -> Result<std::result::Result<(), atomics::CasError>> {
         let timeout = crate::instance::state::outbound_timeout(self);
-        let Swap { store, key, expected } = self.remove_swap(cas)?;
+        let PendingSwap { store, key, expected } = self.remove_swap(cas)?;
         let failed = |message: String| Ok(Err(atomics::CasError::StoreError(store::Error::Other(message))));
         match store.swap(key.clone(), expected, value, timeout).await {
             Ok(true) => return Ok(Ok(())),
@@ -179,7 +180,7 @@ impl atomics::Host for State {
         match store.get(vec![key.clone()], timeout).await {
             Ok(mut current) => {
                 let expected = current.pop().flatten();
-                match self.insert_swap(Swap { store, key, expected }) {
+                match self.insert_swap(PendingSwap { store, key, expected }) {
                     Ok(next) => Ok(Err(atomics::CasError::CasFailed(next))),
                     Err(message) => failed(message),
                 }
@@ -189,31 +190,31 @@ impl atomics::Host for State {
     }
 }
 
-impl atomics::HostCas for State {
-    async fn new(&mut self, bucket: Resource<Bucket>, key: String) -> StoreResult<Resource<Swap>> {
+impl atomics::HostCas for InstanceState {
+    async fn new(&mut self, bucket: Resource<Bucket>, key: String) -> StoreResult<Resource<PendingSwap>> {
         let expected = self.read_value(&bucket, key.clone()).await?;
         let (store, _) = self.store_and_timeout(&bucket)?;
-        Ok(self.insert_swap(Swap { store, key, expected })?)
+        Ok(self.insert_swap(PendingSwap { store, key, expected })?)
     }
 
-    async fn current(&mut self, cas: Resource<Swap>) -> StoreResult<Option<Vec<u8>>> {
-        let swap = self.resources().get(&cas).map_err(|e| Error::Other(e.to_string()))?;
+    async fn current(&mut self, cas: Resource<PendingSwap>) -> StoreResult<Option<Vec<u8>>> {
+        let swap = self.resource_table().get(&cas).map_err(|e| Error::Other(e.to_string()))?;
         Ok(swap.expected.clone())
     }
 
-    async fn drop(&mut self, cas: Resource<Swap>) -> Result<()> {
+    async fn drop(&mut self, cas: Resource<PendingSwap>) -> Result<()> {
         self.remove_swap(cas)?;
         Ok(())
     }
 }
 
-impl batch::Host for State {
+impl batch::Host for InstanceState {
     async fn get_many(
         &mut self,
         bucket: Resource<Bucket>,
         keys: Vec<String>,
     ) -> StoreResult<Vec<Option<(String, Vec<u8>)>>> {
-        self.read_entries(&bucket, keys).await
+        self.read_optional_entries(&bucket, keys).await
     }
 
     async fn set_many(

@@ -1,6 +1,6 @@
 //! Host implementation of `wasmcloud:messaging/consumer@0.2` and `orbweave:mesh/messages`.
 
-use crate::instance::state::{State, outbound_timeout};
+use crate::instance::state::{InstanceState, outbound_timeout};
 use crate::providers::messaging::{Message, Urgency};
 use generated::orbweave::mesh::messages;
 use generated::wasmcloud::messaging::{consumer, types};
@@ -28,14 +28,14 @@ pub(crate) mod generated {
 /// Result of a host function. The outer error traps the guest; the inner error is returned to it.
 type HostResult<T> = Result<std::result::Result<T, String>>;
 
-pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
-    consumer::add_to_linker::<State, HasSelf<State>>(linker, |state| state)?;
-    messages::add_to_linker::<State, HasSelf<State>>(linker, |state| state)
+pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
+    consumer::add_to_linker::<InstanceState, HasSelf<InstanceState>>(linker, |state| state)?;
+    messages::add_to_linker::<InstanceState, HasSelf<InstanceState>>(linker, |state| state)
 }
 
-impl types::Host for State {}
+impl types::Host for InstanceState {}
 
-impl consumer::Host for State {
+impl consumer::Host for InstanceState {
     async fn request(
         &mut self,
         subject: String,
@@ -44,7 +44,7 @@ impl consumer::Host for State {
     ) -> HostResult<types::BrokerMessage> {
         // Leave the guest time to handle a timeout.
         let timeout = Duration::from_millis(timeout_ms.into()).min(outbound_timeout(self));
-        let reply = match self.messaging() {
+        let reply = match self.messaging_transport() {
             Ok(messaging) => messaging.request(subject, body, timeout).await,
             Err(error) => Err(error),
         };
@@ -56,7 +56,7 @@ impl consumer::Host for State {
     }
 }
 
-impl messages::Host for State {
+impl messages::Host for InstanceState {
     async fn message_id(&mut self) -> Result<Option<String>> {
         Ok(self.current_message_id().map(str::to_owned))
     }
@@ -78,14 +78,14 @@ impl messages::Host for State {
     }
 }
 
-impl State {
+impl InstanceState {
     async fn publish_message(
         &mut self,
         message: Message,
         urgency: Urgency,
         lifetime: Option<Duration>,
     ) -> std::result::Result<String, String> {
-        let published = match self.messaging() {
+        let published = match self.messaging_transport() {
             Ok(messaging) => messaging.publish(message, urgency, lifetime).await,
             Err(error) => Err(error),
         };

@@ -1,7 +1,7 @@
 //! Host implementation of `wasmcloud:messaging/consumer@0.3`, which publishes messages concurrently and takes
 //! each body as a stream.
 
-use crate::instance::state::{State, outbound_timeout};
+use crate::instance::state::{InstanceState, outbound_timeout};
 use crate::limit;
 use crate::providers::messaging::{Message, Messaging, MessagingError, Urgency};
 use generated::wasmcloud::messaging::consumer;
@@ -23,24 +23,24 @@ pub(crate) mod generated {
     });
 }
 
-/// Marker type that gives the host functions access to `State`.
-struct Consumer;
+/// Marker type that gives the `wasmcloud:messaging/consumer` host functions access to the instance's state.
+struct ConsumerHost;
 
-impl HasData for Consumer {
-    type Data<'a> = &'a mut State;
+impl HasData for ConsumerHost {
+    type Data<'a> = &'a mut InstanceState;
 }
 
 /// Result of a host function. The outer error traps the guest; the inner error is returned to it.
 type HostResult<T> = Result<std::result::Result<T, Error>>;
 
-pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
-    consumer::add_to_linker::<State, Consumer>(linker, |state| state)
+pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
+    consumer::add_to_linker::<InstanceState, ConsumerHost>(linker, |state| state)
 }
 
-impl types::Host for State {}
-impl consumer::Host for State {}
+impl types::Host for InstanceState {}
+impl consumer::Host for InstanceState {}
 
-impl<T: Send + 'static> consumer::HostWithStore<T> for Consumer {
+impl<T: Send + 'static> consumer::HostWithStore<T> for ConsumerHost {
     async fn request(
         store: &Accessor<T, Self>,
         subject: String,
@@ -54,7 +54,7 @@ impl<T: Send + 'static> consumer::HostWithStore<T> for Consumer {
         let timeout_max = store.with(|mut store| outbound_timeout(store.get()));
         let timeout = timeout_ms.map_or(timeout_max, |ms| timeout_max.min(Duration::from_millis(ms.into())));
         match outgoing.messaging.request(subject, outgoing.body, timeout).await {
-            Ok(reply) => Ok(Ok(into_guest(store, reply)?)),
+            Ok(reply) => Ok(Ok(to_guest_message(store, reply)?)),
             Err(error) => log_and_convert_error(store, error),
         }
     }
@@ -74,7 +74,7 @@ impl<T: Send + 'static> consumer::HostWithStore<T> for Consumer {
 }
 
 /// Converts a message into the guest's representation.
-pub(crate) fn into_guest<T: Send + 'static, D: HasData>(
+pub(crate) fn to_guest_message<T: Send + 'static, D: HasData>(
     store: &Accessor<T, D>,
     message: Message,
 ) -> Result<BrokerMessage> {
@@ -82,10 +82,10 @@ pub(crate) fn into_guest<T: Send + 'static, D: HasData>(
     Ok(BrokerMessage { subject: message.topic, body, reply_to: message.reply_to })
 }
 
-/// Converts an error for the guest. The details go to the service's log, because the interface cannot carry
-/// them.
+/// Logs a messaging error and converts it to an error code for the guest. The details go to the service's
+/// log, because the interface's error type cannot carry them.
 fn log_and_convert_error<T: 'static, A>(
-    store: &Accessor<T, Consumer>,
+    store: &Accessor<T, ConsumerHost>,
     error: MessagingError,
 ) -> HostResult<A> {
     store.with(|mut store| {
@@ -102,21 +102,21 @@ fn log_and_convert_error<T: 'static, A>(
 }
 
 /// A message body that the guest wrote, and the transport that will send it.
-struct Outgoing {
+struct OutgoingMessageBody {
     messaging: Arc<dyn Messaging>,
     body: Vec<u8>,
     _permit: OwnedSemaphorePermit,
 }
 
-/// Reads a body to its end. An oversized body is read to just past the limit, so that the transport rejects
-/// it.
+/// Reads a message body from the guest's stream to its end. An oversized body is read only to just past the
+/// size limit, so that the transport rejects it.
 async fn read_body<T: 'static>(
-    store: &Accessor<T, Consumer>,
+    store: &Accessor<T, ConsumerHost>,
     body: StreamReader<u8>,
-) -> Result<std::result::Result<Outgoing, MessagingError>> {
+) -> Result<std::result::Result<OutgoingMessageBody, MessagingError>> {
     let (messaging, permits) = store.with(|mut store| {
         let state = store.get();
-        (state.messaging(), state.message_semaphore())
+        (state.messaging_transport(), state.message_semaphore())
     });
     let messaging = match messaging {
         Ok(messaging) => messaging,
@@ -125,13 +125,13 @@ async fn read_body<T: 'static>(
     let permit = permits.acquire_owned().await?;
     let (sender, receiver) = oneshot::channel();
     let collector =
-        Collector { body: Vec::new(), bytes_max: messaging.body_bytes_max(), sender: Some(sender) };
+        BodyCollector { body: Vec::new(), bytes_max: messaging.body_bytes_max(), sender: Some(sender) };
     store.with(|mut store| body.pipe(&mut store, collector))?;
     let body = receiver.await?;
-    Ok(Ok(Outgoing { messaging, body, _permit: permit }))
+    Ok(Ok(OutgoingMessageBody { messaging, body, _permit: permit }))
 }
 
-impl State {
+impl InstanceState {
     /// Returns the semaphore that limits how many message bodies the host buffers concurrently.
     fn message_semaphore(&mut self) -> Arc<Semaphore> {
         let create = || Arc::new(Semaphore::new(limit::MESSAGES_AT_ONCE_MAX));
@@ -139,14 +139,15 @@ impl State {
     }
 }
 
-/// Collects the bytes written to a stream. It is dropped when the stream ends, and then sends them.
-struct Collector {
+/// A stream consumer that collects a message body. It sends the collected bytes to `sender` when it is
+/// dropped, which happens when the stream ends.
+struct BodyCollector {
     body: Vec<u8>,
     bytes_max: usize,
     sender: Option<oneshot::Sender<Vec<u8>>>,
 }
 
-impl Drop for Collector {
+impl Drop for BodyCollector {
     fn drop(&mut self) {
         if let Some(sender) = self.sender.take() {
             // The receiver is gone if the call has ended.
@@ -155,7 +156,7 @@ impl Drop for Collector {
     }
 }
 
-impl<D> StreamConsumer<D> for Collector {
+impl<D> StreamConsumer<D> for BodyCollector {
     type Item = u8;
 
     fn poll_consume(

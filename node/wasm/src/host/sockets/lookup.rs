@@ -1,6 +1,7 @@
-//! Implements `wasi:sockets/ip-name-lookup` with the driver's resolver instead of the system's.
+//! Implements `wasi:sockets/ip-name-lookup` with the workload's `Network` provider instead of the system's
+//! resolver.
 
-use crate::instance::state::{State, outbound_timeout};
+use crate::instance::state::{InstanceState, outbound_timeout};
 use crate::providers::network::{LookupError, Network};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use wasmtime_wasi::sockets::WasiSocketsView;
 type LookupResult = std::result::Result<Vec<IpAddr>, LookupError>;
 
 /// Overrides the already linked lookup functions.
-pub(super) fn add_to_linker(linker: &mut Linker<State>, concurrent: bool) -> Result<()> {
+pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>, concurrent: bool) -> Result<()> {
     let mut lookup = linker.instance("wasi:sockets/ip-name-lookup@0.2.12")?;
     lookup.func_wrap_async(
         "resolve-addresses",
@@ -24,28 +25,31 @@ pub(super) fn add_to_linker(linker: &mut Linker<State>, concurrent: bool) -> Res
             Box::new(async move {
                 let resolver = store.data().resolver_and_timeout();
                 let found = resolve_name(resolver, name).await;
-                Ok((address_stream(store.data_mut(), network, found)?,))
+                Ok((to_address_stream(store.data_mut(), network, found)?,))
             })
         },
     )?;
     if concurrent {
         let mut lookup = linker.instance("wasi:sockets/ip-name-lookup@0.3.0")?;
-        lookup.func_wrap_concurrent("resolve-addresses", |store: &Accessor<State>, (name,): (String,)| {
-            Box::pin(async move {
-                let resolver = store.with(|mut store| store.get().resolver_and_timeout());
-                let found = resolve_name(resolver, name).await.map_err(|error| match error {
-                    LookupError::Denied => ErrorCode::PermanentResolverFailure,
-                    LookupError::Unknown => ErrorCode::NameUnresolvable,
-                    LookupError::Unavailable => ErrorCode::TemporaryResolverFailure,
-                });
-                Ok((found.map(|found| found.into_iter().map(IpAddress::from).collect::<Vec<_>>()),))
-            })
-        })?;
+        lookup.func_wrap_concurrent(
+            "resolve-addresses",
+            |store: &Accessor<InstanceState>, (name,): (String,)| {
+                Box::pin(async move {
+                    let resolver = store.with(|mut store| store.get().resolver_and_timeout());
+                    let found = resolve_name(resolver, name).await.map_err(|error| match error {
+                        LookupError::Denied => ErrorCode::PermanentResolverFailure,
+                        LookupError::Unknown => ErrorCode::NameUnresolvable,
+                        LookupError::Unavailable => ErrorCode::TemporaryResolverFailure,
+                    });
+                    Ok((found.map(|found| found.into_iter().map(IpAddress::from).collect::<Vec<_>>()),))
+                })
+            },
+        )?;
     }
     Ok(())
 }
 
-impl State {
+impl InstanceState {
     /// Returns the workload's resolver and the timeout for a lookup.
     fn resolver_and_timeout(&self) -> (Option<Arc<dyn Network>>, Duration) {
         (self.service().providers.network.clone(), outbound_timeout(self))
@@ -59,10 +63,10 @@ async fn resolve_name(
     network.ok_or(LookupError::Denied)?.look_up(name, timeout).await
 }
 
-/// Converts a lookup result into a WASI 0.2 address stream. wasmtime can create such a stream only from a
-/// name, which may be an IP literal, so the stream contains only the first address.
-fn address_stream(
-    state: &mut State,
+/// Converts a lookup result into a WASI 0.2 address stream that contains only the first address. wasmtime can
+/// create such a stream only from a single name, so that address is passed to it as an IP literal.
+fn to_address_stream(
+    state: &mut InstanceState,
     network: Resource<network::Network>,
     found: LookupResult,
 ) -> Result<std::result::Result<Resource<ResolveAddressStream>, ip_name_lookup::ErrorCode>> {

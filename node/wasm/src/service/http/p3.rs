@@ -5,8 +5,8 @@
 
 mod body;
 
-use super::{Incoming, ResponseResult, content_length};
-use crate::instance::state::{Refused, State};
+use super::{RequestBody, ResponseResult, content_length};
+use crate::instance::state::{GuestRefusal, InstanceState};
 use body::SharedBody;
 use http::uri::{Authority, Scheme};
 use http::{Request, header};
@@ -20,23 +20,23 @@ use wasmtime_wasi_http::{FieldMap, WasiHttpView, p3};
 
 /// Handles a request, and calls `respond` as soon as the response head is available.
 pub(super) async fn serve(
-    store: &mut Store<State>,
-    service: &ServicePre<State>,
-    request: Request<Incoming>,
+    store: &mut Store<InstanceState>,
+    service: &ServicePre<InstanceState>,
+    request: Request<RequestBody>,
     respond: impl FnOnce(ResponseResult) + Send,
 ) -> wasmtime::Result<()> {
     let service = service.instantiate_async(&mut *store).await?;
-    store.run_concurrent(async |store| exchange(store, &service, request, respond).await).await?
+    store.run_concurrent(async |store| handle_exchange(store, &service, request, respond).await).await?
 }
 
-async fn exchange(
-    store: &Accessor<State>,
+async fn handle_exchange(
+    store: &Accessor<InstanceState>,
     service: &Service,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
     respond: impl FnOnce(ResponseResult),
 ) -> wasmtime::Result<()> {
-    let (request, sent) = store.with(|mut store| into_guest(store.data_mut(), request));
-    let response = service.handle(store, request).await?.map_err(|code| Refused(format!("{code:?}")))?;
+    let (request, sent) = store.with(|mut store| to_guest_request(store.data_mut(), request));
+    let response = service.handle(store, request).await?.map_err(|code| GuestRefusal(format!("{code:?}")))?;
     let response = store.with(|mut store| response.into_http(store.as_context_mut(), sent))?;
     let (reader, read) = oneshot::channel();
     let remaining_bytes = content_length(response.headers());
@@ -51,9 +51,9 @@ async fn exchange(
 }
 
 /// Converts a request for the guest. The host name is passed in `authority`, never as a header.
-fn into_guest(
-    state: &mut State,
-    request: Request<Incoming>,
+fn to_guest_request(
+    state: &mut InstanceState,
+    request: Request<RequestBody>,
 ) -> (p3::Request, impl Future<Output = wasmtime_wasi_http::Result<()>> + Send + use<>) {
     let (head, body) = request.into_parts();
     let uri = head.uri.into_parts();

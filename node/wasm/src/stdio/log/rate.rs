@@ -7,13 +7,13 @@ use std::time::Instant;
 pub(super) struct RateLimiter {
     available_bytes: u64,
     last_refill: Instant,
-    dropped: Option<Dropped>,
+    dropped: Option<DroppedOutput>,
 }
 
 /// The amount of output that was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Dropped {
-    pub lines: u64,
+pub(super) struct DroppedOutput {
+    pub line_count: u64,
     pub bytes: u64,
 }
 
@@ -21,8 +21,8 @@ pub(super) struct Dropped {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RateDecision {
     Allowed,
-    /// Allowed, after this much earlier output was dropped.
-    AllowedAfterDrop(Dropped),
+    /// The line is allowed, and is the first since the given amount of output was dropped.
+    AllowedAfterDrop(DroppedOutput),
     Dropped {
         is_first: bool,
     },
@@ -58,7 +58,7 @@ impl RateLimiter {
     /// Adds a chunk to the count of dropped output.
     pub(super) fn record_dropped(&mut self, bytes: u64, ends_line: bool) {
         let dropped = self.dropped.get_or_insert_default();
-        dropped.lines = dropped.lines.saturating_add(ends_line.into());
+        dropped.line_count = dropped.line_count.saturating_add(ends_line.into());
         dropped.bytes = dropped.bytes.saturating_add(bytes);
     }
 
@@ -83,7 +83,7 @@ mod tests {
         assert_eq!(rate.admit(10, false, start), RateDecision::Dropped { is_first: true });
         assert_eq!(rate.admit(20, true, start), RateDecision::Dropped { is_first: false });
         let later = start + Duration::from_secs(1);
-        let dropped = Dropped { lines: 1, bytes: 30 };
+        let dropped = DroppedOutput { line_count: 1, bytes: 30 };
         assert_eq!(rate.admit(10, true, later), RateDecision::AllowedAfterDrop(dropped));
         // Exactly one second's refill is available.
         let rest = limit::LOG_BYTES_PER_SECOND_MAX - 2 * limit::LOG_LINE_COST_BYTES - 10;

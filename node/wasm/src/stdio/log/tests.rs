@@ -3,10 +3,10 @@
 use super::*;
 use tokio::io::AsyncWriteExt;
 
-fn logs() -> (Arc<Logs>, Arc<Mutex<Vec<LogLine>>>) {
+fn logs() -> (Arc<ServiceLog>, Arc<Mutex<Vec<LogLine>>>) {
     let captured = Arc::new(Mutex::new(Vec::new()));
     let sink = Arc::clone(&captured);
-    (Arc::new(Logs::new(Arc::new(move |line| lock(&sink).push(line)))), captured)
+    (Arc::new(ServiceLog::new(Arc::new(move |line| lock(&sink).push(line)))), captured)
 }
 
 fn texts(captured: &Mutex<Vec<LogLine>>) -> Vec<String> {
@@ -14,7 +14,7 @@ fn texts(captured: &Mutex<Vec<LogLine>>) -> Vec<String> {
 }
 
 /// Captures the raw chunks written to `logs`.
-fn capture_chunks(logs: &Logs) -> Arc<Mutex<Vec<LogChunk>>> {
+fn capture_chunks(logs: &ServiceLog) -> Arc<Mutex<Vec<LogChunk>>> {
     let captured = Arc::new(Mutex::new(Vec::new()));
     let sink = Arc::clone(&captured);
     logs.set_chunk_sink(Arc::new(move |chunk| lock(&sink).push(chunk)));

@@ -36,12 +36,12 @@ async fn one_excess_byte_fails_the_output_for_both_stream_types() {
     assert_eq!(output.failure(), None);
     let refused = stream.write(Bytes::from_static(b"9"));
     assert!(matches!(refused, Err(StreamError::Trap(_))), "the guest must trap: {refused:?}");
-    output.failed().await;
+    output.wait_for_failure().await;
     assert_eq!(output.finish().err(), Some(too_long.clone()));
 
     let output = Output::in_memory(8);
     assert!(Pin::from(output.async_stream()).write_all(b"123456789").await.is_err());
-    output.failed().await;
+    output.wait_for_failure().await;
     assert_eq!(output.finish().err(), Some(too_long));
 }
 

@@ -1,7 +1,7 @@
 //! Runs real nodes as `orbweave` processes on loopback, each with its own state directory. The processes are
 //! killed when this program exits, for any reason.
 
-use crate::wall;
+use crate::wall_clock;
 use orbweave_simnet::emulate::{Layout, Told};
 use orbweave_simnet::schedule::Schedule;
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
@@ -18,51 +18,60 @@ use std::thread;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Range searched for free ports. It lies below the system's ephemeral ports.
-const PORTS: std::ops::Range<u16> = 12_000..31_000;
+/// The range of ports that is searched for free ports for the nodes. It lies below the system's ephemeral
+/// ports.
+const PORT_SEARCH_RANGE: std::ops::Range<u16> = 12_000..31_000;
 const PORTS_PER_NODE: u16 = 4;
-/// Timeout for each wait while the mesh starts.
-const START_TIME_MAX: Duration = Duration::from_secs(120);
+/// Timeout for each step of starting the mesh, such as waiting for a node to see all members.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Interval between two checks of an awaited condition.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of log lines shown for a node that exited unexpectedly.
 const LOG_LINES_SHOWN: usize = 5;
 /// Maximum number of event lines queued for reading.
-const QUEUED_LINES_MAX: usize = 65_536;
+const QUEUED_EVENT_LINES_MAX: usize = 65_536;
 
 /// A host of the scenario, run as a process.
-struct Host {
+struct HostProcess {
     name: String,
     port: u16,
-    flags: Vec<String>,
+    cli_flags: Vec<String>,
     child: Option<Child>,
-    /// Flag that keeps the thread following this host's events running.
+    /// Whether the host's process is running. The thread that follows the host's events stops when this
+    /// becomes false.
     is_up: Arc<AtomicBool>,
 }
 
 /// The processes of all hosts in a scenario.
 pub struct Fleet {
     program: PathBuf,
-    hosts: Vec<Host>,
-    line_sender: SyncSender<(usize, String)>,
-    line_receiver: Receiver<(usize, String)>,
+    hosts: Vec<HostProcess>,
+    event_line_sender: SyncSender<(usize, String)>,
+    event_line_receiver: Receiver<(usize, String)>,
     /// Collected events, each with its wall-clock time in milliseconds and its host index.
     pub events: Vec<(u64, usize, Told)>,
     seed: u64,
-    // Removed after the processes were killed.
-    root: TempDir,
+    // Declared last, so that the directory is removed after the processes were killed.
+    root_dir: TempDir,
 }
 
 impl Fleet {
     /// Creates a mesh on the first host and joins the other hosts to it. Spare hosts are then stopped.
     pub fn start(program: PathBuf, schedule: &Schedule, links: &Layout, seed: u64) -> Result<Self, String> {
         let root = tempfile::Builder::new().prefix("simnet-").tempdir().map_err(|e| e.to_string())?;
-        let (line_sender, line_receiver) = sync_channel(QUEUED_LINES_MAX);
-        let mut fleet =
-            Self { program, hosts: Vec::new(), line_sender, line_receiver, events: Vec::new(), seed, root };
+        let (line_sender, line_receiver) = sync_channel(QUEUED_EVENT_LINES_MAX);
+        let mut fleet = Self {
+            program,
+            hosts: Vec::new(),
+            event_line_sender: line_sender,
+            event_line_receiver: line_receiver,
+            events: Vec::new(),
+            seed,
+            root_dir: root,
+        };
         fleet.apply_links(links)?;
         let mut spare = Vec::new();
-        let first = free_ports(schedule.host_names().len())?;
+        let first = find_free_port_range(schedule.host_names().len())?;
         for group in &schedule.hosts {
             for (k, name) in (0..).zip(group.names()) {
                 let port = first + PORTS_PER_NODE * fleet.hosts.len() as u16;
@@ -76,20 +85,26 @@ impl Fleet {
                 flags.push(format!("--cpu={}m", group.cpu_milli.unwrap_or(8_000)));
                 flags.push(format!("--instances={}", group.instances.unwrap_or(64)));
                 flags.extend(group.power_milliwatt.map(|power| format!("--power={power}mW")));
-                fleet.hosts.push(Host { name, port, flags, child: None, is_up: Arc::default() });
+                fleet.hosts.push(HostProcess {
+                    name,
+                    port,
+                    cli_flags: flags,
+                    child: None,
+                    is_up: Arc::default(),
+                });
                 spare.push(group.spare);
             }
         }
         let founder = fleet.hosts[0].name.clone();
         fleet.run_command(0, &["init", "emulated", "--name", &founder])?;
-        fleet.spawn(0, &["up"])?;
+        fleet.spawn_node(0, &["up"])?;
         fleet.wait_for_members(0, 1)?;
         let others: Vec<usize> = (1..fleet.hosts.len()).collect();
         if !others.is_empty() {
             let ticket = fleet.run_command(0, &["ticket", "create", "--uses", &others.len().to_string()])?;
             for &i in &others {
                 let name = fleet.hosts[i].name.clone();
-                fleet.spawn(i, &["join", ticket.trim(), "--name", &name])?;
+                fleet.spawn_node(i, &["join", ticket.trim(), "--name", &name])?;
             }
         }
         for i in 0..fleet.hosts.len() {
@@ -98,7 +113,7 @@ impl Fleet {
         for i in others {
             // Copy the keys so that operator commands work on every host.
             for key in ["publisher.key", "operator.key", "root.key"] {
-                fs::copy(fleet.dir(0).join(key), fleet.dir(i).join(key))
+                fs::copy(fleet.state_dir(0).join(key), fleet.state_dir(i).join(key))
                     .map_err(|e| format!("{key}: {e}"))?;
             }
         }
@@ -106,28 +121,28 @@ impl Fleet {
         Ok(fleet)
     }
 
-    fn dir(&self, host: usize) -> PathBuf {
-        self.root.path().join(&self.hosts[host].name)
+    fn state_dir(&self, host: usize) -> PathBuf {
+        self.root_dir.path().join(&self.hosts[host].name)
     }
 
     /// Returns the working directory in which commands run.
-    pub fn root(&self) -> &Path {
-        self.root.path()
+    pub fn root_dir(&self) -> &Path {
+        self.root_dir.path()
     }
 
     /// Applies a new link layout by replacing the links file, which all nodes reload.
     pub fn apply_links(&self, links: &Layout) -> Result<(), String> {
-        let (file, draft) = (self.links_file(), self.root.path().join("links.draft"));
+        let (file, draft) = (self.links_file(), self.root_dir.path().join("links.draft"));
         let written = fs::write(&draft, links.to_toml(self.seed)?).and_then(|()| fs::rename(&draft, &file));
         written.map_err(|e| format!("cannot write {}: {e}", file.display()))
     }
 
     fn links_file(&self) -> PathBuf {
-        self.root.path().join("links.toml")
+        self.root_dir.path().join("links.toml")
     }
 
     fn base_command(&self, host: usize) -> Command {
-        orbweave(&self.program, &self.dir(host), self.root.path())
+        orbweave_command(&self.program, &self.state_dir(host), self.root_dir.path())
     }
 
     /// Runs a command on a host to completion and returns its standard output.
@@ -138,13 +153,18 @@ impl Fleet {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
         let stderr = String::from_utf8_lossy(&output.stderr);
-        Err(format!("at {}, `orbweave {}`: {}", self.hosts[host].name, args.join(" "), stderr.trim()))
+        Err(format!(
+            "a command failed on host {}: `orbweave {}`: {}",
+            self.hosts[host].name,
+            args.join(" "),
+            stderr.trim()
+        ))
     }
 
-    fn spawn(&mut self, host: usize, args: &[&str]) -> Result<(), String> {
-        let Host { name, port, flags, .. } = &self.hosts[host];
+    fn spawn_node(&mut self, host: usize, args: &[&str]) -> Result<(), String> {
+        let HostProcess { name, port, cli_flags: flags, .. } = &self.hosts[host];
         let log =
-            File::options().create(true).append(true).open(self.root.path().join(format!("{name}.log")));
+            File::options().create(true).append(true).open(self.root_dir.path().join(format!("{name}.log")));
         let log = log.map_err(|e| format!("cannot write the log of {name}: {e}"))?;
         let mut command = self.base_command(host);
         command.args(args).args(flags).arg(format!("--port={port}")).arg("--links").arg(self.links_file());
@@ -153,12 +173,12 @@ impl Fleet {
         let child = command.spawn().map_err(|e| format!("cannot run {}: {e}", self.program.display()))?;
         let is_up = Arc::new(AtomicBool::new(true));
         let follower = self.base_command(host);
-        let (lines, follower_is_up) = (self.line_sender.clone(), is_up.clone());
+        let (lines, follower_is_up) = (self.event_line_sender.clone(), is_up.clone());
         let follow = move || follow_events(follower, host, &lines, &follower_is_up);
         thread::Builder::new()
             .spawn(follow)
             .map_err(|e| format!("cannot spawn a thread to follow the node's events: {e}"))?;
-        self.events.push((wall::ms_since_1970(), host, Told::Up));
+        self.events.push((wall_clock::unix_time_ms(), host, Told::Up));
         let host = &mut self.hosts[host];
         (host.child, host.is_up) = (Some(child), is_up);
         Ok(())
@@ -166,20 +186,20 @@ impl Fleet {
 
     /// Restarts a host if it is stopped.
     pub fn restart(&mut self, host: usize) -> Result<(), String> {
-        if self.hosts[host].child.is_some() { Ok(()) } else { self.spawn(host, &["up"]) }
+        if self.hosts[host].child.is_some() { Ok(()) } else { self.spawn_node(host, &["up"]) }
     }
 
     /// Kills a host without warning.
     pub fn kill(&mut self, host: usize) {
         let Some(mut child) = self.hosts[host].child.take() else { return };
-        self.events.push((wall::ms_since_1970(), host, Told::Killed));
+        self.events.push((wall_clock::unix_time_ms(), host, Told::Killed));
         // Ignore errors: the process may already have exited.
         let _ = child.kill().and_then(|()| child.wait());
         self.hosts[host].is_up.store(false, Ordering::Relaxed);
     }
 
     /// Shuts a host down gracefully.
-    pub fn leave(&mut self, host: usize) -> Result<(), String> {
+    pub fn stop_gracefully(&mut self, host: usize) -> Result<(), String> {
         if self.hosts[host].child.is_some() {
             self.run_command(host, &["down"])?;
             self.kill(host);
@@ -209,7 +229,7 @@ impl Fleet {
 
     /// Collects the events that nodes have reported since the last call.
     pub fn collect_events(&mut self) {
-        while let Ok((host, line)) = self.line_receiver.try_recv() {
+        while let Ok((host, line)) = self.event_line_receiver.try_recv() {
             self.events.extend(Told::read(&line).map(|(at_ms, event)| (at_ms, host, event)));
         }
     }
@@ -229,28 +249,28 @@ impl Fleet {
         description: &str,
         mut condition: impl FnMut(&mut Self) -> bool,
     ) -> Result<(), String> {
-        let start = wall::now();
+        let start = wall_clock::now();
         while !condition(self) {
-            if let Some(ended) = self.unexpected_exit() {
+            if let Some(ended) = self.describe_unexpected_exit() {
                 return Err(ended);
             }
-            if wall::seconds_since(start) > START_TIME_MAX.as_secs_f64() {
+            if wall_clock::seconds_since(start) > STARTUP_TIMEOUT.as_secs_f64() {
                 return Err(format!(
                     "timed out waiting for {description} after {} s",
-                    START_TIME_MAX.as_secs()
+                    STARTUP_TIMEOUT.as_secs()
                 ));
             }
-            wall::sleep(POLL_INTERVAL);
+            wall_clock::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
 
     /// Returns an error message with the last log lines of a node that exited unexpectedly, if any did.
-    fn unexpected_exit(&mut self) -> Option<String> {
+    fn describe_unexpected_exit(&mut self) -> Option<String> {
         let has_ended = |child: &mut Child| matches!(child.try_wait(), Ok(Some(_)));
         let index = self.hosts.iter_mut().position(|host| host.child.as_mut().is_some_and(has_ended))?;
         let name = &self.hosts[index].name;
-        let log = fs::read_to_string(self.root.path().join(format!("{name}.log"))).unwrap_or_default();
+        let log = fs::read_to_string(self.root_dir.path().join(format!("{name}.log"))).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = &lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..];
         Some(format!("{name} exited unexpectedly:\n{}", last.join("\n")))
@@ -265,7 +285,7 @@ impl Drop for Fleet {
 
 /// Builds an `orbweave` command for the state directory `dir`. The process is killed when the thread that
 /// spawned it exits.
-fn orbweave(program: &Path, dir: &Path, root: &Path) -> Command {
+fn orbweave_command(program: &Path, dir: &Path, root: &Path) -> Command {
     let mut command = Command::new(program);
     command.arg("--dir").arg(dir).current_dir(root).env("XDG_CACHE_HOME", root.join("cache"));
     command.env_remove("ORBWEAVE_DIR").env_remove("ORBWEAVE_ADMIN").env_remove("CACHE_DIRECTORY");
@@ -301,23 +321,26 @@ fn follow_events(
         if received_any {
             return;
         }
-        wall::sleep(POLL_INTERVAL);
+        wall_clock::sleep(POLL_INTERVAL);
     }
 }
 
 /// Returns the first port of a free range that is large enough for `nodes` nodes.
-fn free_ports(nodes: usize) -> Result<u16, String> {
+fn find_free_port_range(nodes: usize) -> Result<u16, String> {
     let wanted = PORTS_PER_NODE * nodes as u16;
-    let range_count = (PORTS.end - PORTS.start) / wanted;
+    let range_count = (PORT_SEARCH_RANGE.end - PORT_SEARCH_RANGE.start) / wanted;
     let start = std::process::id() as u16 % range_count;
     let is_free = |port: u16| {
         let at = (Ipv4Addr::LOCALHOST, port);
         TcpListener::bind(at).is_ok() && UdpSocket::bind(at).is_ok()
     };
     (0..range_count)
-        .map(|i| PORTS.start + (start + i) % range_count * wanted)
+        .map(|i| PORT_SEARCH_RANGE.start + (start + i) % range_count * wanted)
         .find(|&first| (first..first + wanted).all(is_free))
         .ok_or_else(|| {
-            format!("cannot find {wanted} consecutive free ports between {} and {}", PORTS.start, PORTS.end)
+            format!(
+                "cannot find {wanted} consecutive free ports between {} and {}",
+                PORT_SEARCH_RANGE.start, PORT_SEARCH_RANGE.end
+            )
         })
 }

@@ -2,7 +2,7 @@
 
 mod fleet;
 
-use crate::{read, wall};
+use crate::{read, wall_clock};
 use fleet::{Fleet, POLL_INTERVAL};
 use orbweave_simnet::Run;
 use orbweave_simnet::dice::Dice;
@@ -19,14 +19,15 @@ use std::time::Duration;
 
 /// ID of the random stream that selects which nodes to kill.
 const KILL_RNG_STREAM: u64 = 21;
-/// Number of simulated runs, each with its own seed, whose timings are combined, because a single run has few
-/// node failures.
-const SIMULATED_RUNS: u64 = 20;
-/// Grace period for a timed expectation, because commands are processes and take time too.
+/// Number of simulated runs whose timings are combined for the comparison with real processes. Several seeds
+/// are needed because a single run has few node failures.
+const SIMULATED_RUN_COUNT: u64 = 20;
+/// Extra time allowed for a scenario's timed expectation to hold, because on real processes each `orbweave`
+/// command also takes time to run.
 const EXPECT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 #[derive(clap::Args)]
-pub struct Arguments {
+pub struct EmulateArguments {
     /// The scenario, in TOML
     file: PathBuf,
     /// The seed; the file's own if none is given
@@ -68,8 +69,8 @@ struct EmulationReport {
 }
 
 /// Runs a scenario on real processes. Returns whether all expectations held.
-pub fn run(arguments: &Arguments) -> Result<bool, String> {
-    let scenario = read::scenario(&arguments.file)?;
+pub fn run(arguments: &EmulateArguments) -> Result<bool, String> {
+    let scenario = read::read_scenario(&arguments.file)?;
     if scenario.paths.is_some() {
         return Err("[paths] cannot be emulated on processes; use `simnet run`".into());
     }
@@ -77,7 +78,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let seed = arguments.seed.or(schedule.seed).unwrap_or(0);
     let script = Script::of(Run::of(schedule.clone(), seed).schedule())?;
     let simulated = simulate_timings(&schedule, seed);
-    let start = wall::now();
+    let start = wall_clock::now();
     let print_progress = |text: &str| {
         if !arguments.json {
             println!("{text}");
@@ -92,11 +93,11 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     print_progress(&format!(
         "{} nodes are running and see one another after {:.1} s",
         schedule.host_names().len(),
-        wall::seconds_since(start)
+        wall_clock::seconds_since(start)
     ));
     let mut emulation = Emulation {
         fleet,
-        start_ms: wall::ms_since_1970(),
+        start_unix_ms: wall_clock::unix_time_ms(),
         violations: Vec::new(),
         pending_restarts: VecDeque::new(),
     };
@@ -108,8 +109,8 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
         scenario: schedule.name.clone(),
         seed,
         nodes: schedule.host_names().len(),
-        wall_s: wall::seconds_since(start),
-        took: (&emulation.times()).into(),
+        wall_s: wall_clock::seconds_since(start),
+        took: (&emulation.measured_timings()).into(),
         simulated: (&simulated).into(),
         violations: emulation.violations,
         left_out: skipped,
@@ -132,7 +133,7 @@ fn default_program() -> PathBuf {
 
 fn simulate_timings(schedule: &Schedule, seed: u64) -> Times {
     let mut all = Times::default();
-    for seed in seed..seed + SIMULATED_RUNS {
+    for seed in seed..seed + SIMULATED_RUN_COUNT {
         let times = Rc::new(RefCell::new(Times::default()));
         let watch = TimesOfRun(times.clone());
         Run::of(schedule.clone(), seed).watched_by(Vec::new()).watched_also_by(Box::new(watch)).execute();
@@ -144,20 +145,20 @@ fn simulate_timings(schedule: &Schedule, seed: u64) -> Times {
 /// The state of an emulation in progress.
 struct Emulation {
     fleet: Fleet,
-    start_ms: u64,
+    start_unix_ms: u64,
     violations: Vec<String>,
-    /// Scheduled restarts, as pairs of time and host.
+    /// Scheduled restarts, as pairs of the time in milliseconds since the start and the host index.
     pending_restarts: VecDeque<(u64, usize)>,
 }
 
 impl Emulation {
     fn elapsed_ms(&self) -> u64 {
-        wall::ms_since_1970().saturating_sub(self.start_ms)
+        wall_clock::unix_time_ms().saturating_sub(self.start_unix_ms)
     }
 
-    /// Returns the timings so far. Node events are sorted first, because they are stored in the order in
-    /// which they were read, not in which they occurred.
-    fn times(&mut self) -> Times {
+    /// Returns the timings measured so far. Node events are first sorted by time, because they are stored in
+    /// the order in which they were read.
+    fn measured_timings(&mut self) -> Times {
         self.fleet.collect_events();
         let mut events: Vec<_> = self.fleet.events.iter().collect();
         events.sort_by_key(|(at_ms, ..)| *at_ms);
@@ -166,11 +167,12 @@ impl Emulation {
         times
     }
 
-    /// Sleeps until `elapsed_ms`, restarting the hosts that are due in the meantime.
+    /// Sleeps until `at_ms` milliseconds after the start of the emulation, restarting the hosts that are due
+    /// in the meantime.
     fn wait_until(&mut self, at_ms: u64) -> Result<(), String> {
         loop {
             let next = self.pending_restarts.front().map_or(at_ms, |(when, _)| at_ms.min(*when));
-            wall::sleep(Duration::from_millis(next.saturating_sub(self.elapsed_ms())));
+            wall_clock::sleep(Duration::from_millis(next.saturating_sub(self.elapsed_ms())));
             self.fleet.collect_events();
             match self.pending_restarts.pop_front_if(|(when, _)| *when <= at_ms) {
                 Some((_, host)) => self.fleet.restart(host)?,
@@ -192,11 +194,11 @@ impl Emulation {
             match step {
                 Step::Kill(host) => self.fleet.kill(*host),
                 Step::Start(host) => self.fleet.restart(*host)?,
-                Step::Leave(host) => self.fleet.leave(*host)?,
+                Step::Leave(host) => self.fleet.stop_gracefully(*host)?,
                 Step::Freeze(host) => self.fleet.set_frozen(*host, true),
                 Step::Thaw(host) => self.fleet.set_frozen(*host, false),
                 Step::KillSomebody(restart_after_ms) => {
-                    let holders: Vec<usize> = self.times().holders().into_iter().collect();
+                    let holders: Vec<usize> = self.measured_timings().holders().into_iter().collect();
                     if let Some(victim) = victims.pick(&holders) {
                         self.fleet.kill(*victim);
                         self.pending_restarts.push_back((at_ms + restart_after_ms, *victim));
@@ -210,7 +212,9 @@ impl Emulation {
                         self.fleet.run_command(host, &args)?;
                     }
                 }
-                Step::Expect(expectation) => self.expect(expectation, EXPECT_GRACE_PERIOD, skipped),
+                Step::Expect(expectation) => {
+                    self.check_expectation(expectation, EXPECT_GRACE_PERIOD, skipped)
+                }
             }
         }
         self.wait_until(schedule.faults_end_ms())
@@ -221,7 +225,7 @@ impl Emulation {
             return Ok(());
         };
         let file = |extension: &str| format!("{}.{extension}", deploy.workload);
-        let root = self.fleet.root().to_owned();
+        let root = self.fleet.root_dir().to_owned();
         let write = |name: String, bytes: &[u8]| {
             fs::write(root.join(&name), bytes).map_err(|e| format!("cannot write {name}: {e}"))
         };
@@ -241,24 +245,24 @@ impl Emulation {
         for host in self.fleet.stopped_hosts() {
             self.fleet.restart(host)?;
         }
-        let start = wall::now();
+        let start = wall_clock::now();
         for expectation in &script.at_end {
-            let remaining = limit.saturating_sub(Duration::from_secs_f64(wall::seconds_since(start)));
-            self.expect(expectation, remaining, skipped);
+            let remaining = limit.saturating_sub(Duration::from_secs_f64(wall_clock::seconds_since(start)));
+            self.check_expectation(expectation, remaining, skipped);
         }
         Ok(())
     }
 
-    fn expect(&mut self, expectation: &Expect, timeout: Duration, skipped: &mut Vec<String>) {
-        let (start, at_ms) = (wall::now(), self.elapsed_ms());
+    fn check_expectation(&mut self, expectation: &Expect, timeout: Duration, skipped: &mut Vec<String>) {
+        let (start, at_ms) = (wall_clock::now(), self.elapsed_ms());
         loop {
-            match self.times().holds(expectation) {
+            match self.measured_timings().holds(expectation) {
                 Some(Ok(())) => return,
                 None => return skipped.push(format!("at {at_ms} ms, expected: {expectation:?}")),
-                Some(Err(reason)) if wall::seconds_since(start) >= timeout.as_secs_f64() => {
+                Some(Err(reason)) if wall_clock::seconds_since(start) >= timeout.as_secs_f64() => {
                     return self.violations.push(format!("{at_ms} ms: {reason}"));
                 }
-                Some(Err(_)) => wall::sleep(POLL_INTERVAL),
+                Some(Err(_)) => wall_clock::sleep(POLL_INTERVAL),
             }
         }
     }

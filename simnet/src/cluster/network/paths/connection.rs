@@ -1,5 +1,5 @@
-//! The part of QUIC that path selection observes and depends on: acknowledgements, probes after a loss,
-//! keep-alives, and streams that survive a change of path. There is no congestion control.
+//! Models the parts of QUIC that path selection observes and depends on: acknowledgements, probes after a
+//! loss, keep-alives, and streams that survive a change of path. There is no congestion control.
 
 use crate::cluster::network::Packet;
 use orbweave_model::{Backoff, Mono};
@@ -7,30 +7,32 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum acknowledgement delay. This and the next two constants match the production settings.
+/// Maximum delay before a packet is acknowledged. This value, `KEEP_ALIVE_INTERVAL` and `IDLE_TIMEOUT` match
+/// the production QUIC settings.
 const ACK_DELAY: Duration = Duration::from_millis(25);
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Packets sent when the probe timeout expires (RFC 9002).
-const PROBE_PACKETS: usize = 2;
+const PROBE_PACKET_COUNT: usize = 2;
 const BACKOFF_DOUBLINGS_MAX: u32 = 16;
 
-/// One message of the node with its length, or one acknowledgement.
+/// The unit that a simulated QUIC connection transmits. It carries one message of the node with its length, a
+/// ping, or only an acknowledgement.
 #[derive(Debug, Clone)]
 pub(super) struct Segment {
-    pub connection: u64,
-    number: u64,
+    pub connection_id: u64,
+    sequence_number: u64,
     /// The highest segment number that the sender has received.
-    largest: u64,
-    /// The next stream position that the sender expects. It has received all earlier messages, and those in
-    /// `out_of_order`.
-    expected: u64,
-    out_of_order: Vec<u64>,
-    content: Content,
+    largest_received: u64,
+    /// The next stream position that the sender of this segment expects. The sender has received all messages
+    /// before this position, and those in `out_of_order_positions`.
+    next_expected_position: u64,
+    out_of_order_positions: Vec<u64>,
+    content: SegmentContent,
 }
 
 #[derive(Debug, Clone)]
-enum Content {
+enum SegmentContent {
     Ack,
     Ping,
     Datagram(u32, Packet),
@@ -39,20 +41,20 @@ enum Content {
 }
 
 impl Segment {
-    pub fn bytes(&self) -> u32 {
+    pub fn payload_bytes(&self) -> u32 {
         match self.content {
-            Content::Ack | Content::Ping => 0,
-            Content::Datagram(bytes, _) | Content::Stream(bytes, ..) => bytes,
+            SegmentContent::Ack | SegmentContent::Ping => 0,
+            SegmentContent::Datagram(bytes, _) | SegmentContent::Stream(bytes, ..) => bytes,
         }
     }
 }
 
 #[derive(Debug)]
-struct Unacknowledged {
-    bytes: u32,
+struct UnacknowledgedMessage {
+    size_bytes: u32,
     packet: Packet,
     /// Number of the segment that last carried the message.
-    number: u64,
+    segment_number: u64,
 }
 
 /// One end of a connection.
@@ -60,142 +62,151 @@ struct Unacknowledged {
 pub(super) struct Connection {
     pub id: u64,
     /// The peer's address. Segments are sent to it and accepted only from it.
-    pub remote: SocketAddr,
+    pub remote_address: SocketAddr,
     rtt: Duration,
     last_sent_number: u64,
-    sent_at: Mono,
+    last_sent_at: Mono,
     /// Number and send time of the last segment that is still awaiting an acknowledgement.
     in_flight: Option<(u64, Mono)>,
-    backoff: u32,
+    backoff_doublings: u32,
     next_write_position: u64,
-    unacknowledged: BTreeMap<u64, Unacknowledged>,
+    unacknowledged_messages: BTreeMap<u64, UnacknowledgedMessage>,
     largest_received: u64,
-    received_at: Mono,
+    last_received_at: Mono,
     next_read_position: u64,
-    out_of_order: BTreeMap<u64, Packet>,
-    ack_at: Option<Mono>,
+    out_of_order_packets: BTreeMap<u64, Packet>,
+    ack_due_at: Option<Mono>,
 }
 
 impl Connection {
     pub fn new(now: Mono, id: u64, remote: SocketAddr, rtt: Duration) -> Self {
         Self {
             id,
-            remote,
+            remote_address: remote,
             rtt,
             last_sent_number: 0,
-            sent_at: now,
+            last_sent_at: now,
             in_flight: None,
-            backoff: 0,
+            backoff_doublings: 0,
             next_write_position: 0,
-            unacknowledged: BTreeMap::new(),
+            unacknowledged_messages: BTreeMap::new(),
             largest_received: 0,
-            received_at: now,
+            last_received_at: now,
             next_read_position: 0,
-            out_of_order: BTreeMap::new(),
-            ack_at: None,
+            out_of_order_packets: BTreeMap::new(),
+            ack_due_at: None,
         }
     }
 
     pub fn send_datagram(&mut self, now: Mono, bytes: u32, packet: Packet) -> Segment {
-        self.build_segment(now, Content::Datagram(bytes, packet))
+        self.build_segment(now, SegmentContent::Datagram(bytes, packet))
     }
 
     pub fn send_on_stream(&mut self, now: Mono, bytes: u32, packet: Packet) -> Segment {
         let position = self.next_write_position;
         self.next_write_position += 1;
-        let segment = self.build_segment(now, Content::Stream(bytes, position, packet.clone()));
-        self.unacknowledged.insert(position, Unacknowledged { bytes, packet, number: segment.number });
+        let segment = self.build_segment(now, SegmentContent::Stream(bytes, position, packet.clone()));
+        self.unacknowledged_messages.insert(
+            position,
+            UnacknowledgedMessage { size_bytes: bytes, packet, segment_number: segment.sequence_number },
+        );
         segment
     }
 
     /// Processes a segment. Returns the messages for the node, and the segments to retransmit.
     pub fn receive(&mut self, now: Mono, segment: Segment) -> (Vec<Packet>, Vec<Segment>) {
-        (self.received_at, self.largest_received) = (now, self.largest_received.max(segment.number));
-        if let Some((number, at)) = self.in_flight.take_if(|(number, _)| *number <= segment.largest) {
-            self.backoff = 0;
-            if number == segment.largest {
+        (self.last_received_at, self.largest_received) =
+            (now, self.largest_received.max(segment.sequence_number));
+        if let Some((number, at)) = self.in_flight.take_if(|(number, _)| *number <= segment.largest_received)
+        {
+            self.backoff_doublings = 0;
+            if number == segment.largest_received {
                 self.rtt = (self.rtt * 7 + now.since(at).saturating_sub(ACK_DELAY)) / 8;
             }
         }
-        self.unacknowledged
-            .retain(|position, _| *position >= segment.expected && !segment.out_of_order.contains(position));
-        if !matches!(segment.content, Content::Ack) {
-            self.ack_at.get_or_insert(now + ACK_DELAY);
+        self.unacknowledged_messages.retain(|position, _| {
+            *position >= segment.next_expected_position && !segment.out_of_order_positions.contains(position)
+        });
+        if !matches!(segment.content, SegmentContent::Ack) {
+            self.ack_due_at.get_or_insert(now + ACK_DELAY);
         }
         let mut delivered = Vec::new();
         match segment.content {
-            Content::Datagram(_, packet) => delivered.push(packet),
-            Content::Stream(_, position, packet) if position >= self.next_read_position => {
-                self.out_of_order.insert(position, packet);
-                while let Some(packet) = self.out_of_order.remove(&self.next_read_position) {
+            SegmentContent::Datagram(_, packet) => delivered.push(packet),
+            SegmentContent::Stream(_, position, packet) if position >= self.next_read_position => {
+                self.out_of_order_packets.insert(position, packet);
+                while let Some(packet) = self.out_of_order_packets.remove(&self.next_read_position) {
                     self.next_read_position += 1;
                     delivered.push(packet);
                 }
             }
-            Content::Ack | Content::Ping | Content::Stream(..) => {}
+            SegmentContent::Ack | SegmentContent::Ping | SegmentContent::Stream(..) => {}
         }
-        let lost = self.unacknowledged.iter().filter(|(_, message)| message.number < segment.largest);
+        let lost = self
+            .unacknowledged_messages
+            .iter()
+            .filter(|(_, message)| message.segment_number < segment.largest_received);
         let lost: Vec<u64> = lost.map(|(position, _)| *position).collect();
         (delivered, lost.into_iter().filter_map(|position| self.retransmit(now, position)).collect())
     }
 
     /// Sets the round-trip time and resets the backoff after a path change.
     pub fn reset_path(&mut self, rtt: Duration) {
-        (self.rtt, self.backoff) = (rtt, 0);
+        (self.rtt, self.backoff_doublings) = (rtt, 0);
     }
 
     pub fn is_idle(&self, now: Mono) -> bool {
-        now >= self.received_at + IDLE_TIMEOUT
+        now >= self.last_received_at + IDLE_TIMEOUT
     }
 
     pub fn next_timeout(&self) -> Mono {
-        let always = self.keep_alive_at().min(self.received_at + IDLE_TIMEOUT);
-        self.ack_at.into_iter().chain(self.probe_at()).fold(always, Mono::min)
+        let always = self.next_keep_alive_at().min(self.last_received_at + IDLE_TIMEOUT);
+        self.ack_due_at.into_iter().chain(self.probe_deadline()).fold(always, Mono::min)
     }
 
     pub fn handle_timeout(&mut self, now: Mono) -> Vec<Segment> {
-        if self.probe_at().is_some_and(|at| at <= now) {
-            self.backoff = (self.backoff + 1).min(BACKOFF_DOUBLINGS_MAX);
-            (0..PROBE_PACKETS).map(|_| self.build_segment(now, Content::Ping)).collect()
-        } else if self.keep_alive_at() <= now {
-            vec![self.build_segment(now, Content::Ping)]
-        } else if self.ack_at.is_some_and(|at| at <= now) {
-            vec![self.build_segment(now, Content::Ack)]
+        if self.probe_deadline().is_some_and(|at| at <= now) {
+            self.backoff_doublings = (self.backoff_doublings + 1).min(BACKOFF_DOUBLINGS_MAX);
+            (0..PROBE_PACKET_COUNT).map(|_| self.build_segment(now, SegmentContent::Ping)).collect()
+        } else if self.next_keep_alive_at() <= now {
+            vec![self.build_segment(now, SegmentContent::Ping)]
+        } else if self.ack_due_at.is_some_and(|at| at <= now) {
+            vec![self.build_segment(now, SegmentContent::Ack)]
         } else {
             Vec::new()
         }
     }
 
-    fn keep_alive_at(&self) -> Mono {
-        self.received_at.max(self.sent_at) + KEEP_ALIVE
+    fn next_keep_alive_at(&self) -> Mono {
+        self.last_received_at.max(self.last_sent_at) + KEEP_ALIVE_INTERVAL
     }
 
-    fn probe_at(&self) -> Option<Mono> {
+    fn probe_deadline(&self) -> Option<Mono> {
         let timeout = self.rtt * 3 / 2 + ACK_DELAY + Duration::from_millis(1);
         let timeouts = Backoff { initial: timeout, max: Duration::MAX };
-        self.in_flight.map(|(_, at)| at + timeouts.delay(self.backoff))
+        self.in_flight.map(|(_, at)| at + timeouts.delay_after_failures(self.backoff_doublings))
     }
 
     fn retransmit(&mut self, now: Mono, position: u64) -> Option<Segment> {
-        let message = self.unacknowledged.get_mut(&position)?;
-        message.number = self.last_sent_number + 1;
-        let content = Content::Stream(message.bytes, position, message.packet.clone());
+        let message = self.unacknowledged_messages.get_mut(&position)?;
+        message.segment_number = self.last_sent_number + 1;
+        let content = SegmentContent::Stream(message.size_bytes, position, message.packet.clone());
         Some(self.build_segment(now, content))
     }
 
-    fn build_segment(&mut self, now: Mono, content: Content) -> Segment {
-        (self.last_sent_number, self.sent_at, self.ack_at) = (self.last_sent_number + 1, now, None);
-        if !matches!(content, Content::Ack) {
+    fn build_segment(&mut self, now: Mono, content: SegmentContent) -> Segment {
+        (self.last_sent_number, self.last_sent_at, self.ack_due_at) = (self.last_sent_number + 1, now, None);
+        if !matches!(content, SegmentContent::Ack) {
             self.in_flight = Some((self.last_sent_number, now));
         }
         let (connection, number, largest, expected) =
             (self.id, self.last_sent_number, self.largest_received, self.next_read_position);
         Segment {
-            connection,
-            number,
-            largest,
-            expected,
-            out_of_order: self.out_of_order.keys().copied().collect(),
+            connection_id: connection,
+            sequence_number: number,
+            largest_received: largest,
+            next_expected_position: expected,
+            out_of_order_positions: self.out_of_order_packets.keys().copied().collect(),
             content,
         }
     }

@@ -2,7 +2,7 @@
 //! simultaneously.
 
 use super::connection::Connection;
-use super::driver::Quic;
+use super::driver::QuicContent;
 use crate::cluster::Cluster;
 use orbweave_model::{Hash, Mono};
 use orbweave_paths::{LinkInfo, SessionInfo, is_placeholder, peer_address};
@@ -11,10 +11,10 @@ use std::time::Duration;
 
 /// Time without a response after which a dial searches for a relay.
 const RELAY_SEARCH_DELAY: Duration = Duration::from_millis(250);
-const RETRANSMIT_AFTER: Duration = Duration::from_secs(1);
+const HANDSHAKE_RETRANSMIT_INTERVAL: Duration = Duration::from_secs(1);
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A dial in progress.
+/// An outgoing connection attempt in progress.
 #[derive(Debug)]
 pub(super) struct Dial {
     id: u64,
@@ -31,22 +31,22 @@ impl Dial {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Handshake {
-    dial: u64,
+pub(super) struct HandshakePacket {
+    dial_id: u64,
     client: usize,
     server: usize,
-    step: Step,
+    step: HandshakeStep,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Step {
+enum HandshakeStep {
     Hello {
-        sent: Mono,
+        sent_at: Mono,
     },
     Welcome {
-        sent: Mono,
+        hello_sent_at: Mono,
     },
-    /// The final packet, with the server's address as the client sees it.
+    /// The final packet of a handshake, with the server's address as the client sees it.
     Finish {
         rtt: Duration,
         server_address: SocketAddr,
@@ -60,23 +60,23 @@ impl Cluster {
         self.begin_dial(i, peer);
     }
 
-    /// Dials every known address of a peer, and through a relay if there is one.
+    /// Dials every known address of a peer, and also dials through a relay if one is available.
     pub(super) fn begin_dial(&mut self, i: usize, peer: usize) {
         let (now, id) = (self.time, self.hosts[peer].id);
-        let Some(network) = &mut self.paths else { return };
+        let Some(network) = &mut self.path_network else { return };
         let Some(endpoint) = &mut network.endpoints[i] else { return };
         network.last_dial_id += 1;
         let dial = endpoint.dials.entry(peer).or_insert(Dial {
             id: network.last_dial_id,
             addresses: Vec::new(),
-            relay_search_at: network.is_enabled.then_some(now + RELAY_SEARCH_DELAY),
-            retransmit_at: now + RETRANSMIT_AFTER,
+            relay_search_at: network.is_path_selection_enabled.then_some(now + RELAY_SEARCH_DELAY),
+            retransmit_at: now + HANDSHAKE_RETRANSMIT_INTERVAL,
             deadline: now + DIAL_TIMEOUT,
         });
         let known = network.known_addresses[i].get(&peer).into_iter().flatten().copied();
-        let relayed = endpoint.paths.has_route(now, id).then(|| peer_address(id));
+        let relayed = endpoint.path_selection.has_relay_route(now, id).then(|| peer_address(id));
         let tried = dial.addresses.len();
-        for address in known.chain(endpoint.paths.addresses_of(id)).chain(relayed) {
+        for address in known.chain(endpoint.path_selection.addresses_of(id)).chain(relayed) {
             if !dial.addresses.contains(&address) {
                 dial.addresses.push(address);
                 dial.deadline = now + DIAL_TIMEOUT;
@@ -84,89 +84,99 @@ impl Cluster {
         }
         let (dial, new) = (dial.id, dial.addresses[tried..].to_vec());
         self.send_hellos(i, peer, dial, new);
-        self.arm_endpoint(i);
+        self.arm_endpoint_timer(i);
     }
 
     pub(super) fn advance_dial(&mut self, i: usize, peer: usize) {
         let (now, id) = (self.time, self.hosts[peer].id);
-        let Some(network) = &mut self.paths else { return };
+        let Some(network) = &mut self.path_network else { return };
         let Some(endpoint) = &mut network.endpoints[i] else { return };
         let Some(dial) = endpoint.dials.get_mut(&peer) else { return };
         if dial.relay_search_at.take_if(|at| *at <= now).is_some() {
-            endpoint.paths.find_relay(now, id);
+            endpoint.path_selection.start_relay_search(now, id);
             let known = network.known_addresses[i].get(&peer).map(Vec::as_slice).unwrap_or_default();
-            endpoint.paths.set_peer_addresses(now, id, known);
+            endpoint.path_selection.set_peer_addresses(now, id, known);
         }
         if dial.deadline <= now {
             endpoint.dials.remove(&peer);
         } else if dial.retransmit_at <= now {
-            dial.retransmit_at = now + RETRANSMIT_AFTER;
+            dial.retransmit_at = now + HANDSHAKE_RETRANSMIT_INTERVAL;
             let (dial, addresses) = (dial.id, dial.addresses.clone());
             self.send_hellos(i, peer, dial, addresses);
         }
     }
 
     fn send_hellos(&mut self, client: usize, server: usize, dial: u64, addresses: Vec<SocketAddr>) {
-        let hello = Handshake { dial, client, server, step: Step::Hello { sent: self.time } };
-        addresses.into_iter().for_each(|to| self.send_quic(client, to, Quic::Handshake(hello.clone())));
+        let hello = HandshakePacket {
+            dial_id: dial,
+            client,
+            server,
+            step: HandshakeStep::Hello { sent_at: self.time },
+        };
+        addresses
+            .into_iter()
+            .for_each(|to| self.send_quic(client, to, QuicContent::Handshake(hello.clone())));
     }
 
-    pub(super) fn handle_handshake(&mut self, i: usize, from: SocketAddr, handshake: Handshake) {
-        let Handshake { dial, client, server, step } = handshake;
-        let is_open = self.endpoint(client).and_then(|e| e.dials.get(&server)).is_some_and(|d| d.id == dial);
+    pub(super) fn handle_handshake(&mut self, i: usize, from: SocketAddr, handshake: HandshakePacket) {
+        let HandshakePacket { dial_id: dial, client, server, step } = handshake;
+        let is_open =
+            self.endpoint_mut(client).and_then(|e| e.dials.get(&server)).is_some_and(|d| d.id == dial);
         let step = match step {
-            Step::Hello { sent } if i == server => Step::Welcome { sent },
-            Step::Welcome { sent } if i == client && is_open => {
-                Step::Finish { rtt: self.time.since(sent), server_address: from }
+            HandshakeStep::Hello { sent_at: sent } if i == server => {
+                HandshakeStep::Welcome { hello_sent_at: sent }
             }
-            Step::Finish { rtt, server_address } if i == server && is_open => {
+            HandshakeStep::Welcome { hello_sent_at: sent } if i == client && is_open => {
+                HandshakeStep::Finish { rtt: self.time.since(sent), server_address: from }
+            }
+            HandshakeStep::Finish { rtt, server_address } if i == server && is_open => {
                 return self.complete_dial(dial, [(client, from), (server, server_address)], rtt);
             }
             _ => return,
         };
-        self.send_quic(i, from, Quic::Handshake(Handshake { step, ..handshake }));
+        self.send_quic(i, from, QuicContent::Handshake(HandshakePacket { step, ..handshake }));
     }
 
     /// Establishes the connection after a handshake. `ends` holds the client and the server, each with its
-    /// address as the other sees it.
+    /// own address as seen by the other side.
     fn complete_dial(&mut self, id: u64, ends: [(usize, SocketAddr); 2], rtt: Duration) {
         let [(client, _), (server, _)] = ends;
         if !self.admit_each_other(client, server) {
-            self.endpoint(client).map(|endpoint| endpoint.dials.remove(&server));
+            self.endpoint_mut(client).map(|endpoint| endpoint.dials.remove(&server));
             return;
         }
-        let Some(network) = &mut self.paths else { return };
+        let Some(network) = &mut self.path_network else { return };
         for [(me, observed), (peer, home)] in [ends, [ends[1], ends[0]]] {
-            let session = network.is_enabled.then(|| SessionInfo {
+            let session = network.is_path_selection_enabled.then(|| SessionInfo {
                 secret: Hash::of(&id.to_be_bytes()).0,
-                relays: !network.no_relay.contains(&peer),
-                is_remote: self.hosts[me].options.zone != self.hosts[peer].options.zone,
-                observed: Some(observed).filter(|address| !is_placeholder(*address)),
+                is_relay: !network.non_relaying_hosts.contains(&peer),
+                is_in_other_zone: self.hosts[me].options.zone != self.hosts[peer].options.zone,
+                observed_address: Some(observed).filter(|address| !is_placeholder(*address)),
             });
             let Some(endpoint) = &mut network.endpoints[me] else { continue };
             let host = &self.hosts[peer];
             let link = LinkInfo {
                 peer: host.id,
-                boot: host.life.into(),
-                home,
+                boot_id: host.life.into(),
+                home_address: home,
                 rtt,
-                accepted: me == server,
+                is_incoming: me == server,
                 session,
             };
-            endpoint.paths.handle_link_up(self.time, link);
+            endpoint.path_selection.handle_link_up(self.time, link);
             let known = network.known_addresses[me].get(&peer).map(Vec::as_slice).unwrap_or_default();
-            endpoint.paths.set_peer_addresses(self.time, host.id, known);
+            endpoint.path_selection.set_peer_addresses(self.time, host.id, known);
             endpoint.dials.remove(&peer);
             endpoint.connections.insert(peer, Connection::new(self.time, id, home, rtt));
         }
         if is_placeholder(ends[0].1) {
-            network.count("relayed-dial");
+            network.count_event("relayed-dial");
             if self.hosts[client].options.zone != self.hosts[server].options.zone {
-                network.count("relayed-between-zones");
+                network.count_event("relayed-between-zones");
             }
         }
         self.establish_link(client, server, rtt);
-        self.arm_endpoint(client);
-        self.arm_endpoint(server);
+        self.arm_endpoint_timer(client);
+        self.arm_endpoint_timer(server);
     }
 }

@@ -1,51 +1,53 @@
-//! Passes every packet through [`Paths`](orbweave_paths::Paths), and applies its outputs.
+//! Passes every simulated packet through the path selection state machine, [`Paths`](orbweave_paths::Paths),
+//! and applies its outputs.
 
 use super::connection::{Connection, Segment};
-use super::dial::{Dial, Handshake};
+use super::dial::{Dial, HandshakePacket};
 use crate::cluster::Cluster;
 use crate::cluster::event::HostEvent;
 use crate::cluster::network::Packet;
 use crate::link::{Care, Parcel};
 use orbweave_core::Input;
 use orbweave_model::{Mono, NodeId};
-use orbweave_paths::{Hop, Output, PathKind, Reason, Received, Route};
+use orbweave_paths::{FrameAction, Hop, Output, PathKind, Reason, Route};
 use std::net::SocketAddr;
 
-const PACKET_BYTES: usize = 1_200;
+const PACKET_BYTES_MAX: usize = 1_200;
 /// Size of a QUIC packet's header and authentication tag.
-const HEADER_BYTES: usize = 30;
+const QUIC_HEADER_BYTES: usize = 30;
 
 /// A UDP packet, or the sequence of packets that carries one long message.
 #[derive(Debug, Clone)]
-pub(crate) struct Udp {
+pub(crate) struct UdpPacket {
     from: SocketAddr,
     to: SocketAddr,
-    /// The real frame, unless the packet is plain QUIC. Zeros stand in for the QUIC packet inside.
+    /// The encoded path selection frame, or `None` if the packet is plain QUIC. A QUIC packet inside the
+    /// frame is represented by zero bytes.
     frame: Option<Vec<u8>>,
-    quic: Option<Quic>,
+    quic_content: Option<QuicContent>,
 }
 
-/// The content of a QUIC packet, which only its two ends read.
+/// The content of a simulated QUIC packet. Only the two endpoints read it; relays do not.
 #[derive(Debug, Clone)]
-pub(super) enum Quic {
-    Handshake(Handshake),
+pub(super) enum QuicContent {
+    Handshake(HandshakePacket),
     Segment { sender: usize, segment: Segment },
 }
 
-impl Quic {
-    fn bytes(&self) -> usize {
+impl QuicContent {
+    fn size_bytes(&self) -> usize {
         match self {
-            Self::Handshake(_) => PACKET_BYTES,
-            Self::Segment { segment, .. } => segment.bytes() as usize,
+            Self::Handshake(_) => PACKET_BYTES_MAX,
+            Self::Segment { segment, .. } => segment.payload_bytes() as usize,
         }
     }
 }
 
 impl Cluster {
-    /// Sends a message of the node on its connection to a peer.
+    /// Sends a node's message over the simulated QUIC connection from host `i` to `peer`.
     pub(crate) fn send_over_paths(&mut self, i: usize, peer: usize, care: Care, bytes: u32, packet: Packet) {
         let now = self.time;
-        let Some(connection) = self.connection(i, peer) else { return };
+        let Some(connection) = self.connection_mut(i, peer) else { return };
         let segment = match care {
             Care::Lossy => connection.send_datagram(now, bytes, packet),
             Care::Ordered => connection.send_on_stream(now, bytes, packet),
@@ -54,96 +56,100 @@ impl Cluster {
     }
 
     fn send_segments(&mut self, i: usize, peer: usize, segments: Vec<Segment>) {
-        let Some(connection) = self.connection(i, peer) else { return };
-        let (to, due) = (connection.remote, connection.next_timeout());
+        let Some(connection) = self.connection_mut(i, peer) else { return };
+        let (to, due) = (connection.remote_address, connection.next_timeout());
         for segment in segments {
-            self.send_quic(i, to, Quic::Segment { sender: i, segment });
+            self.send_quic(i, to, QuicContent::Segment { sender: i, segment });
         }
-        self.arm_endpoint_by(i, Some(due));
+        self.arm_endpoint_timer_by(i, Some(due));
     }
 
-    pub(super) fn send_quic(&mut self, i: usize, to: SocketAddr, quic: Quic) {
+    pub(super) fn send_quic(&mut self, i: usize, to: SocketAddr, quic: QuicContent) {
         let now = self.time;
-        let Some(endpoint) = self.endpoint(i) else { return };
-        let packets = quic.bytes().div_ceil(PACKET_BYTES).max(1);
-        match endpoint.paths.route(now, to, packets, matches!(quic, Quic::Handshake(_))) {
-            Route::Plain => self.send_udp(i, to, None, Some(quic)),
+        let Some(endpoint) = self.endpoint_mut(i) else { return };
+        let packets = quic.size_bytes().div_ceil(PACKET_BYTES_MAX).max(1);
+        match endpoint.path_selection.route(now, to, packets, matches!(quic, QuicContent::Handshake(_))) {
+            Route::Unframed => self.send_udp(i, to, None, Some(quic)),
             Route::Framed(hop) => self.send_framed(i, &hop, quic),
             Route::Drop => {}
         }
     }
 
-    fn send_framed(&mut self, i: usize, hop: &Hop, quic: Quic) {
-        let Some(endpoint) = self.endpoint(i) else { return };
+    fn send_framed(&mut self, i: usize, hop: &Hop, quic: QuicContent) {
+        let Some(endpoint) = self.endpoint_mut(i) else { return };
         let mut frame = Vec::new();
-        let length = (HEADER_BYTES + quic.bytes()).min(PACKET_BYTES);
-        endpoint.paths.seal(hop, &[0; PACKET_BYTES][..length], &mut frame);
+        let length = (QUIC_HEADER_BYTES + quic.size_bytes()).min(PACKET_BYTES_MAX);
+        endpoint.path_selection.seal_frame(hop, &[0; PACKET_BYTES_MAX][..length], &mut frame);
         self.send_udp(i, hop.to, Some(frame), Some(quic));
     }
 
-    fn send_udp(&mut self, i: usize, to: SocketAddr, frame: Option<Vec<u8>>, quic: Option<Quic>) {
-        let Some(network) = &mut self.paths else { return };
+    fn send_udp(&mut self, i: usize, to: SocketAddr, frame: Option<Vec<u8>>, quic: Option<QuicContent>) {
+        let Some(network) = &mut self.path_network else { return };
         let Some((owner, from)) = network.internet.send(self.time, i, to) else { return };
-        let bytes = frame.as_ref().map_or(0, Vec::len).max(quic.as_ref().map_or(0, Quic::bytes));
-        let udp = Packet::Udp(Box::new(Udp { from, to, frame, quic }));
+        let bytes = frame.as_ref().map_or(0, Vec::len).max(quic.as_ref().map_or(0, QuicContent::size_bytes));
+        let udp = Packet::Udp(Box::new(UdpPacket { from, to, frame, quic_content: quic }));
         self.put_on_link(i, owner as u32, Care::Lossy, bytes as u32, udp);
     }
 
-    /// Handles a packet that arrives at a host's site. The packet is dropped if the process is frozen.
-    pub(crate) fn receive_udp(&mut self, i: usize, udp: Udp) {
-        let (now, Udp { from, to, frame, quic }) = (self.time, udp);
-        let Some(network) = &mut self.paths else { return };
-        let is_accepted = self.hosts[i].is_up() && network.internet.accepts(now, i, from, to);
+    /// Handles a UDP packet that arrives at a host's network, before any NAT. The packet is dropped if the
+    /// host's process is frozen.
+    pub(crate) fn receive_udp(&mut self, i: usize, udp: UdpPacket) {
+        let (now, UdpPacket { from, to, frame, quic_content: quic }) = (self.time, udp);
+        let Some(network) = &mut self.path_network else { return };
+        let is_accepted = self.hosts[i].is_up() && network.internet.accepts_packet(now, i, from, to);
         let Some(endpoint) = network.endpoints[i].as_mut().filter(|_| is_accepted) else { return };
         let received = match &frame {
-            Some(frame) => endpoint.paths.handle_frame(now, from, frame),
+            Some(frame) => endpoint.path_selection.handle_frame(now, from, frame),
             None => {
-                endpoint.paths.handle_plain(now, from);
-                Received::Deliver { from, packet: &[] }
+                endpoint.path_selection.handle_unframed_packets(now, from);
+                FrameAction::Deliver { from, packet: &[] }
             }
         };
         match (received, quic) {
-            (Received::Forward { hop, .. }, Some(quic)) => self.send_framed(i, &hop, quic),
-            (Received::Deliver { from, .. }, Some(Quic::Handshake(step))) => {
+            (FrameAction::Forward { hop, .. }, Some(quic)) => self.send_framed(i, &hop, quic),
+            (FrameAction::Deliver { from, .. }, Some(QuicContent::Handshake(step))) => {
                 self.handle_handshake(i, from, step)
             }
-            (Received::Deliver { from, .. }, Some(Quic::Segment { sender, segment })) => {
+            (FrameAction::Deliver { from, .. }, Some(QuicContent::Segment { sender, segment })) => {
                 self.receive_segment(i, (sender, from), segment);
             }
             _ => {}
         }
-        self.drain_paths(i);
+        self.drain_paths_outputs(i);
     }
 
     fn receive_segment(&mut self, i: usize, (peer, from): (usize, SocketAddr), segment: Segment) {
-        let (now, id) = (self.time, segment.connection);
-        let Some(connection) = self.connection(i, peer).filter(|c| c.id == id && c.remote == from) else {
+        let (now, id) = (self.time, segment.connection_id);
+        let Some(connection) =
+            self.connection_mut(i, peer).filter(|c| c.id == id && c.remote_address == from)
+        else {
             return;
         };
         let (packets, lost) = connection.receive(now, segment);
         self.send_segments(i, peer, lost);
         for packet in packets {
-            self.handle_arrival(Parcel::new(peer as u32, i as u32, Care::Lossy, 0, packet));
+            self.handle_packet_arrival(Parcel::new(peer as u32, i as u32, Care::Lossy, 0, packet));
         }
     }
 
     /// Handles the timer of a host's transport.
-    pub(crate) fn wake_endpoint(&mut self, i: usize) {
+    pub(crate) fn handle_endpoint_timer(&mut self, i: usize) {
         let (now, is_up) = (self.time, self.hosts[i].is_up());
-        let Some(endpoint) = self.endpoint(i).filter(|endpoint| endpoint.timer_deadline == Some(now)) else {
+        let Some(endpoint) = self.endpoint_mut(i).filter(|endpoint| endpoint.timer_deadline == Some(now))
+        else {
             return;
         };
         if !is_up {
             endpoint.timer_deadline = None;
             return;
         }
-        endpoint.paths.handle_timeout(now);
+        endpoint.path_selection.handle_timeout(now);
         let connections = endpoint.connections.iter().filter(|(_, c)| c.next_timeout() <= now);
         let connections: Vec<usize> = connections.map(|(peer, _)| *peer).collect();
         let dials: Vec<usize> = endpoint.dials.keys().copied().collect();
         for peer in connections {
-            match self.connection(i, peer) {
-                Some(connection) if connection.is_idle(now) => self.unlink(i, peer),
+            match self.connection_mut(i, peer) {
+                Some(connection) if connection.is_idle(now) => self.close_link(i, peer),
                 Some(connection) => {
                     let segments = connection.handle_timeout(now);
                     self.send_segments(i, peer, segments);
@@ -152,28 +158,31 @@ impl Cluster {
             }
         }
         dials.into_iter().for_each(|peer| self.advance_dial(i, peer));
-        self.drain_paths(i);
-        if let Some(endpoint) = self.endpoint(i) {
+        self.drain_paths_outputs(i);
+        if let Some(endpoint) = self.endpoint_mut(i) {
             endpoint.timer_deadline = None;
         }
-        self.arm_endpoint(i);
+        self.arm_endpoint_timer(i);
     }
 
     /// Sets the timer of a host's transport.
-    pub(crate) fn arm_endpoint(&mut self, i: usize) {
-        let Some(endpoint) = self.endpoint(i) else { return };
+    pub(crate) fn arm_endpoint_timer(&mut self, i: usize) {
+        let Some(endpoint) = self.endpoint_mut(i) else { return };
         let connections = endpoint.connections.values().map(Connection::next_timeout);
         let due = connections.chain(endpoint.dials.values().map(Dial::next_timeout)).min();
-        self.arm_endpoint_by(i, due);
+        self.arm_endpoint_timer_by(i, due);
     }
 
-    /// Brings the timer forward to the earlier of `due` and the timeout of `Paths`. If `Paths` has pending
-    /// outputs, the timer is due immediately.
-    fn arm_endpoint_by(&mut self, i: usize, due: Option<Mono>) {
+    /// Moves a host's transport timer earlier if `due` or the next timeout of `Paths` precedes it. If `Paths`
+    /// has pending outputs, the timer is due immediately.
+    fn arm_endpoint_timer_by(&mut self, i: usize, due: Option<Mono>) {
         let now = self.time;
-        let Some(endpoint) = self.endpoint(i) else { return };
-        let paths_deadline =
-            if endpoint.paths.has_output() { Some(now) } else { endpoint.paths.next_timeout() };
+        let Some(endpoint) = self.endpoint_mut(i) else { return };
+        let paths_deadline = if endpoint.path_selection.has_output() {
+            Some(now)
+        } else {
+            endpoint.path_selection.next_timeout()
+        };
         let Some(at) = due.into_iter().chain(paths_deadline).min().map(|at| at.max(now)) else { return };
         if endpoint.timer_deadline.is_none_or(|armed| at < armed) {
             endpoint.timer_deadline = Some(at);
@@ -184,27 +193,31 @@ impl Cluster {
     /// Closes a host's connection to a peer.
     pub(crate) fn close_connection(&mut self, i: usize, peer: usize) {
         let (now, id) = (self.time, self.hosts[peer].id);
-        let Some(endpoint) = self.endpoint(i) else { return };
+        let Some(endpoint) = self.endpoint_mut(i) else { return };
         endpoint.connections.remove(&peer);
-        endpoint.paths.handle_link_down(now, id);
-        self.arm_endpoint(i);
+        endpoint.path_selection.handle_link_down(now, id);
+        self.arm_endpoint_timer(i);
     }
 
-    fn drain_paths(&mut self, i: usize) {
-        let is_enabled = self.paths.as_ref().is_some_and(|network| network.is_enabled);
-        while let Some(output) = self.endpoint(i).and_then(|endpoint| endpoint.paths.poll_output()) {
+    fn drain_paths_outputs(&mut self, i: usize) {
+        let is_enabled = self.path_network.as_ref().is_some_and(|network| network.is_path_selection_enabled);
+        while let Some(output) =
+            self.endpoint_mut(i).and_then(|endpoint| endpoint.path_selection.poll_output())
+        {
             if is_enabled {
                 self.handle_paths_output(i, output);
             }
         }
-        self.arm_endpoint_by(i, None);
+        self.arm_endpoint_timer_by(i, None);
     }
 
     fn handle_paths_output(&mut self, i: usize, output: Output) {
         match output {
             Output::Send { to, frame } => self.send_udp(i, to, Some(frame), None),
             Output::Dial(peer) => self.host_of(&peer).into_iter().for_each(|peer| self.begin_dial(i, peer)),
-            Output::Close(peer) => self.host_of(&peer).into_iter().for_each(|peer| self.unlink(i, peer)),
+            Output::CloseLink(peer) => {
+                self.host_of(&peer).into_iter().for_each(|peer| self.close_link(i, peer))
+            }
             Output::PathChanged(peer) => self.handle_path_change(i, peer),
             Output::AliveWithoutPath { peer } => {
                 self.count_path_event("heard-only");
@@ -219,32 +232,34 @@ impl Cluster {
 
     fn handle_path_change(&mut self, i: usize, peer: NodeId) {
         let now = self.time;
-        let report = self.endpoint(i).and_then(|endpoint| endpoint.paths.path_of(now, peer));
+        let report = self.endpoint_mut(i).and_then(|endpoint| endpoint.path_selection.path_of(now, peer));
         let Some((report, rtt)) = report.and_then(|report| Some((report, report.rtt?))) else { return };
         match (report.path, report.reason) {
-            (PathKind::Relayed { hops: 2.., .. }, _) => self.count_path_event("several-hops"),
+            (PathKind::Relayed { relay_count: 2.., .. }, _) => self.count_path_event("several-hops"),
             (PathKind::Relayed { .. }, _) => self.count_path_event("moved-to-relay"),
-            (_, Reason::Upgraded) => self.count_path_event("upgraded-to-direct"),
+            (_, Reason::FoundByProbing) => self.count_path_event("upgraded-to-direct"),
             _ => {}
         }
-        if let Some(connection) = self.host_of(&peer).and_then(|peer| self.connection(i, peer)) {
+        if let Some(connection) = self.host_of(&peer).and_then(|peer| self.connection_mut(i, peer)) {
             connection.reset_path(rtt);
-            self.arm_endpoint(i);
+            self.arm_endpoint_timer(i);
         }
         self.feed(i, Input::Rtt { peer, rtt });
     }
 
-    /// Passes the node its interface address and the public addresses that peers observe.
+    /// Passes the address of a host's interface, and the public addresses that its peers observe, to the
+    /// host's node.
     pub(crate) fn publish_addresses(&mut self, i: usize) {
         let Some(local) = self.local_address(i).filter(|_| self.hosts[i].is_up()) else { return };
-        let public = self.endpoint(i).map(|e| e.paths.public_addresses(&[local])).unwrap_or_default();
+        let public =
+            self.endpoint_mut(i).map(|e| e.path_selection.public_addresses(&[local])).unwrap_or_default();
         let addresses: Vec<String> = [local].iter().chain(&public).map(ToString::to_string).collect();
         let now = self.hosts[i].now(self.time);
         self.hosts[i].node.as_mut().into_iter().for_each(|node| node.set_addresses(now, addresses.clone()));
         self.drain_outputs(i);
     }
 
-    fn connection(&mut self, i: usize, peer: usize) -> Option<&mut Connection> {
-        self.endpoint(i)?.connections.get_mut(&peer)
+    fn connection_mut(&mut self, i: usize, peer: usize) -> Option<&mut Connection> {
+        self.endpoint_mut(i)?.connections.get_mut(&peer)
     }
 }

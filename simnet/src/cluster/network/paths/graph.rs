@@ -13,25 +13,27 @@ use orbweave_model::Mono;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Settling time after a real partition. Nodes redial each other at least once a minute.
+/// Time allowed for the mesh to recover after the link graph was really partitioned. It exceeds one minute
+/// because nodes redial each other at least once a minute.
 const PARTITION_GRACE: Duration = Duration::from_secs(75);
-/// Interval at which the graph is recomputed. Gateways and known addresses can change without an event.
-const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which the link graph is recomputed. Polling is needed because gateways and known addresses can
+/// change without an event.
+const GRAPH_UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct Graph {
+pub(super) struct LinkGraph {
     next_update_at: Mono,
     /// Virtual time of the last update, in whole seconds.
     last_update_s: u64,
-    /// When the graph was last split, or links lost more packets than usual.
-    split_at: Option<Mono>,
+    /// The last time at which the link graph was partitioned or links lost more packets than usual.
+    last_partitioned_at: Option<Mono>,
     /// Whether relays give every pair of hosts a path for data.
-    is_relayed: bool,
+    all_pairs_have_data_path: bool,
 }
 
-/// Returns the seed peers that each host dials. Together they form a spanning forest, within zones where
-/// possible.
-pub(super) fn spanning_seeds(internet: &Internet, hosts: &[Host]) -> Vec<Vec<usize>> {
+/// Returns the seed peers that each host dials. The host-to-seed edges form a spanning forest, which uses
+/// edges within zones where possible.
+pub(super) fn choose_seed_peers(internet: &Internet, hosts: &[Host]) -> Vec<Vec<usize>> {
     let mut seeds = vec![Vec::new(); hosts.len()];
     let mut trees: Vec<usize> = (0..hosts.len()).collect();
     for within_zones in [true, false] {
@@ -48,7 +50,12 @@ pub(super) fn spanning_seeds(internet: &Internet, hosts: &[Host]) -> Vec<Vec<usi
 }
 
 /// Returns whether `start` reaches all `targets` through hosts for which `forwards` is true.
-fn reaches(edges: &[Vec<usize>], start: usize, targets: &[usize], forwards: impl Fn(usize) -> bool) -> bool {
+fn reaches_all_targets(
+    edges: &[Vec<usize>],
+    start: usize,
+    targets: &[usize],
+    forwards: impl Fn(usize) -> bool,
+) -> bool {
     let (mut reached, mut open) = (vec![false; edges.len()], vec![start]);
     reached[start] = true;
     while let Some(host) = open.pop() {
@@ -62,24 +69,32 @@ fn reaches(edges: &[Vec<usize>], start: usize, targets: &[usize], forwards: impl
 }
 
 impl Cluster {
-    /// Returns the time since the link graph was last split, or `None` if paths are not simulated.
-    pub(crate) fn connected_for(&self) -> Option<Duration> {
-        Some(self.paths.as_ref()?.graph.split_at.map_or(Duration::MAX, |at| self.time.since(at)))
+    /// Returns the time since the link graph was last partitioned, or `None` in runs without a `[paths]`
+    /// table.
+    pub(crate) fn time_since_partition(&self) -> Option<Duration> {
+        Some(
+            self.path_network
+                .as_ref()?
+                .link_graph
+                .last_partitioned_at
+                .map_or(Duration::MAX, |at| self.time.since(at)),
+        )
     }
 
     /// Returns whether NAT, firewalls or non-relaying hosts leave some pair of hosts without a path.
-    pub(crate) fn lacks_paths(&self) -> bool {
-        self.paths.as_ref().is_some_and(|network| !network.graph.is_relayed)
+    pub(crate) fn has_pair_without_path(&self) -> bool {
+        self.path_network.as_ref().is_some_and(|network| !network.link_graph.all_pairs_have_data_path)
     }
 
     pub(crate) fn invalidate_graph(&mut self) {
-        if let Some(network) = &mut self.paths {
-            network.graph.next_update_at = Mono(0);
+        if let Some(network) = &mut self.path_network {
+            network.link_graph.next_update_at = Mono(0);
         }
     }
 
     pub(crate) fn update_graph_if_due(&mut self) {
-        let Some(network) = self.paths.as_deref().filter(|network| network.graph.next_update_at <= self.time)
+        let Some(network) =
+            self.path_network.as_deref().filter(|network| network.link_graph.next_update_at <= self.time)
         else {
             return;
         };
@@ -90,40 +105,46 @@ impl Cluster {
             !network.internet.has_changed_address(b)
                 || network.known_addresses[a].get(&b).is_some_and(|all| all.contains(&address))
         };
-        let edges = self.edges(network, |a, b| {
+        let edges = self.build_adjacency_lists(network, |a, b| {
             let may_link = self.is_same_zone(a, b) || (gateways.contains(&a) && gateways.contains(&b));
             has_address(a, b) && (may_link || (has_link(a, b) && has_link(b, a)))
         });
         let gateways: Vec<usize> = gateways.into_iter().collect();
-        let is_connected = self.is_connected(&edges, &gateways, |_| true);
-        let is_relayed =
-            is_connected && self.is_connected(&edges, &gateways, |i| !network.no_relay.contains(&i));
+        let is_connected = self.is_link_graph_connected(&edges, &gateways, |_| true);
+        let is_relayed = is_connected
+            && self.is_link_graph_connected(&edges, &gateways, |i| !network.non_relaying_hosts.contains(&i));
         let is_split = !is_connected || self.links.weather != Weather::default();
-        let (second, is_judged) = (self.time().as_secs(), !is_split && is_surplus_checked(self));
-        let Some(network) = &mut self.paths else { return };
-        if second != network.graph.last_update_s {
-            network.count(if is_judged { "seconds-judged" } else { "seconds-settling" });
+        let (second, is_judged) = (self.time().as_secs(), !is_split && should_check_surplus_replicas(self));
+        let Some(network) = &mut self.path_network else { return };
+        if second != network.link_graph.last_update_s {
+            network.count_event(if is_judged { "seconds-judged" } else { "seconds-settling" });
         }
-        let split_at = if is_split { Some(self.time) } else { network.graph.split_at };
-        network.graph = Graph {
-            next_update_at: self.time + UPDATE_INTERVAL,
+        let split_at = if is_split { Some(self.time) } else { network.link_graph.last_partitioned_at };
+        network.link_graph = LinkGraph {
+            next_update_at: self.time + GRAPH_UPDATE_INTERVAL,
             last_update_s: second,
-            split_at,
-            is_relayed,
+            last_partitioned_at: split_at,
+            all_pairs_have_data_path: is_relayed,
         };
     }
 
     /// Returns whether relays could connect all running hosts if each had the others' addresses.
-    pub(super) fn could_link_all(&self) -> bool {
-        self.paths.as_deref().is_none_or(|network| {
+    pub(super) fn could_connect_all_hosts(&self) -> bool {
+        self.path_network.as_deref().is_none_or(|network| {
             let up: Vec<usize> = self.up().map(|(i, _)| i).collect();
-            self.is_connected(&self.edges(network, |_, _| true), &up, |i| !network.no_relay.contains(&i))
+            self.is_link_graph_connected(&self.build_adjacency_lists(network, |_, _| true), &up, |i| {
+                !network.non_relaying_hosts.contains(&i)
+            })
         })
     }
 
-    /// Returns the neighbours of each host: those for which `may_dial` is true in a direction that the
-    /// network allows.
-    fn edges(&self, network: &PathNetwork, may_dial: impl Fn(usize, usize) -> bool) -> Vec<Vec<usize>> {
+    /// Returns the link graph as the neighbours of each host. Two hosts are neighbours if `may_dial` is true
+    /// for a direction in which the network allows a dial.
+    fn build_adjacency_lists(
+        &self,
+        network: &PathNetwork,
+        may_dial: impl Fn(usize, usize) -> bool,
+    ) -> Vec<Vec<usize>> {
         let dials = |a: usize, b: usize| network.internet.can_dial(a, b) && may_dial(a, b);
         let mut edges = vec![Vec::new(); self.hosts.len()];
         for (a, _) in self.up() {
@@ -134,9 +155,9 @@ impl Cluster {
         edges
     }
 
-    /// Returns whether each host reaches its whole zone without leaving it, and each gateway reaches all
-    /// gateways.
-    fn is_connected(
+    /// Returns whether the link graph is connected: each host reaches all hosts of its zone through that zone
+    /// alone, and each gateway reaches all gateways.
+    fn is_link_graph_connected(
         &self,
         edges: &[Vec<usize>],
         gateways: &[usize],
@@ -146,8 +167,8 @@ impl Cluster {
             let zone: Vec<usize> = self.up().map(|(b, _)| b).filter(|b| self.is_same_zone(a, *b)).collect();
             let has_gateway = self.zones_in(0).len() == 1 || zone.iter().any(|b| gateways.contains(b));
             has_gateway
-                && reaches(edges, a, &zone, |b| self.is_same_zone(a, b) && forwards(b))
-                && (!gateways.contains(&a) || reaches(edges, a, gateways, &forwards))
+                && reaches_all_targets(edges, a, &zone, |b| self.is_same_zone(a, b) && forwards(b))
+                && (!gateways.contains(&a) || reaches_all_targets(edges, a, gateways, &forwards))
         })
     }
 
@@ -166,7 +187,8 @@ impl Cluster {
     }
 }
 
-/// Returns whether the surplus check applies: the link graph is connected and has settled.
-pub(crate) fn is_surplus_checked(cluster: &Cluster) -> bool {
-    cluster.connected_for().is_some_and(|time| time >= PARTITION_GRACE)
+/// Returns whether the check for surplus replicas currently applies: the link graph has been connected for at
+/// least `PARTITION_GRACE`.
+pub(crate) fn should_check_surplus_replicas(cluster: &Cluster) -> bool {
+    cluster.time_since_partition().is_some_and(|time| time >= PARTITION_GRACE)
 }

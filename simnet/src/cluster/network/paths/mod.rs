@@ -10,14 +10,14 @@ mod driver;
 mod graph;
 mod internet;
 
-pub(crate) use driver::Udp;
-pub(crate) use graph::is_surplus_checked;
+pub(crate) use driver::UdpPacket;
+pub(crate) use graph::should_check_surplus_replicas;
 
-use crate::cluster::{Cluster, luck};
+use crate::cluster::{Cluster, rng_stream};
 use crate::schedule::PathsPlan;
 use connection::Connection;
 use dial::Dial;
-use graph::Graph;
+use graph::LinkGraph;
 use internet::{Internet, Nat};
 use orbweave_core::node_info::NodeInfo;
 use orbweave_core::summary::Summary;
@@ -30,26 +30,28 @@ use std::net::SocketAddr;
 /// Bandwidth that a host relays for each neighbour: 100 Mbit/s.
 const RELAY_BYTES_PER_S: u64 = 12_500_000;
 
-/// The network of a run with paths, and each host's end of it.
+/// The simulated network of a run with a `[paths]` table, and each host's transport endpoint.
 pub(crate) struct PathNetwork {
-    is_enabled: bool,
+    is_path_selection_enabled: bool,
     internet: Internet,
-    no_relay: BTreeSet<usize>,
+    non_relaying_hosts: BTreeSet<usize>,
     /// The transport of each host, or `None` while the host is off.
     endpoints: Vec<Option<Endpoint>>,
-    /// The peer addresses that each host has. They survive a restart, as its records do.
+    /// The peer addresses known to each host, by host and peer index. They survive a restart, as the host's
+    /// records do.
     known_addresses: Vec<BTreeMap<usize, Vec<SocketAddr>>>,
-    /// The `--peer` flags of each host: together they span the network.
-    seeds: Vec<Vec<usize>>,
-    graph: Graph,
+    /// The seed peers (`--peer` flags) of each host. They are chosen so that, taken together, they connect
+    /// the network.
+    seed_peers: Vec<Vec<usize>>,
+    link_graph: LinkGraph,
     last_dial_id: u64,
     /// How often each kind of path and fault occurred.
     pub coverage: BTreeMap<&'static str, u64>,
 }
 
-/// The transport of one process.
+/// The transport state of one node process: its path selection, connections and dials.
 struct Endpoint {
-    paths: Paths,
+    path_selection: Paths,
     connections: BTreeMap<usize, Connection>,
     dials: BTreeMap<usize, Dial>,
     /// Deadline of the current timer. Timers with other deadlines are stale.
@@ -57,8 +59,8 @@ struct Endpoint {
 }
 
 impl Cluster {
-    /// Enables path selection. All hosts must be off.
-    pub(crate) fn use_paths(&mut self, plan: &PathsPlan) {
+    /// Enables the simulation of NAT, relays and path selection. All hosts must be off.
+    pub(crate) fn enable_paths(&mut self, plan: &PathsPlan) {
         let hosts = |names: &[String]| names.iter().filter_map(|n| self.host_named(n)).collect::<Vec<_>>();
         let mut internet = Internet::new(self.hosts.len());
         hosts(&plan.symmetric_nat).into_iter().for_each(|i| internet.set_nat(i, Nat::Symmetric));
@@ -69,32 +71,32 @@ impl Cluster {
             }
         }
         plan.apart.iter().for_each(|(one, other)| internet.block_between(&hosts(one), &hosts(other)));
-        self.paths = Some(Box::new(PathNetwork {
-            is_enabled: !plan.disabled,
-            seeds: graph::spanning_seeds(&internet, &self.hosts),
+        self.path_network = Some(Box::new(PathNetwork {
+            is_path_selection_enabled: !plan.disabled,
+            seed_peers: graph::choose_seed_peers(&internet, &self.hosts),
             internet,
-            no_relay: hosts(&plan.no_relay).into_iter().collect(),
+            non_relaying_hosts: hosts(&plan.no_relay).into_iter().collect(),
             endpoints: self.hosts.iter().map(|_| None).collect(),
             known_addresses: vec![BTreeMap::new(); self.hosts.len()],
-            graph: Graph::default(),
+            link_graph: LinkGraph::default(),
             last_dial_id: 0,
             coverage: BTreeMap::new(),
         }));
     }
 
-    /// Creates the transport of a process that starts.
+    /// Creates the transport endpoint of a host whose process is starting.
     pub(crate) fn open_endpoint(&mut self, i: usize) {
-        let Some(network) = &mut self.paths else { return };
+        let Some(network) = &mut self.path_network else { return };
         let host = &self.hosts[i];
         let mut paths = Paths::new(Config {
             key: host.key.clone(),
-            boot: u64::from(host.life),
-            seed: self.dice.child(luck::PATHS).child(i as u64).child(host.life.into()).seed(),
-            relay_bytes_per_s: (!network.no_relay.contains(&i)).then_some(RELAY_BYTES_PER_S),
+            boot_id: u64::from(host.life),
+            seed: self.rng.child(rng_stream::PATHS_STREAM).child(i as u64).child(host.life.into()).seed(),
+            relay_bytes_per_s: (!network.non_relaying_hosts.contains(&i)).then_some(RELAY_BYTES_PER_S),
         });
         paths.set_own_addresses(&[network.internet.local_address(i)]);
         network.endpoints[i] = Some(Endpoint {
-            paths,
+            path_selection: paths,
             connections: BTreeMap::new(),
             dials: BTreeMap::new(),
             timer_deadline: None,
@@ -102,54 +104,58 @@ impl Cluster {
     }
 
     pub(crate) fn close_endpoint(&mut self, i: usize) {
-        if let Some(network) = &mut self.paths {
+        if let Some(network) = &mut self.path_network {
             network.endpoints[i] = None;
         }
     }
 
-    /// Passes a host the current addresses of its `--peer` flags.
+    /// Gives host `i` the current addresses of its seed peers (`--peer` flags).
     pub(crate) fn introduce_seeds(&mut self, i: usize) {
-        for seed in self.paths.as_ref().map(|network| network.seeds[i].clone()).unwrap_or_default() {
+        for seed in
+            self.path_network.as_ref().map(|network| network.seed_peers[i].clone()).unwrap_or_default()
+        {
             self.introduce(i, seed);
         }
     }
 
     /// Returns the address of a host's interface, if paths are simulated.
     pub(crate) fn local_address(&self, i: usize) -> Option<SocketAddr> {
-        Some(self.paths.as_ref()?.internet.local_address(i))
+        Some(self.path_network.as_ref()?.internet.local_address(i))
     }
 
-    /// Returns whether two hosts can open a TCP connection, as gossip requires. Always true unless paths are
-    /// simulated.
-    pub(crate) fn is_adjacent(&self, a: usize, b: usize) -> bool {
-        self.paths.as_ref().is_none_or(|network| {
+    /// Returns whether two hosts can open a direct TCP connection, as gossip requires. Always true in runs
+    /// without a `[paths]` table.
+    pub(crate) fn can_connect_directly(&self, a: usize, b: usize) -> bool {
+        self.path_network.as_ref().is_none_or(|network| {
             let is_on = |i: usize| network.endpoints[i].is_some();
-            is_on(a) && is_on(b) && network.internet.is_adjacent(a, b)
+            is_on(a) && is_on(b) && network.internet.can_either_dial(a, b)
         })
     }
 
-    /// Returns the path that one host has chosen to another, if paths are simulated and it has a link to that
-    /// peer or receives packets from it.
+    /// Returns the network path that host `from` has selected to host `to`. Returns `None` in runs without a
+    /// `[paths]` table, or if `from` has no link to `to` and receives no packets from it.
     #[doc(hidden)]
-    pub fn path(&self, from: usize, to: usize) -> Option<PathKind> {
-        let endpoint = self.paths.as_ref()?.endpoints[from].as_ref()?;
-        Some(endpoint.paths.path_of(self.time, self.hosts[to].id)?.path)
+    pub fn selected_path(&self, from: usize, to: usize) -> Option<PathKind> {
+        let endpoint = self.path_network.as_ref()?.endpoints[from].as_ref()?;
+        Some(endpoint.path_selection.path_of(self.time, self.hosts[to].id)?.path)
     }
 
     /// Returns whether a bulk transfer between two hosts can currently succeed.
     pub(crate) fn has_data_path(&self, a: usize, b: usize) -> bool {
-        match &self.paths {
+        match &self.path_network {
             None => self.links.passes(self.time, a as u32, b as u32),
-            Some(_) => self.connected(a, b) && self.path(a, b).is_some_and(|path| path != PathKind::None),
+            Some(_) => {
+                self.connected(a, b) && self.selected_path(a, b).is_some_and(|path| path != PathKind::None)
+            }
         }
     }
 
-    /// Returns the running host that is the first relay of the most links.
+    /// Returns the running host that is the first-hop relay for the largest number of links.
     #[doc(hidden)]
     pub fn busiest_relay(&self) -> Option<usize> {
         let mut users: BTreeMap<usize, usize> = BTreeMap::new();
-        for endpoint in self.paths.as_ref()?.endpoints.iter().flatten() {
-            for report in endpoint.paths.report(self.time) {
+        for endpoint in self.path_network.as_ref()?.endpoints.iter().flatten() {
+            for report in endpoint.path_selection.peer_paths(self.time) {
                 if let PathKind::Relayed { via, .. } = report.path {
                     *users.entry(self.host_of(&via)?).or_default() += 1;
                 }
@@ -161,18 +167,19 @@ impl Cluster {
     /// Assigns a new IP address to a host or to its NAT.
     #[doc(hidden)]
     pub fn change_address(&mut self, i: usize) {
-        let Some(network) = &mut self.paths else { return };
+        let Some(network) = &mut self.path_network else { return };
         let before = network.internet.local_address(i);
         network.internet.change_address(i);
-        network.count("address-change");
+        network.count_event("address-change");
         self.handle_interface_change(i, before);
     }
 
-    /// After healing, removes every NAT and firewall if some hosts could not link otherwise.
+    /// Prepares the network for the recovery phase: removes every NAT and firewall if some hosts could not
+    /// link otherwise, and gives each host the addresses of its seed peers again.
     pub(crate) fn heal_paths(&mut self) {
-        if self.paths.is_some() && !self.could_link_all() {
+        if self.path_network.is_some() && !self.could_connect_all_hosts() {
             for i in 0..self.hosts.len() {
-                let Some(network) = &mut self.paths else { return };
+                let Some(network) = &mut self.path_network else { return };
                 let before = network.internet.local_address(i);
                 network.internet.remove_restrictions(i);
                 self.handle_interface_change(i, before);
@@ -189,17 +196,18 @@ impl Cluster {
         let (now, Some(local)) = (self.time, self.local_address(i).filter(|local| *local != before)) else {
             return;
         };
-        if let Some(endpoint) = self.endpoint(i) {
-            endpoint.paths.set_own_addresses(&[local]);
-            endpoint.paths.handle_network_change(now);
+        if let Some(endpoint) = self.endpoint_mut(i) {
+            endpoint.path_selection.set_own_addresses(&[local]);
+            endpoint.path_selection.handle_network_change(now);
             self.publish_addresses(i);
-            self.arm_endpoint(i);
+            self.arm_endpoint_timer(i);
         }
     }
 
-    /// Passes the addresses in a node record or summary that a host stores to its path selection.
+    /// Extracts the addresses from a node record or zone summary that host `i` stores, and passes them to the
+    /// host's path selection.
     pub(crate) fn learn_addresses_from_record(&mut self, i: usize, envelope: &[u8]) {
-        let Some(record) = self.paths.as_ref().and_then(|_| self.read(envelope)) else { return };
+        let Some(record) = self.path_network.as_ref().and_then(|_| self.read(envelope)) else { return };
         let addresses = match record.id().kind {
             RecordKind::NODE => NodeInfo::decode(record.body()).ok().map(|info| info.socket_addresses()),
             RecordKind::SUMMARY => Summary::decode(record.body()).ok().map(|s| s.socket_addresses()),
@@ -210,10 +218,10 @@ impl Cluster {
         }
     }
 
-    /// Passes an address from `--peer` or discovery to path selection. The node ignores the address while it
-    /// has a link, even a silent one.
+    /// Passes a peer's address, from `--peer` or discovery, to the path selection of host `i`. This is needed
+    /// because the node itself ignores the address while it has a link to the peer, even an unresponsive one.
     pub(crate) fn learn_address(&mut self, i: usize, peer: usize, address: SocketAddr) {
-        let Some(network) = &self.paths else { return };
+        let Some(network) = &self.path_network else { return };
         let others =
             network.known_addresses[i].get(&peer).into_iter().flatten().filter(|known| **known != address);
         let addresses = [&address].into_iter().chain(others).copied().collect();
@@ -221,27 +229,27 @@ impl Cluster {
     }
 
     fn set_known_addresses(&mut self, i: usize, peer: usize, addresses: Vec<SocketAddr>) {
-        let Some(network) = &mut self.paths else { return };
+        let Some(network) = &mut self.path_network else { return };
         if let Some(endpoint) = &mut network.endpoints[i] {
-            endpoint.paths.set_peer_addresses(self.time, self.hosts[peer].id, &addresses);
+            endpoint.path_selection.set_peer_addresses(self.time, self.hosts[peer].id, &addresses);
         }
         network.known_addresses[i].insert(peer, addresses);
-        self.arm_endpoint(i);
+        self.arm_endpoint_timer(i);
     }
 
     pub(crate) fn count_path_event(&mut self, name: &'static str) {
-        if let Some(network) = &mut self.paths {
-            network.count(name);
+        if let Some(network) = &mut self.path_network {
+            network.count_event(name);
         }
     }
 
-    fn endpoint(&mut self, i: usize) -> Option<&mut Endpoint> {
-        self.paths.as_mut()?.endpoints[i].as_mut()
+    fn endpoint_mut(&mut self, i: usize) -> Option<&mut Endpoint> {
+        self.path_network.as_mut()?.endpoints[i].as_mut()
     }
 }
 
 impl PathNetwork {
-    fn count(&mut self, name: &'static str) {
+    fn count_event(&mut self, name: &'static str) {
         *self.coverage.entry(name).or_default() += 1;
     }
 }

@@ -19,20 +19,20 @@ use wasmtime_wasi_http::{Error, WasiBody};
 /// marker.
 const BUFFERED_FRAMES_MAX: usize = 3;
 
-/// The reader's handle to the body.
-pub(super) struct SharedBody(Arc<Mutex<State>>);
+/// The reader's handle to a response body that a WASI 0.3 guest writes.
+pub(super) struct SharedBody(Arc<Mutex<BodyState>>);
 
-/// The guest's handle to the body, which saves buffered frames for the reader on drop. Must be dropped before
-/// the store.
-pub(super) struct FlushGuard(Weak<Mutex<State>>);
+/// A guard held on the guest's side of a response body. When dropped, it saves the buffered frames for the
+/// reader. It must be dropped before the wasmtime store.
+pub(super) struct FlushGuard(Weak<Mutex<BodyState>>);
 
-struct State {
+struct BodyState {
     inner: WasiBody,
-    /// Number of bytes still expected according to `content-length`. A reader that knows the length might
-    /// never poll for the end.
+    /// Number of bytes still expected according to `content-length`. Tracked because a reader that knows the
+    /// length might never poll for the end of the body.
     remaining_bytes: Option<u64>,
-    /// Dropped once the body has been read completely or abandoned.
-    reader: Option<oneshot::Sender<Infallible>>,
+    /// A sender that is dropped to signal that the body has been read completely or abandoned.
+    read_done_sender: Option<oneshot::Sender<Infallible>>,
 }
 
 impl SharedBody {
@@ -41,8 +41,8 @@ impl SharedBody {
         remaining_bytes: Option<u64>,
         reader: oneshot::Sender<Infallible>,
     ) -> Self {
-        let mut state = State { inner, remaining_bytes, reader: Some(reader) };
-        state.count_bytes(0);
+        let mut state = BodyState { inner, remaining_bytes, read_done_sender: Some(reader) };
+        state.record_bytes_read(0);
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -51,12 +51,12 @@ impl SharedBody {
     }
 }
 
-impl State {
-    fn count_bytes(&mut self, bytes: usize) {
+impl BodyState {
+    fn record_bytes_read(&mut self, bytes: usize) {
         self.remaining_bytes =
             self.remaining_bytes.map(|remaining_bytes| remaining_bytes.saturating_sub(bytes as u64));
         if self.remaining_bytes == Some(0) || self.inner.is_end_stream() {
-            self.reader = None;
+            self.read_done_sender = None;
         }
     }
 
@@ -75,13 +75,13 @@ impl State {
     }
 }
 
-/// Replacing the stream discards a waiting reader's waker. That is safe because the reader also waits for the
-/// guest's exit, which follows.
+/// Replaces the body's stream with its buffered frames. This discards the waker of a waiting reader, which is
+/// safe because the reader also waits for the guest's exit, and that exit follows.
 impl Drop for FlushGuard {
     fn drop(&mut self) {
         let Some(state) = self.0.upgrade() else { return };
         let mut state = lock(&state);
-        if state.reader.is_some() {
+        if state.read_done_sender.is_some() {
             state.inner = StreamBody::new(futures::stream::iter(state.take_buffered_frames())).boxed_unsync();
         }
     }
@@ -95,8 +95,8 @@ impl Body for SharedBody {
         let mut state = lock(&self.0);
         let frame = ready!(Pin::new(&mut state.inner).poll_frame(cx));
         match &frame {
-            Some(Ok(frame)) => state.count_bytes(frame.data_ref().map_or(0, Bytes::len)),
-            Some(Err(_)) | None => state.reader = None,
+            Some(Ok(frame)) => state.record_bytes_read(frame.data_ref().map_or(0, Bytes::len)),
+            Some(Err(_)) | None => state.read_done_sender = None,
         }
         Poll::Ready(frame)
     }
@@ -110,6 +110,6 @@ impl Body for SharedBody {
     }
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+fn lock(state: &Mutex<BodyState>) -> MutexGuard<'_, BodyState> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -16,7 +16,7 @@ pub fn seconds_since(start: Instant) -> f64 {
 }
 
 #[expect(clippy::disallowed_methods, reason = "only times real processes; does not affect the simulation")]
-pub fn ms_since_1970() -> u64 {
+pub fn unix_time_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
@@ -29,13 +29,13 @@ pub fn sleep(time: Duration) {
 pub fn execute_measured(run: Run) -> Report {
     let start = now();
     let mut report = run.timed_by(Rc::new(move || seconds_since(start))).execute();
-    report.max_rss_mib = peak_mib();
+    report.max_rss_mib = peak_memory_mib();
     report
 }
 
 /// Returns this process's peak resident memory in MiB, or 0 if the system does not report it (only Linux
 /// does).
-pub fn peak_mib() -> u64 {
+pub fn peak_memory_mib() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     line.and_then(|l| l.trim().trim_end_matches(" kB").trim().parse::<u64>().ok()).unwrap_or(0) / 1_024

@@ -7,32 +7,34 @@ use orbweave_scheduler::rank;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Percentage of nodes that must detect a failure for it to count as known to nearly all.
-const NEARLY_ALL_PERCENT: usize = 99;
+/// Percentage of nodes that must have detected a host failure for the `nearly_all` detection time to be
+/// reached.
+const NEARLY_ALL_NODES_PERCENT: usize = 99;
 /// Detection time recorded for a node that never detected the failure.
-const NEVER: Duration = Duration::MAX;
+const NEVER_DETECTED: Duration = Duration::MAX;
 
-/// All host failures of a run whose detection is measured.
+/// The host failures of a run for which the detection time is measured.
 #[derive(Debug, Default)]
-pub(super) struct Deaths(Vec<Death>);
+pub(super) struct HostFailures(Vec<HostFailure>);
 
 #[derive(Debug)]
-struct Death {
-    victim: NodeId,
-    at: Mono,
-    /// First placer of each slot that the victim held.
-    placers: BTreeSet<NodeId>,
+struct HostFailure {
+    failed_node: NodeId,
+    failed_at: Mono,
+    /// The highest-ranked placer (the node that refills a vacant slot) of each slot that the failed node
+    /// held.
+    first_placers: BTreeSet<NodeId>,
     observer_count: usize,
     /// Time that each other node took to detect the failure.
     detection_times: BTreeMap<NodeId, Duration>,
 }
 
-impl Deaths {
+impl HostFailures {
     /// Records that a host is about to be killed, and which nodes should detect it.
     pub fn record_kill(&mut self, cluster: &Cluster, victim: usize) {
         // Only members of the same zone track the victim.
         let zone = &cluster.hosts[victim].options.zone;
-        let island_hosts = cluster.up_in(cluster.island_of[victim]);
+        let island_hosts = cluster.up_in(cluster.island_by_host[victim]);
         let others = island_hosts.filter(|(i, host)| *i != victim && host.options.zone == *zone);
         let others: Vec<NodeId> = others.map(|(_, host)| host.id).collect();
         let slots: BTreeSet<(WorkloadName, u32)> =
@@ -40,10 +42,10 @@ impl Deaths {
         let first = |(workload, slot): &(WorkloadName, u32)| {
             rank::placers(workload.as_str(), *slot, others.iter().copied(), 1).into_iter().next()
         };
-        self.0.push(Death {
-            victim: cluster.hosts[victim].id,
-            at: Mono(0) + cluster.time(),
-            placers: slots.iter().filter_map(first).collect(),
+        self.0.push(HostFailure {
+            failed_node: cluster.hosts[victim].id,
+            failed_at: Mono(0) + cluster.time(),
+            first_placers: slots.iter().filter_map(first).collect(),
             observer_count: others.len(),
             detection_times: BTreeMap::new(),
         });
@@ -51,40 +53,41 @@ impl Deaths {
 
     /// Records that `observer` has declared `victim` down.
     pub fn record_detection(&mut self, observer: NodeId, victim: NodeId, now: Mono) {
-        if let Some(death) = self.0.iter_mut().rfind(|death| death.victim == victim) {
-            death.detection_times.entry(observer).or_insert_with(|| now.since(death.at));
+        if let Some(death) = self.0.iter_mut().rfind(|death| death.failed_node == victim) {
+            death.detection_times.entry(observer).or_insert_with(|| now.since(death.failed_at));
         }
     }
 
-    /// Returns the time from a failure until the first placer of each slot detected it, in milliseconds.
+    /// Returns the times in milliseconds from a host's failure until the highest-ranked placer of each of its
+    /// slots detected the failure.
     pub fn first_placer_detection_ms(&self) -> Quantiles {
-        let placer_times = |death: &Death| -> Vec<Duration> {
+        let placer_times = |death: &HostFailure| -> Vec<Duration> {
             death
-                .placers
+                .first_placers
                 .iter()
-                .map(|placer| death.detection_times.get(placer).copied().unwrap_or(NEVER))
+                .map(|placer| death.detection_times.get(placer).copied().unwrap_or(NEVER_DETECTED))
                 .collect()
         };
-        Quantiles::from_samples(self.0.iter().flat_map(placer_times).map(millis).collect())
+        Quantiles::from_samples(self.0.iter().flat_map(placer_times).map(saturating_millis).collect())
     }
 
     /// Returns the time from a failure until 99 % of the other nodes detected it, in milliseconds.
     pub fn nearly_all_detection_ms(&self) -> Quantiles {
         Quantiles::from_samples(
-            self.0.iter().map(|death| millis(death.nearly_all_detection_time())).collect(),
+            self.0.iter().map(|death| saturating_millis(death.nearly_all_detection_time())).collect(),
         )
     }
 }
 
-impl Death {
+impl HostFailure {
     fn nearly_all_detection_time(&self) -> Duration {
         let mut times: Vec<Duration> = self.detection_times.values().copied().collect();
         times.sort_unstable();
-        let required = (self.observer_count * NEARLY_ALL_PERCENT).div_ceil(100);
-        required.checked_sub(1).and_then(|last| times.get(last)).copied().unwrap_or(NEVER)
+        let required = (self.observer_count * NEARLY_ALL_NODES_PERCENT).div_ceil(100);
+        required.checked_sub(1).and_then(|last| times.get(last)).copied().unwrap_or(NEVER_DETECTED)
     }
 }
 
-fn millis(duration: Duration) -> u64 {
+fn saturating_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -11,59 +11,71 @@ use orbweave_model::{InstanceId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Interval between two increments by an instance.
+/// Interval at which each instance of exclusive work increments its counter.
 const INCREMENT_INTERVAL: Duration = Duration::from_millis(400);
 /// Number of outstanding increments (ten seconds' worth) above which an instance is considered unable to
 /// reach its data.
 const PENDING_INCREMENTS_MAX: usize = 25;
-/// Key of the counter.
+/// Store key of the counter that instances of exclusive work increment.
 const COUNTER_KEY: &str = "count";
 /// Checker name under which invalid counter values are reported.
 const CHECKER_NAME: &str = "effects";
 
-type Slot = (WorkloadName, u32);
+type WorkloadSlot = (WorkloadName, u32);
 
 /// The requested and acknowledged counter increments of exclusive work.
 #[derive(Debug, Default)]
-pub(crate) struct Effects {
+pub(crate) struct ExclusiveCounters {
     /// Outstanding increments by command id: the host and instance, the slot, and the slot's highest
     /// acknowledged value at the time of the request.
-    pending: BTreeMap<u64, ((usize, InstanceId), Slot, u64)>,
-    highest: BTreeMap<Slot, u64>,
-    acknowledged_values: BTreeSet<(Slot, u64)>,
+    pending_increments: BTreeMap<u64, ((usize, InstanceId), WorkloadSlot, u64)>,
+    highest_value_by_slot: BTreeMap<WorkloadSlot, u64>,
+    acknowledged_values: BTreeSet<(WorkloadSlot, u64)>,
     /// Number of increments that returned an error.
     error_count: u64,
     /// The error of each instance whose last increment failed, by host and instance.
     last_errors: BTreeMap<(usize, InstanceId), String>,
 }
 
-impl Effects {
+impl ExclusiveCounters {
     /// Returns the sum of the counters of a workload's slots.
     pub fn counter_total(&self, workload: &str) -> u64 {
-        self.highest.iter().filter(|((name, _), _)| name.as_str() == workload).map(|(_, n)| *n).sum()
+        self.highest_value_by_slot
+            .iter()
+            .filter(|((name, _), _)| name.as_str() == workload)
+            .map(|(_, n)| *n)
+            .sum()
     }
 }
 
 impl Cluster {
-    /// Returns the sum of the highest acknowledged counter values over the slots of an exclusive workload.
+    /// Returns the number that an exclusive workload's test counters have reached: the sum, over its slots,
+    /// of the highest acknowledged counter value.
     pub fn counted(&self, workload: &str) -> u64 {
-        self.effects.counter_total(workload)
+        self.exclusive_counters.counter_total(workload)
     }
 
-    /// Returns the number of increments by exclusive work that failed or had an indeterminate outcome.
+    /// Returns the number of counter increments by simulated exclusive work that failed or had an
+    /// indeterminate outcome.
     pub fn refused_counts(&self) -> u64 {
-        self.effects.error_count
+        self.exclusive_counters.error_count
     }
 
     /// Checks that every running instance of exclusive work can reach its data.
     pub(crate) fn check_exclusive_data_reachable(&self) -> Result<(), String> {
         for (i, host) in self.up() {
             for (id, instance) in &host.instances {
-                let why = self.effects.last_errors.get(&(i, *id)).map(String::as_str);
+                let why = self.exclusive_counters.last_errors.get(&(i, *id)).map(String::as_str);
                 let waits = |(host, requester): (usize, InstanceId)| (host, requester) == (i, *id);
-                let waiting = || self.effects.pending.values().filter(|request| waits(request.0)).count();
+                let waiting = || {
+                    self.exclusive_counters
+                        .pending_increments
+                        .values()
+                        .filter(|request| waits(request.0))
+                        .count()
+                };
                 let is_silent = instance.exclusive && waiting() > PENDING_INCREMENTS_MAX;
-                if let Some(why) = why.or(is_silent.then_some("its requests get no response")) {
+                if let Some(why) = why.or(is_silent.then_some("the instance's requests get no response")) {
                     let (name, slot) = (&instance.workload, instance.slot);
                     return Err(format!("{name}/{slot} on {} cannot reach its data: {why}", host.name));
                 }
@@ -77,8 +89,10 @@ impl Cluster {
         let Some(running) = self.hosts[i].instances.get(&instance) else { return };
         let slot = (running.workload.clone(), running.slot);
         self.last_command_id += 1;
-        let highest = self.effects.highest.get(&slot).copied().unwrap_or(0);
-        self.effects.pending.insert(self.last_command_id, ((i, instance), slot.clone(), highest));
+        let highest = self.exclusive_counters.highest_value_by_slot.get(&slot).copied().unwrap_or(0);
+        self.exclusive_counters
+            .pending_increments
+            .insert(self.last_command_id, ((i, instance), slot.clone(), highest));
         let id = CommandId(self.last_command_id);
         let operation = Operation::Add(COUNTER_KEY.to_owned(), 1);
         self.feed(i, Input::Vault { id, workload: slot.0, slot: slot.1, operation });
@@ -91,19 +105,22 @@ impl Cluster {
         id: CommandId,
         result: Result<Outcome, String>,
     ) {
-        let Some(((_, instance), slot, floor)) = self.effects.pending.remove(&id.0) else { return };
+        let Some(((_, instance), slot, floor)) = self.exclusive_counters.pending_increments.remove(&id.0)
+        else {
+            return;
+        };
         let number = match result {
             Ok(Outcome::Number(number)) => number,
             Ok(_) => return,
             Err(why) => {
-                self.effects.error_count += 1;
-                self.effects.last_errors.insert((i, instance), why);
+                self.exclusive_counters.error_count += 1;
+                self.exclusive_counters.last_errors.insert((i, instance), why);
                 return;
             }
         };
-        self.effects.last_errors.remove(&(i, instance));
-        let is_new = self.effects.acknowledged_values.insert((slot.clone(), number));
-        let highest = self.effects.highest.entry(slot.clone()).or_insert(0);
+        self.exclusive_counters.last_errors.remove(&(i, instance));
+        let is_new = self.exclusive_counters.acknowledged_values.insert((slot.clone(), number));
+        let highest = self.exclusive_counters.highest_value_by_slot.entry(slot.clone()).or_insert(0);
         *highest = number.max(*highest);
         if !is_new || number <= floor {
             let (name, slot) = slot;

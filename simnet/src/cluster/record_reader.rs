@@ -2,7 +2,7 @@
 //! it uses only the mesh's keys and the rule that the higher HLC timestamp wins.
 
 use super::Cluster;
-use crate::cbor::tokens;
+use crate::cbor::tokenize;
 use crate::lookup::Lookup;
 use orbweave_core::node_info::NodeInfo;
 use orbweave_model::{Hash, Hlc, MeshId, NodeId, PublicKey, Signature, wire};
@@ -20,7 +20,8 @@ const CACHED_RECORDS_MAX: usize = 65_536;
 #[derive(Debug, Default)]
 pub(crate) struct RecordCache(RefCell<Lookup<Hash, Option<Record>>>);
 
-/// Returns a record's precedence. Of two records with the same id, the greater value wins.
+/// Returns a record's precedence: its HLC timestamp and digest. Of two records with the same id, the record
+/// with the greater precedence wins.
 pub(crate) fn record_precedence(record: &Record) -> (Hlc, Hash) {
     (record.hlc(), record.digest())
 }
@@ -41,10 +42,10 @@ pub(crate) fn disk_key(kind: RecordKind, key: &str, author: PublicKey) -> Vec<u8
 /// Returns whether an envelope (a payload and a signature) is signed by `author`. Verifies against the key
 /// directly, bypassing the nodes' caches and logic.
 fn is_signed(envelope: &[u8], mesh: MeshId, author: &PublicKey) -> bool {
-    let strings: Vec<_> = tokens(envelope).filter(|token| token.major == 2).collect();
+    let strings: Vec<_> = tokenize(envelope).filter(|token| token.major_type == 2).collect();
     let [payload, signature] = &strings[..] else { return false };
-    let Ok(signature) = envelope[signature.content.clone()].try_into() else { return false };
-    let message = [mesh.as_bytes(), &envelope[payload.content.clone()]].concat();
+    let Ok(signature) = envelope[signature.content_range.clone()].try_into() else { return false };
+    let message = [mesh.as_bytes(), &envelope[payload.content_range.clone()]].concat();
     Strict.check(author, Domain::Record, &message, &Signature(signature))
 }
 

@@ -5,25 +5,25 @@ use orbweave_simnet::{RunOptions, Schedule};
 
 /// The kind of scenario that seeds generate.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
+pub enum ScenarioKind {
     General,
     Paths,
     Stores,
 }
 
-/// Generator of a scenario from a seed.
+/// A generator that derives a random scenario from a seed.
 pub struct ScenarioGenerator {
     pub options: RunOptions,
-    pub mode: Mode,
+    pub kind: ScenarioKind,
 }
 
 impl ScenarioGenerator {
     pub fn generate(&self, seed: u64) -> Scenario {
         let RunOptions { nodes, faults } = &self.options;
-        match self.mode {
-            Mode::General => Schedule::draw_with_messages(seed, *nodes, faults).into(),
-            Mode::Paths => Scenario::draw(seed, *nodes, faults),
-            Mode::Stores => Scenario::draw_data(seed, faults),
+        match self.kind {
+            ScenarioKind::General => Schedule::draw_with_messages(seed, *nodes, faults).into(),
+            ScenarioKind::Paths => Scenario::generate_with_paths(seed, *nodes, faults),
+            ScenarioKind::Stores => Scenario::generate_with_data(seed, faults),
         }
     }
 }
