@@ -276,7 +276,7 @@ mod tests {
             ("service.pem", "encrypted.key", "protected by a passphrase"),
             ("pkcs1.pem", "encrypted-pkcs1.key", "protected by a passphrase"),
             ("service.pem", "renewed.key", "does not match the certificate"),
-            ("service.key", "service.pem", "pass it with --tls-key"),
+            ("service.key", "service.pem", "pass this file with --tls-key"),
             ("service.pem", "root.pem", "contains no PEM private key"),
             ("make", "service.key", "no PEM certificate"),
         ] {
@@ -309,7 +309,7 @@ mod tests {
         for (content, expected) in [
             (chain[0].to_vec(), "openssl x509 -inform der -in /"),
             (vec![0x30, 0x82, 9, 9, 2, 1, 3, 0x30], "openssl pkcs12 -in /"),
-            (vec![b'a'; PEM_FILE_BYTES_MAX as usize + 1], "is larger than"),
+            (vec![b'a'; PEM_FILE_BYTES_MAX as usize + 1], "is too large: the limit is"),
             (Vec::new(), "no PEM certificate"),
         ] {
             let file = dir.path().join("other");

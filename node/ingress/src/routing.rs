@@ -121,9 +121,9 @@ mod tests {
         let message = |failure| relay.contextualize_failure(failure).to_string();
         let head =
             "no replica in this zone responded, and node 0101010101 could not reach one in another zone: ";
-        assert_eq!(message(CallFailure::NotHere), format!("{head}it has no route to a replica"));
+        assert_eq!(message(CallFailure::NotHere), format!("{head}the relay has no route to a replica"));
         let unreachable = CallFailure::Unreachable { node: PEER, beyond: false, why: "no link".to_owned() };
-        assert_eq!(message(unreachable.clone()), format!("{head}it cannot be reached: no link"));
+        assert_eq!(message(unreachable.clone()), format!("{head}the relay cannot be reached: no link"));
         let replica = Target::Replica(Replica { node: PEER, slot: 0, rtt_us: 0 });
         assert_eq!(
             replica.contextualize_failure(unreachable).to_string(),

@@ -199,11 +199,7 @@ async fn a_non_idempotent_request_fails_as_indeterminate_when_its_node_is_declar
     assert_eq!(response.status(), StatusCode::BAD_GATEWAY, "{}", response.body());
     assert_eq!(header(&response, ERROR_HEADER), "indeterminate");
     assert_eq!(header(&response, ATTEMPTS_HEADER), "1");
-    assert!(
-        response.body().contains("whether the request was carried out is unknown"),
-        "{}",
-        response.body()
-    );
+    assert!(response.body().contains("it may already have been executed"), "{}", response.body());
     assert_eq!(ingress.mesh.handled_by.lock().unwrap().len(), 0, "no other replica received the request");
 }
 

@@ -252,10 +252,10 @@ mod tests {
         write(&path, "redis://:battery@cache.internal\nfor: *\n", 0o600);
         assert_eq!(read_for(URL, "anybody"), Ok((None, "battery".into())));
         for (text, mode, reason) in [
-            ("redis://:battery@cache.internal\n", 0o600, "it lists no workloads"),
-            ("redis://:battery@cache.internal\ncart shop", 0o600, "it lists no workloads"),
-            ("battery", 0o600, "on its first line"),
-            ("", 0o600, "on its first line"),
+            ("redis://:battery@cache.internal\n", 0o600, "the file lists no workloads"),
+            ("redis://:battery@cache.internal\ncart shop", 0o600, "the file lists no workloads"),
+            ("battery", 0o600, "on the file's first line"),
+            ("", 0o600, "on the file's first line"),
             (LOGIN_FILE, 0o640, "chmod 600"),
         ] {
             write(&path, text, mode);

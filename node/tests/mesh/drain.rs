@@ -76,7 +76,12 @@ async fn the_last_replica_stays_on_a_drained_node_until_another_can_take_it() {
         "nothing is lost"
     );
     let why = node.run(&["why", "hello"]).await.ok();
-    assert!(why.contains("it will move once another node is running it: its node is drained"), "{why}");
+    assert!(
+        why.contains(
+            "the replica will move once another node is running the slot: the replica's node is drained"
+        ),
+        "{why}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -101,7 +106,7 @@ async fn replicas_keep_running_until_a_node_meets_their_new_requirements() {
     node.run(&deploy).await.ok();
     let why = node.run(&["why", "hello"]).await.ok();
     assert!(
-        why.contains("once another node is running it: its labels do not satisfy `role=wroker`"),
+        why.contains("once another node is running the slot: its labels do not satisfy `role=wroker`"),
         "{why}"
     );
     assert_eq!(holders(&mesh).await, ["n1"]);

@@ -59,10 +59,7 @@ async fn request_whose_replica_dies_is_retried_only_on_an_idempotent_route() {
             // error when the node is declared down, not at the deadline.
             let (status, error_code) = (response.status.as_u16(), response.header("orbweave-error"));
             assert_eq!((status, error_code), (502, "indeterminate"), "{response:?}");
-            assert!(
-                response.text().contains("whether the request was carried out is unknown"),
-                "{response:?}"
-            );
+            assert!(response.text().contains("it may already have been executed"), "{response:?}");
             assert_eq!(response.header(ATTEMPTS_HEADER), "1");
         }
         mesh.nodes[victim].up().await;

@@ -236,7 +236,7 @@ async fn task_that_exceeds_the_output_limit_fails_with_advice() {
         let result = run("100Ki", guest_args).await;
         assert_eq!(result.stdout, "", "no part of it passes for the whole");
         let failure = result.failed();
-        let expected = format!("task 0 failed: it wrote more than 100.0 KiB to its standard {output}");
+        let expected = format!("task 0 failed: the task wrote more than 100.0 KiB to its standard {output}");
         assert!(failure.contains(&expected) && failure.contains("--max-output SIZE"), "{failure}");
     }
     // Output written before any other kind of failure is shown, because it usually explains the failure.

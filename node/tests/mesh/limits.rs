@@ -106,7 +106,7 @@ async fn slow_compilation_is_aborted_while_other_services_keep_responding() {
     })
     .await;
     let cause = failed.cause.unwrap_or_default();
-    assert!(cause.contains("had not compiled after 10 s of processor time and was stopped"), "{cause}");
+    assert!(cause.contains("exceeded the limit of 10 s of CPU time and was stopped"), "{cause}");
     assert!(cause.ends_with("start the node with a higher --compile-time"), "{cause}");
     let response = http_request(node.ingress(), "bomb.mesh", "/", "").await.unwrap();
     assert_eq!((response.status.as_u16(), response.header("orbweave-error")), (503, "no-replica"));

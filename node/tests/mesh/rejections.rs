@@ -93,7 +93,7 @@ async fn modified_or_unauthorized_records_are_rejected() {
     for author in [&untrusted_key, &keys.publisher] {
         let record = Record::sign(author, keys.mesh, RecordKind::WORKLOAD, "forged", hlc, deletion.clone());
         let error = node.submit(record).await.unwrap_err();
-        assert!(error.contains("no right to deploy"), "{error}");
+        assert!(error.contains("not authorised to deploy"), "{error}");
     }
     let other = Record::sign(&keys.operator, MeshId([9; 32]), RecordKind::WORKLOAD, "forged", hlc, deletion);
     assert!(node.submit(other).await.unwrap_err().contains("signature"));

@@ -54,7 +54,7 @@ async fn unreachable_or_unrunnable_deployment_is_rejected_with_advice() {
         write("second.yaml", &manifest("second", "hello-http", "route: { host: hello.mesh, path: / }\n"));
     let output = node.run(&["deploy", "-f", &second]).await.failed();
     assert!(
-        output.contains("cannot use the route hello.mesh/ for second: it is already used by hello"),
+        output.contains("cannot use the route hello.mesh/ for second: the route is already used by hello"),
         "{output}"
     );
     let other_path = manifest("beside", "hello-http", "route: { host: hello.mesh, path: /api }\n");
@@ -108,7 +108,7 @@ async fn route_conflict_from_a_partition_is_reported_and_the_first_workload_by_n
     // Now that the nodes are connected, a third workload with the same route is rejected.
     let output = mesh.nodes[0].submit(record("gamma")).await.unwrap_err();
     assert!(
-        output.contains("cannot use the route shop.mesh/ for gamma: it is already used by alpha"),
+        output.contains("cannot use the route shop.mesh/ for gamma: the route is already used by alpha"),
         "{output}"
     );
     mesh.nodes[0].run(&["delete", "beta"]).await.ok();

@@ -17,7 +17,7 @@ const UNPLACEABLE: [(&str, &str, &str); 9] = [
     (
         "contradiction",
         "placement: { requires: [tier=edge, \"tier in (cloud, orbit)\"] }\n",
-        "its conditions `tier=edge` and `tier in (cloud, orbit)` contradict each other",
+        "the workload's node requirements `tier=edge` and `tier in (cloud, orbit)` contradict each other",
     ),
     (
         "memory",
@@ -144,7 +144,7 @@ async fn plan_lists_replicas_that_would_start_stay_restart_or_stop_and_changes_n
     let holder = why.keeper.unwrap().name;
     assert!(why.answer.starts_with(&format!("greeter/1 runs on {holder} (epoch 1)")), "{}", why.answer);
     assert_eq!(why.places.iter().filter(|place| place.fits).count(), 2);
-    assert!(node.run(&["why", "greeter/1"]).await.ok().contains("holds it"));
+    assert!(node.run(&["why", "greeter/1"]).await.ok().contains("holds the slot"));
     let output = node.run(&["why", "nobody"]).await.failed();
     assert!(output.contains("no workload is called nobody"), "{output}");
     let output = node.run(&["why", "greeter/x"]).await.failed();
@@ -196,7 +196,8 @@ async fn replicas_over_quota_are_not_placed_until_the_quota_allows_them() {
     };
     let output = node.run(&["quota", "set", "tenant", "--replicas", "2", "--cpu", "1"]).await.ok();
     assert_eq!(output, "Set the quota of namespace tenant\n");
-    let quota_reason = "the quota of namespace tenant covers 2 of 3 replicas: it allows no more replicas";
+    let quota_reason =
+        "the quota of namespace tenant covers 2 of 3 replicas: the quota allows no more replicas";
     write(3);
     let output = node.run(&["plan", "-f", path]).await;
     assert_eq!(output.code, Some(1), "{}{}", output.stdout, output.stderr);
@@ -301,7 +302,7 @@ async fn failure_on_another_node_is_reported_by_the_queried_node() {
     let spec = "health: /health\nroute: { host: bad.mesh }\nplacement: { requires: [tier=edge] }\n";
     std::fs::write(&file, manifest("bad", "trap-on-call", spec)).unwrap();
     let output = node.run(&["deploy", "-f", file.to_str().unwrap(), "--wait", "--timeout", "15s"]).await;
-    assert!(output.failed().contains("bad/0 failed: its health check /health"));
+    assert!(output.failed().contains("bad/0 failed: the health check /health"));
     let why = node.run(&["why", "bad"]).await.ok();
     let line = why.lines().find(|line| line.starts_with("Last failure: ")).expect(&why);
     assert!(line.contains(" n2 ") && line.contains("health check /health"), "{line}");
@@ -313,5 +314,5 @@ async fn failure_on_another_node_is_reported_by_the_queried_node() {
         replicas.into_iter().find(|replica| replica.phase == Phase::Failed)
     })
     .await;
-    assert!(failed.note.starts_with("its health check /health") && failed.since_ms > 0, "{failed:?}");
+    assert!(failed.note.starts_with("the health check /health") && failed.since_ms > 0, "{failed:?}");
 }

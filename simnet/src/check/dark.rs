@@ -114,6 +114,6 @@ mod tests {
         let false_report = Event::new(EventKind::MemberDown, "sat is lost").about(cluster.hosts[1].id);
         let output = Output::Notify(Box::new(false_report));
         let outcome = Dark::default().observe(&cluster, 0, &Observed::Output(&output));
-        assert!(outcome.is_err_and(|why| why.contains("in reach for 0ns")));
+        assert!(outcome.is_err_and(|why| why.contains("in reach of a ground station for only 0ns")));
     }
 }

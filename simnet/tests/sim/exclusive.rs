@@ -139,7 +139,7 @@ fn voter_change_is_rejected_without_a_quorum() {
     let id = cluster.submit(5, "till", &spec);
     cluster.run(secs(2));
     let error = cluster.hosts[5].replies[&id].clone().unwrap_err();
-    assert!(error.contains("does not see a majority of the voters"), "{error}");
+    assert!(error.contains("cannot reach a majority of the voters"), "{error}");
     // Since the change was rejected, nothing is lost when the voters return.
     [0, 1].into_iter().for_each(|i| cluster.start(i));
     cluster.expect(secs(60), |c| check::placed(c, "till", 1));

@@ -65,7 +65,11 @@ fn errors_report_the_cause_and_line_number() {
     };
     let (line, _, text) = fault(&format!("{ISS}{}", ISS.replace("51.6416", "51.6417")));
     assert_eq!(line, 6);
-    assert_eq!(text, "line 6: ends with checksum '7', but its digits give 8: it was damaged or changed");
+    assert_eq!(
+        text,
+        "line 6: ends with checksum '7', but the checksum computed from its digits is 8: the line was \
+         damaged or changed"
+    );
 
     let (line, _, text) = fault(&fix_checksums(&ISS.replace("51.6416", "5x.6416")));
     assert_eq!((line, text.as_str()), (3, "line 3: inclination in columns 9 to 16 cannot be \"5x.6416\""));

@@ -65,7 +65,7 @@ fn unsupported_orbits_are_rejected_with_a_reason() {
 2 08195  64.1586 279.0717 6877146 264.7651  20.2257  2.00491383225656";
     let elements = Elements::parse_all(molniya).unwrap().remove(0);
     let error = Satellite::from_elements(&elements).unwrap_err();
-    assert!(error.to_string().contains("\"8195\": its period of 718 minutes"), "{error}");
+    assert!(error.to_string().contains("\"8195\": the orbital period of 718 minutes"), "{error}");
 
     let no_orbit = Elements { mean_motion: 20.0, eccentricity: 0.0, ..elements.clone() };
     assert_eq!(Propagator::new(&no_orbit), Err(PropagatorError::Elements));

@@ -177,7 +177,7 @@ async fn a_member_introduces_only_joining_nodes_whose_ticket_the_issuer_recognis
         other => panic!("{other:?}"),
     };
     let unlinked = other_node(join(issuer.id, member.address, b"token", b"token").await);
-    assert_eq!(unlinked, Failure::OtherNode("it has no link to the ticket's issuer".into()));
+    assert_eq!(unlinked, Failure::OtherNode("the relaying member has no link to the ticket's issuer".into()));
     link(&mut issuer, &mut member).await;
     assert_eq!(issuer.net.ticket_addresses(&[].into()), [issuer.address, member.address]);
     let public: SocketAddr = "192.0.2.2:443".parse().expect("an address");
@@ -192,6 +192,9 @@ async fn a_member_introduces_only_joining_nodes_whose_ticket_the_issuer_recognis
     let used_up = join(issuer.id, member.address, b"token", b"old token").await.expect_err("refused");
     assert_eq!(used_up.to_string(), "refused: by the peer: this token was used up");
     let unknown = other_node(join(issuer.id, member.address, b"guess", b"token").await);
-    assert_eq!(unknown, Failure::OtherNode("the issuer does not know this ticket, or it has expired".into()));
+    assert_eq!(
+        unknown,
+        Failure::OtherNode("the issuer does not recognise this ticket, or the ticket has expired".into())
+    );
     assert_eq!(member.net.peers(), [issuer.id]);
 }

@@ -226,7 +226,7 @@ mod tests {
         let long = "x".repeat(TOPIC_BYTES_MAX + 1);
         for (text, why) in [
             ("", "1 to 255 bytes"),
-            (&long, "this one has 256"),
+            (&long, "this one is 256 bytes long"),
             ("a..b", "an empty word"),
             (".a", "an empty word"),
             ("a b", "visible ASCII"),

@@ -193,7 +193,10 @@ fn only_members_and_authorised_keys_may_publish() {
         fixture.rejection_reason(&fixture.record(&unknown_key, 1, RecordKind::WORKLOAD, "shop", body));
     assert_eq!(refusal, "the author is not authorised to deploy workloads");
     let claim = fixture.record(&unknown_key, 1, RecordKind::CLAIM, "shop", Claim::default().encode());
-    assert_eq!(fixture.rejection_reason(&claim), "the author has no node record on this node");
+    assert_eq!(
+        fixture.rejection_reason(&claim),
+        "the author is not a known member: this node has no node record for it"
+    );
     fixture.nodes.insert(unknown_key.node_id(), Arc::new(node_info("here")));
     assert_eq!(fixture.rejection_reason(&claim), "");
     assert_eq!(fixture.rejection_reason(&fixture.spec(1)), "");

@@ -237,7 +237,7 @@ async fn an_error_carries_its_reason_and_its_fix() {
     let error = expect_api_error(client.get::<Describe>("/v1/workloads/No%20Name").await.unwrap_err());
     assert_eq!(error.status, StatusCode::BAD_REQUEST);
     let error = expect_api_error(client.get::<Status>("/v2/status").await.unwrap_err());
-    assert_eq!(error.error, "the admin API has no GET /v2/status");
+    assert_eq!(error.error, "the admin API has no route for GET /v2/status");
     let error = expect_api_error(
         client.post::<TicketResponse>("/v1/tickets", &serde_json::json!({"uses": 1})).await.unwrap_err(),
     );

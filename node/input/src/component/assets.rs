@@ -217,7 +217,7 @@ mod tests {
         set_len(2 << 20);
         assert!(
             refused("data/seed", &large)
-                .contains("2.0 MiB of files into scratch directories that hold 1.0 MiB")
+                .contains("2.0 MiB of files into scratch directories that hold only 1.0 MiB")
         );
         assert!(refused("b/c", &large).contains("has a file at /b, but /b/c needs it to be a directory"));
         symlink(root, root.join("back")).unwrap();

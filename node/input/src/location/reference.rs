@@ -247,15 +247,15 @@ mod tests {
     #[test]
     fn the_error_identifies_the_malformed_part() {
         for (text, expected) in [
-            ("ghcr.io/Team/app:1", "has the name \"Team/app\""),
-            ("ghcr.io/team/app:", "has the tag \"\""),
-            ("ghcr.io/team/app:a b", "has the tag \"a b\""),
-            ("ghcr.io/team/app@sha256:12", "has the digest \"sha256:12\""),
-            ("http://127.0.0.1:5000/team/app:2", "begins with http://: leave that out"),
-            ("https://ghcr.io/team/app", "begins with https://: leave that out"),
-            ("docker://ghcr.io/team/app:1", "begins with docker://: leave that out"),
-            ("ghcr.io/", "has the name \"\""),
-            ("ghcr.io/a//b", "has the name \"a//b\""),
+            ("ghcr.io/Team/app:1", "has the invalid name \"Team/app\""),
+            ("ghcr.io/team/app:", "has the invalid tag \"\""),
+            ("ghcr.io/team/app:a b", "has the invalid tag \"a b\""),
+            ("ghcr.io/team/app@sha256:12", "has the invalid digest \"sha256:12\""),
+            ("http://127.0.0.1:5000/team/app:2", "begins with http://: remove that prefix"),
+            ("https://ghcr.io/team/app", "begins with https://: remove that prefix"),
+            ("docker://ghcr.io/team/app:1", "begins with docker://: remove that prefix"),
+            ("ghcr.io/", "has the invalid name \"\""),
+            ("ghcr.io/a//b", "has the invalid name \"a//b\""),
         ] {
             let error = text.parse::<Reference>().unwrap_err().to_string();
             assert!(error.contains(expected), "{text}: {error}");

@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn errors_suggest_the_correct_syntax() {
         for (text, expected) in [
-            ("ghcr.io/Team/app:1", "has the name \"Team/app\""),
+            ("ghcr.io/Team/app:1", "has the invalid name \"Team/app\""),
             ("https://example.org/main.wasm", "is a web address"),
             ("ghcr.io/team/app.wasm", "ghcr.io/team/app.wasm:latest"),
             ("app:1", "registry.example/app:1"),

@@ -245,12 +245,18 @@ mod tests {
     #[test]
     fn expansion_errors_give_the_line_and_field() {
         for (text, expected) in [
-            ("${NONE}", "the variable `NONE` is not set; set it, or write a default: ${NONE:-default}"),
-            ("$NONE", "the variable `NONE` is not set; set it, or write a default: ${NONE:-default}"),
+            (
+                "${NONE}",
+                "the variable `NONE` is not set; set the variable, or write a default: ${NONE:-default}",
+            ),
+            (
+                "$NONE",
+                "the variable `NONE` is not set; set the variable, or write a default: ${NONE:-default}",
+            ),
             ("${EMPTY:?say who}", "the variable `EMPTY` is not set; say who"),
             ("^a$", "`$` is not followed by a variable name; write `$$` for a dollar sign"),
             ("$5", "`$` is not followed by a variable name; write `$$` for a dollar sign"),
-            ("${N", "a `${` has no closing `}`; close it, or write `$${` for a literal `${`"),
+            ("${N", "a `${` has no closing `}`; add the closing `}`, or write `$${` for a literal `${`"),
         ] {
             assert_eq!(expanded(text), Err(format!("manifest:2:10: spec[0].env: {expected}")), "{text}");
         }

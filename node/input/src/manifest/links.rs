@@ -189,7 +189,7 @@ hosts:
         );
         assert_eq!(
             error_with("20_000", "2_000_000"),
-            "manifest:11:12: link[0].loss-ppm: 2000000 is more than one million"
+            "manifest:11:12: link[0].loss-ppm: 2000000 ppm exceeds the maximum of one million"
         );
         assert!(
             error_with("1_500", "\"fast\"")

@@ -235,7 +235,7 @@ mod tests {
             ("{ shared: [a] }", "spec.uses.keyvalue.s.shared: must be"),
             ("{ share: orders }", "`shared`"),
             ("{ shared: a, mesh: 2Gi }", "at most 1Gi"),
-            ("{ shared: a, redis: \"redis://c\" }", "in one place"),
+            ("{ shared: a, redis: \"redis://c\" }", "exactly one backend"),
             ("{ acrossZones: 3 }", "spec.uses.keyvalue.s.acrossZones: must be true or false"),
         ] {
             let error = read("Service", &service(&format!("keyvalue: {{ s: {store} }}"))).unwrap_err();

@@ -361,7 +361,7 @@ fn env_names_values_and_count_are_limited() {
 fn unsupported_yaml_features_are_rejected() {
     assert_eq!(
         error_with("kind: Service", "kind: Service\nkind: Service"),
-        "manifest:3:1: `kind` is given twice, first on line 2; remove one"
+        "manifest:3:1: `kind` is given twice, first on line 2; remove one of the two entries"
     );
     assert!(
         error_with("replicas: 3", "replicas: &r 3")

@@ -68,7 +68,7 @@ mod tests {
             ),
             [
                 "manifest:2:19: spec.env.B: the variable `TOKEN` is not expanded, and stays in the value as \
-                 text; `--expand-env` replaces it from the environment",
+                 text; `--expand-env` replaces the variable with its value from the environment",
                 "manifest:3:11: spec.args[0]: the value contains a character that is probably unintended; \
                  found a zero-width space (U+200B): delete it",
                 "manifest:3:15: spec.args[1]: the value contains a character that is probably unintended; \

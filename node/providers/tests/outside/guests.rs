@@ -203,7 +203,7 @@ async fn exercise_container(service: &Service) {
     // Larger than the host is willing to buffer.
     assert_eq!(run(&["fill", "large", "20"]).await, "written");
     assert_eq!(run(&["sum", "large"]).await, format!("{} {}", 20 << 20, 140 << 20));
-    assert!(run(&["get", "large", "0", "99999999"]).await.contains("read it as a stream"));
+    assert!(run(&["get", "large", "0", "99999999"]).await.contains("read the object as a stream"));
     assert!(run(&["early-fill", "e", "17"]).await.contains("call `write-data` first"));
     assert_eq!(run(&["delete", "b", "none"]).await, "()");
     assert_eq!(run(&["clear"]).await, "()");
@@ -216,8 +216,12 @@ async fn objects_stream_between_guests_and_their_containers() {
     let dir = tempfile::tempdir().unwrap();
     let (service, lines) = start(&bench, &component, directory_providers(Some(dir.path()))).await;
     exercise_container(&service).await;
-    assert!(log_contains(&lines, "the value was dropped and not finished"), "{:?}", lines.lock().unwrap());
-    assert!(run(&service, &["other", "list"]).await.contains("name it in `uses.blobstore`"));
+    assert!(
+        log_contains(&lines, "dropped its outgoing value without calling `finish`"),
+        "{:?}",
+        lines.lock().unwrap()
+    );
+    assert!(run(&service, &["other", "list"]).await.contains("add it to `uses.blobstore`"));
     let Some(s3) = S3::start() else { return };
     let (service, _) = start(&bench, &component, s3.grant(&[LOOPBACK], "shop")).await;
     exercise_container(&service).await;

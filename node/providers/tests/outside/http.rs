@@ -213,7 +213,7 @@ async fn unread_small_responses_hold_no_connection_and_one_call_cannot_take_all(
     let open =
         futures::future::try_join_all((0..49).map(|_| send(&greedy, "/stall", LONG_TIMEOUT))).await.unwrap();
     let refused = send(&greedy, "/", SHORT_TIMEOUT).await.err().unwrap();
-    assert!(refused.why.unwrap().contains("the limit of 48 parallel requests"));
+    assert!(refused.why.unwrap().contains("the workload's limit of 48 parallel requests"));
     for _ in 0..3 {
         body_text(send(&other, "/", LONG_TIMEOUT).await.unwrap()).await;
     }

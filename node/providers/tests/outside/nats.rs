@@ -152,7 +152,7 @@ async fn unavailable_or_rejecting_nats_server_causes_a_timely_error() {
     let started = Instant::now();
     let error = get(&store, Duration::from_millis(300)).await.unwrap_err();
     assert!(
-        error.contains("did not answer in time") && started.elapsed() < Duration::from_secs(1),
+        error.contains("did not respond in time") && started.elapsed() < Duration::from_secs(1),
         "{error}"
     );
     drop(silent);

@@ -142,7 +142,8 @@ mod tests {
         load_or_create_key(&dir, &SEED).unwrap();
         set(&dir, 0o775);
         assert!(
-            error_message(&dir).contains("(mode 775); if it has not been tampered with, run: chmod go-w "),
+            error_message(&dir)
+                .contains("(mode 775); if the directory has not been tampered with, run: chmod go-w "),
             "{}",
             error_message(&dir)
         );

@@ -79,7 +79,7 @@ fn links_and_exclusive_work_satisfy_imports() {
     assert_eq!(
         still_unmet(&[], false),
         [
-            "shop:prices/lookup@1.2.0 (nothing is linked to it: see `links` in the manifest)",
+            "shop:prices/lookup@1.2.0 (no workload is linked to this import: see `links` in the manifest)",
             "wasi:keyvalue/atomics@0.2.0-draft (the manifest names no store: add `uses: { keyvalue: { \
              default: memory } }`, or make the work exclusive)",
         ]
@@ -102,7 +102,7 @@ fn invalid_component_or_too_many_imports_is_rejected() {
     assert_eq!(header.last(), Some(&1));
     types.chunks_mut(3).for_each(|ty| ty.copy_from_slice(&[0x42, 0x01, 0x01][..ty.len()]));
     let refused = unmet_imports(&nested).unwrap_err();
-    assert!(refused.to_string().contains("nest deeper than 100"), "{refused}");
+    assert!(refused.to_string().contains("nested more than 100 levels deep"), "{refused}");
 
     let mut many = String::from("(component");
     (0..=1_000).for_each(|n| write!(many, "(import \"a:b/c{n}\" (instance (export \"f\" (func))))").unwrap());

@@ -136,5 +136,8 @@ async fn component_with_an_unlinked_import_does_not_start() {
         Surroundings { links: &links, ..Surroundings::default() },
     );
     let Err(StartError::MissingImports { missing, .. }) = refused else { panic!("the component started") };
-    assert!(missing[0].starts_with("shop:prices/lookup@1.2.0 (nothing is linked to it"), "{missing:?}");
+    assert!(
+        missing[0].starts_with("shop:prices/lookup@1.2.0 (no workload is linked to this import"),
+        "{missing:?}"
+    );
 }

@@ -78,7 +78,7 @@ async fn a_component_is_stopped_once_its_processor_time_is_used_up() {
         .err()
         .unwrap();
     assert!(matches!(error, LoadError::TooSlow { .. }), "{error}");
-    assert!(error.to_string().ends_with("after 1 s of processor time and was stopped"), "{error}");
+    assert!(error.to_string().ends_with("exceeded the limit of 1 s of CPU time and was stopped"), "{error}");
 }
 
 /// Waits for the compiler process that was started from this path, and returns its PID.

@@ -59,7 +59,7 @@ mod tests {
             "cache: `near` does not affect the ranking of nodes",
             "db: `apartFrom` has no effect",
             "feed: `near` rejects every node",
-            "greeter: calls over the link to it fail",
+            "greeter: calls over the link to that workload fail",
         ];
         assert_eq!(listed, expected);
     }

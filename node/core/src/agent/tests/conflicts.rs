@@ -54,7 +54,7 @@ fn a_drained_node_runs_its_slots_until_another_one_does() {
     bench.drain_this_node();
     bench.advance_secs(5);
     let why = bench.agent.yield_reason(&bench.view(), &shop(), 0, bench.mock.me);
-    assert_eq!((why.as_deref(), bench.slots()), (Some("its node is drained"), vec![(0, true)]));
+    assert_eq!((why.as_deref(), bench.slots()), (Some("the replica's node is drained"), vec![(0, true)]));
     bench.claim_elsewhere(0, 1, Phase::Running);
     bench.advance_secs(2);
     assert_eq!(bench.slots(), []);
@@ -101,7 +101,7 @@ fn exclusive_slot_stays_with_the_node_that_runs_it() {
     bench.claim_elsewhere(0, 0, Phase::Running);
     assert_eq!(
         (bench.last_cause("is released by this node"), bench.slots()),
-        (Some("other is already running it"), vec![])
+        (Some("other is already running the slot"), vec![])
     );
 }
 

@@ -215,7 +215,7 @@ fn coordinator_reports_why_it_refuses_a_job() {
         let why = refusal(&mut bench, by, "job", spec).expect("it is refused");
         assert!(why.contains(part), "{why}");
     };
-    refused(&unauthorized, &good, "its author is not authorized to run jobs in this mesh");
+    refused(&unauthorized, &good, "the signer of the job ticket is not authorized to run jobs in this mesh");
     refused(&operator, &JobSpec { tasks: 0, ..good.clone() }, "it has no tasks");
     refused(&operator, &JobSpec { deadline: Wall(1), ..good.clone() }, "the job has expired");
     let coordinators = good.stewards[1..].to_vec();

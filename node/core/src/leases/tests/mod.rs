@@ -129,10 +129,10 @@ fn a_voter_change_must_follow_the_current_set_and_keep_the_lease_duration() {
     };
     assert_eq!(rejection(&before, false), None, "nothing changes");
     assert_eq!(rejection(&next, true), None);
-    assert!(rejection(&next, false).unwrap().contains("does not see a majority of the voters"));
+    assert!(rejection(&next, false).unwrap().contains("cannot reach a majority of the voters"));
     assert!(rejection(&Exclusive { lease_ms: 9_000, ..next }, true).unwrap().contains("cannot be changed"));
     let unrelated = Exclusive { voters: vec![bench.id(4)], ..before };
-    assert!(rejection(&unrelated, true).unwrap().contains("has other voters"));
+    assert!(rejection(&unrelated, true).unwrap().contains("already has different voters"));
 }
 
 #[test]

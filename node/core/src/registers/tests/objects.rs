@@ -48,7 +48,7 @@ fn a_container_lists_only_committed_objects_and_enforces_its_size_limit() {
     let remaining = free_bytes(change(&mut cluster, "b", ObjectChange::Begin(id(2))));
     assert!((3 * MIB..4 * MIB).contains(&remaining), "{remaining}");
     let full = change(&mut cluster, "b", ObjectChange::Finish(id(2), 4 * MIB, HASH)).unwrap_err();
-    assert!(full.contains("grants it 10 MiB"), "{full}");
+    assert!(full.contains("limits it to 10 MiB"), "{full}");
     // A replacement can reuse the space of the object that it replaces.
     assert!(free_bytes(change(&mut cluster, "a", ObjectChange::Begin(id(3)))) > 9 * MIB);
     change(&mut cluster, "a", ObjectChange::Finish(id(3), 9 * MIB, HASH)).unwrap();

@@ -63,7 +63,7 @@ async fn full_container_rejects_writes_and_replaced_objects_are_deleted_from_all
     let (images, text) = (mesh.container(0), vec![7; 3 * MIB]);
     images.put("a".into(), chunks(&[&text])).await.unwrap();
     let full = images.put("b".into(), chunks(&[&text])).await.unwrap_err();
-    assert!(full.contains("grants it 4 MiB"), "{full}");
+    assert!(full.contains("limits it to 4 MiB"), "{full}");
     images.put("a".into(), chunks(&[&text])).await.unwrap();
     images.delete(vec!["a".into()]).await.unwrap();
     images.put("b".into(), chunks(&[&text])).await.unwrap();

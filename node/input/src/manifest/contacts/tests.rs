@@ -208,13 +208,13 @@ fn passes_are_sorted_and_invalid_ones_are_reported_with_their_line() {
     assert_eq!(
         parse_error(&table(&[("22:00", "22:10"), ("20:10", "20:00")])),
         "manifest:3:5: passes[1]: the pass ends at 2026-11-27 20:00:00 UTC, but begins at 2026-11-27 \
-         20:10:00: swap the two, or correct the dates"
+         20:10:00: swap the two times, or correct the dates"
     );
     assert_eq!(
         parse_error(&table(&[("22:05", "22:15"), ("20:00", "20:10"), ("22:00", "22:10")])),
         "manifest:2:5: passes[0]: the pass begins at 2026-11-27 22:05:00 UTC, but passes[2] lasts until \
-         2026-11-27 22:10:00: a node has only one contact at a time; merge the two, or end the first one \
-         earlier"
+         2026-11-27 22:10:00: a node has only one contact at a time; merge the two passes, or end the \
+         first one earlier"
     );
 }
 
@@ -225,7 +225,7 @@ fn outdated_elements_and_passes_produce_warnings() {
     assert!(warnings_at(LINES, "2026-08-20T00:00:00Z").is_empty());
     assert_eq!(
         warnings_at(LINES, "2026-10-10T00:00:00Z"),
-        ["the elements are 2 months old (2026-07-30 20:40:53 UTC), and computed passes are off by \
+        ["the orbital elements are 2 months old (2026-07-30 20:40:53 UTC), and computed passes are off by \
              seconds to minutes: fetch newer ones"]
     );
     assert!(warnings_at(LINES, "2038-01-01T00:00:00Z")[0].contains("no pass can be computed"));
@@ -246,8 +246,8 @@ fn elements_older_than_half_a_year_are_reported_as_useless() {
     };
     assert_eq!(
         warning_at("2032-08-20T00:00:00Z"),
-        "the elements are 6 years old (2026-07-30 20:40:53 UTC), and they are useless, because the real \
-         passes occur at very different times: fetch newer ones"
+        "the orbital elements are 6 years old (2026-07-30 20:40:53 UTC), and they are useless, because \
+         the real passes occur at very different times: fetch newer ones"
     );
     assert!(warning_at("2027-01-20T00:00:00Z").contains("by seconds to minutes"));
     assert!(warning_at("2027-02-01T00:00:00Z").contains("useless"));

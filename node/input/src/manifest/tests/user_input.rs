@@ -144,8 +144,9 @@ fn only_indenting_tabs_are_reported_and_at_their_position() {
         (lines("\t"), "1:1"),
         (FULL_MANIFEST.replace("apiVersion", "\tapiVersion"), "1:1"),
     ] {
-        let message =
-            format!("manifest:{place}: invalid YAML: the line is indented with a tab; indent it with spaces");
+        let message = format!(
+            "manifest:{place}: invalid YAML: the line is indented with a tab; indent the line with spaces"
+        );
         assert_eq!(parse_error(&text), message, "{text}");
     }
     let tab_in_string = FULL_MANIFEST.replace("version: 0.10", "version: |\n      a\n      \tb\n   c: d");
@@ -161,7 +162,7 @@ fn markdown_fences_and_template_expressions_are_reported() {
     let fenced = parse_error(&format!("{FULL_MANIFEST}```\n"));
     assert!(fenced.starts_with("manifest:15:1: ") && fenced.ends_with(fence), "{fenced}");
     let template = error_with("replicas: 3", "replicas: {{ .Values.replicas }}");
-    let message = "the line contains a {{ }} template expression: render it first";
+    let message = "the line contains a {{ }} template expression: render the template first";
     assert!(template.starts_with("manifest:8:13: ") && template.contains(message), "{template}");
 }
 

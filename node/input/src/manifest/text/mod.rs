@@ -187,8 +187,8 @@ mod tests {
         assert_eq!(
             message,
             "manifest:2:5: the byte 0xFC is not valid UTF-8: the file is probably in Windows-1252, in which \
-             this line is \"# grüße\"; save it as UTF-8 in its editor, or convert it: iconv -f CP1252 -t \
-             UTF-8 OLD > NEW"
+             this line is \"# grüße\"; save the file as UTF-8 in an editor, or convert it: iconv -f \
+             CP1252 -t UTF-8 OLD > NEW"
         );
     }
 
@@ -219,10 +219,10 @@ mod tests {
     fn binary_file_is_reported_with_its_type() {
         assert_eq!(
             error(b"\0asm\x0d\0\x01\0"),
-            "manifest: this is a WebAssembly component, not a text file; put its path in `spec.component` \
-             of a manifest"
+            "manifest: this is a WebAssembly component, not a text file; put the file's path in \
+             `spec.component` of a manifest"
         );
         assert!(error(b"PK\x03\x04....").contains("this is a ZIP archive"));
-        assert!(error(b"{\\rtf1\\ansi}").contains("save it as plain text"));
+        assert!(error(b"{\\rtf1\\ansi}").contains("save the document as plain text"));
     }
 }
