@@ -204,7 +204,7 @@ impl HandoverDefect {
 }
 
 #[cfg(feature = "plants")]
-mod sown {
+mod enabled {
     use super::{HandoverDefect, Plant};
     use std::cell::Cell;
 
@@ -237,7 +237,7 @@ mod sown {
 }
 
 #[cfg(feature = "plants")]
-pub use sown::{on, sow};
+pub use enabled::{on, sow};
 
 /// Returns whether the defect is injected. Always false without the feature `plants`.
 #[cfg(not(feature = "plants"))]

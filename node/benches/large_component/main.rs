@@ -123,7 +123,7 @@ fn used_compile_cache(events: &[Event], workload: &str) -> bool {
         |event: &&Event| event.workload.as_ref().is_some_and(|name| name.as_str() == workload);
     let mut compiled =
         events.iter().filter(is_for_workload).filter(|event| event.kind == EventKind::Compiled);
-    compiled.all(|event| event.text.contains("found compiled"))
+    compiled.all(|event| event.text.contains("loaded from the cache"))
 }
 
 /// Returns the time that wasmtime alone takes to compile the component, with the same code settings as a

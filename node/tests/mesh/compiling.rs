@@ -50,7 +50,10 @@ async fn one_node_compiles_and_the_other_reuses_the_result() {
         messages.push(text.await);
     }
     messages.sort_unstable();
-    assert_eq!(messages, ["the component of large is compiled", "the component of large was found compiled"]);
+    assert_eq!(
+        messages,
+        ["the component of large is compiled", "the component of large was loaded from the cache"]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -40,7 +40,10 @@ async fn isolated_node_verifies_its_files_before_restarting_its_replicas() {
     holder.kill();
     holder.up().await;
     holder.wait_for_response("hello.mesh", secs(20)).await;
-    assert_eq!(compile_messages(&holder.events().await), ["the component of hello was found compiled"]);
+    assert_eq!(
+        compile_messages(&holder.events().await),
+        ["the component of hello was loaded from the cache"]
+    );
 
     // Corrupted machine code is not used: the component is recompiled.
     holder.kill();

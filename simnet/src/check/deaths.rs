@@ -63,7 +63,7 @@ impl Checker for Deaths {
                 }
                 EventKind::MemberDown
                     if !self.departed_hosts.contains(&host)
-                        && event.cause.as_deref() != Some("it said goodbye") =>
+                        && event.cause.as_deref() != Some("it announced its shutdown") =>
                 {
                     self.check_down_node_had_fault(cluster, host, event)?;
                     check_multiple_verdicts(cluster, host, event)?;

@@ -53,7 +53,7 @@ impl Checker for Placement {
         match event {
             Observed::Output(Output::Start(start)) => self.pending_starts.push(Start::clone(start)),
             Observed::Output(Output::Stop { instance }) => {
-                drop(self.resources_by_instance.remove(&(host, *instance)))
+                self.resources_by_instance.remove(&(host, *instance));
             }
             Observed::Output(Output::Persist { writes, .. }) => {
                 self.record_claims(cluster, host, writes);

@@ -297,8 +297,7 @@ fn decode_value(bytes: &[u8]) -> Result<String, Failure> {
     };
     match text.trim_end_matches(['\r', '\n']) {
         _ if text.len() > VALUE_BYTES_MAX => Err(too_long()),
-        "" => Err(Failure::new("pass the value on standard input, or with --file")
-            .fix("pass it on standard input, or with --file")),
+        "" => Err(Failure::new("the value is empty").fix("pass it on standard input, or with --file")),
         line if !line.contains('\n') => Ok(line.to_owned()),
         _ => Ok(text),
     }

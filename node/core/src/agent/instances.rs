@@ -192,7 +192,7 @@ impl Agent {
                 if let Some(next) = slot.next_instance.as_mut() {
                     next.stage = StartupStage::Starting;
                 }
-                let how = if cached { "was found compiled" } else { "is compiled" };
+                let how = if cached { "was loaded from the cache" } else { "is compiled" };
                 let text = format!("the component of {} {how}", key.0);
                 ctx.emit_event(instance_event(EventKind::Compiled, text).took(took));
             }

@@ -381,7 +381,7 @@ impl Node {
             }
             E::Left { node } => {
                 let text = format!("{} left", self.name(node));
-                Event::new(EventKind::MemberDown, text).about(node).because("it said goodbye")
+                Event::new(EventKind::MemberDown, text).about(node).because("it announced its shutdown")
             }
             E::Renewed { generation } => {
                 // The mesh declared this node down. Catch up before placing any slots.

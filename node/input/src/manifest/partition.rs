@@ -173,7 +173,7 @@ impl Partition {
 
     /// Converts the section into the partition policy that is stored in the workload's record. Returns `None`
     /// if the policy equals the default.
-    pub(super) fn to_contract(&self) -> Option<Contract> {
+    pub(super) fn to_contract(self) -> Option<Contract> {
         let contract = Contract {
             lost_after_ms: self.lost_after.map_or(0, Span::millis),
             stop_after_ms: self.stop_after.map(Span::millis),

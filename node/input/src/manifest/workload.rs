@@ -104,7 +104,7 @@ impl Near {
 impl Update {
     /// Builds the rollout settings for `replicas`. The previous revision is left unset, because a manifest
     /// does not contain it.
-    fn to_rollout(&self, replicas: Replicas) -> Rollout {
+    fn to_rollout(self, replicas: Replicas) -> Rollout {
         let quarter = match replicas {
             Replicas::Count(count) => count.div_ceil(4),
             Replicas::EachNode => 1,

@@ -27,17 +27,17 @@ pub struct DefectSearchArguments {
 
 /// Returns an error, because this build cannot inject defects.
 #[cfg(not(feature = "plants"))]
-pub fn run(_: &Arguments) -> Result<bool, String> {
+pub fn run(_: &DefectSearchArguments) -> Result<bool, String> {
     Err("this build cannot inject defects. Make a dedicated build for that purpose: cargo build --release \
          -p orbweave-simnet --features plants"
         .to_owned())
 }
 
 #[cfg(feature = "plants")]
-pub use sown::run;
+pub use enabled::run;
 
 #[cfg(feature = "plants")]
-mod sown {
+mod enabled {
     use super::DefectSearchArguments;
     use crate::{threads, wall_clock};
     use indicatif::{ProgressBar, ProgressStyle};
