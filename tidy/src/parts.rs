@@ -5,8 +5,8 @@ use crate::{Finding, imports};
 
 /// The core's source directory.
 pub const CORE: &str = "node/core/src/";
-/// Maximum number of lines in a part, excluding tests.
-pub const PART_LINES_MAX: usize = 3_000;
+/// Maximum number of lines of code in a part, excluding tests, comments and blank lines.
+pub const PART_LINES_MAX: usize = 2_800;
 /// Maximum number of lines in one file of a part.
 pub const FILE_LINES_MAX: usize = 500;
 
@@ -95,7 +95,7 @@ pub fn findings(parts: &[Part], sources: &[(String, String)]) -> Vec<Finding> {
         for (path, _, code) in files.filter(|(_, file, _)| !is_test(file)) {
             let code = without_tests(code);
             let count = code.trim_end().lines().count();
-            lines += count;
+            lines += code.lines().filter(|line| !line.trim().is_empty()).count();
             if count > FILE_LINES_MAX {
                 findings.push(Finding::new(*path, format!("{count} lines, more than {FILE_LINES_MAX}")));
             }

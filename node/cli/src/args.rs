@@ -182,7 +182,7 @@ pub enum Command {
     Ui(UiArgs),
     /// Show this node's addresses, peers, capacity and problems
     Status(ListArgs),
-    /// Diagnose problems and suggest fixes; exits with 1 if it finds any
+    /// Diagnose problems and suggest fixes; exits with 1 if one is serious
     Doctor(ListArgs),
     /// Create a diagnostic report that contains no secrets
     SupportBundle(SupportBundleArgs),

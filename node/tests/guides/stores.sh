@@ -4,7 +4,8 @@ mesh a b old
 deploy_store shop '{ keyvalue: { default: mesh } }'
 request shop /key -X PUT -d value
 
-placeholders[TICKET]=$ticket
+doc 'orbweave ticket create'
+placeholders[TICKET]=$(<"$work/output")
 on c; doc 'orbweave join'
 on a; doc 'orbweave drain old'
 on old; doc 'orbweave down'

@@ -133,7 +133,11 @@ async fn one_copy_grows_to_three_and_survives_upgrades_replacements_and_a_revoca
     // With --keep-data the copies stay although there is a spare node. Without it they move.
     fleet.join("d", &[]).await;
     let drained = fleet.drain("a", &["--keep-data"]).await;
-    assert!(drained.stderr.contains("It stays a voter: --keep-data"), "{}", drained.stderr);
+    assert!(
+        drained.stderr.contains("It stays a voter: the node was drained with --keep-data"),
+        "{}",
+        drained.stderr
+    );
     drained.ok();
     assert_eq!(fleet.wait_for_three_copies("values").await, ["a", "b", "c"]);
     reset_statistics(&writes).await;

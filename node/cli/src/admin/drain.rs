@@ -53,7 +53,7 @@ pub async fn wait_until_safe(client: &Client, node: &NodeView, timeout: Duration
         };
         progress.show(&match view.blockers.len() {
             1 => first.text.clone(),
-            count => format!("{} (and {} more)", first.text, count - 1),
+            count => format!("{} (other blockers: {})", first.text, count - 1),
         });
         let needs_operator = view.blockers.iter().any(|blocker| blocker.fix.is_some());
         stuck_since = needs_operator.then(|| stuck_since.unwrap_or_else(Instant::now));

@@ -269,7 +269,8 @@ pub async fn list_nodes(client: &Client, args: ListArgs) -> Result<(), Failure> 
         "ADDRESS",
     ];
     output::print(&format_table(&header, rows.collect()))?;
-    if nodes.iter().any(|n| n.state == NodeState::Down) {
+    if nodes.iter().any(|n| n.state == NodeState::Down && n.service != orbweave_api::types::Service::Drained)
+    {
         output::note(
             "Some nodes are down as seen from this node: `orbweave doctor` shows the addresses that were \
              tried, and suggests fixes",

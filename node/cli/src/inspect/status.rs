@@ -57,7 +57,7 @@ fn format_status(s: &Status, network: Option<&Paths>, stores: &[GroupView]) -> S
         ));
     }
     text.push_str(&format!(
-        "  members       {} alive, {} suspected, {} down; linked to {} of them\n  \
+        "  members       {} alive, {} suspected, {} down; peers connected: {}\n  \
            mesh id       {}\n  \
            process       {}, version {}, up for {}, {} resident\n",
         s.members.alive,

@@ -58,7 +58,7 @@ fn format_explanation(why: &Why, names: &NodeNames) -> String {
             .map(|ms| format!("; the queried node tries to place the slot in {}", output::age(ms)));
         let acts = acts.unwrap_or_default();
         if !placers.is_empty() {
-            text.push_str(&format!("Placed by the first available of {}{acts}\n", placers.join(", ")));
+            text.push_str(&format!("Nodes that place this slot, in order: {}{acts}\n", placers.join(", ")));
         }
     }
     if !why.places.is_empty() {

@@ -27,8 +27,8 @@ enum OperationError {
     #[error("this node no longer holds the slot")]
     SlotNotHeld,
     /// This node lost the slot while the write was in progress. This is the only error after which the
-    /// operation may have been applied.
-    #[error("this node lost the slot before a quorum of voters responded: the write may have been applied")]
+    /// operation may have been applied. Guests recognise it by the documented end of the message.
+    #[error("this node lost the slot before a quorum of voters responded: it may have been written")]
     Indeterminate,
     #[error("the store's limits would be exceeded: 4,096 keys of up to 256 bytes, 512 KiB in total")]
     LimitExceeded,
@@ -472,5 +472,13 @@ impl Leases {
                 self.complete_operation(ctx, id, Err(why));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_indeterminate_write_ends_with_the_documented_phrase() {
+        assert!(super::OperationError::Indeterminate.to_string().ends_with("it may have been written"));
     }
 }

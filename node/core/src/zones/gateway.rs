@@ -3,7 +3,8 @@
 //! The gateways of all zones run a separate membership protocol, so that the loss of a zone is detected as
 //! quickly, and confirmed as carefully, as the loss of a node.
 
-use super::capacity::capacity_by_labels;
+mod publishing;
+
 use super::slots::{HeldSlots, VacantSlots};
 use super::view::LocalNodeView;
 use super::zone::{GATEWAYS, ZoneState};
@@ -13,7 +14,6 @@ use crate::io::Output;
 use crate::message::Message;
 use crate::protocol::support::with_roster_support;
 use crate::summary::{NAMED_MAX, Office, Summary};
-use minicbor::bytes::ByteVec;
 use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName};
 use orbweave_state::membership::{self, MemberState, Membership, MembershipConfig, Timing};
 use orbweave_state::record::RecordKind;
@@ -38,11 +38,6 @@ const GATEWAY_DISCOVERY_TIME: Duration = Duration::from_secs(30);
 /// Minimum time for which a node must be a gateway before it may lead its zone, so that other nodes receive
 /// its summary before its zone assignments.
 const LEADERSHIP_DELAY: Duration = Duration::from_secs(1);
-/// Minimum intervals between publishing two zone summaries. The first element applies if the gateway's own
-/// details changed, and the second if only the member count or free capacity changed.
-const SUMMARY_MIN_INTERVALS: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(30)];
-/// Interval at which an unchanged zone summary is republished: a third of the summary's time to live.
-const SUMMARY_REFRESH_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
 /// This node's state while it is a gateway.
 pub(super) struct GatewayState {
@@ -415,79 +410,6 @@ impl Zones {
             self.stop_leading();
         }
         None
-    }
-
-    /// Publishes the zone's summary if it has changed or is due for a refresh.
-    pub fn publish_summary(&mut self, ctx: &mut Context, view: &LocalNodeView<'_>) {
-        let now = ctx.now.mono;
-        let Some(gate) = &self.own_gateway else { return };
-        let (leads, generation, is_contradicted) =
-            (gate.is_leader, gate.generation, gate.has_conflicting_summary);
-        let mut looked = false;
-        let due = match &gate.last_summary {
-            None => true,
-            Some((_, at)) if now.since(*at) < SUMMARY_MIN_INTERVALS[0] => false,
-            // Rate-limited, because two processes with the same key would override each other indefinitely.
-            Some((_, at)) if is_contradicted && now.since(*at) >= self.progress_publish_interval() => true,
-            Some((last, at)) => {
-                // Computing free capacity requires a scan of all nodes.
-                let with_capacity =
-                    leads && now.since((*at).max(gate.capacity_checked_at)) >= SUMMARY_MIN_INTERVALS[1];
-                looked = with_capacity;
-                let new = self.build_summary(ctx, view, generation, with_capacity);
-                let wait = if !new.differs_in_figures_alone(last) {
-                    SUMMARY_MIN_INTERVALS[0]
-                } else if with_capacity && (new.members, &new.rooms) != (last.members, &last.rooms) {
-                    SUMMARY_MIN_INTERVALS[1]
-                } else {
-                    SUMMARY_REFRESH_INTERVAL
-                };
-                now.since(*at) >= wait
-            }
-        };
-        if let Some(gate) = self.own_gateway.as_mut().filter(|_| looked) {
-            gate.capacity_checked_at = now;
-        }
-        if due {
-            let summary = self.build_summary(ctx, view, generation, leads);
-            let (key, body) = (ctx.me.to_string(), with_roster_support(&summary.encode()));
-            if is_contradicted {
-                ctx.publish_correction(RecordKind::SUMMARY, &key, body);
-            } else {
-                ctx.publish_record(RecordKind::SUMMARY, &key, body, Vec::new());
-            }
-            if let Some(gate) = &mut self.own_gateway {
-                (gate.last_summary, gate.has_conflicting_summary) = (Some((summary, now)), false);
-            }
-        }
-    }
-
-    fn build_summary(
-        &self,
-        ctx: &Context,
-        view: &LocalNodeView<'_>,
-        generation: u64,
-        with_capacity: bool,
-    ) -> Summary {
-        let gate = self.own_gateway.as_ref();
-        let named = |list: fn(&GatewayState) -> &BTreeSet<NodeId>| {
-            gate.map(|gate| list(gate).iter().copied().collect()).unwrap_or_default()
-        };
-        let leads = gate.is_some_and(|gate| gate.is_leader);
-        Summary {
-            zone: view.info.zone.clone(),
-            office: if leads { Office::Leader } else { Office::Gateway },
-            generation,
-            addresses: view.info.addresses.clone(),
-            certificate: ByteVec::from(view.info.certificate.to_vec()),
-            members: u32::try_from(view.peers.live_members().count()).unwrap_or(u32::MAX),
-            slots: self.slot_count_by_leader.get(&ctx.me).copied().unwrap_or(0),
-            rooms: if with_capacity { capacity_by_labels(view) } else { Vec::new() },
-            // Only the leader reports these lists for the zone.
-            gone: if leads { named(|gate| &gate.gone_leaders) } else { Vec::new() },
-            apart: if leads { named(|gate| &gate.split_leaders) } else { Vec::new() },
-            life: Some(view.info.generation),
-        }
     }
 }
 

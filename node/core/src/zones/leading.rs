@@ -8,27 +8,22 @@
 //! Slots are processed in ranges with identical state, because a workload may have a hundred thousand slots,
 //! and a zone may hold thousands.
 
+use super::Zones;
 use super::gateway::GatewayState;
 use super::slots::{
     ClaimedSlots, HeldSlots, SlotDecision, SlotFact, SlotProgress, VacantSlots, decide_slots, next_epoch,
     winning_local_claim,
 };
 use super::view::LocalNodeView;
-use super::{Gateway, Zones};
 use crate::allotment::Allotment;
 use crate::catalogue::DesiredWorkload;
 use crate::claim::{Claim, ClaimRange, EPOCH_MAX};
 use crate::context::Context;
 use crate::event::{Event, EventKind};
-use crate::summary::{Room, Summary};
-use crate::workload::resources_per_replica;
 use orbweave_model::{Hash, NodeId, SlotRange, Slots, WorkloadName, limit, pieces};
-use orbweave_scheduler::candidate::{Candidate, Need};
-use orbweave_scheduler::policy::Policy;
 use orbweave_scheduler::rivals::Phase;
-use orbweave_scheduler::zones::{self, Zone};
 use orbweave_state::record::RecordKind;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Delay per rank before a zone takes a vacant slot: the zone at rank n waits n times this. It gives the
@@ -380,71 +375,6 @@ impl Zones {
             )
         }));
         review.held_slots.sort_unstable_by_key(|(slots, ..)| slots.start);
-    }
-
-    /// Returns this zone's rank for each vacant slot range: the number of zones that may take the range
-    /// first.
-    ///
-    /// The rank depends only on zone summaries and zone assignments, so all leaders compute the same order.
-    /// The capacity of this zone's nodes is checked later, once this zone may take the slots.
-    fn zone_ranks(
-        &self,
-        view: &LocalNodeView<'_>,
-        gate: &GatewayState,
-        name: &WorkloadName,
-        vacant: &[SlotRange],
-    ) -> Vec<(SlotRange, usize)> {
-        let desired = view.catalogue.workloads().get(name);
-        let (Some(desired), Some(own), Some(first)) = (desired, gate.leader_summary(), vacant.first()) else {
-            return Vec::new();
-        };
-        // Constraints between replicas are enforced within each zone.
-        let policy = Policy { prefers: desired.spec.policy().prefers.clone(), ..Policy::default() };
-        let need = Need { policy: &policy, ..desired.placement_requirements(name, first.start) };
-        let leaders = self.gateways.iter().filter(|(leader, gateway)| {
-            gateway.is_leader()
-                && gateway.summary.zone != view.info.zone
-                && self.is_recognized_leader(**leader)
-        });
-        // A replaced leader is recognized along with its successor until all nodes know that it is gone. Use
-        // only the newest, so that each zone is ranked once.
-        let mut remote: BTreeMap<&str, (NodeId, &Summary)> = BTreeMap::new();
-        for (leader, Gateway { summary, .. }) in leaders {
-            let last = remote.entry(&summary.zone).or_insert((*leader, summary));
-            if last.1.generation < summary.generation {
-                *last = (*leader, summary);
-            }
-        }
-        let remote = remote.into_values().map(|(leader, summary)| (Some(leader), summary));
-        let all: Vec<(Option<NodeId>, &Summary)> = [(None, own)].into_iter().chain(remote).collect();
-        let zones: Vec<Zone<'_>> = all
-            .iter()
-            .map(|(leader, summary)| self.to_scheduler_zone(name, desired, *leader, summary))
-            .collect();
-        zones::turns(&need, &zones, 0, desired.slot_count(), vacant)
-    }
-
-    fn to_scheduler_zone<'a>(
-        &self,
-        name: &WorkloadName,
-        desired: &DesiredWorkload,
-        leader: Option<NodeId>,
-        summary: &'a Summary,
-    ) -> Zone<'a> {
-        let leader = leader.or(self.followed_leader);
-        let record = leader.and_then(|leader| self.assignment_record(name, leader));
-        let held = record.map_or(0, |record| record.claim.len());
-        let need = resources_per_replica(&desired.spec.need);
-        // Identify the zone by its name, because nodes may disagree about its leader.
-        let node = NodeId(Hash::of(summary.zone.as_bytes()).0);
-        let place = |room: &'a Room| Candidate {
-            held,
-            load: leader.and_then(|leader| self.slot_count_by_leader.get(&leader)).copied().unwrap_or(0),
-            ..Candidate::new(node, &room.labels, room.most)
-        };
-        let fits = summary.rooms.iter().filter(|room| desired.spec.requires.matches(&room.labels));
-        let room = fits.map(|room| zones::room(&room.total, &need)).fold(0, u32::saturating_add);
-        Zone { places: summary.rooms.iter().map(place).collect(), room }
     }
 
     /// Returns the minimum interval between progress-only updates to a workload's zone assignment, that is,

@@ -11,6 +11,7 @@ mod capacity;
 mod following;
 pub mod gateway;
 mod leading;
+mod ranking;
 mod slots;
 pub(crate) mod view;
 pub mod zone;

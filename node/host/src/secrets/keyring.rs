@@ -271,7 +271,7 @@ impl Keyring {
         let write = tokio::task::spawn_blocking(move || {
             let created = std::fs::create_dir_all(dir.sealed())
                 .and_then(|()| std::fs::File::open(dir.path())?.sync_all());
-            created.map_err(io_error("make", &dir.sealed()))?;
+            created.map_err(io_error("create", &dir.sealed()))?;
             dir.write(&path, &bytes)
         });
         write.await??;

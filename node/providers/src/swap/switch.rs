@@ -20,7 +20,7 @@ const RECENT_WRITE_WINDOW: Duration = Duration::from_secs(60);
 const UNAVAILABLE_MESSAGE: &str =
     "unavailable: the store is migrating to another provider, and the old provider does not respond";
 const INDETERMINATE_WRITE_MESSAGE: &str =
-    "the value may have been written: the store was migrating to another provider";
+    "it may have been written: the store was migrating to another provider";
 
 pub(crate) struct StoreSwitch {
     state: Mutex<SwitchState>,

@@ -1,0 +1,123 @@
+//! Retries Paxos rounds after a conflict or a lost request.
+
+use super::{BALLOT_AHEAD_MAX_US, CONFLICT_BACKOFF};
+use crate::common::Backoff;
+use crate::context::Context;
+use crate::register::RegisterBody;
+use crate::registers::round::RoundStage;
+use crate::registers::view::RegistersView;
+use crate::registers::{CLEANUP_RETRY_DELAY, REQUEST_RESEND_DELAY, RegisterId, Registers, register_address};
+use crate::replica::ballot_time_at;
+use std::time::Duration;
+
+impl Registers {
+    /// Schedules another attempt with a higher ballot, after a conflict with another proposer.
+    pub(super) fn schedule_retry(&mut self, ctx: &mut Context, register: &RegisterId) {
+        let Some(round) = self.proposals.by_register.get_mut(register).and_then(|p| p.round.as_mut()) else {
+            return;
+        };
+        if round.is_cleanup() {
+            return self.end_round(register);
+        }
+        let refused =
+            round.ballot_to_exceed(ballot_time_at(ctx.wall_time()).saturating_add(BALLOT_AHEAD_MAX_US)).0;
+        let tried = match &round.stage {
+            RoundStage::Preparing(ballot, _) => ballot.0,
+            RoundStage::Accepting(accepting) => accepting.ballot.0,
+            _ => 0,
+        };
+        round.failed_attempt_count += 1;
+        let failures = round.failed_attempt_count;
+        let write_time = self
+            .proposals
+            .ballot_state_by_workload
+            .get(&register.0)
+            .map_or(Duration::ZERO, |b| b.average_write_time);
+        let pause = Backoff { initial: CONFLICT_BACKOFF.initial.max(write_time), ..CONFLICT_BACKOFF };
+        let longest = pause.delay_after_failures(failures);
+        // The nodes are not voting yet, or do not yet recognise this node as a client. This is not a
+        // conflict.
+        let pause = if refused == 0 {
+            longest.min(Duration::from_millis(100))
+        } else {
+            ctx.jitter(Duration::ZERO, longest)
+        };
+        let until = ctx.now.mono + pause;
+        self.proposals.enter_stage(ctx, register, RoundStage::BackingOff, until);
+        // A single refusal may come from a voter that has just started.
+        if refused > 0 && failures > 1 {
+            self.coordinators.mark_busy(ctx.now.mono, &register.0);
+        }
+        if refused > 0 {
+            let ballots = self.proposals.ballot_state_by_workload.entry(register.0.clone()).or_default();
+            ballots.is_clock_ahead = refused < tried;
+            ballots.ballot_floor_us =
+                if ballots.is_clock_ahead { refused } else { ballots.ballot_floor_us.max(refused) };
+        }
+    }
+
+    /// Resumes rounds whose backoff has elapsed, and resends requests to voters that have not responded.
+    pub(in crate::registers) fn advance_rounds(&mut self, ctx: &mut Context, view: &RegistersView<'_>) {
+        let now = ctx.now.mono;
+        while let Some((at, round_id)) = self.proposals.round_timeouts.first().copied()
+            && at <= now
+        {
+            self.proposals.round_timeouts.pop_first();
+            let Some((register, round)) = self.proposals.round_by_id(round_id) else { continue };
+            let register = register.clone();
+            if round.stage_deadline > now {
+                continue;
+            }
+            if !round.tasks.iter().any(|task| self.operations.is_awaited(task)) {
+                // The tasks are not awaited, or some voters have not acknowledged a deletion.
+                if round.is_cleanup() {
+                    self.keep_tombstones_until = now + CLEANUP_RETRY_DELAY;
+                }
+                self.end_round(&register);
+                self.start_next_round(ctx, view, &register, None);
+                continue;
+            }
+            // The voter set may have changed.
+            let voters = view.lookup.voters(&register.0).filter(|voters| *voters != round.voters);
+            let (is_paused, is_refused) =
+                (matches!(round.stage, RoundStage::BackingOff), round.has_refusals());
+            if let RoundStage::Forwarded(coordinator) = round.stage {
+                self.on_forward_failed(ctx, &register, coordinator);
+                continue;
+            }
+            if let Some(voters) = voters {
+                round.voters = voters;
+                self.start_prepare_phase(ctx, &register);
+            } else if matches!(round.stage, RoundStage::Reading(_)) && !round.has_queried_all_voters {
+                self.read_remaining_voters(ctx, &register);
+            } else if is_paused || matches!(round.stage, RoundStage::Reading(_)) {
+                self.start_write(ctx, &register);
+            } else if is_refused {
+                self.schedule_retry(ctx, &register);
+            } else {
+                self.resend_request(ctx, &register);
+            }
+        }
+    }
+
+    fn resend_request(&mut self, ctx: &mut Context, register: &RegisterId) {
+        let Some(round) = self.proposals.by_register.get_mut(register).and_then(|p| p.round.as_mut()) else {
+            return;
+        };
+        let place = register_address(register, round.voters.change);
+        let body = match &round.stage {
+            RoundStage::Preparing(ballot, _) => RegisterBody::Prepare(place, *ballot),
+            RoundStage::Accepting(accepting) => RegisterBody::Accept(
+                place,
+                accepting.ballot,
+                accepting.content.clone(),
+                accepting.next_ballot,
+            ),
+            _ => return,
+        };
+        round.stage_deadline = ctx.now.mono + REQUEST_RESEND_DELAY;
+        let (unresponsive, round_id) = (round.pending_voters(), round.id);
+        self.proposals.round_timeouts.insert((ctx.now.mono + REQUEST_RESEND_DELAY, round_id));
+        self.send_request(ctx, unresponsive, round_id, &body);
+    }
+}
