@@ -12,12 +12,13 @@ use std::sync::LazyLock;
 /// first argument.
 const COMMAND_LINE_BUFFER_BYTES: usize = 4_096 + 64;
 
-/// Whether this process is the compiler's child process. Computed once, on the first allocation.
-static IS_COMPILE_CHILD: LazyLock<bool> = LazyLock::new(is_compile_child);
+/// Whether this process is a child process that was spawned to compile a WebAssembly component. Computed
+/// once, on the first allocation.
+static IS_COMPILER_SUBPROCESS: LazyLock<bool> = LazyLock::new(is_compiler_subprocess);
 
-/// Returns whether this process was started as the compiler's child process, based on its first command-line
-/// argument. Must not allocate, so it cannot use `std::env::args`.
-fn is_compile_child() -> bool {
+/// Returns whether this process was spawned to compile a WebAssembly component, based on its first
+/// command-line argument. Must not allocate, so it cannot use `std::env::args`.
+fn is_compiler_subprocess() -> bool {
     let mut line = [0; COMMAND_LINE_BUFFER_BYTES];
     let file = rustix::fs::open(c"/proc/self/cmdline", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
     let length = file.and_then(|file| rustix::io::read(file, &mut line)).unwrap_or(0);
@@ -35,19 +36,21 @@ static ALLOCATOR: MimallocOrSystemAllocator = MimallocOrSystemAllocator;
 unsafe impl GlobalAlloc for MimallocOrSystemAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
-        unsafe { if *IS_COMPILE_CHILD { System.alloc(layout) } else { MiMalloc.alloc(layout) } }
+        unsafe { if *IS_COMPILER_SUBPROCESS { System.alloc(layout) } else { MiMalloc.alloc(layout) } }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc_zeroed`.
-        unsafe { if *IS_COMPILE_CHILD { System.alloc_zeroed(layout) } else { MiMalloc.alloc_zeroed(layout) } }
+        unsafe {
+            if *IS_COMPILER_SUBPROCESS { System.alloc_zeroed(layout) } else { MiMalloc.alloc_zeroed(layout) }
+        }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         // SAFETY: the caller upholds the contract of `GlobalAlloc::realloc`, and `block` came from the same
         // allocator.
         unsafe {
-            if *IS_COMPILE_CHILD {
+            if *IS_COMPILER_SUBPROCESS {
                 System.realloc(block, layout, size)
             } else {
                 MiMalloc.realloc(block, layout, size)
@@ -59,7 +62,11 @@ unsafe impl GlobalAlloc for MimallocOrSystemAllocator {
         // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`, and `block` came from the same
         // allocator.
         unsafe {
-            if *IS_COMPILE_CHILD { System.dealloc(block, layout) } else { MiMalloc.dealloc(block, layout) }
+            if *IS_COMPILER_SUBPROCESS {
+                System.dealloc(block, layout)
+            } else {
+                MiMalloc.dealloc(block, layout)
+            }
         }
     }
 }

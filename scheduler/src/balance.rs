@@ -16,11 +16,11 @@ use std::time::Duration;
 #[cfg(test)]
 mod tests;
 
-/// Fixed cost added to each round-trip time, so that a difference of microseconds between two nearby replicas
-/// does not dominate the choice.
+/// Fixed cost, in microseconds, that the load balancer adds to each replica's round-trip time. It prevents
+/// tiny differences between nearby replicas from dominating the choice.
 pub const SERVICE_FLOOR_US: u64 = 500;
-/// The inverse of the exploration rate: one in this many picks takes a random replica without comparing
-/// costs, so that a replica that once had a bad round-trip time is measured again.
+/// How often the load balancer explores: one in this many picks chooses a random replica without comparing
+/// costs. This ensures that a replica with one bad round-trip time is measured again.
 pub const EXPLORE_ONE_IN: u64 = 32;
 /// Minimum delay before a hedged request starts.
 pub const HEDGE_AFTER_MIN: Duration = Duration::from_millis(250);
@@ -48,7 +48,7 @@ pub struct Candidate {
 impl Candidate {
     /// Returns the estimated cost of sending one more call to this replica: its expected latency in
     /// microseconds, halved for a local replica. Lower is better.
-    fn cost(&self) -> u64 {
+    fn estimated_cost_us(&self) -> u64 {
         let latency = u64::from(self.rtt_us) + SERVICE_FLOOR_US;
         let cost = (u64::from(self.outstanding) + 1).saturating_mul(latency);
         if self.local { cost / 2 } else { cost }
@@ -73,19 +73,22 @@ pub fn pick(candidates: &[Candidate], random: u64) -> Option<usize> {
     let explore = (random >> 59).is_multiple_of(EXPLORE_ONE_IN);
     let first = match eligible.iter().position(|(_, c)| c.local && !explore) {
         Some(index) => eligible.swap_remove(index),
-        None => remove_random(&mut eligible, random & 0x1fff_ffff)?,
+        None => remove_random_candidate(&mut eligible, random & 0x1fff_ffff)?,
     };
     if explore {
         return Some(first.0);
     }
-    let Some(second) = remove_random(&mut eligible, (random >> 29) & 0x1fff_ffff) else {
+    let Some(second) = remove_random_candidate(&mut eligible, (random >> 29) & 0x1fff_ffff) else {
         return Some(first.0);
     };
     // The two are drawn in random order, so ties are broken evenly.
-    Some(if second.1.cost() < first.1.cost() { second.0 } else { first.0 })
+    Some(if second.1.estimated_cost_us() < first.1.estimated_cost_us() { second.0 } else { first.0 })
 }
 
-fn remove_random<'a>(from: &mut Vec<(usize, &'a Candidate)>, random: u64) -> Option<(usize, &'a Candidate)> {
+fn remove_random_candidate<'a>(
+    from: &mut Vec<(usize, &'a Candidate)>,
+    random: u64,
+) -> Option<(usize, &'a Candidate)> {
     let count = u64::try_from(from.len()).ok().filter(|&n| n > 0)?;
     let index = usize::try_from(random % count).ok()?;
     Some(from.swap_remove(index))

@@ -7,10 +7,12 @@ use orbweave_model::{Labels, NodeId, Resources, Selector, Word};
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
-/// Maximum number of candidate nodes that are scored for one slot, sampled at random from those that fit.
-/// With 16 samples, the best of them is in the top tenth of all candidates with a probability of 81 %. If the
-/// policy has `near` targets, all candidates are scored, because the top tenth is not good enough for
-/// distances.
+/// Maximum number of candidate nodes that are scored for one slot. They are sampled at random from the
+/// eligible nodes. With 16 samples, the best sample is in the top tenth of all candidates with a probability
+/// of 81 %.
+///
+/// The limit does not apply if the policy has `near` targets, because proximity requires a better result than
+/// the top tenth.
 pub const SCORED_MAX: usize = 16;
 
 /// The round-trip time from a node to a target, in microseconds.
@@ -58,8 +60,8 @@ pub struct Candidate<'a> {
     pub free: Resources,
     /// Number of this workload's slots that the node holds.
     pub held: u32,
-    /// Number of the `held` slots whose replicas are terminating. Hard constraints count these replicas until
-    /// they have stopped; scoring does not.
+    /// Number of this workload's replicas on the node that are terminating; they are included in `held`. Hard
+    /// constraints count these replicas until they have stopped; scoring does not.
     pub ending: u32,
     /// Number of slots that the node holds, across all workloads.
     pub load: u32,
@@ -71,7 +73,8 @@ pub struct Candidate<'a> {
     pub denies: &'a [String],
     /// A workload on the node that must not share a node with this workload.
     pub conflict: Option<String>,
-    /// Any other reason to skip the node, for example that it recently refused or failed this workload.
+    /// The reason why the node must be skipped, if the other fields do not show it. For example, the node
+    /// recently refused this workload, or the workload failed there.
     pub hindrance: Option<Verdict>,
 }
 
@@ -127,19 +130,21 @@ impl ReplicaCount {
 #[derive(Debug)]
 pub(crate) struct SpreadDomains<'a> {
     /// The label's key, or `None` when spreading over nodes.
-    label: Option<Word<&'a str>>,
+    label_key: Option<Word<&'a str>>,
     /// Replica count for each label value that has replicas.
     replicas_by_value: BTreeMap<Word<&'a str>, ReplicaCount>,
-    /// The lowest replica count among the domains that could take a replica; 0 if there is no `max_skew`.
-    pub min_replicas: u32,
+    /// The lowest replica count among the spread domains that could take a replica, or 0 if the spread rule
+    /// has no `max_skew`.
+    pub lowest_domain_replicas: u32,
 }
 
 impl<'a> SpreadDomains<'a> {
-    /// Counts the replicas in each domain of a spread rule. The count is repeated for each placement
-    /// decision, which adds up to seconds for 10,000 replicas with a constraint on a label.
+    /// Counts the replicas in each domain of a spread rule. Counting is repeated for each placement decision,
+    /// so placing 10,000 replicas with a constraint on a label takes seconds in total.
     fn count_replicas(spread: &'a Spread, need: &Need<'a>, candidates: &'a [Candidate<'a>]) -> Self {
         let label = (spread.over != OVER_NODES).then(|| Word::new(spread.over.as_str()));
-        let mut domains = Self { label, replicas_by_value: BTreeMap::new(), min_replicas: 0 };
+        let mut domains =
+            Self { label_key: label, replicas_by_value: BTreeMap::new(), lowest_domain_replicas: 0 };
         if let Some(label) = label {
             for candidate in candidates.iter().filter(|candidate| candidate.held > 0) {
                 if let Some(value) = candidate.labels.value(label) {
@@ -151,15 +156,15 @@ impl<'a> SpreadDomains<'a> {
         }
         if spread.max_skew.is_some() {
             let eligible = candidates.iter().filter(|candidate| counts_for_skew(need, candidate));
-            domains.min_replicas =
-                eligible.filter_map(|c| Some(domains.replicas_for(c)?.total)).min().unwrap_or(0);
+            domains.lowest_domain_replicas =
+                eligible.filter_map(|c| Some(domains.replicas_in_domain_of(c)?.total)).min().unwrap_or(0);
         }
         domains
     }
 
     /// Returns the replica count of the candidate's domain, or `None` if the candidate lacks the label.
-    fn replicas_for(&self, candidate: &Candidate) -> Option<ReplicaCount> {
-        let Some(label) = self.label else { return Some(ReplicaCount::on_node(candidate)) };
+    fn replicas_in_domain_of(&self, candidate: &Candidate) -> Option<ReplicaCount> {
+        let Some(label) = self.label_key else { return Some(ReplicaCount::on_node(candidate)) };
         let value = candidate.labels.value(label)?;
         Some(self.replicas_by_value.get(&value.borrow()).copied().unwrap_or_default())
     }
@@ -177,12 +182,14 @@ fn counts_for_skew(need: &Need, candidate: &Candidate) -> bool {
     !is_excluded && need.requires.matches(candidate.labels)
 }
 
-/// A candidate together with the replica counts of its spread domains, as passed to the terms.
+/// A candidate node together with the replica counts of its spread domains. This is the input to the
+/// placement rules (terms).
 #[derive(Debug)]
 pub(crate) struct CandidateContext<'c> {
     candidate: &'c Candidate<'c>,
-    /// Replica count of the candidate's domain for each spread label, in the policy's order; `None` if the
-    /// candidate lacks the label. Looked up once for all terms.
+    /// Replica count of the candidate's spread domain for each spread label, in the policy's order. An entry
+    /// is `None` if the candidate lacks the label. The counts are looked up once and shared by all placement
+    /// rules.
     pub domain_replicas: [Option<ReplicaCount>; SPREADS_MAX],
 }
 
@@ -206,7 +213,7 @@ impl<'a> Choice<'a> {
     pub(crate) fn context_for<'c>(&self, candidate: &'c Candidate<'c>) -> CandidateContext<'c> {
         let mut domain_replicas = [None; SPREADS_MAX];
         for (domain_replicas, domains) in domain_replicas.iter_mut().zip(&self.spread_domains) {
-            *domain_replicas = domains.replicas_for(candidate);
+            *domain_replicas = domains.replicas_in_domain_of(candidate);
         }
         CandidateContext { candidate, domain_replicas }
     }

@@ -10,9 +10,10 @@ use std::time::Duration;
 /// Maximum value of `lost_after_ms` and `stop_after_ms`.
 pub const CONTRACT_TIME_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
-/// A workload's partition contract: how its replicas are treated when the node that holds them (the holder)
-/// is unreachable. By default, a holder that is declared down is replaced immediately, and an isolated holder
-/// keeps running, which suits replicated work.
+/// A workload's partition contract, which specifies how replicas are treated when their node is unreachable.
+///
+/// The default suits replicated work: the replicas of a node that is declared down are replaced immediately,
+/// and an isolated node keeps running its replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
 #[cbor(map)]
 #[serde(default, rename_all = "camelCase")]
@@ -69,8 +70,8 @@ impl Contract {
         }
     }
 
-    /// Returns whether a lost holder keeps its slots for any length of time, or gets them back when it
-    /// returns.
+    /// Returns whether the contract reserves a lost node's slots at all: the node either keeps them for some
+    /// time, or gets them back when it returns.
     pub fn waits_at_all(&self) -> bool {
         self.replace == Replace::Surrogate || self.keeps(Absence::Lost(Duration::ZERO))
     }
@@ -85,8 +86,8 @@ impl Contract {
         self.stop_after_ms.map(Duration::from_millis)
     }
 
-    /// Validates the contract's durations. If one exceeds [`CONTRACT_TIME_MAX`], returns a description of the
-    /// value and its maximum in milliseconds.
+    /// Validates the contract's durations. If a duration exceeds [`CONTRACT_TIME_MAX`], returns a description
+    /// of the limit and its value in milliseconds. Returns `None` if the contract is valid.
     pub fn beyond(&self) -> Option<(&'static str, u64)> {
         let max = CONTRACT_TIME_MAX.as_millis() as u64;
         let longest = self.lost_after_ms.max(self.stop_after_ms.unwrap_or(0));

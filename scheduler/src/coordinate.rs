@@ -20,7 +20,8 @@
 use minicbor::{Decode, Encode};
 use orbweave_model::NodeId;
 
-/// Maximum distance that a node moves per sample, in microseconds, whatever coordinate the peer reports.
+/// Maximum distance by which one round-trip sample moves a node's network coordinate, in microseconds. The
+/// limit applies regardless of the coordinate that the peer reports.
 pub const MOVE_MAX_US: f64 = 25_000.0;
 
 /// The unit of a coordinate: a hundredth of a millisecond, so that each component encodes in at most three
@@ -30,20 +31,22 @@ const COORDINATE_UNIT_US: f64 = 10.0;
 const COORDINATE_COMPONENT_MAX: i32 = 60_000;
 /// Maximum value of a round-trip time sample, in microseconds. Longer round trips are clamped to it.
 const ROUND_TRIP_MAX_US: u32 = 10_000_000;
-/// Minimum height of a coordinate, which models the latency of the node's access link. It is above zero so
-/// that a height can grow again.
+/// Minimum height of a network coordinate. The height models the latency of the node's access link. The
+/// minimum is above zero because a height of zero could never grow again.
 const HEIGHT_MIN: u32 = 1;
 /// Minimum relative error estimate of a coordinate, in thousandths.
 const ERROR_MIN_MILLI: u16 = 50;
 /// Maximum relative error estimate of a coordinate, in thousandths. A node whose position is unknown has this
 /// value.
 const ERROR_MAX_MILLI: u16 = 1_000;
-/// Error estimate at or above which a coordinate is too unreliable for estimating distances.
-const ERROR_UNRELIABLE_MILLI: u16 = 500;
-/// Maximum weight of one sample in the error estimate: `ce` in the paper.
-const ERROR_GAIN: f64 = 0.25;
-/// Maximum fraction of a sample's error by which a node moves: `cc` in the paper.
-const MOVE_GAIN: f64 = 0.25;
+/// Relative error estimate, in thousandths, at or above which a network coordinate is too unreliable for
+/// estimating distances.
+const UNRELIABLE_ERROR_THRESHOLD_MILLI: u16 = 500;
+/// Maximum weight of one sample in a coordinate's error estimate (`ce` in the Vivaldi paper).
+const VIVALDI_ERROR_GAIN: f64 = 0.25;
+/// Maximum fraction of a sample's prediction error by which a node's coordinate moves (`cc` in the Vivaldi
+/// paper).
+const VIVALDI_MOVEMENT_GAIN: f64 = 0.25;
 
 /// A Vivaldi network coordinate. Values from peers are untrusted, and are clamped when used. A member that
 /// reports a false coordinate can appear nearer than it is.
@@ -70,7 +73,7 @@ impl Default for Coordinate {
 impl Coordinate {
     /// Returns whether the coordinate is accurate enough for estimating distances.
     pub fn is_sure(&self) -> bool {
-        self.error_milli < ERROR_UNRELIABLE_MILLI
+        self.error_milli < UNRELIABLE_ERROR_THRESHOLD_MILLI
     }
 
     /// Returns the estimated round-trip time to `other`, in microseconds.
@@ -91,8 +94,10 @@ impl Coordinate {
         let rtt = f64::from(rtt_us.clamp(1, ROUND_TRIP_MAX_US));
         let weight = here.relative_error / (here.relative_error + there.relative_error);
         let sample_error = ((displacement.length() - rtt).abs() / rtt).min(1.0);
-        let error = sample_error * ERROR_GAIN * weight + here.relative_error * (1.0 - ERROR_GAIN * weight);
-        let force = (MOVE_GAIN * weight * (rtt - displacement.length())).clamp(-MOVE_MAX_US, MOVE_MAX_US);
+        let error = sample_error * VIVALDI_ERROR_GAIN * weight
+            + here.relative_error * (1.0 - VIVALDI_ERROR_GAIN * weight);
+        let force =
+            (VIVALDI_MOVEMENT_GAIN * weight * (rtt - displacement.length())).clamp(-MOVE_MAX_US, MOVE_MAX_US);
         let (along, up) = displacement.direction(force, ends);
         for ((own, from), along) in self.position.iter_mut().zip(here.position_us).zip(along) {
             *own = (((from + force * along) / COORDINATE_UNIT_US).round() as i32)
@@ -131,9 +136,9 @@ impl FloatCoordinate {
 /// The difference between two Vivaldi coordinates with heights. It models a path from one node over its
 /// access link, across the network core, and over the other node's access link.
 struct HeightVector {
-    /// The first position minus the second.
+    /// The position of the first coordinate minus the position of the second.
     offset: [f64; 3],
-    /// Sum of both heights.
+    /// Sum of the heights (access link latencies) of the two coordinates.
     height_sum: f64,
 }
 
@@ -149,7 +154,8 @@ impl HeightVector {
         euclidean_length(self.offset) + self.height_sum
     }
 
-    /// Returns the unit vector that points away from the second point, as position and height components.
+    /// Returns the unit vector that points away from the second of the two coordinates, as position and
+    /// height components.
     fn direction(&self, force: f64, ends: [NodeId; 2]) -> ([f64; 3], f64) {
         if force > 0.0 && self.offset == [0.0; 3] {
             return (separation_direction(ends), 0.0);

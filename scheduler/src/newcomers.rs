@@ -6,8 +6,8 @@
 
 use orbweave_model::NodeId;
 
-/// Minimum number of slots by which a node's load must exceed a new member's load before the node hands over
-/// a slot, so that a moved slot does not move back.
+/// Minimum load difference, in slots, at which a node hands over a slot to a new member. The threshold
+/// prevents the slot from moving back.
 pub const DIFFERENCE: u32 = 2;
 
 /// A node's load, as seen by another node.
@@ -21,8 +21,8 @@ pub struct Load {
     pub is_newcomer: bool,
 }
 
-/// A planned handover of a slot to a new member: the recipient, and this node's position among the nodes that
-/// hand over slots.
+/// A planned handover of a slot from this node to a new member. It holds the recipient, and this node's
+/// position in the order in which nodes hand over slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Turn {
     /// The least loaded new member.

@@ -53,8 +53,8 @@ pub struct Preference {
     /// The preferred labels.
     #[n(0)]
     pub wants: Selector,
-    /// The weight of the preference, from 1 to [`WEIGHT_MAX`]. At the maximum weight, a match adds as much to
-    /// a node's score as one existing replica on the node subtracts.
+    /// The weight of the preference, from 1 to [`WEIGHT_MAX`]. At the maximum weight, a match offsets the
+    /// score penalty for one existing replica on the node.
     #[n(1)]
     pub weight: u32,
 }
@@ -124,8 +124,8 @@ impl Policy {
         *self == Self::default()
     }
 
-    /// Validates the policy against its limits. Returns a description of the first value that is out of
-    /// range, and that value's maximum.
+    /// Validates the policy against its limits. Returns a description of the first setting that is out of
+    /// range, together with the setting's maximum. Returns `None` if the policy is valid.
     pub fn beyond(&self) -> Option<(&'static str, u64)> {
         let has_invalid_weight = self.prefers.iter().any(|p| !(1..=WEIGHT_MAX).contains(&p.weight));
         let is_one_per_node = |spread: &Spread| spread.over == OVER_NODES && spread.at_most == Some(1);

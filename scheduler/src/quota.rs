@@ -108,7 +108,7 @@ pub fn cover(bounds: &Bounds, demands: &[Demand<'_>]) -> Vec<Covered> {
 
 impl Bounds {
     /// Returns, for each resource, its limit and the amount that one replica needs.
-    fn limits_with_usage(&self, per_replica: &Resources) -> [(Bounded, Option<u64>, u64); 4] {
+    fn limits_and_replica_needs(&self, per_replica: &Resources) -> [(Bounded, Option<u64>, u64); 4] {
         [
             (Bounded::Cpu, self.cpu_milli, u64::from(per_replica.cpu_milli)),
             (Bounded::Memory, self.memory_bytes, per_replica.memory_bytes),
@@ -117,10 +117,12 @@ impl Bounds {
         ]
     }
 
-    /// Returns how many replicas fit, and the resource that prevents one more.
+    /// Returns how many replicas fit within the quota, and the resource that limits this number.
     fn replica_capacity(&self, per_replica: &Resources) -> (u32, Option<Bounded>) {
-        let counts =
-            self.limits_with_usage(per_replica).into_iter().filter(|(.., per_replica)| *per_replica > 0);
+        let counts = self
+            .limits_and_replica_needs(per_replica)
+            .into_iter()
+            .filter(|(.., per_replica)| *per_replica > 0);
         let counts =
             counts.filter_map(|(resource, limit, per_replica)| Some((limit? / per_replica, resource)));
         let least = counts.min_by_key(|(count, _)| *count);
@@ -131,7 +133,7 @@ impl Bounds {
     /// Returns the limits that remain after subtracting `count` replicas.
     fn minus_replicas(&self, per_replica: &Resources, count: u32) -> Self {
         let [cpu, memory, instances, accelerator] =
-            self.limits_with_usage(per_replica).map(|(_, limit, per_replica)| {
+            self.limits_and_replica_needs(per_replica).map(|(_, limit, per_replica)| {
                 limit.map(|limit| limit.saturating_sub(per_replica.saturating_mul(u64::from(count))))
             });
         Self { cpu_milli: cpu, memory_bytes: memory, instances, accelerator_milli: accelerator }

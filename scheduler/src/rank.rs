@@ -18,9 +18,11 @@ pub fn placers(workload: &str, slot: u32, nodes: impl Iterator<Item = NodeId>, n
     order.into_iter().take(n).map(|(_, node)| node).collect()
 }
 
-/// Returns whether `me` is among the first `n` placers of this slot, counting only nodes for which `fits` is
-/// true (which is assumed for `me`). `fits` is called only for nodes that rank before `me`, and only until
-/// the result is known, which takes few calls on average.
+/// Returns whether `me` is among the first `n` placers of this slot. Only nodes for which `fits` returns true
+/// are counted; `me` is assumed to fit.
+///
+/// `fits` is called only for nodes that rank before `me`, and only until the result is known. On average, few
+/// calls are needed.
 pub fn is_placer(
     me: NodeId,
     workload: &str,

@@ -25,7 +25,7 @@ pub enum Phase {
 #[cbor(index_only)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reconcile {
-    /// The most recent claim wins, because its replica is certain to run in the active part of the mesh.
+    /// The most recent claim wins, because its replica is known to run in the active part of the mesh.
     #[n(0)]
     #[default]
     KeepNewest,
@@ -42,8 +42,8 @@ pub enum Reconcile {
 pub struct Holding {
     /// The node that claims the slot.
     pub holder: NodeId,
-    /// The number that orders the claims on a slot: one more than the highest epoch that the claiming node
-    /// had seen.
+    /// The claim's epoch, which orders the claims on a slot. It is one more than the highest epoch that the
+    /// claiming node had seen.
     pub epoch: u64,
     /// The lifecycle phase of the claimant's replica.
     pub phase: Phase,
@@ -53,8 +53,8 @@ pub struct Holding {
     pub yields: bool,
 }
 
-/// Returns the claim that wins a slot under `rule`. A draining claim wins only if all claims are draining.
-/// Among the other claims, one that yields (wants to move to another node) wins only if all of them yield.
+/// Returns the claim that wins a slot under `rule`. Draining claims have the lowest priority. Claims that
+/// yield (request a move to another node) have the next lowest.
 pub fn keeper<'a>(rule: Reconcile, claims: impl IntoIterator<Item = &'a Holding>) -> Option<&'a Holding> {
     claims.into_iter().max_by_key(|h| {
         let stays = (h.phase != Phase::Draining, !h.yields);

@@ -12,7 +12,7 @@ impl<'a> Choice<'a> {
     /// cannot.
     pub fn judge(&self, candidate: &Candidate) -> Verdict {
         let place = self.context_for(candidate);
-        let refuses = |term: &&Term| term.fits.is_some_and(|fits| !fits(self, &place));
+        let refuses = |term: &&Term| term.filter.is_some_and(|fits| !fits(self, &place));
         term::ALL.iter().find(refuses).map_or(Verdict::Fits, |term| (term.rejection_reason)(self, &place))
     }
 
@@ -22,14 +22,14 @@ impl<'a> Choice<'a> {
         let value = |term: &Term| match term.scoring {
             Scoring::Unscored => 0,
             Scoring::ByNode(weigh) => weigh(self, candidate),
-            Scoring::ByReplicas(weigh) => weigh(self, &place),
+            Scoring::ByReplicaDistribution(weigh) => weigh(self, &place),
         };
         let share = |term: &Term| Share { name: term.name, value: value(term) };
         term::ALL.iter().map(share).filter(|share| share.value != 0).collect()
     }
 
-    fn fits(&self, place: &CandidateContext) -> bool {
-        term::ALL.iter().all(|term| term.fits.is_none_or(|fits| fits(self, place)))
+    fn passes_all_filters(&self, candidate: &CandidateContext) -> bool {
+        term::ALL.iter().all(|term| term.filter.is_none_or(|fits| fits(self, candidate)))
     }
 
     /// Returns the part of the score that depends only on the node itself.
@@ -41,8 +41,9 @@ impl<'a> Choice<'a> {
 
     /// Returns the part of the score that depends on the workload's other replicas. It is never positive.
     fn spread_score(&self, place: &CandidateContext) -> i64 {
-        let term_score =
-            |term: &Term| if let Scoring::ByReplicas(weigh) = term.scoring { weigh(self, place) } else { 0 };
+        let term_score = |term: &Term| {
+            if let Scoring::ByReplicaDistribution(weigh) = term.scoring { weigh(self, place) } else { 0 }
+        };
         term::ALL.iter().map(term_score).fold(0, i64::saturating_add)
     }
 
@@ -58,7 +59,7 @@ impl<'a> Choice<'a> {
     /// Returns the candidate's score, or `None` if it cannot take the slot.
     pub fn score_if_fits(&self, candidate: &Candidate) -> Option<i64> {
         let place = self.context_for(candidate);
-        self.fits(&place).then(|| self.total_score(&place))
+        self.passes_all_filters(&place).then(|| self.total_score(&place))
     }
 
     /// Returns the best node for the slot, and its score. Candidates are sampled with `rng` until
@@ -81,7 +82,7 @@ impl<'a> Choice<'a> {
                 let place = self.context_for(candidate);
                 let score = base_score.saturating_add(self.spread_score(&place));
                 let this = Some(rank(score, candidate.node));
-                if this > best && self.fits(&place) { this } else { best }
+                if this > best && self.passes_all_filters(&place) { this } else { best }
             })
         };
         best.map(|(score, _, node)| (node, score))

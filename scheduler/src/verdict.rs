@@ -6,15 +6,15 @@ use orbweave_model::Wall;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Whether a node can take a slot and, if not, the reason. An older node ignores a response with a reason
-/// that it does not recognize, and tries the next candidate.
+/// Whether a node can take a slot and, if not, the reason. If a node of an older version receives a reason
+/// that it does not recognize, it ignores the response and tries the next candidate.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Verdict {
     /// The node can take the slot.
     #[n(0)]
     Fits,
-    /// The node's labels do not satisfy the contained condition.
+    /// The node's labels do not satisfy a required condition. Contains the text of the condition.
     #[n(1)]
     Label(#[n(0)] String),
     /// Not enough CPU: the required and free amounts, in thousandths of a core.
@@ -85,7 +85,7 @@ pub enum Verdict {
     /// The node reaches too few members of its zone to start a workload that must stop during a partition.
     #[n(23)]
     CutOff,
-    /// An earlier replica in this slot, which the node gave up, is still stopping.
+    /// The node is still stopping an earlier replica that it ran in this slot.
     #[n(24)]
     Draining,
 }

@@ -7,8 +7,8 @@ use crate::rank::SlotKey;
 use orbweave_model::{Resources, SlotRange};
 use std::cmp::Reverse;
 
-/// Approximate number of batches into which the slots of a large workload are divided for assignment to
-/// zones, so that a zone's share consists of few slot ranges. The slots of a small workload are assigned
+/// Approximate number of batches into which a large workload's slots are divided for assignment to zones.
+/// Batching keeps the number of slot ranges per zone small. The slots of a small workload are assigned
 /// individually.
 const ASSIGNMENT_BATCHES_MIN: usize = 64;
 /// Minimum number of slot batches per zone, so that all zones get about the same number of slots.
@@ -17,8 +17,8 @@ const BATCHES_PER_ZONE_MIN: usize = 8;
 /// A zone that could take slots of a workload.
 #[derive(Debug, Clone)]
 pub struct Zone<'a> {
-    /// One candidate for each kind of node in the zone. Each candidate has the free resources of the best
-    /// node of its kind, and the slot counts (`held` and `load`) of the whole zone.
+    /// One placement candidate for each kind of node in the zone. A candidate's free resources are those of
+    /// the best node of its kind. Its slot counts (`held` and `load`) are those of the whole zone.
     pub places: Vec<Candidate<'a>>,
     /// Number of replicas for which the zone has capacity.
     pub room: u32,
@@ -38,19 +38,25 @@ pub fn room(free: &Resources, need: &Resources) -> u32 {
     u32::try_from(all.into_iter().min().unwrap_or(0)).unwrap_or(u32::MAX)
 }
 
-/// Returns the rank of the zone at index `me` for each range of `vacant` slots, out of `slots` in total. The
-/// rank is the number of zones that come first; rank 0 takes the slots immediately. A zone that seems to have
-/// no suitable node ranks after all zones that do, but is not excluded, because it has better information on
-/// its nodes than its summary gives. The running time depends on the number of ranges, batches and zones, not
-/// on the number of slots.
+/// Returns the rank of the zone at index `me` for each range of `vacant` slots. `slots` is the workload's
+/// total number of slots. The rank is the number of zones that take precedence; the zone with rank 0 takes
+/// the slots immediately.
 ///
-/// The best zone takes the vacant slots of a batch, up to its capacity, and counts as holding them when the
-/// next batch is assigned, so that replicas spread over zones as they do over nodes. Ties are broken by
-/// rendezvous hashing of batch and zone. Batch boundaries do not depend on which slots are vacant, so among
-/// equivalent zones a leader reaches the same result whether or not it has seen another zone's assignment.
-/// For the same reason, the load from other workloads counts only if some zones get no slot: otherwise it
-/// would only decide which zone gets one extra slot, and would change with every update from another leader.
-/// `atMost`, `maxSkew`, `apartFrom` and `near` do not apply between zones.
+/// Slots are assigned in batches:
+///
+/// - The best zone takes the vacant slots of a batch, up to its capacity. It counts as holding them when the
+///   next batch is assigned, so replicas spread over zones as they do over nodes.
+/// - Ties are broken by rendezvous hashing of batch and zone.
+/// - A zone that seems to have no suitable node ranks last. It is not excluded, because its summary is less
+///   accurate than its own view of its nodes.
+/// - `atMost`, `maxSkew`, `apartFrom` and `near` do not apply between zones.
+///
+/// Among equivalent zones, a leader must reach the same result whether or not it has seen another zone's
+/// assignment. Batch boundaries therefore do not depend on which slots are vacant. For the same reason, the
+/// load from other workloads counts only if some zones get no slot. Otherwise, load would only decide which
+/// zone gets one extra slot, and this would change with every update from another leader.
+///
+/// The running time depends on the number of ranges, batches and zones, not on the number of slots.
 pub fn turns(
     need: &Need<'_>,
     zones: &[Zone<'_>],

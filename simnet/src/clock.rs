@@ -24,10 +24,10 @@ impl ClockModel {
         Self { skew_ms: i64::try_from(BEGIN.0).map_or(i64::MIN, |ms| -ms), drift_ppm: 0 }
     }
 
-    /// Steps the wall clock, which currently reads `shown`, forward or back by `ms`. Like an operating
-    /// system, this method never sets the clock to before 1970, because the simulated clock would stand still
-    /// there.
-    pub(crate) fn jump(&mut self, ms: i64, shown: Wall) {
+    /// Steps the wall clock forward or back by `ms`. `shown` is its current reading. The clock is never set
+    /// to before 1970, because the simulated clock would stand still there; operating systems have the same
+    /// limit.
+    pub(crate) fn step_wall_clock(&mut self, ms: i64, shown: Wall) {
         let back_max = i64::try_from(shown.0).unwrap_or(i64::MAX);
         self.skew_ms = self.skew_ms.saturating_add(ms.max(-back_max));
     }
@@ -81,9 +81,9 @@ mod tests {
         assert_eq!((now.mono.0, now.wall.0), (10_001_000_000, BEGIN.0 + 10_001 - 500));
         assert_eq!(ClockModel::epoch().now(Mono(0), Mono(0)).wall.0, 0);
         let mut set = ClockModel::epoch();
-        set.jump(-5, Wall(3));
+        set.step_wall_clock(-5, Wall(3));
         assert_eq!(set.now(Mono(0), Mono(7_000_000)).wall.0, 4);
-        set.jump(9, Wall(4));
+        set.step_wall_clock(9, Wall(4));
         assert_eq!(set.now(Mono(0), Mono(7_000_000)).wall.0, 13);
     }
 }

@@ -30,7 +30,7 @@ use crate::trace::Trace;
 use crate::transfer::{CompletionTimer, Transfers};
 use crate::world::World;
 use adversary::Adversary;
-use data::DataClients;
+use data::StorageClients;
 use event::HostEvent;
 use exclusive_counters::ExclusiveCounters;
 use messages::MessageLog;
@@ -45,8 +45,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use stores::SharedStoreHistory;
 
-/// Groups hosts by island (independent mesh). Returns the host indices of each island, with islands in order
-/// of their first host, and the island index of each host.
+/// Groups hosts by island (independent mesh). Returns two lists: the host indices of each island, and the
+/// island index of each host. Islands are ordered by their first host.
 fn group_by_island(hosts: &[Host]) -> (Vec<Vec<usize>>, Vec<usize>) {
     let mut known = BTreeMap::new();
     let mut islands: Vec<Vec<usize>> = Vec::new();
@@ -71,11 +71,11 @@ const CONDITION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Ids of independent random number streams, so that one use of randomness does not affect another.
 pub(crate) mod rng_stream {
-    pub const LINKS_STREAM: u64 = 1;
+    pub const LINKS_RNG_STREAM: u64 = 1;
     pub const HOSTS: u64 = 2;
-    pub const NODES_STREAM: u64 = 3;
-    pub const GOSSIP_STREAM: u64 = 4;
-    pub const PATHS_STREAM: u64 = 5;
+    pub const NODES_RNG_STREAM: u64 = 3;
+    pub const GOSSIP_RNG_STREAM: u64 = 4;
+    pub const PATHS_RNG_STREAM: u64 = 5;
 }
 
 /// An event in the simulator's queue.
@@ -116,7 +116,7 @@ pub struct Cluster {
     pub(crate) links: Links<Packet>,
     /// The model of NAT, relays and path selection, in runs with a `[paths]` table.
     pub(crate) path_network: Option<Box<PathNetwork>>,
-    pub(crate) sync_streams: BTreeMap<StreamId, SyncStream>,
+    pub(crate) reconciliation_streams: BTreeMap<StreamId, SyncStream>,
     pub(crate) gossip: Gossip,
     pub(crate) bytes_interner: BytesInterner,
     pub(crate) blob_transfers: Transfers,
@@ -126,19 +126,19 @@ pub struct Cluster {
     pub(crate) message_log: MessageLog,
     pub(crate) store_history: SharedStoreHistory,
     /// The storage clients, in runs with a `[data]` table.
-    pub(crate) data_clients: Option<Box<DataClients>>,
+    pub(crate) storage_clients: Option<Box<StorageClients>>,
     /// The queue of future events of each island.
     pub(crate) event_queues: Vec<Queue<QueuedEvent>>,
     pub(crate) event_count: u64,
-    pub(crate) decision_timer: ProcessingTimer,
+    pub(crate) processing_timer: ProcessingTimer,
     pub(crate) last_command_id: u64,
-    pub(crate) trace: Trace,
+    pub(crate) output_trace: Trace,
     pub(crate) checkers: Vec<Box<dyn Checker>>,
     pub(crate) violations: Vec<Violation>,
     /// Whether the simulation stops at the first violation.
     pub(crate) stop_on_violation: bool,
     pub(crate) record_cache: RecordCache,
-    pub(crate) stability: Calm,
+    pub(crate) last_fault_times: Calm,
     pub(crate) adversaries: Vec<Option<Box<dyn Adversary>>>,
     /// Hosts that an adversary controls or has controlled.
     pub(crate) malicious_hosts: BTreeSet<usize>,
@@ -155,7 +155,7 @@ impl Cluster {
     ) -> Self {
         let world = World::new(seed);
         let dice = Dice::new(seed);
-        let mut links = Links::new(dice.child(rng_stream::LINKS_STREAM).roll(), topology);
+        let mut links = Links::new(dice.child(rng_stream::LINKS_RNG_STREAM).roll(), topology);
         links.weather = faults.weather;
         let make = |(i, options): (usize, HostOptions)| {
             let name = options.name.clone().unwrap_or_else(|| format!("node-{i}"));
@@ -176,7 +176,7 @@ impl Cluster {
             hosts,
             time: Mono(0),
             rng: dice,
-            gossip_rng: dice.child(rng_stream::GOSSIP_STREAM),
+            gossip_rng: dice.child(rng_stream::GOSSIP_RNG_STREAM),
             signature_cache: Arc::default(),
             host_index_by_id: index,
             clone_by_original: BTreeMap::new(),
@@ -184,24 +184,24 @@ impl Cluster {
             island_by_host: island_of,
             links,
             path_network: None,
-            sync_streams: BTreeMap::new(),
+            reconciliation_streams: BTreeMap::new(),
             bytes_interner: BytesInterner::default(),
             blob_transfers: Transfers::default(),
             job_blobs: BTreeSet::new(),
             exclusive_counters: ExclusiveCounters::default(),
             message_log: MessageLog::default(),
             store_history: SharedStoreHistory::default(),
-            data_clients: None,
+            storage_clients: None,
             event_queues: queues,
             event_count: 0,
-            decision_timer: ProcessingTimer::default(),
+            processing_timer: ProcessingTimer::default(),
             last_command_id: 0,
-            trace: Trace::default(),
+            output_trace: Trace::default(),
             checkers: Vec::new(),
             violations: Vec::new(),
             stop_on_violation: false,
             record_cache: RecordCache::default(),
-            stability: Calm::default(),
+            last_fault_times: Calm::default(),
             adversaries: Vec::new(),
             malicious_hosts: BTreeSet::new(),
             adversary_action_count: 0,
@@ -231,7 +231,7 @@ impl Cluster {
 
     /// Returns a hash of all outputs so far, including their times and nodes.
     pub fn trace(&self) -> Hash {
-        self.trace.hash()
+        self.output_trace.hash()
     }
 
     /// Returns the number of events processed so far, such as message arrivals, timers and completed writes.
@@ -241,7 +241,7 @@ impl Cluster {
 
     /// Returns the number of outputs that nodes have emitted so far.
     pub fn outputs(&self) -> u64 {
-        self.trace.output_count()
+        self.output_trace.output_count()
     }
 
     /// Returns the peak number of queued events.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 /// A function that returns real time in seconds.
 pub type WallClock = Rc<dyn Fn() -> f64>;
 
-/// Accumulator of the real time that nodes spend processing.
+/// A timer that accumulates the real time that nodes spend processing their inputs.
 #[derive(Default)]
 pub(crate) struct ProcessingTimer {
     clock: Option<WallClock>,

@@ -50,7 +50,7 @@ pub struct Disk {
     records: BTreeMap<Arc<[u8]>, Arc<[u8]>>,
     own_state: Option<Vec<u8>>,
     releases: BTreeMap<Vec<u8>, Vec<u8>>,
-    entries: BTreeMap<Vec<u8>, Vec<u8>>,
+    key_value_entries: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The object uploads whose contents are stored on this disk, as workload and upload number.
     pub(crate) objects: BTreeSet<(WorkloadName, u64)>,
     pending_batches: VecDeque<(BatchId, Vec<PendingWrite>)>,
@@ -107,15 +107,15 @@ impl Disk {
                 PendingWrite::DropRecord(key) => drop(self.records.remove(&key[..])),
                 PendingWrite::PutOwnState(value) => self.own_state = Some(value),
                 PendingWrite::PutRelease(key, value) => drop(self.releases.insert(key, value)),
-                PendingWrite::SetEntry(key, Some(value)) => drop(self.entries.insert(key, value)),
-                PendingWrite::SetEntry(key, None) => drop(self.entries.remove(&key)),
+                PendingWrite::SetEntry(key, Some(value)) => drop(self.key_value_entries.insert(key, value)),
+                PendingWrite::SetEntry(key, None) => drop(self.key_value_entries.remove(&key)),
             }
         }
         Some((batch, put))
     }
 
     /// Stores a record durably, as if a node of another version had written it.
-    pub(crate) fn insert_durable(&mut self, key: Vec<u8>, record: Arc<[u8]>) {
+    pub(crate) fn insert_durable_record(&mut self, key: Vec<u8>, record: Arc<[u8]>) {
         self.records.insert(key.into(), record);
     }
 
@@ -137,15 +137,15 @@ impl Disk {
     }
 
     /// Simulates a power loss, which discards all writes that are not durable.
-    pub(crate) fn crash(&mut self) {
+    pub(crate) fn simulate_power_loss(&mut self) {
         self.pending_batches.clear();
         self.is_rolled_back = false;
         (self.batches_in_transaction, self.is_full) = (0, false);
     }
 
-    /// Records whether the current transaction had enough disk space. Without space, the transaction is
-    /// retried together with the batches that have arrived since it began. Returns whether the outcome
-    /// differs from that of the previous attempt.
+    /// Records whether the current transaction had enough disk space, and returns whether this differs from
+    /// the previous attempt. A transaction that lacked space is retried, together with all batches that have
+    /// arrived since it began.
     pub(crate) fn record_write_outcome(&mut self, has_space: bool) -> bool {
         if !has_space {
             self.batches_in_transaction = self.pending_batches.len();
@@ -222,13 +222,13 @@ impl Disk {
 
     /// Returns the values of all durable key-value entries. A node stores these entries separately from its
     /// replicated records.
-    pub(crate) fn entries(&self) -> impl Iterator<Item = &[u8]> {
-        self.entries.values().map(Vec::as_slice)
+    pub(crate) fn durable_entry_values(&self) -> impl Iterator<Item = &[u8]> {
+        self.key_value_entries.values().map(Vec::as_slice)
     }
 
     /// Returns whether a durable entry (not a record) exists under `key`.
     pub fn has_entry(&self, key: &[u8]) -> bool {
-        self.entries.contains_key(key)
+        self.key_value_entries.contains_key(key)
     }
 
     pub(crate) fn has_object(&self, workload: &WorkloadName, upload: u64) -> bool {
@@ -256,7 +256,7 @@ impl Disk {
             records: self.records().map(<[u8]>::to_vec).collect(),
             own: self.own_state.clone(),
             releases: self.releases.values().cloned().collect(),
-            entries: self.entries.values().cloned().collect(),
+            entries: self.key_value_entries.values().cloned().collect(),
         }
     }
 }

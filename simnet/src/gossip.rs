@@ -93,8 +93,8 @@ impl Gossip {
         &self.mesh_peers_by_host[host as usize]
     }
 
-    /// Adds two newly linked hosts to each other's gossip mesh, if either needs more peers and neither has
-    /// the maximum number of peers.
+    /// Adds two newly linked hosts to each other's gossip mesh. Does nothing unless at least one of them
+    /// needs more mesh peers, and both are below the maximum.
     pub fn handle_link_up(&mut self, model: GossipModel, a: u32, b: u32) {
         let (has_a, has_b) = (self.mesh_peers(a).len(), self.mesh_peers(b).len());
         let wanted = has_a < model.degree || has_b < model.degree;

@@ -52,7 +52,7 @@ impl Call {
 
     /// Returns whether this call can be omitted from the linearizability check: it got no response, and no
     /// other call observed the value that it wrote.
-    fn is_unobserved(&self, calls: &[Self]) -> bool {
+    fn is_unobserved_write(&self, calls: &[Self]) -> bool {
         let sees = |value: u64| {
             let observes = |call: &Self| match call.operation {
                 RegisterOperation::Read(read) => call.end.is_some() && read == Some(value),
@@ -73,7 +73,7 @@ impl Call {
 }
 
 /// Maximum number of states that the linearizability check explores per response. A history that exceeds this
-/// limit counts as linearizable, because it has so many calls without a response that a contradiction is
+/// limit is assumed to be linearizable: so many of its calls lack a response that a contradiction is
 /// unlikely.
 const SEARCH_STATES_MAX: usize = 20_000;
 
@@ -81,8 +81,8 @@ const SEARCH_STATES_MAX: usize = 20_000;
 /// that have already taken effect.
 type SearchState = (Option<u64>, BTreeSet<usize>);
 
-/// Returns the states that can result from call `next` taking effect. Calls without a response are ordered
-/// before `next` only where necessary, because they can also take effect later.
+/// Returns the search states that can result when the call at index `next` takes effect. A call without a
+/// response may take effect at any later time, so it is ordered before `next` only if necessary.
 fn successor_states(
     calls: &[Call],
     open: &BTreeSet<usize>,
@@ -129,7 +129,7 @@ pub fn check(calls: &[Call]) -> Result<(), String> {
     let (mut seen, mut count) = (calls.to_vec(), usize::MAX);
     while seen.len() < count {
         count = seen.len();
-        seen = seen.iter().filter(|call| !call.is_unobserved(&seen)).copied().collect();
+        seen = seen.iter().filter(|call| !call.is_unobserved_write(&seen)).copied().collect();
     }
     // An omitted write may be the reason that a swap failed, so such swaps are omitted too.
     let writes = |call: &&Call| !matches!(call.operation, RegisterOperation::Read(_)) && !seen.contains(call);

@@ -11,8 +11,8 @@ use orbweave_trust::SecretKey;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Minimum and maximum number of node events kept per host for diagnosing a failure. Within these limits, the
-/// hosts share `EVENTS_KEPT_TOTAL` evenly.
+/// Minimum and maximum number of node events that each host keeps for diagnosing a failure. The actual number
+/// is `EVENTS_KEPT_TOTAL` divided by the number of hosts, clamped to this range.
 const EVENTS_KEPT_PER_HOST_RANGE: (usize, usize) = (16, 400);
 const EVENTS_KEPT_TOTAL: usize = 40_000;
 
@@ -27,8 +27,8 @@ pub struct HostOptions {
     pub capacity: Resources,
     /// The skew and drift of the host's clocks.
     pub clock: ClockModel,
-    /// The host's zone. At startup, each host is given the address of the first host of its zone, and that
-    /// first host is given the address of the first host of the whole mesh (island).
+    /// The host's zone. At startup, each host is given the address of its zone's first host. The first host
+    /// of each zone is given the address of the first host of the mesh.
     pub zone: String,
     /// The host's island: an independent mesh with no connection to the others.
     pub island: u32,
@@ -128,14 +128,14 @@ pub struct Host {
     /// Deadline of the current wake-up timer. Timers with other deadlines are stale.
     pub(crate) timer_deadline: Option<Mono>,
     /// Time of the last wake-up, and the number of wake-ups at that instant.
-    pub(crate) last_wakeup: (Mono, u32),
+    pub(crate) last_wakeup_time_and_count: (Mono, u32),
     /// When the wall clock was last set.
     pub(crate) clock_set_at: Mono,
     /// The peers to which the host has a link, with their incarnations.
     pub(crate) links: PeerLinks,
     pub(crate) stored_blobs: BTreeSet<Hash>,
     /// Job blobs that the node allows peers to fetch.
-    pub(crate) shared_blobs: BTreeSet<Hash>,
+    pub(crate) shared_job_blobs: BTreeSet<Hash>,
     /// Hashes of the components that have been compiled.
     pub(crate) compiled_components: BTreeSet<Hash>,
     pub(crate) queued_inputs: VecDeque<Input>,
@@ -171,11 +171,11 @@ impl Host {
             rng: dice,
             booted_at: Mono(0),
             timer_deadline: None,
-            last_wakeup: (Mono(0), 0),
+            last_wakeup_time_and_count: (Mono(0), 0),
             clock_set_at: Mono(0),
             links: PeerLinks::default(),
             stored_blobs: BTreeSet::new(),
-            shared_blobs: BTreeSet::new(),
+            shared_job_blobs: BTreeSet::new(),
             compiled_components: BTreeSet::new(),
             queued_inputs: VecDeque::new(),
             submitted_records: BTreeMap::new(),

@@ -8,18 +8,18 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub(crate) struct BytesInterner {
     entries: Lookup<Hash, Arc<[u8]>>,
-    next_sweep_len: usize,
+    next_cleanup_entry_count: usize,
 }
 
 /// Minimum number of interned byte strings at which unreferenced strings are removed.
-const SWEEP_ENTRIES_MIN: usize = 16_384;
+const CLEANUP_THRESHOLD_MIN: usize = 16_384;
 
 impl BytesInterner {
     /// Returns a shared copy of `bytes`, reusing an existing one if possible.
     pub fn intern(&mut self, bytes: &[u8]) -> Arc<[u8]> {
-        if self.entries.len() >= self.next_sweep_len.max(SWEEP_ENTRIES_MIN) {
+        if self.entries.len() >= self.next_cleanup_entry_count.max(CLEANUP_THRESHOLD_MIN) {
             self.entries.retain(|bytes| Arc::strong_count(bytes) > 1);
-            self.next_sweep_len = self.entries.len() * 2;
+            self.next_cleanup_entry_count = self.entries.len() * 2;
         }
         self.entries.get_or_insert_with(Hash::of(bytes), || bytes.into()).clone()
     }

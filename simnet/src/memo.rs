@@ -8,7 +8,7 @@ use orbweave_trust::{Domain, SignatureCheck, Strict};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Minimum cache size at which records without other references are evicted.
-const SWEEP_RECORDS_MIN: usize = 4_096;
+const EVICTION_THRESHOLD_MIN: usize = 4_096;
 
 /// A signature verifier that caches the results of [`Strict`]. It verifies each signature once, and shares
 /// one copy of each decoded record among all callers.
@@ -23,7 +23,7 @@ pub struct Memo {
 struct DecodedRecords {
     mesh: Option<MeshId>,
     records: Lookup<Hash, Record>,
-    next_sweep_len: usize,
+    next_eviction_record_count: usize,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -52,9 +52,9 @@ impl Opener for Memo {
         if *opened.mesh.get_or_insert(mesh) != mesh {
             return;
         }
-        if opened.records.len() >= opened.next_sweep_len.max(SWEEP_RECORDS_MIN) {
+        if opened.records.len() >= opened.next_eviction_record_count.max(EVICTION_THRESHOLD_MIN) {
             opened.records.retain(Record::is_shared);
-            opened.next_sweep_len = opened.records.len() * 2;
+            opened.next_eviction_record_count = opened.records.len() * 2;
         }
         opened.records.get_or_insert_with(record.digest(), || record.clone());
     }

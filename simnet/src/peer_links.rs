@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub(crate) struct PeerLinks {
     incarnations: BTreeMap<u32, u32>,
-    membership_bitset: Vec<u64>,
+    linked_peer_bitset: Vec<u64>,
 }
 
 impl PeerLinks {
     /// Returns whether there is a link to a peer.
     pub fn contains_peer(&self, peer: &u32) -> bool {
-        self.membership_bitset.get(*peer as usize / 64).is_some_and(|word| word & (1 << (peer % 64)) != 0)
+        self.linked_peer_bitset.get(*peer as usize / 64).is_some_and(|word| word & (1 << (peer % 64)) != 0)
     }
 
     /// Returns the peer incarnation that the link connects to.
@@ -24,16 +24,16 @@ impl PeerLinks {
     /// Adds a link to an incarnation of a peer. Returns the incarnation of the link it replaces, if any.
     pub fn insert(&mut self, peer: u32, incarnation: u32) -> Option<u32> {
         let word = peer as usize / 64;
-        if self.membership_bitset.len() <= word {
-            self.membership_bitset.resize(word + 1, 0);
+        if self.linked_peer_bitset.len() <= word {
+            self.linked_peer_bitset.resize(word + 1, 0);
         }
-        self.membership_bitset[word] |= 1 << (peer % 64);
+        self.linked_peer_bitset[word] |= 1 << (peer % 64);
         self.incarnations.insert(peer, incarnation)
     }
 
     /// Removes the link to a peer.
     pub fn remove(&mut self, peer: &u32) {
-        if let Some(word) = self.membership_bitset.get_mut(*peer as usize / 64) {
+        if let Some(word) = self.linked_peer_bitset.get_mut(*peer as usize / 64) {
             *word &= !(1 << (peer % 64));
         }
         self.incarnations.remove(peer);

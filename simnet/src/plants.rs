@@ -17,8 +17,8 @@ use serde::Serialize;
 
 /// Number of independent searches for each injected defect, each of which starts at a different seed.
 pub const STARTS: u32 = 10;
-/// Maximum number of seeds that one search for an injected defect runs. It is also the distance between the
-/// first seeds of two searches.
+/// Maximum number of seeds to run in one search for an injected defect. The starting seeds of consecutive
+/// searches are also this far apart.
 pub const SEEDS_MAX: u32 = 1_000;
 /// Name of the check that compares two runs of the same seed.
 const TRACE_CHECKER_NAME: &str = "trace";
@@ -26,7 +26,7 @@ const TRACE_CHECKER_NAME: &str = "trace";
 /// Name of the checker that reports unmet expectations of a scenario.
 const EXPECTATION_CHECKER_NAME: &str = "expectation";
 
-/// Returns the scenario that exposes a defect, if randomly generated runs do not exercise it.
+/// Returns the dedicated scenario that exposes a defect, or `None` if randomly generated runs suffice.
 const fn scenario_for_defect(defect: Plant) -> Option<&'static str> {
     match defect {
         Plant::LeaseFromTheAnswer => Some(include_str!("../scenarios/exclusive-late-answers.toml")),
@@ -96,7 +96,7 @@ pub enum Defect {
     /// A defect that ordinary random runs or a dedicated scenario expose.
     General(Plant),
     /// A defect in the handover of stored data to new voters. Random runs with a `[data]` table expose it.
-    Handover(HandoverDefect),
+    VoterHandover(HandoverDefect),
 }
 
 impl Defect {
@@ -105,36 +105,41 @@ impl Defect {
         Plant::ALL
             .into_iter()
             .map(Self::General)
-            .chain(HandoverDefect::ALL.iter().copied().map(Self::Handover))
+            .chain(HandoverDefect::ALL.iter().copied().map(Self::VoterHandover))
     }
 
     /// Returns the defect's name, as shown in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::General(plant) => plant.name(),
-            Self::Handover(defect) => defect.name(),
+            Self::VoterHandover(defect) => defect.name(),
         }
     }
 
     const fn expected_violation(self) -> Sign {
         match self {
             Self::General(defect) => sign_of(defect),
-            Self::Handover(HandoverDefect::SkipsObjects) => {
+            Self::VoterHandover(HandoverDefect::SkipsObjectCopy) => {
                 Sign { checker: "handover", words: "lacks the bytes" }
             }
-            Self::Handover(_) => Sign { checker: "handover", words: "lacks the key" },
+            Self::VoterHandover(_) => Sign { checker: "handover", words: "lacks the key" },
         }
     }
 
     /// Injects this defect and runs seeds until a checker detects it, like [`search`].
-    pub fn search(self, start: u32, seeds_max: u32, options: &RunOptions) -> Option<(u32, String)> {
+    pub fn search_until_detected(
+        self,
+        start: u32,
+        seeds_max: u32,
+        options: &RunOptions,
+    ) -> Option<(u32, String)> {
         let defect = match self {
             Self::General(plant) => return search(plant, start, seeds_max, options),
-            Self::Handover(defect) => defect,
+            Self::VoterHandover(defect) => defect,
         };
-        let run = |seed| Run::of_scenario(Scenario::generate_with_data(seed, &options.faults), seed);
+        let run = |seed| Run::of_scenario(Scenario::generate_with_stored_data(seed, &options.faults), seed);
         HandoverDefect::inject(Some(defect));
-        let found = first_detecting_seed(start, seeds_max, |seed| {
+        let found = run_seeds_until_detected(start, seeds_max, |seed| {
             find_violation(run(seed), self.expected_violation())
         });
         HandoverDefect::inject(None);
@@ -182,18 +187,18 @@ pub fn search(defect: Plant, start: u32, seeds_max: u32, options: &RunOptions) -
         if defect == Plant::HashOrder {
             detect_nondeterminism(seed, options)
         } else {
-            detect_with_seed(defect, seed, options)
+            detect_defect_with_seed(defect, seed, options)
         }
     };
     plant::sow(Some(defect));
-    let found = first_detecting_seed(start, seeds_max, shows);
+    let found = run_seeds_until_detected(start, seeds_max, shows);
     plant::sow(None);
     found
 }
 
-/// Runs the seeds of search number `start` until `detect` returns a message. Returns the number of seeds run,
-/// and the message.
-fn first_detecting_seed(
+/// Runs consecutive seeds until `detect` returns a message. `start` is the index of the search, which
+/// determines the first seed. Returns the number of seeds run, and the message.
+fn run_seeds_until_detected(
     start: u32,
     seeds_max: u32,
     detect: impl Fn(u64) -> Option<String>,
@@ -202,9 +207,8 @@ fn first_detecting_seed(
     (0..seeds_max).find_map(|k| Some((k + 1, detect(from + u64::from(k))?)))
 }
 
-/// Runs one seed and returns the message of the violation that the injected defect should cause, if that
-/// violation occurs.
-fn detect_with_seed(defect: Plant, seed: u64, options: &RunOptions) -> Option<String> {
+/// Runs one seed with an injected defect. Returns the checker's message if the expected violation occurs.
+fn detect_defect_with_seed(defect: Plant, seed: u64, options: &RunOptions) -> Option<String> {
     let run = match scenario_for_defect(defect) {
         Some(text) => Run::of(Schedule::parse(text).ok()?, seed),
         None => Run::new(seed, options),
@@ -215,7 +219,8 @@ fn detect_with_seed(defect: Plant, seed: u64, options: &RunOptions) -> Option<St
 /// Executes a run and returns the violation that matches `sign`, if any.
 fn find_violation(run: Run, sign: Sign) -> Option<String> {
     let checker = check::with_an_end().into_iter().find(|checker| checker.name() == sign.checker);
-    let watch = |checker| Box::new(FilteredChecker { checker, substring: sign.words }) as Box<dyn Checker>;
+    let watch =
+        |checker| Box::new(FilteredChecker { checker, required_substring: sign.words }) as Box<dyn Checker>;
     let run = run.watched_by(checker.into_iter().map(watch).collect());
     // Another expectation of the scenario may fail first, so do not stop at the first violation.
     let report = if sign.checker == EXPECTATION_CHECKER_NAME { run } else { run.until_broken() }.execute();
@@ -234,12 +239,13 @@ fn detect_nondeterminism(seed: u64, options: &RunOptions) -> Option<String> {
 /// A wrapper that reports only those violations of a checker that contain a given substring.
 struct FilteredChecker {
     checker: Box<dyn Checker>,
-    substring: &'static str,
+    required_substring: &'static str,
 }
 
 impl FilteredChecker {
     fn filter_outcome(&self, outcome: Result<(), String>) -> Result<(), String> {
-        outcome.or_else(|message| if message.contains(self.substring) { Err(message) } else { Ok(()) })
+        outcome
+            .or_else(|message| if message.contains(self.required_substring) { Err(message) } else { Ok(()) })
     }
 }
 
@@ -276,9 +282,9 @@ mod tests {
     #[test]
     fn a_search_counts_its_seeds_and_stops_at_its_limit() {
         let tenth = |seed: u64| (seed % 10 == 9).then(String::new);
-        assert_eq!(first_detecting_seed(0, SEEDS_MAX, tenth), Some((10, String::new())));
-        assert_eq!(first_detecting_seed(3, SEEDS_MAX, tenth), Some((10, String::new())));
-        assert_eq!(first_detecting_seed(0, 9, tenth), None);
+        assert_eq!(run_seeds_until_detected(0, SEEDS_MAX, tenth), Some((10, String::new())));
+        assert_eq!(run_seeds_until_detected(3, SEEDS_MAX, tenth), Some((10, String::new())));
+        assert_eq!(run_seeds_until_detected(0, 9, tenth), None);
     }
 
     #[test]
@@ -311,7 +317,7 @@ mod tests {
             assert!(search(defect, 0, 5, &options).is_some(), "{}", defect.name());
         }
         assert_eq!(
-            detect_with_seed(Plant::SmallerReadingWins, 0, &options),
+            detect_defect_with_seed(Plant::SmallerReadingWins, 0, &options),
             None,
             "the defect has been removed"
         );

@@ -20,8 +20,12 @@ pub fn shrink(schedule: Schedule, mut fails: impl FnMut(&Schedule) -> bool) -> S
     }
 }
 
-/// Returns the size of a schedule, which shrinking minimises. It consists of the number of events, the number
-/// of host names in events, the number of hosts plus their settings, and the duration in milliseconds.
+/// Returns the size of a schedule, which shrinking minimises. The tuple holds:
+///
+/// - the number of events;
+/// - the number of host names in events;
+/// - the number of hosts plus their settings;
+/// - the duration in milliseconds.
 fn schedule_size(schedule: &Schedule) -> (usize, usize, usize, u64) {
     let named = schedule.events.iter().map(|event| event.action.hosts().len()).sum();
     let features =
@@ -29,7 +33,7 @@ fn schedule_size(schedule: &Schedule) -> (usize, usize, usize, u64) {
     (schedule.events.len(), named, schedule.hosts.len() + features, schedule.faults_end_ms())
 }
 
-fn try_candidate(
+fn adopt_candidate_if_failing(
     best: &mut Schedule,
     candidate: Schedule,
     fails: &mut impl FnMut(&Schedule) -> bool,
@@ -54,7 +58,7 @@ fn shrink_events(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool)
             let mut candidate = best.clone();
             let end = (start + part).min(candidate.events.len());
             candidate.events.drain(start..end);
-            if try_candidate(best, candidate, fails) {
+            if adopt_candidate_if_failing(best, candidate, fails) {
                 smaller = true;
             } else {
                 start += part;
@@ -76,7 +80,7 @@ fn simplify_events_and_settings(best: &mut Schedule, fails: &mut impl FnMut(&Sch
             if !remove_host_from_action(&mut candidate.events[k].action, n) {
                 break;
             }
-            if !try_candidate(best, candidate, fails) {
+            if !adopt_candidate_if_failing(best, candidate, fails) {
                 n += 1;
             }
         }
@@ -93,7 +97,7 @@ fn simplify_events_and_settings(best: &mut Schedule, fails: &mut impl FnMut(&Sch
     for change in simplifications {
         let mut candidate = best.clone();
         change(&mut candidate);
-        try_candidate(best, candidate, fails);
+        adopt_candidate_if_failing(best, candidate, fails);
     }
 }
 
@@ -130,7 +134,7 @@ fn shrink_hosts(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) 
         if !named && best.hosts.len() > 1 {
             let mut candidate = best.clone();
             candidate.hosts.remove(k);
-            try_candidate(best, candidate, fails);
+            adopt_candidate_if_failing(best, candidate, fails);
         }
     }
 }
@@ -159,7 +163,7 @@ fn expand_host_groups(schedule: &mut Schedule) {
 fn shrink_duration(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
     let mut candidate = best.clone();
     candidate.faults_s = candidate.events.last().map_or(0, |event| event.at_ms.div_ceil(1_000));
-    try_candidate(best, candidate, fails);
+    adopt_candidate_if_failing(best, candidate, fails);
     for k in 0..best.events.len() {
         let before = if k == 0 { 0 } else { best.events[k - 1].at_ms };
         let gap = best.events[k].at_ms - before;
@@ -168,7 +172,7 @@ fn shrink_duration(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> boo
             let reduction = best.events[k].at_ms - before - keep;
             candidate.events[k..].iter_mut().for_each(|event| event.at_ms -= reduction);
             candidate.faults_s = candidate.faults_s.saturating_sub(reduction / 1_000);
-            if reduction > 500 && try_candidate(best, candidate, fails) {
+            if reduction > 500 && adopt_candidate_if_failing(best, candidate, fails) {
                 break;
             }
         }

@@ -45,7 +45,7 @@ pub(crate) struct Transfer {
 /// The blob transfers in progress in a run.
 #[derive(Debug, Default)]
 pub(crate) struct Transfers {
-    active: BTreeMap<u64, Transfer>,
+    active_transfers: BTreeMap<u64, Transfer>,
     ids_by_sender: BTreeMap<u32, BTreeSet<u64>>,
     ids_by_receiver: BTreeMap<u32, BTreeSet<u64>>,
     last_id: u64,
@@ -79,7 +79,7 @@ impl Transfers {
             timer_at: Mono(u64::MAX),
             timer_generation: 0,
         };
-        self.active.insert(self.last_id, transfer);
+        self.active_transfers.insert(self.last_id, transfer);
         self.ids_by_sender.entry(from).or_default().insert(self.last_id);
         self.ids_by_receiver.entry(to).or_default().insert(self.last_id);
         self.recompute_rates(now, from, to)
@@ -92,8 +92,10 @@ impl Transfers {
         now: Mono,
         timer: CompletionTimer,
     ) -> (Option<Transfer>, Vec<(Mono, CompletionTimer)>) {
-        let current =
-            self.active.get_mut(&timer.id).filter(|transfer| transfer.timer_generation == timer.generation);
+        let current = self
+            .active_transfers
+            .get_mut(&timer.id)
+            .filter(|transfer| transfer.timer_generation == timer.generation);
         let Some(transfer) = current else { return (None, Vec::new()) };
         if transfer.expected_end > now {
             transfer.timer_at = transfer.expected_end;
@@ -119,7 +121,7 @@ impl Transfers {
     }
 
     fn remove(&mut self, id: u64) -> Option<Transfer> {
-        let transfer = self.active.remove(&id)?;
+        let transfer = self.active_transfers.remove(&id)?;
         for (index, host) in
             [(&mut self.ids_by_sender, transfer.from), (&mut self.ids_by_receiver, transfer.to)]
         {
@@ -133,7 +135,8 @@ impl Transfers {
         Some(transfer)
     }
 
-    /// Recomputes the rates of transfers from `from` or to `to`, and returns the timers to schedule.
+    /// Recomputes the rates of all transfers whose sender is `from` or whose receiver is `to`. Returns the
+    /// completion timers to schedule.
     fn recompute_rates(&mut self, now: Mono, from: u32, to: u32) -> Vec<(Mono, CompletionTimer)> {
         let ids_of =
             |index: &BTreeMap<u32, BTreeSet<u64>>, host| index.get(&host).cloned().unwrap_or_default();
@@ -141,7 +144,7 @@ impl Transfers {
         touched.extend(ids_of(&self.ids_by_receiver, to));
         let mut due = Vec::new();
         for id in touched {
-            let Some(transfer) = self.active.get_mut(&id) else { continue };
+            let Some(transfer) = self.active_transfers.get_mut(&id) else { continue };
             let count =
                 |index: &BTreeMap<u32, BTreeSet<u64>>, host| index.get(&host).map_or(1, BTreeSet::len) as u64;
             let up = transfer.bandwidth.uplink_bits_per_s / count(&self.ids_by_sender, transfer.from).max(1);

@@ -2,7 +2,7 @@
 
 use orbweave_core::WorkloadSpec;
 use orbweave_core::cordon::Cordon;
-use orbweave_core::durability::VoterOrder;
+use orbweave_core::durability::VoterChangeRequest;
 use orbweave_core::job::source::Source;
 use orbweave_core::job::ticket::JobSpec;
 use orbweave_core::quota::Quota;
@@ -203,8 +203,7 @@ impl World {
         }
     }
 
-    /// Returns a reference to the job `name`, which another job's specification uses to read this job's
-    /// output.
+    /// Returns a reference to the output of the job `name`, for use as the input of another job.
     pub fn source(&self, name: &str, spec: &JobSpec) -> Option<Source> {
         let identity = spec.identity(&self.operator.public());
         Some(Source { job: name.parse().ok()?, identity, stewards: spec.stewards.clone() })
@@ -230,7 +229,12 @@ impl World {
     }
 
     /// Returns a record, signed by the operator, that requests specific voters for a workload.
-    pub(crate) fn sign_voter_order(&self, workload: &WorkloadName, order: &VoterOrder, at: Wall) -> Vec<u8> {
+    pub(crate) fn sign_voter_change_request(
+        &self,
+        workload: &WorkloadName,
+        order: &VoterChangeRequest,
+        at: Wall,
+    ) -> Vec<u8> {
         let hlc = Hlc { wall: at, count: 0 };
         Record::sign(
             &self.operator,

@@ -27,7 +27,7 @@ pub struct Shipment<I> {
     pub deadline: Wall,
 }
 
-/// One transmission of a route, over a single contact.
+/// One step of a route: the transmission of the data from one node to the next during a single contact.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hop<I> {
     /// Sending node.
@@ -45,24 +45,24 @@ pub struct Hop<I> {
     pub arrives: Micros,
 }
 
-/// The route of a shipment through a contact plan.
+/// The sequence of hops by which data travels from its source to its destination over scheduled contacts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route<I> {
     /// The route's hops, from source to destination. Empty if the source is the destination.
     pub hops: Vec<Hop<I>>,
-    /// Time at which the whole shipment has reached the destination.
+    /// Time at which all of the routed data has reached the destination.
     pub arrives: Micros,
     /// The hop with the least capacity, or `None` if there are no hops.
     pub bottleneck: Option<Bottleneck>,
 }
 
-/// The bottleneck of a route: the hop whose contact has the least remaining capacity when the shipment's
-/// transmission starts.
+/// The hop of a route with the least remaining capacity. Each hop's capacity is measured from the time at
+/// which it starts to send the routed data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bottleneck {
     /// Index of the hop in [`Route::hops`].
     pub hop: usize,
-    /// Number of bytes that the contact can still carry, including the shipment.
+    /// Number of bytes that the hop's contact can still carry, including the bytes being routed.
     pub bytes: u64,
 }
 
@@ -121,7 +121,7 @@ impl<I: Ord + Clone> ContactPlan<I> {
             let by_start =
                 self.contacts.get_mut(&route_hop.from).and_then(|by_to| by_to.get_mut(&route_hop.to));
             if let Some(planned) = by_start.and_then(|by_start| by_start.get_mut(&route_hop.contact_begins)) {
-                planned.busy_until = route_hop.sent;
+                planned.reserved_until = route_hop.sent;
             }
         }
         Ok(())
@@ -147,7 +147,7 @@ impl<I: Ord + Clone> ContactPlan<I> {
         }
         hops.reverse();
         let capacity = |hop: &Hop<I>| {
-            self.contact_for_hop(hop).map_or(0, |planned| planned.remaining_capacity(hop.starts))
+            self.contact_for_hop(hop).map_or(0, |planned| planned.remaining_capacity_bytes(hop.starts))
         };
         let bottleneck = hops.iter().map(capacity).enumerate().map(|(hop, bytes)| Bottleneck { hop, bytes });
         let bottleneck = bottleneck.min_by_key(|b| (b.bytes, b.hop));
@@ -178,7 +178,7 @@ impl PlannedContact {
     /// Computes when `bytes` bytes that are available at `ready` would be sent and would arrive. Returns
     /// `None` if the contact ends too early.
     fn plan_transmission(&self, ready: Micros, bytes: u64) -> Option<TransmissionTimes> {
-        let starts = ready.max(self.busy_until);
+        let starts = ready.max(self.reserved_until);
         let us = (u128::from(bytes) * 1_000_000).div_ceil(u128::from(self.bytes_per_s));
         let sent = starts.saturating_add_us(u64::try_from(us).unwrap_or(u64::MAX));
         let ends = Micros::from(self.window.ends);
@@ -193,7 +193,7 @@ impl PlannedContact {
     }
 
     /// Returns the number of bytes that the contact can carry between `from` and its end.
-    fn remaining_capacity(&self, from: Micros) -> u64 {
+    fn remaining_capacity_bytes(&self, from: Micros) -> u64 {
         let us = Micros::from(self.window.ends).0.saturating_sub(from.0);
         u64::try_from(u128::from(us) * u128::from(self.bytes_per_s) / 1_000_000).unwrap_or(u64::MAX)
     }

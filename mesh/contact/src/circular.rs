@@ -29,11 +29,11 @@ impl CircularOrbit {
     /// satellite's angle from that node) at the epoch, both in radians. [`crate::Walker`] validates the
     /// arguments.
     pub(crate) fn new(epoch: Wall, altitude_km: f64, inclination_deg: f64, node: f64, latitude: f64) -> Self {
-        let radius_km = earth::EARTH_RADIUS_KM + altitude_km;
+        let radius_km = earth::EARTH_EQUATORIAL_RADIUS_KM + altitude_km;
         let inclination = inclination_deg.to_radians();
         let (sin, cos) = (libm::sin(inclination), libm::cos(inclination));
         let motion = (EARTH_MU_KM3_PER_S2 / (radius_km * radius_km * radius_km)).sqrt();
-        let ratio = earth::EARTH_RADIUS_KM / radius_km;
+        let ratio = earth::EARTH_EQUATORIAL_RADIUS_KM / radius_km;
         let j2 = 1.5 * EARTH_J2_HARMONIC * ratio * ratio;
         Self {
             epoch,

@@ -5,7 +5,7 @@ use orbweave_model::Wall;
 use std::f64::consts::TAU;
 
 /// The Earth's equatorial radius (WGS-84), in kilometres.
-pub(crate) const EARTH_RADIUS_KM: f64 = 6_378.137;
+pub(crate) const EARTH_EQUATORIAL_RADIUS_KM: f64 = 6_378.137;
 const EARTH_FLATTENING: f64 = 1.0 / 298.257_223_563;
 /// J2000, 1 January 2000 at noon, in milliseconds since the Unix epoch.
 const J2000_UNIX_MS: f64 = 946_728_000_000.0;
@@ -82,7 +82,7 @@ impl Geodetic {
     pub fn position(&self) -> Vec3 {
         let up = self.up();
         let e2 = EARTH_FLATTENING * (2.0 - EARTH_FLATTENING);
-        let normal = EARTH_RADIUS_KM / (1.0 - e2 * up.z * up.z).sqrt();
+        let normal = EARTH_EQUATORIAL_RADIUS_KM / (1.0 - e2 * up.z * up.z).sqrt();
         let altitude = self.altitude_m / 1_000.0;
         Vec3 {
             x: (normal + altitude) * up.x,

@@ -9,8 +9,9 @@ const MICRODEGREES_PER_DEGREE: f64 = 1e6;
 const FULL_CIRCLE_MICRODEG: i64 = 360_000_000;
 
 impl Walker {
-    /// Returns the +Grid links as pairs of satellite indices, with the smaller index first. Each satellite
-    /// links to the one nearest in phase in the next plane. A Walker star has no links across its seam.
+    /// Returns the inter-satellite links of the "+Grid" topology as pairs of satellite indices, with the
+    /// smaller index first. Each satellite links to the satellite nearest in phase in the next orbital plane.
+    /// A Walker star has no links between its first and last planes.
     pub fn grid(&self) -> Result<Vec<(usize, usize)>, WalkerError> {
         self.validate()?;
         let (planes, slots) = (self.planes as usize, self.satellites_per_plane as usize);
@@ -83,8 +84,9 @@ pub fn planes(satellites: &[Satellite], at: Wall, gap_deg: f64) -> Result<Vec<Pl
     Ok(planes)
 }
 
-/// Returns the +Grid links for `planes`: a ring within each plane, plus the pairs nearest in phase between
-/// adjacent planes. A satellite has at most one link to each adjacent plane, and so at most four in total.
+/// Returns the inter-satellite links of the "+Grid" topology for `planes`. The satellites of each plane form
+/// a ring, and the satellites nearest in phase in adjacent planes are linked. A satellite has at most one
+/// link to each adjacent plane, and so at most four in total.
 pub fn planes_grid(planes: &[Plane], kind: WalkerKind) -> Vec<(usize, usize)> {
     let mut links = BTreeSet::new();
     for plane in planes {

@@ -1,7 +1,7 @@
 //! Signal propagation: light-time delay, and blocking of the line of sight by the Earth.
 
 use crate::Vec3;
-use crate::earth::EARTH_RADIUS_KM;
+use crate::earth::EARTH_EQUATORIAL_RADIUS_KM;
 
 /// Speed of light in vacuum, in km/s.
 pub const LIGHT_KM_S: f64 = 299_792.458;
@@ -14,7 +14,7 @@ pub fn delay_us(range_km: f64) -> u64 {
     (range_km / LIGHT_KM_S * 1e6 + 0.5).floor() as u64
 }
 
-/// The shortest and the longest one-way light time within a window, in microseconds.
+/// The shortest and the longest one-way signal delay during a contact window, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DelayRange {
     /// Minimum one-way signal delay, in microseconds.
@@ -41,6 +41,6 @@ pub fn line_of_sight(a: Vec3, b: Vec3) -> bool {
     // Position on the segment (from 0 to 1) that is closest to the Earth's centre.
     let along = (-a.dot(line) / length2).clamp(0.0, 1.0);
     let closest = Vec3 { x: a.x + along * line.x, y: a.y + along * line.y, z: a.z + along * line.z };
-    let clearance = EARTH_RADIUS_KM + ATMOSPHERE_KM;
+    let clearance = EARTH_EQUATORIAL_RADIUS_KM + ATMOSPHERE_KM;
     closest.dot(closest) >= clearance * clearance
 }

@@ -64,7 +64,7 @@ pub(crate) struct PlannedContact {
     pub(crate) window: Window,
     pub(crate) bytes_per_s: u64,
     /// Time at which the last reserved transmission ends.
-    pub(crate) busy_until: Micros,
+    pub(crate) reserved_until: Micros,
 }
 
 /// The reachability of a node according to a contact plan.
@@ -84,14 +84,14 @@ pub enum Reach {
     Never,
 }
 
-type ContactsByStart = BTreeMap<Wall, PlannedContact>;
+type ContactsByStartTime = BTreeMap<Wall, PlannedContact>;
 
 /// A schedule of contacts between nodes. Contacts with the same sender and receiver never overlap, because
 /// they use the same link.
 #[derive(Debug, Clone)]
 pub struct ContactPlan<I> {
     /// Contacts by sender, receiver and start time.
-    pub(crate) contacts: BTreeMap<I, BTreeMap<I, ContactsByStart>>,
+    pub(crate) contacts: BTreeMap<I, BTreeMap<I, ContactsByStartTime>>,
     senders_by_receiver: BTreeMap<I, BTreeSet<I>>,
     contact_count: usize,
     contacts_max: usize,
@@ -155,7 +155,7 @@ impl<I: Ord + Clone> ContactPlan<I> {
         if self.contact_count >= self.contacts_max {
             return Err(PlanError::Full { max: self.contacts_max });
         }
-        let planned = PlannedContact { window, bytes_per_s, busy_until: window.begins.into() };
+        let planned = PlannedContact { window, bytes_per_s, reserved_until: window.begins.into() };
         self.senders_by_receiver.entry(contact.to.clone()).or_default().insert(contact.from.clone());
         let by_start = self.contacts.entry(contact.from).or_default().entry(contact.to).or_default();
         by_start.insert(window.begins, planned);
@@ -204,7 +204,7 @@ impl<I: Ord + Clone> ContactPlan<I> {
 
     /// Returns whether `from` can send to `to` at time `at`, and when that changes.
     pub fn reach(&self, from: &I, to: &I, at: Wall) -> Reach {
-        self.next_contact(from, to, at).map_or(Reach::Never, |contact| reach_at(contact.window, at))
+        self.next_contact(from, to, at).map_or(Reach::Never, |contact| reachability_at(contact.window, at))
     }
 
     /// Returns whether any node can send to `peer` at time `at`, and when that changes. The membership
@@ -232,7 +232,7 @@ impl<I: Ord + Clone> ContactPlan<I> {
 /// Iterates in time order over the contacts between two nodes that end after `at`. Contacts do not overlap,
 /// so at most one of them has already started.
 pub(crate) fn contacts_ending_after(
-    by_start: &ContactsByStart,
+    by_start: &ContactsByStartTime,
     at: Wall,
 ) -> impl Iterator<Item = &PlannedContact> {
     let open = by_start.range(..=at).next_back().map(|(_, planned)| planned);
@@ -247,7 +247,7 @@ fn to_contact<I: Clone>(from: &I, to: &I, planned: &PlannedContact) -> Contact<I
     Contact { from: from.clone(), to: to.clone(), window: planned.window }
 }
 
-fn reach_at(window: Window, at: Wall) -> Reach {
+fn reachability_at(window: Window, at: Wall) -> Reach {
     if window.begins <= at {
         Reach::Open { until: window.ends }
     } else {

@@ -9,14 +9,14 @@ use orbweave_model::Wall;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// Interval at which satellites are reassigned to stations.
+/// Interval at which each ground station is assigned a new serving satellite.
 pub const REALLOCATION: Duration = Duration::from_secs(15);
 const REALLOCATION_PERIOD_MS: u64 = 15_000;
-/// Offset of the satellite reallocation schedule, in milliseconds: each reallocation occurs this long before
-/// a multiple of the 15 s period, for example at 12 s past the minute.
+/// Offset of the schedule on which ground stations are assigned new satellites, in milliseconds. Each
+/// reassignment occurs this long before a multiple of the 15 s period, for example at 12 s past the minute.
 const REALLOCATION_LEAD_MS: u64 = 3_000;
 
-/// The interval between two satellite reallocations.
+/// A time interval during which a ground station keeps the same serving satellite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Allocation {
     /// Start of the interval, inclusive.
@@ -25,7 +25,8 @@ pub struct Allocation {
     pub ends: Wall,
 }
 
-/// Returns the allocation interval that contains `at`.
+/// Returns the interval between two reassignments of satellites to ground stations that contains the time
+/// `at`.
 pub fn allocation(at: Wall) -> Allocation {
     let offset_ms = at.0.saturating_add(REALLOCATION_LEAD_MS) % REALLOCATION_PERIOD_MS;
     let begins = Wall(at.0.saturating_sub(offset_ms));
@@ -45,12 +46,12 @@ pub fn serving(station: &GroundStation, satellites: &[Satellite], at: Wall) -> O
         .map(|(_, Reverse(i))| i)
 }
 
-/// The latency spike after a reallocation. The extra delay starts at its peak and decays to zero as
-/// `peak × (1 − t / settles)²`. The peak is a measured value; the shape and length of the decay are our own
-/// choice. Integer arithmetic keeps the result identical on every machine.
+/// The latency spike after a ground station switches to another satellite. The extra delay starts at its peak
+/// and decays to zero as `peak × (1 − t / settles)²`. The peak is a measured value; the shape and length of
+/// the decay are our own choice. Integer arithmetic keeps the result identical on every machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Spike {
-    /// Extra delay at the moment of a satellite reallocation, in microseconds.
+    /// Extra delay at the moment when a ground station switches satellites, in microseconds.
     pub peak_us: u32,
     /// Time after which the extra delay has decayed to zero, in microseconds.
     pub settles_us: u32,

@@ -41,7 +41,7 @@ pub struct Propagator {
     argument_of_perigee_rad: f64,
     mean_anomaly_rad: f64,
     /// Brouwer mean motion, in radians per minute.
-    mean_motion: f64,
+    mean_motion_rad_per_min: f64,
     /// Semi-major axis at the epoch, in Earth radii.
     semi_major_axis: f64,
     three_cos_sq_inclination_minus_one: f64,
@@ -187,7 +187,7 @@ impl Propagator {
             ascending_node_rad: elements.node_deg.to_radians(),
             argument_of_perigee_rad: perigee,
             mean_anomaly_rad: anomaly,
-            mean_motion: motion,
+            mean_motion_rad_per_min: motion,
             semi_major_axis: axis,
             three_cos_sq_inclination_minus_one: con41,
             sin_sq_inclination: x1mth2,
@@ -217,7 +217,7 @@ impl Propagator {
 
     /// Returns the orbital period, derived from the mean motion.
     pub fn period(&self) -> Duration {
-        Duration::try_from_secs_f64(TAU / self.mean_motion * 60.0).unwrap_or(Duration::MAX)
+        Duration::try_from_secs_f64(TAU / self.mean_motion_rad_per_min * 60.0).unwrap_or(Duration::MAX)
     }
 
     /// Returns the position at a wall time, in the inertial frame (true equator, mean equinox).
@@ -231,12 +231,12 @@ impl Propagator {
         if t.is_nan() || t.abs() > PROPAGATION_MINUTES_MAX {
             return Err(PropagatorError::TooFar);
         }
-        let secular = self.apply_secular_effects(t)?;
+        let secular = self.apply_long_term_gravity_and_drag(t)?;
         self.apply_periodic_perturbations(secular)
     }
 
     /// Applies the secular (long-term) effects of gravity and drag.
-    fn apply_secular_effects(&self, t: f64) -> Result<SecularElements, PropagatorError> {
+    fn apply_long_term_gravity_and_drag(&self, t: f64) -> Result<SecularElements, PropagatorError> {
         let t2 = t * t;
         let drifted = self.mean_anomaly_rad + self.mean_anomaly_rate * t;
         let mut anomaly = drifted;
@@ -267,7 +267,7 @@ impl Propagator {
         if !(-0.001..1.0).contains(&eccentricity) {
             return Err(PropagatorError::Decayed);
         }
-        anomaly += self.mean_motion * anomaly_correction;
+        anomaly += self.mean_motion_rad_per_min * anomaly_correction;
         Ok(SecularElements {
             semi_major_axis: self.semi_major_axis * axis_factor * axis_factor,
             eccentricity: eccentricity.max(1e-6),

@@ -8,13 +8,13 @@ use std::ops::Range;
 use std::str::FromStr;
 use thiserror::Error;
 
-/// Maximum number of element sets in one input.
+/// Maximum number of two-line element (TLE) sets in one parsed text.
 pub const TLE_SETS_MAX: usize = 100_000;
 const TLE_LINE_CHARS: usize = 69;
 const SATELLITE_NAME_CHARS_MAX: usize = 64;
-/// Minimum number of numeric fields after the catalogue number for a line to be recognized as part of an
-/// element set.
-const NUMERIC_FIELDS_MIN: usize = 5;
+/// Minimum number of numeric fields that must follow the catalogue number in a line of a two-line element
+/// (TLE) set. A line with fewer is not recognized as part of a set.
+const TLE_LINE_NUMERIC_FIELDS_MIN: usize = 5;
 pub(crate) const NANOS_PER_DAY: i128 = 86_400_000_000_000;
 
 /// Mean orbital elements of a satellite, in the units of the TLE format.
@@ -50,7 +50,7 @@ impl Elements {
         let mut lines = text
             .lines()
             .enumerate()
-            .map(|(i, line)| InputLine { line_number: i + 1, text: line.trim_end() })
+            .map(|(i, line)| TleInputLine { line_number: i + 1, text: line.trim_end() })
             .filter(|line| !line.text.is_empty());
         let mut sets = Vec::new();
         while let Some(line) = lines.next() {
@@ -152,8 +152,8 @@ pub enum TleFault {
 
 fn parse_element_set(
     name: Option<String>,
-    first: InputLine,
-    second: InputLine,
+    first: TleInputLine,
+    second: TleInputLine,
 ) -> Result<Elements, TleError> {
     first.validate_element_line('1')?;
     second.validate_element_line('2')?;
@@ -186,12 +186,12 @@ pub(crate) fn checksum(line: &str) -> u8 {
 }
 
 #[derive(Clone, Copy)]
-struct InputLine<'a> {
+struct TleInputLine<'a> {
     line_number: usize,
     text: &'a str,
 }
 
-impl InputLine<'_> {
+impl TleInputLine<'_> {
     fn to_error(self, fault: TleFault) -> TleError {
         TleError { line: self.line_number, fault }
     }
@@ -208,7 +208,9 @@ impl InputLine<'_> {
         let digit = words.next().filter(|word| matches!(*word, "1" | "2"))?.chars().next();
         let is_number = words.next()?.bytes().next()?.is_ascii_alphanumeric();
         let numbers = words.filter(|word| word.bytes().any(|b| b.is_ascii_digit())).count();
-        digit.filter(|digit| self.is_element_line(*digit) || is_number && numbers >= NUMERIC_FIELDS_MIN)
+        digit.filter(|digit| {
+            self.is_element_line(*digit) || is_number && numbers >= TLE_LINE_NUMERIC_FIELDS_MIN
+        })
     }
 
     fn parse_satellite_name(self) -> Result<String, TleError> {

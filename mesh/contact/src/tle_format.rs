@@ -5,7 +5,7 @@ use crate::Elements;
 use crate::tle::{NANOS_PER_DAY, checksum};
 
 /// Resolution of a TLE's epoch field (10⁻⁸ days), in nanoseconds.
-const EPOCH_UNIT_NS: i128 = NANOS_PER_DAY / 100_000_000;
+const TLE_EPOCH_RESOLUTION_NS: i128 = NANOS_PER_DAY / 100_000_000;
 /// Years that the two-digit year field can represent.
 const REPRESENTABLE_YEARS: std::ops::Range<i128> = 1_970..2_057;
 /// Alpha-5 letters, which replace the first two digits of catalogue numbers from 100,000 upwards.
@@ -49,7 +49,7 @@ impl Elements {
 
     /// Formats the epoch as a two-digit year, the day of the year, and a fraction of the day.
     fn format_epoch(&self) -> Option<String> {
-        let units = (self.epoch_ns + EPOCH_UNIT_NS / 2).div_euclid(EPOCH_UNIT_NS);
+        let units = (self.epoch_ns + TLE_EPOCH_RESOLUTION_NS / 2).div_euclid(TLE_EPOCH_RESOLUTION_NS);
         let (mut day, fraction) = (units.div_euclid(100_000_000), units.rem_euclid(100_000_000));
         for year in REPRESENTABLE_YEARS {
             // Every fourth year in this range is a leap year.

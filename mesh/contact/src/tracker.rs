@@ -6,7 +6,8 @@ use orbweave_model::Wall;
 /// Precision of a computed contact window, in milliseconds: each edge lies at most this far inside the true
 /// window.
 pub const EDGE_MS: u64 = 500;
-/// Margin added to a delay range to cover the interpolation error between samples.
+/// Margin added to a contact window's range of signal delays, in microseconds. It covers the interpolation
+/// error between visibility samples.
 const DELAY_MARGIN_US: f64 = 1.0;
 
 /// A time span in which two nodes have line of sight, with the range of signal delays during it.
@@ -23,13 +24,13 @@ pub struct Window {
 /// Builds the contact windows of one pair of endpoints from visibility samples in time order, and returns
 /// each window when it closes.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct WindowTracker(Option<OpenWindow>);
+pub(crate) struct WindowTracker(Option<OpenContactWindow>);
 
 #[derive(Debug, Clone)]
-struct OpenWindow {
+struct OpenContactWindow {
     start_ms: u64,
     /// The second most recent visibility sample, as a time in milliseconds and a squared range.
-    previous_sample: Option<(u64, f64)>,
+    second_to_last_sample: Option<(u64, f64)>,
     last_sample: (u64, f64),
     min_range_squared: f64,
     max_range_squared: f64,
@@ -60,7 +61,7 @@ impl WindowTracker {
                     Some(hidden_at) => bisect_window_edge(hidden_at, (at, range), &mut range_at),
                     None => (at, range),
                 };
-                let mut open = OpenWindow::new(edge);
+                let mut open = OpenContactWindow::new(edge);
                 open.add_sample((at, range));
                 self.0 = Some(open);
                 None
@@ -93,12 +94,12 @@ impl WindowTracker {
     }
 }
 
-impl OpenWindow {
+impl OpenContactWindow {
     fn new((at, range): (u64, f64)) -> Self {
         let range2 = range * range;
         Self {
             start_ms: at,
-            previous_sample: None,
+            second_to_last_sample: None,
             last_sample: (at, range2),
             min_range_squared: range2,
             max_range_squared: range2,
@@ -110,17 +111,17 @@ impl OpenWindow {
             return;
         }
         let next = (at, range * range);
-        self.extend_range_bounds(next.1);
+        self.update_min_max_distance(next.1);
         if let Some(extremum) =
-            self.previous_sample.and_then(|before| parabola_extremum(before, self.last_sample, next))
+            self.second_to_last_sample.and_then(|before| parabola_extremum(before, self.last_sample, next))
         {
-            self.extend_range_bounds(extremum);
+            self.update_min_max_distance(extremum);
         }
-        self.previous_sample = Some(self.last_sample);
+        self.second_to_last_sample = Some(self.last_sample);
         self.last_sample = next;
     }
 
-    fn extend_range_bounds(&mut self, range2: f64) {
+    fn update_min_max_distance(&mut self, range2: f64) {
         self.min_range_squared = self.min_range_squared.min(range2);
         self.max_range_squared = self.max_range_squared.max(range2);
     }

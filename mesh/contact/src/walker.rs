@@ -10,7 +10,8 @@ use orbweave_model::Wall;
 use std::f64::consts::{PI, TAU};
 use thiserror::Error;
 
-/// Maximum number of satellites in a shell.
+/// Maximum number of satellites in one shell of a constellation (a set of orbits with the same altitude and
+/// inclination).
 pub const SHELL_MAX: usize = 100_000;
 
 /// The way a shell's orbital planes are distributed around the equator.

@@ -12,34 +12,34 @@ pub const BEGIN: Wall = Wall(1_800_000_000_000);
 /// delays stay the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SkyClock {
-    start_link_time: Mono,
+    start_emulator_time: Mono,
     start_orbit_time: Wall,
     speed_factor: u32,
 }
 
 impl SkyClock {
-    /// Creates a clock that starts at `start_orbit_time` when the emulator's monotonic clock reads zero, and runs
-    /// at normal speed.
+    /// Creates a clock that reads `start_wall` when the emulator's monotonic clock reads zero, and runs at
+    /// normal speed.
     pub const fn beginning(start_wall: Wall) -> Self {
-        Self { start_link_time: Mono(0), start_orbit_time: start_wall, speed_factor: 1 }
+        Self { start_emulator_time: Mono(0), start_orbit_time: start_wall, speed_factor: 1 }
     }
 
     /// Creates an accelerated clock for an emulator that measures time from the Unix epoch. The time used for
     /// orbit calculations equals real time at `start`, and then runs `speed` times as fast.
     pub fn scaled(start: Wall, speed: u32) -> Self {
-        Self { start_link_time: mono_of(start), start_orbit_time: start, speed_factor: speed.max(1) }
+        Self { start_emulator_time: mono_of(start), start_orbit_time: start, speed_factor: speed.max(1) }
     }
 
     /// Converts `at`, a time on the emulator's monotonic clock, to the wall time used for orbit calculations.
     pub fn wall(&self, at: Mono) -> Wall {
-        self.start_orbit_time + at.since(self.start_link_time).saturating_mul(self.speed_factor)
+        self.start_orbit_time + at.since(self.start_emulator_time).saturating_mul(self.speed_factor)
     }
 
     /// Converts `wall`, a time used for orbit calculations, to a time on the emulator's monotonic clock.
     /// Times before this clock's start are clamped to the start.
     pub fn mono(&self, wall: Wall) -> Mono {
         let ms = wall.0.saturating_sub(self.start_orbit_time.0);
-        self.start_link_time + Duration::from_millis(ms) / self.speed_factor
+        self.start_emulator_time + Duration::from_millis(ms) / self.speed_factor
     }
 
     /// Multiplies `real` by this clock's speed factor, which gives the simulated orbit time that passes

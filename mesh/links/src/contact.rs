@@ -48,7 +48,7 @@ impl Contacts {
     /// Returns the start of the next contact, or `at` if the link is open. Returns the maximum time if no
     /// contact remains.
     pub fn opens(&self, at: Mono) -> Mono {
-        let (period_start, offset) = self.split_at_period(at);
+        let (period_start, offset) = self.period_start_and_offset(at);
         let next = self.windows.partition_point(|(_, end)| *end <= offset);
         let first = self.windows.first().zip(self.period_ns);
         match (self.windows.get(next), first) {
@@ -62,7 +62,7 @@ impl Contacts {
 
     /// Returns the end of the current contact, or `None` if the link is closed or stays open forever.
     pub fn closes(&self, at: Mono) -> Option<Mono> {
-        let (period_start, offset) = self.split_at_period(at);
+        let (period_start, offset) = self.period_start_and_offset(at);
         let next = self.windows.partition_point(|(_, end)| *end <= offset);
         let (_, end) = self.windows.get(next).filter(|(start, _)| *start <= offset)?;
         // A contact that reaches the end of a period continues into the next one.
@@ -79,7 +79,7 @@ impl Contacts {
     }
 
     /// Returns the start of the period that contains `at`, and the offset of `at` within it.
-    fn split_at_period(&self, at: Mono) -> (u64, Mono) {
+    fn period_start_and_offset(&self, at: Mono) -> (u64, Mono) {
         let offset = self.period_ns.map_or(at.0, |period| at.0 % period);
         (at.0 - offset, Mono(offset))
     }

@@ -10,7 +10,8 @@ use std::time::Duration;
 const DELAY_MAX_MS: u64 = 3_600_000;
 const PPM_MAX: u32 = 1_000_000;
 
-/// The result of a validation. An error contains the name of the invalid field and the reason.
+/// The result of validating a link configuration. An error contains the name of the invalid field and the
+/// reason.
 pub type Checked = Result<(), (&'static str, String)>;
 
 /// The configuration of one link or a group of links. Unset fields keep the values that would otherwise
@@ -63,7 +64,7 @@ pub struct LinkLine {
     /// Windows in which the link is open, in milliseconds since the start. By default, it is always open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub contacts: Option<Vec<ContactLine>>,
-    /// Period with which the contacts repeat, in milliseconds.
+    /// Period with which the link's contact windows repeat, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub every_ms: Option<u64>,
 }
@@ -114,7 +115,7 @@ impl LinkLine {
         }
     }
 
-    /// Returns whether this entry selects specific nodes, rather than all links.
+    /// Returns whether this link configuration entry selects specific nodes, rather than all links.
     pub fn names_nodes(&self) -> bool {
         !(self.between.is_empty() && self.from.is_empty() && self.to.is_empty())
     }
@@ -178,7 +179,8 @@ impl LinkLine {
     }
 }
 
-/// The network impairments of a [`Weather`], as written in a configuration file.
+/// The packet loss, duplication and reordering that apply to all emulated links, as written in a
+/// configuration file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct WeatherLine {

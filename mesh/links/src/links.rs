@@ -20,22 +20,22 @@ struct LinkDirection {
     route: Route,
     rng: Dice,
     /// Time at which the sender finishes transmitting all queued bytes.
-    busy_until: Mono,
+    transmitting_until: Mono,
     /// Arrival time of the latest datagram. Jitter models queueing, so it never reorders datagrams.
     last_datagram_arrival: Mono,
     /// Arrival time of the latest ordered message.
     last_ordered_arrival: Mono,
     connection_epoch: u32,
     /// Sequence number of the next ordered message.
-    next_sequence: u32,
-    ordered_in_flight_count: u32,
+    next_ordered_sequence_number: u32,
+    ordered_messages_in_flight: u32,
     /// Whether the link is in a loss burst.
     is_in_loss_burst: bool,
-    /// Number of cuts (injected link failures) that currently block this direction.
-    cut_count: u32,
-    /// Whether a link cut has held back an ordered message, in which case later ordered messages must wait
-    /// behind it.
-    is_stalled: bool,
+    /// Number of injected link failures ("cuts") that currently block this direction of the link.
+    active_cut_count: u32,
+    /// Whether an injected link failure has held back an ordered message. If so, later ordered messages must
+    /// wait behind it.
+    has_stalled_messages: bool,
 }
 
 /// The emulated links between a set of endpoints.
@@ -47,7 +47,7 @@ pub struct Links<P> {
     /// Ordered messages that are held back by a link cut, by sender and receiver. They are resent when the
     /// cut is removed.
     stalled_messages: BTreeMap<(u32, u32), Vec<Parcel<P>>>,
-    cut_directions: BTreeSet<(u32, u32)>,
+    blocked_directions: BTreeSet<(u32, u32)>,
     /// Impairments applied to every link, in addition to those of its model.
     pub weather: Weather,
     /// Bytes sent, by endpoint and link class.
@@ -62,7 +62,7 @@ impl<P: Clone> Links<P> {
             topology: Box::new(topology),
             directions: Lookup::default(),
             stalled_messages: BTreeMap::new(),
-            cut_directions: BTreeSet::new(),
+            blocked_directions: BTreeSet::new(),
             weather: Weather::default(),
             meter: Meter::default(),
         }
@@ -86,10 +86,10 @@ impl<P: Clone> Links<P> {
             Self::get_or_insert_direction(&mut self.directions, &*self.topology, self.rng, from, to);
         parcel.connection_epoch = direction.connection_epoch;
         if parcel.care == Care::Ordered {
-            parcel.sequence_number = direction.next_sequence;
-            direction.next_sequence += 1;
-            if direction.cut_count > 0 || direction.is_stalled {
-                direction.is_stalled = true;
+            parcel.sequence_number = direction.next_ordered_sequence_number;
+            direction.next_ordered_sequence_number += 1;
+            if direction.active_cut_count > 0 || direction.has_stalled_messages {
+                direction.has_stalled_messages = true;
                 self.stalled_messages.entry((from, to)).or_default().push(parcel);
                 return;
             }
@@ -98,16 +98,16 @@ impl<P: Clone> Links<P> {
         let Some(sent_at) = direction.enqueue(now, parcel.care, on_wire) else { return };
         match parcel.care {
             Care::Lossy => {
-                let lost = direction.sample_loss(&weather) || !direction.route.model.is_open(now);
+                let lost = direction.should_drop_packet(&weather) || !direction.route.model.is_open(now);
                 let rng = &mut direction.rng;
                 if rng.chance(direction.route.model.duplicate_ppm.saturating_add(weather.duplicate_ppm)) {
                     let extra_delay = rng.duration((Duration::ZERO, weather.reorder_by));
-                    on_arrival(direction.sample_arrival(sent_at) + extra_delay, parcel.clone());
+                    on_arrival(direction.sample_arrival_time(sent_at) + extra_delay, parcel.clone());
                 }
                 if lost {
                     return;
                 }
-                let at = direction.sample_arrival(sent_at).max(direction.last_datagram_arrival);
+                let at = direction.sample_arrival_time(sent_at).max(direction.last_datagram_arrival);
                 direction.last_datagram_arrival = at;
                 let rng = &mut direction.rng;
                 let model = &direction.route.model;
@@ -127,39 +127,40 @@ impl<P: Clone> Links<P> {
                     self.meter.count_retransmissions(direction.route.model.class, from, packets);
                 }
                 let departure = direction.route.model.opens(sent_at);
-                let at = (direction.sample_arrival(departure) + retransmission_delay)
+                let at = (direction.sample_arrival_time(departure) + retransmission_delay)
                     .max(direction.last_ordered_arrival);
                 direction.last_ordered_arrival = at;
-                direction.ordered_in_flight_count += 1;
+                direction.ordered_messages_in_flight += 1;
                 on_arrival(at, parcel);
             }
         }
     }
 
-    /// Handles a message that has reached the end of its link. Returns the message, unless a cut or a
-    /// connection reset has intercepted it. Stalled messages that this releases are passed to `on_arrival`.
+    /// Handles a message that has reached the end of its link. Returns the message, unless an injected link
+    /// failure or a connection reset has intercepted it. If its arrival unblocks stalled messages, they are
+    /// passed to `on_arrival`.
     pub fn arrive(
         &mut self,
         now: Mono,
         parcel: Parcel<P>,
         on_arrival: impl FnMut(Mono, Parcel<P>),
     ) -> Option<Parcel<P>> {
-        if parcel.care == Care::Lossy && self.cut_directions.is_empty() {
+        if parcel.care == Care::Lossy && self.blocked_directions.is_empty() {
             return Some(parcel);
         }
         let key = (parcel.from, parcel.to);
         let direction = self.directions.get_mut(&key)?;
         if parcel.care == Care::Lossy {
-            return (direction.cut_count == 0).then_some(parcel);
+            return (direction.active_cut_count == 0).then_some(parcel);
         }
         if direction.connection_epoch != parcel.connection_epoch {
             return None;
         }
-        direction.ordered_in_flight_count -= 1;
-        if direction.cut_count == 0 && !direction.is_stalled {
+        direction.ordered_messages_in_flight -= 1;
+        if direction.active_cut_count == 0 && !direction.has_stalled_messages {
             return Some(parcel);
         }
-        direction.is_stalled = true;
+        direction.has_stalled_messages = true;
         self.stalled_messages.entry(key).or_default().push(parcel);
         self.resend_stalled_messages(now, key, on_arrival);
         None
@@ -168,25 +169,25 @@ impl<P: Clone> Links<P> {
     /// Blocks all traffic from `from` to `to`, without affecting the reverse direction. Cuts are counted, and
     /// each needs its own [`Links::mend`].
     pub fn cut(&mut self, from: u32, to: u32) {
-        self.direction_mut(from, to).cut_count += 1;
-        self.cut_directions.insert((from, to));
+        self.direction_mut(from, to).active_cut_count += 1;
+        self.blocked_directions.insert((from, to));
     }
 
     /// Undoes one [`Links::cut`] of the direction from `from` to `to`. After the last cut is removed, traffic
     /// flows again and stalled stream messages are resent.
     pub fn mend(&mut self, now: Mono, from: u32, to: u32, on_arrival: impl FnMut(Mono, Parcel<P>)) {
         let direction = self.direction_mut(from, to);
-        direction.cut_count = direction.cut_count.saturating_sub(1);
-        if direction.cut_count == 0 {
-            self.cut_directions.remove(&(from, to));
+        direction.active_cut_count = direction.active_cut_count.saturating_sub(1);
+        if direction.active_cut_count == 0 {
+            self.blocked_directions.remove(&(from, to));
             self.resend_stalled_messages(now, (from, to), on_arrival);
         }
     }
 
     /// Removes all cuts from all links.
     pub fn mend_all(&mut self, now: Mono, mut on_arrival: impl FnMut(Mono, Parcel<P>)) {
-        for (from, to) in std::mem::take(&mut self.cut_directions) {
-            self.direction_mut(from, to).cut_count = 0;
+        for (from, to) in std::mem::take(&mut self.blocked_directions) {
+            self.direction_mut(from, to).active_cut_count = 0;
             self.resend_stalled_messages(now, (from, to), &mut on_arrival);
         }
     }
@@ -199,10 +200,10 @@ impl<P: Clone> Links<P> {
         mut on_arrival: impl FnMut(Mono, Parcel<P>),
     ) {
         let Some(direction) = self.directions.get_mut(&key) else { return };
-        if direction.cut_count > 0 || direction.ordered_in_flight_count > 0 {
+        if direction.active_cut_count > 0 || direction.ordered_messages_in_flight > 0 {
             return;
         }
-        direction.is_stalled = false;
+        direction.has_stalled_messages = false;
         let mut stalled = self.stalled_messages.remove(&key).unwrap_or_default();
         stalled.sort_by_key(|parcel| parcel.sequence_number);
         for parcel in stalled {
@@ -213,7 +214,7 @@ impl<P: Clone> Links<P> {
     /// Returns whether messages can pass in both directions at time `now`.
     pub fn passes(&self, now: Mono, a: u32, b: u32) -> bool {
         [(a, b), (b, a)].iter().all(|key| match self.directions.get(key) {
-            Some(direction) => direction.cut_count == 0 && direction.route.model.is_open(now),
+            Some(direction) => direction.active_cut_count == 0 && direction.route.model.is_open(now),
             None => self.topology.route(key.0, key.1).model.is_open(now),
         })
     }
@@ -226,12 +227,12 @@ impl<P: Clone> Links<P> {
 
     /// Returns whether the direction from `from` to `to` is cut.
     pub fn is_cut(&self, from: u32, to: u32) -> bool {
-        self.cut_directions.contains(&(from, to))
+        self.blocked_directions.contains(&(from, to))
     }
 
     /// Returns `true` if no link is cut in either direction.
     pub fn is_whole(&self) -> bool {
-        self.cut_directions.is_empty()
+        self.blocked_directions.is_empty()
     }
 
     /// Resets the connection between two endpoints, discarding its undelivered stream messages.
@@ -240,7 +241,7 @@ impl<P: Clone> Links<P> {
             if let Some(direction) = self.directions.get_mut(&(from, to)) {
                 direction.connection_epoch = direction.connection_epoch.wrapping_add(1);
                 direction.last_ordered_arrival = Mono(0);
-                (direction.ordered_in_flight_count, direction.is_stalled) = (0, false);
+                (direction.ordered_messages_in_flight, direction.has_stalled_messages) = (0, false);
             }
             self.stalled_messages.remove(&(from, to));
         }
@@ -270,15 +271,15 @@ impl<P: Clone> Links<P> {
         directions.get_or_insert_with((from, to), || LinkDirection {
             route: topology.route(from, to),
             rng: rng.child((u64::from(from) << 32) | u64::from(to)),
-            busy_until: Mono(0),
+            transmitting_until: Mono(0),
             last_datagram_arrival: Mono(0),
             last_ordered_arrival: Mono(0),
             connection_epoch: 0,
-            next_sequence: 0,
-            ordered_in_flight_count: 0,
+            next_ordered_sequence_number: 0,
+            ordered_messages_in_flight: 0,
             is_in_loss_burst: false,
-            cut_count: 0,
-            is_stalled: false,
+            active_cut_count: 0,
+            has_stalled_messages: false,
         })
     }
 }
@@ -288,18 +289,18 @@ impl LinkDirection {
     /// datagram if the queue is full.
     fn enqueue(&mut self, now: Mono, care: Care, bytes: u64) -> Option<Mono> {
         let Some(rate) = self.route.model.bits_per_s else { return Some(now) };
-        let start = self.busy_until.max(now);
+        let start = self.transmitting_until.max(now);
         let queued_bytes = u128::from(start.since(now).as_nanos() as u64) * u128::from(rate) / 8_000_000_000;
         if care == Care::Lossy && queued_bytes > u128::from(self.route.model.queue_bytes) {
             return None;
         }
         let nanos = u128::from(bytes) * 8_000_000_000 / u128::from(rate.max(1));
-        self.busy_until = start + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
-        Some(self.busy_until)
+        self.transmitting_until = start + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
+        Some(self.transmitting_until)
     }
 
     /// Returns the arrival time of a message that is sent at `at`, with random jitter.
-    fn sample_arrival(&mut self, at: Mono) -> Mono {
+    fn sample_arrival_time(&mut self, at: Mono) -> Mono {
         let model = &self.route.model;
         let jitter = if model.jitter.is_zero() { Duration::ZERO } else { self.rng.exponential(model.jitter) };
         at + model.propagation_delay(at) + self.route.extra + jitter
@@ -309,7 +310,7 @@ impl LinkDirection {
         self.route.model.propagation_delay(now) + self.route.extra + self.route.model.jitter
     }
 
-    fn sample_loss(&mut self, weather: &Weather) -> bool {
+    fn should_drop_packet(&mut self, weather: &Weather) -> bool {
         let Loss { independent_ppm, burst } = self.route.model.loss;
         let mut ppm = independent_ppm.saturating_add(weather.loss_ppm);
         if let Some(burst) = burst {
@@ -332,7 +333,7 @@ impl LinkDirection {
         let mut missing = u64::from(bytes).div_ceil(QUIC_PACKET_BYTES).max(1);
         let (mut rounds, mut retransmitted) = (0, 0);
         while rounds < RETRANSMISSION_ROUNDS_MAX {
-            missing = (0..missing).filter(|_| self.sample_loss(weather)).count() as u64;
+            missing = (0..missing).filter(|_| self.should_drop_packet(weather)).count() as u64;
             if missing == 0 {
                 break;
             }

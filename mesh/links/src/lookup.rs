@@ -16,13 +16,13 @@ pub trait Key: Copy + Eq {
 
 impl Key for Hash {
     fn spread(&self) -> u64 {
-        hash_prefix(self.as_bytes())
+        hash_first_eight_bytes(self.as_bytes())
     }
 }
 
 impl Key for NodeId {
     fn spread(&self) -> u64 {
-        hash_prefix(self.as_bytes())
+        hash_first_eight_bytes(self.as_bytes())
     }
 }
 
@@ -33,7 +33,7 @@ impl Key for (u32, u32) {
     }
 }
 
-fn hash_prefix(bytes: &[u8; 32]) -> u64 {
+fn hash_first_eight_bytes(bytes: &[u8; 32]) -> u64 {
     let mut prefix = [0; 8];
     prefix.copy_from_slice(&bytes[..8]);
     u64::from_le_bytes(prefix).wrapping_mul(HASH_MULTIPLIER)

@@ -37,8 +37,9 @@ impl Overhead {
     /// Number of Initial packets sent to an unresponsive peer: one immediately, and two at the probe timeout
     /// after 1 s (RFC 9002 §6.2.4). The dial times out before the next probe.
     pub const INITIALS: u64 = 3;
-    /// Bytes that each endpoint sends to open a connection: an Initial, the handshake with raw public keys,
-    /// and the certificate exchange. This is an estimate from RFC 9000 and the size of our certificates.
+    /// Bytes that each endpoint sends to open a connection: a QUIC Initial packet, the handshake with raw
+    /// public keys, and the certificate exchange. This is an estimate from RFC 9000 and the size of
+    /// Orbweave's certificates.
     pub const HANDSHAKE: u64 = Self::INITIAL + 700 + 500;
     /// Bytes of stream data that fit in a 1,200-byte packet.
     pub const STREAM_PAYLOAD: u64 = QUIC_PACKET_BYTES - (Self::STREAM - 28);
@@ -88,7 +89,7 @@ impl Meter {
         }
     }
 
-    /// Counts a connection attempt that gets no response.
+    /// Adds the packets of an unanswered connection attempt to the endpoint's traffic counters.
     pub fn count_unanswered(&mut self, class: Class, endpoint: u32) {
         let sent = self.counters_mut(endpoint, class);
         sent.bytes += Overhead::INITIAL * Overhead::INITIALS;

@@ -11,15 +11,15 @@ use std::net::SocketAddr;
 pub const BYTES_ON_THE_WAY_MAX: u64 = 64 * 1024 * 1024;
 /// Maximum number of peer addresses to track. Further addresses are treated as unknown.
 const PEER_ADDRESSES_MAX: usize = limit::ADDRESSES_MAX * MEMBERS_MAX;
-/// Bytes of QUIC overhead per datagram, excluding the IP and UDP headers. This is subtracted from the size of
-/// a real packet, which already includes it, because the traffic meter adds it again.
+/// Bytes of QUIC overhead per datagram, excluding the IP and UDP headers. Real packets already include this
+/// overhead and the traffic meter adds it again, so it is subtracted from their size first.
 const QUIC_OVERHEAD_BYTES: u32 = (Overhead::DATAGRAM - 28) as u32;
 
 /// The emulator's endpoint index for this node. The next index is shared by all unknown peers, and each known
 /// member has its own index after that.
-const LOCAL_ENDPOINT: u32 = 0;
-const UNKNOWN_ENDPOINT: u32 = 1;
-const FIRST_MEMBER_ENDPOINT: u32 = 2;
+const LOCAL_NODE_ENDPOINT_INDEX: u32 = 0;
+const UNKNOWN_PEER_ENDPOINT_INDEX: u32 = 1;
+const FIRST_MEMBER_ENDPOINT_INDEX: u32 = 2;
 
 /// Delays or drops one node's outgoing packets according to a link plan. This type is sans-IO: the driver
 /// passes in each packet that the node sends, and transmits the packets that [`Outbound::poll`] returns.
@@ -86,7 +86,7 @@ impl<P: Clone> Outbound<P> {
             if self.endpoint_by_address.len() < PEER_ADDRESSES_MAX
                 || self.endpoint_by_address.contains_key(address)
             {
-                self.endpoint_by_address.insert(*address, FIRST_MEMBER_ENDPOINT + index as u32);
+                self.endpoint_by_address.insert(*address, FIRST_MEMBER_ENDPOINT_INDEX + index as u32);
             }
         }
     }
@@ -108,23 +108,23 @@ impl<P: Clone> Outbound<P> {
         if self.routes_valid_until.is_some_and(|until| until <= now) {
             self.refresh_routes(now);
         }
-        let endpoint = self.endpoint_by_address.get(&to).copied().unwrap_or(UNKNOWN_ENDPOINT);
+        let endpoint = self.endpoint_by_address.get(&to).copied().unwrap_or(UNKNOWN_PEER_ENDPOINT_INDEX);
         let bytes = bytes.saturating_sub(QUIC_OVERHEAD_BYTES);
-        self.emulator.send(now, Parcel::new(LOCAL_ENDPOINT, endpoint, Care::Lossy, bytes, packet));
+        self.emulator.send(now, Parcel::new(LOCAL_NODE_ENDPOINT_INDEX, endpoint, Care::Lossy, bytes, packet));
     }
 
-    /// Returns the peers whose satellite link is closed at time `now`. This emulates a radio, which, unlike
-    /// other links, reports a loss of contact immediately.
+    /// Returns the peers whose satellite link is closed at time `now`. This emulates a radio's ability to
+    /// report a loss of contact immediately.
     pub fn out_of_contact(&mut self, now: Mono) -> Vec<NodeId> {
         if self.routes_valid_until.is_some_and(|until| until <= now) {
             self.refresh_routes(now);
         }
         let links = self.emulator.links();
         let is_out = |endpoint: u32| {
-            let model = links.route(LOCAL_ENDPOINT, endpoint).model;
+            let model = links.route(LOCAL_NODE_ENDPOINT_INDEX, endpoint).model;
             model.class == Class::Orbit && !model.is_open(now)
         };
-        let members = (FIRST_MEMBER_ENDPOINT..).zip(&self.known_peers);
+        let members = (FIRST_MEMBER_ENDPOINT_INDEX..).zip(&self.known_peers);
         members.filter(|(endpoint, _)| is_out(*endpoint)).map(|(_, member)| member.id).collect()
     }
 

@@ -5,8 +5,9 @@ use orbweave_model::{Mono, NodeId, Wall};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval of real time for which satellite contacts are computed in advance.
-const PLANNING_INTERVAL: Duration = Duration::from_secs(60);
+/// Length of the period for which satellite contacts are computed in advance. It is measured in real time,
+/// not on the accelerated orbit clock.
+const CONTACT_PLANNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum factor by which a link plan can accelerate the clock used for orbit calculations.
 pub const SPEED_MAX: u32 = 1_000;
 /// Minimum number of hex digits in an ID prefix that identifies a node.
@@ -70,7 +71,10 @@ impl Plan {
     pub fn route(&self, from: &Member, to: Option<&Member>, at: Mono) -> Route {
         let matches_ends = |word: &str| (from.is_called(word), to.is_some_and(|to| to.is_called(word)));
         let line = self.links.iter().rfind(|line| line.applies_to(matches_ends));
-        let route = match (self.find_place_index(from), to.map(|to| self.find_place_index(to))) {
+        let route = match (
+            self.find_satellite_or_station_index(from),
+            to.map(|to| self.find_satellite_or_station_index(to)),
+        ) {
             (None, Some(None)) | (_, None) => {
                 Route { model: Arc::new(self.default_model()), extra: Duration::ZERO }
             }
@@ -94,7 +98,7 @@ impl Plan {
         self.places
             .iter()
             .any(|(_, body)| matches!(body, Body::Satellite(_)))
-            .then(|| self.planning_interval_start(at).0 + PLANNING_INTERVAL)
+            .then(|| self.planning_interval_start(at).0 + CONTACT_PLANNING_INTERVAL)
     }
 
     /// Iterates over all node names that the plan refers to.
@@ -103,15 +107,16 @@ impl Plan {
         link_names.chain(self.places.iter().map(|(name, _)| name)).map(String::as_str)
     }
 
-    fn find_place_index(&self, member: &Member) -> Option<usize> {
+    fn find_satellite_or_station_index(&self, member: &Member) -> Option<usize> {
         self.places.iter().position(|(name, _)| member.is_called(name))
     }
 
-    /// Returns the start of the planning interval that contains `at`, in link time and in orbit time. All
-    /// nodes use the same intervals, so they find the same passes.
+    /// Returns the start of the contact planning interval that contains `at`, both on the emulator's
+    /// monotonic clock and on the orbit clock. All nodes use the same intervals, so they find the same
+    /// satellite passes.
     fn planning_interval_start(&self, at: Mono) -> (Mono, Wall) {
         let start = mono_of(self.start);
-        let interval_ns = PLANNING_INTERVAL.as_nanos() as u64;
+        let interval_ns = CONTACT_PLANNING_INTERVAL.as_nanos() as u64;
         let begins =
             start + Duration::from_nanos(at.since(start).as_nanos() as u64 / interval_ns * interval_ns);
         (begins, self.orbit_clock().wall(begins))
@@ -130,7 +135,7 @@ impl Plan {
         };
         let bodies: Vec<Body> = self.places.iter().enumerate().map(keep_if_endpoint).collect();
         let (clock, (_, begins)) = (self.orbit_clock(), self.planning_interval_start(at));
-        let length = clock.stretched(PLANNING_INTERVAL) * 2;
+        let length = clock.stretched(CONTACT_PLANNING_INTERVAL) * 2;
         let pair = (a as u32, b as u32);
         let land = || Box::new(Uniform::new(self.default_model()));
         let grid: &[(u32, u32)] = if self.have_crosslink(a, b) { &[pair] } else { &[] };

@@ -11,7 +11,7 @@ pub struct Queue<T> {
     heap: BinaryHeap<Reverse<(Mono, u64, u32)>>,
     items: Vec<Option<T>>,
     free_slots: Vec<u32>,
-    insert_count: u64,
+    total_insertions: u64,
 }
 
 impl<T> Queue<T> {
@@ -25,8 +25,8 @@ impl<T> Queue<T> {
             }
         };
         self.items[slot as usize] = Some(item);
-        self.insert_count += 1;
-        self.heap.push(Reverse((at, self.insert_count, slot)));
+        self.total_insertions += 1;
+        self.heap.push(Reverse((at, self.total_insertions, slot)));
     }
 
     /// Returns the time at which the next item is due.
@@ -62,7 +62,7 @@ impl<T> Queue<T> {
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Self { heap: BinaryHeap::new(), items: Vec::new(), free_slots: Vec::new(), insert_count: 0 }
+        Self { heap: BinaryHeap::new(), items: Vec::new(), free_slots: Vec::new(), total_insertions: 0 }
     }
 }
 

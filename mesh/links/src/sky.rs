@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Length of the shortest pass that the search is guaranteed to find.
+/// Length of the shortest satellite pass over a ground station that the contact search is guaranteed to find.
 const PASS_LENGTH_MIN: Duration = Duration::from_secs(15);
-/// Delay of light in fibre per 10 km of straight-line distance, in microseconds, allowing for a longer cable
-/// route.
+/// Signal delay in optical fibre per 10 km of straight-line distance, in microseconds. It allows for the
+/// cable being longer than the straight line.
 const FIBRE_DELAY_US_PER_10_KM: f64 = 50.0 * 1.4;
 
 /// The role of a host in a satellite network.
@@ -42,8 +42,9 @@ pub struct SkyLinks {
 }
 
 impl SkyLinks {
-    /// Computes all contacts for a run that starts at [`BEGIN`]: ground passes, and crosslinks between the
-    /// satellite pairs in `grid`.
+    /// Creates the topology, and computes all contacts for an emulation that starts at [`BEGIN`]. The
+    /// contacts are the satellites' passes over ground stations, and the links between the satellite pairs in
+    /// `grid`.
     pub fn new(
         bodies: Vec<Body>,
         grid: &[(u32, u32)],
@@ -138,7 +139,7 @@ impl Topology for SkyLinks {
             return Route { model: self.closed_link_model.clone(), extra: Duration::ZERO };
         };
         let has_station = matches!(a, Body::Station(_)) || matches!(b, Body::Station(_));
-        let geometry = OrbitDelay {
+        let geometry = SatelliteLinkDelay {
             endpoints: [a.clone(), b.clone()],
             latency_spike: self.latency_spike.filter(|_| has_station),
             rng: Dice::new(u64::from(pair.0) << 32 | u64::from(pair.1)),
@@ -152,14 +153,14 @@ impl Topology for SkyLinks {
 
 /// The time-varying delay between two satellites, or a satellite and a ground station.
 #[derive(Debug)]
-struct OrbitDelay {
+struct SatelliteLinkDelay {
     endpoints: [Body; 2],
     latency_spike: Option<Spike>,
     rng: Dice,
     orbit_clock: SkyClock,
 }
 
-impl DelayAt for OrbitDelay {
+impl DelayAt for SatelliteLinkDelay {
     fn delay_at(&self, at: Mono) -> Duration {
         let wall = self.orbit_clock.wall(at);
         let moment = Moment::at(wall);

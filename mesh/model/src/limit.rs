@@ -14,7 +14,8 @@ pub const SELECTOR_TERMS_MAX: usize = 32;
 pub const SELECTOR_VALUES_MAX: usize = 32;
 /// Maximum number of replicas of a workload.
 pub const REPLICAS_MAX: u32 = 131_072;
-/// Maximum number of slot ranges in a claim.
+/// Maximum number of slot ranges in a claim, the record in which a node declares the replica slots that it
+/// holds.
 pub const SLOT_RANGES_MAX: usize = 1_024;
 /// Maximum size of a record, including its envelope.
 pub const RECORD_BYTES_MAX: usize = 64 * 1024;
@@ -37,9 +38,11 @@ pub const LETTER_BYTES_MAX: usize = 1024 * 1024;
 pub const SYNC_FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum size in bytes of a WebAssembly component.
 pub const COMPONENT_BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// Maximum size in bytes of a publisher's signed release statement for a component, including its envelope.
+/// Maximum size in bytes of a release (a publisher's signed statement about a component), including its
+/// envelope.
 pub const RELEASE_BYTES_MAX: usize = 16 * 1024;
-/// Maximum size of a request body that the ingress accepts, and that is buffered for a retry.
+/// Maximum size in bytes of an HTTP request body that the ingress accepts. Bodies up to this size are
+/// buffered so that the request can be retried.
 pub const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Maximum time by which a record's timestamp may be ahead of the local clock. A record that is further ahead
 /// is not applied until the local clock catches up.

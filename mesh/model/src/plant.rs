@@ -22,14 +22,14 @@ pub enum Plant {
     AnotherAuthorSupersedes,
     /// Injected defect: a node loses its records of deletions when it restarts.
     DeletionForgotten,
-    /// Injected defect: the timer that refills a vacant slot takes effect even though the slot has a holder
-    /// again.
+    /// Injected defect: the timer for refilling a vacant replica slot takes effect even though a node holds
+    /// the slot again.
     TimerUnguarded,
     /// Injected defect: a node acts on a new record, for example by making a promise to a peer, before the
     /// record is persisted.
     PromiseBeforePersistence,
-    /// Injected defect: a node that has lost contact with most other members does not suspect that it is
-    /// itself isolated, and so does not delay declaring them down.
+    /// Injected defect: a node does not suspect its own isolation after losing contact with most other
+    /// members. It therefore declares them down without delay.
     SelfDoubtOff,
     /// Injected defect: a candidate node accepts every offered slot, without checking that it meets the
     /// workload's requirements.
@@ -60,23 +60,22 @@ pub enum Plant {
     RollbackUndone,
     /// Injected defect: when a partition splits a zone, other zones count only one of its parts.
     SplitZoneCountedOnce,
-    /// Injected defect: the slots that a zone's previous leader declared for the zone are counted in addition
-    /// to those that the new leader declared.
+    /// Injected defect: after a zone changes its leader, the zone's replica slots are counted twice: once as
+    /// declared by the old leader, and once by the new leader.
     AllotmentsAddedTwice,
     /// Injected defect: a quota is enforced only by the node that offers a slot, not by the node that accepts
     /// it.
     QuotaAtPlacerOnly,
-    /// Injected defect: a job coordinator that takes over a job reads only its own state, instead of a
-    /// quorum's.
+    /// Injected defect: when a job coordinator takes over a job, it reads only its own copy of the job's
+    /// state instead of a quorum of copies.
     TakeoverReadsOne,
     /// Injected defect: a voter that stores the data of exclusive work accepts writes from a previous lease
     /// holder.
     FenceUnchecked,
-    /// Injected defect: a result that only one job coordinator has recorded is reported as a batch's final
-    /// result.
+    /// Injected defect: a batch's result is reported as final after only one job coordinator has recorded it.
     ReceiptFromOne,
-    /// Injected defect: a holder of exclusive work measures its lease from the time of the response instead
-    /// of the request.
+    /// Injected defect: a node measures its lease on exclusive work from the time at which it received the
+    /// grant, instead of the time at which it sent the request.
     LeaseFromTheAnswer,
     /// Injected defect: a voter loses its record of the leases that it granted when it restarts.
     VoterForgets,
@@ -85,8 +84,8 @@ pub enum Plant {
     FollowsUnsealed,
     /// Injected defect: a partitioned node keeps running workloads that should stop during a partition.
     StopAfterIgnored,
-    /// Injected defect: a temporary replica that stands in for an unreachable holder never returns the slot
-    /// to that holder.
+    /// Injected defect: a temporary replacement replica never returns its slot to the original holder after
+    /// that node becomes reachable again.
     SurrogateStays,
     /// Injected defect: a node that has custody of a message deletes it as soon as it is sent, before the
     /// next node has persisted it.
@@ -98,7 +97,7 @@ pub enum Plant {
 }
 
 impl Plant {
-    /// All defects that the simulator can inject, except for handover defects.
+    /// All variants of this enum. The defects in [`HandoverDefect`] are not included.
     pub const ALL: [Self; 31] = [
         Self::SmallerReadingWins,
         Self::AnotherAuthorSupersedes,
@@ -178,21 +177,21 @@ impl Plant {
 #[non_exhaustive]
 pub enum HandoverDefect {
     /// Injected defect: a new voter does not wait for the writes made since its initial copy of the store.
-    SkipsDelta,
+    SkipsWritesAfterInitialCopy,
     /// Injected defect: a new voter does not wait until the contents of stored objects have been copied to
     /// it.
-    SkipsObjects,
+    SkipsObjectCopy,
 }
 
 impl HandoverDefect {
     /// All handover defects.
-    pub const ALL: &[Self] = &[Self::SkipsDelta, Self::SkipsObjects];
+    pub const ALL: &[Self] = &[Self::SkipsWritesAfterInitialCopy, Self::SkipsObjectCopy];
 
     /// Returns the defect's name, as shown in reports.
     pub const fn name(self) -> &'static str {
         match self {
-            Self::SkipsDelta => "handover-skips-delta",
-            Self::SkipsObjects => "handover-skips-objects",
+            Self::SkipsWritesAfterInitialCopy => "handover-skips-delta",
+            Self::SkipsObjectCopy => "handover-skips-objects",
         }
     }
 

@@ -6,7 +6,7 @@ use crate::{BucketUrl, NatsUrl, Server, StoreUrl};
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// Maximum number of servers in an address.
+/// Maximum number of servers in the address of a storage provider such as Redis or NATS.
 const SERVERS_PER_ADDRESS_MAX: usize = 16;
 const SENTINEL_SCHEME_SUFFIX: &str = "+sentinel";
 const SENTINEL_DEFAULT_PORT: u16 = 26_379;
@@ -59,7 +59,7 @@ pub fn parse_servers(text: &str) -> Option<Vec<Server>> {
 /// A Redis address: `redis://HOST,HOST/DATABASE`, or `redis+sentinel://HOST,HOST/PRIMARY/DATABASE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RedisAddress {
-    /// The Redis servers, or the sentinels if `primary` is set. Never empty.
+    /// The Redis servers, or the sentinels if `primary_name` is set. Never empty.
     pub servers: Vec<Server>,
     /// Name under which the sentinels monitor the primary, or `None` if the servers are not sentinels.
     pub primary_name: Option<String>,

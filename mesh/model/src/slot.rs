@@ -47,9 +47,9 @@ impl SlotRange {
     }
 }
 
-/// Partitions the slots `0..slots` into ranges with the same holders, and maps each range to the result of
-/// `summarize`. `summarize` receives the holders in arbitrary order. Adjacent ranges with equal results are
-/// merged. The run time depends on the number of ranges, not on their length.
+/// Partitions the slots `0..slots` into ranges whose slots all have the same holders. Maps each range to the
+/// result of `summarize`, which receives the holders in arbitrary order. Adjacent ranges with equal results
+/// are merged. The run time depends on the number of ranges, not on their length.
 pub fn pieces<H, T: PartialEq>(
     slots: u32,
     held: impl IntoIterator<Item = (SlotRange, H)>,

@@ -76,11 +76,13 @@ pub struct Uses {
     /// The migration of a store to another provider, if one is in progress.
     #[n(8)]
     pub migration: Option<Migration>,
-    /// The manifest's original providers, for stores and containers whose provider an operator replaced.
+    /// The providers that the manifest originally specified for stores and containers, kept after an operator
+    /// has switched them to other providers.
     #[n(9)]
     #[cbor(skip_if = "Replaced::is_empty")]
     pub replaced: Replaced,
-    /// An S3 bucket that the nodes test before it replaces a container's provider.
+    /// An S3 bucket that the nodes are testing as the new provider of one of the workload's object
+    /// containers.
     #[doc(hidden)]
     #[n(10)]
     pub provider_trial: Option<ProviderTrial>,
@@ -106,9 +108,9 @@ pub struct StoreUse {
     pub lifetime_ms: Option<u64>,
 }
 
-/// The node label that marks a node as able to provide the external resources in a workload's `uses` section.
-/// Nodes that run the first Orbweave release lack this ability, so such a workload would fail to start on
-/// them or be denied all access.
+/// The node label that marks support for the external resources in a workload's `uses` section. Nodes that
+/// run the first Orbweave release lack this support. On those nodes, a workload with a `uses` section would
+/// fail to start or be denied all access.
 pub const PROVIDES: &str = "orbweave.dev/provides";
 /// The prefix of the node labels that advertise a directory available to workloads. The directory's name
 /// follows the prefix.
@@ -135,13 +137,13 @@ impl Uses {
 
     /// Returns whether any store or container is replicated in the mesh, and therefore needs voters.
     pub fn needs_voters(&self) -> bool {
-        self.all_stores().any(StoreUse::is_of_mesh)
+        self.all_key_value_stores().any(StoreUse::is_of_mesh)
             || self.containers.values().any(|container| container.mesh.is_some())
     }
 
     /// Returns the names of all secrets in use, including the credentials of stores and containers.
     pub fn secret_names(&self) -> impl Iterator<Item = &String> {
-        let stores = self.all_stores().flat_map(|store| &store.secret);
+        let stores = self.all_key_value_stores().flat_map(|store| &store.secret);
         self.secrets
             .keys()
             .chain(stores)
@@ -149,7 +151,7 @@ impl Uses {
             .chain(self.provider_trial.iter().flat_map(|trial| &trial.container.secret))
     }
 
-    fn all_stores(&self) -> impl Iterator<Item = &StoreUse> {
+    fn all_key_value_stores(&self) -> impl Iterator<Item = &StoreUse> {
         self.stores.values().chain(self.migration.iter().map(|migration| &migration.to))
     }
 

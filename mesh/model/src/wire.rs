@@ -48,7 +48,8 @@ pub fn encode<T: Encode<()>>(value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Decodes an extensible body of at most `max` bytes. Skips unknown keys and rejects trailing bytes.
+/// Decodes a CBOR value of at most `max` bytes. Skips unknown map keys, so that later versions can add
+/// fields. Rejects trailing bytes.
 pub fn decode_open<'b, T: Decode<'b, ()>>(
     what: &'static str,
     bytes: &'b [u8],

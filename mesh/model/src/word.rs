@@ -3,8 +3,8 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-/// Number of trailing bytes of a [`Word`]'s text that are stored in its integer comparison tag.
-const TAG_TEXT_BYTES: usize = 7;
+/// Number of trailing bytes of a label key or value that are packed into an integer for fast comparison.
+const COMPARISON_TAG_TEXT_BYTES: usize = 7;
 
 /// A label key or value, owned or borrowed, optimized for comparison.
 ///
@@ -22,10 +22,10 @@ impl<T: AsRef<str>> Word<T> {
     /// Creates a word from arbitrary text.
     pub fn new(text: T) -> Self {
         let bytes = text.as_ref().as_bytes();
-        let last = &bytes[bytes.len().saturating_sub(TAG_TEXT_BYTES)..];
+        let last = &bytes[bytes.len().saturating_sub(COMPARISON_TAG_TEXT_BYTES)..];
         let mut tag = [0; 8];
         tag[..last.len()].copy_from_slice(last);
-        tag[TAG_TEXT_BYTES] = u8::try_from(bytes.len()).unwrap_or(u8::MAX);
+        tag[COMPARISON_TAG_TEXT_BYTES] = u8::try_from(bytes.len()).unwrap_or(u8::MAX);
         Self { comparison_tag: u64::from_le_bytes(tag), text }
     }
 
@@ -39,9 +39,9 @@ impl<T: AsRef<str>> Word<T> {
         Word { comparison_tag: self.comparison_tag, text: self.text.as_ref() }
     }
 
-    /// Returns whether the tag holds the entire text.
-    fn fits_in_tag(&self) -> bool {
-        self.comparison_tag >> (8 * TAG_TEXT_BYTES) <= TAG_TEXT_BYTES as u64
+    /// Returns whether the whole text fits in the integer tag that is used for fast comparison.
+    fn fits_in_comparison_tag(&self) -> bool {
+        self.comparison_tag >> (8 * COMPARISON_TAG_TEXT_BYTES) <= COMPARISON_TAG_TEXT_BYTES as u64
     }
 }
 
@@ -53,7 +53,8 @@ impl From<&str> for Word {
 
 impl<T: AsRef<str>, U: AsRef<str>> PartialEq<Word<U>> for Word<T> {
     fn eq(&self, other: &Word<U>) -> bool {
-        self.comparison_tag == other.comparison_tag && (self.fits_in_tag() || self.as_str() == other.as_str())
+        self.comparison_tag == other.comparison_tag
+            && (self.fits_in_comparison_tag() || self.as_str() == other.as_str())
     }
 }
 
@@ -62,7 +63,9 @@ impl<T: AsRef<str>> Eq for Word<T> {}
 /// An arbitrary order for use in maps. It is not alphabetical.
 impl<T: AsRef<str>> Ord for Word<T> {
     fn cmp(&self, other: &Self) -> Ordering {
-        let by_text = || if self.fits_in_tag() { Ordering::Equal } else { self.as_str().cmp(other.as_str()) };
+        let by_text = || {
+            if self.fits_in_comparison_tag() { Ordering::Equal } else { self.as_str().cmp(other.as_str()) }
+        };
         self.comparison_tag.cmp(&other.comparison_tag).then_with(by_text)
     }
 }
@@ -95,7 +98,7 @@ mod tests {
         let longer =
             |words: &Vec<String>| words.iter().flat_map(|w| ["a", "b"].map(|c| c.to_owned() + w)).collect();
         let words = std::iter::successors(Some(vec![String::new()]), |words| Some(longer(words)));
-        let words: Vec<String> = words.take(TAG_TEXT_BYTES + 3).flatten().collect();
+        let words: Vec<String> = words.take(COMPARISON_TAG_TEXT_BYTES + 3).flatten().collect();
         for one in words.iter().map(|text| Word::new(text.as_str())) {
             for other in words.iter().map(|text| Word::new(text.as_str())) {
                 let are_same = one.as_str() == other.as_str();

@@ -32,7 +32,7 @@ use iroh_blobs::store::fs::options::Options;
 use iroh_blobs::{HashAndFormat, get, provider};
 use orbweave_model::{Hash, NodeId};
 use reclaim::{BlobLastUseTimes, IntegrityTracker};
-use reopening::ReopeningStore;
+use reopening::AutoReopeningBlobStore;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -50,10 +50,10 @@ const READ_PREALLOCATION_BYTES_MAX: usize = 64 * 1024;
 
 /// The node's blob store, which also serves blobs to peers and fetches them.
 pub(crate) struct BlobStore {
-    store: ReopeningStore,
+    store: AutoReopeningBlobStore,
     store_options: Options,
     last_use_times: BlobLastUseTimes,
-    integrity: Arc<IntegrityTracker>,
+    integrity_tracker: Arc<IntegrityTracker>,
     counters: Arc<AtomicCounters>,
     serve_permits: Semaphore,
     fetch_permits: Semaphore,
@@ -64,7 +64,7 @@ pub(crate) struct BlobStore {
 
 impl BlobStore {
     pub(crate) async fn open(dir: &Path, counts: Arc<AtomicCounters>) -> Result<Self, NetError> {
-        let (store, options) = (ReopeningStore::open(dir).await?, Options::new(dir));
+        let (store, options) = (AutoReopeningBlobStore::open(dir).await?, Options::new(dir));
         // Remove the temporary files of imports that a crash interrupted.
         for entry in std::fs::read_dir(&options.path.temp_path).into_iter().flatten().flatten() {
             let _ = std::fs::remove_file(entry.path());
@@ -73,7 +73,7 @@ impl BlobStore {
             store,
             store_options: options,
             last_use_times: BlobLastUseTimes::default(),
-            integrity: Arc::default(),
+            integrity_tracker: Arc::default(),
             counters: counts,
             serve_permits: Semaphore::new(BLOB_SERVES_MAX),
             fetch_permits: Semaphore::new(BLOB_FETCHES_MAX),
@@ -88,15 +88,15 @@ impl BlobStore {
         let added = store.blobs().add_bytes(bytes).temp_tag().await;
         let tag = added.map_err(|e| NetError::Blobs(e.to_string()))?;
         let hash = Hash(*tag.hash().as_bytes());
-        self.make_durable(&store, hash).await?;
+        self.sync_blob_to_disk(&store, hash).await?;
         Ok(hash)
     }
 
     /// Syncs a complete blob to disk, so that it survives a power failure. The store itself syncs only its
     /// index, which holds small blobs; larger blobs are separate files.
-    async fn make_durable(&self, store: &FsStore, hash: Hash) -> Result<(), BlobStoreError> {
+    async fn sync_blob_to_disk(&self, store: &FsStore, hash: Hash) -> Result<(), BlobStoreError> {
         self.record_use(hash).await;
-        self.integrity.mark_verified(hash);
+        self.integrity_tracker.mark_verified(hash);
         let paths = &self.store_options.path;
         let (data, proof) = (paths.data_path(&to_iroh_hash(hash)), paths.outboard_path(&to_iroh_hash(hash)));
         let dir = paths.data_path.clone();
@@ -124,7 +124,7 @@ impl BlobStore {
             Ok(bytes) => return Ok(Some(bytes)),
             Err(error) => NetError::Blobs(error.to_string()),
         };
-        self.integrity.mark_suspect(hash);
+        self.integrity_tracker.mark_possibly_damaged(hash);
         if self.has_intact_blob(hash).await? { Err(error) } else { Ok(None) }
     }
 
@@ -133,7 +133,7 @@ impl BlobStore {
     pub(crate) async fn has_intact_blob(&self, hash: Hash) -> Result<bool, BlobStoreError> {
         self.record_use(hash).await;
         let is_complete = self.is_complete(hash).await?;
-        if !is_complete || self.integrity.is_verified(hash) {
+        if !is_complete || self.integrity_tracker.is_verified(hash) {
             return Ok(is_complete);
         }
         let lock = self.blob_lock(hash);
@@ -198,7 +198,7 @@ impl BlobStore {
         let pair = provider::StreamPair::new(id, RecvAdapter(recv), SendAdapter(send), EventSender::DEFAULT);
         let served = provider::handle_get(pair, (*self.store.current()).clone(), request).await;
         if served.is_err() && is_complete {
-            self.integrity.mark_suspect(hash);
+            self.integrity_tracker.mark_possibly_damaged(hash);
         }
         served.map_err(|e| BlobServeError::Transfer(format!("{e:#}")))
     }
@@ -230,11 +230,11 @@ impl BlobStore {
             };
             let store = self.store.current();
             match self.fetch_from(&store, &link, hash, size_max).await {
-                Ok(()) => return Ok(self.make_durable(&store, hash).await?),
-                Err(ProviderError::TooLarge(size)) => {
+                Ok(()) => return Ok(self.sync_blob_to_disk(&store, hash).await?),
+                Err(PeerFetchError::TooLarge(size)) => {
                     return Err(FetchError::TooLarge { hash, size, max: size_max });
                 }
-                Err(ProviderError::Failed(reason)) => tried.push((node, reason)),
+                Err(PeerFetchError::Failed(reason)) => tried.push((node, reason)),
             }
         }
         Err(FetchError::NoProvider { hash, tried })
@@ -246,34 +246,35 @@ impl BlobStore {
         link: &Link,
         hash: Hash,
         size_max: u64,
-    ) -> Result<(), ProviderError> {
-        let size =
-            timeout(BLOB_STALL_MAX, fetch_verified_size(link, hash)).await.map_err(|_| stall_error())??;
+    ) -> Result<(), PeerFetchError> {
+        let size = timeout(BLOB_STALL_MAX, fetch_verified_size(link, hash))
+            .await
+            .map_err(|_| stalled_transfer_error())??;
         if size > size_max {
-            return Err(ProviderError::TooLarge(size));
+            return Err(PeerFetchError::TooLarge(size));
         }
-        let (send, recv) = open_stream(link, StreamKind::Blob).await.map_err(provider_error)?;
+        let (send, recv) = open_stream(link, StreamKind::Blob).await.map_err(peer_fetch_error)?;
         let id = link.connection.stable_id() as u64;
         let pair = get::StreamPair::new(id, RecvAdapter(recv), SendAdapter(send));
         let progress = store.remote().fetch(pair, HashAndFormat::raw(to_iroh_hash(hash))).stream();
         let mut progress = std::pin::pin!(progress);
         loop {
-            match timeout(BLOB_STALL_MAX, progress.next()).await.map_err(|_| stall_error())? {
+            match timeout(BLOB_STALL_MAX, progress.next()).await.map_err(|_| stalled_transfer_error())? {
                 Some(GetProgressItem::Progress(_)) => {}
                 Some(GetProgressItem::Done(_)) => break,
-                Some(GetProgressItem::Error(error)) => return Err(provider_error(format!("{error:#}"))),
-                None => return Err(provider_error("the transfer ended without a result")),
+                Some(GetProgressItem::Error(error)) => return Err(peer_fetch_error(format!("{error:#}"))),
+                None => return Err(peer_fetch_error("the transfer ended without a result")),
             }
         }
         match self.is_complete(hash).await {
             Ok(true) => Ok(()),
-            Ok(false) => Err(provider_error("the provider has only part of the blob")),
-            Err(reason) => Err(provider_error(reason)),
+            Ok(false) => Err(peer_fetch_error("the provider has only part of the blob")),
+            Err(reason) => Err(peer_fetch_error(reason)),
         }
     }
 
     /// Returns the blobs that are being fetched or verified.
-    fn locked_blobs(&self) -> Vec<Hash> {
+    fn blobs_being_fetched_or_verified(&self) -> Vec<Hash> {
         let blob_locks = self.blob_locks.lock().unwrap_or_else(PoisonError::into_inner);
         blob_locks.iter().filter(|(_, lock)| lock.strong_count() > 0).map(|(hash, _)| *hash).collect()
     }
@@ -291,41 +292,41 @@ impl BlobStore {
     }
 }
 
-/// The reason why fetching a blob from one provider failed.
-enum ProviderError {
+/// The reason why fetching a blob from one peer failed.
+enum PeerFetchError {
     /// The blob's verified size exceeds the limit, so trying other providers is pointless.
     TooLarge(u64),
     Failed(String),
 }
 
-fn provider_error(reason: impl std::fmt::Display) -> ProviderError {
-    ProviderError::Failed(reason.to_string())
+fn peer_fetch_error(reason: impl std::fmt::Display) -> PeerFetchError {
+    PeerFetchError::Failed(reason.to_string())
 }
 
-fn stall_error() -> ProviderError {
-    provider_error(format!("received no data for {} s", BLOB_STALL_MAX.as_secs()))
+fn stalled_transfer_error() -> PeerFetchError {
+    peer_fetch_error(format!("received no data for {} s", BLOB_STALL_MAX.as_secs()))
 }
 
 /// Returns the blob's verified size by requesting its last chunk, whose proof also proves the size.
-async fn fetch_verified_size(link: &Link, hash: Hash) -> Result<u64, ProviderError> {
-    let (send, recv) = open_stream(link, StreamKind::Blob).await.map_err(provider_error)?;
+async fn fetch_verified_size(link: &Link, hash: Hash) -> Result<u64, PeerFetchError> {
+    let (send, recv) = open_stream(link, StreamKind::Blob).await.map_err(peer_fetch_error)?;
     let request =
         GetRequest::new(to_iroh_hash(hash), ChunkRangesSeq::from_ranges([ChunkRanges::last_chunk()]));
     let pair = get::StreamPair::new(0, RecvAdapter(recv), SendAdapter(send));
     let connected = AtConnected::new(pair.t0, pair.recv, pair.send, request, Default::default());
-    let ConnectedNext::StartRoot(root) = connected.next().await.map_err(provider_error)? else {
-        return Err(provider_error("the response does not start with the requested blob"));
+    let ConnectedNext::StartRoot(root) = connected.next().await.map_err(peer_fetch_error)? else {
+        return Err(peer_fetch_error("the response does not start with the requested blob"));
     };
-    let (mut content, size) = root.next().next().await.map_err(provider_error)?;
+    let (mut content, size) = root.next().next().await.map_err(peer_fetch_error)?;
     loop {
         match content.next().await {
             BlobContentNext::More((next, item)) => {
-                item.map_err(provider_error)?;
+                item.map_err(peer_fetch_error)?;
                 content = next;
             }
             BlobContentNext::Done(end) => {
                 if let EndBlobNext::Closing(closing) = end.next() {
-                    closing.next().await.map_err(provider_error)?;
+                    closing.next().await.map_err(peer_fetch_error)?;
                 }
                 return Ok(size);
             }

@@ -14,12 +14,12 @@ use std::time::{Duration, Instant, SystemTime};
 pub(crate) fn configure_transport(transport: &mut quinn::TransportConfig) {
     let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let into_period = Duration::from_millis((wall.as_millis() % QUEUE_DRAIN_PERIOD.as_millis()) as u64);
-    configure_transport_with_first_drain(transport, Instant::now() + (QUEUE_DRAIN_PERIOD - into_period));
+    configure_transport_with_queue_drain_time(transport, Instant::now() + (QUEUE_DRAIN_PERIOD - into_period));
 }
 
-fn configure_transport_with_first_drain(transport: &mut quinn::TransportConfig, first_drain: Instant) {
+fn configure_transport_with_queue_drain_time(transport: &mut quinn::TransportConfig, first_drain: Instant) {
     transport
-        .congestion_controller_factory(Arc::new(BdpControllerFactory { first_drain_at: first_drain }))
+        .congestion_controller_factory(Arc::new(BdpControllerFactory { first_queue_drain_at: first_drain }))
         .stream_receive_window(STREAM_WINDOW_BYTES.into())
         .send_window(SEND_WINDOW_BYTES);
 }
@@ -43,12 +43,12 @@ fn restart_controller(clone: Box<dyn Controller>) {
 struct BdpControllerFactory {
     /// The time at which the flow first slows down to drain the bottleneck's queue. It is aligned with the
     /// wall clock, so that flows which share a bottleneck drain it together.
-    first_drain_at: Instant,
+    first_queue_drain_at: Instant,
 }
 
 impl ControllerFactory for BdpControllerFactory {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
-        Box::new(BdpController::new(now, mtu.into(), self.first_drain_at))
+        Box::new(BdpController::new(now, mtu.into(), self.first_queue_drain_at))
     }
 }
 

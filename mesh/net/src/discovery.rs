@@ -39,11 +39,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-/// Interval at which the task checks whether a dial or a Kademlia query is due.
+/// Interval at which the discovery task checks whether a dial or a Kademlia query is due.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
-/// Delay before the node that accepted a QUIC link dials the same peer over libp2p. The delay lets the node
-/// that dialled the link try first.
-const ACCEPTOR_DIAL_DELAY: Duration = Duration::from_secs(10);
+/// Delay before a node dials a peer over libp2p after accepting a QUIC link from it. The delay lets the peer
+/// dial first.
+const LIBP2P_DIAL_DELAY_AFTER_ACCEPT: Duration = Duration::from_secs(10);
 /// Back-off between libp2p dials of the same peer.
 const REDIAL_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(300) };
 /// Back-off between Kademlia queries that search for peers.
@@ -65,7 +65,7 @@ pub(crate) struct DiscoveryHandle {
 }
 
 impl DiscoveryHandle {
-    /// Adds a peer that was admitted on its link to libp2p's allow-list.
+    /// Adds a peer to libp2p's allow-list, after the peer was admitted over its QUIC link.
     pub(crate) async fn admit_peer(&self, link: Arc<Link>, accepts_pushes: bool) {
         let _ = self.commands.send(DiscoveryCommand::AdmitPeer { link, accepts_pushes }).await;
     }
@@ -116,7 +116,7 @@ pub(crate) struct Discovery {
     counters: Arc<AtomicCounters>,
     stop_token: CancellationToken,
     admitted_peers: BTreeMap<NodeId, AdmittedPeer>,
-    reported_addresses: BTreeMap<NodeId, (Vec<SocketAddr>, Instant)>,
+    recently_reported_peer_addresses: BTreeMap<NodeId, (Vec<SocketAddr>, Instant)>,
     next_peer_query: Instant,
     peer_query_interval: Duration,
 }
@@ -150,7 +150,7 @@ impl Discovery {
             counters: counts,
             stop_token: stop,
             admitted_peers: BTreeMap::new(),
-            reported_addresses: BTreeMap::new(),
+            recently_reported_peer_addresses: BTreeMap::new(),
             next_peer_query: Instant::now() + PEER_QUERY_BACKOFF.initial,
             peer_query_interval: PEER_QUERY_BACKOFF.initial,
         })
@@ -193,7 +193,7 @@ impl Discovery {
                 if let Some(address) = address {
                     behaviour.routing.kad.add_address(&peer, to_multiaddr(address));
                 }
-                let wait = if dial { Duration::ZERO } else { ACCEPTOR_DIAL_DELAY };
+                let wait = if dial { Duration::ZERO } else { LIBP2P_DIAL_DELAY_AFTER_ACCEPT };
                 let next = Instant::now() + wait;
                 let push_link = accepts_pushes.then_some(link);
                 self.admitted_peers.insert(
@@ -381,7 +381,7 @@ impl Discovery {
         addresses.dedup();
         addresses.truncate(ADDRESSES_MAX);
         let now = Instant::now();
-        let was_reported = self.reported_addresses.get(&node).is_some_and(|(before, at)| {
+        let was_reported = self.recently_reported_peer_addresses.get(&node).is_some_and(|(before, at)| {
             *before == addresses && now.saturating_duration_since(*at) < FOUND_AGAIN
         });
         if addresses.is_empty() || was_reported {
@@ -389,10 +389,10 @@ impl Discovery {
         }
         let peer = PeerAddress { node, addresses: addresses.clone() };
         if self.events.try_send(NetEvent::Found { peer }).is_ok() {
-            if self.reported_addresses.len() >= FOUND_MAX {
-                self.reported_addresses.clear();
+            if self.recently_reported_peer_addresses.len() >= FOUND_MAX {
+                self.recently_reported_peer_addresses.clear();
             }
-            self.reported_addresses.insert(node, (addresses, now));
+            self.recently_reported_peer_addresses.insert(node, (addresses, now));
         }
     }
 }

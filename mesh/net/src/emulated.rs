@@ -69,8 +69,8 @@ impl EmulatedLinks {
         self.lock_outbound().follow(plan, self.now());
     }
 
-    /// Registers a node's name, if known, and additional addresses. Until a node is registered, its link is
-    /// emulated as one to an unknown node.
+    /// Registers a node's name, if known, and additional addresses. Packets to an unregistered node use the
+    /// default link settings.
     pub fn know(&self, node: NodeId, name: Option<&str>, addresses: &[SocketAddr]) {
         self.lock_outbound().know(node, name, addresses, self.now());
     }

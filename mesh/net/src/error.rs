@@ -105,10 +105,10 @@ pub enum Failure {
         /// The reason why the proxy did not open the connection.
         cause: ProxyError,
     },
-    /// A node other than the issuer of the join ticket responded, and could not relay the join request to the
-    /// issuer.
+    /// The node at this address is not the issuer of the join ticket, and could not relay the join request to
+    /// the issuer.
     #[error("another node responded: {0}")]
-    OtherNode(String),
+    NonIssuerResponded(String),
     /// Any other failure.
     #[error("{0}")]
     Other(String),

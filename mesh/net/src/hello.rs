@@ -79,24 +79,25 @@ struct GreetingResponse {
     features: Option<PeerFeatures>,
     /// A joining node's request to be connected to the issuer of its ticket. `None` in all other responses.
     #[n(6)]
-    introduction: Option<IntroductionRequest>,
+    issuer_relay_request: Option<IssuerRelayRequest>,
 }
 
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct AdmissionVerdict {
+struct AdmissionReply {
     /// The response to a join request. Empty when a link is admitted.
     #[n(0)]
     #[cbor(with = "minicbor::bytes")]
     join_response: Vec<u8>,
-    /// The ticket issuer's reason for refusing a join request that a member relayed. The reason is sent here
-    /// because the issuer has no connection to the joining node that it could close with a reason.
+    /// The ticket issuer's reason for refusing a relayed join request. A direct refusal carries its reason in
+    /// the connection's close frame, but a relayed join has no connection between the issuer and the joining
+    /// node.
     #[n(1)]
     refusal_reason: Option<String>,
 }
 
-/// The capabilities that a node announces in the hello exchange if it supports path frames (the packets used
-/// for path probing and relaying). Nodes of older releases and nodes on scheduled links announce none.
+/// The capabilities that a node announces in the hello exchange. Only nodes that support path probing and
+/// relaying announce them; nodes of older releases and nodes on scheduled links do not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub(crate) struct PeerFeatures {
@@ -117,7 +118,7 @@ pub(crate) struct PeerFeatures {
 /// A joining node's request that a member connect it to the issuer of its ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(crate) struct IntroductionRequest {
+pub(crate) struct IssuerRelayRequest {
     #[n(0)]
     pub(crate) ticket_issuer: NodeId,
     #[n(1)]
@@ -136,7 +137,7 @@ pub(crate) struct LocalHelloInfo {
 }
 
 impl LocalHelloInfo {
-    fn features_for(&self, connection: &Connection) -> Option<PeerFeatures> {
+    fn features_with_observed_address(&self, connection: &Connection) -> Option<PeerFeatures> {
         self.features
             .map(|features| PeerFeatures { observed_address: peer_udp_address(connection), ..features })
     }
@@ -153,7 +154,7 @@ impl LocalHelloInfo {
 }
 
 impl GreetingResponse {
-    fn for_join(body: Vec<u8>, introduction: Option<IntroductionRequest>) -> Self {
+    fn for_join(body: Vec<u8>, introduction: Option<IssuerRelayRequest>) -> Self {
         Self {
             exchange_version: HELLO_EXCHANGE_VERSION,
             boot_id: 0,
@@ -161,7 +162,7 @@ impl GreetingResponse {
             is_join: true,
             body,
             features: None,
-            introduction,
+            issuer_relay_request: introduction,
         }
     }
 }
@@ -179,32 +180,34 @@ pub(crate) struct AdmittedPeerInfo {
     /// The peer's listen address: the address dialled, or its observed IP address with the port that it
     /// reported.
     pub(crate) listen_address: Option<SocketAddr>,
-    /// The capabilities that the peer announced, or `None` unless both sides announced theirs.
+    /// The capabilities that the peer announced. `None` unless both this node and the peer announced
+    /// capabilities.
     pub(crate) features: Option<PeerFeatures>,
 }
 
 /// The outcome of the hello exchange on an incoming connection.
 pub(crate) enum AcceptOutcome {
-    /// The peer was admitted, and is waiting for [`PendingVerdict::send`].
-    PeerAdmitted(AdmittedPeerInfo, PendingVerdict),
+    /// The peer was admitted, and is waiting for this node to confirm that with
+    /// [`PendingAdmissionReply::send`].
+    PeerAdmitted(AdmittedPeerInfo, PendingAdmissionReply),
     /// The peer was a joining node, and has received its response.
     JoinHandled,
     /// The peer is a joining node that requests a connection to the issuer of its ticket.
-    IntroductionRequested(IntroductionRequest, PendingVerdict, quinn::RecvStream),
+    IssuerRelayRequested(IssuerRelayRequest, PendingAdmissionReply, quinn::RecvStream),
 }
 
-/// The acceptor's final frame of the hello exchange, to be sent once the link is installed.
-pub(crate) struct PendingVerdict(quinn::SendStream);
+/// The admission reply that the accepting node has yet to send. It is the final frame of the hello exchange,
+/// and is sent once the link has been added to the link table.
+pub(crate) struct PendingAdmissionReply(quinn::SendStream);
 
-impl PendingVerdict {
+impl PendingAdmissionReply {
     pub(crate) async fn send(self) -> Result<(), NetError> {
         let _ = self.send_and_keep_stream().await?.finish();
         Ok(())
     }
 
     pub(crate) async fn send_and_keep_stream(mut self) -> Result<quinn::SendStream, NetError> {
-        write_frame(&mut self.0, &AdmissionVerdict { join_response: Vec::new(), refusal_reason: None })
-            .await?;
+        write_frame(&mut self.0, &AdmissionReply { join_response: Vec::new(), refusal_reason: None }).await?;
         Ok(self.0)
     }
 }
@@ -218,22 +221,23 @@ pub(crate) async fn run_as_acceptor(
 ) -> Result<AcceptOutcome, NetError> {
     let exchange = async {
         let (mut send, mut recv) = connection.open_bi().await.map_err(to_net_error)?;
-        write_frame(&mut send, &me.build_greeting(me.features_for(connection), gate)).await?;
+        write_frame(&mut send, &me.build_greeting(me.features_with_observed_address(connection), gate))
+            .await?;
         let response: GreetingResponse = read_frame(&mut recv, "the response to the hello", HELLO_BYTES_MAX)
             .await
-            .map_err(|e| prefer_close_reason(connection, e))?;
+            .map_err(|e| close_reason_or_error(connection, e))?;
         Ok::<_, NetError>((send, recv, response))
     };
     let (mut send, recv, response) = with_timeout(connection, HELLO_DEADLINE, exchange).await?;
-    if let Some(introduction) = response.introduction {
-        return Ok(AcceptOutcome::IntroductionRequested(introduction, PendingVerdict(send), recv));
+    if let Some(introduction) = response.issuer_relay_request {
+        return Ok(AcceptOutcome::IssuerRelayRequested(introduction, PendingAdmissionReply(send), recv));
     }
     if response.is_join {
         let reply = decide_join(gate, peer, &response.body)
             .await
             .map_err(|reason| refuse_connection(connection, &reason))?;
         let send_reply = async {
-            write_frame(&mut send, &AdmissionVerdict { join_response: reply, refusal_reason: None }).await?;
+            write_frame(&mut send, &AdmissionReply { join_response: reply, refusal_reason: None }).await?;
             let _ = send.finish();
             // The joining node closes the connection once it has the response.
             connection.closed().await;
@@ -248,11 +252,11 @@ pub(crate) async fn run_as_acceptor(
     let features = me.features.and(response.features);
     Ok(AcceptOutcome::PeerAdmitted(
         AdmittedPeerInfo { peer, boot_id: response.boot_id, listen_address: address, features },
-        PendingVerdict(send),
+        PendingAdmissionReply(send),
     ))
 }
 
-/// Runs the ticket issuer's side of the hello exchange with a joining node whose connection is relayed by a
+/// Runs the hello exchange as the ticket's issuer, with a joining node that is connected through a relaying
 /// member.
 pub(crate) async fn serve_relayed_join(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -263,8 +267,8 @@ pub(crate) async fn serve_relayed_join(
     write_frame(stream, &me.build_greeting(None, gate)).await?;
     let response: GreetingResponse = read_frame(stream, "the join request", HELLO_BYTES_MAX).await?;
     let verdict = match decide_join(gate, joiner, &response.body).await {
-        Ok(body) => AdmissionVerdict { join_response: body, refusal_reason: None },
-        Err(reason) => AdmissionVerdict { join_response: Vec::new(), refusal_reason: Some(reason) },
+        Ok(body) => AdmissionReply { join_response: body, refusal_reason: None },
+        Err(reason) => AdmissionReply { join_response: Vec::new(), refusal_reason: Some(reason) },
     };
     write_frame(stream, &verdict).await
 }
@@ -285,7 +289,7 @@ pub(crate) async fn run_as_dialler(
         let (mut send, mut recv) = connection.accept_bi().await.map_err(to_net_error)?;
         let greeting: Greeting = read_frame(&mut recv, "the hello", HELLO_BYTES_MAX)
             .await
-            .map_err(|e| prefer_close_reason(connection, e))?;
+            .map_err(|e| close_reason_or_error(connection, e))?;
         gate.admit(peer, &greeting.hello_payload).map_err(|reason| refuse_connection(connection, &reason))?;
         let response = GreetingResponse {
             exchange_version: HELLO_EXCHANGE_VERSION,
@@ -293,14 +297,14 @@ pub(crate) async fn run_as_dialler(
             listen_port: me.listen_port,
             is_join: false,
             body: gate.hello(),
-            features: me.features_for(connection),
-            introduction: None,
+            features: me.features_with_observed_address(connection),
+            issuer_relay_request: None,
         };
         write_frame(&mut send, &response).await?;
         let _ = send.finish();
-        let _: AdmissionVerdict = read_frame(&mut recv, "the admission verdict", HELLO_BYTES_MAX)
+        let _: AdmissionReply = read_frame(&mut recv, "the admission verdict", HELLO_BYTES_MAX)
             .await
-            .map_err(|e| prefer_close_reason(connection, e))?;
+            .map_err(|e| close_reason_or_error(connection, e))?;
         // Use the dialled address, regardless of the port that the peer reports.
         let (address, features) = (peer_udp_address(connection), me.features.and(greeting.features));
         Ok(AdmittedPeerInfo { peer, boot_id: greeting.boot_id, listen_address: address, features })
@@ -318,7 +322,7 @@ pub(crate) async fn await_greeting(connection: &Connection) -> Result<(JoinStrea
         let (send, mut recv) = connection.accept_bi().await.map_err(to_net_error)?;
         let greeting: Greeting = read_frame(&mut recv, "the hello", HELLO_BYTES_MAX)
             .await
-            .map_err(|e| prefer_close_reason(connection, e))?;
+            .map_err(|e| close_reason_or_error(connection, e))?;
         Ok((tokio::io::join(recv, send), greeting.hello_payload, greeting.features.is_some()))
     };
     with_timeout(connection, HELLO_DEADLINE, exchange).await
@@ -326,14 +330,14 @@ pub(crate) async fn await_greeting(connection: &Connection) -> Result<(JoinStrea
 
 /// Requests that a member connect this joining node to the issuer of its ticket. On success, the member
 /// relays the stream to the issuer.
-pub(crate) async fn request_introduction(
+pub(crate) async fn request_relay_to_issuer(
     connection: &Connection,
     stream: &mut JoinStream,
-    introduction: IntroductionRequest,
+    introduction: IssuerRelayRequest,
 ) -> Result<(), NetError> {
     write_frame(stream, &GreetingResponse::for_join(Vec::new(), Some(introduction))).await?;
-    let verdict = read_frame::<AdmissionVerdict>(stream, "the admission verdict", HELLO_BYTES_MAX).await;
-    verdict.map(drop).map_err(|e| prefer_close_reason(connection, e))
+    let verdict = read_frame::<AdmissionReply>(stream, "the admission verdict", HELLO_BYTES_MAX).await;
+    verdict.map(drop).map_err(|e| close_reason_or_error(connection, e))
 }
 
 /// Reads the hello payload of a ticket issuer that was reached through a relaying member.
@@ -350,13 +354,13 @@ pub(crate) async fn request_join(
     let exchange = async {
         write_frame(stream, &GreetingResponse::for_join(request, None)).await?;
         let verdict =
-            read_frame::<AdmissionVerdict>(stream, "the response to the join request", JOIN_REPLY_BYTES_MAX)
+            read_frame::<AdmissionReply>(stream, "the response to the join request", JOIN_REPLY_BYTES_MAX)
                 .await;
-        verdict.map_err(|e| prefer_close_reason(connection, e))
+        verdict.map_err(|e| close_reason_or_error(connection, e))
     };
     match with_timeout(connection, JOIN_DEADLINE + HELLO_DEADLINE, exchange).await? {
-        AdmissionVerdict { refusal_reason: Some(reason), .. } => Err(peer_refusal_error(reason.as_bytes())),
-        AdmissionVerdict { join_response: body, .. } => Ok(body),
+        AdmissionReply { refusal_reason: Some(reason), .. } => Err(peer_refusal_error(reason.as_bytes())),
+        AdmissionReply { join_response: body, .. } => Ok(body),
     }
 }
 
@@ -408,7 +412,7 @@ fn peer_refusal_error(reason: &[u8]) -> NetError {
 
 /// Returns the connection's close reason if it is closed, and otherwise `error`. The close reason explains a
 /// stream failure better than the stream's error does.
-fn prefer_close_reason(connection: &Connection, error: NetError) -> NetError {
+fn close_reason_or_error(connection: &Connection, error: NetError) -> NetError {
     match connection.close_reason() {
         Some(reason) => to_net_error(reason),
         None => error,

@@ -59,7 +59,7 @@ async fn connect_unadmitted() -> (Connection, tokio::task::JoinHandle<Result<(),
     (connection, accepting, client)
 }
 
-async fn accept_error_for(bytes: &[u8]) -> String {
+async fn acceptor_error_after_sending(bytes: &[u8]) -> String {
     let (connection, accepting, _client) = connect_unadmitted().await;
     let (mut send, _recv) = connection.accept_bi().await.expect("the hello's stream");
     send.write_all(bytes).await.expect("written");
@@ -68,13 +68,13 @@ async fn accept_error_for(bytes: &[u8]) -> String {
 
 #[tokio::test]
 async fn a_frame_longer_than_allowed_is_refused_before_it_is_read() {
-    let error = accept_error_for(&u32::MAX.to_be_bytes()).await;
+    let error = acceptor_error_after_sending(&u32::MAX.to_be_bytes()).await;
     assert!(error.contains("4294967295 bytes, more than the"), "{error}");
 }
 
 #[tokio::test]
 async fn a_response_that_is_not_cbor_fails_the_exchange() {
-    let error = accept_error_for(&[0, 0, 0, 3, 0xff, 0xff, 0xff]).await;
+    let error = acceptor_error_after_sending(&[0, 0, 0, 3, 0xff, 0xff, 0xff]).await;
     assert!(error.contains("malformed"), "{error}");
 }
 
@@ -115,8 +115,7 @@ fn features() -> Option<PeerFeatures> {
 }
 
 fn sample_response() -> GreetingResponse {
-    let introduction =
-        Some(IntroductionRequest { ticket_issuer: NodeId([4; 32]), token_hash: Hash([5; 32]) });
+    let introduction = Some(IssuerRelayRequest { ticket_issuer: NodeId([4; 32]), token_hash: Hash([5; 32]) });
     GreetingResponse { features: features(), ..GreetingResponse::for_join(b"hello".to_vec(), introduction) }
 }
 
@@ -127,10 +126,7 @@ fn the_encoding_of_hello_frames_is_stable() {
     pinned!("answer", &wire::encode(&sample_response()));
     pinned!(
         "verdict-refusal",
-        &wire::encode(&AdmissionVerdict {
-            join_response: Vec::new(),
-            refusal_reason: Some("used up".into())
-        })
+        &wire::encode(&AdmissionReply { join_response: Vec::new(), refusal_reason: Some("used up".into()) })
     );
     // Without the optional fields, the encoding matches that of older releases.
     assert_eq!(
@@ -138,7 +134,7 @@ fn the_encoding_of_hello_frames_is_stable() {
         b"\xa4\x00\x01\x01\x02\x02\x03\x03\x45hello"
     );
     assert_eq!(
-        wire::encode(&AdmissionVerdict { join_response: Vec::new(), refusal_reason: None }),
+        wire::encode(&AdmissionReply { join_response: Vec::new(), refusal_reason: None }),
         b"\xa1\x00\x40"
     );
 }
@@ -158,7 +154,7 @@ proptest! {
         changes.iter().for_each(|(at, byte)| *at.get_mut(&mut bytes) = *byte);
         if let Ok(decoded) = wire::decode_open::<GreetingResponse>("an answer", &bytes, 1_000) {
             let again: GreetingResponse = wire::decode_open("an answer", &wire::encode(&decoded), 1_000).expect("its own bytes");
-            prop_assert_eq!((again.features, again.introduction), (decoded.features, decoded.introduction));
+            prop_assert_eq!((again.features, again.issuer_relay_request), (decoded.features, decoded.issuer_relay_request));
         }
     }
 }

@@ -2,11 +2,11 @@
 //! connects over UDP or a tunnel, either directly or through a member (`net/introduction.rs`).
 
 use crate::error::Failure;
-use crate::hello::{self, IntroductionRequest, close};
+use crate::hello::{self, IssuerRelayRequest, close};
 use crate::limit::{DIAL_STAGGER, HELLO_DEADLINE, SHUTDOWN_GRACE, TUNNEL_DIAL_DELAY};
 use crate::socket::MultipathSocket;
 use crate::tls::{self, TlsConfigs};
-use crate::tunnel::{self, TunnelGuard};
+use crate::tunnel::{self, TunnelCloseGuard};
 use crate::{NetError, PeerAddress, REFUSED_BY_PEER, endpoint};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -19,8 +19,8 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
 
-/// Maximum number of addresses that a join tries: as many as a ticket can contain, plus the same number given
-/// manually.
+/// Maximum number of addresses that a joining node tries. It allows for a full list from the ticket, plus an
+/// equally long list from the user.
 const JOIN_ADDRESSES_MAX: usize = 2 * ADDRESSES_MAX;
 
 /// The result of a successful join: the response from the ticket's issuer, and the member that relayed it, if
@@ -91,13 +91,13 @@ pub async fn join_with_ticket(
     Joiner::new(secret, issuer, Some((token_hash, &mesh_check)))?.run(addresses, &mesh_check, request).await
 }
 
-type MeshCheck<'a> = &'a (dyn Fn(&[u8]) -> Result<(), String> + Sync);
+type HelloMeshIdCheck<'a> = &'a (dyn Fn(&[u8]) -> Result<(), String> + Sync);
 
 struct Joiner<'a> {
     issuer: NodeId,
-    /// The hash of the ticket's token, and the check that a member's hello must pass before the hash is sent
-    /// to that member. `None` if the join may not be relayed.
-    relay_ticket: Option<(Hash, MeshCheck<'a>)>,
+    /// The data needed to join through a relaying member: the hash of the ticket's token, and a check of the
+    /// member's hello. The hash is sent only after the check passes. `None` if the join may not be relayed.
+    token_hash_and_relay_check: Option<(Hash, HelloMeshIdCheck<'a>)>,
     tls: TlsConfigs,
     socket: Arc<MultipathSocket>,
     endpoint: quinn::Endpoint,
@@ -112,19 +112,19 @@ struct IssuerChannel {
     stream: Box<dyn DuplexStream>,
     issuer_hello: Vec<u8>,
     relay: Option<PeerAddress>,
-    _tunnel: Option<TunnelGuard>,
+    _tunnel: Option<TunnelCloseGuard>,
 }
 
 impl<'a> Joiner<'a> {
     fn new(
         secret: &SecretKey,
         issuer: NodeId,
-        ticket: Option<(Hash, MeshCheck<'a>)>,
+        ticket: Option<(Hash, HelloMeshIdCheck<'a>)>,
     ) -> Result<Self, NetError> {
         tls::install_crypto_provider();
         let tls = TlsConfigs::new(secret)?;
         let (endpoint, socket) = endpoint::create_client_endpoint(secret, &tls)?;
-        Ok(Self { issuer, relay_ticket: ticket, tls, socket, endpoint })
+        Ok(Self { issuer, token_hash_and_relay_check: ticket, tls, socket, endpoint })
     }
 
     async fn run(
@@ -133,7 +133,8 @@ impl<'a> Joiner<'a> {
         mesh_check: impl FnOnce(&[u8]) -> Result<(), String>,
         request: Vec<u8>,
     ) -> Result<JoinOutcome, JoinError> {
-        let mut channel = self.open_first_channel(addresses).await.map_err(JoinError::Unreachable)?;
+        let mut channel =
+            self.connect_to_issuer_at_any_address(addresses).await.map_err(JoinError::Unreachable)?;
         let response = match mesh_check(&channel.issuer_hello) {
             Ok(()) => hello::request_join(&channel.connection, &mut channel.stream, request).await,
             Err(reason) => Err(hello::refuse_connection(&channel.connection, &reason)),
@@ -144,7 +145,7 @@ impl<'a> Joiner<'a> {
         Ok(JoinOutcome { response: response?, relay: channel.relay })
     }
 
-    async fn open_first_channel(
+    async fn connect_to_issuer_at_any_address(
         &self,
         addresses: &[SocketAddr],
     ) -> Result<IssuerChannel, Vec<FailedJoinAttempt>> {
@@ -170,12 +171,12 @@ impl<'a> Joiner<'a> {
             if !has_route(address) {
                 return Err(Failure::NoRoute);
             }
-            self.open_channel(address, None).await
+            self.open_issuer_channel(address, None).await
         };
         let over_tcp = async {
             sleep(TUNNEL_DIAL_DELAY).await;
             let tunnel = tunnel::open(&self.socket, &self.tls, self.expected_node(), address).await?;
-            self.open_channel(address, Some(tunnel)).await
+            self.open_issuer_channel(address, Some(tunnel)).await
         };
         let (mut udp, mut tcp) = (Failure::Timeout, Failure::Timeout);
         tokio::select! {
@@ -188,13 +189,13 @@ impl<'a> Joiner<'a> {
     /// Returns the node that must be at the other end of the connection: the ticket's issuer, or `None` if
     /// any member is acceptable because it can relay the join request.
     fn expected_node(&self) -> Option<NodeId> {
-        self.relay_ticket.is_none().then_some(self.issuer)
+        self.token_hash_and_relay_check.is_none().then_some(self.issuer)
     }
 
-    async fn open_channel(
+    async fn open_issuer_channel(
         &self,
         address: SocketAddr,
-        tunnel: Option<TunnelGuard>,
+        tunnel: Option<TunnelCloseGuard>,
     ) -> Result<IssuerChannel, Failure> {
         let remote = tunnel.as_ref().map_or(address, |tunnel| tunnel.address);
         let connection = endpoint::connect_to_address(
@@ -208,7 +209,8 @@ impl<'a> Joiner<'a> {
         let greeted = hello::await_greeting(&connection).await;
         let (mut stream, hello, can_introduce) =
             greeted.map_err(|error| Failure::Other(error.to_string()))?;
-        let Some((token_hash, mesh_check)) = self.relay_ticket.filter(|_| node != self.issuer) else {
+        let Some((token_hash, mesh_check)) = self.token_hash_and_relay_check.filter(|_| node != self.issuer)
+        else {
             return Ok(IssuerChannel {
                 connection,
                 stream: Box::new(stream),
@@ -217,16 +219,16 @@ impl<'a> Joiner<'a> {
                 _tunnel: tunnel,
             });
         };
-        mesh_check(&hello).map_err(Failure::OtherNode)?;
+        mesh_check(&hello).map_err(Failure::NonIssuerResponded)?;
         if !can_introduce {
-            return Err(Failure::OtherNode(
+            return Err(Failure::NonIssuerResponded(
                 "that node cannot relay the join request: it runs an older version, or is a satellite"
                     .to_owned(),
             ));
         }
         let introduced = async {
-            let introduction = IntroductionRequest { ticket_issuer: self.issuer, token_hash };
-            hello::request_introduction(&connection, &mut stream, introduction).await?;
+            let introduction = IssuerRelayRequest { ticket_issuer: self.issuer, token_hash };
+            hello::request_relay_to_issuer(&connection, &mut stream, introduction).await?;
             let secured = self.tls.connect(Some(self.issuer), stream).await;
             let mut stream = secured.map_err(|error| NetError::Hello(error.to_string()))?;
             Ok((hello::read_greeting(&mut stream).await?, stream))
@@ -243,10 +245,10 @@ impl<'a> Joiner<'a> {
                 })
             }
             Ok(Err(NetError::Refused(reason))) => {
-                Err(Failure::OtherNode(reason.trim_start_matches(REFUSED_BY_PEER).to_owned()))
+                Err(Failure::NonIssuerResponded(reason.trim_start_matches(REFUSED_BY_PEER).to_owned()))
             }
-            Ok(Err(error)) => Err(Failure::OtherNode(error.to_string())),
-            Err(_) => Err(Failure::OtherNode(
+            Ok(Err(error)) => Err(Failure::NonIssuerResponded(error.to_string())),
+            Err(_) => Err(Failure::NonIssuerResponded(
                 "timed out waiting for the issuer to respond through that node".to_owned(),
             )),
         }

@@ -84,8 +84,7 @@ pub use reach::{Reach, reach};
 pub use stream::{RecvStream, SendStream, StreamKind};
 pub use tls::install_crypto_provider;
 
-/// The prefix that marks the reason in [`NetEvent::Refused`] as coming from the peer, meaning that the peer
-/// refused the link.
+/// The prefix of the reason in [`NetEvent::Refused`] when the peer, rather than this node, refused the link.
 pub const REFUSED_BY_PEER: &str = "by the peer: ";
 
 use bytes::Bytes;
@@ -149,7 +148,7 @@ pub trait Gate: Send + Sync + 'static {
 
     /// Notifies the node that `peer` has proved to be alive, although no link to it can be established.
     #[doc(hidden)]
-    fn handle_alive_without_link(&self, _peer: NodeId) {}
+    fn handle_peer_alive_without_link(&self, _peer: NodeId) {}
 }
 
 /// A stream that an admitted peer opened.

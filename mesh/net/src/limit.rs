@@ -29,16 +29,18 @@ pub(crate) const RELAY_DIAL_DELAY: Duration = Duration::from_millis(300);
 pub(crate) const TUNNEL_DIAL_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of tunnels being opened concurrently for existing links.
 pub(crate) const TUNNEL_DIALS_MAX: usize = 16;
-/// Maximum number of incoming tunnels whose peer is not linked yet.
-pub(crate) const UNLINKED_TUNNELS_MAX: usize = 128;
-/// Maximum number of incoming tunnels from one IPv4 address or IPv6 /64 whose peer is not linked yet.
-pub(crate) const UNLINKED_TUNNELS_PER_SOURCE_MAX: usize = 24;
+/// Maximum number of incoming TCP tunnels from peers that have not yet established a link to this node.
+pub(crate) const TUNNELS_AWAITING_LINK_MAX: usize = 128;
+/// Maximum number of incoming TCP tunnels per source IP that have no established link yet. An IPv6 /64 counts
+/// as one source.
+pub(crate) const TUNNELS_AWAITING_LINK_PER_IP_MAX: usize = 24;
 /// Time for which a closed link's network path (direct, tunnelled or relayed) is kept, so that the close
 /// frame can still be sent on it.
-pub(crate) const CLOSED_LINK_PATH_GRACE: Duration = Duration::from_millis(20);
+pub(crate) const PATH_LINGER_AFTER_LINK_CLOSE: Duration = Duration::from_millis(20);
 /// Maximum number of tunnels to one peer. At the limit, a new tunnel closes the oldest.
 pub(crate) const TUNNELS_PER_PEER_MAX: usize = 4;
-/// Time without a datagram, or without a link to the peer, after which a tunnel closes.
+/// Idle timeout of a TCP tunnel. The tunnel closes after this long without a datagram, or without a link to
+/// its peer.
 pub(crate) const TUNNEL_IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// Maximum number of datagrams queued for one tunnel.
 pub(crate) const TUNNEL_QUEUE_PACKETS: usize = 512;
@@ -53,19 +55,18 @@ pub(crate) const UDP_RECEIVE_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 pub(crate) const QUIC_PACKET_BYTES_MAX: u16 = 1_420;
 /// Maximum number of bytes relayed in each direction for a joining node.
 pub(crate) const RELAYED_JOIN_BYTES_MAX: u64 = 128 * 1024;
-/// Maximum number of concurrent streams on one link, in each direction, that push gossip or relay a join
-/// request.
-pub(crate) const INTERNAL_STREAMS_MAX: usize = 64;
+/// Maximum number of concurrent streams for pushing gossip or relaying join requests, per link and direction.
+pub(crate) const GOSSIP_AND_JOIN_STREAMS_MAX: usize = 64;
 /// Timeout for pushing one gossip message over a link.
 pub(crate) const GOSSIP_PUSH_TIMEOUT: Duration = Duration::from_secs(10);
-/// Minimum interval between TCP probes of a peer that QUIC did not reach. The probe distinguishes blocked UDP
-/// from a peer that is down.
+/// Minimum interval between TCP probes of a peer that is unreachable over QUIC. The probe distinguishes
+/// blocked UDP from a peer that is down.
 pub const REACH_AGAIN: Duration = Duration::from_secs(60);
 /// Maximum number of links per node.
 pub const LINKS_MAX: usize = orbweave_model::limit::MEMBERS_MAX;
 /// Maximum number of concurrent streams that a peer may open to this node.
 pub const STREAMS_PER_LINK_MAX: u32 = 256;
-/// Timeout for a peer to send the kind byte of a stream that it opened.
+/// Time within which a peer must send the first byte of a new stream. That byte identifies the stream's kind.
 pub const STREAM_KIND_DEADLINE: Duration = Duration::from_secs(5);
 /// Receive window of one stream. It covers a bandwidth-delay product of 1.5 MB, with headroom for loss
 /// recovery.
@@ -85,11 +86,11 @@ pub const LINK_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 pub const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// Time that a node waits during shutdown for its peers to acknowledge the close.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
-/// Maximum interval between two connections of the same pair of nodes for them to count as simultaneous
-/// dials. If the connections are about this far apart, the two sides may keep different connections, and the
-/// link is re-established.
+/// Time window within which two connections between the same nodes count as simultaneous dials. Near the edge
+/// of the window, the two nodes may keep different connections, and the link is then re-established.
 pub const SIMULTANEOUS_WINDOW: Duration = Duration::from_secs(5);
-/// Time that a link whose connection was superseded waits for the replacement connection.
+/// Time for which a link stays up after its connection was closed as superseded, while it waits for the
+/// replacement connection.
 pub const SUPERSEDED_GRACE: Duration = Duration::from_secs(2);
 /// Time for which a connection stays open after another connection to the same peer has superseded it. It
 /// matches the usual timeout of a call, so that calls in progress can finish.
@@ -114,7 +115,7 @@ pub const DISCOVERY_COMMANDS_MAX: usize = 1024;
 pub const PUBLISH_QUEUE_MAX: usize = 1024;
 /// Maximum size of one gossip message.
 pub const GOSSIP_BYTES_MAX: usize = 64 * 1024;
-/// Maximum number of discovered peers that are remembered as recently reported to the node.
+/// Maximum number of entries in the cache that suppresses repeated reports of the same discovered peer.
 pub const FOUND_MAX: usize = 1024;
 /// Minimum time before the same addresses of a discovered peer are reported again.
 pub const FOUND_AGAIN: Duration = Duration::from_secs(30);

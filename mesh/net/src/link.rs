@@ -3,8 +3,8 @@
 use crate::hello::{AdmittedPeerInfo, PeerFeatures, close};
 use crate::ip::canonical_address;
 use crate::limit::{
-    BLOB_FETCHES_PER_PEER_MAX, BLOB_SERVES_PER_PEER_MAX, INTERNAL_STREAMS_MAX, LINK_WINDOW_BYTES, LINKS_MAX,
-    SIMULTANEOUS_WINDOW, STREAMS_PER_LINK_MAX,
+    BLOB_FETCHES_PER_PEER_MAX, BLOB_SERVES_PER_PEER_MAX, GOSSIP_AND_JOIN_STREAMS_MAX, LINK_WINDOW_BYTES,
+    LINKS_MAX, SIMULTANEOUS_WINDOW, STREAMS_PER_LINK_MAX,
 };
 use crate::{NetError, RecvStream, SendStream, StreamKind};
 use orbweave_model::NodeId;
@@ -31,12 +31,12 @@ pub(crate) struct Link {
     /// Permits for gossip messages being pushed to the peer.
     pub(crate) gossip_push_permits: Arc<Semaphore>,
     /// Permits for the peer's incoming streams that push gossip or relay a join request.
-    pub(crate) internal_stream_permits: Arc<Semaphore>,
+    pub(crate) gossip_and_join_stream_permits: Arc<Semaphore>,
     /// Permits for blobs being served to the peer.
     pub(crate) blob_serve_permits: Arc<Semaphore>,
     /// Permits for blobs being fetched from the peer.
     pub(crate) blob_fetch_permits: Semaphore,
-    origin: ConnectionOrigin,
+    tie_break_info: ConnectionTieBreakInfo,
     /// The connection that this one superseded, until it is closed.
     superseded_link: Mutex<Option<Arc<Link>>>,
 }
@@ -49,11 +49,11 @@ impl Link {
             connection,
             listen_address: admitted.listen_address,
             features: admitted.features,
-            gossip_push_permits: Arc::new(Semaphore::new(INTERNAL_STREAMS_MAX)),
-            internal_stream_permits: Arc::new(Semaphore::new(INTERNAL_STREAMS_MAX)),
+            gossip_push_permits: Arc::new(Semaphore::new(GOSSIP_AND_JOIN_STREAMS_MAX)),
+            gossip_and_join_stream_permits: Arc::new(Semaphore::new(GOSSIP_AND_JOIN_STREAMS_MAX)),
             blob_serve_permits: Arc::new(Semaphore::new(BLOB_SERVES_PER_PEER_MAX)),
             blob_fetch_permits: Semaphore::new(BLOB_FETCHES_PER_PEER_MAX),
-            origin: ConnectionOrigin {
+            tie_break_info: ConnectionTieBreakInfo {
                 peer_boot_id: admitted.boot_id,
                 dialler,
                 established_at: Instant::now(),
@@ -66,14 +66,15 @@ impl Link {
         self.connection.close_reason().is_none()
     }
 
-    /// Raises the minimal receive window and stream limit that applied before admission.
-    pub(crate) fn raise_limits(&self) {
+    /// Raises the connection's receive window and stream limit, which are kept minimal until the peer is
+    /// admitted.
+    pub(crate) fn raise_limits_after_admission(&self) {
         self.connection.set_receive_window(LINK_WINDOW_BYTES.into());
         self.connection.set_max_concurrent_bi_streams(STREAMS_PER_LINK_MAX.into());
     }
 
     pub(crate) fn is_dialled_locally(&self) -> bool {
-        self.origin.dialler != self.peer
+        self.tie_break_info.dialler != self.peer
     }
 
     pub(crate) fn lock_superseded_link(&self) -> MutexGuard<'_, Option<Arc<Link>>> {
@@ -87,7 +88,7 @@ impl Link {
 
 /// The attributes of a connection that decide the tie-break between two connections to one peer.
 #[derive(Debug, Clone, Copy)]
-struct ConnectionOrigin {
+struct ConnectionTieBreakInfo {
     peer_boot_id: u64,
     dialler: NodeId,
     established_at: Instant,
@@ -99,35 +100,35 @@ enum TieBreakOutcome {
     /// Both sides dialled simultaneously, and the existing connection wins.
     KeepOld,
     /// Both sides dialled simultaneously, and the new connection wins. No event is emitted.
-    SwitchToNew,
+    SwitchConnectionSilently,
     /// The peer restarted or abandoned the existing connection. The link is reported as down and then up.
-    ReplaceLink,
+    ReestablishLink,
 }
 
 /// Decides between two connections to one peer. Both sides reach the same result, whichever connection each
 /// saw first: of two simultaneous dials, the one by the lower node id wins.
-fn break_connection_tie(old: &ConnectionOrigin, new: &ConnectionOrigin) -> TieBreakOutcome {
+fn break_connection_tie(old: &ConnectionTieBreakInfo, new: &ConnectionTieBreakInfo) -> TieBreakOutcome {
     let is_simultaneous =
         new.established_at.saturating_duration_since(old.established_at) < SIMULTANEOUS_WINDOW;
     if old.peer_boot_id != new.peer_boot_id || old.dialler == new.dialler || !is_simultaneous {
-        TieBreakOutcome::ReplaceLink
+        TieBreakOutcome::ReestablishLink
     } else if old.dialler < new.dialler {
         TieBreakOutcome::KeepOld
     } else {
-        TieBreakOutcome::SwitchToNew
+        TieBreakOutcome::SwitchConnectionSilently
     }
 }
 
 /// The result of adding a connection to the link table, which determines the events to emit.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum InstallOutcome {
+pub(crate) enum LinkInstallOutcome {
     /// The peer was not linked before.
     NewLink,
     /// The peer stays linked, over the new connection. The old connection is closed later.
     ConnectionSwapped,
     /// The peer stays linked over the existing connection. The new connection stays open for a while, because
     /// the peer may use it until it learns of the existing connection.
-    KeptAsSpare,
+    NewConnectionKeptAsSpare,
     /// The old link was closed and replaced by a new link.
     LinkReplaced,
     /// The new connection was closed, because the peer is linked over another one or the table is full.
@@ -160,44 +161,48 @@ impl LinkTable {
 
     /// Adds a link to the table, resolving a conflict with an existing link to the same peer. The caller must
     /// hold `change_lock`.
-    pub(crate) fn install(&self, link: &Arc<Link>) -> InstallOutcome {
+    pub(crate) fn install(&self, link: &Arc<Link>) -> LinkInstallOutcome {
         let mut table = self.links_by_peer.write().unwrap_or_else(PoisonError::into_inner);
         let outcome = match table.get(&link.peer) {
             None if table.len() >= LINKS_MAX => {
                 link.connection.close(close::LINK_LIMIT_REACHED.into(), b"link limit reached");
-                return InstallOutcome::Refused;
+                return LinkInstallOutcome::Refused;
             }
-            None => InstallOutcome::NewLink,
-            Some(old) => match break_connection_tie(&old.origin, &link.origin) {
+            None => LinkInstallOutcome::NewLink,
+            Some(old) => match break_connection_tie(&old.tie_break_info, &link.tie_break_info) {
                 TieBreakOutcome::KeepOld if old.is_alive() && link.is_dialled_locally() => {
-                    self.record_superseded(old, Arc::clone(link));
-                    return InstallOutcome::KeptAsSpare;
+                    self.store_superseded_link(old, Arc::clone(link));
+                    return LinkInstallOutcome::NewConnectionKeptAsSpare;
                 }
                 TieBreakOutcome::KeepOld if old.is_alive() => {
                     // The peer is waiting for our verdict, so it has not used this connection.
                     link.connection.close(close::SUPERSEDED.into(), b"superseded");
-                    return InstallOutcome::Refused;
+                    return LinkInstallOutcome::Refused;
                 }
-                TieBreakOutcome::KeepOld | TieBreakOutcome::SwitchToNew => InstallOutcome::ConnectionSwapped,
-                TieBreakOutcome::ReplaceLink => InstallOutcome::LinkReplaced,
+                TieBreakOutcome::KeepOld | TieBreakOutcome::SwitchConnectionSilently => {
+                    LinkInstallOutcome::ConnectionSwapped
+                }
+                TieBreakOutcome::ReestablishLink => LinkInstallOutcome::LinkReplaced,
             },
         };
         match table.insert(link.peer, Arc::clone(link)) {
-            Some(old) if outcome == InstallOutcome::ConnectionSwapped => self.record_superseded(link, old),
+            Some(old) if outcome == LinkInstallOutcome::ConnectionSwapped => {
+                self.store_superseded_link(link, old)
+            }
             Some(old) => self.close(&old),
             None => {}
         }
         outcome
     }
 
-    fn record_superseded(&self, link: &Link, old: Arc<Link>) {
+    fn store_superseded_link(&self, link: &Link, old: Arc<Link>) {
         if let Some(before) = link.lock_superseded_link().replace(old) {
             self.close(&before);
         }
     }
 
     /// Closes the connection that `link` superseded, if any.
-    pub(crate) fn close_superseded(&self, link: &Link) {
+    pub(crate) fn close_superseded_connection(&self, link: &Link) {
         let old = link.lock_superseded_link().take();
         if let Some(old) = old {
             self.close(&old);
@@ -206,7 +211,7 @@ impl LinkTable {
 
     /// Closes a superseded connection, and adds its traffic to the totals.
     fn close(&self, link: &Link) {
-        self.close_superseded(link);
+        self.close_superseded_connection(link);
         link.connection.close(close::SUPERSEDED.into(), b"superseded");
         self.add_to_traffic_totals(link);
     }
@@ -219,7 +224,7 @@ impl LinkTable {
             return false;
         }
         if let Some(link) = table.remove(&link.peer) {
-            self.close_superseded(&link);
+            self.close_superseded_connection(&link);
             self.add_to_traffic_totals(&link);
         }
         true

@@ -13,7 +13,7 @@ use crate::counters::{AtomicCounters, increment};
 use crate::discovery::{self, Discovery};
 use crate::emulated::EmulatedLinks;
 use crate::hello::{LocalHelloInfo, PeerFeatures, close};
-use crate::limit::{CLOSED_LINK_PATH_GRACE, EVENTS_MAX, HANDSHAKES_MAX, LINKS_MAX, SHUTDOWN_GRACE};
+use crate::limit::{EVENTS_MAX, HANDSHAKES_MAX, LINKS_MAX, PATH_LINGER_AFTER_LINK_CLOSE, SHUTDOWN_GRACE};
 use crate::link::{self, LinkTable, open_stream};
 use crate::reach::TcpOnlyPeers;
 use crate::socket::{MultipathSocket, bind_udp};
@@ -25,7 +25,7 @@ use crate::{
 };
 use addresses::OwnAddresses;
 use bytes::Bytes;
-use dial::DialPaths;
+use dial::AllowedDialPaths;
 use futures::Stream;
 use orbweave_model::limit::{ADDRESSES_MAX, DATAGRAM_BYTES_MAX};
 use orbweave_model::{Hash, NodeId};
@@ -153,8 +153,8 @@ impl Net {
         });
         addresses::refresh_own_addresses(&shared);
         tokio::spawn(linking::accept_connections(Arc::clone(&shared)));
-        shared.spawn(path_task::run_path_task(Arc::clone(&shared)));
-        shared.spawn(path_task::watch_migrations(Arc::clone(&shared)));
+        shared.spawn(path_task::run_path_selection_task(Arc::clone(&shared)));
+        shared.spawn(path_task::watch_quic_address_migrations(Arc::clone(&shared)));
         if address.ip().is_unspecified() {
             shared.spawn(addresses::watch_interfaces(Arc::clone(&shared)));
         }
@@ -197,17 +197,17 @@ impl Net {
     /// Starts dialling a peer, unless it is already linked or being dialled. The result is
     /// [`NetEvent::LinkUp`], [`NetEvent::Refused`], or no event if the dial fails otherwise.
     pub fn dial(&self, to: PeerAddress) {
-        self.dial_via(to, DialPaths::AnyPath);
+        self.dial_via(to, AllowedDialPaths::AnyPath);
     }
 
     /// Dials like [`Net::dial`], but without relays or tunnels, for a peer on scheduled links.
     #[doc(hidden)]
     pub fn dial_scheduled_peer(&self, to: PeerAddress) {
         self.shared.peer_addresses.lock().unwrap_or_else(PoisonError::into_inner).remove(&to.node);
-        self.dial_via(to, DialPaths::UdpOnly);
+        self.dial_via(to, AllowedDialPaths::UdpOnly);
     }
 
-    fn dial_via(&self, to: PeerAddress, via: DialPaths) {
+    fn dial_via(&self, to: PeerAddress, via: AllowedDialPaths) {
         if to.node != self.shared.node_id && !self.is_up(to.node) {
             dial::start_dial(&self.shared, to, via);
         }
@@ -235,7 +235,7 @@ impl Net {
     }
 
     /// Sets a member's published addresses, which are probed and redialled when its link is unresponsive. An
-    /// empty list removes the member's entry; pass one for a member on scheduled links.
+    /// empty list removes the member's entry. Pass an empty list for a member on scheduled links.
     #[doc(hidden)]
     pub fn set_peer_addresses(&self, peer: NodeId, addresses: &[SocketAddr]) {
         let addresses = &addresses[..addresses.len().min(ADDRESSES_MAX)];
@@ -332,9 +332,11 @@ impl Net {
         self.shared.blobs.get(hash).await
     }
 
-    /// Deletes the blobs that are not in `live` and have not been used within the last `grace`, and returns
-    /// their number. Call this regularly, because a blob's grace period starts at the last call that had the
-    /// blob in `live`, or else at the first call.
+    /// Deletes the blobs that are not in `live` and have not been used within the last `grace`. Returns the
+    /// number of deleted blobs.
+    ///
+    /// Call this regularly. A blob's grace period starts at the most recent call that listed it in `live`, or
+    /// at the first call if none did.
     #[doc(hidden)]
     pub async fn collect_unused_blobs(
         &self,
@@ -347,7 +349,7 @@ impl Net {
     /// Returns the blobs that were deleted as damaged and are not replaced yet, with their sizes.
     #[doc(hidden)]
     pub async fn damaged_blobs(&self) -> BTreeMap<Hash, u64> {
-        self.shared.blobs.find_damaged().await
+        self.shared.blobs.find_damaged_blobs().await
     }
 
     /// Returns whether a blob is stored locally, complete and intact. A damaged blob is deleted, so that it
@@ -388,7 +390,7 @@ impl Net {
     /// whether it may reconnect.
     pub fn evict(&self, peer: NodeId) {
         if let Some(link) = self.shared.links.get(&peer) {
-            self.shared.links.close_superseded(&link);
+            self.shared.links.close_superseded_connection(&link);
             // The link's own task notifies libp2p and the node.
             link.connection.close(close::PEER_EVICTED.into(), b"admission was withdrawn");
         } else {
@@ -400,7 +402,7 @@ impl Net {
     /// minutes to time out, and would resume slowly if the next contact started before then.
     pub fn hang_up(&self, peer: NodeId) {
         if let Some(link) = self.shared.links.get(&peer) {
-            self.shared.links.close_superseded(&link);
+            self.shared.links.close_superseded_connection(&link);
             link.connection.close(close::OUT_OF_CONTACT.into(), b"contact ended");
         }
     }
@@ -416,7 +418,7 @@ impl Net {
             relayed
                 .iter()
                 .for_each(|link| link.connection.close(close::SHUTTING_DOWN.into(), b"shutting down"));
-            tokio::time::sleep(2 * CLOSED_LINK_PATH_GRACE).await;
+            tokio::time::sleep(2 * PATH_LINGER_AFTER_LINK_CLOSE).await;
         }
         self.shared.endpoint.close(close::SHUTTING_DOWN.into(), b"shutting down");
         // If a peer does not acknowledge in time, only the close notification is lost.

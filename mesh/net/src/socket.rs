@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 use tunnels::TunnelTable;
 
 /// Maximum number of IP addresses that are remembered as having been removed from the host's interfaces.
-const REMOVED_IPS_MAX: usize = 64;
+const REMOVED_INTERFACE_IPS_MAX: usize = 64;
 /// The bit in the first byte of a QUIC packet that marks a long header.
 const QUIC_LONG_HEADER_BIT: u8 = 0x80;
 
@@ -33,8 +33,8 @@ pub(crate) struct MultipathSocket {
     local_address: SocketAddr,
     pub(crate) tunnels: TunnelTable,
     state: Mutex<SocketState>,
-    /// Received packets that are waiting for quinn to read them, because they arrived through a tunnel or did
-    /// not fit into a batch in quinn's receive buffers.
+    /// Received packets that quinn has not read yet. A packet is queued here if it arrived through a tunnel
+    /// or did not fit in quinn's receive buffers.
     inbox: Mutex<PacketInbox>,
     path_task_wakeup: Notify,
     started_at: Instant,
@@ -42,16 +42,16 @@ pub(crate) struct MultipathSocket {
 
 struct SocketState {
     paths: Paths,
-    /// The time at which [`MultipathSocket::next_outputs`] wakes to run the path timers, unless it is
-    /// notified earlier.
-    wake_at: Option<Mono>,
+    /// The time at which [`MultipathSocket::wait_for_path_outputs`] wakes to run the path timers, unless it
+    /// is notified earlier.
+    path_timers_due_at: Option<Mono>,
     /// The local IP address at which each neighbour reached this node, keyed by the neighbour's address. On a
     /// host with several addresses, frames must be sent from that local address to pass the neighbour's
     /// firewall.
     local_ip_by_remote: BTreeMap<SocketAddr, IpAddr>,
     /// IP addresses that were removed from the host's interfaces. They are tracked because quinn keeps
     /// sending from a connection's first local address even after that address is removed.
-    removed_ips: VecDeque<IpAddr>,
+    removed_interface_ips: VecDeque<IpAddr>,
 }
 
 #[derive(Default)]
@@ -83,9 +83,9 @@ impl MultipathSocket {
     pub(crate) fn new(udp: Arc<dyn AsyncUdpSocket>, paths: Paths) -> io::Result<Arc<Self>> {
         let state = SocketState {
             paths,
-            wake_at: None,
+            path_timers_due_at: None,
             local_ip_by_remote: BTreeMap::new(),
-            removed_ips: VecDeque::new(),
+            removed_interface_ips: VecDeque::new(),
         };
         Ok(Arc::new(Self {
             local_address: udp.local_addr()?,
@@ -112,7 +112,8 @@ impl MultipathSocket {
     fn with_state<T>(&self, call: impl FnOnce(&mut SocketState, Mono) -> T) -> T {
         let mut state = self.lock_state();
         let result = call(&mut state, self.now());
-        let is_sooner = state.paths.next_timeout().is_some_and(|due| state.wake_at.is_none_or(|at| due < at));
+        let is_sooner =
+            state.paths.next_timeout().is_some_and(|due| state.path_timers_due_at.is_none_or(|at| due < at));
         if is_sooner || state.paths.has_output() {
             self.path_task_wakeup.notify_one();
         }
@@ -121,14 +122,14 @@ impl MultipathSocket {
 
     /// Drives the path state machine by running its timers and sending its frames. Returns as soon as it
     /// produces outputs other than frames to send.
-    pub(crate) async fn next_outputs(&self) -> Vec<Output> {
+    pub(crate) async fn wait_for_path_outputs(&self) -> Vec<Output> {
         loop {
             let (mut outputs, wait) = {
                 let (mut state, now) = (self.lock_state(), self.now());
                 state.paths.handle_timeout(now);
-                state.wake_at = state.paths.next_timeout();
+                state.path_timers_due_at = state.paths.next_timeout();
                 let outputs: Vec<_> = std::iter::from_fn(|| state.paths.poll_output()).collect();
-                (outputs, state.wake_at.map_or(Duration::from_secs(3_600), |at| at.since(now)))
+                (outputs, state.path_timers_due_at.map_or(Duration::from_secs(3_600), |at| at.since(now)))
             };
             outputs.retain(|output| {
                 let Output::Send { to, frame } = output else { return true };
@@ -153,30 +154,30 @@ impl MultipathSocket {
     pub(crate) fn handle_interface_change(&self, current: &[IpAddr], removed: &[IpAddr]) {
         self.with_state(|state, now| {
             state.local_ip_by_remote.retain(|_, local| !removed.contains(&local.to_canonical()));
-            state.removed_ips.retain(|ip| !current.contains(ip));
-            removed.iter().for_each(|ip| state.removed_ips.push_front(*ip));
-            state.removed_ips.truncate(REMOVED_IPS_MAX);
+            state.removed_interface_ips.retain(|ip| !current.contains(ip));
+            removed.iter().for_each(|ip| state.removed_interface_ips.push_front(*ip));
+            state.removed_interface_ips.truncate(REMOVED_INTERFACE_IPS_MAX);
             state.paths.handle_network_change(now);
         });
     }
 
     /// Handles a datagram received through a tunnel.
     pub(crate) fn receive_tunnelled(&self, tunnel: SocketAddr, datagram: &Bytes) {
-        if let Some((from, packet)) = self.unwrap_datagram(tunnel, None, datagram) {
+        if let Some((from, packet)) = self.extract_quic_packet(tunnel, None, datagram) {
             self.enqueue_received_packet(from, datagram.slice(packet));
         }
     }
 
     /// Handles one received datagram. If it holds a QUIC packet for this node, returns the packet's source
     /// address and byte range.
-    fn unwrap_datagram(
+    fn extract_quic_packet(
         &self,
         from: SocketAddr,
         local_ip: Option<IpAddr>,
         datagram: &[u8],
     ) -> Option<(SocketAddr, std::ops::Range<usize>)> {
         if !is_frame(datagram) {
-            self.with_paths(|paths, now| paths.handle_unframed_packets(now, from));
+            self.with_paths(|paths, now| paths.handle_plain_quic_packets(now, from));
             return Some((from, 0..datagram.len()));
         }
         let mut forwarded = None;
@@ -207,14 +208,14 @@ impl MultipathSocket {
     }
 
     /// Replaces the datagrams in one of quinn's receive buffers with the QUIC packets that they contain.
-    fn unwrap_batch(&self, buffer: &mut [u8], meta: &mut RecvMeta) {
+    fn extract_quic_packets_in_place(&self, buffer: &mut [u8], meta: &mut RecvMeta) {
         let (from, length, stride) = (canonical_address(meta.addr), meta.len, meta.stride.max(1));
         if is_placeholder(from) {
             meta.len = 0;
             return;
         }
         if !buffer[..length].chunks(stride).any(is_frame) {
-            self.with_paths(|paths, now| paths.handle_unframed_packets(now, from));
+            self.with_paths(|paths, now| paths.handle_plain_quic_packets(now, from));
             meta.addr = to_ipv6_mapped(from);
             return;
         }
@@ -222,7 +223,7 @@ impl MultipathSocket {
         *meta = RecvMeta::default();
         for start in (0..length).step_by(stride) {
             let datagram = &buffer[start..length.min(start + stride)];
-            let Some((source, packet)) = self.unwrap_datagram(from, local_ip, datagram) else { continue };
+            let Some((source, packet)) = self.extract_quic_packet(from, local_ip, datagram) else { continue };
             let packet = start + packet.start..start + packet.end;
             if meta.len == 0 {
                 (meta.addr, meta.stride) = (to_ipv6_mapped(source), packet.len());
@@ -325,7 +326,10 @@ impl AsyncUdpSocket for MultipathSocket {
         let (route, src_ip) = self.with_state(|state, now| {
             let route = state.paths.route(now, to, packets.len(), is_handshake);
             let Route::Framed(hop) = &route else {
-                return (route, transmit.src_ip.filter(|ip| !state.removed_ips.contains(&ip.to_canonical())));
+                return (
+                    route,
+                    transmit.src_ip.filter(|ip| !state.removed_interface_ips.contains(&ip.to_canonical())),
+                );
             };
             frames.reserve(contents.len() + packets.len() * OVERHEAD_BYTES);
             packets.for_each(|packet| state.paths.seal_frame(hop, packet, &mut frames));
@@ -354,7 +358,7 @@ impl AsyncUdpSocket for MultipathSocket {
         match received {
             Poll::Ready(Ok(count)) => {
                 for (buffer, meta) in bufs.iter_mut().zip(meta).take(count) {
-                    self.unwrap_batch(buffer, meta);
+                    self.extract_quic_packets_in_place(buffer, meta);
                 }
                 Poll::Ready(Ok(queued + count))
             }

@@ -8,13 +8,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Maximum number of bytes of a stream's first write that are copied into one buffer together with the
-/// leading byte that identifies the stream's kind.
+/// Maximum number of payload bytes that a stream's first write copies. The bytes are copied so that they
+/// share one buffer with the leading byte that identifies the stream's kind.
 const FIRST_WRITE_COPY_BYTES_MAX: usize = 4096;
 
-/// The first byte of a stream that relays a join request to a ticket's issuer. Such streams, like gossip
-/// pushes, are handled inside this crate, and only peers that announce [features](crate::hello::PeerFeatures)
-/// support them.
+/// The first byte of a stream that relays a join request to a ticket's issuer. These streams are handled
+/// inside this crate. Only peers that announce [features](crate::hello::PeerFeatures) support them.
 pub(crate) const RELAYED_JOIN_STREAM_KIND: u8 = 9;
 pub(crate) const GOSSIP_PUSH_STREAM_KIND: u8 = 10;
 

@@ -24,7 +24,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 pub(crate) const QUIC_ALPN: &[u8] = b"orbweave/1";
 /// The ALPN protocol id for TLS over streams, which makes tunnels look like any WebSocket over HTTPS.
 const STREAM_ALPN: &[u8] = b"http/1.1";
-/// The server name that a joining node dials to accept any member.
+/// The TLS server name that a joining node uses when any member of the mesh is acceptable as its peer.
 const ANY_NODE_SERVER_NAME: &str = "any.orbweave";
 /// The suffix of a server name, after the label that encodes the node's key.
 const SERVER_NAME_SUFFIX: &str = ".orbweave";

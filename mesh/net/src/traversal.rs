@@ -36,8 +36,8 @@ impl Default for Options {
 /// A report on a node's network paths: the path to each peer, the NAT type, and relay statistics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// The path to each peer that is linked, or that responds to probes through a member that forwards probes
-    /// but not data.
+    /// The network path to each linked peer. Also includes peers that are reachable only by probes, through a
+    /// member that does not relay data.
     pub peer_paths: Vec<PeerPath>,
     /// The type of NAT in front of this node.
     pub nat_type: NatType,

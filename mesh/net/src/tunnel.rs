@@ -32,17 +32,18 @@ const TUNNEL_IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of datagrams that are written to a tunnel before it is flushed.
 const WRITE_BATCH_DATAGRAMS_MAX: usize = 32;
 
-/// A permit for one tunnel from a peer that is not linked yet. Dropping it releases the permit.
-pub(crate) type UnlinkedTunnelPermit = Arc<IpAddr>;
+/// A permit for one incoming TCP tunnel from a peer that has not yet established a link. Dropping it releases
+/// the permit.
+pub(crate) type TunnelAwaitingLinkPermit = Arc<IpAddr>;
 
 /// A guard for a tunnel that this node opened. Dropping it closes the tunnel, unless [`Self::keep_open`] was
 /// called.
-pub(crate) struct TunnelGuard {
+pub(crate) struct TunnelCloseGuard {
     pub(crate) address: SocketAddr,
     socket: Option<Arc<MultipathSocket>>,
 }
 
-impl TunnelGuard {
+impl TunnelCloseGuard {
     /// Leaves the tunnel open for as long as it is used, and returns its address.
     pub(crate) fn keep_open(mut self) -> SocketAddr {
         self.socket = None;
@@ -50,7 +51,7 @@ impl TunnelGuard {
     }
 }
 
-impl Drop for TunnelGuard {
+impl Drop for TunnelCloseGuard {
     fn drop(&mut self) {
         if let Some(socket) = &self.socket {
             socket.tunnels.lock_open_tunnels().remove(&self.address);
@@ -64,7 +65,7 @@ pub(crate) async fn open(
     tls: &TlsConfigs,
     expected: Option<NodeId>,
     address: SocketAddr,
-) -> Result<TunnelGuard, Failure> {
+) -> Result<TunnelCloseGuard, Failure> {
     let stream = tcp::connect(address).await?;
     let handshake = async {
         let stream = tls.connect(expected, stream).await?;
@@ -81,7 +82,10 @@ pub(crate) async fn open(
             "connected over TCP, but the server did not respond as an Orbweave tunnel endpoint ({error})"
         ))
     })?;
-    Ok(TunnelGuard { address: spawn_tunnel(socket, peer, websocket, None), socket: Some(Arc::clone(socket)) })
+    Ok(TunnelCloseGuard {
+        address: spawn_tunnel(socket, peer, websocket, None),
+        socket: Some(Arc::clone(socket)),
+    })
 }
 
 pub(crate) fn websocket_limits() -> Limits {
@@ -92,7 +96,7 @@ pub(crate) fn spawn_tunnel<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     socket: &Arc<MultipathSocket>,
     peer: NodeId,
     websocket: WebSocketStream<S>,
-    permit: Option<UnlinkedTunnelPermit>,
+    permit: Option<TunnelAwaitingLinkPermit>,
 ) -> SocketAddr {
     let (queue, outgoing) = mpsc::channel(TUNNEL_QUEUE_PACKETS);
     let (address, socket) = (socket.tunnels.insert(peer, queue), Arc::clone(socket));
@@ -110,7 +114,7 @@ async fn run_tunnel<S: AsyncRead + AsyncWrite + Unpin>(
     (peer, address): (NodeId, SocketAddr),
     websocket: WebSocketStream<S>,
     mut outgoing: mpsc::Receiver<Bytes>,
-    mut permit: Option<UnlinkedTunnelPermit>,
+    mut permit: Option<TunnelAwaitingLinkPermit>,
 ) -> Result<(), tokio_websockets::Error> {
     let (mut sink, mut stream) = websocket.split();
     let is_used = AtomicBool::new(false);

@@ -3,7 +3,8 @@
 use orbweave_model::NodeId;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-/// The prefix of placeholder addresses: 100::/64, the discard prefix (RFC 6666), which no real peer uses.
+/// The IPv6 prefix of the placeholder addresses that represent relayed peers and tunnels to QUIC. It is
+/// 100::/64, the discard prefix (RFC 6666), which no real peer uses.
 const PLACEHOLDER_PREFIX: u64 = 0x0100 << 48;
 const PEER_PLACEHOLDER_PORT: u16 = 1;
 const TUNNEL_PLACEHOLDER_PORT: u16 = 2;

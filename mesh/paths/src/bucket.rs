@@ -26,7 +26,8 @@ impl TokenBucket {
         }
     }
 
-    /// Takes `tokens` if at least `reserve` remain afterwards. Returns whether they were taken.
+    /// Takes `tokens` from the bucket, but only if at least `reserve` tokens would remain. Returns whether
+    /// they were taken.
     pub fn try_take(&mut self, now: Mono, tokens: usize, reserve: usize) -> bool {
         let added = now.since(self.last_refill).as_nanos().saturating_mul(u128::from(self.tokens_per_s));
         self.available_nanotokens =

@@ -13,7 +13,7 @@
 
 pub use crate::address::ShortId;
 
-pub(crate) const COUNTER_OFFSET: usize = 18;
+pub(crate) const REPLAY_COUNTER_OFFSET: usize = 18;
 pub(crate) const HEADER_BYTES: usize = 22;
 pub(crate) const MAC_BYTES: usize = 10;
 /// Number of bytes that a frame adds to its payload.
@@ -22,8 +22,8 @@ pub const OVERHEAD_BYTES: usize = HEADER_BYTES + MAC_BYTES;
 pub const HOPS_MAX: u8 = 15;
 const PROBE_ONLY_FLAG: u8 = 0x80;
 
-/// Returns whether a datagram is a path frame (which wraps a probe or a rerouted QUIC packet) rather than a
-/// plain QUIC packet.
+/// Returns whether a datagram is a path frame rather than a plain QUIC packet. A path frame wraps a probe or
+/// a rerouted QUIC packet.
 pub fn is_frame(datagram: &[u8]) -> bool {
     datagram.first().is_some_and(|first| first & 0xc0 == 0)
 }
@@ -31,10 +31,10 @@ pub fn is_frame(datagram: &[u8]) -> bool {
 /// The type of a frame's payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A QUIC packet of a connection whose handshake was relayed, and which therefore has a placeholder as
-    /// its remote address.
+    /// A QUIC packet of a connection that was established through a relay. The connection's remote address is
+    /// a placeholder.
     RelayedQuic = 1,
-    /// A QUIC packet of a connection that has moved off the path of its handshake.
+    /// A QUIC packet of a connection that has switched to a different network path since its handshake.
     ReroutedQuic = 2,
     /// A path probe or its response: an encoded [`Message`](crate::message::Message).
     Control = 3,
@@ -75,7 +75,7 @@ impl Header {
         Some((header, payload))
     }
 
-    /// Appends the header fields that precede the counter to `out`.
+    /// Appends the header to `out`, up to but excluding the frame's replay counter.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&[
             self.kind as u8,

@@ -12,7 +12,7 @@
 //! | When the driver | it calls |
 //! |---|---|
 //! | sends QUIC packets | [`Paths::route`], then [`Paths::seal_frame`] for each packet if they need frames |
-//! | receives a datagram | [`Paths::handle_frame`] if [`is_frame`], otherwise [`Paths::handle_unframed_packets`] |
+//! | receives a datagram | [`Paths::handle_frame`] if [`is_frame`], otherwise [`Paths::handle_plain_quic_packets`] |
 //! | dials, and gets no quick response | [`Paths::start_relay_search`]; after [`Output::Dial`] it dials [`peer_address`] |
 //! | completes a handshake | [`Paths::handle_handshake`] |
 //! | admits or loses a link | [`Paths::handle_link_up`], [`Paths::handle_link_lost`], or [`Paths::handle_link_down`] if the loss is final |
@@ -46,4 +46,4 @@ pub use frame::is_frame;
 pub use paths::observed::NatType;
 pub use paths::relay::FrameAction;
 pub use paths::report::{PathCounters, PathKind, PeerPath, Reason};
-pub use paths::{Config, Hop, LinkInfo, Output, Paths, Route, SessionInfo};
+pub use paths::{Config, FrameSessionInfo, Hop, LinkInfo, Output, Paths, Route};

@@ -34,7 +34,7 @@ pub struct Ping {
     pub nonce: u64,
     /// Whether the receiver should send probes too, to verify its own direction and open its NAT.
     #[n(1)]
-    pub wants_probes: bool,
+    pub requests_return_probes: bool,
 }
 
 /// The response to a direct path probe. It needs no signature, because the frame that carries it is
@@ -48,9 +48,10 @@ pub struct Pong {
     /// The probe's source address as the responder observed it, if the probe came over UDP.
     #[n(1)]
     pub observed_address: Option<SocketAddr>,
-    /// Whether the responder's QUIC connection accepts unframed packets from the probe's source address.
+    /// Whether the responder's QUIC connection accepts plain QUIC packets, not wrapped in path frames, from
+    /// the probe's source address.
     #[n(2)]
-    pub accepts_unframed_packets: bool,
+    pub accepts_plain_quic_packets: bool,
     /// The number of peers that the responder is continually probing. The prober lengthens its pause between
     /// probe rounds in proportion, to limit the responder's load.
     #[n(3)]
@@ -92,7 +93,8 @@ pub struct RelayedPong {
     /// Addresses at which the responder may be reachable.
     #[n(5)]
     pub addresses: Vec<SocketAddr>,
-    /// The short id of the prober. It is signed because a relay could otherwise change it.
+    /// The short id of the node that sent the probe. It is part of the signed data, so that a relay cannot
+    /// change it.
     #[n(6)]
     pub prober_short_id: u64,
     /// The number of peers that the responder is continually probing. See [`Pong::probed_peer_count`].

@@ -23,11 +23,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum number of peers that path selection tracks, either because they are linked or because a relay to
-/// them is being searched for. Half of this capacity is reserved for linked peers.
+/// Maximum number of peers that path selection tracks. It tracks linked peers, and unlinked peers during a
+/// search for a relay. Half of this capacity is reserved for linked peers.
 const TRACKED_PEERS_MAX: usize = 2 * MEMBERS_MAX;
-/// Time for which this node keeps probing for a relay to an unlinked peer after a dial. It exceeds the node's
-/// longest delay between dials.
+/// Time for which this node keeps searching for a relay to a peer after dialling it without success. It
+/// exceeds the node's longest delay between dials.
 pub(crate) const RELAY_SEARCH_DURATION: Duration = Duration::from_secs(75);
 /// Maximum number of probes per second that are sent through candidate relays in search of a path. It is also
 /// the burst size.
@@ -52,21 +52,21 @@ pub struct LinkInfo {
     pub peer: NodeId,
     /// The id of this run of the peer's process.
     pub boot_id: u64,
-    /// The connection's home address: the remote address of its handshake, by which QUIC identifies the
-    /// connection.
-    pub home_address: SocketAddr,
+    /// The remote address of the connection's handshake, by which QUIC identifies the connection. Also called
+    /// its home address.
+    pub handshake_address: SocketAddr,
     /// The handshake's round-trip time.
     pub rtt: Duration,
     /// Whether this node accepted the connection, rather than dialled it.
     pub is_incoming: bool,
     /// The parameters for exchanging frames. `None` if the peer does not support path selection, in which
     /// case the link is only monitored for unresponsiveness.
-    pub session: Option<SessionInfo>,
+    pub frame_session: Option<FrameSessionInfo>,
 }
 
 /// The parameters with which two nodes exchange frames.
 #[derive(Debug, Clone)]
-pub struct SessionInfo {
+pub struct FrameSessionInfo {
     /// A secret shared only by the two ends of this connection.
     pub secret: [u8; 32],
     /// Whether the peer relays data.
@@ -96,7 +96,7 @@ pub enum Output {
     /// Close the link to this peer, because another node has taken over the peer's address.
     CloseLink(NodeId),
     /// The peer proved that it is alive, but no path to it carries data.
-    AliveWithoutPath {
+    PeerAliveWithoutDataPath {
         /// The peer that responded to a probe.
         peer: NodeId,
     },
@@ -131,14 +131,14 @@ pub struct Paths {
     pub(crate) short_id: ShortId,
     pub(crate) rng: ChaCha8Rng,
     pub(crate) peers: BTreeMap<ShortId, Peer>,
-    /// Linked peers by home address (the remote address of the handshake), except those whose handshake was
-    /// relayed.
-    peer_by_home_address: BTreeMap<SocketAddr, ShortId>,
+    /// Linked peers, keyed by the remote address of their connection's handshake. Peers whose handshake was
+    /// relayed are omitted.
+    peer_by_handshake_address: BTreeMap<SocketAddr, ShortId>,
     /// The directly linked peers, keyed by the source addresses of their frames.
     pub(crate) neighbour_by_source_address: BTreeMap<SocketAddr, ShortId>,
     pub(crate) relay_routes: LearnedRoutes,
     pub(crate) own_addresses: Vec<SocketAddr>,
-    pub(crate) relay_search_budget: TokenBucket,
+    pub(crate) relay_search_rate_limiter: TokenBucket,
     /// The number of peers without a working UDP path at the end of the last probe round.
     pub(crate) probed_peer_count: u16,
     pub(crate) totals: PathCounters,
@@ -156,11 +156,11 @@ impl Paths {
             rng: ChaCha8Rng::from_seed(config.seed),
             config,
             peers: BTreeMap::new(),
-            peer_by_home_address: BTreeMap::new(),
+            peer_by_handshake_address: BTreeMap::new(),
             neighbour_by_source_address: BTreeMap::new(),
             relay_routes: LearnedRoutes::default(),
             own_addresses: Vec::new(),
-            relay_search_budget: TokenBucket::new(RELAY_SEARCH_PROBES_PER_S, RELAY_SEARCH_PROBES_PER_S),
+            relay_search_rate_limiter: TokenBucket::new(RELAY_SEARCH_PROBES_PER_S, RELAY_SEARCH_PROBES_PER_S),
             probed_peer_count: 0,
             totals: PathCounters::default(),
             timers: BTreeSet::new(),
@@ -169,10 +169,11 @@ impl Paths {
     }
 
     /// Handles a completed handshake with `peer` at the remote address `home`. Resets the routing for that
-    /// address, so that the new connection's hello exchange is not rerouted along with the packets of an
-    /// earlier connection.
+    /// address. Otherwise the new connection's hello exchange could be sent along the path of an earlier
+    /// connection.
     pub fn handle_handshake(&mut self, now: Mono, peer: NodeId, home: SocketAddr) {
-        let Some(owner) = self.peer_by_home_address.get(&home).and_then(|id| self.peers.get_mut(id)) else {
+        let Some(owner) = self.peer_by_handshake_address.get(&home).and_then(|id| self.peers.get_mut(id))
+        else {
             return;
         };
         if owner.id != peer {
@@ -180,13 +181,20 @@ impl Paths {
             self.outputs.push_back(Output::CloseLink(owner));
             self.handle_link_down(now, owner);
         } else if let Some(link) = &mut owner.link {
-            (link.path, link.relay_count, link.is_unframed) = (Path::Direct(home), 0, true);
+            (link.path, link.relay_count, link.sends_plain_quic_packets) = (Path::Direct(home), 0, true);
         }
     }
 
     /// Registers a connection as the link to its peer, replacing any earlier one.
     pub fn handle_link_up(&mut self, now: Mono, info: LinkInfo) {
-        let LinkInfo { peer, boot_id: boot, home_address: home, rtt, is_incoming: accepted, session } = info;
+        let LinkInfo {
+            peer,
+            boot_id: boot,
+            handshake_address: home,
+            rtt,
+            is_incoming: accepted,
+            frame_session: session,
+        } = info;
         self.handle_handshake(now, peer, home);
         let (id, me) = (ShortId::from(peer), self.node_id);
         if self.get_or_insert_peer(peer, TRACKED_PEERS_MAX).is_none() {
@@ -202,7 +210,7 @@ impl Paths {
         let current = session.as_ref().map(|session| FrameSession::new(&session.secret, me, peer));
         let previous = old.and_then(|old| old.sessions.into_iter().next()).filter(|_| current.is_some());
         let link = Link {
-            home_address: home,
+            handshake_address: home,
             peer_boot_id: boot,
             established_at: now,
             is_incoming: accepted,
@@ -214,11 +222,11 @@ impl Paths {
                 .filter(|address| is_unicast(*address)),
             path,
             relay_count: u8::from(is_relayed),
-            is_unframed: !is_relayed,
+            sends_plain_quic_packets: !is_relayed,
             rtt,
             health: PathHealth::Working,
             unanswered_packets: 0,
-            silence_deadline: None,
+            suspect_if_silent_at: None,
             source_addresses: Vec::new(),
             relay_rate_limiter: relay::new_relay_rate_limiter(self.config.relay_bytes_per_s),
             probe_rate_limiter: relay::new_probe_rate_limiter(),
@@ -236,19 +244,19 @@ impl Paths {
         entry.tunnel_address = Some(home).filter(|home| is_tunnel(*home)).or(entry.tunnel_address);
         entry.link = Some(link);
         if !is_relayed {
-            self.peer_by_home_address.insert(home, id);
+            self.peer_by_handshake_address.insert(home, id);
             self.add_source_address(id, home);
         }
         self.update_timer(id);
         self.outputs.push_back(Output::ObservedAddressesChanged);
         if is_neighbour {
-            self.try_new_relay(now, id);
+            self.probe_unreachable_peers_via_relay(now, id);
         }
     }
 
-    /// Adds the session keys of a second connection to `peer`, which was admitted but lost the tie-break
-    /// between simultaneous dials. The peer may use those keys until it has resolved the tie-break too.
-    pub fn add_spare_session(&mut self, peer: NodeId, secret: &[u8; 32]) {
+    /// Adds the session keys of a duplicate connection to `peer`, left over from simultaneous dials. The peer
+    /// may use these keys until it too has decided which connection to keep.
+    pub fn add_duplicate_connection_keys(&mut self, peer: NodeId, secret: &[u8; 32]) {
         let session = FrameSession::new(secret, self.node_id, peer);
         if let Some(link) = self.link_mut(peer.into()).filter(|link| link.has_session()) {
             link.sessions.truncate(1);
@@ -266,7 +274,7 @@ impl Paths {
             self.outputs.push_back(Output::ObservedAddressesChanged);
         }
         self.remove_peer(id);
-        self.reroute_peers_using(now, id);
+        self.mark_paths_via_relay_suspect(now, id);
     }
 
     /// Starts searching for a relay that reaches the peer. Call this when a dial gets no response.
@@ -355,13 +363,13 @@ impl Paths {
     /// with a long header.
     pub fn route(&mut self, now: Mono, to: SocketAddr, packets: usize, is_handshake: bool) -> Route {
         if let Some(id) = ShortId::from_placeholder_address(to) {
-            return self.route_to_placeholder(now, id, packets, is_handshake);
+            return self.route_to_relayed_peer(now, id, packets, is_handshake);
         }
-        let Some(&id) = self.peer_by_home_address.get(&to).filter(|_| !is_handshake) else {
+        let Some(&id) = self.peer_by_handshake_address.get(&to).filter(|_| !is_handshake) else {
             return Route::Unframed;
         };
         match self.record_sent_packets(now, id, packets) {
-            Some(link) if !link.is_unframed => {
+            Some(link) if !link.sends_plain_quic_packets => {
                 let path = link.path;
                 self.first_hop(Kind::ReroutedQuic, id, path).map_or(Route::Drop, Route::Framed)
             }
@@ -372,7 +380,7 @@ impl Paths {
     /// Routes packets addressed to a relayed peer's placeholder address. Handshake packets prefer a route
     /// from the routing table over the existing link's path, because a new connection must not depend on the
     /// link that it replaces.
-    fn route_to_placeholder(&mut self, now: Mono, id: ShortId, packets: usize, is_handshake: bool) -> Route {
+    fn route_to_relayed_peer(&mut self, now: Mono, id: ShortId, packets: usize, is_handshake: bool) -> Route {
         let link = self.record_sent_packets(now, id, if is_handshake { 0 } else { packets });
         let link = link.filter(|link| link.has_session()).map(|link| (link.path, link.health));
         let link_hop = link.and_then(|(path, _)| self.first_hop(Kind::RelayedQuic, id, path));
@@ -392,9 +400,9 @@ impl Paths {
         }
     }
 
-    /// Records that unframed QUIC packets arrived from `from`.
-    pub fn handle_unframed_packets(&mut self, now: Mono, from: SocketAddr) {
-        if let Some(&id) = self.peer_by_home_address.get(&from) {
+    /// Records that plain QUIC packets, not wrapped in path frames, arrived from `from`.
+    pub fn handle_plain_quic_packets(&mut self, now: Mono, from: SocketAddr) {
+        if let Some(&id) = self.peer_by_handshake_address.get(&from) {
             self.record_received_traffic(now, id);
         }
     }
@@ -429,7 +437,7 @@ impl Paths {
         };
         link.reset_silence_timer();
         if let Some(round) = round {
-            round.has_traffic = true;
+            round.has_received_quic_packets = true;
         }
         // Incoming traffic proves only one direction, so a peer that supports probes must respond to one.
         match (link.health, link.has_session()) {
@@ -457,25 +465,26 @@ impl Paths {
     /// Moves the peer's timer earlier if needed. A timer that fires too early has no effect.
     pub(crate) fn update_timer(&mut self, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        let Some(due) = peer.next_timeout().filter(|due| peer.wake_at.is_none_or(|wake| *due < wake)) else {
+        let Some(due) = peer.next_timeout().filter(|due| peer.timer_due_at.is_none_or(|wake| *due < wake))
+        else {
             return;
         };
-        if let Some(old) = peer.wake_at.replace(due) {
+        if let Some(old) = peer.timer_due_at.replace(due) {
             self.timers.remove(&(old, id));
         }
         self.timers.insert((due, id));
     }
 
     pub(crate) fn remove_peer(&mut self, id: ShortId) {
-        if let Some(wake) = self.peers.remove(&id).and_then(|peer| peer.wake_at) {
+        if let Some(wake) = self.peers.remove(&id).and_then(|peer| peer.timer_due_at) {
             self.timers.remove(&(wake, id));
         }
     }
 
     fn take_link(&mut self, id: ShortId) -> Option<Link> {
         let link = self.peers.get_mut(&id)?.link.take()?;
-        if !is_placeholder(link.home_address) || is_tunnel(link.home_address) {
-            self.peer_by_home_address.remove(&link.home_address);
+        if !is_placeholder(link.handshake_address) || is_tunnel(link.handshake_address) {
+            self.peer_by_handshake_address.remove(&link.handshake_address);
         }
         link.source_addresses.iter().for_each(|address| self.remove_source_address(id, *address));
         Some(link)
@@ -490,7 +499,7 @@ impl Paths {
         }
         let entry = self.peers.entry(id).or_insert_with(|| Peer::new(peer));
         if entry.id != peer && entry.link.is_none() {
-            *entry = Peer { wake_at: entry.wake_at, ..Peer::new(peer) };
+            *entry = Peer { timer_due_at: entry.timer_due_at, ..Peer::new(peer) };
         }
         (entry.id == peer).then_some(entry)
     }

@@ -8,11 +8,11 @@ use orbweave_model::{Backoff, Mono, NodeId};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Number of packets that may be sent on a path without any response before a timer starts that marks the
-/// path as suspect. It is three because the first packet may be ACK-only, and after a loss QUIC sends two
-/// more within about one round trip.
+/// Number of unanswered packets at which a path's silence timer starts. If the timer expires, the path is
+/// suspected to have failed. The threshold is three because the first packet may be ACK-only, and after a
+/// loss QUIC sends two more within about one round trip.
 const UNANSWERED_PACKETS_THRESHOLD: usize = 3;
-const SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(150);
+const PATH_SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(150);
 
 /// A path to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub(crate) struct Peer {
     /// [`crate::Paths::handle_link_lost`].
     pub redial_until: Mono,
     /// The relay through which this peer is probed first, because it is the most likely to reach the peer.
-    pub relay_hint: Option<ShortId>,
+    pub preferred_relay: Option<ShortId>,
     /// The peer's last response on a path that forwards probes but not data: the first relay of that path,
     /// and the time of the response.
     pub last_probe_only_response: Option<(NodeId, Mono)>,
@@ -76,12 +76,12 @@ pub(crate) struct Peer {
     pub next_round_at: Option<Mono>,
     pub pending_probes: Vec<Probe>,
     /// The time of the peer's entry in the timer queue.
-    pub wake_at: Option<Mono>,
+    pub timer_due_at: Option<Mono>,
 }
 
 /// The path state of an admitted connection.
 pub(crate) struct Link {
-    pub home_address: SocketAddr,
+    pub handshake_address: SocketAddr,
     pub peer_boot_id: u64,
     pub established_at: Mono,
     pub is_incoming: bool,
@@ -94,13 +94,13 @@ pub(crate) struct Link {
     pub observed_address: Option<SocketAddr>,
     pub path: Path,
     pub relay_count: u8,
-    /// Whether QUIC packets are sent directly to `home_address`, without being wrapped in frames.
-    pub is_unframed: bool,
+    /// Whether QUIC packets are sent directly to `handshake_address`, without being wrapped in path frames.
+    pub sends_plain_quic_packets: bool,
     pub rtt: Duration,
     pub health: PathHealth,
     pub unanswered_packets: usize,
     /// The time at which the path becomes suspect unless a packet arrives.
-    pub silence_deadline: Option<Mono>,
+    pub suspect_if_silent_at: Option<Mono>,
     /// The source addresses of the peer's frames, newest first.
     pub source_addresses: Vec<SocketAddr>,
     pub relay_rate_limiter: TokenBucket,
@@ -121,7 +121,7 @@ pub(crate) struct ProbeRound {
     /// Whether the peer responded on a path that carries only probes.
     pub has_probe_only_response: bool,
     /// Whether QUIC packets arrived during the round.
-    pub has_traffic: bool,
+    pub has_received_quic_packets: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -144,7 +144,7 @@ impl RetryState {
     }
 
     /// Returns whether an attempt is due. If so, records the attempt and schedules the next.
-    pub fn try_attempt(&mut self, now: Mono, backoff: Backoff) -> bool {
+    pub fn record_attempt_if_due(&mut self, now: Mono, backoff: Backoff) -> bool {
         let is_due = now >= self.next_attempt_at;
         if is_due {
             self.next_attempt_at = now + backoff.delay_after_failures(self.attempts);
@@ -166,7 +166,7 @@ impl Peer {
             redial_retry: RetryState::default(),
             relay_search_until: Mono(0),
             redial_until: Mono(0),
-            relay_hint: None,
+            preferred_relay: None,
             last_probe_only_response: None,
             probed_peer_count: 0,
             current_probe_round: None,
@@ -174,7 +174,7 @@ impl Peer {
             last_round_started_at: None,
             next_round_at: None,
             pending_probes: Vec::new(),
-            wake_at: None,
+            timer_due_at: None,
         }
     }
 
@@ -192,7 +192,8 @@ impl Peer {
 
     /// Returns all known UDP addresses of the peer.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        let home = self.link.as_ref().map(|link| link.home_address).filter(|home| !is_placeholder(*home));
+        let home =
+            self.link.as_ref().map(|link| link.handshake_address).filter(|home| !is_placeholder(*home));
         let mut all = Vec::new();
         for address in self.published_addresses.iter().chain(&home).chain(&self.learned_addresses) {
             if !all.contains(address) {
@@ -208,7 +209,7 @@ impl Peer {
             None => self
                 .next_round_at
                 .into_iter()
-                .chain(self.link.as_ref().and_then(|l| l.silence_deadline))
+                .chain(self.link.as_ref().and_then(|l| l.suspect_if_silent_at))
                 .min(),
         }
     }
@@ -233,15 +234,15 @@ impl Link {
     pub fn record_sent_packets(&mut self, now: Mono, packets: usize) -> bool {
         self.unanswered_packets = self.unanswered_packets.saturating_add(packets);
         let starts = self.unanswered_packets >= UNANSWERED_PACKETS_THRESHOLD
-            && self.silence_deadline.is_none()
+            && self.suspect_if_silent_at.is_none()
             && self.health == PathHealth::Working;
         if starts {
-            self.silence_deadline = Some(now + SILENCE_TIMEOUT_MIN.max(self.rtt.saturating_mul(2)));
+            self.suspect_if_silent_at = Some(now + PATH_SILENCE_TIMEOUT_MIN.max(self.rtt.saturating_mul(2)));
         }
         starts
     }
 
     pub fn reset_silence_timer(&mut self) {
-        (self.unanswered_packets, self.silence_deadline) = (0, None);
+        (self.unanswered_packets, self.suspect_if_silent_at) = (0, None);
     }
 }

@@ -1,10 +1,10 @@
 //! Authentication of frames between two linked nodes.
 
-use crate::frame::{COUNTER_OFFSET, HEADER_BYTES, Header, MAC_BYTES};
+use crate::frame::{HEADER_BYTES, Header, MAC_BYTES, REPLAY_COUNTER_OFFSET};
 use orbweave_model::NodeId;
 
-/// Size of the replay window in 64-bit words. A frame may be overtaken by up to 64 × (`REPLAY_WINDOW_WORDS` −
-/// 1) others.
+/// Size of the replay window in 64-bit words. A reordered frame is still accepted after up to 64 ×
+/// (`REPLAY_WINDOW_WORDS` − 1) later frames.
 const REPLAY_WINDOW_WORDS: u64 = 16;
 
 /// The frame keys and counters derived from one QUIC connection.
@@ -43,7 +43,7 @@ impl FrameSession {
     /// Verifies a frame and records it as seen. Returns `true` if its MAC is valid and it is not a replay.
     pub fn accept_frame(&mut self, frame: &[u8]) -> bool {
         let Some((body, given)) = frame.split_last_chunk::<MAC_BYTES>() else { return false };
-        let Some(&[a, b, c, d]) = body.get(COUNTER_OFFSET..HEADER_BYTES) else { return false };
+        let Some(&[a, b, c, d]) = body.get(REPLAY_COUNTER_OFFSET..HEADER_BYTES) else { return false };
         let distance =
             u32::from_be_bytes([a, b, c, d]).wrapping_sub(self.highest_received_counter as u32).cast_signed();
         let Some(counter) = self.highest_received_counter.checked_add_signed(distance.into()) else {

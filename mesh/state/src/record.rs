@@ -28,8 +28,8 @@ impl RecordKind {
     pub const SUMMARY: Self = Self(2);
     /// The record kind for the desired state of a workload. Signed by an operator key; never expires.
     pub const WORKLOAD: Self = Self(3);
-    /// The record kind for a zone assignment: the replica slots of one workload that a zone holds. Signed by
-    /// a gateway of the zone; expires with that gateway's summary.
+    /// The record kind for a zone assignment, which lists the replica slots of one workload that a zone
+    /// holds. Signed by a gateway of the zone; expires with that gateway's summary.
     pub const ALLOTMENT: Self = Self(4);
     /// The record kind for the replica slots of one workload that a node holds. Signed by that node; expires
     /// with its node record.
@@ -51,18 +51,18 @@ impl RecordKind {
     /// The record kind for a job ticket, the specification of a job. Signed by an operator key. It uses the
     /// record envelope but is not replicated as a record: only the job's coordinators and workers have it.
     pub const JOB: Self = Self(11);
-    /// The record kind for a worker's signed result of one batch of the job named by the record's key. It
+    /// The record kind for a worker's signed result of one batch of a job. The record's key names the job. It
     /// uses the record envelope but is not replicated as a record.
     pub const RECEIPT: Self = Self(12);
-    /// The record kind for the hash of the current value of the secret named by the record's key. Signed by
+    /// The record kind for the hash of a secret's current value. The record's key names the secret. Signed by
     /// an operator key; never expires.
     pub const SECRET: Self = Self(13);
-    /// The record kind in which a node publishes its part in a change of the voters of the workload named by
-    /// the record's key. Signed by the node; never expires.
+    /// The record kind for a node's part in changing a workload's voters. The record's key names the
+    /// workload. Signed by the node; never expires.
     #[doc(hidden)]
     pub const ROSTER: Self = Self(14);
-    /// The record kind for an operator's request that particular nodes be the voters of the workload named by
-    /// the record's key. Signed by an operator key; never expires.
+    /// The record kind for an operator's request to change a workload's voters to particular nodes. The
+    /// record's key names the workload. Signed by an operator key; never expires.
     #[doc(hidden)]
     pub const VOTER_CHANGE_REQUEST: Self = Self(15);
 

@@ -21,7 +21,8 @@ use view::View;
 /// Default TTL of a node record, measured from its author's last refresh.
 pub const NODE_RECORD_LIFE: Duration = Duration::from_secs(15 * 60);
 /// TTL of a zone summary and its zone assignments, measured from the gateway's last refresh. Other zones
-/// forget an unreachable zone after this time, regardless of any partition contract.
+/// forget an unreachable zone after this time, even if workloads are configured to tolerate a longer
+/// partition.
 pub const SUMMARY_LIFE: Duration = Duration::from_secs(45 * 60);
 /// Maximum TTL that a node record may specify. Nodes on scheduled links can be unreachable for a long time.
 pub const NODE_RECORD_LIFE_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
@@ -38,7 +39,8 @@ pub enum Merge {
     Known,
     /// The record was ignored, because a newer record with the same identity is stored.
     Stale,
-    /// The record was rejected, because its author, or the key whose certificate it renews, is banned.
+    /// The record was rejected, because its author is banned or because it renews the certificate of a banned
+    /// key.
     Barred,
     /// The record was rejected, because the store is full or the record's author has reached the per-author
     /// limit.
@@ -66,8 +68,8 @@ impl Default for Bounds {
     }
 }
 
-/// A position in the sequence in which records were added to a store (its arrival sequence). Used as a
-/// reconciliation cursor.
+/// A position in the order in which records were added to a store. Reconciliation uses it as a cursor to find
+/// the records added since the previous session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(array)]
 pub struct Mark {
@@ -91,7 +93,7 @@ pub struct Store {
     banned_keys: BTreeSet<PublicKey>,
     index: Index,
     /// Index of the records that are replicated beyond the zone.
-    mesh_index: Index,
+    mesh_wide_record_index: Index,
     /// Expiry time and sequence number of each record that expires, earliest expiry first.
     expiry_queue: BTreeSet<(Wall, u64)>,
     records_by_sequence: BTreeMap<u64, Record>,
@@ -134,9 +136,9 @@ struct AuthorState {
     record_count: usize,
     total_bytes: usize,
     /// The author's claims and records of unknown kinds, which expire with the author's node record.
-    node_expiry_group: ExpiryGroup,
+    records_expiring_with_node_record: ExpiryGroup,
     /// Zone assignments, which expire with the author's zone summary.
-    summary_expiry_group: ExpiryGroup,
+    records_expiring_with_zone_summary: ExpiryGroup,
 }
 
 /// A group of records that expire together with another record of the same author, called the anchor: a node
@@ -151,7 +153,7 @@ struct ExpiryGroup {
 }
 
 impl ExpiryGroup {
-    fn expiry_of(&self, wall: Wall, default_ttl: Duration) -> Wall {
+    fn record_expiry_time(&self, wall: Wall, default_ttl: Duration) -> Wall {
         let (refreshed, ttl) = self.anchor_time_and_ttl.unwrap_or((wall, default_ttl));
         refreshed.max(wall) + ttl
     }
@@ -160,15 +162,19 @@ impl ExpiryGroup {
 impl AuthorState {
     fn expiry_group(&mut self, anchor: ExpiryAnchor) -> &mut ExpiryGroup {
         match anchor {
-            ExpiryAnchor::NodeRecord => &mut self.node_expiry_group,
-            ExpiryAnchor::ZoneSummary => &mut self.summary_expiry_group,
+            ExpiryAnchor::NodeRecord => &mut self.records_expiring_with_node_record,
+            ExpiryAnchor::ZoneSummary => &mut self.records_expiring_with_zone_summary,
         }
     }
 
-    fn expiry_of(&self, wall: Wall, anchor: ExpiryAnchor) -> Wall {
+    fn record_expiry_time(&self, wall: Wall, anchor: ExpiryAnchor) -> Wall {
         match anchor {
-            ExpiryAnchor::NodeRecord => self.node_expiry_group.expiry_of(wall, NODE_RECORD_LIFE),
-            ExpiryAnchor::ZoneSummary => self.summary_expiry_group.expiry_of(wall, SUMMARY_LIFE),
+            ExpiryAnchor::NodeRecord => {
+                self.records_expiring_with_node_record.record_expiry_time(wall, NODE_RECORD_LIFE)
+            }
+            ExpiryAnchor::ZoneSummary => {
+                self.records_expiring_with_zone_summary.record_expiry_time(wall, SUMMARY_LIFE)
+            }
         }
     }
 }
@@ -197,8 +203,9 @@ impl Store {
         self.merge_before(Wall(u64::MAX), record)
     }
 
-    /// Like [`merge`](Self::merge), but treats a stored record dated after `horizon` as coming from a wrong
-    /// clock. A correctly dated record from the same author replaces it.
+    /// Merges a record like [`merge`](Self::merge), but allows clock errors to be corrected. If the stored
+    /// record is dated after `horizon`, its timestamp is considered wrong, and a correctly dated record from
+    /// the same author replaces it.
     pub fn merge_before(&mut self, horizon: Wall, record: Record) -> Merge {
         let author = record.id().author;
         // Trust documents are signed by the roots, so they are valid even if the record's author is revoked.
@@ -310,10 +317,14 @@ impl Store {
     pub fn expires(&self, record: &Record) -> Option<Wall> {
         match expiry_rule(record.id().kind) {
             ExpiryRule::Never => None,
-            ExpiryRule::OwnTtl(_) => Some(record.hlc().wall + anchor_ttl(record)),
-            ExpiryRule::WithAnchor(anchor) => {
+            ExpiryRule::OwnTtl(_) => Some(record.hlc().wall + node_record_or_summary_ttl(record)),
+            ExpiryRule::ExpiresWith(anchor) => {
                 let author_state = self.state_by_author.get(&record.id().author);
-                Some(author_state.unwrap_or(&AuthorState::default()).expiry_of(record.hlc().wall, anchor))
+                Some(
+                    author_state
+                        .unwrap_or(&AuthorState::default())
+                        .record_expiry_time(record.hlc().wall, anchor),
+                )
             }
         }
     }
@@ -332,7 +343,7 @@ impl Store {
     fn index_for(&self, scope: Scope) -> &Index {
         match scope {
             Scope::Zone => &self.index,
-            Scope::Mesh => &self.mesh_index,
+            Scope::Mesh => &self.mesh_wide_record_index,
         }
     }
 
@@ -390,7 +401,7 @@ impl Store {
         self.records_by_sequence.insert(arrival, record.clone());
         let entry = Entry::of(record.clone());
         if record.id().kind.scope() == Scope::Mesh {
-            self.mesh_index.insert(entry.clone());
+            self.mesh_wide_record_index.insert(entry.clone());
         }
         self.index.insert(entry);
         let author_state = self.state_by_author.entry(record.id().author).or_default();
@@ -399,13 +410,13 @@ impl Store {
         match expiry_rule(record.id().kind) {
             ExpiryRule::Never => {}
             ExpiryRule::OwnTtl(anchor) => {
-                let ttl = anchor_ttl(&record);
+                let ttl = node_record_or_summary_ttl(&record);
                 self.expiry_queue.insert((key.wall + ttl, arrival));
                 self.update_dependent_expiry(record.id(), anchor, Some((key.wall, ttl)));
             }
-            ExpiryRule::WithAnchor(anchor) => {
+            ExpiryRule::ExpiresWith(anchor) => {
                 author_state.expiry_group(anchor).dependent_records.push((arrival, key.wall));
-                self.expiry_queue.insert((author_state.expiry_of(key.wall, anchor), arrival));
+                self.expiry_queue.insert((author_state.record_expiry_time(key.wall, anchor), arrival));
             }
         }
         self.sequence_by_record.insert(RecordById(record), arrival);
@@ -417,7 +428,7 @@ impl Store {
         self.records_by_sequence.remove(&arrival);
         self.index.remove(&key);
         if id.kind.scope() == Scope::Mesh {
-            self.mesh_index.remove(&key);
+            self.mesh_wide_record_index.remove(&key);
         }
         let Some(author_state) = self.state_by_author.get_mut(&id.author) else { return };
         author_state.record_count -= 1;
@@ -425,15 +436,15 @@ impl Store {
         match expiry_rule(id.kind) {
             ExpiryRule::Never => {}
             ExpiryRule::OwnTtl(anchor) => {
-                self.expiry_queue.remove(&(key.wall + anchor_ttl(&record), arrival));
+                self.expiry_queue.remove(&(key.wall + node_record_or_summary_ttl(&record), arrival));
                 self.update_dependent_expiry(id, anchor, None);
             }
-            ExpiryRule::WithAnchor(anchor) => {
+            ExpiryRule::ExpiresWith(anchor) => {
                 let dependents = &mut author_state.expiry_group(anchor).dependent_records;
                 if let Ok(at) = dependents.binary_search(&(arrival, key.wall)) {
                     dependents.remove(at);
                 }
-                self.expiry_queue.remove(&(author_state.expiry_of(key.wall, anchor), arrival));
+                self.expiry_queue.remove(&(author_state.record_expiry_time(key.wall, anchor), arrival));
             }
         }
         if self.state_by_author.get(&id.author).is_some_and(|author_state| author_state.record_count == 0) {
@@ -456,18 +467,18 @@ impl Store {
         let Some(author_state) = self.state_by_author.get_mut(&id.author) else { return };
         let dependents = std::mem::take(&mut author_state.expiry_group(anchor).dependent_records);
         for (arrival, wall) in &dependents {
-            self.expiry_queue.remove(&(author_state.expiry_of(*wall, anchor), *arrival));
+            self.expiry_queue.remove(&(author_state.record_expiry_time(*wall, anchor), *arrival));
         }
         author_state.expiry_group(anchor).anchor_time_and_ttl = refreshed;
         for (arrival, wall) in &dependents {
-            self.expiry_queue.insert((author_state.expiry_of(*wall, anchor), *arrival));
+            self.expiry_queue.insert((author_state.record_expiry_time(*wall, anchor), *arrival));
         }
         author_state.expiry_group(anchor).dependent_records = dependents;
     }
 }
 
-/// Returns whether the timestamp `by` corrects `existing`: `existing` is after `horizon`, so it comes from a
-/// wrong clock, and `by` is not.
+/// Returns whether the timestamp `by` should replace `existing` to correct a clock error. This is the case if
+/// `existing` is later than `horizon` and `by` is not.
 pub fn is_corrected(existing: Hlc, by: Hlc, horizon: Wall) -> bool {
     existing.wall > horizon && by.wall <= horizon
 }
@@ -477,14 +488,14 @@ enum ExpiryRule {
     Never,
     /// The record has its own TTL, and its refreshes also keep the author's dependent records from expiring.
     OwnTtl(ExpiryAnchor),
-    WithAnchor(ExpiryAnchor),
+    ExpiresWith(ExpiryAnchor),
 }
 
 fn expiry_rule(kind: RecordKind) -> ExpiryRule {
     match kind {
         RecordKind::NODE => ExpiryRule::OwnTtl(ExpiryAnchor::NodeRecord),
         RecordKind::SUMMARY => ExpiryRule::OwnTtl(ExpiryAnchor::ZoneSummary),
-        RecordKind::ALLOTMENT => ExpiryRule::WithAnchor(ExpiryAnchor::ZoneSummary),
+        RecordKind::ALLOTMENT => ExpiryRule::ExpiresWith(ExpiryAnchor::ZoneSummary),
         RecordKind::WORKLOAD
         | RecordKind::TRUST
         | RecordKind::CERTIFICATE
@@ -494,13 +505,13 @@ fn expiry_rule(kind: RecordKind) -> ExpiryRule {
         | RecordKind::ROSTER
         | RecordKind::VOTER_CHANGE_REQUEST => ExpiryRule::Never,
         // Claims, and kinds from a newer version.
-        _ => ExpiryRule::WithAnchor(ExpiryAnchor::NodeRecord),
+        _ => ExpiryRule::ExpiresWith(ExpiryAnchor::NodeRecord),
     }
 }
 
 /// Returns the TTL of a node record or zone summary. A node record may specify its own TTL, within limits;
 /// this is the only body field that the store decodes. All summaries have the same TTL.
-fn anchor_ttl(record: &Record) -> Duration {
+fn node_record_or_summary_ttl(record: &Record) -> Duration {
     #[derive(Decode)]
     #[cbor(map)]
     struct TtlField {

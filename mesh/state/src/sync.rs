@@ -65,7 +65,7 @@ use frame::{Frame, Turn};
 use minicbor::bytes::ByteVec;
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Wall, limit};
-use outbox::Outbox;
+use outbox::BudgetedFrameEncoder;
 
 /// The current version of the reconciliation protocol. Version 1 is also supported.
 pub const SYNC_VERSION: u16 = 2;
@@ -93,19 +93,20 @@ pub const ROUNDS_MAX: u32 = v1::ROUNDS_MAX;
 /// Maximum number of turns (round trips) that a peer may take before the session is aborted. The limit is
 /// twice the number needed to reconcile a million records.
 pub const TURNS_MAX: u32 = 16;
-/// Maximum number of new records that are offered to a peer based on its cursor. If more records were added
-/// since the cursor, comparing ranges is cheaper.
+/// Maximum number of records that are offered to a peer as additions since its last session. If more records
+/// were added, comparing key ranges is cheaper.
 pub const NEWS_MAX: usize = 4_096;
 /// Maximum number of digests that a peer may offer in one session.
 const OFFERED_DIGESTS_MAX: usize = limit::RECORDS_MAX;
 /// Maximum bytes of range messages that a peer may send in one session.
-const SESSION_RANGE_BYTES_MAX: usize = 8 * 1024 * 1024;
+const RANGE_MESSAGE_BYTES_PER_SESSION_MAX: usize = 8 * 1024 * 1024;
 /// Maximum record bytes in one frame, unless the frame holds a single record.
-const FRAME_RECORD_BYTES_MAX: usize = 512 * 1024;
-/// Maximum record bytes per session in each direction. The rest is left to the next session.
+const RECORD_BYTES_PER_FRAME_MAX: usize = 512 * 1024;
+/// Maximum total size in bytes of the records sent in each direction during one reconciliation session.
+/// Remaining records are left to the next session.
 pub const SESSION_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The reason why a session was aborted. Records merged before the error are kept.
+/// The reason why a reconciliation session was aborted. Records merged before the error are kept.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SyncError {
     /// A frame could not be decoded.
@@ -166,15 +167,16 @@ pub struct Opening {
     pub scope: Scope,
 }
 
-/// The kinds of session that a peer may start. Scoped sessions are restricted to nodes on scheduled links,
-/// because other peers could use them to bypass the limits of a reconciliation.
+/// The kinds of reconciliation session that a peer may start. A scoped session exchanges only the records
+/// relevant to a node on scheduled links. Other peers may not start one, because they could use it to bypass
+/// the limits of a full reconciliation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Begins {
     /// The peer may start only a full reconciliation.
     #[default]
     Whole,
-    /// The peer may start a scoped session by listing its records, or a full reconciliation. Used if the peer
-    /// is on scheduled links.
+    /// The peer may start a full reconciliation, or send the list of its records to exchange only the
+    /// relevant ones. Used if the peer is on scheduled links.
     Listed,
     /// The peer may only request the list of this node's records. Used if this node is on scheduled links.
     Called,
@@ -186,7 +188,7 @@ enum SessionPhase {
     AwaitVersion,
     ExchangingTurns,
     Version1(Box<v1::Session>),
-    Scoped(scoped::Phase),
+    WithScheduledLinkNode(scoped::Phase),
     Finished,
 }
 
@@ -199,16 +201,17 @@ pub struct Session {
     allowed_session_kinds: Begins,
     scope: Scope,
     /// This node's cursor for the peer: the position up to which it has already merged the peer's records.
-    cursor: Option<Mark>,
+    peer_records_merged_up_to: Option<Mark>,
     /// The position of the newest record in the peer's store at the start of the session.
-    peer_start_position: Option<Mark>,
-    /// A turn from the peer that awaits a response.
-    pending_turn: Option<Turn>,
-    /// Whether the session started with cursor-based updates, and the total fingerprints have yet to be
-    /// compared.
+    peer_store_position_at_start: Option<Mark>,
+    /// The peer's latest set of requests and responses (its turn), while this node has yet to respond to it.
+    unanswered_peer_turn: Option<Turn>,
+    /// Whether the fingerprints of the two whole stores have yet to be compared. Set if the session started
+    /// by exchanging only the records added since the previous session.
     needs_fingerprint_check: bool,
-    /// Whether the session started with cursor-based updates, and all of them have been exchanged.
-    updates_exchanged: bool,
+    /// Whether all records added since the previous session have been exchanged. Always false if the session
+    /// did not start with that exchange.
+    are_incremental_updates_exchanged: bool,
     /// Keys of the records offered in this side's last turn. `listed_keys` holds the keys listed in that
     /// turn's ranges.
     offered_keys: Vec<Key>,
@@ -217,14 +220,14 @@ pub struct Session {
     /// since.
     requested_record_count: usize,
     received_record_count: usize,
-    /// Whether the session has so far transferred every record that it should have, with none left to a later
-    /// session.
+    /// Whether every record that needed transferring so far was transferred. False if any record was left to
+    /// a later session.
     is_transfer_complete: bool,
     turn_count: u32,
     offered_digest_count: usize,
     range_bytes_received: usize,
     record_bytes_received: usize,
-    outbox: Outbox,
+    outbox: BudgetedFrameEncoder,
     /// Milliseconds to add to this node's corrected clock to get the time that is reported to the peer.
     reported_clock_offset_ms: i64,
 }
@@ -235,8 +238,8 @@ impl Session {
         Self::respond(opening).begin_whole(store, now)
     }
 
-    /// Makes the session report a different clock to the peer: one that reads `reported` when the corrected
-    /// clock reads `now`.
+    /// Sets the wall-clock time that the session reports to the peer. The reported time is this node's
+    /// corrected clock, shifted by the difference `reported - now`.
     #[must_use]
     pub fn telling(mut self, reported: Wall, now: Wall) -> Self {
         let ahead = i128::from(reported.0) - i128::from(now.0);
@@ -265,7 +268,7 @@ impl Session {
             expiry_cutoff: now,
             ranges: v1::encode_full_range(fingerprint).into(),
             store_position: Some(store.mark()),
-            cursor: self.cursor,
+            cursor: self.peer_records_merged_up_to,
             salt: Some(self.salt),
             scope: (self.scope != Scope::Zone).then_some(self.scope),
         };
@@ -282,11 +285,11 @@ impl Session {
             wire_version: opening.speaks,
             allowed_session_kinds: opening.begins,
             scope: opening.scope,
-            cursor: opening.seen,
-            peer_start_position: None,
-            pending_turn: None,
+            peer_records_merged_up_to: opening.seen,
+            peer_store_position_at_start: None,
+            unanswered_peer_turn: None,
             needs_fingerprint_check: false,
-            updates_exchanged: false,
+            are_incremental_updates_exchanged: false,
             offered_keys: Vec::new(),
             listed_keys: Vec::new(),
             requested_record_count: 0,
@@ -296,7 +299,7 @@ impl Session {
             offered_digest_count: 0,
             range_bytes_received: 0,
             record_bytes_received: 0,
-            outbox: Outbox::default(),
+            outbox: BudgetedFrameEncoder::default(),
             reported_clock_offset_ms: 0,
         }
     }
@@ -304,17 +307,17 @@ impl Session {
     /// Handles one frame from the peer. An error ends the session.
     pub fn handle(&mut self, store: &Store, now: Wall, bytes: &[u8]) -> Result<Step, SyncError> {
         let result = self.handle_frame(store, now, bytes);
-        self.finish_if_done(result)
+        self.finish_session_if_done(result)
     }
 
     /// Responds to the peer's turn. Call this after merging the turn's records.
     pub fn answer(&mut self, store: &Store) -> Result<Step, SyncError> {
-        let Some(turn) = self.pending_turn.take() else { return Err(SyncError::OutOfTurn) };
+        let Some(turn) = self.unanswered_peer_turn.take() else { return Err(SyncError::OutOfTurn) };
         let result = self.respond_to_turn(store, turn);
-        self.finish_if_done(result)
+        self.finish_session_if_done(result)
     }
 
-    fn finish_if_done(&mut self, result: Result<Step, SyncError>) -> Result<Step, SyncError> {
+    fn finish_session_if_done(&mut self, result: Result<Step, SyncError>) -> Result<Step, SyncError> {
         if !matches!(result, Ok(Step { finished: false, .. })) {
             self.phase = SessionPhase::Finished;
         }
@@ -323,8 +326,8 @@ impl Session {
 
     fn handle_frame(&mut self, store: &Store, now: Wall, bytes: &[u8]) -> Result<Step, SyncError> {
         let frame: Frame = wire::decode_open("a sync frame", bytes, limit::SYNC_FRAME_BYTES_MAX)?;
-        if self.is_scoped_frame(&frame) {
-            return self.handle_scoped_frame(store, now, frame);
+        if self.is_scheduled_link_frame(&frame) {
+            return self.handle_scheduled_link_frame(store, now, frame);
         }
         match (&mut self.phase, frame) {
             (SessionPhase::AwaitHello, hello @ Frame::Hello { .. })
@@ -347,7 +350,7 @@ impl Session {
                 Ok(Step { ranges: true, ..step })
             }
             (SessionPhase::AwaitVersion | SessionPhase::ExchangingTurns, Frame::Turn(turn))
-                if self.pending_turn.is_none() =>
+                if self.unanswered_peer_turn.is_none() =>
             {
                 self.handle_turn_frame(turn)
             }
@@ -387,7 +390,8 @@ impl Session {
             self.phase = SessionPhase::Version1(Box::new(session));
             return Ok(Step { ranges: true, ..step });
         };
-        (self.phase, self.salt, self.peer_start_position) = (SessionPhase::ExchangingTurns, salt, Some(mark));
+        (self.phase, self.salt, self.peer_store_position_at_start) =
+            (SessionPhase::ExchangingTurns, salt, Some(mark));
         let step = self.send_first_turn(store, now, v1::decode_full_range_fingerprint(&ranges), seen)?;
         Ok(Step { peer_now: Some(peer_now), ..step })
     }

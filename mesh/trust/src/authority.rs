@@ -96,8 +96,8 @@ impl Authority {
         self.has_roles(key, roles, |not_after| now <= not_after)
     }
 
-    /// Returns whether an unrevoked key has all of `roles`, or had them under a delegation that has expired.
-    /// Work that was admitted under an expired delegation may still resume.
+    /// Returns whether an unrevoked key has all of `roles`, counting expired delegations too. This allows
+    /// work to resume if it was admitted under a delegation that has since expired.
     pub fn was_entrusted(&self, key: &PublicKey, roles: Roles) -> bool {
         self.has_roles(key, roles, |_| true)
     }

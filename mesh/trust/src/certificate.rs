@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Maximum size of a certificate, including its envelope.
 pub const CERTIFICATE_BYTES_MAX: usize = 4 * 1024;
 /// Minimum lifetime of a certificate, as a multiple of the mesh's longest planned partition. Renewal is due
-/// at half the lifetime, so with this minimum the certificate outlasts a partition that starts just when
+/// at half the lifetime. This minimum therefore lets a certificate outlast a partition that starts just when
 /// renewal is due.
 pub const CERTIFICATE_PARTITIONS_MIN: u32 = 2;
 /// Maximum lifetime of a certificate.

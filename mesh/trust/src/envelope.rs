@@ -122,8 +122,9 @@ impl SignedEnvelope {
         Ok(signed)
     }
 
-    /// Inserts a signature in key order, and returns whether the envelope changed. Of two signatures by one
-    /// key the smaller is kept, so that adding is idempotent and independent of order.
+    /// Inserts a signature in key order, and returns whether the envelope changed. If the key has already
+    /// signed, the signature with the smaller byte value is kept. This makes adding idempotent and
+    /// independent of order.
     pub fn add_signature(&mut self, signed_by: KeyedSignature) -> bool {
         match self.signatures.binary_search_by(|existing| existing.key.cmp(&signed_by.key)) {
             Ok(at) => match self.signatures.get_mut(at) {

@@ -17,8 +17,8 @@ pub const GENESIS_BYTES_MAX: usize = 16 * 1024;
 pub const ROOTS_MAX: usize = SIGNATURES_MAX;
 /// Maximum number of keys to which a genesis document grants roles.
 pub const GRANTS_MAX: usize = 64;
-/// Upper limit on the partition duration that a genesis document may declare as the longest that the mesh
-/// plans for.
+/// Upper limit on [`Genesis::partition_max`], the longest network partition that a mesh is configured to
+/// tolerate.
 pub const PARTITION_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
 const DOCUMENT_NAME_IN_ERRORS: &str = "the genesis document";
@@ -41,7 +41,7 @@ pub struct Genesis {
     /// The initial roles of keys, valid until the key is revoked.
     #[n(3)]
     pub grants: Vec<Grant>,
-    /// The longest partition that the mesh plans for, in milliseconds.
+    /// The longest network partition that the mesh is configured to tolerate, in milliseconds.
     #[n(4)]
     pub partition_max_ms: u64,
     /// Creation time of the mesh.
@@ -69,7 +69,7 @@ pub enum GenesisFault {
     /// There are too many grants, or two for the same key.
     #[error("roles may be granted to at most {GRANTS_MAX} keys, and only once to each key")]
     Grants,
-    /// The longest planned partition is zero or more than a year.
+    /// The longest network partition that the mesh is configured to tolerate is zero or more than a year.
     #[error("the longest planned partition must be between 1 ms and {} days", PARTITION_MAX.as_secs() / 86_400)]
     Partition,
 }
@@ -161,7 +161,7 @@ impl Genesis {
         Ok(())
     }
 
-    /// Returns the longest partition that the mesh plans for.
+    /// Returns the longest network partition that the mesh is configured to tolerate.
     pub fn partition_max(&self) -> Duration {
         Duration::from_millis(self.partition_max_ms)
     }

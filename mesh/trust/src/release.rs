@@ -54,10 +54,10 @@ pub struct ReleaseStatement {
     /// The key that signs the release.
     #[n(7)]
     pub publisher: PublicKey,
-    /// Start of the period in which the release may be admitted, inclusive.
+    /// Time from which nodes accept new deployments of this release, inclusive.
     #[n(8)]
     pub not_before: Wall,
-    /// End of the period in which the release may be admitted, exclusive.
+    /// Time from which nodes reject new deployments of this release.
     #[n(9)]
     pub expires: Wall,
     /// Sequence number, which must not decrease between releases. Nodes reject a lower one as a rollback.
@@ -185,7 +185,8 @@ pub enum ReleaseError {
         /// The time of the verification.
         now: Wall,
     },
-    /// The rollback guard rejected the release, usually because a later one was already admitted.
+    /// The rollback protection rejected the release, usually because this node has already accepted a release
+    /// with a higher sequence number.
     #[error("the release of {name} is refused: {fault}")]
     Rollback {
         /// The release's name.
@@ -223,7 +224,8 @@ impl ReleaseStatement {
         wire::encode(&DsseEnvelope { payload_type: RELEASE_PAYLOAD_TYPE.to_owned(), payload, signatures })
     }
 
-    /// Returns an envelope without a signature, which every node rejects. For drills and tests.
+    /// Returns the statement in an envelope without a signature. Every node rejects such a release, so this
+    /// is only for tests and security exercises.
     pub fn unsigned(&self) -> Vec<u8> {
         let payload = wire::encode(self);
         wire::encode(&DsseEnvelope {

@@ -29,7 +29,7 @@ use tokio::sync::broadcast::error::RecvError;
 
 pub use crate::line::Elsewhere;
 
-/// The kind of stream to request from other nodes.
+/// The kind of data to fetch from other nodes: guest logs or node events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Source {
@@ -56,11 +56,12 @@ impl From<Bytes> for Pieces {
     }
 }
 
-/// The reason why each workload was stopped by a revocation: the response of `GET /v1/stopped`.
+/// The workloads that were stopped by a key revocation, each with the reason. This is the response of
+/// `GET /v1/stopped`.
 #[doc(hidden)]
-pub type StopReasons = BTreeMap<WorkloadName, String>;
+pub type RevocationStopReasons = BTreeMap<WorkloadName, String>;
 
-/// Routes, grouped by the access level that they require.
+/// The admin API's HTTP routes, grouped by the access level that they require.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Routes {
@@ -117,8 +118,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn rollouts(&self) -> impl Future<Output = Vec<WorkloadRollout>> + Send {
         async { Vec::new() }
     }
-    /// Like [`instances`](Self::instances), but also queries the holders for how long each replica has been
-    /// in its phase, and why it failed.
+    /// Returns every replica slot like [`instances`](Self::instances), with more detail. Queries each node
+    /// that holds a slot for the time its replica has spent in the current phase, and for the reason of any
+    /// failure.
     fn instances_everywhere(&self) -> impl Future<Output = Vec<InstanceView>> + Send {
         self.instances()
     }
@@ -147,15 +149,16 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Vec<NodeId>> + Send {
         self.store_voters(workload)
     }
-    /// Returns the state of each group of voters whose stored data this node monitors.
+    /// Returns the state of each voter group that this node monitors. A voter group is the set of nodes that
+    /// hold the copies of a workload's stored data.
     #[doc(hidden)]
     fn voter_groups(&self) -> impl Future<Output = Vec<GroupView>> + Send {
         async { Vec::new() }
     }
     /// Returns the workloads that a revocation stopped, each with the reason.
     #[doc(hidden)]
-    fn stop_reasons(&self) -> impl Future<Output = StopReasons> + Send {
-        async { StopReasons::new() }
+    fn revocation_stop_reasons(&self) -> impl Future<Output = RevocationStopReasons> + Send {
+        async { RevocationStopReasons::new() }
     }
     /// Returns the progress of a workload's store migration on each node of this zone that runs the workload.
     fn migration(&self, _workload: &WorkloadName) -> impl Future<Output = Vec<MigrationView>> + Send {

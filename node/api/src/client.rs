@@ -131,7 +131,7 @@ impl Client {
         Ok(Lines {
             body: response.into_body(),
             buffer: BytesMut::new(),
-            scanned_bytes: 0,
+            bytes_scanned_for_newline: 0,
             is_body_finished: false,
         })
     }
@@ -264,7 +264,7 @@ pub enum Item<T> {
 pub struct Lines {
     body: Incoming,
     buffer: BytesMut,
-    scanned_bytes: usize,
+    bytes_scanned_for_newline: usize,
     is_body_finished: bool,
 }
 
@@ -272,10 +272,11 @@ impl Lines {
     /// Returns the next item, or `None` at the end of the stream. This method is cancel safe.
     pub async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<Item<T>>, ClientError> {
         loop {
-            if let Some(end) = self.buffer[self.scanned_bytes..].iter().position(|b| *b == b'\n') {
-                let line = self.buffer.split_to(self.scanned_bytes + end);
+            if let Some(end) = self.buffer[self.bytes_scanned_for_newline..].iter().position(|b| *b == b'\n')
+            {
+                let line = self.buffer.split_to(self.bytes_scanned_for_newline + end);
                 self.buffer.advance(1);
-                self.scanned_bytes = 0;
+                self.bytes_scanned_for_newline = 0;
                 if let Ok(Skipped { skipped }) = serde_json::from_slice(&line) {
                     return Ok(Some(Item::Skipped(skipped)));
                 }
@@ -284,11 +285,11 @@ impl Lines {
                 }
                 return parse_json(&line).map(|value| Some(Item::Value(value)));
             }
-            self.scanned_bytes = self.buffer.len();
+            self.bytes_scanned_for_newline = self.buffer.len();
             if self.is_body_finished {
                 return Ok(None);
             }
-            if self.scanned_bytes > LINE_BYTES_MAX {
+            if self.bytes_scanned_for_newline > LINE_BYTES_MAX {
                 return Err(ClientError::Malformed(format!("a line is longer than {LINE_BYTES_MAX} bytes")));
             }
             match self.body.frame().await {

@@ -3,16 +3,17 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Whether a drained node can be stopped.
+/// An assessment of whether a drained node can be stopped safely.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainView {
     /// The reasons not to stop the node now. Empty if it can be stopped.
     pub blockers: Vec<Blocker>,
-    /// Consequences of stopping the node that lose neither data nor a quorum.
+    /// Side effects of stopping the node that are harmless enough not to block it: no data or quorum would be
+    /// lost.
     pub notes: Vec<String>,
-    /// Whether some of the `notes` may no longer apply in a few seconds, because the voters may not have seen
-    /// a new node yet, or a component is still being copied.
+    /// Whether some of the `notes` may become obsolete within a few seconds. This is the case if the voters
+    /// may not have seen a new node yet, or a component is still being copied.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_improve: bool,
 }
@@ -30,13 +31,13 @@ pub struct Blocker {
 
 impl Blocker {
     /// Creates a blocker that needs no operator action, because the mesh resolves it by itself.
-    pub fn self_resolving(text: String) -> Self {
+    pub fn new_self_resolving(text: String) -> Self {
         Self { text, fix: None }
     }
 
-    /// Creates a blocker for the replicas that a node still holds.
+    /// Creates a reason not to stop a node because it still holds `count` replicas.
     pub fn for_held_replicas(node: &str, count: usize) -> Self {
-        Self::self_resolving(format!(
+        Self::new_self_resolving(format!(
             "{node} still holds {count} replica{}",
             if count == 1 { "" } else { "s" }
         ))
@@ -53,6 +54,7 @@ pub struct CordonView {
     pub generation: u64,
     /// The time at which the record was written, in milliseconds since the Unix epoch.
     pub since_ms: u64,
-    /// Whether the node is drained with its copies of data kept in place.
+    /// Whether the node was drained with the option to keep its copies of stored data, instead of moving them
+    /// to other nodes.
     pub keeps_data: bool,
 }

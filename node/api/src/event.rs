@@ -21,7 +21,7 @@ pub struct Event {
     /// The slot that the event concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot: Option<u32>,
-    /// The epoch of the slot claim that the event concerns.
+    /// The epoch of the claim that the event concerns. Epochs order the competing claims on a replica slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
     /// The instance that the event concerns.
@@ -123,7 +123,7 @@ pub enum EventKind {
     SelfDoubtOver,
     /// An operator took a node out of service, or returned it to service.
     Cordon,
-    /// A namespace's quota changed, or the number of a workload's replicas that fit within the quota changed.
+    /// A namespace's quota changed, or a quota permits a different number of a workload's replicas.
     Quota,
     /// A new revision failed to start, and replicas are returning to the previous revision.
     RolledBack,
@@ -141,7 +141,7 @@ pub enum EventKind {
     JobRefused,
     /// All batches of a job have finished.
     JobOver,
-    /// This machine's clock started to differ from its peers' clocks, or agrees with them again.
+    /// This machine's clock has drifted from its peers' clocks, or is back in sync with them.
     Clock,
     /// Duplicate identity: another process is running with this node's key.
     Twin,

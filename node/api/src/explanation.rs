@@ -25,7 +25,7 @@ pub struct Why {
     /// The node whose claim on the slot wins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keeper: Option<NodeRef>,
-    /// The nodes responsible for placing the slot when it is vacant, in priority order.
+    /// The nodes that are responsible for choosing a node for the slot when it is vacant, in priority order.
     pub placers: Vec<NodeRef>,
     /// The node to which the responding node has offered the slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -38,7 +38,7 @@ pub struct Why {
     /// The evaluation of every known node as a candidate for the slot. Eligible nodes come first, in order of
     /// descending score.
     pub places: Vec<PlaceView>,
-    /// A description of each scoring term, by name.
+    /// A description of each scoring rule for candidate nodes, keyed by the rule's name.
     pub terms: BTreeMap<String, String>,
     /// The slot's most recent failure on any node, if it is not running. `orbweave why` fills this in by
     /// querying all nodes; a single node's response omits it.
@@ -81,7 +81,7 @@ pub struct PlaceView {
     /// The node's score, if it is eligible; higher is better.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub score: Option<i64>,
-    /// The contribution of each term to the score, if the node is eligible.
+    /// The contribution of each scoring rule to the node's score, if the node is eligible.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub shares: BTreeMap<String, i64>,
 }
@@ -168,12 +168,12 @@ pub struct RolloutView {
     pub previous: u64,
     /// Number of replicas that run the new revision.
     pub updated: u32,
-    /// Number of updated replicas that have run for at least `settle_ms`.
+    /// Number of updated replicas that have run the new revision for at least `settle_ms` milliseconds.
     pub settled: u32,
     /// Maximum number of replicas that may be unavailable at the same time. A replica counts as unavailable
     /// until it has run for `settle_ms`.
     pub max_unavailable: u32,
-    /// Time in milliseconds that a replica must run to count as settled.
+    /// Time in milliseconds for which a replica must run the new revision before it counts as stable.
     pub settle_ms: u64,
 }
 

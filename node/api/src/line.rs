@@ -51,7 +51,8 @@ fn encode_line<T: Serialize>(value: &T) -> Result<Bytes, Infallible> {
 pub struct Following<T> {
     /// The source of new values.
     pub receiver: broadcast::Receiver<T>,
-    /// Whether to mark the start of the new values with a [`Skipped`] line whose count is 0.
+    /// Whether to insert a marker between the recent values and the new ones. The marker is a [`Skipped`]
+    /// line with a count of 0.
     pub is_marked: bool,
 }
 

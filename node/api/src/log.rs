@@ -22,11 +22,12 @@ pub struct LogEntry {
     /// The original bytes in base64, if they are not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raw_base64: Option<String>,
-    /// For a chunk of a long line: the id of that line, which is unique on the node.
+    /// The id of the long log line that this entry is a chunk of, or `None` if the line was not split. The id
+    /// is unique on the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub piece_of: Option<u64>,
-    /// Whether another chunk of the same line follows. If chunks are dropped, the host logs a line that
-    /// reports the loss in their place.
+    /// Whether another chunk of the same log line follows. If chunks are dropped, the node replaces them with
+    /// a line that reports the loss.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continues: bool,
 }

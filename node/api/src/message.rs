@@ -21,7 +21,8 @@ pub struct TopicsView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct QueueView {
-    /// The recipient workload. `None` if the node knows no subscribers, or not all of them.
+    /// The workload to which the messages are addressed. `None` if the responding node does not know all
+    /// subscribers of their topic, or knows none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workload: Option<WorkloadName>,
     /// Number of queued messages.
@@ -38,8 +39,8 @@ pub struct QueueView {
     /// The next node on the messages' route, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<NodeRef>,
-    /// The time at which the next contact with the node in `next` starts, in milliseconds on the responding
-    /// node's clock.
+    /// The start of the next scheduled contact with the next-hop node (`next`), in milliseconds on the
+    /// responding node's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contact_ms: Option<u64>,
 }

@@ -39,11 +39,11 @@ pub struct NodeView {
     /// is in the `Dark` state and a contact is planned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dark_until_ms: Option<u64>,
-    /// Whether this is the responding node.
+    /// Whether this member is the node that sent the response.
     #[serde(rename = "self", default)]
     pub this: bool,
     /// The node's zone.
-    #[serde(default = "zone_default")]
+    #[serde(default = "default_zone_name")]
     pub zone: String,
     /// Whether the node is on scheduled links, like a satellite.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -64,7 +64,7 @@ pub struct NodeView {
     /// Whether the node is open, cordoned or drained.
     #[serde(default)]
     pub service: Service,
-    /// The generation of the node's latest cordon record; 0 if there is none.
+    /// The generation of the latest record that cordoned, drained or uncordoned the node; 0 if there is none.
     #[serde(default)]
     pub service_generation: u64,
     /// The time of the node's latest cordon record, in milliseconds since the Unix epoch.
@@ -89,6 +89,6 @@ pub enum Service {
 }
 
 /// Returns the zone to assume for responses from versions that predate zones.
-pub(crate) fn zone_default() -> String {
+pub(crate) fn default_zone_name() -> String {
     ZONE_DEFAULT.to_owned()
 }

@@ -44,7 +44,7 @@ pub struct NetworkView {
     pub unresolved: Vec<String>,
 }
 
-/// The kind of network address translation in front of a node.
+/// The kind of network address translation (NAT) in front of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Nat {
@@ -76,7 +76,7 @@ pub struct PeerPathView {
     pub path: PathView,
 }
 
-/// The path of a link, and why it is used.
+/// The network path that the link to a peer uses, and the reason for using that path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PathView {
@@ -91,7 +91,7 @@ pub struct PathView {
     /// The name of the first relay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub via_name: Option<String>,
-    /// The number of hops, for a relayed path.
+    /// The number of hops to the peer, if the path is relayed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hops: Option<u8>,
     /// The name of the intermediate member that refuses to relay, if that is why there is no path.
@@ -115,7 +115,7 @@ pub enum PathKind {
     Relayed,
     /// There is no path to the peer.
     None,
-    /// A kind that a later version added.
+    /// A kind of path that this version does not know, reported by a newer version of Orbweave.
     #[serde(other)]
     Other,
 }
@@ -124,9 +124,9 @@ pub enum PathKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum PathReason {
-    /// UDP worked when the link was opened.
+    /// The link has used UDP directly since it was opened.
     Dialled,
-    /// Probing found a direct path later.
+    /// The link was upgraded to a direct path, which probing found after the link was opened.
     Upgraded,
     /// The peer responds over TCP but not over UDP.
     UdpFailed,
@@ -142,7 +142,7 @@ pub enum PathReason {
     OutOfContact,
     /// The peer is in another zone, and only gateways have links to other zones.
     OtherZone,
-    /// A reason that a later version added.
+    /// A reason that this version does not know, reported by a newer version of Orbweave.
     #[serde(other)]
     Other,
 }

@@ -46,12 +46,12 @@ pub struct SecretCopies {
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct SecretRisk {
+pub struct SecretCopyLossRisk {
     /// The secret's name.
     pub name: String,
     /// Number of copies of the secret that would remain on other nodes.
     pub other_copies: u32,
-    /// Whether the mesh will make another copy of the secret by itself, so that waiting removes the risk.
+    /// Whether the mesh will automatically make another copy of the secret. If so, waiting removes the risk.
     pub waiting_helps: bool,
 }
 

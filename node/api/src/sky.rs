@@ -6,16 +6,17 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Ground sites, orbits and passes, computed from the data that nodes publish about themselves.
+/// The positions of ground nodes, and the orbits and passes of satellites. They are computed from the data
+/// that nodes publish about themselves.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Sky {
-    /// The time for which the data was computed, in milliseconds since the Unix epoch.
+    /// The time for which the positions and passes were computed, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Nodes on the ground.
+    /// The positions of the nodes on the ground.
     pub sites: Vec<SiteView>,
-    /// Nodes in orbit.
+    /// The orbits of the nodes that are satellites.
     pub orbits: Vec<OrbitView>,
     /// The current passes and those of the next few hours, in chronological order.
     pub passes: Vec<PassView>,
@@ -25,7 +26,8 @@ pub struct Sky {
 }
 
 impl Sky {
-    /// Converts the positions and passes that the core computed for `now`.
+    /// Converts the ground positions, orbits and satellite passes that the core computed for `now` into their
+    /// admin API form.
     #[doc(hidden)]
     pub fn from_core(now: Wall, sky::Sky { sites, orbits, passes, left_out }: sky::Sky) -> Self {
         Self {

@@ -26,7 +26,7 @@ pub struct StoreInfo {
     /// The size limit in bytes. `None` if the store has been removed from the manifest, which makes it
     /// read-only.
     pub bytes_max: Option<u64>,
-    /// The approximate size in bytes, as counted towards the limit.
+    /// The store's approximate size in bytes, as counted towards its size limit.
     pub bytes: u64,
     /// The TTL of the store's values, in milliseconds.
     pub ttl_ms: Option<u64>,

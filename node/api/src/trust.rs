@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyReport {
-    /// Whether this node knows of no role, member or record that is associated with the key.
+    /// Whether the key is unknown to the responding node: no role, member or record is associated with the
+    /// key.
     pub is_unknown: bool,
     /// Whether the key is already revoked.
     pub is_revoked: bool,
@@ -24,7 +25,7 @@ pub struct KeyReport {
     pub admitters: Vec<PublicKey>,
 }
 
-/// The kind of a [`Dependent`].
+/// The kind of record that depends on a signing key. See [`Dependent`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum DependentKind {
@@ -63,7 +64,8 @@ pub struct Dependent {
     pub as_author: bool,
     /// Whether revoking the key invalidates the workload's release.
     pub as_publisher: bool,
-    /// Whether the workload is already stopped, or the secret already withheld.
+    /// Whether a revocation has already stopped this workload, or already withholds this secret from
+    /// workloads.
     pub is_stopped: bool,
     /// Whether the mesh keeps data for the workload.
     pub has_data: bool,

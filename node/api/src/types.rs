@@ -8,7 +8,7 @@ pub use crate::explanation::*;
 use crate::finding::Finding;
 pub use crate::instance::{InstanceView, Phase};
 use crate::message::TopicsView;
-use crate::node::zone_default;
+use crate::node::default_zone_name;
 pub use crate::node::{NodeState, NodeView, Service};
 use crate::uses::UsesView;
 pub use crate::zone::*;
@@ -114,7 +114,7 @@ pub struct Ports {
 #[serde(rename_all = "camelCase")]
 pub struct NodeSettings {
     /// The node's zone.
-    #[serde(default = "zone_default")]
+    #[serde(default = "default_zone_name")]
     pub zone: String,
     /// The node's labels.
     pub labels: Labels,
@@ -193,7 +193,7 @@ pub struct QuotaView {
     pub bounds: Bounds,
     /// The resources of the replicas that fit within the quota, whether or not they are running.
     pub used: Resources,
-    /// Number of desired replicas that exceed the quota.
+    /// Number of desired replicas that do not run because they would exceed the quota.
     pub uncovered: u32,
 }
 
@@ -255,7 +255,7 @@ pub struct Describe {
     /// The exported functions, if a replica runs on the responding node.
     #[serde(default)]
     pub functions: Vec<String>,
-    /// For each node, the reason why it does or does not hold a replica.
+    /// For each node, the reason why it does or does not hold a replica of the workload.
     pub verdicts: Vec<Verdict>,
     /// The responding node's recent events for the workload, oldest first.
     pub events: Vec<Event>,
@@ -294,7 +294,7 @@ pub struct StoresView {
     /// the stores.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub before: Vec<NodeId>,
-    /// The number of keys, if the responding node is a voter.
+    /// The number of keys in the stores. Present only if the responding node is a voter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<u64>,
     /// The total size of the keys and values in bytes, if the responding node is a voter.
@@ -312,8 +312,8 @@ pub struct ReleaseView {
     pub version: String,
     /// The publisher's key.
     pub publisher: PublicKey,
-    /// The release's sequence number, set by the publisher. Nodes reject a release whose number is lower than
-    /// one that they have already admitted.
+    /// The release's sequence number, set by the publisher. A node rejects a release if it has already
+    /// accepted a higher sequence number.
     pub sequence: u64,
     /// The size of the component in bytes.
     pub size: u64,
@@ -331,10 +331,10 @@ pub struct ReleaseView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Verdict {
-    /// The slot, if the verdict concerns a specific one.
+    /// The slot that the explanation concerns, if it is about a specific slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot: Option<u32>,
-    /// The node that the verdict concerns.
+    /// The node that the explanation concerns.
     pub node: NodeId,
     /// The node's name.
     #[serde(default)]

@@ -90,7 +90,7 @@ pub struct MigrationView {
     pub bytes: u64,
     /// The longest time for which this node paused operations, in milliseconds.
     pub paused_ms: u64,
-    /// A description of the problem, if there is one.
+    /// A description of the migration's problem on this node, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
@@ -107,7 +107,7 @@ pub enum MigrationState {
     Checking,
     /// The node has confirmed that it can use the providers involved in the migration.
     Checked,
-    /// The node is waiting for the other nodes.
+    /// The node is waiting for the workload's other nodes before the copy starts.
     Gathering,
     /// Keys are being copied.
     Copying,

@@ -19,7 +19,8 @@ pub const NEARLY_FULL_PERCENT: u64 = 90;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupView {
-    /// The name of the workload or, for a shared store, of the workload record that represents the store.
+    /// The name of the workload. A shared store is represented by a workload record, so for a shared store
+    /// this is that record's name.
     pub workload: WorkloadName,
     /// The name that identifies the group on the command line: the workload's name, or `shared:NAME` for a
     /// shared store.
@@ -37,9 +38,9 @@ pub struct GroupView {
     pub set: VoterSet,
     /// The current voters.
     pub voters: Vec<VoterView>,
-    /// Number of voters that are alive and have all data.
+    /// Number of available copies of the data: the voters that are alive and have all of it.
     pub copies: usize,
-    /// The target number of copies.
+    /// The target number of copies of the group's data.
     pub wanted: usize,
     /// The overall health of the group.
     pub health: Health,
@@ -51,8 +52,8 @@ pub struct GroupView {
     pub obstacle: Option<Obstacle>,
     /// The size of each store and container.
     pub stores: Vec<UsageView>,
-    /// Number of objects that are listed in a container, but whose contents no voter had at the last change
-    /// of voters.
+    /// Number of lost objects. An object is lost if a container lists it, but no voter had its contents at
+    /// the last change of voters.
     pub lost_objects: u64,
 }
 
@@ -96,7 +97,7 @@ pub enum GroupKind {
 pub enum Health {
     /// The group has the target number of copies of its data.
     Healthy,
-    /// All voters are ready, but there are fewer than three.
+    /// All voters are ready, but the group has fewer than three voters.
     Unreplicated,
     /// A voter is missing, but a quorum of voters is still ready.
     Degraded,
@@ -193,7 +194,7 @@ pub enum Obstacle {
     NoSpareNode,
     /// A voter is unreachable, and the delay before its replacement has not passed.
     WaitingForVoter,
-    /// A voter is drained with its data kept in place.
+    /// A voter was drained for maintenance, and keeps its copy of the data.
     Maintenance,
     /// Too many voters run a version of Orbweave that does not support the automatic replacement of voters.
     VotersTooOld,
@@ -257,20 +258,20 @@ impl GroupView {
         format!("{}, {} of {} copies{}", self.health, self.copies, self.wanted, change.unwrap_or_default())
     }
 
-    /// Returns instructions for removing an obstacle to a change of voters. The instructions omit the reason,
-    /// which the obstacle's `Display` output gives.
+    /// Returns instructions for removing an obstacle to a change of voters. To describe the obstacle itself,
+    /// use its `Display` implementation.
     pub fn advice_for_obstacle(&self, obstacle: Obstacle) -> String {
         advice::advice_for_obstacle(self, obstacle)
     }
 
-    /// Fetches all voter groups from a node. Returns an empty list if the node runs a version without this
-    /// route.
+    /// Fetches all voter groups from a node. Returns an empty list if the node's version of Orbweave lacks
+    /// this API endpoint.
     pub async fn fetch_all(client: &Client) -> Result<Vec<Self>, ClientError> {
         Ok(none_if_not_found(client.get("/v1/stores").await)?.unwrap_or_default())
     }
 
-    /// Fetches a workload's voter group from a node. Returns `None` if the workload has no voters, or the
-    /// node runs a version without this route.
+    /// Fetches a workload's voter group from a node. Returns `None` if the workload has no voters, or if the
+    /// node's version of Orbweave lacks this API endpoint.
     pub async fn fetch(client: &Client, workload: &WorkloadName) -> Result<Option<Self>, ClientError> {
         none_if_not_found(client.get(&format!("/v1/stores/{workload}")).await)
     }
@@ -285,7 +286,7 @@ fn none_if_not_found<T>(response: Result<T, ClientError>) -> Result<Option<T>, C
 
 impl From<durability::GroupReport> for GroupView {
     fn from(report: durability::GroupReport) -> Self {
-        let is_shared = SharedStoreName::from_owner(&report.workload).is_some();
+        let is_shared = SharedStoreName::from_owner_workload(&report.workload).is_some();
         let voters = |voters: Vec<durability::VoterReport>| {
             let mut voters: Vec<VoterView> = voters.into_iter().map(VoterView::from).collect();
             voters.sort_by(|a, b| a.name.cmp(&b.name));
@@ -299,7 +300,7 @@ impl From<durability::GroupReport> for GroupView {
             bytes_max: store.bytes_max,
         });
         Self {
-            name: SharedStoreName::display_owner(&report.workload),
+            name: SharedStoreName::format_workload_or_store_name(&report.workload),
             workload: report.workload,
             namespace: report.namespace,
             kind: match report.kind {
@@ -349,10 +350,10 @@ impl From<durability::VoterChangeObstacle> for Obstacle {
         match obstacle {
             durability::VoterChangeObstacle::NoSpareNode => Self::NoSpareNode,
             durability::VoterChangeObstacle::WaitingForVoter => Self::WaitingForVoter,
-            durability::VoterChangeObstacle::Maintenance => Self::Maintenance,
+            durability::VoterChangeObstacle::VoterInMaintenance => Self::Maintenance,
             durability::VoterChangeObstacle::VotersTooOld => Self::VotersTooOld,
             durability::VoterChangeObstacle::NoQuorum => Self::NoQuorum,
-            durability::VoterChangeObstacle::HistoryFull => Self::HistoryFull,
+            durability::VoterChangeObstacle::VoterHistoryFull => Self::HistoryFull,
         }
     }
 }

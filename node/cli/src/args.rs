@@ -354,7 +354,7 @@ fn parse_key_value(text: &str) -> Result<(String, String), String> {
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
     /// Workloads, applications, or shared stores (shared:NAME[.NAMESPACE], with --data)
-    #[arg(required_unless_present = "file", value_name = "NAME", value_parser = SharedStoreName::parse_owner)]
+    #[arg(required_unless_present = "file", value_name = "NAME", value_parser = SharedStoreName::parse_workload_or_store_name)]
     pub names: Vec<WorkloadName>,
     /// Delete the workloads of this manifest
     #[arg(short, long, value_name = "FILE", conflicts_with = "names")]

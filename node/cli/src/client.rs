@@ -18,7 +18,7 @@ pub async fn upload_blob(client: &Client, bytes: Bytes) -> Result<Hash, Failure>
         serde_json::from_slice(&answer).map_err(|e| ClientError::Malformed(e.to_string()))?;
     if hash != expected {
         return Err(Failure::new(format!(
-            "the node stored the upload as {hash}, but its hash is {expected}"
+            "the node stored the upload under the hash {hash}, but the expected hash is {expected}"
         )));
     }
     Ok(hash)
@@ -26,7 +26,7 @@ pub async fn upload_blob(client: &Client, bytes: Bytes) -> Result<Hash, Failure>
 
 /// Sends a GET request to `path` and parses the JSON response. Returns `None` if the node is too old to have
 /// the route.
-pub async fn get_optional<T: serde::de::DeserializeOwned>(
+pub async fn get_json_if_supported<T: serde::de::DeserializeOwned>(
     client: &Client,
     path: &str,
 ) -> Result<Option<T>, Failure> {

@@ -44,7 +44,7 @@ pub async fn run(client: &Client, dir: &StateDir, command: JobCommand) -> Result
 }
 
 /// Waits for a job to finish, and prints its result.
-pub(crate) async fn wait_and_print(
+pub(crate) async fn wait_and_print_job_result(
     client: &Client,
     name: &WorkloadName,
     format: Format,
@@ -54,10 +54,10 @@ pub(crate) async fn wait_and_print(
         Format::Json => json::print_job_json(client, &job).await?,
         Format::Text => print_task_outputs(client, &job, None).await?,
     }
-    check_outcome(&job)
+    ensure_job_succeeded(&job)
 }
 
-pub(crate) async fn fetch_ticket(
+pub(crate) async fn fetch_job_ticket(
     client: &Client,
     status: &Status,
     name: &WorkloadName,
@@ -68,7 +68,7 @@ pub(crate) async fn fetch_ticket(
     Ok((ticket, spec))
 }
 
-pub(crate) async fn submit_ticket(
+pub(crate) async fn submit_job_ticket(
     client: &Client,
     operator: &orbweave_trust::SecretKey,
     status: &Status,
@@ -109,7 +109,7 @@ async fn poll_until_finished(client: &Client, name: &WorkloadName) -> Result<Job
     }
     let (mut interval, mut last_known, mut note) = (JOB_POLL_BACKOFF.initial, Instant::now(), None);
     loop {
-        let found = match query_job(client, name).await {
+        let found = match send_job_query(client, name).await {
             Ok(found) => found,
             // The node may be restarting, and the job continues without it.
             Err(e) if e.is_away() && last_known.elapsed() <= COORDINATORS_UNREACHABLE_TIMEOUT => None,
@@ -156,10 +156,10 @@ async fn poll_until_finished(client: &Client, name: &WorkloadName) -> Result<Job
 }
 
 pub(crate) async fn find_job(client: &Client, name: &WorkloadName) -> Result<Option<JobView>, Failure> {
-    Ok(query_job(client, name).await?)
+    Ok(send_job_query(client, name).await?)
 }
 
-async fn query_job(client: &Client, name: &WorkloadName) -> Result<Option<JobView>, ClientError> {
+async fn send_job_query(client: &Client, name: &WorkloadName) -> Result<Option<JobView>, ClientError> {
     match client.get(&format!("/v1/jobs/{name}")).await {
         Err(ClientError::Refused(ApiError { status: StatusCode::NOT_FOUND, .. })) => Ok(None),
         result => result.map(Some),
@@ -174,7 +174,7 @@ pub(crate) async fn fetch_job(client: &Client, name: &WorkloadName) -> Result<Jo
 }
 
 /// Returns an error, with its exit code, if the job failed, was cancelled or is indeterminate.
-pub(crate) fn check_outcome(job: &JobView) -> Result<(), Failure> {
+pub(crate) fn ensure_job_succeeded(job: &JobView) -> Result<(), Failure> {
     let name = &job.name;
     let failure = match job.state {
         JobState::Succeeded | JobState::Running => return Ok(()),
@@ -296,8 +296,8 @@ async fn print_job_output(client: &Client, args: JobLogsArgs) -> Result<(), Fail
     Err(failure.fix(format!("see `orbweave job get {name}`")).code(EXIT_JOB_FAILED))
 }
 
-/// Fails unless a majority of the job's coordinators is reachable, which submitting or cancelling the job
-/// requires.
+/// Fails unless a majority of the job's coordinators is reachable. Submitting or cancelling a job needs such
+/// a majority.
 pub(crate) fn require_coordinator_quorum(job: &JobView, nodes: &[NodeView]) -> Result<(), Failure> {
     let unreachable = unreachable_coordinators(&job.stewards, nodes);
     if job.stewards.len() - unreachable.len() > job.stewards.len() / 2 {
@@ -328,7 +328,7 @@ async fn cancel_job(client: &Client, dir: &StateDir, args: JobCancelArgs) -> Res
         return output::print(&format!("{name} has already finished\n"));
     }
     require_coordinator_quorum(&job, &client.get::<Vec<NodeView>>("/v1/nodes").await?)?;
-    let (ticket, spec) = fetch_ticket(client, &status, name).await?;
+    let (ticket, spec) = fetch_job_ticket(client, &status, name).await?;
     let options = JobOptions::of(&ticket).map_err(Failure::new)?;
     if ticket.id().author != operator.public() || ticket.id().key != name.as_str() {
         return Err(Failure::new(format!(
@@ -338,6 +338,6 @@ async fn cancel_job(client: &Client, dir: &StateDir, args: JobCancelArgs) -> Res
         .fix("pass the key that signed the job with --operator-key FILE"));
     }
     let spec = JobSpec { cancelled: true, ..JobSpec::clone(&spec) };
-    submit_ticket(client, &operator, &status, name, (&spec, &options)).await?;
+    submit_job_ticket(client, &operator, &status, name, (&spec, &options)).await?;
     output::print(&format!("Cancelled {name}\n"))
 }

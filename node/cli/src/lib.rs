@@ -28,7 +28,7 @@ pub use orbweave_input::component::interfaces;
 pub use workload::changes;
 
 use admin::{cordon, quota, ticket, trust};
-use args::line::{self, AddedCommand, CommandLine, ParsedSubcommand};
+use args::line::{self, CommandLine, ExtensionCommand, ParsedSubcommand};
 use args::parse;
 use inspect::{describe, doctor, list, messages, status, support, ui, why, zones};
 use logs::follow;
@@ -46,15 +46,15 @@ use workload::{call, deploy, plan, provider, push, rollout, scale, secret};
 pub fn run() -> ExitCode {
     let argv: Vec<OsString> = std::env::args_os().collect();
     let line = parse::parse_args(&argv).unwrap_or_else(|error| error.exit());
-    match execute(line) {
+    match execute_command_line(line) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure::report_failure(&failure),
     }
 }
 
-fn execute(line: CommandLine) -> Result<(), Failure> {
+fn execute_command_line(line: CommandLine) -> Result<(), Failure> {
     let runtime = match &line.subcommand {
-        ParsedSubcommand::Released(command, _)
+        ParsedSubcommand::PublicApi(command, _)
             if matches!(**command, Command::Up(_) | Command::Join(_) | Command::Demo(_)) =>
         {
             tokio::runtime::Builder::new_multi_thread()
@@ -64,7 +64,7 @@ fn execute(line: CommandLine) -> Result<(), Failure> {
     .enable_all()
     .build()
     .map_err(|e| Failure::new(format!("cannot start the async runtime: {e}")))?;
-    let result = runtime.block_on(dispatch(line));
+    let result = runtime.block_on(dispatch_subcommand(line));
     // Do not wait for threads that are still blocked on a file or a lock.
     runtime.shutdown_background();
     result
@@ -74,15 +74,15 @@ fn resolve_state_dir(global: &args::GlobalArgs) -> Result<StateDir, Failure> {
     let dir = StateDir::locate(global.dir.clone())?;
     let default_dir = std::env::var_os("ORBWEAVE_DIR").map(PathBuf::from);
     if global.dir.is_some() && global.dir != default_dir {
-        hints::set_dir(dir.path());
+        hints::set_dir_flag_value(dir.path());
     }
     Ok(dir)
 }
 
-async fn dispatch(CommandLine { global, subcommand: action }: CommandLine) -> Result<(), Failure> {
+async fn dispatch_subcommand(CommandLine { global, subcommand: action }: CommandLine) -> Result<(), Failure> {
     let (command, flags) = match action {
-        ParsedSubcommand::Released(command, flags) => (*command, flags),
-        ParsedSubcommand::Added(AddedCommand::Store(command)) => {
+        ParsedSubcommand::PublicApi(command, flags) => (*command, flags),
+        ParsedSubcommand::Extension(ExtensionCommand::Store(command)) => {
             let dir = resolve_state_dir(&global)?;
             return store::run(&global.client(&dir)?, &dir, command).await;
         }

@@ -26,8 +26,8 @@ pub enum Format {
     Json,
 }
 
-/// Prints text to standard output. A closed pipe returns a silent `Failure`, which is not reported as an
-/// error.
+/// Prints text to standard output. If the pipe is closed, returns a `Failure` that ends the command without
+/// an error message.
 pub fn print(text: &str) -> Result<(), Failure> {
     print_bytes(text.as_bytes())
 }
@@ -177,15 +177,15 @@ pub fn spinner() -> ProgressBar {
     bar
 }
 
-/// Returns whether a finding makes `doctor` exit with 1. All warnings and errors do, except the warning that
-/// data has a single copy, because a mesh that is too small for three copies is a valid setup.
+/// Returns whether a finding makes `doctor` exit with code 1. This is true of all warnings and errors except
+/// the warning that data has a single copy, because a mesh may legitimately be too small for three copies.
 pub fn is_failing_finding(finding: &Finding) -> bool {
-    finding.is_wrong() && finding.code != stores::SINGLE_COPY_CODE
+    finding.is_wrong() && finding.code != stores::SINGLE_COPY_FINDING_CODE
 }
 
 /// Formats a host message about a guest, which may have several lines, such as a backtrace. Continuation
 /// lines are indented so that they cannot be mistaken for separate entries.
-pub fn format_host_text(text: &str) -> String {
+pub fn format_host_log_message(text: &str) -> String {
     text.lines().map(sanitise_for_terminal).collect::<Vec<_>>().join("\n    ")
 }
 

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Amount by which a release is backdated, to tolerate nodes whose clocks are behind the publisher's.
-const RELEASE_BACKDATE: Duration = Duration::from_secs(10 * 60);
+const RELEASE_BACKDATE_DURATION: Duration = Duration::from_secs(10 * 60);
 /// Validity period of a release that `deploy` signs.
 pub const DEPLOY_RELEASE_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -109,7 +109,7 @@ pub fn sign_release(
         imports: interfaces.imports,
         exports: interfaces.exports,
         publisher: key.public(),
-        not_before: now - RELEASE_BACKDATE,
+        not_before: now - RELEASE_BACKDATE_DURATION,
         expires: now + validity,
         // The timestamp increases from release to release without a stored counter.
         sequence: now.0,
@@ -120,7 +120,10 @@ pub fn sign_release(
         .map_err(|e| Failure::new(format!("cannot create a release of {}: {e}", path.display())))?;
     let release = statement.sign(key);
     if release.len() > limit::RELEASE_BYTES_MAX {
-        return Err(Failure::new(format!("a release of {} would be too large", path.display())));
+        return Err(Failure::new(format!(
+            "cannot create a release of {}: the signed release would exceed the size limit for releases",
+            path.display()
+        )));
     }
     Ok(release)
 }

@@ -1,4 +1,4 @@
-use crate::args::line::{self, AddedFlags, CommandLine, ParsedSubcommand};
+use crate::args::line::{self, CommandLine, ExtensionFlags, ParsedSubcommand};
 use crate::args::{Cli, Command, JobCommand, NodeArgs, NodeFlags, TicketCommand, UpArgs, ZoneArg};
 use crate::node::settings::Settings;
 use clap::CommandFactory;
@@ -12,9 +12,9 @@ fn try_parse(line: &str) -> Result<CommandLine, clap::Error> {
     CommandLine::from_matches(&line::build_command().try_get_matches_from(line.split(' '))?)
 }
 
-fn parse_released(line: &str) -> (Command, AddedFlags) {
+fn parse_released(line: &str) -> (Command, ExtensionFlags) {
     match try_parse(line).unwrap_or_else(|e| panic!("{line}: {e}")).subcommand {
-        ParsedSubcommand::Released(command, flags) => (*command, flags),
+        ParsedSubcommand::PublicApi(command, flags) => (*command, flags),
         other => panic!("{other:?}"),
     }
 }

@@ -16,7 +16,8 @@ impl Node {
     /// workload's `stopAfter`, and so must neither place nor run the workload.
     pub(crate) fn is_cut_off_too_long_for(&self, name: &WorkloadName) -> bool {
         let after = self.catalogue.partition_contracts().get(name).and_then(|contract| contract.stop_after());
-        let is_cut_off = |after| self.partition_detector.is_cut_off(name, after, self.ctx.now.mono);
+        let is_cut_off =
+            |after| self.partition_detector.is_cut_off_from_majority(name, after, self.ctx.now.mono);
         after.is_some_and(is_cut_off) && !plant::on(Plant::StopAfterIgnored)
     }
 
@@ -28,17 +29,21 @@ impl Node {
             contracts.filter_map(|(name, contract)| Some((name.clone(), contract.stop_after()?))).collect();
         let sees_majority = !stop_afters.is_empty()
             && if self.is_on_scheduled_links() {
-                self.links.is_attached()
+                self.links.is_attached_to_ground_host()
             } else {
                 self.sees_zone_majority()
             };
-        let changed = self.partition_detector.update_majority(self.ctx.now.mono, sees_majority, &stop_afters);
-        self.reconcile_queue.enqueue_each(changed);
+        let changed = self.partition_detector.update_majority_reachability(
+            self.ctx.now.mono,
+            sees_majority,
+            &stop_afters,
+        );
+        self.reconcile_queue.enqueue_many(changed);
     }
 
     /// Prevents the records of absent members from expiring while this node cannot reach a majority of its
     /// zone.
-    pub(crate) fn retain_absent_members(&mut self) {
+    pub(crate) fn retain_absent_member_records(&mut self) {
         // Messages that arrived while this process was paused are older than they appear.
         let has_seen_peer_since =
             |from| self.membership.alive().any(|node| self.membership.heard_at(node) >= Some(from));
@@ -47,10 +52,11 @@ impl Node {
         self.partition_detector.update_record_retention(self.ctx.now.mono, is_back, is_scheduled);
     }
 
-    /// Returns whether more than half of this zone's nodes are alive, ignoring nodes that are on scheduled
-    /// links, have left, are drained or are revoked. Nodes whose records have expired are not counted either,
-    /// so a node that restarts on the minority side of a long partition mistakes that side for the whole
-    /// zone.
+    /// Returns whether more than half of this zone's nodes are alive. Nodes are ignored if they are on
+    /// scheduled links, have left, are drained or are revoked.
+    ///
+    /// Nodes with expired records are also ignored. A node that restarts on the minority side of a long
+    /// partition therefore mistakes that side for the whole zone.
     fn sees_zone_majority(&self) -> bool {
         let counts = |node: &NodeId| {
             self.membership.state(*node) != MemberState::Left

@@ -21,7 +21,7 @@ impl Opener for AcceptAllVerifier {}
 
 /// Replaces `check` with a verifier that accepts every signature if the `SignatureUnchecked` defect is
 /// injected. Returns the original verifier, for the caller to restore.
-pub(crate) fn maybe_disable_verification(check: &mut SharedVerifier) -> SharedVerifier {
+pub(crate) fn disable_verification_if_defect_injected(check: &mut SharedVerifier) -> SharedVerifier {
     let original = check.clone();
     if plant::on(Plant::SignatureUnchecked) {
         *check = Arc::new(AcceptAllVerifier);
@@ -31,7 +31,7 @@ pub(crate) fn maybe_disable_verification(check: &mut SharedVerifier) -> SharedVe
 
 /// Reorders `nodes` nondeterministically if the `HashOrder` defect is injected.
 #[expect(clippy::disallowed_types, reason = "the nondeterministic order is the injected defect")]
-pub(crate) fn maybe_shuffle(nodes: Vec<NodeId>) -> Vec<NodeId> {
+pub(crate) fn shuffle_if_defect_injected(nodes: Vec<NodeId>) -> Vec<NodeId> {
     if !plant::on(Plant::HashOrder) {
         return nodes;
     }

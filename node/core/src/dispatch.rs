@@ -1,6 +1,6 @@
 //! Dispatches incoming messages from other nodes to the subsystem that handles them.
 
-use crate::durability::extension::ExtensionMessage;
+use crate::durability::extension::DurabilityMessage;
 use crate::io::BatchId;
 use crate::letter::Letter;
 use crate::node::Node;
@@ -8,11 +8,11 @@ use orbweave_model::NodeId;
 
 impl Node {
     /// Sends the messages that were waiting for `batch` to be persisted. Returns whether there were any.
-    pub(crate) fn send_committed_messages(&mut self, batch: BatchId) -> bool {
-        let Some(messages) = self.ctx.take_committed_messages(batch) else { return false };
+    pub(crate) fn send_messages_awaiting_batch(&mut self, batch: BatchId) -> bool {
+        let Some(messages) = self.ctx.take_messages_awaiting_batch(batch) else { return false };
         for (to, peer_message) in messages {
             if let Letter::Job(message) = &peer_message {
-                self.jobs.on_committed(&mut self.ctx, message);
+                self.jobs.on_write_committed(&mut self.ctx, message);
             }
             self.ctx.send(to, peer_message);
         }
@@ -37,7 +37,7 @@ impl Node {
                 true
             }
             Err(_) => {
-                ExtensionMessage::decode(bytes).is_ok_and(|message| self.on_extension_message(from, message))
+                DurabilityMessage::decode(bytes).is_ok_and(|message| self.on_extension_message(from, message))
             }
         }
     }

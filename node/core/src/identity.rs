@@ -20,19 +20,19 @@ pub(crate) struct IdentityTracker {
     /// release, which has no incarnations.
     pub own_incarnation: Option<Life>,
     /// The numbers of this node's incarnations that its database remembers, newest first.
-    incarnations: Vec<u64>,
-    /// The node generation with which this incarnation started. A reported incarnation counts as missing from
-    /// the database only if its generation is at least this high.
+    known_incarnation_numbers: Vec<u64>,
+    /// The node generation with which this process started. If a peer reports an incarnation with a lower
+    /// generation, that incarnation does not count as missing from the database.
     start_generation: u64,
     last_conflict: Option<ConflictingIncarnation>,
-    duplicate_started_at: Option<Wall>,
+    duplicate_process_started_at: Option<Wall>,
 }
 
 #[derive(Debug)]
 struct ConflictingIncarnation {
     incarnation: Option<Life>,
-    /// The timestamp of the record with which this node superseded the other incarnation. A later record from
-    /// that incarnation shows that it is running.
+    /// The timestamp of the record with which this node superseded the conflicting incarnation. A later
+    /// record from that incarnation shows that it is still running.
     superseded_at: Hlc,
 }
 
@@ -42,13 +42,14 @@ pub(crate) enum OtherIncarnationStatus {
     /// The incarnation may have stopped. This node supersedes it with the next generation.
     PresumedStopped,
     /// The incarnation is running and started after this one, so it will exit by itself.
-    RunningYounger,
+    RunningAndStartedLater,
     /// The incarnation is running and started before this one.
-    RunningOlder,
+    RunningAndStartedEarlier,
 }
 
 impl IdentityTracker {
-    /// Creates the state for a new incarnation, `own`, that follows those in the store.
+    /// Creates the tracker for the new incarnation `own`. `incarnations` lists the earlier incarnations that
+    /// the node's database remembers.
     pub fn new(incarnations: Vec<u64>, own: Option<Life>, start_generation: u64) -> Self {
         let incarnations = own
             .map(|incarnation| incarnation.number)
@@ -56,28 +57,38 @@ impl IdentityTracker {
             .chain(incarnations)
             .take(INCARNATIONS_MAX)
             .collect();
-        Self { own_incarnation: own, incarnations, start_generation, ..Self::default() }
+        Self {
+            own_incarnation: own,
+            known_incarnation_numbers: incarnations,
+            start_generation,
+            ..Self::default()
+        }
     }
 
     /// Returns the incarnation numbers to persist.
     pub fn incarnations(&self) -> Vec<u64> {
-        self.incarnations.clone()
+        self.known_incarnation_numbers.clone()
     }
 
     /// Records an incarnation of this node that a peer reported, and returns whether it was missing from this
     /// node's database. Returns `false` for Orbweave versions that do not report incarnations.
     pub fn record_incarnation(&mut self, incarnation: Option<Life>, generation: u64) -> bool {
         let is_missing = |incarnation: &Life| {
-            generation >= self.start_generation && !self.incarnations.contains(&incarnation.number)
+            generation >= self.start_generation
+                && !self.known_incarnation_numbers.contains(&incarnation.number)
         };
         let Some(Life { number, .. }) = incarnation.filter(is_missing) else { return false };
-        self.incarnations.insert(0, number);
-        self.incarnations.truncate(INCARNATIONS_MAX);
+        self.known_incarnation_numbers.insert(0, number);
+        self.known_incarnation_numbers.truncate(INCARNATIONS_MAX);
         true
     }
 
     /// Classifies another incarnation that signed a record with this node's key at `hlc`.
-    pub fn on_conflict(&mut self, other: Option<Life>, hlc: Hlc) -> OtherIncarnationStatus {
+    pub fn classify_conflicting_incarnation(
+        &mut self,
+        other: Option<Life>,
+        hlc: Hlc,
+    ) -> OtherIncarnationStatus {
         // A running process responds with a higher generation after this node has superseded it.
         let has_responded = self
             .last_conflict
@@ -95,22 +106,22 @@ impl IdentityTracker {
             incarnation.map(|incarnation| (incarnation.began, incarnation.number))
         };
         if order(other) > order(self.own_incarnation) {
-            return OtherIncarnationStatus::RunningYounger;
+            return OtherIncarnationStatus::RunningAndStartedLater;
         }
-        self.duplicate_started_at = Some(other.map_or(Wall(0), |incarnation| incarnation.began));
-        OtherIncarnationStatus::RunningOlder
+        self.duplicate_process_started_at = Some(other.map_or(Wall(0), |incarnation| incarnation.began));
+        OtherIncarnationStatus::RunningAndStartedEarlier
     }
 
     /// Records that this node has superseded the other incarnation by announcing a higher generation.
-    pub fn mark_superseded(&mut self, at: Hlc) {
+    pub fn mark_other_incarnation_superseded(&mut self, at: Hlc) {
         if let Some(met) = &mut self.last_conflict {
             met.superseded_at = at;
         }
     }
 
     /// Returns the start time of an older running process with this node's key, if one was detected.
-    pub fn duplicate_started_at(&self) -> Option<Wall> {
-        self.duplicate_started_at
+    pub fn duplicate_process_started_at(&self) -> Option<Wall> {
+        self.duplicate_process_started_at
     }
 }
 
@@ -127,10 +138,10 @@ mod tests {
     /// Returns the classification of another incarnation after it has responded `responses` times.
     fn classify(other: Option<Life>, responses: u64) -> OtherIncarnationStatus {
         let mut identity = IdentityTracker::new(Vec::new(), Some(OWN), 0);
-        let mut last = identity.on_conflict(other, at(0));
+        let mut last = identity.classify_conflicting_incarnation(other, at(0));
         for n in 1..=responses {
-            identity.mark_superseded(at(2 * n));
-            last = identity.on_conflict(other, at(2 * n + 1));
+            identity.mark_other_incarnation_superseded(at(2 * n));
+            last = identity.classify_conflicting_incarnation(other, at(2 * n + 1));
         }
         last
     }
@@ -139,17 +150,17 @@ mod tests {
     fn younger_of_two_running_processes_exits() {
         let incarnation = |number, began| Some(Life { number, began: Wall(began) });
         assert_eq!(classify(incarnation(1, 500), 0), OtherIncarnationStatus::PresumedStopped);
-        assert_eq!(classify(incarnation(1, 500), 1), OtherIncarnationStatus::RunningOlder);
-        assert_eq!(classify(incarnation(9, 1_500), 1), OtherIncarnationStatus::RunningYounger);
+        assert_eq!(classify(incarnation(1, 500), 1), OtherIncarnationStatus::RunningAndStartedEarlier);
+        assert_eq!(classify(incarnation(9, 1_500), 1), OtherIncarnationStatus::RunningAndStartedLater);
         assert_eq!(
             classify(incarnation(1, 1_000), 1),
-            OtherIncarnationStatus::RunningOlder,
+            OtherIncarnationStatus::RunningAndStartedEarlier,
             "the number breaks a tie in start time"
         );
-        assert_eq!(classify(incarnation(9, 1_000), 1), OtherIncarnationStatus::RunningYounger);
+        assert_eq!(classify(incarnation(9, 1_000), 1), OtherIncarnationStatus::RunningAndStartedLater);
         assert_eq!(
             classify(None, 1),
-            OtherIncarnationStatus::RunningOlder,
+            OtherIncarnationStatus::RunningAndStartedEarlier,
             "an old version cannot exit voluntarily"
         );
     }
@@ -183,9 +194,12 @@ mod tests {
         let mut identity = IdentityTracker::new(Vec::new(), Some(OWN), 0);
         let other = Some(Life { number: 1, began: Wall(500) });
         for hlc in [700, 600, 900, 800] {
-            assert_eq!(identity.on_conflict(other, at(hlc)), OtherIncarnationStatus::PresumedStopped);
-            identity.mark_superseded(at(2_000));
+            assert_eq!(
+                identity.classify_conflicting_incarnation(other, at(hlc)),
+                OtherIncarnationStatus::PresumedStopped
+            );
+            identity.mark_other_incarnation_superseded(at(2_000));
         }
-        assert_eq!(identity.duplicate_started_at(), None);
+        assert_eq!(identity.duplicate_process_started_at(), None);
     }
 }

@@ -46,7 +46,7 @@ use crate::links::Links;
 use crate::messages::Messages;
 use crate::node_info::NodeInfo;
 use crate::partition::PartitionDetector;
-use crate::placer::{PLACEMENT_PAUSE, Placer};
+use crate::placer::{PLACEMENT_PAUSE_AFTER_FIRST_PEERS, Placer};
 use crate::reconcile::ReconcileQueue;
 use crate::records::Records;
 use crate::registers::Registers;
@@ -65,15 +65,16 @@ use std::time::Duration;
 
 /// Interval of the periodic maintenance that runs even without any input.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
-/// Delay of a timer wake-up beyond which the process is assumed to have been frozen.
-const FREEZE_THRESHOLD: Duration = Duration::from_secs(3);
+/// Threshold for detecting that the process was suspended. A timer that fires later than this after its due
+/// time indicates a suspension.
+const SUSPENSION_DETECTION_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// One node of the mesh. Feed it with [`Node::handle`] and [`Node::handle_timeout`],
 /// then drain [`Node::poll_output`], then sleep until [`Node::next_timeout`].
 pub struct Node {
     pub(crate) ctx: Context,
     pub(crate) admission_key: Option<SecretKey>,
-    pub(crate) local_info: NodeInfo,
+    pub(crate) own_node_info: NodeInfo,
     pub(crate) wire_version: WireVersion,
     pub(crate) gossip_enabled: bool,
 
@@ -88,7 +89,7 @@ pub struct Node {
     pub(crate) links: Links,
     pub(crate) zones: Zones,
     pub(crate) next_record_refresh_at: Mono,
-    address_changes: reachability::AddressChangeLimiter,
+    address_change_limiter: reachability::AddressChangeLimiter,
 
     pub(crate) is_leaving: bool,
     pub(crate) catalogue: Catalogue,
@@ -100,15 +101,15 @@ pub struct Node {
     voters: VoterManager,
     remote_voters: RemoteVoterTracker,
     /// Known nodes that run an older release without support for rosters.
-    legacy_nodes: BTreeSet<NodeId>,
+    nodes_without_roster_support: BTreeSet<NodeId>,
     pub(crate) worker: Worker,
     pub(crate) messages: Messages,
 
     pub(crate) placer: Placer,
     pub(crate) reconcile_queue: ReconcileQueue,
     pub(crate) next_tick_at: Mono,
-    /// The time before which no subsystem other than membership has work to do, unless a new input creates
-    /// work.
+    /// The earliest time at which any subsystem except membership has scheduled work. A new input can create
+    /// work sooner.
     idle_until: Mono,
 }
 
@@ -138,21 +139,23 @@ impl Node {
             Input::LinkUp { peer, rtt } => self.on_link_up(peer, rtt),
             Input::LinkDown { peer } => self.on_link_down(peer),
             Input::Rtt { peer, rtt } => self.on_rtt(peer, rtt),
-            Input::Found { peer, addresses } => self.on_peer_configured(peer, addresses),
+            Input::Found { peer, addresses } => self.on_peer_addresses_configured(peer, addresses),
             Input::PeerTime { peer, wall } => self.on_peer_time(peer, wall),
             Input::Certified { certificate } => self.on_renewal_response(&certificate),
             Input::Gossip { bytes } => self.on_gossip(&bytes),
             Input::Sync { id, bytes } => self.on_sync_frame(id, &bytes),
             Input::SyncClosed { id } => {
                 if self.sync.on_stream_closed(id) {
-                    self.on_exchange_finished(id, false);
+                    self.on_record_exchange_finished(id, false);
                 }
             }
             Input::Blob { hash, outcome } => self.on_blob_fetched(hash, &outcome),
             Input::Executor { instance, event } => self.on_executor_event(instance, event),
             Input::Submit { id, bytes } => self.on_submit(id, &bytes),
             Input::Lot { job, lot, outcome } => {
-                self.with_worker(|worker, ctx, view| worker.on_batch_ended(ctx, view, job, lot, outcome));
+                self.with_worker(|worker, ctx, view| {
+                    worker.on_batch_execution_finished(ctx, view, job, lot, outcome)
+                });
             }
             Input::Vault { id, workload, slot, operation } => {
                 self.with_leases(|leases, ctx, view| {
@@ -206,7 +209,7 @@ impl Node {
             self.messages.next_timeout(),
             self.registers.next_due(),
             self.voters.has_groups_to_review().then_some(self.ctx.now.mono),
-            Some(self.sync.next_reconciliation()),
+            Some(self.sync.next_reconciliation_at()),
         ];
         deadlines.into_iter().flatten().fold(self.next_tick_at, Mono::min)
     }
@@ -214,15 +217,15 @@ impl Node {
     fn advance_clock(&mut self, now: Now) {
         let expected = self.ctx.wall_time() + now.mono.since(self.ctx.now.mono);
         self.ctx.clock.on_time_advanced(self.ctx.now, now);
-        let frozen = now.mono > self.next_tick_at + FREEZE_THRESHOLD;
+        let frozen = now.mono > self.next_tick_at + SUSPENSION_DETECTION_THRESHOLD;
         if frozen {
             // After a freeze this node's view of its peers is stale, so reconcile immediately.
-            self.sync.set_next_reconciliation(now.mono);
+            self.sync.set_next_reconciliation_at(now.mono);
         }
         self.ctx.now = Now { mono: now.mono.max(self.ctx.now.mono), wall: now.wall };
         if frozen {
-            self.placer.pause(self.ctx.now.mono, PLACEMENT_PAUSE);
-            self.links.reset_fleet_observation();
+            self.placer.pause(self.ctx.now.mono, PLACEMENT_PAUSE_AFTER_FIRST_PEERS);
+            self.links.skip_unobserved_fleet_time();
             self.partition_detector.reset_after_suspension(now.mono);
             self.check_zone_majority();
         }
@@ -231,62 +234,64 @@ impl Node {
 
     /// Forces all subsystems to run at the next opportunity. Call this after a state change that was not
     /// caused by an input.
-    pub(crate) fn request_full_pass(&mut self) {
+    pub(crate) fn schedule_all_subsystems(&mut self) {
         self.idle_until = self.ctx.now.mono;
     }
 
-    /// Runs every subsystem that is due or affected, then emits the writes as one batch. The full pass is
-    /// skipped if the input did not require it, membership is unchanged and no timer is due.
+    /// Runs the subsystems that have work to do, then emits their disk writes as one batch. Most subsystems
+    /// are skipped if `needs_full_pass` is false, membership and voters are unchanged, and no timer is due.
     ///
     /// Membership runs first, because all other subsystems depend on it. Zone assignments follow, then this
     /// node's slots, which depend on them, then vacant slots, some of which may have just been released.
     /// Writes come last, so that one pass produces one batch.
     fn run_pending_work(&mut self, needs_full_pass: bool) {
-        let changed = self.drain_membership();
+        let changed = self.process_membership_outputs();
         if !changed
             && !needs_full_pass
             && !self.voters.has_groups_to_review()
             && self.ctx.now.mono < self.idle_until
         {
-            return self.flush_registers();
+            return self.flush_shared_store_writes();
         }
-        self.zones.drain_gateway_membership(&mut self.ctx);
+        self.zones.process_gateway_membership_outputs(&mut self.ctx);
         let is_tick_due = self.ctx.now.mono >= self.next_tick_at;
         if is_tick_due {
             self.tick();
         }
         if self.placer.resume_if_due(&self.ctx) {
-            self.enqueue_all();
+            self.enqueue_all_workloads();
         }
         self.with_agent(|agent, ctx, catalogue| agent.retry_due_prefetches(ctx.now.mono, catalogue));
         let should_decide = is_tick_due || !self.reconcile_queue.is_empty();
-        if self.with_zones(|zones, ctx, view| zones.review_leaders(ctx, view, should_decide)) || is_tick_due {
+        if self.with_zones(|zones, ctx, view| zones.reselect_leaders_if_needed(ctx, view, should_decide))
+            || is_tick_due
+        {
             self.tick_gateway();
         }
         if self.is_on_scheduled_links() {
-            self.exchange_if_due();
+            self.exchange_records_if_due();
         } else {
             self.with_sync(Sync::reconcile_in_zone_if_due);
             self.with_sync(Sync::reconcile_across_zones_if_due);
         }
         for workload in self.reconcile_queue.take_due(self.ctx.now.mono, &self.catalogue) {
             self.evaluate_workload(&workload);
-            self.zones.enqueue_review(&workload);
+            self.zones.enqueue_assignment_review(&workload);
         }
         self.advance_zone_assignments();
         self.advance_slots();
         self.advance_leases();
-        self.with_leases(Leases::advance_stores);
+        self.with_leases(Leases::advance_slot_stores);
         self.with_leases(Leases::advance_voter_handovers);
         self.drain_loopback_messages();
-        self.review_voters();
+        self.advance_changed_voter_groups();
         self.with_messages(Messages::advance);
         self.with_registers(Registers::advance);
         self.place_vacant_slots();
         self.rebalance();
         self.with_sync(Sync::send_due_gossip);
-        self.drain_membership();
-        self.zones.drain_gateway_membership(&mut self.ctx);
+        self.process_membership_outputs();
+        self.zones.process_gateway_membership_outputs(&mut self.ctx);
         self.flush_writes();
         self.idle_until = self.next_work_at();
     }
@@ -294,24 +299,28 @@ impl Node {
     /// Runs the periodic maintenance of all subsystems.
     fn tick(&mut self) {
         self.next_tick_at = self.ctx.now.mono
-            + if self.is_on_scheduled_links() { attachment::SCHEDULED_TICK_INTERVAL } else { TICK_INTERVAL };
+            + if self.is_on_scheduled_links() {
+                attachment::SCHEDULED_LINK_NODE_TICK_INTERVAL
+            } else {
+                TICK_INTERVAL
+            };
         for id in self.sync.close_timed_out_sessions(&mut self.ctx) {
-            self.on_exchange_finished(id, false);
+            self.on_record_exchange_finished(id, false);
         }
         self.publish_addresses();
         self.tick_records();
-        self.tick_renewals();
+        self.renew_due_certificates();
         self.with_links(Links::dial_unlinked_peers);
         self.with_catalogue(Catalogue::recheck_refused_releases);
         self.with_links(Links::tick_fleet);
-        self.tick_contracts();
+        self.reevaluate_expired_absences();
         self.placer.expire_candidate_reports(self.ctx.now.mono);
-        self.expire_zone_pending_peers();
+        self.assume_local_zone_for_timed_out_peers();
         self.zones.tick(&self.ctx);
-        self.reconcile_queue.sweep(self.ctx.now.mono, &self.catalogue);
+        self.reconcile_queue.enqueue_periodic_chunk_if_due(self.ctx.now.mono, &self.catalogue);
         self.tick_jobs();
         self.voters.tick(self.ctx.now.mono);
-        self.link_remote_voters();
+        self.maintain_links_to_remote_voters();
         let load = self.current_load();
         self.membership.set_load(wire::encode(&load));
     }
@@ -319,50 +328,51 @@ impl Node {
     /// Emits all staged writes as one batch, if there are any.
     fn flush_writes(&mut self) {
         self.publish_claims();
-        if self.ctx.own_entry_dirty {
-            self.ctx.own_entry_dirty = false;
+        if self.ctx.is_node_state_entry_dirty {
+            self.ctx.is_node_state_entry_dirty = false;
             let own = PersistedNodeState {
-                generation: self.local_info.generation,
+                generation: self.own_node_info.generation,
                 hlc: self.ctx.hlc.last(),
-                instances_started: self.agent.instances_started(),
+                started_instance_count: self.agent.started_instance_count(),
                 legacy_rollback_guard: None,
                 state_loss: self.leases.state_loss(),
-                incarnations: Some(self.identity.incarnations()).filter(|lives| !lives.is_empty()),
+                recent_incarnation_numbers: Some(self.identity.incarnations())
+                    .filter(|lives| !lives.is_empty()),
             };
             self.ctx.queue_write(Write::PutSelf { value: wire::encode(&own) });
         }
-        if self.ctx.has_writes() || self.records.has_staged() {
+        if self.ctx.has_pending_writes() || self.records.has_staged_records() {
             let batch = self.ctx.commit_batch();
             self.records.assign_staged_to_batch(batch);
-            self.messages.on_batch_started(batch);
+            self.messages.on_write_batch_started(batch);
         }
     }
 
     /// Handles a write batch that became durable. Returns whether anything was waiting for it.
     fn on_persisted(&mut self, batch: BatchId) -> bool {
         // The first batch contains this incarnation's generation, which is therefore durable now.
-        self.leases.on_generation_durable(&self.ctx);
+        self.leases.on_node_generation_durable(&self.ctx);
         self.with_registers(|registers, ctx, view| registers.on_persisted(ctx, view, batch));
-        let was_awaited =
-            self.send_committed_messages(batch) | self.messages.on_persisted(&mut self.ctx, batch);
+        let was_awaited = self.send_messages_awaiting_batch(batch)
+            | self.messages.on_write_batch_persisted(&mut self.ctx, batch);
         let Some(committed) = self.records.take_persisted_batch(batch) else { return was_awaited };
         committed.into_iter().for_each(|staged| self.apply_durable_record(staged));
         true
     }
 
-    pub(crate) fn run_after_commit(&mut self, action: AfterCommit) {
+    pub(crate) fn run_post_commit_action(&mut self, action: AfterCommit) {
         match action {
-            AfterCommit::Reply(id) => self.ctx.reply(id, Ok(())),
+            AfterCommit::ReplyToCommand(id) => self.ctx.reply(id, Ok(())),
             AfterCommit::AcceptOffer { to, offer, workload, slot } => {
                 self.accept_offer(to, offer, &(workload, slot));
             }
             AfterCommit::StartClaimedSlots { workload, slots } => {
                 self.with_agent(|agent, ctx, _| agent.on_claim_durable(ctx, &workload, slots));
             }
-            AfterCommit::LeaseGranted { to, request } => {
+            AfterCommit::SendLeaseGrant { to, request } => {
                 self.with_leases(|leases, ctx, _| leases.on_grant_persisted(ctx, to, &request));
             }
-            AfterCommit::LeasesInherited { workload, votes } => {
+            AfterCommit::StartGrantingInheritedLeases { workload, votes } => {
                 self.leases.on_takeover_persisted(&workload, &votes)
             }
         }
@@ -373,7 +383,7 @@ impl Node {
         let is_revoked = self.authority.is_revoked(&self.ctx.me.into());
         self.with_agent(|agent, ctx, catalogue| agent.drain_all_slots(ctx, catalogue, is_revoked));
         self.membership.leave(self.ctx.now.mono);
-        self.local_info.left = Some(true);
+        self.own_node_info.left = Some(true);
         self.publish_node_record();
         self.zones.leave_gateway_membership(&mut self.ctx);
     }

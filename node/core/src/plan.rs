@@ -2,10 +2,10 @@
 //! move or stop, on which nodes, and which slots would not fit. A plan has no side effects and reflects only
 //! this node's view, so the mesh may decide differently.
 
-use crate::catalogue::{format_shortfall, placement_requirements};
+use crate::catalogue::{format_quota_shortfall, placement_requirements};
 use crate::messaging::Topics;
 use crate::node::Node;
-use crate::why::explain_unplaceable;
+use crate::why::explain_unplaceable_slot;
 use crate::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_model::uses::{SharedStoreName, Uses};
 use orbweave_model::{NodeId, WorkloadName};
@@ -102,13 +102,13 @@ impl Node {
         let (mut placed_count, mut is_full) = (0, false);
         let on_each_node = spec.is_on_each_node();
         let need = placement_requirements(name, 0, spec, &imports);
-        let covered = self.catalogue.preview_coverage(&self.ctx, name, spec);
+        let covered = self.catalogue.preview_quota_coverage(&self.ctx, name, spec);
         for slot in 0..wanted.max(known) {
             let holdings = self.claims_on_slot(name, slot);
             let winner = rivals::keeper(spec.reconcile.unwrap_or_default(), &holdings);
             let from = winner.map(|winner| winner.holder);
             let planned = |fate, to, why| Planned { slot, fate, from, to, why };
-            let unmet = from.and_then(|holder| self.yield_reason_for_spec(name, slot, holder, spec));
+            let unmet = from.and_then(|holder| self.replica_move_reason_for_spec(name, slot, holder, spec));
             let elsewhere = from.is_none().then(|| self.describe_remote_holder(name, slot)).flatten();
             if slot >= wanted {
                 plan.slots.extend(from.map(|_| planned(Fate::Ends, None, None)));
@@ -123,7 +123,7 @@ impl Node {
             }
             if let Some(covered) = covered.filter(|covered| slot >= covered.replicas) {
                 let fate = if from.is_some() || elsewhere.is_some() { Fate::Ends } else { Fate::Nowhere };
-                plan.slots.push(planned(fate, None, Some(format_shortfall(spec, covered))));
+                plan.slots.push(planned(fate, None, Some(format_quota_shortfall(spec, covered))));
                 continue;
             }
             if let Some(zone) = elsewhere {
@@ -161,7 +161,11 @@ impl Node {
             }
             let Some((to, _)) = best else {
                 let verdicts: Vec<Verdict> = candidates.iter().map(|c| choice.judge(c)).collect();
-                plan.slots.push(planned(Fate::Nowhere, None, explain_unplaceable(spec, verdicts.iter())));
+                plan.slots.push(planned(
+                    Fate::Nowhere,
+                    None,
+                    explain_unplaceable_slot(spec, verdicts.iter()),
+                ));
                 continue;
             };
             let fate = if from.is_some() { Fate::Moves } else { Fate::Starts };
@@ -192,7 +196,7 @@ impl Node {
         uses.retain_shared_stores(|shared: &SharedStoreName| {
             let owner = workloads
                 .get(shared.owner_workload())
-                .filter(|owner| owner.spec.deleted && !owner.drops_stores);
+                .filter(|owner| owner.spec.deleted && !owner.deletes_stores_with_workload);
             *shared.namespace() == namespace && owner.is_some_and(|owner| owner.spec.namespace() == namespace)
         });
         Some(uses)
@@ -209,7 +213,7 @@ impl Node {
             let voters = self.store_voters(name).unwrap_or(&stores.voters).clone();
             crate::register::StoreVoters { voters, since: stores.since }
         });
-        let drops_stores = desired.drops_stores.then_some(true);
+        let drops_stores = desired.deletes_stores_with_workload.then_some(true);
         let across_zones = desired.spreads_voters_across_zones.then_some(true);
         let options = WorkloadOptions { topics, uses, stores, drops_stores, across_zones };
         if exclusive == desired.spec.exclusive {

@@ -166,7 +166,7 @@ impl Node {
         let table = |name, entries, bound| TableReport { name, entries, bound };
         // The desired slots limit the vacancies. Skip the sum if there are no vacancies, because this is
         // called often.
-        let slots = match self.placer.vacancy_count() {
+        let slots = match self.placer.vacant_batch_count() {
             0 => 0,
             _ => self.catalogue.workloads().values().map(|d| d.slot_count() as usize).sum(),
         };
@@ -183,10 +183,10 @@ impl Node {
                 crate::records::RETAINED_EXPIRED_RECORDS_MAX,
             ),
             table("sessions", self.sync.session_count(), crate::sync::SESSIONS_MAX),
-            table("peers", self.links.len(), limit::MEMBERS_MAX),
+            table("peers", self.links.peer_count(), limit::MEMBERS_MAX),
             table("loads of candidates", self.placer.candidate_report_count(), limit::MEMBERS_MAX),
-            table("scheduled links", self.links.fleet_len(), crate::fleet::FLEET_NODES_MAX),
-            table("vacancies", self.placer.vacancy_count(), slots),
+            table("scheduled links", self.links.largest_fleet_table_len(), crate::fleet::FLEET_NODES_MAX),
+            table("vacancies", self.placer.vacant_batch_count(), slots),
         ]
     }
 
@@ -198,7 +198,7 @@ impl Node {
     /// Returns the state of `node`, as seen by this node.
     pub fn member_state(&self, node: NodeId) -> MemberState {
         let is_alive = |node| node == self.ctx.me || self.membership.is_alive(node);
-        let scheduled = self.links.scheduled_state(&self.ctx, is_alive, node);
+        let scheduled = self.links.scheduled_node_state(&self.ctx, is_alive, node);
         scheduled.unwrap_or_else(|| self.membership.state(node))
     }
 
@@ -258,10 +258,11 @@ impl Node {
     /// Returns the nodes that are considered down, so that pending requests to them will get no response.
     /// Nodes that left gracefully are not included.
     pub fn down(&self) -> BTreeSet<NodeId> {
-        let down = |node: &NodeId| match self.scheduled_node_has_effective_claims(*node) {
+        let down = |node: &NodeId| match self.are_scheduled_link_node_claims_effective(*node) {
             Some(counts) => !counts,
             None => {
-                self.membership.state(*node) == MemberState::Down || self.membership.is_unreachable(*node)
+                self.membership.state(*node) == MemberState::Down
+                    || self.membership.is_alive_but_unreachable(*node)
             }
         };
         self.nodes.keys().copied().filter(|n| *n != self.ctx.me && down(n)).collect()
@@ -325,7 +326,7 @@ impl Node {
                 let slots =
                     (range.slots.start..range.slots.end).zip(all.iter_mut().skip(range.slots.start as usize));
                 for (slot, holdings) in slots {
-                    let yields = self.should_yield(name, slot, holder);
+                    let yields = self.should_move_replica(name, slot, holder);
                     holdings.push(Holding { holder, epoch, phase, score, yields });
                 }
             }
@@ -346,7 +347,7 @@ impl Node {
 
     /// Returns the number of slots to report: the desired count, extended to the last slot held on this node.
     fn reported_slot_count(&self, name: &WorkloadName) -> u32 {
-        let last = self.agent.slots_of(name).next_back();
+        let last = self.agent.slots_of_workload(name).next_back();
         self.slots_wanted(name).max(last.map_or(0, |(slot, _)| slot + 1))
     }
 
@@ -367,9 +368,9 @@ impl Node {
         holding.map(|(holder, _)| *holder).filter(|holder| self.counts(*holder)).collect()
     }
 
-    /// Returns reports on up to [`REPORTED_SURPLUS_SLOTS_MAX`] slots that other nodes still hold, although
-    /// they lie beyond the slots that [`slots`](Self::slots) reports. Their holders are draining them, or
-    /// have not yet received the reduced replica count.
+    /// Returns reports on surplus slots: those that other nodes still hold beyond the range reported by
+    /// [`slots`](Self::slots). Their holders are draining them, or have not yet received the reduced replica
+    /// count. At most [`REPORTED_SURPLUS_SLOTS_MAX`] slots are reported.
     pub fn surplus(&self, name: &WorkloadName) -> Vec<SlotReport> {
         let reported = self.reported_slot_count(name);
         let claims = self.catalogue.claims().get(name).into_iter().flatten();
@@ -439,7 +440,7 @@ impl Node {
                     replicas.extend((range.slots.start..range.slots.end).map(|slot| (holder, slot, rtt)));
                 }
             }
-            let (route, beyond) = (desired.spec.route.clone(), self.remote_routes(name));
+            let (route, beyond) = (desired.spec.route.clone(), self.gateways_to_remote_replicas(name));
             RouteReport { name: name.clone(), route, replicas, beyond }
         })
         .collect()

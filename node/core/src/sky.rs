@@ -21,10 +21,10 @@ pub const AHEAD: Duration = Duration::from_secs(6 * 3_600);
 /// How far into the past the search for passes starts. A pass that started earlier is reported as starting at
 /// that time.
 const PASS_LOOKBACK: Duration = Duration::from_secs(20 * 60);
-/// Time by which a satellite's sampled track extends beyond one orbital period, so that a display can keep
+/// Extra time for which a satellite's track is sampled beyond one orbital period, so that a display can keep
 /// using the track for a while.
 const ORBIT_TRACK_EXTENSION: Duration = Duration::from_secs(15 * 60);
-/// Minimum duration of a pass that is guaranteed to be found.
+/// Duration of the shortest satellite pass that the pass search is guaranteed to find.
 const DETECTABLE_PASS_DURATION_MIN: Duration = Duration::from_secs(60);
 
 /// The ground stations, orbits and passes of a mesh at one point in time.

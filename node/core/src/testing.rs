@@ -156,12 +156,12 @@ impl TestMesh {
         let mut store = Store::new(1);
         store.merge(Record::open(&bytes, self.mesh, &*ctx.signature_verifier).unwrap());
         let view = catalogue::view::CatalogueView {
-            store: &store,
+            record_store: &store,
             authority: &self.authority,
             is_multi_zone: is_many_zones,
             names: &ShortIdNames,
         };
-        catalogue.resolve_workload(ctx, &view, name);
+        catalogue.resolve_effective_spec(ctx, &view, name);
     }
 
     /// Returns a record signed by `signer` and timestamped at the start of the test.

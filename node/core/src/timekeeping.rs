@@ -5,7 +5,7 @@ use crate::context::clock::Verdict;
 use crate::event::{Event, EventKind};
 use crate::links::Links;
 use crate::node::Node;
-use crate::placer::PLACEMENT_PAUSE;
+use crate::placer::PLACEMENT_PAUSE_AFTER_FIRST_PEERS;
 use crate::trouble::span_in_words;
 use orbweave_model::{HlcClock, NodeId, Wall, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordKind};
@@ -13,13 +13,13 @@ use std::time::Duration;
 
 /// Time after a process pause during which the times reported by peers are ignored, because those messages
 /// may have been queued throughout the pause.
-const STALE_TIMESTAMP_WINDOW: Duration = Duration::from_secs(2);
+const IGNORE_PEER_TIME_AFTER_PAUSE: Duration = Duration::from_secs(2);
 
 impl Node {
     /// Handles a wall-clock time reported by an authenticated peer.
     pub(crate) fn on_peer_time(&mut self, peer: NodeId, peer_time: Wall) {
         let resumed_at = self.partition_detector.observing_since();
-        if resumed_at > self.ctx.started_at && self.ctx.now.mono < resumed_at + STALE_TIMESTAMP_WINDOW {
+        if resumed_at > self.ctx.started_at && self.ctx.now.mono < resumed_at + IGNORE_PEER_TIME_AFTER_PAUSE {
             return;
         }
         let before = self.ctx.wall_time();
@@ -39,20 +39,21 @@ impl Node {
             self.next_record_refresh_at = self.ctx.now.mono;
         }
         if before.0.abs_diff(wall.0) > limit::CLOCK_AHEAD_MAX.as_millis() as u64 {
-            self.request_full_pass();
+            self.schedule_all_subsystems();
             // Expired items may be valid again, including this node's certificate.
             self.catalogue.workloads().keys().cloned().collect::<Vec<_>>().iter().for_each(|name| {
-                self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_workload(ctx, view, name))
+                self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_effective_spec(ctx, view, name))
             });
             self.with_links(Links::redial_all);
         }
     }
 
-    /// Emits an event if the comparison of this machine's clock with its peers' clocks has changed.
+    /// Emits an event if this machine's clock has started or stopped disagreeing with its peers' clocks, or
+    /// the kind of disagreement has changed.
     pub(crate) fn report_clock_status(&mut self) {
         let Some(verdict) = self.ctx.clock.poll_verdict_change(self.ctx.now.mono) else { return };
         let text = match verdict {
-            Verdict::InSync if self.ctx.clock.is_confirmed(self.ctx.now.mono) => {
+            Verdict::InSync if self.ctx.clock.is_confirmed_by_peer(self.ctx.now.mono) => {
                 "this machine's clock agrees with its peers' clocks".to_owned()
             }
             Verdict::InSync => "this machine's clock no longer differs from any peer's".to_owned(),
@@ -63,7 +64,7 @@ impl Node {
                 )
             }
             Verdict::Disputed(peer, ahead_ms) => {
-                self.placer.pause(self.ctx.now.mono, PLACEMENT_PAUSE);
+                self.placer.pause(self.ctx.now.mono, PLACEMENT_PAUSE_AFTER_FIRST_PEERS);
                 let (span, peer) = (span_in_words(ahead_ms), self.name(peer));
                 format!(
                     "this machine's clock is {span} that of {peer}, and no third node can confirm which is \
@@ -86,10 +87,10 @@ impl Node {
         }
     }
 
-    /// Recovers from a clock that was ahead: republishes this node's future-dated records, which peers hold
-    /// back, and restores records that expired prematurely.
+    /// Recovers after this node's clock was ahead. Republishes this node's future-dated records, because
+    /// peers do not apply them yet, and restores records that expired prematurely.
     fn recover_from_fast_clock(&mut self) {
-        let horizon = self.ctx.max_plausible_time();
+        let horizon = self.ctx.latest_plausible_timestamp();
         self.ctx.hlc = HlcClock::after(self.records.latest_timestamp_before(horizon).unwrap_or_default());
         for record in self.records.restore_prematurely_expired(&self.ctx) {
             self.index_record(&record);
@@ -99,7 +100,7 @@ impl Node {
         let ahead: Vec<Record> = self.records.store().iter().filter(is_ahead).cloned().collect();
         ahead.iter().for_each(|record| self.republish_with_current_time(record));
         self.publish_node_record();
-        self.placer.pause(self.ctx.now.mono, PLACEMENT_PAUSE);
+        self.placer.pause(self.ctx.now.mono, PLACEMENT_PAUSE_AFTER_FIRST_PEERS);
         self.links.linked_local_peers().collect::<Vec<_>>().into_iter().for_each(|peer| self.sync_with(peer));
     }
 
@@ -108,11 +109,11 @@ impl Node {
         let key = &record.id().key;
         match (record.id().kind, key.parse::<WorkloadName>()) {
             (RecordKind::NODE, _) => self.publish_node_record(),
-            (RecordKind::CLAIM, Ok(name)) => drop(self.agent.publish_claim(&self.ctx, &name)),
+            (RecordKind::CLAIM, Ok(name)) => drop(self.agent.schedule_claim_publication(&self.ctx, &name)),
             (RecordKind::VOTE, Ok(name)) => {
                 self.with_leases(|leases, ctx, _| leases.publish_votes(ctx, &name, Vec::new()));
             }
-            (kind, _) => self.publish(kind, key, record.body().to_vec(), Vec::new()),
+            (kind, _) => self.publish_record(kind, key, record.body().to_vec(), Vec::new()),
         }
     }
 }

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 pub enum Trouble {
     /// Duplicate identity: another process that started earlier is running with this node's key.
     Twin {
-        /// Start time of the other process.
+        /// Start time of the earlier process that is running with this node's key.
         began: Wall,
     },
     /// Writes to the node's database fail.
@@ -71,7 +71,7 @@ impl Node {
     pub fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = Vec::new();
         troubles.extend(self.twin().map(|began| Trouble::Twin { began }));
-        troubles.extend(match self.ctx.clock.verdict(self.ctx.now.mono) {
+        troubles.extend(match self.ctx.clock.compare_with_peers(self.ctx.now.mono) {
             Verdict::InSync => None,
             Verdict::Skewed(ahead_ms) => Some(Trouble::Clock { ahead_ms }),
             Verdict::Disputed(peer, ahead_ms) => Some(Trouble::ClockDisputed { peer, ahead_ms }),

@@ -102,7 +102,7 @@ impl Node {
     /// are marked with the reason.
     pub(crate) fn all_candidates(&self, name: &WorkloadName, spec: &WorkloadSpec) -> Vec<Candidate<'_>> {
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
-        let mut candidates = self.candidates(&nodes, name, spec);
+        let mut candidates = self.placement_candidates(&nodes, name, spec);
         for candidate in candidates.iter_mut().filter(|c| c.node != self.ctx.me) {
             match self.member_state(candidate.node) {
                 MemberState::Alive | MemberState::Suspect => {}
@@ -140,13 +140,13 @@ impl Node {
         if spec.deleted {
             return format!("{name} is deleted");
         }
-        if let Some(why) = self.catalogue.quota_refusal(name, slot) {
+        if let Some(why) = self.catalogue.quota_refusal_reason(name, slot) {
             return format!("{name}/{slot} is not running: {why}");
         }
         if slot >= spec.replicas {
             return format!("{name} has {} slots, numbered from 0", spec.replicas);
         }
-        if let Some(why) = self.release_rejection(name, slot) {
+        if let Some(why) = self.release_rejection_reason(name, slot) {
             return format!("{name}/{slot} is not running: this node rejected its release: {why}");
         }
         if let Some(to) = offered_to {
@@ -162,7 +162,7 @@ impl Node {
         if spec.is_on_each_node() && runs && self.placer.vacancy(&self.catalogue, name, slot).is_none() {
             return format!("{name}/{slot} is not needed: every eligible node already has a replica");
         }
-        if let Some(why) = explain_unplaceable(spec, places.iter().map(|place| &place.verdict)) {
+        if let Some(why) = explain_unplaceable_slot(spec, places.iter().map(|place| &place.verdict)) {
             return format!("{name}/{slot} is not running: {why}");
         }
         if self.slot_zone_assignment(name, slot) == SlotZoneAssignment::Vacant {
@@ -171,7 +171,7 @@ impl Node {
                  claim it"
             );
         }
-        if let ClockVerdict::Disputed(peer, ahead_ms) = self.ctx.clock.verdict(self.ctx.now.mono) {
+        if let ClockVerdict::Disputed(peer, ahead_ms) = self.ctx.clock.compare_with_peers(self.ctx.now.mono) {
             let (span, peer) = (span_in_words(ahead_ms), self.name(peer));
             return format!(
                 "{name}/{slot} is waiting for clocks to agree: this node's clock is {span} that of {peer}"
@@ -247,10 +247,10 @@ impl Node {
         {
             let _ = write!(text, "; {why}");
         }
-        if let Some(why) = self.yield_reason(name, slot, keeper.holder) {
+        if let Some(why) = self.replica_move_reason(name, slot, keeper.holder) {
             let _ = write!(text, "; the replica will move once another node is running the slot: {why}");
         }
-        if let Some(away) = self.surrogate_for(name, slot, keeper.epoch) {
+        if let Some(away) = self.holder_replaced_by_surrogate(name, slot, keeper.epoch) {
             let _ = write!(
                 text,
                 "; this replica is a temporary stand-in (surrogate) for {}, which will take the slot \
@@ -271,7 +271,7 @@ impl Node {
         }
         if desired.spec.deleted {
             text.push_str("; the workload is deleted, so the replica is finishing its pending requests");
-        } else if let Some(why) = self.catalogue.quota_refusal(name, slot) {
+        } else if let Some(why) = self.catalogue.quota_refusal_reason(name, slot) {
             let _ = write!(text, "; {why}, so the replica is finishing its pending requests");
         } else if slot >= desired.spec.replicas {
             let wanted = desired.spec.replicas;
@@ -291,7 +291,7 @@ fn evaluate_candidate(choice: &Choice<'_>, candidate: &Candidate<'_>) -> Place {
 }
 
 /// Explains why no node can take a slot. Returns `None` if a node can.
-pub(crate) fn explain_unplaceable<'a>(
+pub(crate) fn explain_unplaceable_slot<'a>(
     spec: &WorkloadSpec,
     verdicts: impl Iterator<Item = &'a Verdict> + Clone,
 ) -> Option<String> {

@@ -18,7 +18,7 @@ pub type Question = Box<dyn FnOnce(&Node) + Send>;
 pub struct Operation {
     /// The target store and the operation to perform.
     pub request: StoreRequest,
-    /// The nodes that have durably stored an object's upload. Set only for operations that are passed to
+    /// The nodes that have durably stored the uploaded object. Set only for operations that are passed to
     /// [`Node::finish_upload`].
     pub upload_holders: Option<Vec<NodeId>>,
 }
@@ -38,8 +38,8 @@ pub trait Host: Send + Sync + 'static {
     fn incarnation(&self) -> std::io::Result<u64>;
 }
 
-/// One node's driver for the key-value stores and object containers of all workloads. The driver acts both as
-/// a client and as a replica of the data. Clones share their state.
+/// A node's driver for the key-value stores and object containers of all workloads. It sends this node's
+/// requests to other nodes, and serves this node's copies of the data. Clones share their state.
 #[derive(Clone)]
 pub struct StoreDriver(Arc<Inner>);
 

@@ -27,7 +27,7 @@ use tokio::task::spawn_blocking;
 const TRAILER_BYTES_MAX: usize = 2 * 1024;
 /// Maximum disk space that a container may use, as a multiple of its size limit. The factor exceeds 1 because
 /// replaced objects are deleted only after a delay.
-const CONTAINER_DISK_USAGE_FACTOR_MAX: u64 = 3;
+const DISK_USAGE_TO_SIZE_LIMIT_RATIO_MAX: u64 = 3;
 /// File name prefix of incomplete uploads. No upload ID starts with this prefix.
 const TEMP_FILE_PREFIX: &str = ".";
 
@@ -74,9 +74,10 @@ struct UploadFile {
     size_bytes: u64,
     /// The time at which this node first saw that the container's index does not reference the upload.
     unreferenced_since: Option<Instant>,
-    /// The time at which the upload was last written, or reported to the core as present. A sweep that
-    /// started earlier does not remove the upload. `None` if neither has happened since the node started.
-    claimed_at: Option<Instant>,
+    /// The time at which the upload was last written, or last reported to the core as present. A cleanup
+    /// sweep that started before this time does not remove the upload. `None` if neither has happened since
+    /// the node started.
+    last_protected_at: Option<Instant>,
 }
 
 /// A function that checks whether a directory's disk has space for the given number of bytes.
@@ -89,7 +90,7 @@ pub struct Files {
     containers: Mutex<BTreeMap<Place, ContainerFiles>>,
     /// Whether any container's disk usage has exceeded its size limit. The cleanup task clears the flag when
     /// reading it.
-    pub(crate) is_over_limit: AtomicBool,
+    pub(crate) is_any_container_over_limit: AtomicBool,
 }
 
 impl Files {
@@ -100,7 +101,12 @@ impl Files {
             tracing::warn!("the objects in {} cannot be read: {error}", root.display());
             BTreeMap::new()
         }));
-        Arc::new(Self { root, check_space, containers: held, is_over_limit: AtomicBool::new(false) })
+        Arc::new(Self {
+            root,
+            check_space,
+            containers: held,
+            is_any_container_over_limit: AtomicBool::new(false),
+        })
     }
 
     fn lock_containers(&self) -> MutexGuard<'_, BTreeMap<Place, ContainerFiles>> {
@@ -127,10 +133,10 @@ impl Files {
 
     /// Returns whether this node has an upload. If so, protects the upload from removal by any cleanup sweep
     /// that has already started.
-    pub(crate) fn claim_upload(&self, place: &Place, upload: UploadId) -> bool {
+    pub(crate) fn protect_upload_if_present(&self, place: &Place, upload: UploadId) -> bool {
         let mut held = self.lock_containers();
         let upload = held.get_mut(place).and_then(|held| held.uploads.get_mut(&upload));
-        upload.map(|upload| upload.claimed_at = Some(Instant::now())).is_some()
+        upload.map(|upload| upload.last_protected_at = Some(Instant::now())).is_some()
     }
 
     /// Marks an upload as unreferenced by the container's index, and returns the time since the upload was
@@ -148,7 +154,7 @@ impl Files {
         self.root.join(workload.as_str()).join(format!("{container}@{}", since.0))
     }
 
-    /// Stores an upload for the named object and returns the upload's hash. `container_bytes_max` is the container's
+    /// Stores an upload for the named object and returns the upload's hash. `bytes_max` is the container's
     /// size limit.
     ///
     /// On success the upload is durable on disk; on failure it is not stored at all.
@@ -234,8 +240,9 @@ impl Files {
         }
     }
 
-    /// Removes an upload unless it was claimed after `since`. Open readers are unaffected.
-    pub(crate) async fn remove_unclaimed(
+    /// Removes an upload's file, unless the upload was written or reported as present after `since`. Open
+    /// readers are unaffected.
+    pub(crate) async fn remove_upload_unless_protected(
         self: &Arc<Self>,
         place: Place,
         upload: UploadId,
@@ -252,7 +259,7 @@ impl Files {
         let _open = File::open(&path);
         let mut all = self.lock_containers();
         if let Some(held) = all.get_mut(place) {
-            if held.uploads.get(&upload).is_some_and(|upload| upload.claimed_at > Some(since)) {
+            if held.uploads.get(&upload).is_some_and(|upload| upload.last_protected_at > Some(since)) {
                 return Ok(());
             }
             held.used_bytes -= held.uploads.remove(&upload).map_or(0, |upload| upload.size_bytes);
@@ -314,7 +321,7 @@ fn scan_container_files(root: &Path) -> io::Result<BTreeMap<Place, ContainerFile
                     held.used_bytes += bytes;
                     held.uploads.insert(
                         upload,
-                        UploadFile { size_bytes: bytes, unreferenced_since: None, claimed_at: None },
+                        UploadFile { size_bytes: bytes, unreferenced_since: None, last_protected_at: None },
                     );
                 }
             }
@@ -383,9 +390,9 @@ impl UploadWriter {
         self.written_bytes += length;
         let (used_bytes, files) = (self.reservation.reserve(length), &self.reservation.files);
         if used_bytes > self.container_bytes_max {
-            files.is_over_limit.store(true, Relaxed);
+            files.is_any_container_over_limit.store(true, Relaxed);
         }
-        if used_bytes > self.container_bytes_max.saturating_mul(CONTAINER_DISK_USAGE_FACTOR_MAX) {
+        if used_bytes > self.container_bytes_max.saturating_mul(DISK_USAGE_TO_SIZE_LIMIT_RATIO_MAX) {
             return Err(
                 "the container's replaced or deleted objects have not been cleaned up yet: try again in a \
                  minute"
@@ -426,7 +433,11 @@ impl UploadWriter {
             let held = all.entry(place.clone()).or_default();
             let before = held.uploads.insert(
                 upload,
-                UploadFile { size_bytes: bytes, unreferenced_since: None, claimed_at: Some(Instant::now()) },
+                UploadFile {
+                    size_bytes: bytes,
+                    unreferenced_since: None,
+                    last_protected_at: Some(Instant::now()),
+                },
             );
             held.used_bytes = held.used_bytes + bytes - before.map_or(0, |upload| upload.size_bytes);
             drop(all);

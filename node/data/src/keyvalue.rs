@@ -62,7 +62,7 @@ impl SharedStore {
         changes: Vec<(String, Option<Vec<u8>>)>,
         timeout: Duration,
     ) -> Result<(), StoreError> {
-        expect_done(self.execute(StoreOperation::Set(changes), None, timeout).await?)
+        expect_done_outcome(self.execute(StoreOperation::Set(changes), None, timeout).await?)
     }
 
     /// Returns a sorted page of the keys after `after`, and the cursor of the next page if there is one.
@@ -82,7 +82,7 @@ impl SharedStore {
     }
 }
 
-pub(crate) fn expect_done(outcome: StoreOutcome) -> Result<(), StoreError> {
+pub(crate) fn expect_done_outcome(outcome: StoreOutcome) -> Result<(), StoreError> {
     if outcome == StoreOutcome::Done { Ok(()) } else { Err(unexpected_outcome_error()) }
 }
 

@@ -21,10 +21,10 @@ impl MeshStores for StoreDriver {
     }
 }
 
-/// Identifies the nodes that take part in a provider swap.
-pub struct SwapPeers(pub Arc<dyn Host>);
+/// Provides the identities of the nodes that take part in moving a store to another provider (backend).
+pub struct ProviderSwapPeers(pub Arc<dyn Host>);
 
-impl SwapPeers {
+impl ProviderSwapPeers {
     fn query_node<T: Send + 'static>(
         &self,
         question: impl FnOnce(&Node) -> Option<T> + Send + 'static,
@@ -39,7 +39,7 @@ impl SwapPeers {
     }
 }
 
-impl Peers for SwapPeers {
+impl Peers for ProviderSwapPeers {
     fn me(&self) -> Later<Member> {
         let host = Arc::clone(&self.0);
         self.query_node(move |node| {

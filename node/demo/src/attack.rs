@@ -28,16 +28,17 @@ pub struct ForgeryResults {
     pub submitted_count: u64,
     /// Number of forgeries rejected for the expected reason.
     pub rejected_count: u64,
-    /// Number of times that a node listed a replica of a forged component, which must never run.
-    pub placed_count: u64,
+    /// Number of times that a node listed a replica of a forged component. It must be zero, because such a
+    /// component must never run.
+    pub forged_replica_count: u64,
     /// Whether every node rejected the altered component.
-    pub tampered_rejected: bool,
+    pub all_nodes_rejected_tampered: bool,
     /// Whether every node rejected the unsigned component.
-    pub unsigned_rejected: bool,
+    pub all_nodes_rejected_unsigned: bool,
 }
 
 /// Time to wait after submitting the forged releases before checking that no node runs them.
-const PLACEMENT_CHECK_DELAY: Duration = Duration::from_secs(1);
+const FORGED_REPLICA_CHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// Submits a tampered and an unsigned release to every healthy node, then checks that no node lists a replica
 /// of either. Prints each node's response to `timeline`, if given.
@@ -46,18 +47,21 @@ pub async fn submit_forgeries(
     timeline: Option<&Timeline>,
 ) -> Result<ForgeryResults, DemoError> {
     let Some(founder) = fleet.nodes.first() else { return Ok(ForgeryResults::default()) };
-    let publisher = founder.dir.read_key(KeyFile::Publisher)?;
-    let operator = founder.dir.read_key(KeyFile::Operator)?;
-    let altered = altered_component();
+    let publisher = founder.state_dir.read_key(KeyFile::Publisher)?;
+    let operator = founder.state_dir.read_key(KeyFile::Operator)?;
+    let altered = tampered_component();
     // One bit of the component is flipped, and the release is patched with the new hashes, but keeps its old
     // signature.
     let genuine = release_statement(SEA_WATCH_COMPONENT, "tampered", &publisher).sign(&publisher);
-    let forged = patch_hashes(&genuine, SEA_WATCH_COMPONENT, &altered);
+    let forged = replace_component_hashes(&genuine, SEA_WATCH_COMPONENT, &altered);
     let unsigned = release_statement(SEA_WATCH_COMPONENT, "unsigned", &publisher).unsigned();
     let report = |text: String| timeline.into_iter().for_each(|timeline| timeline.print_line(&text));
 
-    let mut refusals =
-        ForgeryResults { tampered_rejected: true, unsigned_rejected: true, ..ForgeryResults::default() };
+    let mut refusals = ForgeryResults {
+        all_nodes_rejected_tampered: true,
+        all_nodes_rejected_unsigned: true,
+        ..ForgeryResults::default()
+    };
     let forgeries = [("tampered", forged, "wrongly signed"), ("unsigned", unsigned, "unsigned")];
     for (_, node) in fleet.healthy_nodes() {
         upload_component(node, &altered).await?;
@@ -75,14 +79,14 @@ pub async fn submit_forgeries(
         }
     }
 
-    sleep(PLACEMENT_CHECK_DELAY).await;
+    sleep(FORGED_REPLICA_CHECK_DELAY).await;
     for (_, node) in fleet.healthy_nodes() {
         let instances: Vec<InstanceView> =
             node.client.get("/v1/instances").await.map_err(DemoError::api(node.name))?;
         for (name, ..) in &forgeries {
             if instances.iter().any(|i| i.workload.as_str() == *name) {
                 report(format!("{} lists a replica of the {name} component, which must not run", node.name));
-                refusals.placed_count += 1;
+                refusals.forged_replica_count += 1;
                 refusals.record_outcome(name, false);
             }
         }
@@ -93,13 +97,17 @@ pub async fn submit_forgeries(
 impl ForgeryResults {
     fn record_outcome(&mut self, name: &str, is_refused: bool) {
         self.rejected_count += u64::from(is_refused);
-        let all = if name == "tampered" { &mut self.tampered_rejected } else { &mut self.unsigned_rejected };
+        let all = if name == "tampered" {
+            &mut self.all_nodes_rejected_tampered
+        } else {
+            &mut self.all_nodes_rejected_unsigned
+        };
         *all &= is_refused;
     }
 }
 
 /// Returns the component with one bit of its middle byte flipped.
-fn altered_component() -> Vec<u8> {
+fn tampered_component() -> Vec<u8> {
     let mut bytes = SEA_WATCH_COMPONENT.to_vec();
     let middle = bytes.len() / 2;
     if let Some(byte) = bytes.get_mut(middle) {
@@ -131,7 +139,7 @@ fn release_statement(component: &[u8], name: &str, publisher: &SecretKey) -> Rel
 }
 
 /// Returns `release` with the hashes of the component `from` replaced by those of `to`.
-fn patch_hashes(release: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
+fn replace_component_hashes(release: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
     let release = replace_hash(release, Hash::of(from).as_bytes(), Hash::of(to).as_bytes());
     replace_hash(&release, &sha256(from), &sha256(to))
 }
@@ -186,7 +194,7 @@ mod tests {
         let publisher = SecretKey::from_bytes([3; 32]);
         let (honest_component, other) = (&b"honest"[..], &b"other!"[..]);
         let genuine = release_statement(honest_component, "tampered", &publisher).sign(&publisher);
-        let forged = patch_hashes(&genuine, honest_component, other);
+        let forged = replace_component_hashes(&genuine, honest_component, other);
         assert_eq!(forged.len(), genuine.len());
         assert!(forged.windows(32).any(|w| w == Hash::of(other).as_bytes()));
         assert!(forged.windows(32).any(|w| w == sha256(other)));
@@ -196,7 +204,7 @@ mod tests {
 
     #[test]
     fn the_altered_component_differs_in_one_bit() {
-        let altered = altered_component();
+        let altered = tampered_component();
         let differ: u32 = altered.iter().zip(SEA_WATCH_COMPONENT).map(|(a, b)| (a ^ b).count_ones()).sum();
         assert_eq!((altered.len(), differ), (SEA_WATCH_COMPONENT.len(), 1));
     }

@@ -22,11 +22,11 @@ const PORTS_PER_NODE: u16 = 4;
 /// The range that is searched for free ports. It lies below the system's ephemeral ports.
 const PORT_SEARCH_RANGE: std::ops::Range<u16> = 12_000..31_000;
 /// Timeout for starting a node or forming the mesh. The timeout for an `orbweave` command is twice as long.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+const NODE_START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between polls while waiting for a condition.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time that nodes have to exit after SIGTERM before they are killed.
-const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+const NODE_STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A node process of the demo.
 pub struct NodeProcess {
@@ -37,11 +37,11 @@ pub struct NodeProcess {
     /// The first of the node's four ports.
     pub first_port: u16,
     /// The node's state directory.
-    pub dir: StateDir,
+    pub state_dir: StateDir,
     /// A client for the node's admin API.
     pub client: Client,
     /// The node's ID. All zeros until the node has first responded.
-    pub id: NodeId,
+    pub node_id: NodeId,
     /// Additional flags passed when the node starts.
     pub extra_flags: Vec<String>,
     log_path: PathBuf,
@@ -63,7 +63,7 @@ impl Fleet {
     ///
     /// `members` lists the name and tier of each node.
     pub fn prepare(members: &[(&'static str, &'static str)]) -> Result<Self, DemoError> {
-        let executable = std::env::current_exe().map_err(DemoError::io("find its own executable"))?;
+        let executable = std::env::current_exe().map_err(DemoError::io("find the demo's own executable"))?;
         let root = tempfile::Builder::new()
             .prefix("orbweave-demo-")
             .tempdir()
@@ -78,8 +78,8 @@ impl Fleet {
                 tier,
                 first_port: first + i * PORTS_PER_NODE,
                 client: Client::new(&dir),
-                dir,
-                id: NodeId([0; 32]),
+                state_dir: dir,
+                node_id: NodeId([0; 32]),
                 extra_flags: Vec::new(),
                 log_path: root.path().join(format!("{name}.log")),
                 child: None,
@@ -111,7 +111,7 @@ impl Fleet {
                 node.tier,
                 status.pid,
                 status.ports.http,
-                node.id.short()
+                node.node_id.short()
             ));
         }
         self.wait_until_connected().await
@@ -141,14 +141,14 @@ impl Fleet {
     pub async fn run_command(&self, node: usize, args: &[&str]) -> Result<String, DemoError> {
         let mut command = Command::new(&self.executable);
         if let Some(node) = self.nodes.get(node) {
-            command.arg("--dir").arg(node.dir.path());
+            command.arg("--dir").arg(node.state_dir.path());
         }
         command.args(args).stdin(Stdio::null()).kill_on_drop(true);
         let shown = args.join(" ");
         let failed = |text: String| DemoError::Command { command: shown.clone(), said: text };
-        let result = timeout(2 * START_TIMEOUT, command.output()).await;
+        let result = timeout(2 * NODE_START_TIMEOUT, command.output()).await;
         let output = result
-            .map_err(|_| failed(format!("timed out after {:?}", 2 * START_TIMEOUT)))?
+            .map_err(|_| failed(format!("timed out after {:?}", 2 * NODE_START_TIMEOUT)))?
             .map_err(|e| failed(e.to_string()))?;
         let text = String::from_utf8_lossy(&output.stderr) + String::from_utf8_lossy(&output.stdout);
         let text = text.trim().to_owned();
@@ -176,12 +176,12 @@ impl Fleet {
     }
 
     /// Suspends a node's process with SIGSTOP.
-    pub fn freeze(&mut self, node: usize) -> Result<(), DemoError> {
+    pub fn freeze_node(&mut self, node: usize) -> Result<(), DemoError> {
         self.send_signal(node, Signal::STOP, true)
     }
 
     /// Resumes a frozen node's process with SIGCONT.
-    pub fn thaw(&mut self, node: usize) -> Result<(), DemoError> {
+    pub fn resume_frozen_node(&mut self, node: usize) -> Result<(), DemoError> {
         self.send_signal(node, Signal::CONT, false)
     }
 
@@ -202,7 +202,7 @@ impl Fleet {
 
     /// Returns the index of the node with this ID.
     pub fn index_of(&self, id: NodeId) -> Option<usize> {
-        self.nodes.iter().position(|n| n.id == id)
+        self.nodes.iter().position(|n| n.node_id == id)
     }
 
     /// Stops every node process and removes the demo's temporary directory.
@@ -214,7 +214,7 @@ impl Fleet {
                 let _ = kill_process(pid, Signal::CONT);
             }
         }
-        let deadline = Instant::now() + STOP_TIMEOUT;
+        let deadline = Instant::now() + NODE_STOP_TIMEOUT;
         for node in &mut self.nodes {
             if let Some(mut child) = node.child.take()
                 && tokio::time::timeout_at(deadline, child.wait()).await.is_err()
@@ -226,7 +226,7 @@ impl Fleet {
     }
 
     /// Leaves the nodes running and their directory in place after the demo exits.
-    pub fn detach(&mut self) {
+    pub fn leave_nodes_running(&mut self) {
         for node in &mut self.nodes {
             if let Some(child) = node.child.take() {
                 // Dropping the handle does not kill the process.
@@ -260,7 +260,7 @@ impl Fleet {
         let stderr_log = log.try_clone().map_err(DemoError::io(what.clone()))?;
         let child = Command::new(executable)
             .arg("--dir")
-            .arg(node.dir.path())
+            .arg(node.state_dir.path())
             .args(args)
             .args(["--listen", "127.0.0.1", "--no-mdns"])
             .args(&node.extra_flags)
@@ -284,17 +284,17 @@ impl Fleet {
         let Some(node) = self.nodes.get_mut(node) else {
             return Err(DemoError::Built("the node index is out of range".to_owned()));
         };
-        let deadline = Instant::now() + START_TIMEOUT;
+        let deadline = Instant::now() + NODE_START_TIMEOUT;
         loop {
             if let Ok(status) = node.client.get::<Status>("/v1/status").await {
-                node.id = status.node;
-                timeline.set_name(node.id, node.name);
+                node.node_id = status.node;
+                timeline.set_node_name(node.node_id, node.name);
                 return Ok(status);
             }
             node.check_alive()?;
             if Instant::now() > deadline {
                 let what = format!("a response from {}", node.name);
-                return Err(DemoError::TooLate { what, within: START_TIMEOUT });
+                return Err(DemoError::TooLate { what, within: NODE_START_TIMEOUT });
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -302,7 +302,7 @@ impl Fleet {
 
     /// Waits until every node sees all others as alive.
     pub async fn wait_until_connected(&mut self) -> Result<(), DemoError> {
-        let deadline = Instant::now() + START_TIMEOUT;
+        let deadline = Instant::now() + NODE_START_TIMEOUT;
         let wanted = u32::try_from(self.nodes.len()).unwrap_or(u32::MAX);
         for node in &mut self.nodes {
             loop {
@@ -313,7 +313,7 @@ impl Fleet {
                 node.check_alive()?;
                 if Instant::now() > deadline {
                     let what = format!("{} to see {wanted} live nodes", node.name);
-                    return Err(DemoError::TooLate { what, within: START_TIMEOUT });
+                    return Err(DemoError::TooLate { what, within: NODE_START_TIMEOUT });
                 }
                 sleep(POLL_INTERVAL).await;
             }

@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 const EVENTS_MAX: usize = 200_000;
 /// Delay before reopening a node's event stream after it has broken. A frozen node's stream does not break,
 /// and a killed node's stream stays broken.
-const RECONNECT_DELAY: Duration = Duration::from_millis(500);
+const EVENT_STREAM_RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// The events received from all nodes so far.
 #[derive(Default)]
@@ -50,7 +50,7 @@ impl EventJournal {
                         }
                     }
                 }
-                sleep(RECONNECT_DELAY).await;
+                sleep(EVENT_STREAM_RECONNECT_DELAY).await;
             }
         }))
     }

@@ -37,7 +37,7 @@ impl Timeline {
     }
 
     /// Sets the display name of a node.
-    pub fn set_name(&self, node: NodeId, name: &str) {
+    pub fn set_node_name(&self, node: NodeId, name: &str) {
         self.node_names.lock().unwrap_or_else(PoisonError::into_inner).insert(node, name.to_owned());
     }
 
@@ -48,7 +48,7 @@ impl Timeline {
     }
 
     /// Prints a line without a timestamp.
-    pub fn print_plain(&self, text: &str) {
+    pub fn print_without_timestamp(&self, text: &str) {
         match &self.spinner {
             Some(bar) => bar.suspend(|| eprintln!("{text}")),
             None => eprintln!("{text}"),
@@ -63,7 +63,7 @@ impl Timeline {
     /// Prints a line with the given timestamp and source.
     pub fn print_at(&self, at_ms: u64, source: &str, text: &str) {
         let since = Duration::from_millis(at_ms.saturating_sub(self.started_at_ms));
-        self.print_plain(&format!("{:>9.3} s  {source:<4}  {text}", since.as_secs_f64()));
+        self.print_without_timestamp(&format!("{:>9.3} s  {source:<4}  {text}", since.as_secs_f64()));
     }
 
     /// Prints a node's event if its kind is relevant to the demo.

@@ -10,8 +10,7 @@ use std::time::SystemTime;
 /// The reason why a node exited abnormally, with a suggested fix if one is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LastWords {
-    /// When and why the node exited, as a clause with the node as its subject, such as "it exited 5m ago: no
-    /// port is free".
+    /// A description of when and why the node exited, such as "it exited 5m ago: no port is free".
     pub why: String,
     /// The suggested fix.
     pub fix: Option<String>,

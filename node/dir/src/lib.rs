@@ -47,7 +47,8 @@ pub enum StateDirError {
         what: &'static str,
         /// The path that was accessed.
         path: PathBuf,
-        /// The file that another user owns, or the inaccessible directory that contains the accessed path.
+        /// The path that the other user owns: either the accessed file itself, or an inaccessible directory
+        /// above it.
         found: PathBuf,
         /// The user ID of the file's owner.
         owner: u32,

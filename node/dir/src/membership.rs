@@ -10,8 +10,8 @@ use orbweave_trust::{Authority, Certificate, CertificateError, Genesis, Strict};
 use std::io;
 use std::path::Path;
 
-/// A problem with the files that make a node a mesh member: the first such file that is missing or invalid in
-/// a state directory, with a description.
+/// The first problem found with a node's membership files (key, genesis document and certificate): one of
+/// them is missing or invalid. Most variants carry a description.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lack {
     /// The directory has never belonged to a mesh.
@@ -67,7 +67,7 @@ impl StateDir {
 pub fn note_lost_store(dir: &StateDir) {
     if !dir.database().exists() && dir.blobs().exists() {
         words::note(&format!(
-            "{} is missing, so the node starts with an empty store: it will recover the data that other \
+            "{} is missing, so the node starts with an empty database: it will recover the data that other \
              nodes have",
             dir.database().display()
         ));
@@ -91,7 +91,7 @@ pub fn lack(dir: &StateDir) -> Result<Option<Lack>, Failure> {
     }
     let key = match dir.read_key(KeyFile::Node) {
         Ok(key) => key,
-        Err(error) => return Ok(Some(Lack::Key(describe_damage(error)?))),
+        Err(error) => return Ok(Some(Lack::Key(describe_missing_or_damaged_file(error)?))),
     };
     let authority = match authority(dir)? {
         Ok(authority) => authority,
@@ -122,13 +122,13 @@ pub fn read_intact_file(dir: &StateDir, path: &Path) -> Result<Result<Vec<u8>, S
             Ok(Err("is empty, possibly because of a power cut".to_owned()))
         }
         Ok(bytes) => Ok(Ok(bytes)),
-        Err(error) => describe_damage(error).map(Err),
+        Err(error) => describe_missing_or_damaged_file(error).map(Err),
     }
 }
 
 /// Returns a description of the error if it indicates a missing or damaged file. Other errors, such as wrong
 /// permissions, are returned unchanged as `Err`.
-fn describe_damage(error: StateDirError) -> Result<String, StateDirError> {
+fn describe_missing_or_damaged_file(error: StateDirError) -> Result<String, StateDirError> {
     match error {
         StateDirError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound => {
             Ok("is missing".to_owned())

@@ -40,8 +40,7 @@ impl Failure {
         Self { message: format!("{subject}: {}", self.message), ..self }
     }
 
-    /// Sets the process exit code. Has no effect on a silent failure, that is, a failure that prints no
-    /// message.
+    /// Sets the process exit code. Has no effect if the failure is silent (prints no message).
     #[must_use]
     pub fn code(self, code: u8) -> Self {
         Self { exit_code: if self.is_silent { self.exit_code } else { code }, ..self }

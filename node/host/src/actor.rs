@@ -6,13 +6,13 @@ use crate::executor::leases::{ExclusiveInstances, LeaseWatchdog};
 use crate::executor::messaging::Messages;
 use crate::executor::{Executor, ReplicaContext};
 use crate::inbox::{ActorHandle, ActorReceivers, Message, Publisher, Report};
-use crate::ingress::{LocalServices, SharedRouteTable};
-use crate::journal::{EventLog, Fault};
+use crate::ingress::{LocalReplicaRegistry, SharedRouteTable};
+use crate::journal::{EventLog, FaultCell};
 use crate::peers;
 use crate::peers::emulation::register_emulated_members;
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, is_reportable_refusal};
-use crate::peers::sync::SyncStreams;
+use crate::peers::sync::ReconciliationStreams;
 use crate::storage::{WriteProgress, WriteRefusal, Writer};
 use crate::view;
 use bytes::Bytes;
@@ -38,11 +38,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 /// Maximum number of inputs that the actor takes from each queue before it checks whether the node's timer is
 /// due.
-const INPUT_BURST_MAX: usize = 64;
+const INPUTS_PER_TIMER_CHECK_MAX: usize = 64;
 /// Interval at which the round-trip times of links are sampled.
 const RTT_SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
 /// Maximum time for a leaving node to hand over its work.
-const LEAVE_TIMEOUT: Duration = Duration::from_millis(2_500);
+const LEAVE_HANDOVER_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Maximum time to wait for the final disk writes at shutdown.
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,13 +54,13 @@ pub struct ActorContext {
     pub authorizer: Arc<NodeGate>,
     pub network: Arc<Network>,
     pub routes: SharedRouteTable,
-    pub services: LocalServices,
+    pub local_replicas: LocalReplicaRegistry,
     pub providers: NodeProviders,
     pub store_driver: StoreDriver,
     pub events: EventLog,
     pub clock: MeshClock,
-    /// The fault that is reported while the node's database rejects writes.
-    pub disk_fault: Fault,
+    /// The shared cell that holds the error message while the node's database rejects writes.
+    pub disk_fault: FaultCell,
 }
 
 /// The reason why the node's actor task stopped without a stop request.
@@ -80,25 +80,25 @@ pub struct Actor {
     write_progress: watch::Receiver<WriteProgress>,
     last_reported_write_batch: u64,
     /// The cause of the disk write failure that was last reported to the node, if any.
-    disk_failure: Option<WriteRefusal>,
-    executor: Executor,
+    last_reported_disk_failure: Option<WriteRefusal>,
+    replica_executor: Executor,
     batch_executor: BatchExecutor,
-    leases: LeaseWatchdog,
-    sync_streams: SyncStreams,
+    lease_watchdog: LeaseWatchdog,
+    reconciliation_streams: ReconciliationStreams,
     pending_commands: BTreeMap<CommandId, oneshot::Sender<Result<(), String>>>,
     /// The reply channels of pending operations on slot stores (the data of exclusive replicas), by command
     /// ID.
-    pending_slot_operations: BTreeMap<CommandId, oneshot::Sender<Result<Outcome, String>>>,
+    pending_slot_store_operations: BTreeMap<CommandId, oneshot::Sender<Result<Outcome, String>>>,
     /// The reply channels of pending operations on shared stores, by command ID.
     pending_store_operations: BTreeMap<CommandId, oneshot::Sender<Result<StoreOutcome, StoreError>>>,
     /// The publishers that are waiting for their messages to become durable, by command ID.
     pending_publishers: BTreeMap<CommandId, Publisher>,
-    messages: Messages,
+    guest_messaging: Messages,
     last_command_id: u64,
     clock: MonotonicClock,
     routes_changed: bool,
     trust_document_count: usize,
-    store_version: Option<StoreVersion>,
+    last_seen_record_store_version: Option<StoreVersion>,
     leave_deadline: Option<Instant>,
 }
 
@@ -113,35 +113,35 @@ impl Actor {
         clock: MonotonicClock,
     ) -> std::io::Result<Self> {
         let inbox = parts.actor.inbox().clone();
-        let (running, services) = (ExclusiveInstances::default(), parts.services.clone());
+        let (running, services) = (ExclusiveInstances::default(), parts.local_replicas.clone());
         let messages = Messages::new(parts.actor.clone(), services.clone());
         let leased = running.clone();
         let end = move |instance| {
-            services.remove_service(instance);
+            services.unregister_replica(instance);
             leased.stop(instance)
         };
         let shared = (running.clone(), messages.clone());
         Ok(Self {
             node,
             database_writer: writer,
-            leases: LeaseWatchdog::spawn(clock, running.clone(), end)?,
+            lease_watchdog: LeaseWatchdog::spawn(clock, running.clone(), end)?,
             write_progress: disk,
             last_reported_write_batch: 0,
-            disk_failure: None,
-            executor: Executor::new(Arc::clone(&runtime), replicas, shared),
+            last_reported_disk_failure: None,
+            replica_executor: Executor::new(Arc::clone(&runtime), replicas, shared),
             batch_executor: BatchExecutor::new(runtime, jobs),
-            sync_streams: SyncStreams::new(parts.net.clone(), inbox),
+            reconciliation_streams: ReconciliationStreams::new(parts.net.clone(), inbox),
             pending_commands: BTreeMap::new(),
-            pending_slot_operations: BTreeMap::new(),
+            pending_slot_store_operations: BTreeMap::new(),
             pending_store_operations: BTreeMap::new(),
             pending_publishers: BTreeMap::new(),
-            messages,
+            guest_messaging: messages,
             last_command_id: 0,
             context: parts,
             clock,
             routes_changed: true,
             trust_document_count: 0,
-            store_version: None,
+            last_seen_record_store_version: None,
             leave_deadline: None,
         })
     }
@@ -158,7 +158,7 @@ impl Actor {
         mut events: mpsc::Receiver<NetEvent>,
     ) -> Result<(), ActorError> {
         let mut result = Ok(());
-        self.drain_outputs().await;
+        self.execute_node_outputs().await;
         let mut measure = tokio::time::interval(RTT_SAMPLE_INTERVAL);
         measure.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -175,7 +175,7 @@ impl Actor {
                     let Some(message) = message else { break };
                     self.handle_message(message);
                 }
-                Some(report) = reports.recv() => self.on_report(report),
+                Some(report) = reports.recv() => self.on_background_task_report(report),
                 event = events.recv() => {
                     let Some(event) = event else { break };
                     self.on_net_event(event);
@@ -189,33 +189,33 @@ impl Actor {
                 () = tokio::time::sleep_until(deadline) => {}
                 _ = measure.tick() => self.sample_rtts(),
             }
-            self.report_disk_progress();
+            self.report_write_progress_to_node();
             // Handle queued inputs before timeouts, because an unread response would look like an
             // unresponsive peer. The burst limit prevents a flood from starving timeouts.
-            for _ in 0..INPUT_BURST_MAX {
+            for _ in 0..INPUTS_PER_TIMER_CHECK_MAX {
                 let Ok(event) = events.try_recv() else { break };
                 self.on_net_event(event);
             }
-            for _ in 0..INPUT_BURST_MAX {
+            for _ in 0..INPUTS_PER_TIMER_CHECK_MAX {
                 let Ok(message) = inbox.try_recv() else { break };
                 self.handle_message(message);
             }
-            for _ in 0..INPUT_BURST_MAX {
+            for _ in 0..INPUTS_PER_TIMER_CHECK_MAX {
                 let Ok(report) = reports.try_recv() else { break };
-                self.on_report(report);
+                self.on_background_task_report(report);
             }
             let now = self.now();
             if now.mono >= self.node.next_timeout() {
                 self.node.handle_timeout(now);
             }
-            self.drain_outputs().await;
+            self.execute_node_outputs().await;
             if let Some(started_at) = self.node.twin() {
                 result = Err(ActorError::DuplicateIdentity(started_at));
                 break;
             }
         }
         self.batch_executor.stop_all();
-        self.executor.finish().await;
+        self.replica_executor.shut_down().await;
         // Writes that a hung disk has not completed by then were never acknowledged.
         if tokio::time::timeout(FINAL_WRITE_TIMEOUT, self.database_writer.finish()).await.is_err() {
             tracing::error!(
@@ -235,10 +235,10 @@ impl Actor {
                 self.pending_commands.insert(id, reply);
                 self.handle_input(Input::Submit { id, bytes });
             }
-            Message::SlotData(workload, slot, operation, reply) => {
+            Message::SlotStoreOperation(workload, slot, operation, reply) => {
                 self.last_command_id += 1;
                 let id = CommandId(self.last_command_id);
-                self.pending_slot_operations.insert(id, reply);
+                self.pending_slot_store_operations.insert(id, reply);
                 self.handle_input(Input::Vault { id, workload, slot, operation });
             }
             Message::StoreOperation(operation, reply) => {
@@ -260,30 +260,32 @@ impl Actor {
             Message::Query(query) => query(&self.node),
             Message::Stop => {
                 if self.leave_deadline.is_none() {
-                    self.leave_deadline = Some(Instant::now() + LEAVE_TIMEOUT);
+                    self.leave_deadline = Some(Instant::now() + LEAVE_HANDOVER_TIMEOUT);
                     self.handle_input(Input::Leave);
                 }
             }
         }
     }
 
-    fn on_report(&mut self, report: Report) {
+    fn on_background_task_report(&mut self, report: Report) {
         match report {
             Report::ObjectFetched(id, outcome) => self.node.on_object_fetched(self.now(), id, outcome),
             Report::AddressesChanged(addresses) => self.node.set_addresses(self.now(), addresses),
-            Report::SeenIndirectly(peer) => self.node.heard_indirectly(self.now(), peer),
+            Report::PeerSeenIndirectly(peer) => self.node.heard_indirectly(self.now(), peer),
         }
     }
 
     /// Reports disk failures and newly durable write batches to the node. Batches have consecutive numbers
     /// and are written in order.
-    fn report_disk_progress(&mut self) {
-        let WriteProgress { last_durable_batch: BatchId(durable), refusal } =
+    fn report_write_progress_to_node(&mut self) {
+        let WriteProgress { last_durable_batch: BatchId(durable), write_refusal: refusal } =
             self.write_progress.borrow_and_update().clone();
-        if refusal != self.disk_failure {
-            self.disk_failure = refusal;
-            self.context.disk_fault.set(self.disk_failure.as_ref().map(|refusal| refusal.reason.clone()));
-            self.handle_input(Input::Disk { writes: self.disk_failure.is_none() });
+        if refusal != self.last_reported_disk_failure {
+            self.last_reported_disk_failure = refusal;
+            self.context
+                .disk_fault
+                .set(self.last_reported_disk_failure.as_ref().map(|refusal| refusal.reason.clone()));
+            self.handle_input(Input::Disk { writes: self.last_reported_disk_failure.is_none() });
         }
         while self.last_reported_write_batch < durable {
             self.last_reported_write_batch += 1;
@@ -298,7 +300,7 @@ impl Actor {
     /// Records an event. Adds the cause to a `DiskFailed` event, because the core does not have the disk's
     /// error message.
     fn record_event(&self, mut event: Event) {
-        if let (EventKind::DiskFailed, Some(refusal)) = (event.kind, &self.disk_failure) {
+        if let (EventKind::DiskFailed, Some(refusal)) = (event.kind, &self.last_reported_disk_failure) {
             event = event.because(&*refusal.reason);
         }
         self.context.events.record_core_event(event);
@@ -315,7 +317,7 @@ impl Actor {
             }
             NetEvent::Refused { peer, reason } => return self.on_peer_refused(peer, reason),
             NetEvent::Stream { peer, kind: StreamKind::Sync, send, recv } => {
-                return self.sync_streams.accept(peer, send, recv);
+                return self.reconciliation_streams.accept(peer, send, recv);
             }
             // The authorizer dispatches all other stream kinds as they arrive.
             NetEvent::Stream { mut send, .. } => return send.reset(0),
@@ -325,8 +327,8 @@ impl Actor {
 
     fn on_peer_refused(&self, peer: Option<NodeId>, reason: String) {
         let is_expected = peer.is_some_and(|peer| {
-            self.context.network.is_configured(peer)
-                || self.context.authorizer.was_admitted(peer)
+            self.context.network.is_configured_peer(peer)
+                || self.context.authorizer.has_peer_authenticated(peer)
                 || self.node.known().any(|member| member == peer)
         });
         if is_reportable_refusal(&reason, is_expected) {
@@ -374,7 +376,7 @@ impl Actor {
         let workload = name.parse().ok()?;
         let is_terminating = || {
             let is_deleted = self.node.workload(&workload).is_some_and(|report| report.spec.deleted);
-            is_deleted && self.context.services.local_service(&workload).is_some()
+            is_deleted && self.context.local_replicas.select_local_replica(&workload).is_some()
         };
         match self.node.granted_external_resources(&workload) {
             None if is_terminating() => self.context.providers.uses(name),
@@ -383,15 +385,15 @@ impl Actor {
     }
 
     /// Executes all pending outputs of the node.
-    async fn drain_outputs(&mut self) {
+    async fn execute_node_outputs(&mut self) {
         // Handle leases before any potentially slow work.
-        for instance in self.leases.take_stopped() {
+        for instance in self.lease_watchdog.take_stopped_instances() {
             let event = ExecutorEvent::Failed {
                 reason: "the replica's lease expired before the node could stop the replica".into(),
             };
             self.handle_input(Input::Executor { instance, event });
         }
-        self.leases.set_deadlines(self.node.lent_until());
+        self.lease_watchdog.set_deadlines(self.node.lent_until());
         // Update the authorizer first, so that a revoked peer cannot reconnect while it is being evicted.
         let documents = self.node.authority().documents().count();
         if documents != self.trust_document_count {
@@ -399,12 +401,12 @@ impl Actor {
             self.context.authorizer.set_authority(self.node.authority().clone());
         }
         let store_version = Some(self.node.store_version());
-        if std::mem::replace(&mut self.store_version, store_version) != store_version {
+        if std::mem::replace(&mut self.last_seen_record_store_version, store_version) != store_version {
             self.context.network.on_records_changed();
         }
         let now = self.now();
-        self.context.clock.set_corrected_wall(self.node.corrected(now.wall));
-        self.context.clock.set_reported_wall(self.node.told(now.wall));
+        self.context.clock.set_corrected_wall_time(self.node.corrected(now.wall));
+        self.context.clock.set_wall_time_reported_to_peers(self.node.told(now.wall));
         while let Some(output) = self.node.poll_output() {
             match output {
                 Output::Datagram { to, bytes } => {
@@ -414,14 +416,14 @@ impl Actor {
                 Output::RunLot(lot) => self.batch_executor.run(*lot),
                 Output::StopLot { job, lot } => self.batch_executor.stop(job, lot),
                 Output::Vault { id, result } => {
-                    if let Some(reply) = self.pending_slot_operations.remove(&id) {
+                    if let Some(reply) = self.pending_slot_store_operations.remove(&id) {
                         let _ = reply.send(result);
                     }
                 }
                 Output::Share { hash, with_members } => self.context.authorizer.share(hash, with_members),
                 Output::Publish { bytes } => self.context.net.publish(Bytes::from(bytes)),
-                Output::Sync { id, bytes } => self.sync_streams.send(id, bytes),
-                Output::SyncClose { id } => self.sync_streams.close(id),
+                Output::Sync { id, bytes } => self.reconciliation_streams.send(id, bytes),
+                Output::SyncClose { id } => self.reconciliation_streams.close(id),
                 Output::Renewed { certificate } => self.context.authorizer.renew(certificate),
                 Output::Dial { peer, addresses } if self.node.is_scheduled(peer) => {
                     self.context.net.dial_scheduled_peer(PeerAddress { node: peer, addresses });
@@ -431,15 +433,17 @@ impl Actor {
                 }
                 Output::AskRenewal { peer, addresses } => self.request_certificate_renewal(peer, addresses),
                 Output::Evict { peer } => self.context.net.evict(peer),
-                Output::Fetch { hash, size, providers } => self.executor.fetch(hash, size, providers),
-                Output::Prepare { release } => self.executor.prepare(release),
+                Output::Fetch { hash, size, providers } => {
+                    self.replica_executor.fetch_component_in_background(hash, size, providers)
+                }
+                Output::Prepare { release } => self.replica_executor.precompile_component(release),
                 Output::Start(start) => {
                     let uses =
                         Arc::new(self.node.granted_external_resources(&start.workload).unwrap_or_default());
-                    self.executor.start(*start, uses);
+                    self.replica_executor.start(*start, uses);
                 }
                 Output::Stop { instance } => {
-                    self.executor.stop(instance);
+                    self.replica_executor.stop(instance);
                     self.routes_changed = true;
                 }
                 Output::Persist { batch, writes } => self.database_writer.write(batch, writes),
@@ -459,7 +463,7 @@ impl Actor {
                         publisher.answer(result);
                     }
                 }
-                MessageOutput::Deliver(delivery) => self.messages.deliver(*delivery),
+                MessageOutput::Deliver(delivery) => self.guest_messaging.deliver(*delivery),
                 // The core has the same version as this crate, so there are no other variants.
                 _ => {}
             }

@@ -17,18 +17,18 @@ const SUSPEND_AWARE_CLOCK_ID: ClockId = ClockId::Monotonic;
 /// its peers were still alive.
 #[derive(Debug, Clone, Copy)]
 pub struct MonotonicClock {
-    started_after_boot: Duration,
+    start_time_since_boot: Duration,
 }
 
 impl MonotonicClock {
     /// Creates a clock that starts at zero.
     pub fn start() -> Self {
-        Self { started_after_boot: time_since_boot() }
+        Self { start_time_since_boot: time_since_boot() }
     }
 
     /// Returns the current time.
     pub fn now(&self) -> Mono {
-        let elapsed = time_since_boot().saturating_sub(self.started_after_boot);
+        let elapsed = time_since_boot().saturating_sub(self.start_time_since_boot);
         Mono(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX))
     }
 
@@ -51,7 +51,8 @@ pub fn wall_now() -> Wall {
     Wall(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// The wall clock with the offsets that the core computes from its peers' clocks. Clones share the offsets.
+/// The system's wall clock, plus two offsets that the core computes from its peers' clocks: one corrects the
+/// local time, and the other gives the time reported to peers. Clones share the offsets.
 #[derive(Clone, Default)]
 pub struct MeshClock(Arc<ClockOffsets>);
 
@@ -63,29 +64,28 @@ struct ClockOffsets {
 
 impl MeshClock {
     /// Returns the wall-clock time, corrected by the offset that the core computed from its peers' clocks.
-    pub fn corrected_wall(&self) -> Wall {
+    pub fn corrected_wall_time(&self) -> Wall {
         Wall(wall_now().0.saturating_add_signed(self.0.corrected_offset_ms.load(Ordering::Relaxed)))
     }
 
-    /// Updates the correction offset, given the corrected wall-clock time that the core has just computed.
-    pub fn set_corrected_wall(&self, wall: Wall) {
-        self.0.corrected_offset_ms.store(offset_from_now_ms(wall), Ordering::Relaxed);
+    /// Updates the clock offset so that the corrected wall-clock time currently equals `wall`.
+    pub fn set_corrected_wall_time(&self, wall: Wall) {
+        self.0.corrected_offset_ms.store(offset_from_system_clock_ms(wall), Ordering::Relaxed);
     }
 
     /// Returns the wall-clock time that this node reports to its peers.
-    pub fn reported_wall(&self) -> Wall {
+    pub fn wall_time_reported_to_peers(&self) -> Wall {
         Wall(wall_now().0.saturating_add_signed(self.0.reported_offset_ms.load(Ordering::Relaxed)))
     }
 
-    /// Updates the offset of the time reported to peers, given the value of that time that the core has just
-    /// computed.
-    pub fn set_reported_wall(&self, wall: Wall) {
-        self.0.reported_offset_ms.store(offset_from_now_ms(wall), Ordering::Relaxed);
+    /// Updates the clock offset so that the time reported to peers currently equals `wall`.
+    pub fn set_wall_time_reported_to_peers(&self, wall: Wall) {
+        self.0.reported_offset_ms.store(offset_from_system_clock_ms(wall), Ordering::Relaxed);
     }
 }
 
 /// Returns the number of milliseconds by which `wall` is ahead of the operating system's clock.
-fn offset_from_now_ms(wall: Wall) -> i64 {
+fn offset_from_system_clock_ms(wall: Wall) -> i64 {
     let ahead = i128::from(wall.0) - i128::from(wall_now().0);
     i64::try_from(ahead).unwrap_or(0)
 }

@@ -9,8 +9,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Size below which a write needs only the minimal reserve of free disk space, instead of the larger reserve
-/// that applies to big writes.
+/// Size below which a write counts as small. A small write must leave only the minimal reserve of disk space
+/// free, whereas a larger write must leave more.
 const SMALL_WRITE_THRESHOLD_BYTES: u64 = 1 << 20;
 /// Disk space that is always kept free, because a database that cannot write its own metadata rejects all
 /// further writes.

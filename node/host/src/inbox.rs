@@ -22,26 +22,26 @@ pub enum Message {
     /// A record submitted by a user, and the channel for the result.
     Submit(Vec<u8>, oneshot::Sender<Result<(), String>>),
     /// An instance's operation on the data of its slot, and the channel for the result.
-    SlotData(WorkloadName, u32, Operation, oneshot::Sender<Result<Outcome, String>>),
+    SlotStoreOperation(WorkloadName, u32, Operation, oneshot::Sender<Result<Outcome, String>>),
     /// An instance's operation on a store that replicas share, and the channel for the result.
     StoreOperation(Box<orbweave_data::Operation>, oneshot::Sender<Result<StoreOutcome, StoreError>>),
     /// A message published by an instance, and the publisher that waits for the result.
     Publish(Box<Publication>, Publisher),
     /// A read-only query of the node's state.
     Query(NodeQuery),
-    /// A request that the node leave the mesh and that the actor task then end.
+    /// A request to leave the mesh and then stop the actor task.
     Stop,
 }
 
-/// An observation from a background task, which the actor passes to a method of [`Node`]. The sender does not
-/// wait for a result. Reports have their own queue, so they are not ordered with [`Message`]s.
+/// A one-way notification from a background task to the actor, which passes it to a method of [`Node`].
+/// Reports have their own queue, so they are not ordered relative to [`Message`]s.
 pub enum Report {
     /// The result of a [`StoreEvent::FetchObject`](orbweave_core::durability::StoreEvent::FetchObject).
     ObjectFetched(u64, FetchOutcome),
     /// This node's addresses have changed to the given list.
     AddressesChanged(Vec<String>),
     /// Another member still receives traffic from the given peer, so that peer is alive.
-    SeenIndirectly(NodeId),
+    PeerSeenIndirectly(NodeId),
 }
 
 /// The sending end of the actor's message queue.
@@ -155,8 +155,8 @@ impl From<SubmitError> for ApiError {
     }
 }
 
-/// A guest's pending request to publish a message. It holds the message's share of the node's publishing
-/// capacity until the result is sent.
+/// A guest's pending request to publish a message. It holds a permit that counts against the node's limit on
+/// pending messages until the result is sent.
 pub struct Publisher {
     reply: oneshot::Sender<Result<MessageId, PublishError>>,
     _permit: OwnedSemaphorePermit,

@@ -17,9 +17,9 @@ const NODE_STOPPING_MESSAGE: &str = "the node is stopping";
 
 /// Gives store drivers access to the node through its inbox.
 #[derive(Clone)]
-pub struct StoreHost(pub Inbox);
+pub struct StoreDriverNodeAccess(pub Inbox);
 
-impl Host for StoreHost {
+impl Host for StoreDriverNodeAccess {
     fn inspect(&self, question: Question) -> BoxFuture<'_, ()> {
         self.0.send(Message::Query(question)).map(drop).boxed()
     }
@@ -53,6 +53,6 @@ const REQUESTS_PER_PEER_MAX: usize = 128;
 static PEER_PERMITS: PeerSemaphores = PeerSemaphores::new(REQUESTS_PER_PEER_MAX);
 
 /// Serves a member's request for the objects of a container.
-pub async fn serve_objects(stores: StoreDriver, peer: NodeId, send: SendStream, recv: RecvStream) {
+pub async fn serve_object_request(stores: StoreDriver, peer: NodeId, send: SendStream, recv: RecvStream) {
     stores.serve_object_request(peer, PEER_PERMITS.for_peer(peer), send, recv).await;
 }

@@ -2,7 +2,7 @@
 //! client information that a guest behind several nodes could not otherwise obtain.
 
 use super::attempt::strip_hop_headers;
-use super::forwarded::{self, RemoteClient, header_items};
+use super::forwarded::{self, RemoteClient, comma_separated_header_items};
 use super::frame::HEADERS_MAX;
 use super::host;
 use super::proxies::TrustedProxies;
@@ -17,7 +17,7 @@ use hyper::ext::Protocol;
 ///
 /// On success, the `Host` header contains the effective host, and the extensions contain the [`Scheme`] that
 /// the client used.
-pub fn admit_request(
+pub fn validate_and_prepare_request(
     parts: &mut Parts,
     sender: RemoteClient,
     proxies: &TrustedProxies,
@@ -54,7 +54,8 @@ pub fn via_header_value(version: Version) -> HeaderValue {
     })
 }
 
-/// `Upgrade` protocols that can be ignored, because they are only other transports for HTTP.
+/// Protocols in an `Upgrade` header that the ingress ignores, because they are only other transports for
+/// HTTP.
 const IGNORABLE_UPGRADES: [&str; 4] = ["h2c", "h2", "http", "tls"];
 
 /// Returns the non-HTTP protocol that the client requests with `CONNECT` or `Upgrade`, if any.
@@ -65,12 +66,14 @@ fn requested_upgrade(parts: &Parts) -> Option<String> {
     }
     // `Upgrade` has no effect in HTTP/1.0, or if `Connection` does not list it.
     let wants_upgrade = parts.version == Version::HTTP_11
-        && header_items(&parts.headers, &CONNECTION).any(|token| token.eq_ignore_ascii_case("upgrade"));
+        && comma_separated_header_items(&parts.headers, &CONNECTION)
+            .any(|token| token.eq_ignore_ascii_case("upgrade"));
     let may_be_ignored = |offer: &&str| {
         let name = offer.split('/').next().unwrap_or_default();
         IGNORABLE_UPGRADES.iter().any(|ignorable| name.eq_ignore_ascii_case(ignorable))
     };
-    let mut offers = header_items(&parts.headers, &UPGRADE).filter(|offer| !may_be_ignored(offer));
+    let mut offers =
+        comma_separated_header_items(&parts.headers, &UPGRADE).filter(|offer| !may_be_ignored(offer));
     offers.next().filter(|_| wants_upgrade).map(str::to_owned)
 }
 
@@ -110,7 +113,7 @@ mod tests {
 
     fn admitted(mut parts: Parts) -> Result<Parts, (StatusCode, String)> {
         let sender = RemoteClient { address: Ipv4Addr::LOCALHOST.into(), is_https: true };
-        admit_request(&mut parts, sender, &TrustedProxies::default()).map(|()| parts)
+        validate_and_prepare_request(&mut parts, sender, &TrustedProxies::default()).map(|()| parts)
     }
 
     fn header<'p>(parts: &'p Parts, name: &str) -> Vec<&'p str> {

@@ -28,7 +28,7 @@ pub const RESPONSE_BUFFER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum time to keep buffering a response that has no `Content-Length`, measured from its first chunk. The
 /// limit exists because such a response may never end. Once streaming has started, the request cannot be
 /// retried.
-const UNSIZED_RESPONSE_BUFFER_TIME_MAX: Duration = Duration::from_millis(250);
+const UNKNOWN_LENGTH_RESPONSE_BUFFER_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// An HTTP request to a workload, without its body.
 #[derive(Debug, Clone)]
@@ -47,7 +47,7 @@ pub struct HttpCall {
     pub headers: HeaderMap,
 }
 
-/// A destination that is ready to receive a request.
+/// A local service or an open stream to another node, ready to receive a request.
 pub enum Destination<M: Mesh> {
     /// A service that runs on this node.
     Local(M::Service),
@@ -92,7 +92,7 @@ pub async fn run<M: Mesh>(
     let outstanding = mesh.traffic().track_request(&call.workload, target);
     let mut response = match destination {
         Destination::Local(service) => {
-            let response = send_local(call, &service, body, deadline).await;
+            let response = send_to_local_service(call, &service, body, deadline).await;
             if response.is_ok() {
                 mesh.traffic().record_local_response(&call.workload);
             }
@@ -100,19 +100,20 @@ pub async fn run<M: Mesh>(
         }
         // Boxed, because every request would otherwise copy this large future.
         Destination::Remote(send, recv) => {
-            Box::pin(send_remote::<M>(call, target, send, recv, body, deadline)).await?
+            Box::pin(send_to_remote_node::<M>(call, target, send, recv, body, deadline)).await?
         }
     };
     if ends_with_head(&call.method, response.status()) {
         // A node on the first protocol version still sends a body, or reports it as aborted.
         drop(discard_on_drop(std::mem::replace(response.body_mut(), body::full(Bytes::new())), false));
     }
-    let buffer = buffer.then(|| response_buffer_time(response.headers(), deadline)).flatten();
-    finish_response(mesh.traffic(), call, target.node(), response, outstanding, started, buffer).await
+    let buffer = buffer.then(|| response_buffering_time_limits(response.headers(), deadline)).flatten();
+    track_and_buffer_response(mesh.traffic(), call, target.node(), response, outstanding, started, buffer)
+        .await
 }
 
 /// Returns how long to buffer a response, or `None` if the client expects each chunk immediately.
-fn response_buffer_time(headers: &HeaderMap, deadline: Instant) -> Option<HoldTime> {
+fn response_buffering_time_limits(headers: &HeaderMap, deadline: Instant) -> Option<HoldTime> {
     let header_starts_with = |name: &str, prefix: &str| {
         let value = headers.get(name).map_or(&[][..], HeaderValue::as_bytes);
         value.get(..prefix.len()).is_some_and(|value| value.eq_ignore_ascii_case(prefix.as_bytes()))
@@ -128,11 +129,11 @@ fn response_buffer_time(headers: &HeaderMap, deadline: Instant) -> Option<HoldTi
         // Use only half of the remaining time, so that a slow response still reaches the client before the
         // deadline.
         until: now + deadline.saturating_duration_since(now) / 2,
-        after_first: is_unsized.then_some(UNSIZED_RESPONSE_BUFFER_TIME_MAX),
+        after_first: is_unsized.then_some(UNKNOWN_LENGTH_RESPONSE_BUFFER_TIME_MAX),
     })
 }
 
-async fn send_local<S: LocalService>(
+async fn send_to_local_service<S: LocalService>(
     call: &HttpCall,
     service: &S,
     body: IngressBody,
@@ -146,7 +147,7 @@ async fn send_local<S: LocalService>(
     }
 }
 
-async fn send_remote<M: Mesh>(
+async fn send_to_remote_node<M: Mesh>(
     call: &HttpCall,
     target: Target,
     send: M::Send,
@@ -187,7 +188,8 @@ async fn send_request<W: AsyncWrite + Unpin>(
                 }
             }
             Err(e) => {
-                let why = if e.is::<LengthLimitError>() { body::too_long_message() } else { e.to_string() };
+                let why =
+                    if e.is::<LengthLimitError>() { body::body_too_large_message() } else { e.to_string() };
                 let (code, text) = CallFailure::BadRequest(why).to_wire();
                 frame::abort_body(&mut send, &WireFailure { code, text }).await?;
                 return Err(e);
@@ -197,7 +199,7 @@ async fn send_request<W: AsyncWrite + Unpin>(
     Ok(frame::close_body(&mut send, true).await?)
 }
 
-async fn finish_response(
+async fn track_and_buffer_response(
     traffic: &Arc<Traffic>,
     call: &HttpCall,
     node: NodeId,
@@ -209,7 +211,7 @@ async fn finish_response(
     let (parts, body) = response.into_parts();
     let buffered = match buffer_time {
         Some(_) => {
-            Held::new(traffic.buffer_budget_kib.clone(), RESPONSE_BUFFER_BYTES_MAX)
+            Held::new(traffic.body_buffer_budget_kib.clone(), RESPONSE_BUFFER_BYTES_MAX)
                 .collect_for(body, buffer_time)
                 .await
         }
@@ -228,7 +230,7 @@ async fn finish_response(
         }
     };
     traffic.record_latency(&call.workload, started.elapsed());
-    traffic.mark_healthy(node);
+    traffic.mark_node_healthy(node);
     Ok(Response::from_parts(parts, body))
 }
 
@@ -301,7 +303,7 @@ pub fn to_wire_headers(headers: &HeaderMap) -> Vec<Header> {
 
 /// An error in the head of an HTTP request or response that a peer sent.
 #[derive(Debug, thiserror::Error)]
-pub enum HeadError {
+pub enum HttpHeadError {
     #[error("more than {} headers", HEADERS_MAX + HEADERS_ADDED)]
     TooManyHeaders,
     #[error("invalid header name")]
@@ -317,26 +319,26 @@ pub enum HeadError {
 }
 
 /// Validates and converts headers received from a peer, removing hop-by-hop headers.
-pub fn from_wire_headers(headers: Vec<Header>) -> Result<HeaderMap, HeadError> {
+pub fn from_wire_headers(headers: Vec<Header>) -> Result<HeaderMap, HttpHeadError> {
     if headers.len() > HEADERS_MAX + HEADERS_ADDED {
-        return Err(HeadError::TooManyHeaders);
+        return Err(HttpHeadError::TooManyHeaders);
     }
     let mut map = HeaderMap::with_capacity(headers.len());
     for header in headers {
-        let name: HeaderName = header.name.parse().map_err(|_| HeadError::InvalidHeaderName)?;
+        let name: HeaderName = header.name.parse().map_err(|_| HttpHeadError::InvalidHeaderName)?;
         let value = HeaderValue::from_bytes(&header.value)
-            .map_err(|_| HeadError::InvalidHeaderValue { name: name.clone() })?;
+            .map_err(|_| HttpHeadError::InvalidHeaderValue { name: name.clone() })?;
         map.append(name, value);
     }
     strip_hop_headers(&mut map);
     Ok(map)
 }
 
-fn response_from_head(head: ResponseHead, body: IngressBody) -> Result<Response<IngressBody>, HeadError> {
-    let status = head.status.ok_or(HeadError::NoStatus)?;
-    let status = StatusCode::from_u16(status).map_err(|_| HeadError::InvalidStatus { status })?;
+fn response_from_head(head: ResponseHead, body: IngressBody) -> Result<Response<IngressBody>, HttpHeadError> {
+    let status = head.status.ok_or(HttpHeadError::NoStatus)?;
+    let status = StatusCode::from_u16(status).map_err(|_| HttpHeadError::InvalidStatus { status })?;
     if status.is_informational() {
-        return Err(HeadError::InformationalStatus { status });
+        return Err(HttpHeadError::InformationalStatus { status });
     }
     let mut response = Response::new(body);
     *response.status_mut() = status;

@@ -136,7 +136,7 @@ pub fn limited(body: IngressBody, max: usize) -> (IngressBody, impl Future<Outpu
 }
 
 /// Returns the error message for a request body that exceeds the size limit.
-pub(super) fn too_long_message() -> String {
+pub(super) fn body_too_large_message() -> String {
     format!("the body exceeds the limit of {} bytes", orbweave_model::limit::BODY_BYTES_MAX)
 }
 
@@ -156,12 +156,12 @@ pub fn with_its_length(response: Response<IngressBody>) -> Response<IngressBody>
     response.map(|body| guarded(StreamBody::new(futures::stream::empty()).boxed_unsync(), body))
 }
 
-/// A body buffer that takes its memory from a shared budget.
+/// A buffer that holds an HTTP body in memory. Its size is charged to a shared memory budget.
 pub struct Held {
     bytes: BytesMut,
     budget_permit: Option<OwnedSemaphorePermit>,
     budget_kib: Arc<Semaphore>,
-    reserved_bytes: usize,
+    reserved_budget_bytes: usize,
     max_bytes: usize,
 }
 
@@ -169,7 +169,8 @@ pub struct Held {
 pub enum Holding {
     /// The body is fully buffered. Dropping the permit returns its memory to the budget.
     Whole(Bytes, Option<OwnedSemaphorePermit>),
-    /// The memory budget or the time ran out. The returned body still yields all of the data.
+    /// Buffering stopped because the memory budget was exhausted or the time limit passed. The contained body
+    /// still yields all of the data.
     NoRoom(IngressBody),
     /// The body exceeds the size limit. The returned body still yields all of the data.
     TooLong(IngressBody),
@@ -188,13 +189,13 @@ pub struct HoldTime {
 pub struct HeldBroken {
     /// The error that the body returned.
     pub error: BodyError,
-    buffered: Bytes,
+    buffered_data: Bytes,
 }
 
 impl HeldBroken {
     /// Returns a body that yields the buffered data and then the error.
     pub fn into_body(self) -> IngressBody {
-        let chunks = [Ok(Frame::data(self.buffered)), Err(self.error)];
+        let chunks = [Ok(Frame::data(self.buffered_data)), Err(self.error)];
         StreamBody::new(futures::stream::iter(chunks)).boxed_unsync()
     }
 }
@@ -202,7 +203,13 @@ impl HeldBroken {
 impl Held {
     /// Creates an empty buffer that holds at most `max` bytes, and takes its memory from `budget_kib`.
     pub fn new(budget_kib: Arc<Semaphore>, max: usize) -> Self {
-        Self { bytes: BytesMut::new(), budget_permit: None, budget_kib, reserved_bytes: 0, max_bytes: max }
+        Self {
+            bytes: BytesMut::new(),
+            budget_permit: None,
+            budget_kib,
+            reserved_budget_bytes: 0,
+            max_bytes: max,
+        }
     }
 
     /// Buffers a body until it ends, exceeds the size limit or exhausts the budget.
@@ -224,7 +231,7 @@ impl Held {
             };
             let data = match frame {
                 Ok(None) => return Ok(Holding::Whole(self.bytes.freeze(), self.budget_permit)),
-                Ok(Some(Err(error))) => return Err(HeldBroken { error, buffered: self.bytes.freeze() }),
+                Ok(Some(Err(error))) => return Err(HeldBroken { error, buffered_data: self.bytes.freeze() }),
                 // Discard trailers, which the mesh does not use.
                 Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
                 Err(_) => return Ok(Holding::NoRoom(self.into_streaming_body(Bytes::new(), body))),
@@ -232,7 +239,7 @@ impl Held {
             if self.bytes.len().saturating_add(data.len()) > self.max_bytes {
                 return Ok(Holding::TooLong(self.into_streaming_body(data, body)));
             }
-            if !self.try_push(&data) {
+            if !self.try_append_within_budget(&data) {
                 return Ok(Holding::NoRoom(self.into_streaming_body(data, body)));
             }
             if let Some(HoldTime { until, after_first }) = &mut time
@@ -243,10 +250,10 @@ impl Held {
         }
     }
 
-    fn try_push(&mut self, data: &[u8]) -> bool {
+    fn try_append_within_budget(&mut self, data: &[u8]) -> bool {
         let length = self.bytes.len() + data.len();
-        while self.reserved_bytes < length {
-            let kib = (length - self.reserved_bytes).div_ceil(1024);
+        while self.reserved_budget_bytes < length {
+            let kib = (length - self.reserved_budget_bytes).div_ceil(1024);
             let Some(more) = u32::try_from(kib)
                 .ok()
                 .and_then(|kib| self.budget_kib.clone().try_acquire_many_owned(kib).ok())
@@ -257,14 +264,14 @@ impl Held {
                 Some(permit) => permit.merge(more),
                 None => self.budget_permit = Some(more),
             }
-            self.reserved_bytes += kib * 1024;
+            self.reserved_budget_bytes += kib * 1024;
         }
         self.bytes.extend_from_slice(data);
         true
     }
 
-    /// Returns a body that yields the buffered data, `next` and then `rest`. The memory returns to the budget
-    /// as soon as the buffered data is consumed, because the rest may take a long time.
+    /// Returns a body that yields the buffered data, then the chunk `next`, then `rest`. The buffer's memory
+    /// is released as soon as the buffered data is consumed, because reading `rest` may take a long time.
     fn into_streaming_body(self, next: Bytes, rest: IngressBody) -> IngressBody {
         let Self { bytes, budget_permit: permit, .. } = self;
         let chunks = futures::stream::try_unfold(

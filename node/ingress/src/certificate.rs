@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// Maximum size of a certificate or key file.
 const PEM_FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// The permission bits for users other than the file's owner and group.
-const OTHERS_MODE_MASK: u32 = 0o007;
+const OTHER_USERS_PERMISSION_MASK: u32 = 0o007;
 
 /// An error loading a certificate. The certificate in use, if any, is unaffected.
 #[derive(Debug, thiserror::Error)]
@@ -80,7 +80,8 @@ impl CertificateFiles {
     pub fn read(&self, provider: &CryptoProvider) -> Result<Certificate, CertificateError> {
         let text = read_pem_file(&self.certificate, false)?;
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-        let chain = chain.map_err(|e| content_error(&self.certificate, format!("is malformed: {e}")))?;
+        let chain =
+            chain.map_err(|e| invalid_file_content_error(&self.certificate, format!("is malformed: {e}")))?;
         let Some(validity) = chain.first().and_then(|first| Validity::of(first)) else {
             return Err(no_certificate_error(&self.certificate, &text));
         };
@@ -91,9 +92,9 @@ impl CertificateFiles {
             Err(rustls::Error::InconsistentKeys(_)) => Err(CertificateError::Mismatch {
                 key: self.key.clone(),
                 certificate: self.certificate.clone(),
-                hint: mismatch_hint(&pair),
+                hint: key_mismatch_hint(&pair),
             }),
-            Err(e) => Err(content_error(&self.certificate, format!("cannot be served: {e}"))),
+            Err(e) => Err(invalid_file_content_error(&self.certificate, format!("cannot be served: {e}"))),
         }
     }
 
@@ -103,7 +104,7 @@ impl CertificateFiles {
         provider.key_provider.load_private_key(key).map_err(|_| {
             let problem = "contains an unsupported key: it must be RSA of 2048 to 8192 bits, ECDSA over P-256 or \
                  P-384, or Ed25519";
-            content_error(&self.key, problem.to_owned())
+            invalid_file_content_error(&self.key, problem.to_owned())
         })
     }
 
@@ -125,7 +126,7 @@ impl CertificateFiles {
 /// The device, inode, size and change time of the certificate file and the key file.
 pub type Stamp = [Option<[u64; 5]>; 2];
 
-fn content_error(path: &Path, problem: String) -> CertificateError {
+fn invalid_file_content_error(path: &Path, problem: String) -> CertificateError {
     CertificateError::Content { path: path.to_owned(), what: problem }
 }
 
@@ -133,13 +134,16 @@ fn read_pem_file(path: &Path, is_secret: bool) -> Result<Vec<u8>, CertificateErr
     let failed = |source| CertificateError::Io { path: path.to_owned(), source };
     let file = File::open(path).map_err(failed)?;
     let mode = file.metadata().map_err(failed)?.permissions().mode() & 0o777;
-    if is_secret && mode & OTHERS_MODE_MASK != 0 {
+    if is_secret && mode & OTHER_USERS_PERMISSION_MASK != 0 {
         return Err(CertificateError::Exposed { path: path.to_owned(), mode });
     }
     let mut bytes = Vec::new();
     file.take(PEM_FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
     if bytes.len() as u64 > PEM_FILE_BYTES_MAX {
-        return Err(content_error(path, format!("is too large: the limit is {PEM_FILE_BYTES_MAX} bytes")));
+        return Err(invalid_file_content_error(
+            path,
+            format!("is too large: the limit is {PEM_FILE_BYTES_MAX} bytes"),
+        ));
     }
     Ok(bytes)
 }
@@ -163,7 +167,7 @@ fn no_certificate_error(path: &Path, text: &[u8]) -> CertificateError {
         }
         FileFormat::Other => "contains no PEM certificate: expected -----BEGIN CERTIFICATE-----".to_owned(),
     };
-    content_error(path, problem)
+    invalid_file_content_error(path, problem)
 }
 
 /// Builds the error for a file without a usable PEM key, based on the file's apparent format.
@@ -184,7 +188,7 @@ fn no_key_error(path: &Path, text: &[u8]) -> CertificateError {
         FileFormat::PrivateKey => "contains a malformed private key".to_owned(),
         FileFormat::Other => "contains no PEM private key; specify the key file with --tls-key".to_owned(),
     };
-    content_error(path, problem)
+    invalid_file_content_error(path, problem)
 }
 
 /// The apparent format of a certificate or key file.
@@ -215,7 +219,7 @@ impl FileFormat {
 
 /// Returns the hint to append to a key mismatch error. If the key matches a later certificate in the file,
 /// the hint is to reorder the certificates.
-fn mismatch_hint(pair: &CertifiedKey) -> &'static str {
+fn key_mismatch_hint(pair: &CertifiedKey) -> &'static str {
     let matches_key = |certificate: &CertificateDer<'static>| {
         CertifiedKey::new(vec![certificate.clone()], pair.key.clone()).keys_match().is_ok()
     };

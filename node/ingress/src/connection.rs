@@ -7,7 +7,9 @@ use super::http2::{self, StreamExecutor};
 use super::mesh::Mesh;
 use super::proxies::TrustedProxies;
 use super::server;
-use super::slow_client::{DISCARD_TIME_MAX, DISCARDED_BYTES_MAX, STALL_TIME_MAX, StallTimeoutStream};
+use super::slow_client::{
+    BODY_DISCARD_BYTES_MAX, BODY_DISCARD_TIME_MAX, CLIENT_STALL_TIME_MAX, StallTimeoutStream,
+};
 use super::tls::ALPN_HTTP_2;
 use futures::future::BoxFuture;
 use http::{Request, Response};
@@ -27,13 +29,13 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-/// Timeout that applies separately to a client's first bytes, to its request line and headers, and to the gap
-/// between two requests. It stops a slow sender from holding a connection indefinitely.
+/// Timeout that stops a slow client from holding a connection indefinitely. It applies separately to three
+/// waits: for the first bytes, for the request line and headers, and for the next request.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for the TLS handshake.
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time that an HTTP/2 client has to read its last responses once the connection is idle.
-const LINGER_TIME_MAX: Duration = Duration::from_secs(60);
+const HTTP2_CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The configuration of an ingress listener.
 pub struct Door {
@@ -48,12 +50,12 @@ pub struct Door {
 impl Default for Door {
     /// Returns a configuration for plain HTTP with no trusted proxies.
     fn default() -> Self {
-        Self { tls: None, proxies: TrustedProxies::default(), stall_time_max: STALL_TIME_MAX }
+        Self { tls: None, proxies: TrustedProxies::default(), stall_time_max: CLIENT_STALL_TIME_MAX }
     }
 }
 
-/// A type-erased HTTP request handler. Erasing the mesh type lets hyper's server be compiled once, in this
-/// crate, instead of across the caller's codegen units.
+/// A type-erased HTTP request handler. Because it is not generic over [`Mesh`], hyper's server code is
+/// compiled only once, in this crate.
 pub type Handler = Arc<dyn Fn(RemoteClient, Request<Incoming>) -> ResponseFuture + Send + Sync>;
 type ResponseFuture = BoxFuture<'static, Response<IngressBody>>;
 
@@ -193,21 +195,21 @@ impl Connection {
         let streams = StreamExecutor::new(config.stall_time_max);
         let service = service_fn(move |request| {
             let response = handler(sender, request);
-            async move { Ok::<_, Infallible>(http2::monitor_response(response.await)) }
+            async move { Ok::<_, Infallible>(http2::with_stall_detection(response.await)) }
         });
         let serving = http2::server_builder(streams.clone()).serve_connection(TokioIo::new(socket), service);
         tokio::pin!(serving);
         tokio::select! {
             ended = serving.as_mut() => return Ok(ended?),
-            () = streams.wait_for_cancellation_limit() => return Err("the client cancelled too many requests".into()),
+            () = streams.wait_until_too_many_cancellations() => return Err("the client cancelled too many requests".into()),
             () = streams.wait_until_idle(HEADER_READ_TIMEOUT) => serving.as_mut().graceful_shutdown(),
             () = closing.cancelled() => serving.as_mut().graceful_shutdown(),
         }
         // Finish in-flight requests, but do not wait for an unresponsive client.
         tokio::select! {
             ended = serving => Ok(ended?),
-            () = streams.wait_for_cancellation_limit() => Err("the client cancelled too many requests".into()),
-            () = streams.wait_until_idle(LINGER_TIME_MAX) => Err("the client did not close the connection".into()),
+            () = streams.wait_until_too_many_cancellations() => Err("the client cancelled too many requests".into()),
+            () = streams.wait_until_idle(HTTP2_CLOSE_TIMEOUT) => Err("the client did not close the connection".into()),
         }
     }
 }
@@ -223,6 +225,6 @@ async fn reject_plaintext<S: AsyncRead + AsyncWrite + Unpin>(mut socket: S) -> i
     socket.write_all(response.as_bytes()).await?;
     socket.shutdown().await?;
     // Closing a socket with unread data resets the connection, and the client would lose the response.
-    let rest = async { tokio::io::copy(&mut socket.take(DISCARDED_BYTES_MAX as u64), &mut sink()).await };
-    timeout(DISCARD_TIME_MAX, rest).await?.map(drop)
+    let rest = async { tokio::io::copy(&mut socket.take(BODY_DISCARD_BYTES_MAX as u64), &mut sink()).await };
+    timeout(BODY_DISCARD_TIME_MAX, rest).await?.map(drop)
 }

@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// Maximum number of attempts per request, including the first.
 pub const ATTEMPTS_MAX: u32 = 8;
 /// Delay before retrying after every replica has failed. A route change ends the delay early.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
+const ALL_REPLICAS_FAILED_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A response together with the target and attempt that produced it.
 pub struct DispatchedResponse {
@@ -51,9 +51,10 @@ pub struct DispatchError {
 }
 
 impl DispatchError {
-    /// Adds a note to a broken-connection error that the outcome is unknown and the request was not retried.
+    /// If the error is a broken connection, appends a note to its message: the request may have been
+    /// executed, so it was not retried.
     #[must_use]
-    pub fn note_not_retried(mut self) -> Self {
+    pub fn with_not_retried_note(mut self) -> Self {
         if let CallFailure::Broken { why, .. } = &mut self.failure {
             why.push_str("; the request was not retried, because it may already have been executed");
         }
@@ -126,39 +127,39 @@ pub async fn send_with_retries<M: Mesh>(
     let hedge_delay = mesh.traffic().hedge_delay(&state.call.workload);
     let mut hedged = false;
     loop {
-        let should_back_off = state.ensure_attempt()?;
+        let should_back_off = state.start_attempt_if_needed()?;
         let hedge_at = state.latest_attempt_start().unwrap_or_else(Instant::now) + hedge_delay;
         tokio::select! {
             biased;
             Some(landed) = state.attempt_futures.next() => {
-                if let Some(answer) = state.finish_attempt(landed)? {
+                if let Some(answer) = state.handle_finished_attempt(landed)? {
                     return Ok(answer);
                 }
             }
             () = sleep_until(deadline) => {
                 return Err(state.deadline_error(time_limit));
             }
-            () = sleep_until(hedge_at), if !hedged && state.has_healthy_attempt() => {
+            () = sleep_until(hedge_at), if !hedged && state.has_attempt_on_routable_target() => {
                 hedged = true;
                 state.start_hedged_attempt();
             }
             changed = changes.changed(), if watching => {
                 watching = changed.is_ok();
-                state.mark_lost_routes();
+                state.mark_attempts_on_removed_nodes();
             }
-            () = sleep(RETRY_DELAY), if should_back_off => {}
+            () = sleep(ALL_REPLICAS_FAILED_RETRY_DELAY), if should_back_off => {}
         }
     }
 }
 
-/// An attempt in flight.
+/// An attempt to send a request that has not finished yet.
 struct ActiveAttempt {
     number: u32,
     target: Target,
     started_at: Instant,
     /// Whether the target was removed from the route table. A response from the target is still accepted, but
     /// the next attempt starts without waiting for it.
-    is_route_lost: bool,
+    is_removed_from_route_table: bool,
 }
 
 struct FinishedAttempt {
@@ -179,7 +180,7 @@ struct RetryState<'m, M: Mesh> {
     last_failure: CallFailure,
     /// A failure that another replica would not fix. Once it is set, no more attempts are started.
     fatal_failure: Option<CallFailure>,
-    retry_cause: Option<(NodeId, String)>,
+    failed_node_and_reason: Option<(NodeId, String)>,
 }
 
 impl<'m, M: Mesh> RetryState<'m, M> {
@@ -196,22 +197,22 @@ impl<'m, M: Mesh> RetryState<'m, M> {
             attempt_count: 0,
             last_failure: last,
             fatal_failure: None,
-            retry_cause: None,
+            failed_node_and_reason: None,
         }
     }
 
-    fn has_healthy_attempt(&self) -> bool {
-        self.active_attempts.iter().any(|f| !f.is_route_lost)
+    fn has_attempt_on_routable_target(&self) -> bool {
+        self.active_attempts.iter().any(|f| !f.is_removed_from_route_table)
     }
 
     fn latest_attempt_start(&self) -> Option<Instant> {
         self.active_attempts.iter().map(|f| f.started_at).max()
     }
 
-    /// Starts an attempt unless a healthy one is in flight. Returns `true` if all targets have been tried and
-    /// the caller should back off.
-    fn ensure_attempt(&mut self) -> Result<bool, DispatchError> {
-        if self.has_healthy_attempt() {
+    /// Starts a new attempt to send the request, unless one is in flight to a target that is still in the
+    /// route table. Returns `true` if all targets have been tried and the caller should back off.
+    fn start_attempt_if_needed(&mut self) -> Result<bool, DispatchError> {
+        if self.has_attempt_on_routable_target() {
             return Ok(false);
         }
         if self.fatal_failure.is_some() || self.attempt_count >= ATTEMPTS_MAX {
@@ -243,7 +244,7 @@ impl<'m, M: Mesh> RetryState<'m, M> {
     fn start_attempt(&mut self, target: Target, hedge: Option<OwnedSemaphorePermit>) {
         self.attempt_count += 1;
         self.tried_targets.insert(target);
-        if let (Some((from, why)), None) = (self.retry_cause.take(), &hedge) {
+        if let (Some((from, why)), None) = (self.failed_node_and_reason.take(), &hedge) {
             self.mesh.traffic().emit_event(TrafficEvent::Retried {
                 workload: self.call.workload.clone(),
                 from,
@@ -256,7 +257,7 @@ impl<'m, M: Mesh> RetryState<'m, M> {
             number: attempt,
             target,
             started_at: Instant::now(),
-            is_route_lost: false,
+            is_removed_from_route_table: false,
         });
         let (mesh, call, body) = (self.mesh.clone(), self.call.clone(), self.body.clone());
         let deadline = self.deadline;
@@ -284,26 +285,26 @@ impl<'m, M: Mesh> RetryState<'m, M> {
             RoutingState::LOCAL_ORIGIN.choose_replica(self.mesh, entry, &self.tried_targets)
         });
         if let Some(target) = another {
-            traffic.increment_counter(TrafficCounter::Hedge);
+            traffic.increment_counter(TrafficCounter::HedgedRequest);
             self.start_attempt(target, Some(permit));
         }
     }
 
     /// Marks the attempts whose node was removed from the route table because it is down or draining.
-    fn mark_lost_routes(&mut self) {
+    fn mark_attempts_on_removed_nodes(&mut self) {
         let routes = self.mesh.routes();
         let entry = routes.workload(&self.call.workload);
-        for active in self.active_attempts.iter_mut().filter(|f| !f.is_route_lost) {
+        for active in self.active_attempts.iter_mut().filter(|f| !f.is_removed_from_route_table) {
             if !entry.is_some_and(|entry| active.target.is_listed_in(entry)) {
-                active.is_route_lost = true;
-                self.retry_cause =
+                active.is_removed_from_route_table = true;
+                self.failed_node_and_reason =
                     Some((active.target.node(), "the node was removed from the route table".to_owned()));
             }
         }
     }
 
     /// Handles a finished attempt. Returns its response, or records its failure.
-    fn finish_attempt(
+    fn handle_finished_attempt(
         &mut self,
         finished: FinishedAttempt,
     ) -> Result<Option<DispatchedResponse>, DispatchError> {
@@ -325,7 +326,7 @@ impl<'m, M: Mesh> RetryState<'m, M> {
             }
             Err(failure) => record_failure(self.mesh, active.target, failure),
         };
-        self.retry_cause = Some((active.target.node(), failure.to_string()));
+        self.failed_node_and_reason = Some((active.target.node(), failure.to_string()));
         if !failure.worth_repeating() {
             self.fatal_failure = Some(failure.clone());
         }
@@ -371,5 +372,5 @@ pub fn record_failure<M: Mesh>(mesh: &M, target: Target, failure: CallFailure) -
     if let Some(duration) = avoid_for {
         mesh.traffic().avoid_node(target.node(), duration);
     }
-    target.contextualize_failure(failure)
+    target.add_relay_context_to_failure(failure)
 }

@@ -20,12 +20,12 @@ pub enum CallFailure {
     #[error("the target node does not run the workload")]
     NotHere,
     /// The target node could not be reached. The guest did not run.
-    #[error("{}: {why}", format_unreachable(*node, *beyond))]
+    #[error("{}: {why}", format_unreachable_node_message(*node, *beyond))]
     Unreachable {
         /// The target node.
         node: NodeId,
-        /// Whether the node was a relay to another zone. If so, either the relay or a node that it forwards
-        /// to could not be reached.
+        /// Whether the target node was a relay to another zone. If so, the unreachable node is either the
+        /// relay itself or a node behind it.
         beyond: bool,
         /// The underlying link error.
         why: String,
@@ -57,7 +57,7 @@ pub enum CallFailure {
 
 /// Failure codes on the wire. New codes may be added, but existing ones must never change meaning.
 mod code {
-    pub const NOT_HERE: u8 = 1;
+    pub const WORKLOAD_NOT_ON_NODE: u8 = 1;
     pub const NO_CAPACITY: u8 = 2;
     pub const DEADLINE_EXCEEDED: u8 = 3;
     pub const TRAPPED: u8 = 4;
@@ -72,7 +72,7 @@ pub fn without_backtrace(why: &str) -> &str {
     why.split("; error while executing").next().unwrap_or_default()
 }
 
-fn format_unreachable(node: NodeId, is_relay: bool) -> String {
+fn format_unreachable_node_message(node: NodeId, is_relay: bool) -> String {
     match is_relay {
         false => format!("node {} cannot be reached", node.short()),
         true => {
@@ -88,7 +88,7 @@ impl CallFailure {
     /// Returns the wire code and message with which a serving node reports this failure.
     pub fn to_wire(&self) -> (u8, String) {
         let code = match self {
-            Self::NotHere | Self::NoSuchWorkload(_) | Self::NoReplica(_) => code::NOT_HERE,
+            Self::NotHere | Self::NoSuchWorkload(_) | Self::NoReplica(_) => code::WORKLOAD_NOT_ON_NODE,
             Self::NoCapacity(_) => code::NO_CAPACITY,
             Self::DeadlineExceeded(_) => code::DEADLINE_EXCEEDED,
             Self::BadRequest(_) => code::BAD_REQUEST,
@@ -111,7 +111,7 @@ impl CallFailure {
     pub fn from_wire(node: NodeId, code: u8, text: String, time_limit: Duration) -> Self {
         let text = truncate_message(&text);
         match code {
-            code::NOT_HERE => Self::NotHere,
+            code::WORKLOAD_NOT_ON_NODE => Self::NotHere,
             code::NO_CAPACITY => Self::NoCapacity(text),
             code::DEADLINE_EXCEEDED => Self::DeadlineExceeded(time_limit),
             code::TRAPPED => Self::Trapped(text),
@@ -121,8 +121,8 @@ impl CallFailure {
         }
     }
 
-    /// Classifies an error in a response body from `node`: either the guest failed, as it would on any node,
-    /// or the node or the path to it was lost.
+    /// Classifies an error that occurred while reading a response body from `node`. The error is either a
+    /// guest failure, which would occur on any node, or a lost connection to the node.
     pub fn within_body(node: NodeId, error: &BodyError) -> Self {
         if let Some(known) = error.downcast_ref::<Self>() {
             return known.clone();

@@ -16,7 +16,7 @@ const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 /// Maximum number of hops listed in a request's forwarding headers. The most distant hops are dropped.
-const HOPS_MAX: usize = 32;
+const FORWARDED_HOPS_MAX: usize = 32;
 
 /// The remote end of a client connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,16 +37,17 @@ pub fn write_forwarding_headers(
 ) -> bool {
     if !proxies.contains(sender.address) {
         remove_untrusted_headers(headers);
-        let hop = Hop::new(sender, host);
+        let hop = ForwardedHop::new(sender, host);
         insert_forwarding_headers(headers, hop.to_string(), hop.node.to_string(), sender.is_https, host);
         return sender.is_https;
     }
     let mut hops = previous_hops(headers);
-    let header_values =
-        |name: &HeaderName| header_items(headers, name).map(str::to_owned).collect::<Vec<_>>();
+    let header_values = |name: &HeaderName| {
+        comma_separated_header_items(headers, name).map(str::to_owned).collect::<Vec<_>>()
+    };
     let (protocols, hosts) = (header_values(&FORWARDED_PROTO), header_values(&FORWARDED_HOST));
-    hops.push(Hop::new(sender, host));
-    hops.drain(..hops.len().saturating_sub(HOPS_MAX));
+    hops.push(ForwardedHop::new(sender, host));
+    hops.drain(..hops.len().saturating_sub(FORWARDED_HOPS_MAX));
     // The client is the nearest sender that is not a trusted proxy. Information from more distant hops cannot
     // be verified.
     let client = hops.iter().rposition(|hop| !hop.node.is_trusted_proxy(proxies)).unwrap_or(0);
@@ -114,19 +115,19 @@ fn remove_untrusted_headers(headers: &mut HeaderMap) {
 }
 
 /// Returns the hops before the trusted proxy that sent the request, most distant first.
-fn previous_hops(headers: &HeaderMap) -> Vec<Hop> {
+fn previous_hops(headers: &HeaderMap) -> Vec<ForwardedHop> {
     let forwarded: Vec<&str> = header_strings(headers, &FORWARDED).collect();
     let hops = parse_forwarded(&forwarded.join(",")).unwrap_or_default();
     let senders: Vec<ForwardedNode> =
-        header_items(headers, &FORWARDED_FOR).map(ForwardedNode::parse).collect();
+        comma_separated_header_items(headers, &FORWARDED_FOR).map(ForwardedNode::parse).collect();
     if senders.is_empty() || senders.iter().eq(hops.iter().map(|hop| &hop.node)) {
         return hops;
     }
-    senders.into_iter().map(|node| Hop { node, parameters: Vec::new() }).collect()
+    senders.into_iter().map(|node| ForwardedHop { node, parameters: Vec::new() }).collect()
 }
 
 /// Iterates over the items of a comma-separated header.
-pub(super) fn header_items<'h>(
+pub(super) fn comma_separated_header_items<'h>(
     headers: &'h HeaderMap,
     name: &HeaderName,
 ) -> impl Iterator<Item = &'h str> + use<'h> {
@@ -140,14 +141,14 @@ fn header_strings<'h>(headers: &'h HeaderMap, name: &HeaderName) -> impl Iterato
     headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok())
 }
 
-/// One element of a `Forwarded` header: a sender, and the parameters that the next hop recorded for it.
+/// One element of a `Forwarded` header. It describes one client or proxy that the request passed through.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Hop {
+struct ForwardedHop {
     node: ForwardedNode,
     parameters: Vec<(String, String)>,
 }
 
-impl Hop {
+impl ForwardedHop {
     fn new(sender: RemoteClient, host: Option<&str>) -> Self {
         let mut hop =
             Self { node: ForwardedNode::Address(sender.address.to_canonical()), parameters: Vec::new() };
@@ -167,7 +168,7 @@ impl Hop {
     }
 }
 
-impl fmt::Display for Hop {
+impl fmt::Display for ForwardedHop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.node {
             ForwardedNode::Address(IpAddr::V6(v6)) => write!(f, "for=\"[{v6}]\"")?,
@@ -177,7 +178,7 @@ impl fmt::Display for Hop {
     }
 }
 
-/// The identifier of a sender: an IP address or an obfuscated name.
+/// The identifier of a client or proxy in a forwarding header: an IP address or an obfuscated name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum ForwardedNode {
     Address(IpAddr),
@@ -217,11 +218,13 @@ impl fmt::Display for ForwardedNode {
 }
 
 /// Parses the elements of a `Forwarded` header. Returns `None` if it is malformed.
-fn parse_forwarded(text: &str) -> Option<Vec<Hop>> {
+fn parse_forwarded(text: &str) -> Option<Vec<ForwardedHop>> {
     let mut hops = Vec::new();
     for element in split_outside_quotes(text, ',')? {
-        let mut hop =
-            Hop { node: ForwardedNode::ObfuscatedName("unknown".to_owned()), parameters: Vec::new() };
+        let mut hop = ForwardedHop {
+            node: ForwardedNode::ObfuscatedName("unknown".to_owned()),
+            parameters: Vec::new(),
+        };
         for pair in split_outside_quotes(element, ';')?.into_iter().filter(|pair| !pair.trim().is_empty()) {
             let (name, value) = pair.trim().split_once('=')?;
             let (name, value) = (name.to_ascii_lowercase(), unquote(value)?);
@@ -460,7 +463,7 @@ mod tests {
         assert_eq!(senders, "unknown, _hidden, ::1, unknown, 198.51.100.7");
         let many = "192.0.2.1,".repeat(5_000);
         let senders = forwarded_headers(CLIENT, "198.51.100.7", &[("x-forwarded-for", &many)]).1;
-        assert_eq!(senders.split(", ").count(), HOPS_MAX);
+        assert_eq!(senders.split(", ").count(), FORWARDED_HOPS_MAX);
         assert!(senders.ends_with("192.0.2.1, 198.51.100.7"));
     }
 

@@ -15,16 +15,16 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 pub const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of headers that a client may send.
 pub const HEADERS_MAX: usize = 100;
-/// Maximum number of headers that the receiving node adds to the headers that the client sent.
+/// Maximum number of headers that the ingress adds to a client's request.
 pub const HEADERS_ADDED: usize = 8;
 /// Maximum encoded size of a function call, including its arguments, or of the call's response.
 pub const INVOKE_BYTES_MAX: usize = limit::BODY_BYTES_MAX + HEAD_BYTES_MAX;
-/// Maximum buffer capacity that is reserved for a request or response head before its bytes arrive. Most
-/// heads are smaller, so they are read in one operation.
+/// Maximum buffer capacity to preallocate for reading a request or response head. Most heads are smaller, so
+/// they are read in one operation.
 const HEAD_BUFFER_RESERVE_BYTES_MAX: usize = 4 * 1024;
 /// Initial buffer capacity for a call or its response, most of which are small.
 const CALL_BUFFER_INITIAL_BYTES: usize = 256;
-/// Size of the length prefix of a head.
+/// Size of the length prefix that precedes a request or response head on a stream.
 const LENGTH_PREFIX_BYTES: usize = 4;
 /// Maximum size of one body chunk.
 pub const CHUNK_BYTES_MAX: usize = 256 * 1024;
@@ -72,8 +72,8 @@ pub struct RequestHead {
     /// The length of the body, if known.
     #[n(6)]
     pub body_bytes: Option<u64>,
-    /// Number of nodes that may still relay the request, including the receiver. `None` if the request is for
-    /// a replica on the receiver.
+    /// Number of nodes that may still relay the request, including the receiving node. `None` if the
+    /// receiving node must serve the request with its own replica.
     #[n(7)]
     pub relays: Option<u8>,
     /// Whether the client used HTTPS. `None` means plain HTTP.
@@ -151,7 +151,8 @@ pub struct InvokeAnswer {
     pub node: Option<NodeId>,
 }
 
-/// Encodes a head with its length prefix. Returns `None` if the head exceeds `max` bytes.
+/// Encodes a request or response head, prefixed with its length. Returns `None` if the head exceeds `max`
+/// bytes.
 pub fn head_bytes<T: Encode<()>>(head: &T, max: usize) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(CALL_BUFFER_INITIAL_BYTES);
     bytes.extend_from_slice(&[0; LENGTH_PREFIX_BYTES]);
@@ -163,13 +164,14 @@ pub fn head_bytes<T: Encode<()>>(head: &T, max: usize) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// Reads a length-prefixed head of at most `max` bytes. `what` names the head in error messages.
+/// Reads a length-prefixed request or response head of at most `max` bytes. `what` describes the head in
+/// error messages.
 pub async fn read_head<T, R>(what: &'static str, recv: &mut R, max: usize) -> io::Result<T>
 where
     T: for<'b> Decode<'b, ()>,
     R: AsyncRead + Unpin,
 {
-    let length = checked_length(what, recv.read_u32().await?, max)?;
+    let length = validate_length_prefix(what, recv.read_u32().await?, max)?;
     // The buffer grows as data arrives, so the declared length alone reserves at most one page.
     let mut bytes = Vec::with_capacity(length.min(HEAD_BUFFER_RESERVE_BYTES_MAX));
     let bytes_read = recv.take(length as u64).read_to_end(&mut bytes).await?;
@@ -179,8 +181,8 @@ where
     wire::decode_open(what, &bytes, max).map_err(|e| invalid_data_error(e.to_string()))
 }
 
-/// Reads a length-prefixed head from a stream that carries nothing else, then reads the end of the stream.
-/// Reading to the end lets the stream close without an extra packet to stop the sender.
+/// Reads a length-prefixed request or response head, and then expects the stream to end. Reading to the end
+/// avoids sending an extra packet to stop the sender.
 pub async fn read_sole_head<T, R>(what: &'static str, recv: &mut R, max: usize) -> io::Result<T>
 where
     T: for<'b> Decode<'b, ()>,
@@ -191,7 +193,7 @@ where
     let read_limit = LENGTH_PREFIX_BYTES + max + 1;
     recv.take(read_limit as u64).read_to_end(&mut bytes).await?;
     let (length, head) = bytes.split_first_chunk().ok_or(io::ErrorKind::UnexpectedEof)?;
-    let length = checked_length(what, u32::from_be_bytes(*length), max)?;
+    let length = validate_length_prefix(what, u32::from_be_bytes(*length), max)?;
     match head.len().cmp(&length) {
         Ordering::Less => Err(io::ErrorKind::UnexpectedEof.into()),
         Ordering::Equal => wire::decode_open(what, head, max).map_err(|e| invalid_data_error(e.to_string())),
@@ -199,7 +201,7 @@ where
     }
 }
 
-fn checked_length(what: &str, length: u32, max: usize) -> io::Result<usize> {
+fn validate_length_prefix(what: &str, length: u32, max: usize) -> io::Result<usize> {
     let length = usize::try_from(length).ok().filter(|&n| n <= max);
     length.ok_or_else(|| invalid_data_error(format!("{what} is longer than {max} bytes")))
 }
@@ -226,8 +228,8 @@ pub async fn close_body<W: AsyncWrite + Unpin>(send: &mut W, complete: bool) -> 
     send.shutdown().await
 }
 
-/// Terminates a body whose source failed, and sends the reason. Nodes on the first protocol version stop
-/// reading at the marker, so the reason can safely follow it.
+/// Terminates a body whose source failed, by sending the abort marker followed by the reason. This is
+/// backward compatible: nodes on the first protocol version stop reading at the marker.
 pub async fn abort_body<W: AsyncWrite + Unpin>(send: &mut W, why: &WireFailure) -> io::Result<()> {
     let mut bytes = BODY_ABORTED_MARKER.to_be_bytes().to_vec();
     bytes.extend(head_bytes(why, HEAD_BYTES_MAX).unwrap_or_default());
@@ -235,7 +237,8 @@ pub async fn abort_body<W: AsyncWrite + Unpin>(send: &mut W, why: &WireFailure) 
     send.shutdown().await
 }
 
-/// The error inside the [`io::Error`] that [`read_chunk`] returns when the source of a body failed.
+/// The error that indicates that the sender aborted a body because its source failed. [`read_chunk`] returns
+/// it wrapped in an [`io::Error`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the sender could not finish the body: {}", abort_reason(.0.as_ref()))]
 pub struct Aborted(pub Option<WireFailure>);

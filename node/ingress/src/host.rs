@@ -9,8 +9,8 @@ use http::uri::Authority;
 use http::{HeaderValue, Version};
 use std::net::Ipv6Addr;
 
-/// Maximum number of characters of an invalid host that an error response repeats.
-const ECHOED_HOST_CHARS_MAX: usize = 80;
+/// Maximum number of characters of an invalid host name that are quoted in an error response.
+const QUOTED_HOST_CHARS_MAX: usize = 80;
 
 /// An error in the host that a request specifies.
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +66,7 @@ fn validate_host(source: &'static str, text: &str) -> Result<String, HostError> 
     if text.is_empty() || is_valid_authority(text) {
         return Ok(text.strip_suffix(':').unwrap_or(text).to_owned());
     }
-    let shown: String = text.chars().take(ECHOED_HOST_CHARS_MAX).collect();
+    let shown: String = text.chars().take(QUOTED_HOST_CHARS_MAX).collect();
     Err(HostError::Malformed { place: source, shown })
 }
 

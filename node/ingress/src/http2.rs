@@ -34,12 +34,13 @@ const CONNECTION_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 const SEND_BUFFER_BYTES: usize = 32 * 1024;
 /// Maximum size of a chunk passed to hyper, which buffers each chunk whole regardless of its size.
 const CHUNK_BYTES_MAX: usize = 16 * 1024;
-/// Maximum number of streams that the client resets before they are accepted, or that the server resets
-/// because of an error. Exceeding it closes the connection.
+/// Maximum number of stream resets on an HTTP/2 connection before the connection is closed. The limit applies
+/// to streams that the client resets before they are accepted, and to streams that the server resets because
+/// of an error.
 const STREAM_RESETS_MAX: usize = 50;
-/// Limit on a client's cancelled requests minus its completed requests. A client that exceeds the limit is
-/// disconnected.
-pub const NET_CANCELLED_REQUESTS_MAX: u32 = 100;
+/// Maximum amount by which a client's cancelled requests may outnumber its completed requests. A client that
+/// exceeds the limit is disconnected.
+pub const CANCELLED_MINUS_COMPLETED_MAX: u32 = 100;
 
 /// Returns an HTTP/2 server builder configured with this module's limits.
 pub fn server_builder(streams: StreamExecutor) -> http2::Builder<StreamExecutor> {
@@ -69,7 +70,7 @@ pub struct StreamExecutor {
 struct RequestCounts {
     in_flight: u32,
     /// Number of cancelled requests minus the number of requests that received a response.
-    net_cancelled: u32,
+    cancelled_minus_completed: u32,
 }
 
 impl StreamExecutor {
@@ -92,9 +93,10 @@ impl StreamExecutor {
     }
 
     /// Completes when the client has cancelled too many requests.
-    pub async fn wait_for_cancellation_limit(&self) {
+    pub async fn wait_until_too_many_cancellations(&self) {
         let mut counts = self.request_counts.subscribe();
-        let _ = counts.wait_for(|counts| counts.net_cancelled > NET_CANCELLED_REQUESTS_MAX).await;
+        let _ =
+            counts.wait_for(|counts| counts.cancelled_minus_completed > CANCELLED_MINUS_COMPLETED_MAX).await;
     }
 }
 
@@ -104,8 +106,8 @@ where
 {
     fn execute(&self, stream: F) {
         self.request_counts.send_modify(|counts| counts.in_flight += 1);
-        let progress = Arc::new(ReadProgress::new(self.stall_time_max));
-        let guard = RequestGuard { counts: self.request_counts.clone(), progress: progress.clone() };
+        let progress = Arc::new(ClientReadProgress::new(self.stall_time_max));
+        let guard = RequestCountGuard { counts: self.request_counts.clone(), progress: progress.clone() };
         tokio::spawn(READ_PROGRESS.scope(progress.clone(), async move {
             let _guard = guard;
             tokio::select! {
@@ -117,19 +119,19 @@ where
 }
 
 /// Updates the request counts when a request ends for any reason.
-struct RequestGuard {
+struct RequestCountGuard {
     counts: Arc<watch::Sender<RequestCounts>>,
-    progress: Arc<ReadProgress>,
+    progress: Arc<ClientReadProgress>,
 }
 
-impl Drop for RequestGuard {
+impl Drop for RequestCountGuard {
     fn drop(&mut self) {
-        let responded = self.progress.has_responded.load(Relaxed);
+        let responded = self.progress.has_response_started.load(Relaxed);
         self.counts.send_modify(|counts| {
             counts.in_flight = counts.in_flight.saturating_sub(1);
-            counts.net_cancelled = match responded {
-                true => counts.net_cancelled.saturating_sub(1),
-                false => counts.net_cancelled.saturating_add(1),
+            counts.cancelled_minus_completed = match responded {
+                true => counts.cancelled_minus_completed.saturating_sub(1),
+                false => counts.cancelled_minus_completed.saturating_add(1),
             };
         });
     }
@@ -137,34 +139,36 @@ impl Drop for RequestGuard {
 
 tokio::task_local! {
     /// The read progress of the request that the current task serves.
-    static READ_PROGRESS: Arc<ReadProgress>;
+    static READ_PROGRESS: Arc<ClientReadProgress>;
 }
 
 /// Tracks how quickly a client reads one response.
-struct ReadProgress {
-    has_responded: AtomicBool,
-    state: Mutex<ReadState>,
-    check_interval: Duration,
+struct ClientReadProgress {
+    has_response_started: AtomicBool,
+    state: Mutex<ClientReadState>,
+    stall_check_interval: Duration,
 }
 
-struct ReadState {
+struct ClientReadState {
     stall_budget: StallBudget,
     /// The time at which the last chunk was passed to hyper, and its length. The chunk counts as unread until
     /// hyper polls for the next one.
     unread_chunk: Option<(Instant, usize)>,
 }
 
-impl ReadProgress {
+impl ClientReadProgress {
     fn new(stall_time_max: Duration) -> Self {
-        let state =
-            Mutex::new(ReadState { stall_budget: StallBudget::new(stall_time_max), unread_chunk: None });
-        Self { has_responded: AtomicBool::new(false), state, check_interval: stall_time_max / 8 }
+        let state = Mutex::new(ClientReadState {
+            stall_budget: StallBudget::new(stall_time_max),
+            unread_chunk: None,
+        });
+        Self { has_response_started: AtomicBool::new(false), state, stall_check_interval: stall_time_max / 8 }
     }
 
     /// Completes when the client has stalled the response for too long.
     async fn wait_for_stall_timeout(&self) {
         loop {
-            sleep(self.check_interval).await;
+            sleep(self.stall_check_interval).await;
             let state = self.lock_state();
             if state.unread_chunk.is_some_and(|(since, _)| since.elapsed() >= state.stall_budget.remaining())
             {
@@ -181,27 +185,29 @@ impl ReadProgress {
         }
     }
 
-    fn lock_state(&self) -> MutexGuard<'_, ReadState> {
+    fn lock_state(&self) -> MutexGuard<'_, ClientReadState> {
         // No code can panic while holding this lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Wraps a response for an HTTP/2 client so that it is sent in small chunks and monitored for stalls.
-pub fn monitor_response(response: Response<IngressBody>) -> Response<IngressBody> {
+pub fn with_stall_detection(response: Response<IngressBody>) -> Response<IngressBody> {
     let Ok(progress) = READ_PROGRESS.try_with(Arc::clone) else { return response };
-    progress.has_responded.store(true, Relaxed);
-    response.map(|body| MonitoredBody { body, remainder: Bytes::new(), progress }.boxed_unsync())
+    progress.has_response_started.store(true, Relaxed);
+    response.map(|body| {
+        StallDetectingBody { body, unsent_chunk_remainder: Bytes::new(), progress }.boxed_unsync()
+    })
 }
 
-struct MonitoredBody {
+struct StallDetectingBody {
     body: IngressBody,
     /// The remainder of a chunk that was too large to pass to hyper whole.
-    remainder: Bytes,
-    progress: Arc<ReadProgress>,
+    unsent_chunk_remainder: Bytes,
+    progress: Arc<ClientReadProgress>,
 }
 
-impl Body for MonitoredBody {
+impl Body for StallDetectingBody {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -210,28 +216,28 @@ impl Body for MonitoredBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         self.progress.mark_chunk_read();
-        if self.remainder.is_empty() {
+        if self.unsent_chunk_remainder.is_empty() {
             let frame = match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
                 Some(Ok(frame)) => frame,
                 ended => return Poll::Ready(ended),
             };
             match frame.into_data() {
-                Ok(bytes) => self.remainder = bytes,
+                Ok(bytes) => self.unsent_chunk_remainder = bytes,
                 Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
             }
         }
-        let length = self.remainder.len().min(CHUNK_BYTES_MAX);
-        let chunk = self.remainder.split_to(length);
+        let length = self.unsent_chunk_remainder.len().min(CHUNK_BYTES_MAX);
+        let chunk = self.unsent_chunk_remainder.split_to(length);
         self.progress.lock_state().unread_chunk = Some((Instant::now(), length));
         Poll::Ready(Some(Ok(Frame::data(chunk))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.remainder.is_empty() && self.body.is_end_stream()
+        self.unsent_chunk_remainder.is_empty() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        match self.remainder.is_empty() {
+        match self.unsent_chunk_remainder.is_empty() {
             true => self.body.size_hint(),
             false => SizeHint::default(),
         }

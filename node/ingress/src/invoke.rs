@@ -50,8 +50,8 @@ pub async fn call<M: Mesh>(
     called
 }
 
-/// Calls a function on one target after another, moving on only if the guest certainly did not run. Handles
-/// both calls that originate on this node and calls that a peer relays.
+/// Calls a function, failing over to the next replica or relay only if the guest certainly did not run. The
+/// call may originate on this node or be relayed by a peer.
 pub(super) async fn call_with_failover<M: Mesh>(
     mesh: &M,
     workload: &WorkloadName,
@@ -75,7 +75,7 @@ pub(super) async fn call_with_failover<M: Mesh>(
                 if attempt > 1 {
                     mesh.traffic().increment_counter(TrafficCounter::Retry);
                 }
-                mesh.traffic().mark_healthy(target.node());
+                mesh.traffic().mark_node_healthy(target.node());
                 return Ok(called);
             }
             Err(failure) => {
@@ -119,7 +119,7 @@ async fn call_target<M: Mesh>(
             Destination::Remote(send, recv) => {
                 tokio::select! {
                     biased;
-                    result = call_remote::<M>(workload, function, args, target, send, recv, time_limit) => result,
+                    result = call_on_remote_node::<M>(workload, function, args, target, send, recv, time_limit) => result,
                     // It is unknown whether the function ran.
                     () = wait_until_down(mesh, node) => {
                         Err(CallFailure::Broken { node, why: NODE_DECLARED_DOWN_MESSAGE.to_owned() })
@@ -134,7 +134,7 @@ async fn call_target<M: Mesh>(
     }
 }
 
-async fn call_remote<M: Mesh>(
+async fn call_on_remote_node<M: Mesh>(
     workload: &WorkloadName,
     function: &str,
     args: &Values,

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
-/// The ingress's interface to its node.
+/// The operations that the ingress needs from the node: route lookups, local services and streams to peers.
 pub trait Mesh: Clone + Send + Sync + 'static {
     /// The sending half of a stream.
     type Send: AsyncWrite + Cancelled + Unpin + Send + 'static;

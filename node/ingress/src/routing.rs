@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 /// Maximum number of nodes that may relay one request: a gateway of the local zone and one of the remote
 /// zone.
 pub const RELAY_HOPS_MAX: u8 = 2;
-/// Maximum number of relays that one node tries in turn for a request. Each relay may do the same, so without
-/// a limit a request that cannot be served would multiply.
+/// Maximum number of relays that one node tries for a request. Each relay may in turn try several relays, so
+/// without this limit an unservable request would multiply.
 pub const RELAY_ATTEMPTS_MAX: usize = 3;
 
 /// The replicas and relay nodes that a request has already been sent to. The two are tracked separately,
@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn a_relay_failure_mentions_the_remote_zone() {
         let relay = Target::Relay { node: PEER, remaining_relay_hops: 1 };
-        let message = |failure| relay.contextualize_failure(failure).to_string();
+        let message = |failure| relay.add_relay_context_to_failure(failure).to_string();
         let head =
             "no replica in this zone responded, and node 0101010101 could not reach one in another zone: ";
         assert_eq!(message(CallFailure::NotHere), format!("{head}the relay has no route to a replica"));
@@ -126,9 +126,9 @@ mod tests {
         assert_eq!(message(unreachable.clone()), format!("{head}the relay cannot be reached: no link"));
         let replica = Target::Replica(Replica { node: PEER, slot: 0, rtt_us: 0 });
         assert_eq!(
-            replica.contextualize_failure(unreachable).to_string(),
+            replica.add_relay_context_to_failure(unreachable).to_string(),
             "node 0101010101 cannot be reached: no link"
         );
-        assert_eq!(replica.contextualize_failure(CallFailure::NotHere), CallFailure::NotHere);
+        assert_eq!(replica.add_relay_context_to_failure(CallFailure::NotHere), CallFailure::NotHere);
     }
 }

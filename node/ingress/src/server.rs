@@ -45,7 +45,7 @@ pub async fn handle_request<M: Mesh>(
     let (body, upload_end) =
         if version == Version::HTTP_2 { upload::UploadTracker::track(body) } else { (body, None) };
     let body = discard_on_drop(body, expects_continue);
-    let response = match admission::admit_request(&mut parts, sender, proxies) {
+    let response = match admission::validate_and_prepare_request(&mut parts, sender, proxies) {
         Ok(()) => handle_validated_request(mesh, Request::from_parts(parts, body)).await,
         Err((status, text)) => {
             mesh.traffic().increment_counter(TrafficCounter::Request);
@@ -66,13 +66,13 @@ pub async fn handle_validated_request<M: Mesh>(
 ) -> Response<IngressBody> {
     let traffic = mesh.traffic();
     traffic.increment_counter(TrafficCounter::Request);
-    let Ok(permit) = traffic.request_permits.clone().try_acquire_owned() else {
+    let Ok(permit) = traffic.client_request_permits.clone().try_acquire_owned() else {
         traffic.increment_counter(TrafficCounter::Error);
         let busy = CallFailure::NoCapacity("this node has too many concurrent requests".to_owned());
         return failure_response(&DispatchError { failure: busy, attempts: 0 });
     };
     let response = match route_request(mesh, request).await {
-        Ok(dispatched) => client_response(mesh, dispatched),
+        Ok(dispatched) => build_client_response(mesh, dispatched),
         Err(RequestError::Dispatch(error)) => {
             traffic.increment_counter(TrafficCounter::Error);
             failure_response(&error)
@@ -113,7 +113,7 @@ async fn route_request<M: Mesh>(
             no_route_message(host.as_deref(), parts.uri.path()),
         ));
     };
-    if declared_content_length(&parts.headers).is_some_and(|n| n > limit::BODY_BYTES_MAX as u64) {
+    if parse_content_length(&parts.headers).is_some_and(|n| n > limit::BODY_BYTES_MAX as u64) {
         return Err(body_too_large_error());
     }
     let mut headers = parts.headers;
@@ -130,7 +130,8 @@ async fn route_request<M: Mesh>(
     if entry.idempotent() {
         handle_idempotent_request(mesh, entry, call, body, deadline).await
     } else {
-        let body = if call.headers.contains_key(EXPECT) { upload::send_continue(body).await } else { body };
+        let body =
+            if call.headers.contains_key(EXPECT) { upload::send_100_continue(body).await } else { body };
         let (body, too_long) = body::limited(body, limit::BODY_BYTES_MAX);
         // Boxed, because this future is large and would be copied with each enclosing future.
         let sending = Box::pin(dispatch::send_at_most_once(
@@ -144,7 +145,7 @@ async fn route_request<M: Mesh>(
         tokio::select! {
             biased;
             () = too_long => Err(body_too_large_error()),
-            answer = sending => Ok(answer.map_err(DispatchError::note_not_retried)?),
+            answer = sending => Ok(answer.map_err(DispatchError::with_not_retried_note)?),
         }
     }
 }
@@ -157,7 +158,8 @@ async fn handle_idempotent_request<M: Mesh>(
     body: IngressBody,
     deadline: Instant,
 ) -> Result<DispatchedResponse, RequestError> {
-    let buffering = Held::new(mesh.traffic().buffer_budget_kib.clone(), limit::BODY_BYTES_MAX).collect(body);
+    let buffering =
+        Held::new(mesh.traffic().body_buffer_budget_kib.clone(), limit::BODY_BYTES_MAX).collect(body);
     let (bytes, _permit) = match timeout_at(deadline, buffering).await {
         Ok(Ok(Holding::Whole(bytes, permit))) => (bytes, permit),
         Ok(Ok(Holding::NoRoom(_))) => {
@@ -186,12 +188,12 @@ async fn handle_idempotent_request<M: Mesh>(
     Ok(dispatch::send_with_retries(mesh, Arc::new(call), bytes, entry.deadline, deadline).await?)
 }
 
-fn declared_content_length(headers: &http::HeaderMap) -> Option<u64> {
+fn parse_content_length(headers: &http::HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
 fn body_too_large_error() -> RequestError {
-    RequestError::InvalidRequest(StatusCode::PAYLOAD_TOO_LARGE, body::too_long_message())
+    RequestError::InvalidRequest(StatusCode::PAYLOAD_TOO_LARGE, body::body_too_large_message())
 }
 
 fn no_route_message(host: Option<&str>, path: &str) -> String {
@@ -206,7 +208,7 @@ fn no_route_message(host: Option<&str>, path: &str) -> String {
 }
 
 /// Prepares the guest's response for the client, adding the headers that identify the replica and attempt.
-fn client_response<M: Mesh>(mesh: &M, dispatched: DispatchedResponse) -> Response<IngressBody> {
+fn build_client_response<M: Mesh>(mesh: &M, dispatched: DispatchedResponse) -> Response<IngressBody> {
     let node = dispatched.target.node();
     let mut response = match node == mesh.id() {
         true => dispatched.response,

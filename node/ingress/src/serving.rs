@@ -25,7 +25,7 @@ use tracing::debug;
 /// Timeout for receiving the head of a peer's request or call.
 const HEAD_READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time limit that a peer can set for a request or call. Longer limits are reduced to this value.
-const PEER_TIME_LIMIT_MAX: Duration = Duration::from_secs(3_600);
+const PEER_REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
 
 /// Serves one stream that a peer opened. The guest is stopped if the peer cancels the request.
 pub async fn serve_stream<M: Mesh>(mesh: M, peer: NodeId, kind: StreamKind, send: M::Send, recv: M::Recv) {
@@ -45,9 +45,9 @@ async fn serve_http<M: Mesh>(mesh: &M, peer: NodeId, mut send: M::Send, mut recv
     let head: RequestHead =
         timeout(HEAD_READ_TIMEOUT, frame::read_head("a request", &mut recv, HEAD_BYTES_MAX)).await??;
     let Ok(_permit) = mesh.traffic().peer_request_permits.clone().try_acquire_owned() else {
-        return send_http_failure(&mut send, &busy_failure()).await;
+        return send_http_failure(&mut send, &too_many_requests_failure()).await;
     };
-    let time_limit = Duration::from_millis(head.deadline_ms).min(PEER_TIME_LIMIT_MAX);
+    let time_limit = Duration::from_millis(head.deadline_ms).min(PEER_REQUEST_TIMEOUT_MAX);
     let deadline = Instant::now() + time_limit;
     let routing = RoutingState::from_peer(peer, head.relays);
     let service = mesh.local(&head.workload);
@@ -181,11 +181,11 @@ async fn serve_invoke<M: Mesh>(
             let head: InvokeHead = timeout(HEAD_READ_TIMEOUT, reading).await??;
             tokio::select! {
                 biased;
-                response = run_call(mesh, peer, head) => response,
+                response = execute_peer_call(mesh, peer, head) => response,
                 () = send.cancelled() => return Err(cancelled_error()),
             }
         }
-        Err(_) => Err(busy_failure()),
+        Err(_) => Err(too_many_requests_failure()),
     };
     let response = response.unwrap_or_else(|failure| InvokeAnswer {
         failure: Some(to_wire_failure(&failure)),
@@ -203,8 +203,12 @@ async fn serve_invoke<M: Mesh>(
     send.shutdown().await
 }
 
-async fn run_call<M: Mesh>(mesh: &M, peer: NodeId, head: InvokeHead) -> Result<InvokeAnswer, CallFailure> {
-    let time_limit = Duration::from_millis(head.deadline_ms).min(PEER_TIME_LIMIT_MAX);
+async fn execute_peer_call<M: Mesh>(
+    mesh: &M,
+    peer: NodeId,
+    head: InvokeHead,
+) -> Result<InvokeAnswer, CallFailure> {
+    let time_limit = Duration::from_millis(head.deadline_ms).min(PEER_REQUEST_TIMEOUT_MAX);
     let Some(service) = mesh.local(&head.workload) else {
         let routing = RoutingState::from_peer(peer, head.relays).ok_or(CallFailure::NotHere)?;
         return Box::pin(relay_call(mesh, head, routing, time_limit)).await;
@@ -256,7 +260,7 @@ fn cancelled_error() -> io::Error {
     io::Error::other("the peer cancelled the request")
 }
 
-fn busy_failure() -> CallFailure {
+fn too_many_requests_failure() -> CallFailure {
     CallFailure::NoCapacity("the node is serving too many concurrent requests".to_owned())
 }
 

@@ -13,18 +13,18 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
 /// Maximum total time for which a client may stall its response before it is disconnected.
-pub const STALL_TIME_MAX: Duration = Duration::from_secs(30);
+pub const CLIENT_STALL_TIME_MAX: Duration = Duration::from_secs(30);
 /// Minimum read rate, in bytes per second, at which a client does not count as stalling.
-const READ_BYTES_PER_S_MIN: u64 = 1_024;
+const CLIENT_READ_BYTES_PER_SECOND_MIN: u64 = 1_024;
 /// Maximum number of bytes read and discarded from an unwanted request body.
-pub const DISCARDED_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub const BODY_DISCARD_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum total time spent discarding an unwanted request body.
-pub const DISCARD_TIME_MAX: Duration = Duration::from_secs(30);
+pub const BODY_DISCARD_TIME_MAX: Duration = Duration::from_secs(30);
 /// Maximum time to wait for the next chunk while discarding an unwanted request body.
-pub const DISCARD_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+pub const BODY_DISCARD_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which a client that sent `Expect: 100-continue` is assumed to send its body anyway. curl waits
 /// one second.
-const CONTINUE_TIMEOUT: Duration = Duration::from_millis(900);
+const EXPECT_CONTINUE_TIMEOUT: Duration = Duration::from_millis(900);
 
 /// The remaining time for which a client may stall a connection. Waiting consumes the budget and reading
 /// refills it, so a client that reads a few bytes at a time is disconnected like one that reads nothing.
@@ -48,7 +48,7 @@ impl StallBudget {
     }
 
     pub fn record_read(&mut self, bytes: usize) {
-        let earned = (bytes as u64).saturating_mul(1_000) / READ_BYTES_PER_S_MIN;
+        let earned = (bytes as u64).saturating_mul(1_000) / CLIENT_READ_BYTES_PER_SECOND_MIN;
         self.remaining = self.remaining.saturating_add(Duration::from_millis(earned)).min(self.capacity);
     }
 }
@@ -68,7 +68,7 @@ impl<S> StallTimeoutStream<S> {
         Self { inner, budget: StallBudget::new(max), current_stall: None }
     }
 
-    fn enforce_budget<T>(
+    fn enforce_stall_budget<T>(
         &mut self,
         cx: &mut Context<'_>,
         written: Poll<io::Result<T>>,
@@ -102,7 +102,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for StallTimeoutStream<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for StallTimeoutStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.inner).poll_write(cx, bytes);
-        self.enforce_budget(cx, written, |bytes| *bytes)
+        self.enforce_stall_budget(cx, written, |bytes| *bytes)
     }
 
     fn poll_write_vectored(
@@ -111,7 +111,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for StallTimeoutStream<S> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.inner).poll_write_vectored(cx, slices);
-        self.enforce_budget(cx, written, |bytes| *bytes)
+        self.enforce_stall_budget(cx, written, |bytes| *bytes)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -120,12 +120,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for StallTimeoutStream<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.inner).poll_flush(cx);
-        self.enforce_budget(cx, flushed, |()| 0)
+        self.enforce_stall_budget(cx, flushed, |()| 0)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let shut = Pin::new(&mut self.inner).poll_shutdown(cx);
-        self.enforce_budget(cx, shut, |()| 0)
+        self.enforce_stall_budget(cx, shut, |()| 0)
     }
 }
 
@@ -138,13 +138,13 @@ pub fn discard_on_drop(body: IngressBody, expects_continue: bool) -> IngressBody
     if body.is_end_stream() {
         return body;
     }
-    let sends_at = if expects_continue { Instant::now() + CONTINUE_TIMEOUT } else { Instant::now() };
-    DiscardOnDrop { inner: Some(body), upload_starts_at: sends_at }.boxed_unsync()
+    let sends_at = if expects_continue { Instant::now() + EXPECT_CONTINUE_TIMEOUT } else { Instant::now() };
+    DiscardOnDrop { inner: Some(body), expected_upload_start: sends_at }.boxed_unsync()
 }
 
 struct DiscardOnDrop {
     inner: Option<IngressBody>,
-    upload_starts_at: Instant,
+    expected_upload_start: Instant,
 }
 
 impl Body for DiscardOnDrop {
@@ -156,9 +156,9 @@ impl Body for DiscardOnDrop {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let now = Instant::now();
-        if self.upload_starts_at > now {
+        if self.expected_upload_start > now {
             // Reading the body sends `100 Continue`.
-            self.upload_starts_at = now;
+            self.expected_upload_start = now;
         }
         let Some(rest) = &mut self.inner else { return Poll::Ready(None) };
         let frame = ready!(Pin::new(rest).poll_frame(cx));
@@ -179,18 +179,18 @@ impl Body for DiscardOnDrop {
 
 impl Drop for DiscardOnDrop {
     fn drop(&mut self) {
-        let is_uploading = self.upload_starts_at <= Instant::now();
+        let is_uploading = self.expected_upload_start <= Instant::now();
         let rest = self.inner.take().filter(|rest| is_uploading && !rest.is_end_stream());
         // Without a runtime, the remainder cannot be read, and the connection may be reset.
         if let (Some(rest), Ok(runtime)) = (rest, tokio::runtime::Handle::try_current()) {
-            runtime.spawn(timeout(DISCARD_TIME_MAX, discard_body(rest)));
+            runtime.spawn(timeout(BODY_DISCARD_TIME_MAX, discard_body(rest)));
         }
     }
 }
 
 async fn discard_body(mut rest: IngressBody) {
-    let mut allowance = DISCARDED_BYTES_MAX;
-    while let Ok(Some(Ok(frame))) = timeout(DISCARD_IDLE_TIMEOUT, rest.frame()).await {
+    let mut allowance = BODY_DISCARD_BYTES_MAX;
+    while let Ok(Some(Ok(frame))) = timeout(BODY_DISCARD_IDLE_TIMEOUT, rest.frame()).await {
         let Some(remaining) = allowance.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { return };
         allowance = remaining;
     }
@@ -203,7 +203,7 @@ mod tests {
 
     /// Returns how many reads of `bytes` bytes, one per second, a client can make before it is disconnected.
     fn reads_until_timeout(bytes: usize) -> usize {
-        let mut budget = StallBudget { remaining: STALL_TIME_MAX, capacity: STALL_TIME_MAX };
+        let mut budget = StallBudget { remaining: CLIENT_STALL_TIME_MAX, capacity: CLIENT_STALL_TIME_MAX };
         let second = Duration::from_secs(1);
         let is_connected = |_: &usize| {
             let in_time = budget.remaining > second;
@@ -223,9 +223,9 @@ mod tests {
 
     #[test]
     fn fast_reads_do_not_raise_the_budget_above_its_maximum() {
-        let mut budget = StallBudget { remaining: STALL_TIME_MAX, capacity: STALL_TIME_MAX };
+        let mut budget = StallBudget { remaining: CLIENT_STALL_TIME_MAX, capacity: CLIENT_STALL_TIME_MAX };
         budget.record_read(1 << 30);
-        assert_eq!(budget.remaining, STALL_TIME_MAX);
+        assert_eq!(budget.remaining, CLIENT_STALL_TIME_MAX);
     }
 
     #[tokio::test]

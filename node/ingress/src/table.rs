@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Suffix of the host names that the mesh assigns to workloads. A workload whose route has neither a host nor
-/// a path is reached as `<workload>.mesh`. Manifests cannot define such a route, but a specification created
-/// by other means can.
+/// Suffix of a workload's default host name, `<workload>.mesh`. The default applies if the workload's route
+/// has neither a host nor a path. Manifests cannot define such a route, but specifications created by other
+/// means can.
 pub const MESH_SUFFIX: &str = ".mesh";
 
 /// A running replica.
@@ -73,7 +73,7 @@ impl RouteEntry {
 pub struct RouteTable {
     entries: Vec<Arc<RouteEntry>>,
     down_nodes: BTreeSet<NodeId>,
-    is_incomplete: bool,
+    may_be_missing_workloads: bool,
 }
 
 impl RouteTable {
@@ -102,15 +102,15 @@ impl RouteTable {
     /// Sets whether the node has received all of the mesh's workloads since it started.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_caught_up(self, has_caught_up: bool) -> Self {
-        Self { is_incomplete: !has_caught_up, ..self }
+    pub fn with_initial_sync_complete(self, has_caught_up: bool) -> Self {
+        Self { may_be_missing_workloads: !has_caught_up, ..self }
     }
 
-    /// Returns the failure to report for an unknown workload or route while the table may still be
-    /// incomplete, or `None` if the table is complete.
+    /// Returns the failure to report for an unknown workload or route if the node has not received all
+    /// workloads yet. Returns `None` once the table is complete.
     pub(crate) fn failure_if_incomplete(&self) -> Option<CallFailure> {
         let why = "this node has just started and has not received all workloads yet";
-        self.is_incomplete.then(|| CallFailure::NoCapacity(why.to_owned()))
+        self.may_be_missing_workloads.then(|| CallFailure::NoCapacity(why.to_owned()))
     }
 
     /// Returns whether `node` is declared down. A draining node is not down, because it finishes its

@@ -45,7 +45,7 @@ impl Target {
 
     /// Converts a failure of this target into the failure reported to the caller. For a relay, the result
     /// states that the remote zone could not be reached.
-    pub fn contextualize_failure(self, failure: CallFailure) -> CallFailure {
+    pub fn add_relay_context_to_failure(self, failure: CallFailure) -> CallFailure {
         let why = match (self, &failure) {
             (Self::Relay { .. }, CallFailure::NotHere) => "the relay has no route to a replica".to_owned(),
             (Self::Relay { .. }, CallFailure::Unreachable { beyond: false, why, .. }) => {

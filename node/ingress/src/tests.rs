@@ -290,8 +290,8 @@ async fn oversized_bodies_and_requests_over_capacity_are_rejected() {
     let response = handle_validated_request(&ingress, request(vec![0; limit::BODY_BYTES_MAX + 1])).await;
     assert_eq!(response.status(), StatusCode::PAYLOAD_TOO_LARGE);
     drop(response);
-    let all = u32::try_from(ingress.traffic.request_permits.available_permits()).unwrap();
-    let _permits = ingress.traffic.request_permits.clone().acquire_many_owned(all).await.unwrap();
+    let all = u32::try_from(ingress.traffic.client_request_permits.available_permits()).unwrap();
+    let _permits = ingress.traffic.client_request_permits.clone().acquire_many_owned(all).await.unwrap();
     assert_eq!(send_request(&ingress).await.status(), StatusCode::SERVICE_UNAVAILABLE);
 }
 
@@ -362,7 +362,7 @@ async fn a_client_that_reads_nothing_does_not_hold_its_request_for_ever() {
     let ingress = new_mesh(true, &[]);
     ingress.mesh.set_behavior(0, RESPONDS);
     ingress.mesh.set_routes(true, &[0]);
-    let free = ingress.traffic.request_permits.available_permits();
+    let free = ingress.traffic.client_request_permits.available_permits();
     let address = start_listener(&ingress, Duration::from_millis(100)).await;
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4096).unwrap();
@@ -372,7 +372,7 @@ async fn a_client_that_reads_nothing_does_not_hold_its_request_for_ever() {
     socket.write_all(head.as_bytes()).await.unwrap();
     socket.write_all(&vec![7; length]).await.unwrap();
     wait_until(|| ingress.mesh.handled_by.lock().unwrap().len() == 1).await;
-    wait_until(|| ingress.traffic.request_permits.available_permits() == free).await;
+    wait_until(|| ingress.traffic.client_request_permits.available_permits() == free).await;
     drop(socket);
 }
 

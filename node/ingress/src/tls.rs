@@ -76,30 +76,30 @@ impl Tls {
     /// future is dropped.
     pub async fn follow(self) {
         let (mut loaded, mut previous) = (self.files_fingerprint, self.files_fingerprint);
-        let mut warned = self.is_expired();
+        let mut warned = self.is_certificate_expired();
         loop {
             sleep(CERTIFICATE_POLL_INTERVAL).await;
-            if self.is_expired() && !warned {
+            if self.is_certificate_expired() && !warned {
                 warn_if_outside_validity(&self.files, &self.current_certificate.0.load());
             }
-            warned = self.is_expired();
+            warned = self.is_certificate_expired();
             let files = self.files.clone();
             let Ok(found) = spawn_blocking(move || files.stamp()).await else { return };
             if found != loaded && found == previous {
                 loaded = found;
-                self.reload().await;
+                self.reload_certificate().await;
             }
             previous = found;
         }
     }
 
-    async fn reload(&self) {
+    async fn reload_certificate(&self) {
         let (files, provider) = (self.files.clone(), self.crypto_provider.clone());
         let Ok(found) = spawn_blocking(move || files.read(&provider)).await else { return };
         let path = self.files.certificate.display();
         match found {
             Err(e) => warn!("cannot reload the certificate; keeping the previous one: {e}"),
-            Ok(new) if new.validity.is_over(SystemTime::now()) && !self.is_expired() => {
+            Ok(new) if new.validity.is_over(SystemTime::now()) && !self.is_certificate_expired() => {
                 warn!(
                     "the new certificate in {path} expired on {}: keeping the previous one",
                     new.validity.ends.date()
@@ -116,7 +116,7 @@ impl Tls {
         }
     }
 
-    fn is_expired(&self) -> bool {
+    fn is_certificate_expired(&self) -> bool {
         self.current_certificate.0.load().validity.is_over(SystemTime::now())
     }
 }

@@ -21,9 +21,8 @@ pub const CONNECTIONS_MAX: usize = 4_096;
 /// Maximum number of concurrent hedged attempts, which start only because the first attempt is slow.
 pub const HEDGED_ATTEMPTS_MAX: usize = 64;
 /// Maximum total size of the bodies buffered for retries, in KiB.
-pub const BUFFERED_KIB_MAX: usize = 256 * 1024;
-/// Time for which the load balancer avoids a node after the link to it failed or its response was
-/// interrupted.
+pub const BUFFERED_BODIES_KIB_MAX: usize = 256 * 1024;
+/// Time for which the load balancer avoids a node after a connection failure or an interrupted response.
 pub const FAILED_NODE_AVOID_DURATION: Duration = Duration::from_secs(5);
 /// Time for which a node is avoided after a request to it hung.
 pub const HUNG_NODE_AVOID_DURATION: Duration = Duration::from_secs(2);
@@ -37,9 +36,9 @@ pub enum TrafficEvent {
     Retried {
         /// The target workload.
         workload: WorkloadName,
-        /// The node of the previous attempt.
+        /// The node that the previous attempt was sent to.
         from: NodeId,
-        /// The node of the new attempt.
+        /// The node that the retry is sent to.
         to: NodeId,
         /// The reason for the retry.
         why: String,
@@ -69,15 +68,15 @@ pub struct Counters {
 /// A node's ingress limits, load-balancing state and counters. One instance is shared by all of the node's
 /// listeners and callers.
 pub struct Traffic {
-    pub(super) request_permits: Arc<Semaphore>,
+    pub(super) client_request_permits: Arc<Semaphore>,
     pub(super) peer_request_permits: Arc<Semaphore>,
     pub(super) connection_permits: Arc<Semaphore>,
     pub(super) hedge_permits: Arc<Semaphore>,
-    pub(super) buffer_budget_kib: Arc<Semaphore>,
+    pub(super) body_buffer_budget_kib: Arc<Semaphore>,
     stats: Mutex<RoutingStats>,
     rng_state: AtomicU64,
     counter_values: [AtomicU64; 5],
-    observer: Box<dyn Fn(TrafficEvent) + Send + Sync>,
+    event_callback: Box<dyn Fn(TrafficEvent) + Send + Sync>,
 }
 
 /// Load-balancing statistics from recent requests. The size of each map is bounded by the live workloads and
@@ -85,9 +84,9 @@ pub struct Traffic {
 #[derive(Default)]
 struct RoutingStats {
     in_flight_by_workload: BTreeMap<WorkloadName, BTreeMap<NodeId, u32>>,
-    avoided_until: BTreeMap<NodeId, Instant>,
+    avoided_until_by_node: BTreeMap<NodeId, Instant>,
     typical_latency: BTreeMap<WorkloadName, Typical>,
-    responded_workloads: BTreeSet<WorkloadName>,
+    workloads_with_first_response_sent: BTreeSet<WorkloadName>,
     tried_replicas_by_workload: BTreeMap<WorkloadName, BTreeSet<(NodeId, u32)>>,
 }
 
@@ -109,7 +108,7 @@ impl RoutingStats {
 
     /// Records that a request was sent to `replica`. The load balancer prefers replicas that have not
     /// received a request yet.
-    fn mark_tried(&mut self, workload: &WorkloadName, replica: Replica) {
+    fn mark_replica_tried(&mut self, workload: &WorkloadName, replica: Replica) {
         match self.tried_replicas_by_workload.get_mut(workload) {
             Some(tried) => drop(tried.insert((replica.node, replica.slot))),
             None => {
@@ -122,8 +121,8 @@ impl RoutingStats {
         }
     }
 
-    /// Removes the replicas that `entry` does not list from the set of tried replicas, so that they count as
-    /// untried if they return.
+    /// Forgets that a replica was tried if `entry` does not list that replica. A replica that returns then
+    /// counts as untried.
     fn prune_tried_replicas(&mut self, entry: &RouteEntry) {
         if let Some(tried) = self.tried_replicas_by_workload.get_mut(&entry.name)
             && !tried.iter().all(|&(node, slot)| entry.has(node, slot))
@@ -138,15 +137,15 @@ impl Traffic {
     /// must not block.
     pub fn new(seed: u64, observer: impl Fn(TrafficEvent) + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self {
-            request_permits: Arc::new(Semaphore::new(CLIENT_REQUESTS_MAX)),
+            client_request_permits: Arc::new(Semaphore::new(CLIENT_REQUESTS_MAX)),
             peer_request_permits: Arc::new(Semaphore::new(PEER_REQUESTS_MAX)),
             connection_permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             hedge_permits: Arc::new(Semaphore::new(HEDGED_ATTEMPTS_MAX)),
-            buffer_budget_kib: Arc::new(Semaphore::new(BUFFERED_KIB_MAX)),
+            body_buffer_budget_kib: Arc::new(Semaphore::new(BUFFERED_BODIES_KIB_MAX)),
             stats: Mutex::default(),
             rng_state: AtomicU64::new(seed),
             counter_values: Default::default(),
-            observer: Box::new(observer),
+            event_callback: Box::new(observer),
         })
     }
 
@@ -168,7 +167,7 @@ impl Traffic {
 
     /// Records that a local service started or restarted, so that its next response is reported as its first.
     pub fn service_started(&self, workload: &WorkloadName) {
-        self.lock_stats().responded_workloads.remove(workload);
+        self.lock_stats().workloads_with_first_response_sent.remove(workload);
     }
 
     /// Returns the traffic counters and in-flight request counts, keyed by the names that `orbweave status`
@@ -194,7 +193,7 @@ impl Traffic {
     }
 
     pub(super) fn emit_event(&self, event: TrafficEvent) {
-        (self.observer)(event);
+        (self.event_callback)(event);
     }
 
     /// Picks the replica for the next attempt among those whose node satisfies `is_eligible`.
@@ -217,7 +216,7 @@ impl Traffic {
             let tried = stats.tried_replicas_by_workload.get(&entry.name);
             let by_node = stats.in_flight_by_workload.get(&entry.name);
             let outstanding = |node| by_node.and_then(|by_node| by_node.get(&node)).copied().unwrap_or(0);
-            let avoided = |node| stats.avoided_until.get(&node).is_some_and(|&until| until > now);
+            let avoided = |node| stats.avoided_until_by_node.get(&node).is_some_and(|&until| until > now);
             replicas
                 .iter()
                 .map(|r| Candidate {
@@ -236,7 +235,7 @@ impl Traffic {
     pub(super) fn first_healthy_node(&self, nodes: &[NodeId]) -> Option<NodeId> {
         let now = Instant::now();
         let stats = self.lock_stats();
-        let avoided = |node: &NodeId| stats.avoided_until.get(node).is_some_and(|&until| until > now);
+        let avoided = |node: &NodeId| stats.avoided_until_by_node.get(node).is_some_and(|&until| until > now);
         nodes.iter().find(|&node| !avoided(node)).or_else(|| nodes.first()).copied()
     }
 
@@ -247,7 +246,7 @@ impl Traffic {
         let mut stats = self.lock_stats();
         stats.increment_in_flight(workload, outstanding.node);
         if let Target::Replica(replica) = target {
-            stats.mark_tried(workload, replica);
+            stats.mark_replica_tried(workload, replica);
         }
         drop(stats);
         outstanding
@@ -257,14 +256,14 @@ impl Traffic {
     pub(super) fn avoid_node(&self, node: NodeId, duration: Duration) {
         let now = Instant::now();
         let mut stats = self.lock_stats();
-        stats.avoided_until.retain(|_, until| *until > now);
-        let until = stats.avoided_until.entry(node).or_insert(now);
+        stats.avoided_until_by_node.retain(|_, until| *until > now);
+        let until = stats.avoided_until_by_node.entry(node).or_insert(now);
         *until = (*until).max(now + duration);
     }
 
     /// Stops avoiding `node` after a successful response.
-    pub(super) fn mark_healthy(&self, node: NodeId) {
-        self.lock_stats().avoided_until.remove(&node);
+    pub(super) fn mark_node_healthy(&self, node: NodeId) {
+        self.lock_stats().avoided_until_by_node.remove(&node);
     }
 
     /// Records the latency of a response.
@@ -287,11 +286,11 @@ impl Traffic {
     pub(super) fn record_local_response(&self, workload: &WorkloadName) {
         let first = {
             let mut stats = self.lock_stats();
-            if stats.responded_workloads.len() >= TRACKED_WORKLOADS_MAX {
-                stats.responded_workloads.clear();
+            if stats.workloads_with_first_response_sent.len() >= TRACKED_WORKLOADS_MAX {
+                stats.workloads_with_first_response_sent.clear();
             }
-            !stats.responded_workloads.contains(workload)
-                && stats.responded_workloads.insert(workload.clone())
+            !stats.workloads_with_first_response_sent.contains(workload)
+                && stats.workloads_with_first_response_sent.insert(workload.clone())
         };
         if first {
             self.emit_event(TrafficEvent::FirstAnswer { workload: workload.clone() });
@@ -323,7 +322,7 @@ pub fn in_flight_key(node: NodeId) -> String {
 pub(super) enum TrafficCounter {
     Request = 0,
     Retry = 1,
-    Hedge = 2,
+    HedgedRequest = 2,
     Error = 3,
     ServedForPeer = 4,
 }
@@ -376,7 +375,7 @@ mod tests {
         assert_eq!(chosen(&traffic), BTreeSet::from([nodes[1]]));
         assert_eq!(traffic.first_healthy_node(&nodes), Some(nodes[1]));
         assert_eq!(traffic.first_healthy_node(&nodes[..1]), Some(nodes[0]), "there is no other node");
-        traffic.mark_healthy(nodes[0]);
+        traffic.mark_node_healthy(nodes[0]);
         assert_eq!(chosen(&traffic).len(), 2);
         traffic.avoid_node(nodes[0], Duration::ZERO);
         assert_eq!(chosen(&traffic).len(), 2);

@@ -2,7 +2,7 @@
 
 use super::body::{self, IngressBody};
 use super::http2::STREAM_WINDOW_BYTES;
-use super::slow_client::{DISCARD_IDLE_TIMEOUT, DISCARD_TIME_MAX};
+use super::slow_client::{BODY_DISCARD_IDLE_TIMEOUT, BODY_DISCARD_TIME_MAX};
 use futures::future::poll_immediate;
 use futures::stream::{self, StreamExt};
 use http::Response;
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 /// Makes hyper send `100 Continue`. hyper sends it when the body is first read, but only if the response has
 /// not started.
-pub async fn send_continue(mut body: IngressBody) -> IngressBody {
+pub async fn send_100_continue(mut body: IngressBody) -> IngressBody {
     match poll_immediate(body.frame()).await {
         None => {
             tokio::task::yield_now().await;
@@ -88,7 +88,7 @@ impl UploadTracker {
         drop(response_body);
         // A guest that keeps running may hold the upload without reading it.
         let until_idle =
-            async { while let Ok(Ok(())) = timeout(DISCARD_IDLE_TIMEOUT, self.0.changed()).await {} };
-        let _ = timeout(DISCARD_TIME_MAX, until_idle).await;
+            async { while let Ok(Ok(())) = timeout(BODY_DISCARD_IDLE_TIMEOUT, self.0.changed()).await {} };
+        let _ = timeout(BODY_DISCARD_TIME_MAX, until_idle).await;
     }
 }

@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 const DNS_NAME_BYTES_MAX: usize = 253;
 const DNS_LABEL_BYTES_MAX: usize = 63;
-/// Maximum number of characters of invalid input that an error repeats.
-const ECHOED_INPUT_CHARS_MAX: usize = 80;
+/// Maximum number of characters of invalid input that are quoted in an error message.
+const QUOTED_INPUT_CHARS_MAX: usize = 80;
 
 /// A host and a port, written as `IP:PORT`, `[IPv6]:PORT` or `NAME:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -148,19 +148,19 @@ pub fn is_private(ip: IpAddr) -> bool {
 
 fn parse_host_port(text: &str) -> Result<(Host, Option<u16>), AddressError> {
     if text.contains("://") {
-        return Err(AddressError::UnexpectedUrl(truncate_input(text)));
+        return Err(AddressError::UnexpectedUrl(truncate_for_error(text)));
     }
     // An IPv6 address without brackets has no port.
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, Some(port)),
         _ => (text, None),
     };
-    let host = parse_host(host).ok_or_else(|| AddressError::InvalidHost(truncate_input(host)))?;
+    let host = parse_host(host).ok_or_else(|| AddressError::InvalidHost(truncate_for_error(host)))?;
     let parse_port = |port: &str| {
         port.parse()
             .ok()
             .filter(|port| *port != 0)
-            .ok_or_else(|| AddressError::InvalidPort(truncate_input(port)))
+            .ok_or_else(|| AddressError::InvalidPort(truncate_for_error(port)))
     };
     Ok((host, port.map(parse_port).transpose()?))
 }
@@ -190,8 +190,8 @@ fn parse_host(text: &str) -> Option<Host> {
     is_name.then_some(Host::DnsName(name))
 }
 
-fn truncate_input(text: &str) -> String {
-    text.chars().take(ECHOED_INPUT_CHARS_MAX).collect()
+fn truncate_for_error(text: &str) -> String {
+    text.chars().take(QUOTED_INPUT_CHARS_MAX).collect()
 }
 
 #[cfg(test)]

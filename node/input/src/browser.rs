@@ -7,12 +7,12 @@ use std::process::{Command, Stdio};
 /// Opens a URL in a browser if the user is at a desktop. The URL must be single-use, because other users can
 /// see it in the process list.
 pub fn open_on_desktop(url: &str) {
-    if std::io::stdout().is_terminal() && has_desktop() {
+    if std::io::stdout().is_terminal() && has_desktop_session() {
         launch_browser(url);
     }
 }
 
-fn has_desktop() -> bool {
+fn has_desktop_session() -> bool {
     let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     is_set("WAYLAND_DISPLAY") || is_set("DISPLAY")
 }

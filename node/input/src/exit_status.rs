@@ -7,8 +7,8 @@ use wasm_encoder::reencode::{Error, Reencode, utils};
 use wasm_encoder::{CodeSection, Function, ImportSection};
 use wasmparser::{ExternalKind, Parser, Payload, TypeRef};
 
-/// Name prefix of the WASI exit interface. The adapter's import of `EXIT_FUNCTION` from this interface is
-/// replaced by `EXIT_WITH_CODE_FUNCTION`. In core WebAssembly both functions take one integer.
+/// Name prefix of the WASI exit interface. The adapter is patched to import `exit-with-code` from this
+/// interface instead of `exit`. In core WebAssembly both functions take one integer.
 const EXIT_INTERFACE_PREFIX: &str = "wasi:cli/exit@0.2.";
 const EXIT_FUNCTION: &str = "exit";
 const EXIT_WITH_CODE_FUNCTION: &str = "exit-with-code";
@@ -28,7 +28,7 @@ pub fn adapter(original: &[u8]) -> Result<Vec<u8>, String> {
 #[derive(Default)]
 struct ExitFunctions {
     imported_function_count: u32,
-    host_exit_index: Option<u32>,
+    imported_exit_function_index: Option<u32>,
     proc_exit_index: Option<u32>,
 }
 
@@ -41,7 +41,7 @@ impl ExitFunctions {
                     for import in section.into_imports() {
                         let import = import?;
                         if is_exit_import(&import) {
-                            exit.host_exit_index = Some(exit.imported_function_count);
+                            exit.imported_exit_function_index = Some(exit.imported_function_count);
                         }
                         exit.imported_function_count += u32::from(matches!(import.ty, TypeRef::Func(_)));
                     }
@@ -87,7 +87,7 @@ impl Reencode for ExitFunctions {
         section: wasmparser::CodeSectionReader<'_>,
     ) -> Result<(), Error> {
         for (index, body) in (self.imported_function_count..).zip(section) {
-            match self.host_exit_index.filter(|_| self.proc_exit_index == Some(index)) {
+            match self.imported_exit_function_index.filter(|_| self.proc_exit_index == Some(index)) {
                 Some(host) => {
                     let mut function = Function::new([]);
                     function.instructions().local_get(0).call(host).unreachable().end();
@@ -113,8 +113,8 @@ mod tests {
             let changed = adapter(original).unwrap();
             let exit = ExitFunctions::read(&changed).unwrap();
             assert!(
-                ExitFunctions::read(original).unwrap().host_exit_index.is_some()
-                    && exit.host_exit_index.is_none()
+                ExitFunctions::read(original).unwrap().imported_exit_function_index.is_some()
+                    && exit.imported_exit_function_index.is_none()
             );
             assert!(exit.proc_exit_index.is_some());
             wasmparser::validate(&changed).unwrap();

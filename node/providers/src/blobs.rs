@@ -12,7 +12,7 @@ use crate::tls::TlsClient;
 use directory::{AllowedDir, DirContainer};
 use orbweave_model::uses::{ContainerUse, SHARED_STORE_ENTRY_NAME};
 use orbweave_wasm::Container;
-pub use parts::PartSplitter;
+pub use parts::UploadPartReader;
 pub(crate) use s3::BucketClient;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -24,13 +24,13 @@ pub(crate) struct ContainerBackends {
     /// The directories that the node's operator allows, by name.
     allowed_dirs_by_name: BTreeMap<String, Arc<AllowedDir>>,
     /// Permits that limit the number of upload parts buffered in memory.
-    part_permits: Arc<Semaphore>,
+    upload_part_permits: Arc<Semaphore>,
 }
 
 impl ContainerBackends {
     pub fn new(dirs: BTreeMap<String, PathBuf>) -> Self {
         let dirs = dirs.into_iter().map(|(name, path)| (name, AllowedDir::new(path))).collect();
-        Self { allowed_dirs_by_name: dirs, part_permits: Arc::new(Semaphore::new(limit::PARTS_MAX)) }
+        Self { allowed_dirs_by_name: dirs, upload_part_permits: Arc::new(Semaphore::new(limit::PARTS_MAX)) }
     }
 
     /// Creates a client for a container's bucket. Returns `None` if this node cannot parse its address.
@@ -41,7 +41,7 @@ impl ContainerBackends {
         network: (&Arc<WorkloadEgress>, &Arc<TlsClient>),
         secrets: &Path,
     ) -> Option<BucketClient> {
-        BucketClient::new((name, used), network, secrets, &self.part_permits)
+        BucketClient::new((name, used), network, secrets, &self.upload_part_permits)
     }
 
     /// Opens the containers that a workload's manifest declares.

@@ -5,7 +5,7 @@ use crate::limit;
 use crate::policy::Policy;
 use crate::resolve::Resolve;
 use crate::secrets::Secrets;
-use crate::share::{ConnectionLimit, ConnectionLimiter, ConnectionPermit, WorkloadShare};
+use crate::share::{ConnectionLimit, ConnectionLimiter, ConnectionPermit, WorkloadResourceQuota};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use orbweave_model::uses::Destination;
@@ -52,17 +52,18 @@ pub(crate) struct WorkloadEgress {
     /// The workload's name. Jobs use `job/NAME`, which is not a valid workload name and so cannot collide
     /// with one.
     pub workload_name: String,
-    pub resource_limits: WorkloadShare,
+    pub resource_quota: WorkloadResourceQuota,
     node_egress: Arc<NodeEgress>,
-    last_warning_at: Mutex<Option<Instant>>,
+    last_warning_logged_at: Mutex<Option<Instant>>,
     /// The health trackers of the workload's open external providers.
     pub provider_health: HealthRegistry,
 }
 
-/// A handle to the task that drives a connection. Dropping it aborts the task.
-pub(crate) struct ConnectionTask(pub AbortHandle);
+/// A handle to a background task, typically one that drives a connection. Dropping the handle aborts the
+/// task.
+pub(crate) struct AbortOnDropTask(pub AbortHandle);
 
-impl Drop for ConnectionTask {
+impl Drop for AbortOnDropTask {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -95,7 +96,7 @@ pub(crate) enum ConnectError {
     ConnectFailed { host: String, source: io::Error },
 }
 
-/// A requested host and port, with the manifest's destinations to check them against.
+/// A request to connect to a host and port, together with the destinations that the manifest allows.
 #[derive(Clone, Copy)]
 pub(crate) struct ConnectRequest<'a> {
     pub host: &'a str,
@@ -121,12 +122,12 @@ impl ConnectRequest<'_> {
 
 impl WorkloadEgress {
     pub fn new(workload: String, node: &Arc<NodeEgress>) -> Self {
-        let (share, last_warning) = (WorkloadShare::new(&node.connection_limiter), Mutex::default());
+        let (share, last_warning) = (WorkloadResourceQuota::new(&node.connection_limiter), Mutex::default());
         Self {
             workload_name: workload,
-            resource_limits: share,
+            resource_quota: share,
             node_egress: Arc::clone(node),
-            last_warning_at: last_warning,
+            last_warning_logged_at: last_warning,
             provider_health: HealthRegistry::default(),
         }
     }
@@ -139,7 +140,7 @@ impl WorkloadEgress {
     /// Logs a warning with details that are withheld from the guest. Warnings are rate-limited, because a
     /// guest can trigger them at will.
     pub fn log_warning(&self, message: &str) {
-        let mut last_warning = self.last_warning_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_warning = self.last_warning_logged_at.lock().unwrap_or_else(PoisonError::into_inner);
         if last_warning.is_none_or(|at| at.elapsed() >= limit::TOLD_AGAIN) {
             *last_warning = Some(Instant::now());
             tracing::warn!(workload = %self.workload_name, "{message}");
@@ -147,7 +148,7 @@ impl WorkloadEgress {
     }
 
     /// Checks the host against the manifest and resolves it. Returns the permitted addresses, best first.
-    pub async fn resolve_allowed(
+    pub async fn resolve_allowed_addresses(
         &self,
         request: ConnectRequest<'_>,
         time_limit: Duration,
@@ -156,7 +157,7 @@ impl WorkloadEgress {
         if !destinations.iter().any(|destination| destination.is_host(host, port, default_port)) {
             return Err(request.not_in_manifest_error());
         }
-        self.filter_allowed(request, self.resolve(host, time_limit).await?)
+        self.filter_allowed_addresses(request, self.resolve(host, time_limit).await?)
     }
 
     /// Resolves `host` without checking whether its addresses are permitted.
@@ -168,7 +169,7 @@ impl WorkloadEgress {
         let unknown = |reason: String| ConnectError::LookupFailed { host: host.to_owned(), reason };
         let lookup = async {
             let permit =
-                self.resource_limits.acquire_lookup_permit().await.ok_or(io::ErrorKind::NotConnected)?;
+                self.resource_quota.acquire_lookup_permit().await.ok_or(io::ErrorKind::NotConnected)?;
             self.node_egress.resolver.resolve(host.to_owned(), permit).await
         };
         match timeout(time_limit, lookup).await {
@@ -180,7 +181,7 @@ impl WorkloadEgress {
     }
 
     /// Filters a host's addresses to the permitted ones. Fails if all of them are denied.
-    pub fn filter_allowed(
+    pub fn filter_allowed_addresses(
         &self,
         request: ConnectRequest<'_>,
         mut found: Vec<IpAddr>,
@@ -203,17 +204,17 @@ impl WorkloadEgress {
         }
     }
 
-    /// Returns whether the policy permits `address`. `is_named` is whether the manifest lists this exact
-    /// address.
-    pub fn may_reach(&self, address: IpAddr, is_named: bool) -> bool {
+    /// Returns whether the node's network policy permits connecting to `address`. Set `is_listed_in_manifest`
+    /// if the workload's manifest lists this exact address.
+    pub fn may_reach(&self, address: IpAddr, is_listed_in_manifest: bool) -> bool {
         let policy = &self.node_egress.policy;
-        policy.allows(address) || (is_named && policy.allows_named(address))
+        policy.allows(address) || (is_listed_in_manifest && policy.allows_named(address))
     }
 
     /// Waits up to `time_limit` for a connection permit.
     pub async fn acquire_connection(&self, time_limit: Duration) -> Result<ConnectionPermit, ConnectError> {
-        let permit = timeout(time_limit, self.resource_limits.acquire_connection()).await.ok().flatten();
-        permit.ok_or_else(|| ConnectError::LimitReached(self.resource_limits.exhausted_limit()))
+        let permit = timeout(time_limit, self.resource_quota.acquire_connection()).await.ok().flatten();
+        permit.ok_or_else(|| ConnectError::LimitReached(self.resource_quota.exhausted_connection_limit()))
     }
 
     /// Connects to each of `addresses` in order, and returns the first connection that succeeds. The
@@ -242,7 +243,7 @@ impl WorkloadEgress {
         deadline: tokio::time::Instant,
     ) -> Result<(TcpStream, ConnectionPermit), ConnectError> {
         let time_left = || deadline - tokio::time::Instant::now();
-        let addresses = self.resolve_allowed(request, time_left()).await?;
+        let addresses = self.resolve_allowed_addresses(request, time_left()).await?;
         let permit = self.acquire_connection(time_left()).await?;
         let connected = timeout(time_left(), self.connect_to(request.host, &addresses, request.port)).await;
         Ok((connected.map_err(|_| ConnectError::ConnectTimeout(request.host.to_owned()))??, permit))

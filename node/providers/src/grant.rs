@@ -16,7 +16,7 @@ use crate::share::ConnectionLimiter;
 use crate::stores::memory::{MemoryBudget, MemoryStore};
 use crate::stores::nats::NatsStore;
 use crate::stores::redis::RedisStore;
-use crate::swap::{Peers, StoreBinding, StoreSwitch};
+use crate::swap::{Peers, StoreBinding, StoreProviderSwitch};
 use crate::tls::TlsClient;
 use crate::trial::BucketAccessCheck;
 use arc_swap::ArcSwap;
@@ -56,11 +56,11 @@ pub struct Options {
     pub roots: Option<RootCertStore>,
     /// Maximum number of connections across all workloads.
     pub connections_max: usize,
-    /// Access to `mesh` stores and containers.
+    /// The interface for opening stores and containers that are replicated on the mesh's nodes.
     pub mesh: Option<Arc<dyn MeshStores>>,
     /// Access to the secrets that the mesh stores.
     pub sealed: Option<Arc<dyn Secrets>>,
-    /// Access to the other nodes, for coordinating a store's migration to another provider.
+    /// The interface for querying other nodes during a store's migration to another provider.
     pub peers: Option<Arc<dyn Peers>>,
 }
 
@@ -89,7 +89,7 @@ pub struct NodeProviders(Arc<NodeProvidersInner>);
 struct NodeProvidersInner {
     egress: Arc<NodeEgress>,
     tls: Arc<TlsClient>,
-    login_files_dir: PathBuf,
+    credential_files_dir: PathBuf,
     container_backends: ContainerBackends,
     file_space: Option<Arc<FileSpace>>,
     memory_store_budget: Arc<MemoryBudget>,
@@ -98,28 +98,28 @@ struct NodeProvidersInner {
     workloads_by_name: Mutex<BTreeMap<String, Arc<WorkloadProviders>>>,
 }
 
-/// One workload's current grants and long-lived state.
+/// The resources currently granted to one workload, and the state that persists when those grants change.
 struct WorkloadProviders {
-    grants: ArcSwap<GrantedResources>,
-    retained_state: RetainedState,
+    granted_resources: ArcSwap<GrantedResources>,
+    state_across_grants: StateAcrossGrants,
 }
 
 /// The state of a workload that is retained when its grants change.
-struct RetainedState {
+struct StateAcrossGrants {
     egress: Arc<WorkloadEgress>,
     store_bindings: Mutex<BTreeMap<String, StoreBinding>>,
     /// The total size of the workload's in-memory stores.
-    memory_usage: Arc<MemoryBudget>,
+    memory_store_usage: Arc<MemoryBudget>,
 }
 
 struct GrantedResources {
     uses: Uses,
     http_client: WorkloadHttpClient,
-    tcp: TcpFilter,
-    stores: BTreeMap<String, Arc<StoreSwitch>>,
+    tcp_filter: TcpFilter,
+    stores: BTreeMap<String, Arc<StoreProviderSwitch>>,
     containers: BTreeMap<String, Arc<dyn Container>>,
     mounts: Arc<Mounts>,
-    bucket_trial: Option<BucketAccessCheck>,
+    bucket_access_check: Option<BucketAccessCheck>,
 }
 
 impl NodeProviders {
@@ -153,7 +153,7 @@ impl NodeProviders {
         Self(Arc::new(NodeProvidersInner {
             egress,
             tls,
-            login_files_dir: secrets,
+            credential_files_dir: secrets,
             container_backends: blobs,
             file_space: files,
             memory_store_budget: memory,
@@ -168,8 +168,10 @@ impl NodeProviders {
         let mut workloads = self.lock_workloads();
         let workload = match workloads.get(workload) {
             Some(known) => {
-                if known.grants.load().uses != *uses {
-                    known.grants.store(Arc::new(self.build_grants(&known.retained_state, uses)));
+                if known.granted_resources.load().uses != *uses {
+                    known
+                        .granted_resources
+                        .store(Arc::new(self.build_granted_resources(&known.state_across_grants, uses)));
                 }
                 Arc::clone(known)
             }
@@ -195,20 +197,24 @@ impl NodeProviders {
     fn new_workload(&self, name: String, uses: &Uses) -> Arc<WorkloadProviders> {
         let egress = Arc::new(WorkloadEgress::new(name, &self.0.egress));
         let total = MemoryBudget::new(limit::MEMORY_BYTES_MAX, Some(Arc::clone(&self.0.memory_store_budget)));
-        let retained =
-            RetainedState { egress, store_bindings: Mutex::default(), memory_usage: Arc::new(total) };
-        let grants = ArcSwap::from_pointee(self.build_grants(&retained, uses));
-        Arc::new(WorkloadProviders { grants, retained_state: retained })
+        let retained = StateAcrossGrants {
+            egress,
+            store_bindings: Mutex::default(),
+            memory_store_usage: Arc::new(total),
+        };
+        let grants = ArcSwap::from_pointee(self.build_granted_resources(&retained, uses));
+        Arc::new(WorkloadProviders { granted_resources: grants, state_across_grants: retained })
     }
 
     /// Returns the resources currently granted to a workload.
     pub fn uses(&self, workload: &str) -> Option<Uses> {
-        self.lock_workloads().get(workload).map(|workload| workload.grants.load().uses.clone())
+        self.lock_workloads().get(workload).map(|workload| workload.granted_resources.load().uses.clone())
     }
 
     /// Returns the names of the secrets whose values a workload can currently read.
     pub fn readable_secrets(&self, workload: &str) -> Vec<String> {
-        let Some(grants) = self.lock_workloads().get(workload).map(|known| known.grants.load()) else {
+        let Some(grants) = self.lock_workloads().get(workload).map(|known| known.granted_resources.load())
+        else {
             return Vec::new();
         };
         grants
@@ -223,9 +229,14 @@ impl NodeProviders {
     /// Returns the progress of a workload's store migration on this node.
     pub fn migration(&self, workload: &str) -> Option<Report> {
         let workload = Arc::clone(self.lock_workloads().get(workload)?);
-        let trial = workload.grants.load().bucket_trial.as_ref().map(BucketAccessCheck::to_report);
+        let trial =
+            workload.granted_resources.load().bucket_access_check.as_ref().map(BucketAccessCheck::to_report);
         trial.or_else(|| {
-            workload.retained_state.lock_store_bindings().values().find_map(StoreBinding::migration_report)
+            workload
+                .state_across_grants
+                .lock_store_bindings()
+                .values()
+                .find_map(StoreBinding::migration_report)
         })
     }
 
@@ -244,17 +255,17 @@ impl NodeProviders {
         }
     }
 
-    fn build_grants(&self, retained: &RetainedState, uses: &Uses) -> GrantedResources {
+    fn build_granted_resources(&self, retained: &StateAcrossGrants, uses: &Uses) -> GrantedResources {
         let (
             NodeProvidersInner {
                 tls,
-                login_files_dir: secrets,
+                credential_files_dir: secrets,
                 container_backends: blobs,
                 mesh_stores: mesh,
                 peers,
                 ..
             },
-            RetainedState { egress, memory_usage: total, .. },
+            StateAcrossGrants { egress, memory_store_usage: total, .. },
         ) = (&*self.0, retained);
         let open = |name: &str, used: &StoreUse| -> Option<Arc<dyn Store>> {
             if let Some(shared) = used.shared_store_name() {
@@ -284,17 +295,17 @@ impl NodeProviders {
         }
         let bucket = |used: &ContainerUse| blobs.open_bucket("", used, (egress, tls), secrets);
         GrantedResources {
-            bucket_trial: uses
+            bucket_access_check: uses
                 .provider_trial
                 .as_ref()
                 .map(|trial| BucketAccessCheck::start(trial.id, bucket(&trial.container))),
             stores: stores
                 .iter()
-                .map(|(name, binding)| (name.clone(), Arc::clone(&binding.switch)))
+                .map(|(name, binding)| (name.clone(), Arc::clone(&binding.provider_switch)))
                 .collect(),
             containers: blobs.open_containers(&uses.containers, (egress, tls), secrets, mesh.as_deref()),
             http_client: WorkloadHttpClient::new(uses.http.clone(), egress, tls),
-            tcp: TcpFilter::new(uses.tcp.clone(), egress),
+            tcp_filter: TcpFilter::new(uses.tcp.clone(), egress),
             mounts: Arc::new(build_mounts(uses)),
             uses: uses.clone(),
         }
@@ -305,7 +316,7 @@ impl NodeProviders {
     }
 }
 
-impl RetainedState {
+impl StateAcrossGrants {
     fn lock_store_bindings(&self) -> MutexGuard<'_, BTreeMap<String, StoreBinding>> {
         self.store_bindings.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -327,9 +338,9 @@ impl WorkloadProviders {
 
 impl Config for WorkloadProviders {
     fn get(&self, key: &str) -> Option<String> {
-        let uses = &self.grants.load().uses;
+        let uses = &self.granted_resources.load().uses;
         match uses.secrets.get(key) {
-            Some(used) => secrets::value_for_guest(self.retained_state.egress.secrets()?, key, used),
+            Some(used) => secrets::value_for_guest(self.state_across_grants.egress.secrets()?, key, used),
             None => uses.config.get(key).cloned(),
         }
     }
@@ -337,7 +348,7 @@ impl Config for WorkloadProviders {
     /// Returns all configuration values. Secrets are omitted, because programs often print their whole
     /// configuration.
     fn all(&self) -> Vec<(String, String)> {
-        self.grants.load().uses.config.clone().into_iter().collect()
+        self.granted_resources.load().uses.config.clone().into_iter().collect()
     }
 }
 
@@ -347,9 +358,9 @@ impl HttpClient for WorkloadProviders {
         mut request: Request<HttpBody>,
         timeouts: Timeouts,
     ) -> BoxFuture<'static, Result<Response<HttpBody>, HttpFailure>> {
-        let grants = self.grants.load();
+        let grants = self.granted_resources.load();
         if let Some(secrets) =
-            self.retained_state.egress.secrets().filter(|_| !grants.uses.secrets.is_empty())
+            self.state_across_grants.egress.secrets().filter(|_| !grants.uses.secrets.is_empty())
             && let Err(failure) =
                 placeholders::substitute_placeholders(secrets, &grants.uses.secrets, &mut request)
         {
@@ -365,17 +376,17 @@ impl Network for WorkloadProviders {
         host: String,
         within: Duration,
     ) -> BoxFuture<'static, Result<Vec<IpAddr>, LookupError>> {
-        self.grants.load().tcp.resolve_host(host, within)
+        self.granted_resources.load().tcp_filter.resolve_host(host, within)
     }
 
     fn may_connect(&self, address: SocketAddr) -> bool {
-        self.grants.load().tcp.may_connect(address)
+        self.granted_resources.load().tcp_filter.may_connect(address)
     }
 
     fn socket(&self) -> Option<SocketPlace> {
-        self.retained_state
+        self.state_across_grants
             .egress
-            .resource_limits
+            .resource_quota
             .try_acquire_connection()
             .map(|place| Box::new(place) as SocketPlace)
     }
@@ -383,13 +394,13 @@ impl Network for WorkloadProviders {
 
 impl Stores for WorkloadProviders {
     fn open(&self, name: &str) -> Option<Arc<dyn Store>> {
-        self.grants.load().stores.get(name).map(StoreSwitch::open)
+        self.granted_resources.load().stores.get(name).map(StoreProviderSwitch::open)
     }
 }
 
 impl Containers for WorkloadProviders {
     fn open(&self, name: &str) -> Option<Arc<dyn Container>> {
-        self.grants.load().containers.get(name).cloned()
+        self.granted_resources.load().containers.get(name).cloned()
     }
 }
 
@@ -398,7 +409,7 @@ struct WorkloadFiles(Arc<WorkloadProviders>, Arc<FileSpace>);
 
 impl Files for WorkloadFiles {
     fn mounts(&self) -> Arc<Mounts> {
-        Arc::clone(&self.0.grants.load().mounts)
+        Arc::clone(&self.0.granted_resources.load().mounts)
     }
 
     fn space(&self) -> Arc<FileSpace> {

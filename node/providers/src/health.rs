@@ -4,11 +4,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
-/// Minimum time that an outage lasts after its last failure, so that a partly failing provider does not flap.
+/// Minimum time without failures before a provider's outage ends. It keeps the status of a partly failing
+/// provider from flapping.
 const OUTAGE_QUIET_PERIOD: Duration = Duration::from_secs(3);
-/// Time after which an outage that was caused by a refused read or write can end after any successful
-/// request. Before that time, only a successful request of the refused kind ends the outage.
-const REFUSAL_OUTAGE_TTL: Duration = Duration::from_secs(300);
+/// Time for which a provider's refusal of reads or writes is remembered. During this time, only a successful
+/// request of the refused kind ends the outage. Afterwards, any successful request does.
+const REFUSED_ACCESS_KIND_TTL: Duration = Duration::from_secs(300);
 /// Maximum length of a recorded error message. Servers' messages can be arbitrarily long.
 const OUTAGE_REASON_CHARS_MAX: usize = 400;
 
@@ -59,16 +60,17 @@ struct OutageState {
     last_failure_at: Instant,
     reason: String,
     /// Whether a request has succeeded since the last failure.
-    has_recovered: bool,
-    /// The kind of request that the server refused and has not accepted since.
-    refused_access: Option<AccessKind>,
+    has_succeeded_since_failure: bool,
+    /// The kind of request (read or write) that the server last refused. Cleared when a request of that kind
+    /// succeeds.
+    refused_access_kind: Option<AccessKind>,
 }
 
 impl OutageState {
     fn has_ended(&self) -> bool {
-        self.has_recovered
+        self.has_succeeded_since_failure
             && self.last_failure_at.elapsed()
-                >= self.refused_access.map_or(OUTAGE_QUIET_PERIOD, |_| REFUSAL_OUTAGE_TTL)
+                >= self.refused_access_kind.map_or(OUTAGE_QUIET_PERIOD, |_| REFUSED_ACCESS_KIND_TTL)
     }
 }
 
@@ -102,8 +104,8 @@ impl ProviderHealth {
         if self.has_outage.load(Relaxed)
             && let Some(failing) = self.lock_outage_state().as_mut()
         {
-            failing.has_recovered = true;
-            failing.refused_access.take_if(|refused| Some(*refused) == accepted);
+            failing.has_succeeded_since_failure = true;
+            failing.refused_access_kind.take_if(|refused| Some(*refused) == accepted);
         }
     }
 
@@ -117,8 +119,8 @@ impl ProviderHealth {
             started_at: since,
             last_failure_at: Instant::now(),
             reason,
-            has_recovered: false,
-            refused_access: refused,
+            has_succeeded_since_failure: false,
+            refused_access_kind: refused,
         });
         self.has_outage.store(true, Relaxed);
     }

@@ -6,9 +6,9 @@ mod error;
 pub(crate) mod placeholders;
 mod pool;
 
-use crate::connect::{ConnectError, ConnectRequest, ConnectionTask, WorkloadEgress};
+use crate::connect::{AbortOnDropTask, ConnectError, ConnectRequest, WorkloadEgress};
 use crate::limit;
-use crate::runtime_context::in_runtime;
+use crate::runtime_context::with_runtime_context;
 use crate::share::{ConnectionLimit, ConnectionPermit};
 use crate::tls::TlsClient;
 use body::ResponseBody;
@@ -100,7 +100,7 @@ impl WorkloadHttpClient {
         timeouts: Timeouts,
     ) -> BoxFuture<'static, HttpResult<Response<HttpBody>>> {
         let shared = Arc::clone(&self.0);
-        in_runtime(&self.0.runtime, async move { shared.send_request(request, timeouts).await })
+        with_runtime_context(&self.0.runtime, async move { shared.send_request(request, timeouts).await })
     }
 }
 
@@ -123,8 +123,7 @@ impl HttpClientInner {
         let mut request = to_origin_form(request)?;
         let (deadline, mut permit) = (Instant::now() + timeouts.connect, None);
         if let Some(Caller(first)) = request.extensions_mut().remove() {
-            let waited =
-                timeout_at(deadline, self.egress.resource_limits.acquire_request_permit(first)).await;
+            let waited = timeout_at(deadline, self.egress.resource_quota.acquire_request_permit(first)).await;
             permit = Some(waited.ok().flatten().ok_or_else(|| {
                 from_connect_error(ConnectError::LimitReached(ConnectionLimit::ParallelRequests))
             })?);
@@ -160,7 +159,7 @@ impl HttpClientInner {
         &self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         permit: ConnectionPermit,
-    ) -> HttpResult<(http1::SendRequest<HttpBody>, ConnectionTask)> {
+    ) -> HttpResult<(http1::SendRequest<HttpBody>, AbortOnDropTask)> {
         let mut builder = http1::Builder::new();
         builder.max_buf_size(limit::HTTP_HEAD_BYTES_MAX);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(from_hyper_error)?;
@@ -170,7 +169,7 @@ impl HttpClientInner {
                 tracing::debug!(%error, "a workload's HTTP connection closed with an error");
             }
         });
-        Ok((sender, ConnectionTask(driver.abort_handle())))
+        Ok((sender, AbortOnDropTask(driver.abort_handle())))
     }
 
     /// Sends a request on `connection`. If none of the request was sent, the error returns the request so
@@ -197,7 +196,7 @@ impl HttpClientInner {
             Ok(Ok(response)) => Ok(response.map(|body| {
                 connection.request_permit = permit.take();
                 let runtime = self.runtime.clone();
-                buffered::read_ahead(ResponseBody::new(
+                buffered::buffer_body_in_background(ResponseBody::new(
                     body,
                     connection,
                     &self.pool,

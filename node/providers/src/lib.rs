@@ -38,7 +38,7 @@ mod swap;
 mod tls;
 mod trial;
 
-pub use blobs::PartSplitter as Parts;
+pub use blobs::UploadPartReader as Parts;
 pub use connect::{Connect, SystemConnector};
 pub use grant::{NodeProviders, Options};
 #[doc(hidden)]
@@ -62,8 +62,8 @@ pub mod limit {
     pub const LOOKUPS_MAX: usize = 16;
     /// Maximum number of concurrent DNS lookups per workload.
     pub const LOOKUPS_EACH_MAX: usize = 2;
-    /// Maximum number of connections of all workloads on a node, including idle ones and guests' own sockets.
-    /// Each uses a file descriptor, of which a process usually has 1,024.
+    /// Maximum total number of outbound connections on a node, including idle connections and guests' own
+    /// sockets. Each uses a file descriptor, and a process usually has 1,024 of those.
     pub const CONNECTIONS_MAX: usize = 512;
     /// Maximum number of connections per workload.
     pub const CONNECTIONS_EACH_MAX: usize = 64;
@@ -90,11 +90,12 @@ pub mod limit {
     pub const KEYS_LISTED_MAX: usize = 1_000;
     /// Maximum number of threads that do blocking IO on one directory, across all workloads.
     pub const FOLDER_THREADS_MAX: usize = 16;
-    /// Size of each read from or write to a file in a directory container.
+    /// Size of each read or write on a file of a directory-backed object container.
     pub const FILE_CHUNK_BYTES: usize = 256 * 1024;
-    /// Number of files that a directory walk returns per step.
+    /// Maximum number of file names that one step of a directory listing returns.
     pub const FILES_LISTED_AT_ONCE: usize = 1_000;
-    /// Maximum number of subdirectories that may be queued for a visit while a directory container is listed.
+    /// Maximum number of subdirectories that may be waiting to be visited while listing a directory-backed
+    /// container.
     pub const FOLDERS_LISTED_MAX: usize = 100_000;
     /// Size of each part of a multipart upload, which is buffered in memory. S3 servers require at least
     /// 5 MiB.
@@ -117,6 +118,6 @@ pub mod limit {
     pub const STORE_REST: Duration = Duration::from_secs(1);
     /// Maximum size of a secret's file.
     pub const SECRET_BYTES_MAX: u64 = 4 * 1024;
-    /// Minimum interval between log messages that explain why a workload was denied access.
+    /// Minimum interval between two log messages about a workload's denied access.
     pub const TOLD_AGAIN: Duration = Duration::from_secs(1);
 }

@@ -25,7 +25,7 @@ pub(crate) struct LoginCredentials {
     pub user: Option<String>,
     pub password: String,
     /// Credentials in a provider's own format, such as a `.creds` file.
-    pub provider_format_text: String,
+    pub raw_credentials_text: String,
     /// Whether the user and password come from a URL, and so may be percent-encoded.
     is_from_url: bool,
 }
@@ -69,7 +69,7 @@ enum LoginFileProblem {
     #[error("the file is not a regular file")]
     NotAFile,
     #[error("other users can access the file: chmod 600")]
-    NotPrivate,
+    AccessibleToOtherUsers,
     #[error("the file has more than {} bytes", limit::SECRET_BYTES_MAX)]
     TooLarge,
     #[error("the file is not valid UTF-8")]
@@ -79,7 +79,7 @@ enum LoginFileProblem {
     #[error(
         "the file lists no workloads: write `for: NAME`, or `for: *` for all workloads, on its second line"
     )]
-    NoWorkloads,
+    NoWorkloadsListed,
     #[error("the file's second line does not name this workload")]
     WorkloadNotListed,
     #[error("the file is for another server than the one in the manifest")]
@@ -149,7 +149,7 @@ fn read_login_file(
         return Err(unusable(LoginFileProblem::NotAFile));
     }
     if metadata.mode() & 0o077 != 0 {
-        return Err(unusable(LoginFileProblem::NotPrivate));
+        return Err(unusable(LoginFileProblem::AccessibleToOtherUsers));
     }
     if metadata.len() > limit::SECRET_BYTES_MAX {
         return Err(unusable(LoginFileProblem::TooLarge));
@@ -165,14 +165,14 @@ fn read_login_file(
         .and_then(parse_login_url)
         .ok_or_else(|| unusable(LoginFileProblem::Malformed { format: login_file_format_help(servers) }))?;
     let names = lines.next().and_then(|line| line.strip_prefix("for:"));
-    let names = names.ok_or_else(|| unusable(LoginFileProblem::NoWorkloads))?;
+    let names = names.ok_or_else(|| unusable(LoginFileProblem::NoWorkloadsListed))?;
     if !names.split_whitespace().any(|name| name == "*" || name == workload) {
         return Err(unusable(LoginFileProblem::WorkloadNotListed));
     }
     if !servers.iter().all(|server| allowed.contains(server)) {
         return Err(unusable(LoginFileProblem::ServerMismatch));
     }
-    Ok(LoginCredentials { provider_format_text: lines.collect::<Vec<_>>().join("\n"), ..login })
+    Ok(LoginCredentials { raw_credentials_text: lines.collect::<Vec<_>>().join("\n"), ..login })
 }
 
 /// Parses a secret's value: `PASSWORD`, `USER:PASSWORD`, a provider's own format, or a URL. Returns `None`
@@ -181,14 +181,14 @@ fn parse_secret_value(value: &str, servers: &[Server]) -> Option<LoginCredential
     let (first, rest) = value.split_once('\n').unwrap_or((value, ""));
     let Some((login, allowed)) = parse_login_url(first) else {
         return Some(LoginCredentials {
-            provider_format_text: value.to_owned(),
+            raw_credentials_text: value.to_owned(),
             ..LoginCredentials::from_user_password(value)
         });
     };
     servers
         .iter()
         .all(|server| allowed.contains(server))
-        .then(|| LoginCredentials { provider_format_text: rest.to_owned(), ..login })
+        .then(|| LoginCredentials { raw_credentials_text: rest.to_owned(), ..login })
 }
 
 /// Parses `SCHEME://USER:PASSWORD@HOST:PORT,HOST:PORT`. The password may contain any character.

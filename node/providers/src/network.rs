@@ -86,7 +86,7 @@ impl TcpFilterState {
                 destinations: &self.destinations,
                 manifest_field: "tcp",
             };
-            for address in self.egress.filter_allowed(request, all.clone()).unwrap_or_default() {
+            for address in self.egress.filter_allowed_addresses(request, all.clone()).unwrap_or_default() {
                 self.remember_address(SocketAddr::new(address.to_canonical(), port));
                 if !permitted.contains(&address) {
                     permitted.push(address);

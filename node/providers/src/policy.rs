@@ -21,7 +21,7 @@ const METADATA_ADDRESSES: [IpAddr; 2] = [
 impl Policy {
     /// Returns whether workloads may reach `address` through a host name.
     pub fn allows(&self, address: IpAddr) -> bool {
-        self.is_in_allowed_range(address) || (is_public(address) && !is_local(address))
+        self.is_in_operator_allowed_range(address) || (is_public(address) && !is_local(address))
     }
 
     /// Returns whether a workload may reach `address` if its manifest lists that exact address.
@@ -29,7 +29,7 @@ impl Policy {
         self.allows(address) || (is_private(address) && !is_local(address))
     }
 
-    fn is_in_allowed_range(&self, address: IpAddr) -> bool {
+    fn is_in_operator_allowed_range(&self, address: IpAddr) -> bool {
         self.allowed.iter().any(|range| range.contains(address))
     }
 }

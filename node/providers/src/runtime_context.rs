@@ -5,7 +5,7 @@ use std::future::{Future, poll_fn};
 use tokio::runtime::Handle;
 
 /// Wraps `work` so that each poll enters `runtime`, whichever thread polls it.
-pub(crate) fn in_runtime<T>(
+pub(crate) fn with_runtime_context<T>(
     runtime: &Handle,
     work: impl Future<Output = T> + Send + 'static,
 ) -> BoxFuture<'static, T> {

@@ -17,8 +17,8 @@ pub trait Secrets: Send + Sync {
     fn wait(&self, name: &str) -> Later<Arc<str>>;
 }
 
-/// Returns the text that a guest sees for a secret: its value, or a placeholder if it is restricted to
-/// certain hosts.
+/// Returns the text that a guest receives for a secret. This is a placeholder if the secret is restricted to
+/// certain hosts, and the secret's value otherwise.
 pub(crate) fn value_for_guest(secrets: &dyn Secrets, name: &str, used: &SecretUse) -> Option<String> {
     let (value, (prefix, suffix)) = (secrets.get(name)?, PLACEHOLDER_DELIMITERS);
     Some(if used.hosts.is_empty() { value.to_string() } else { format!("{prefix}{name}{suffix}") })

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A holder of idle connections, which can be closed to free their permits.
-pub(crate) trait IdleConnections: Send + Sync {
+/// A pool of idle connections, which can be closed to free their permits.
+pub(crate) trait IdleConnectionPool: Send + Sync {
     /// Closes the longest-idle connection. Returns whether there was one.
     fn close_idle_connection(&self) -> bool;
 }
@@ -16,7 +16,7 @@ pub(crate) struct ConnectionLimiter {
     capacity: usize,
     permits: Arc<Semaphore>,
     waiter_count: AtomicUsize,
-    idle_holders: Mutex<Vec<Weak<dyn IdleConnections>>>,
+    idle_connection_pools: Mutex<Vec<Weak<dyn IdleConnectionPool>>>,
 }
 
 impl ConnectionLimiter {
@@ -25,7 +25,7 @@ impl ConnectionLimiter {
             capacity,
             permits: Arc::new(Semaphore::new(capacity)),
             waiter_count: AtomicUsize::new(0),
-            idle_holders: Mutex::default(),
+            idle_connection_pools: Mutex::default(),
         }
     }
 
@@ -38,30 +38,33 @@ impl ConnectionLimiter {
             return Some(permit);
         }
         self.waiter_count.fetch_add(1, SeqCst);
-        let _waiting = WaiterGuard(self);
+        let _waiting = WaiterCountGuard(self);
         self.close_idle_connection();
         Arc::clone(&self.permits).acquire_owned().await.ok()
     }
 
     fn close_idle_connection(&self) {
-        self.lock_idle_holders().iter().filter_map(Weak::upgrade).any(|idle| idle.close_idle_connection());
+        self.lock_idle_connection_pools()
+            .iter()
+            .filter_map(Weak::upgrade)
+            .any(|idle| idle.close_idle_connection());
     }
 
     fn has_waiters(&self) -> bool {
         self.waiter_count.load(SeqCst) > 0
     }
 
-    fn lock_idle_holders(&self) -> MutexGuard<'_, Vec<Weak<dyn IdleConnections>>> {
-        let mut idle = self.idle_holders.lock().unwrap_or_else(PoisonError::into_inner);
+    fn lock_idle_connection_pools(&self) -> MutexGuard<'_, Vec<Weak<dyn IdleConnectionPool>>> {
+        let mut idle = self.idle_connection_pools.lock().unwrap_or_else(PoisonError::into_inner);
         idle.retain(|idle| idle.strong_count() > 0);
         idle
     }
 }
 
 /// A guard that decrements the waiter count when a wait ends or is cancelled.
-struct WaiterGuard<'a>(&'a ConnectionLimiter);
+struct WaiterCountGuard<'a>(&'a ConnectionLimiter);
 
-impl Drop for WaiterGuard<'_> {
+impl Drop for WaiterCountGuard<'_> {
     fn drop(&mut self) {
         self.0.waiter_count.fetch_sub(1, SeqCst);
     }
@@ -73,9 +76,9 @@ pub(crate) struct ConnectionPermit {
     _node_permit: OwnedSemaphorePermit,
 }
 
-/// Number of a workload's connections that only the first outgoing request of each guest call may use, so
-/// that one call with many parallel requests cannot starve other calls.
-const RESERVED_CONNECTIONS: usize = 16;
+/// Number of a workload's connections that are reserved for the first outgoing request of each guest call.
+/// The reserve keeps a call with many parallel requests from starving other calls.
+const CONNECTIONS_RESERVED_FOR_FIRST_REQUESTS: usize = 16;
 /// Maximum total size of the response bodies buffered for one workload's guests.
 const BUFFERED_RESPONSE_BYTES_MAX: usize = 32 << 20;
 
@@ -85,7 +88,7 @@ pub(crate) enum ConnectionLimit {
     #[error(
         "the workload's limit of {} parallel requests (not counting each call's first request) is reached: \
          read or drop earlier responses before sending more",
-        limit::CONNECTIONS_EACH_MAX - RESERVED_CONNECTIONS
+        limit::CONNECTIONS_EACH_MAX - CONNECTIONS_RESERVED_FOR_FIRST_REQUESTS
     )]
     ParallelRequests,
     #[error(
@@ -102,7 +105,7 @@ pub(crate) enum ConnectionLimit {
 }
 
 /// One workload's share of the node's connections, lookups and buffers.
-pub(crate) struct WorkloadShare {
+pub(crate) struct WorkloadResourceQuota {
     workload_limiter: ConnectionLimiter,
     node_limiter: Arc<ConnectionLimiter>,
     lookup_permits: Arc<Semaphore>,
@@ -111,7 +114,7 @@ pub(crate) struct WorkloadShare {
     buffered_byte_permits: Arc<Semaphore>,
 }
 
-impl WorkloadShare {
+impl WorkloadResourceQuota {
     pub fn new(node: &Arc<ConnectionLimiter>) -> Self {
         let lookups = Arc::new(Semaphore::new(limit::LOOKUPS_EACH_MAX));
         let parts = Arc::new(Semaphore::new(limit::PARTS_EACH_MAX));
@@ -121,14 +124,14 @@ impl WorkloadShare {
             lookup_permits: lookups,
             upload_part_permits: parts,
             parallel_request_permits: Arc::new(Semaphore::new(
-                limit::CONNECTIONS_EACH_MAX - RESERVED_CONNECTIONS,
+                limit::CONNECTIONS_EACH_MAX - CONNECTIONS_RESERVED_FOR_FIRST_REQUESTS,
             )),
             buffered_byte_permits: Arc::new(Semaphore::new(BUFFERED_RESPONSE_BYTES_MAX)),
         }
     }
 
     /// Returns the limit that currently blocks a new connection.
-    pub fn exhausted_limit(&self) -> ConnectionLimit {
+    pub fn exhausted_connection_limit(&self) -> ConnectionLimit {
         let is_workload_limit = self.workload_limiter.permits.available_permits() == 0
             || self.node_limiter.permits.available_permits() > 0;
         if is_workload_limit {
@@ -176,15 +179,15 @@ impl WorkloadShare {
         Some(ConnectionPermit { _workload_permit: workload_permit, _node_permit: take(&self.node_limiter)? })
     }
 
-    /// Registers a holder of idle connections, which are closed when their permits are needed.
-    pub fn register_idle_holder(&self, idle: &Weak<dyn IdleConnections>) {
-        self.workload_limiter.lock_idle_holders().push(Weak::clone(idle));
-        self.node_limiter.lock_idle_holders().push(Weak::clone(idle));
+    /// Registers a pool whose idle connections are closed when their permits are needed.
+    pub fn register_idle_connection_pool(&self, idle: &Weak<dyn IdleConnectionPool>) {
+        self.workload_limiter.lock_idle_connection_pools().push(Weak::clone(idle));
+        self.node_limiter.lock_idle_connection_pools().push(Weak::clone(idle));
     }
 
     /// Returns whether a connection may stay open while idle. A quarter of the node's permits is kept free
     /// for new connections.
-    pub fn may_keep_idle(&self) -> bool {
+    pub fn may_keep_idle_connection(&self) -> bool {
         let has_spare_permits =
             self.node_limiter.permits.available_permits() >= self.node_limiter.capacity / 4;
         has_spare_permits && !self.workload_limiter.has_waiters() && !self.node_limiter.has_waiters()
@@ -209,7 +212,7 @@ mod tests {
     #[tokio::test]
     async fn connections_are_limited_per_workload_and_per_node() {
         let node = Arc::new(ConnectionLimiter::new(limit::CONNECTIONS_EACH_MAX + 1));
-        let (greedy, other) = (WorkloadShare::new(&node), WorkloadShare::new(&node));
+        let (greedy, other) = (WorkloadResourceQuota::new(&node), WorkloadResourceQuota::new(&node));
         let mut permits: Vec<_> = std::iter::from_fn(|| greedy.try_acquire_connection()).collect();
         assert_eq!(permits.len(), limit::CONNECTIONS_EACH_MAX);
         assert!(greedy.acquire_connection().now_or_never().is_none());
@@ -225,7 +228,7 @@ mod tests {
 
     struct IdlePermits(Mutex<Vec<ConnectionPermit>>);
 
-    impl IdleConnections for IdlePermits {
+    impl IdleConnectionPool for IdlePermits {
         fn close_idle_connection(&self) -> bool {
             self.0.lock().unwrap().pop().is_some()
         }
@@ -234,12 +237,12 @@ mod tests {
     #[tokio::test]
     async fn idle_connections_of_other_workloads_are_closed_to_free_permits() {
         let node = Arc::new(ConnectionLimiter::new(2));
-        let (quiet, busy) = (WorkloadShare::new(&node), WorkloadShare::new(&node));
+        let (quiet, busy) = (WorkloadResourceQuota::new(&node), WorkloadResourceQuota::new(&node));
         let idle_permits = Arc::new(IdlePermits(Mutex::new(
             std::iter::from_fn(|| quiet.try_acquire_connection()).collect(),
         )));
-        let idle: Arc<dyn IdleConnections> = Arc::clone(&idle_permits) as _;
-        quiet.register_idle_holder(&Arc::downgrade(&idle));
+        let idle: Arc<dyn IdleConnectionPool> = Arc::clone(&idle_permits) as _;
+        quiet.register_idle_connection_pool(&Arc::downgrade(&idle));
         assert!(busy.acquire_connection().now_or_never().flatten().is_some());
         assert_eq!(idle_permits.0.lock().unwrap().len(), 1);
     }

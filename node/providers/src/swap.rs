@@ -9,17 +9,19 @@ mod switch;
 #[cfg(test)]
 mod tests;
 
-use crate::connect::ConnectionTask;
+use crate::connect::AbortOnDropTask;
 use member::MigrationRun;
 use orbweave_core::migration::{LEDGERS, Member, Report, Writers};
 use orbweave_model::uses::{Migration, MigrationStage, StoreUse};
 use orbweave_wasm::{Later, Store};
 use std::sync::Arc;
-pub(crate) use switch::StoreSwitch;
+pub(crate) use switch::StoreProviderSwitch;
 
-/// Provides the information about the mesh that a migration needs.
+/// Provides the information about this node and other nodes that is needed to migrate a store to another
+/// provider.
 pub trait Peers: Send + Sync {
-    /// Returns this node's identity as a member of a migration's ledger, with a newly generated incarnation.
+    /// Returns this node's identity as a participant in a store migration, with a newly generated
+    /// incarnation.
     fn me(&self) -> Later<Member>;
     /// Returns the nodes and zones that may be writing to a workload's stores.
     fn writers(&self, workload: &str) -> Later<Writers>;
@@ -31,9 +33,9 @@ pub(crate) type OpenStoreFn<'a> = &'a dyn Fn(&str, &StoreUse) -> Option<Arc<dyn 
 /// The binding of one store of a workload to its provider. The binding is reused by later generations of the
 /// workload as long as they refer to the same data.
 pub(crate) struct StoreBinding {
-    pub switch: Arc<StoreSwitch>,
+    pub provider_switch: Arc<StoreProviderSwitch>,
     provider: StoreUse,
-    migration_run: Option<(Arc<MigrationRun>, ConnectionTask)>,
+    migration_run: Option<(Arc<MigrationRun>, AbortOnDropTask)>,
 }
 
 impl StoreBinding {
@@ -47,18 +49,18 @@ impl StoreBinding {
     ) -> Option<Self> {
         let is_late_joiner = previous.is_none();
         if let Some(previous) = &mut previous {
-            previous.finish_obsolete_run(provider, migration);
+            previous.finish_obsolete_migration(provider, migration);
         }
         let mut binding = match previous.filter(|previous| previous.provider.url == provider.url) {
             Some(previous) if previous.provider == *provider => previous,
             // Only the size or login changed. Keep the switch, so that a later migration still sees in-flight
             // calls.
             Some(previous) => {
-                previous.switch.replace_store(open(name, provider)?);
+                previous.provider_switch.replace_store(open(name, provider)?);
                 Self { provider: provider.clone(), ..previous }
             }
             None => Self {
-                switch: StoreSwitch::new(open(name, provider)?),
+                provider_switch: StoreProviderSwitch::new(open(name, provider)?),
                 provider: provider.clone(),
                 migration_run: None,
             },
@@ -77,7 +79,7 @@ impl StoreBinding {
             binding.migration_run = Some(MigrationRun::start(
                 migration,
                 sides,
-                (&binding.switch, is_late_joiner),
+                (&binding.provider_switch, is_late_joiner),
                 (workload, peers),
             ));
         }
@@ -90,9 +92,10 @@ impl StoreBinding {
         Some(binding)
     }
 
-    /// Finishes the running migration (or provider check) if the workload's record no longer lists it. The
-    /// record may show the outcome of a migration before the ledger does.
-    fn finish_obsolete_run(&mut self, provider: &StoreUse, migration: Option<&Migration>) {
+    /// Finishes the running migration or provider check if the workload's record no longer lists it. The
+    /// record can show that a migration has ended before the migration's ledger (its shared progress state)
+    /// does.
+    fn finish_obsolete_migration(&mut self, provider: &StoreUse, migration: Option<&Migration>) {
         let identity = |migration: &Migration| (migration.id, migration.stage == MigrationStage::Check);
         let ended =
             self.migration_run.take_if(|(run, _)| migration.map(identity) != Some(identity(&run.migration)));
@@ -101,8 +104,8 @@ impl StoreBinding {
         };
         let Migration { id, to, .. } = &run.migration;
         let has_moved = to.url == provider.url;
-        self.switch.finish_migration(*id, has_moved.then_some(&run.new_provider.data_store));
-        if self.switch.uses_store(&run.new_provider.data_store) {
+        self.provider_switch.finish_migration(*id, has_moved.then_some(&run.new_provider.data_store));
+        if self.provider_switch.uses_store(&run.new_provider.data_store) {
             self.provider = to.clone();
         }
     }

@@ -208,7 +208,7 @@ async fn a_failed_import_or_export_changes_nothing() {
     write_backup(Path::new(&bad), [Record::Store("default".into())].into_iter().chain(large));
     assert_fails(&["import", "shop", &bad, "--replace"], "{ mesh: 2Mi }").await;
     write_backup(Path::new(&bad), [Record::Store("other".into()), Record::Entry("k".into(), vec![1])]);
-    assert_fails(&["import", "shop", &bad], "none with that name").await;
+    assert_fails(&["import", "shop", &bad], "stores nothing under that name").await;
     assert_fails(&["import", "shop", &good], "--replace").await;
     assert_fails(&["import", "absent", &good], "not deployed").await;
     assert_fails(&["export", "shop/absent", &good], "shop/default").await;

@@ -95,7 +95,7 @@ async fn nodes_check_a_bucket_before_it_becomes_the_provider() {
     assert!(!node.run(&["provider", "ls", "shop"]).await.ok().contains("fotos"));
     let accepted = set("photos").await;
     assert!(
-        ["not tested", "not checked"].iter().all(|text| !accepted.stderr.contains(text)),
+        ["not tested", "timed out waiting for node"].iter().all(|text| !accepted.stderr.contains(text)),
         "{}",
         accepted.stderr
     );

@@ -139,7 +139,7 @@ async fn paused_rollout_makes_no_progress_until_it_is_resumed() {
     write("one");
     let deploy = ["deploy", "-f", file.to_str().unwrap()];
     node.run(&[&deploy[..], &["--wait"]].concat()).await.ok();
-    assert!(node.run(&["rollout", "pause", "greeter"]).await.failed().contains("nothing of greeter"));
+    assert!(node.run(&["rollout", "pause", "greeter"]).await.failed().contains("greeter has no rollout"));
     write("two");
     node.run(&deploy).await.ok();
     crate::support::wait_for("the first replica on what is new", secs(30), async || {

@@ -44,7 +44,7 @@ async fn empty_settings_are_restored_from_the_last_start_or_reported() {
     for damage in [&b""[..], b"\n", &[0; 300]] {
         std::fs::write(node.dir.settings(), damage).unwrap();
         let output = node.run(&["up", "-d"]).await;
-        assert!(output.stderr.contains("as it was told the last time"), "{output:?}");
+        assert!(output.stderr.contains("with its previous settings"), "{output:?}");
         output.ok();
         let output = node.run(&["status"]).await.ok();
         assert!(output.contains("tier=edge") && output.contains("mDNS off"), "{output}");

@@ -32,7 +32,7 @@ const HEADER_BYTES: usize = MAC_BYTES + FILE_MAGIC.len() + 32 + 8;
 const CACHE_FILE_SUFFIX: &str = "cwasm";
 const TEMP_SUFFIX: &str = "tmp";
 /// Time since the last write after which a temporary file is considered abandoned.
-const TEMP_FILE_AGE_MAX: Duration = Duration::from_secs(600);
+const TEMP_FILE_ABANDONED_AFTER: Duration = Duration::from_secs(600);
 
 /// A directory of compiled components.
 #[derive(Clone)]
@@ -85,12 +85,12 @@ impl CompilationCache {
         let temp_path = write_temp_file(&self.dir, key, &[mac.finalize().as_bytes(), &header, code])?;
         fs::rename(&temp_path, self.entry_path(key)).inspect_err(|_| drop(fs::remove_file(&temp_path)))?;
         File::open(&self.dir)?.sync_all()?;
-        self.evict(Some(key))
+        self.evict_to_size_limit(Some(key))
     }
 
     /// Removes abandoned files, and evicts the least recently used entries until the cache fits its size
-    /// limit. Nodes that do this concurrently choose the same files.
-    fn evict(&self, keep: Option<&Hash>) -> io::Result<()> {
+    /// limit. Nodes that share the directory and evict concurrently choose the same files.
+    fn evict_to_size_limit(&self, keep: Option<&Hash>) -> io::Result<()> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.dir)?.flatten() {
             let (path, Ok(metadata)) = (entry.path(), entry.metadata()) else { continue };
@@ -98,7 +98,7 @@ impl CompilationCache {
             let used = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
             match suffix {
                 CACHE_FILE_SUFFIX => files.push((used, path, metadata.len(), keep == Some(&key))),
-                TEMP_SUFFIX if used.elapsed().is_ok_and(|age| age > TEMP_FILE_AGE_MAX) => {
+                TEMP_SUFFIX if used.elapsed().is_ok_and(|age| age > TEMP_FILE_ABANDONED_AFTER) => {
                     let _ = fs::remove_file(path);
                 }
                 compile_lock::LOCK_FILE_SUFFIX => compile_lock::remove_if_abandoned(&path),

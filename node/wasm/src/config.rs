@@ -42,8 +42,8 @@ pub mod limit {
     pub const INSTANCES_MAX: u32 = 1_024;
     /// Maximum number of core instances in one component.
     pub const CORE_INSTANCES_PER_COMPONENT_MAX: u32 = 128;
-    /// Number of stacks that the pool reserves per instance for components that run concurrent tasks. This is
-    /// an average, not a limit on one instance.
+    /// Average number of stacks per instance that wasmtime's pool reserves for components with concurrent
+    /// tasks. A single instance may use more.
     pub const STACKS_PER_CONCURRENT_INSTANCE: u32 = 4;
     /// Maximum number of tasks, streams and futures that one instance may have at a time.
     pub const TASKS_MAX: usize = 1_024;
@@ -60,7 +60,8 @@ pub mod limit {
     pub const HOST_CALL_BYTES_MAX: usize = 32 * 1024 * 1024;
     /// Maximum number of host resources (streams, requests, timers, etc.) that one instance may hold.
     pub const RESOURCES_MAX: usize = 4_096;
-    /// Maximum number of body bytes that a guest may write before it passes the response to the host.
+    /// Maximum number of response body bytes that the host buffers before a guest has called
+    /// `response-outparam.set`.
     pub const EARLY_BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
     /// Maximum number of message bodies that the host buffers for one instance. Further messages wait to be
     /// read.
@@ -71,8 +72,8 @@ pub mod limit {
     pub const SOCKETS_PER_CALL_MAX: usize = 64;
     /// Maximum total size of the values that one instance holds for pending compare-and-swap operations.
     pub const SWAPS_BYTES_MAX: usize = 16 * 1024 * 1024;
-    /// Maximum number of bytes that one instance may write to `wasi:blobstore` outgoing values before it
-    /// passes those values to a container.
+    /// Maximum number of bytes that one instance may write to `wasi:blobstore` outgoing values before
+    /// starting their upload to a container.
     pub const EARLY_OBJECT_BYTES_MAX: usize = 16 * 1024 * 1024;
     /// Maximum number of bytes that the host buffers for an object being streamed to a container. This is
     /// also the maximum size of a single write.
@@ -115,7 +116,8 @@ pub mod limit {
     /// Maximum burst of log output that the guests of one service may write after being idle for a few
     /// seconds.
     pub const LOG_BURST_BYTES_MAX: u64 = 16 * 1024 * 1024;
-    /// Number of bytes that each log line is charged against the log rate limit in addition to its length.
+    /// Fixed overhead, in bytes, that each log line counts against the log rate limit in addition to its
+    /// length.
     pub const LOG_LINE_COST_BYTES: u64 = 64;
     /// Maximum number of log lines that one service can write per second. It follows from the byte rate
     /// limit, and is reached only if all lines are empty.

@@ -76,7 +76,7 @@ pub enum StartError {
         component: String,
         /// The missing imports, each with a reason if one is known.
         missing: Vec<String>,
-        /// The interfaces that are granted.
+        /// The interfaces that the host grants to the component, formatted for display.
         granted: String,
     },
     /// An import has the right name but the wrong type.

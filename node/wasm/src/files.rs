@@ -25,7 +25,8 @@ pub trait Files: Send + Sync {
     fn space(&self) -> Arc<FileSpace>;
 }
 
-/// The absolute paths that guests can access. Build a value from `Mounts::default()`, which mounts nothing.
+/// The directories and files that are mounted in a guest, by absolute path. Build a value from
+/// `Mounts::default()`, which mounts nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Mounts {

@@ -40,12 +40,12 @@ pub struct Providers {
 /// The stores and containers that one call has opened. The call keeps them even if their providers are
 /// replaced while it runs.
 #[derive(Default)]
-pub(crate) struct OpenedBackends {
+pub(crate) struct OpenedStoresAndContainers {
     stores: Vec<(String, Arc<dyn Store>)>,
     containers: Vec<(String, Arc<dyn Container>)>,
 }
 
-impl OpenedBackends {
+impl OpenedStoresAndContainers {
     pub fn get_or_open_store(&mut self, providers: &Providers, name: &str) -> Option<Arc<dyn Store>> {
         get_or_open(&mut self.stores, name, || providers.stores.as_ref()?.open(name))
     }

@@ -5,14 +5,14 @@ use crate::compile::loaded::Loaded;
 use crate::compile::loader::{CodeLoader, LoadRequest, run_blocking};
 use crate::component::exports::ExportTable;
 use crate::component::imports;
-use crate::component::outline::ComponentOutline;
+use crate::component::outline::ComponentSummary;
 use crate::config::{InstanceLimits, RuntimeConfig};
-use crate::cpu::fair::FairPool;
+use crate::cpu::fair::FairThreadPool;
 use crate::cpu::ticker::EpochTicker;
 use crate::error::{LoadError, RuntimeError, StartError};
 use crate::files::PackedAssets;
 use crate::host::bindings::{HostBindings, Surroundings};
-use crate::host::engines::{Engines, LinkedEngine};
+use crate::host::engines::{EngineWithLinker, Engines};
 use crate::host::{linker, links};
 use crate::instance::shared::RuntimeResources;
 use crate::instance::sockets;
@@ -31,8 +31,8 @@ use wasmtime::component::Component;
 
 /// Domain separation string that distinguishes cache keys from all other BLAKE3 hashes.
 const CACHE_KEY_CONTEXT: &str = "orbweave 2026 compiled component cache key v1";
-/// Interval at which `finish` checks whether all guests have exited.
-const FINISH_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Interval at which `Runtime::finish` checks whether all guests have exited.
+const GUEST_EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const WASM_PAGE_BYTES: u64 = 64 * 1024;
 
 /// The WebAssembly runtime of a node, which loads components and starts them as services. It may be created
@@ -40,7 +40,7 @@ const WASM_PAGE_BYTES: u64 = 64 * 1024;
 pub struct Runtime {
     engines: Engines,
     loader: CodeLoader,
-    instances_max: u32,
+    concurrent_instances_max: u32,
     resources: Arc<RuntimeResources>,
 }
 
@@ -53,28 +53,30 @@ impl Runtime {
         Self::with_cache_dirs(config, store)
     }
 
-    /// Like [`Runtime::new`], but caches compiled components in `dir`, which all of this user's nodes on the
-    /// machine share, so that each component is compiled once. If `dir` is `None`, unusable or writable by
-    /// other users, the runtime falls back to its own `cache_dir`. If that cannot be created either, nothing
-    /// is cached. The reason is logged.
+    /// Like [`Runtime::new`], but caches compiled components in the shared directory `dir`. All of a user's
+    /// nodes on one machine share this directory, so each component is compiled once.
+    ///
+    /// If `dir` is `None`, unusable or writable by other users, the runtime falls back to its own
+    /// `cache_dir`. If `cache_dir` cannot be created either, nothing is cached. The reason is logged.
     pub fn with_shared_cache(config: RuntimeConfig, dir: Option<PathBuf>) -> Result<Arc<Self>, RuntimeError> {
         let store = CacheDirs::with_shared_dir(&config, dir);
         Self::with_cache_dirs(config, store)
     }
 
-    fn with_cache_dirs(config: RuntimeConfig, store: CacheDirs) -> Result<Arc<Self>, RuntimeError> {
+    fn with_cache_dirs(config: RuntimeConfig, cache_dirs: CacheDirs) -> Result<Arc<Self>, RuntimeError> {
         let engine_error = |e: wasmtime::Error| RuntimeError::Engine(format!("{e:#}"));
         let instances = config.instances_max.clamp(1, limit::INSTANCES_MAX);
         let hosts = Engines::new(instances).map_err(engine_error)?;
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Arc::new(Self {
-            loader: CodeLoader::new(config, store),
-            instances_max: instances,
+            loader: CodeLoader::new(config, cache_dirs),
+            concurrent_instances_max: instances,
             resources: Arc::new(RuntimeResources {
                 instance_permits: Semaphore::new(instances as usize),
                 socket_permits: sockets::new_socket_semaphore(),
-                fair_pool: FairPool::start(cores).map_err(RuntimeError::Thread)?,
-                ticker: EpochTicker::start(&hosts.non_concurrent().engine).map_err(RuntimeError::Thread)?,
+                guest_thread_pool: FairThreadPool::start(cores).map_err(RuntimeError::Thread)?,
+                epoch_ticker: EpochTicker::start(&hosts.non_concurrent_engine().engine)
+                    .map_err(RuntimeError::Thread)?,
             }),
             engines: hosts,
         }))
@@ -85,11 +87,11 @@ impl Runtime {
         let start = Instant::now();
         let statement = component.release().statement();
         let hash = statement.blake3;
-        let outline = ComponentOutline::parse(component.bytes())
+        let outline = ComponentSummary::parse(component.bytes())
             .map_err(|e| LoadError::Invalid { component: hash, why: e.to_string() })?;
         let host = self
             .engines
-            .get_or_create(outline.needs_concurrency, &self.resources.ticker)
+            .get_or_create(outline.needs_concurrency, &self.resources.epoch_ticker)
             .map_err(|why| LoadError::Compiler { component: hash, why })?;
         let assets = outline.assets.clone().map(|location| PackedAssets::new(component, location));
         // The code is compiled without the trailing assets, and is cached under the hash of that part alone.
@@ -106,7 +108,7 @@ impl Runtime {
         Ok(Loaded {
             component,
             release_name: name,
-            outline,
+            component_summary: outline,
             assets,
             hash,
             from_cache,
@@ -115,19 +117,19 @@ impl Runtime {
         })
     }
 
-    /// Waits until no guest is running. Polls instead of acquiring all instance permits, because that would
-    /// block the calls that are still waiting for a permit.
+    /// Waits until no guest is running. This method polls, because acquiring all instance permits would block
+    /// calls that are still waiting for a permit.
     pub async fn finish(&self) {
-        while self.resources.instance_permits.available_permits() < self.instances_max as usize {
-            tokio::time::sleep(FINISH_POLL_INTERVAL).await;
+        while self.resources.instance_permits.available_permits() < self.concurrent_instances_max as usize {
+            tokio::time::sleep(GUEST_EXIT_POLL_INTERVAL).await;
         }
     }
 
     /// Marks the cached machine code of the `live` components as used, and removes cached code that no node
     /// has used for `unused_for`. Blocks on file I/O.
     #[doc(hidden)]
-    pub fn reclaim_cache(&self, live: &BTreeSet<Hash>, unused_for: Duration) {
-        self.loader.cache_dirs().remove_unused(live, unused_for);
+    pub fn prune_code_cache(&self, live: &BTreeSet<Hash>, unused_for: Duration) {
+        self.loader.cache_dirs().remove_unused_entries(live, unused_for);
     }
 
     /// Starts a loaded component as a service, by linking it to the interfaces that this host grants.
@@ -166,7 +168,7 @@ impl Runtime {
         bindings: HostBindings<'_>,
     ) -> Result<Service, StartError> {
         let component = loaded.release_name.clone();
-        let missing = linker::describe_missing_imports(&loaded.outline.imports, &bindings);
+        let missing = linker::describe_missing_imports(&loaded.component_summary.imports, &bindings);
         let HostBindings { links, data, messaging, providers } = bindings;
         if !missing.is_empty() {
             return Err(StartError::MissingImports {
@@ -175,13 +177,13 @@ impl Runtime {
                 granted: imports::format_provided_packages(),
             });
         }
-        check_limits(&loaded.component, &limits)
+        check_component_fits_limits(&loaded.component, &limits)
             .map_err(|why| StartError::Limits { component: component.clone(), why })?;
         let link =
             |e: wasmtime::Error| StartError::Link { component: component.clone(), why: format!("{e:#}") };
         let host = self
             .engines
-            .get_or_create(loaded.outline.needs_concurrency, &self.resources.ticker)
+            .get_or_create(loaded.component_summary.needs_concurrency, &self.resources.epoch_ticker)
             .map_err(|e| link(wasmtime::Error::msg(e)))?;
         let mut linker = Cow::Borrowed(&host.linker);
         if crate::host::keyvalue::imports_spin_get_many(&loaded.component, &host.engine) {
@@ -189,26 +191,28 @@ impl Runtime {
         }
         if !links.is_empty() {
             linker = Cow::Owned(
-                links::extend_linker(&linker, &loaded.component, &host.engine, links).map_err(link)?,
+                links::linker_with_linked_imports(&linker, &loaded.component, &host.engine, links)
+                    .map_err(link)?,
             );
         }
         let pre = linker.instantiate_pre(&loaded.component).map_err(link)?;
         let table = ExportTable::from_component(&loaded.component, &host.engine);
         let assets = loaded.assets.clone();
-        let inputs = ServiceInputs { env, logs, data, messaging, providers, assets };
+        let inputs = ServiceInputs { env, logs, slot_store: data, messaging, providers, assets };
         Service::new(Arc::clone(&self.resources), loaded, pre, table, limits, inputs).map_err(link)
     }
 }
 
 /// Returns the cache key of a component's machine code for the given engine.
-fn cache_key(component: &Hash, host: &LinkedEngine) -> Hash {
+fn cache_key(component: &Hash, engine: &EngineWithLinker) -> Hash {
     let mut key = blake3::Hasher::new_derive_key(CACHE_KEY_CONTEXT);
-    key.update(component.as_bytes()).update(&host.compatibility_hash);
+    key.update(component.as_bytes()).update(&engine.compatibility_hash);
     Hash(*key.finalize().as_bytes())
 }
 
-/// Rejects at start-up a component that would exceed its limits on every call.
-fn check_limits(component: &Component, limits: &InstanceLimits) -> Result<(), String> {
+/// Checks a component's resource needs against `limits`, so that a component that would fail on every call is
+/// rejected at start-up.
+fn check_component_fits_limits(component: &Component, limits: &InstanceLimits) -> Result<(), String> {
     if limits.concurrent == 0 {
         return Err("the limit on concurrent calls is zero".into());
     }

@@ -11,7 +11,7 @@ pub(crate) mod program;
 use crate::compile::loaded::Loaded;
 use crate::component::exports::{ExportTable, Exports, FunctionId};
 use crate::config::InstanceLimits;
-use crate::cpu::offload::DispatchPolicy;
+use crate::cpu::offload::CallThreadPolicy;
 use crate::error::CallError;
 use crate::files::{PackedAssets, ReplicaFiles};
 use crate::instance::shared::{RuntimeResources, ServiceState};
@@ -32,14 +32,14 @@ use wasmtime::component::InstancePre;
 /// A started component. Clones are handles to the same service.
 #[derive(Clone)]
 pub struct Service {
-    pub(crate) shared: Arc<ServiceState>,
+    pub(crate) state: Arc<ServiceState>,
     entry_points: Arc<EntryPoints>,
 }
 
 /// The standard interfaces that the component exports.
 struct EntryPoints {
     http_handler: Option<HttpHandler>,
-    command: Option<ProgramEntryPoint>,
+    program_entry_point: Option<ProgramEntryPoint>,
     message_handler: Option<MessageHandler>,
 }
 
@@ -47,7 +47,7 @@ struct EntryPoints {
 pub(crate) struct ServiceInputs {
     pub env: Vec<(String, String)>,
     pub logs: LogSink,
-    pub data: Option<Arc<dyn Data>>,
+    pub slot_store: Option<Arc<dyn Data>>,
     pub messaging: Option<Arc<dyn Messaging>>,
     pub providers: Providers,
     pub assets: Option<PackedAssets>,
@@ -56,7 +56,7 @@ pub(crate) struct ServiceInputs {
 impl Service {
     /// Returns the maximum duration of a call, regardless of the caller's timeout.
     pub fn call_time(&self) -> Duration {
-        self.shared.limits.call_time
+        self.state.limits.call_time
     }
 
     pub(crate) fn new(
@@ -65,7 +65,7 @@ impl Service {
         pre: InstancePre<InstanceState>,
         table: ExportTable,
         limits: InstanceLimits,
-        ServiceInputs { env, logs, data, messaging, providers, assets }: ServiceInputs,
+        ServiceInputs { env, logs, slot_store: data, messaging, providers, assets }: ServiceInputs,
     ) -> wasmtime::Result<Self> {
         let (proxy, command) =
             (HttpHandler::from_exports(&pre, &table)?, ProgramEntryPoint::from_exports(&pre, &table)?);
@@ -75,7 +75,7 @@ impl Service {
         let (outstanding, share) = (AtomicU32::new(0), Arc::default());
         // A component with concurrent tasks needs its store's event loop from the start.
         let imports = pre.component().component_type().imports(pre.engine()).len();
-        let imports_nothing = imports == 0 && !loaded.outline.needs_concurrency;
+        let imports_nothing = imports == 0 && !loaded.component_summary.needs_concurrency;
         let shared = ServiceState {
             runtime,
             release_name: loaded.release_name.clone(),
@@ -85,25 +85,26 @@ impl Service {
             env,
             logs,
             slot_store: data,
-            swap_lock: Arc::default(),
+            compare_and_swap_lock: Arc::default(),
             messaging,
             providers,
             files: ReplicaFiles::new(assets),
             call_permits,
             outstanding_call_count: outstanding,
             cpu_usage: share,
-            dispatch_policy: DispatchPolicy::default(),
-            imports_nothing,
+            call_thread_policy: CallThreadPolicy::default(),
+            has_no_imports: imports_nothing,
             stop_signal: Notify::new(),
         };
-        let entry_points = Arc::new(EntryPoints { http_handler: proxy, command, message_handler });
-        Ok(Self { shared: Arc::new(shared), entry_points })
+        let entry_points =
+            Arc::new(EntryPoints { http_handler: proxy, program_entry_point: command, message_handler });
+        Ok(Self { state: Arc::new(shared), entry_points })
     }
 
     /// Unpacks the component's assets, if its guests may read them. If this method is not called, the first
     /// guest that accesses the assets waits for unpacking, and fails if the node lacks disk space.
     pub async fn unpack(&self) -> Result<(), String> {
-        let ServiceState { files, providers, .. } = &*self.shared;
+        let ServiceState { files, providers, .. } = &*self.state;
         let Some(provided) = &providers.files else { return Ok(()) };
         files
             .unpack_assets(&**provided)
@@ -114,36 +115,36 @@ impl Service {
 
     /// Returns the name of the component's release.
     pub fn name(&self) -> &str {
-        &self.shared.release_name
+        &self.state.release_name
     }
 
     /// Sends all further guest output to `chunks`, byte for byte, instead of the line sink that the service
     /// was started with. Only the first call has an effect.
     pub fn log_to(&self, chunks: LogChunkSink) {
-        self.shared.logs.set_chunk_sink(chunks);
+        self.state.logs.set_chunk_sink(chunks);
     }
 
     /// Stops accepting calls and aborts those in progress. A waiting guest stops immediately; a running guest
-    /// stops at the end of its time slice, one to two milliseconds later. Without this, calls in progress
-    /// continue even after all other handles are dropped.
+    /// stops at the end of its time slice, one to two milliseconds later. If this method is not called, calls
+    /// in progress continue even after all other handles to the service are dropped.
     pub fn end(&self) {
-        self.shared.call_permits.close();
-        self.shared.stop_signal.notify_waiters();
+        self.state.call_permits.close();
+        self.state.stop_signal.notify_waiters();
     }
 
     /// Returns the component's exports.
     pub fn exports(&self) -> &Exports {
-        &self.shared.export_table.exports
+        &self.state.export_table.exports
     }
 
     /// Returns the number of calls that are running or waiting for a permit.
     pub fn outstanding(&self) -> u32 {
-        self.shared.outstanding_call_count.load(Relaxed)
+        self.state.outstanding_call_count.load(Relaxed)
     }
 
     /// Looks up a function by name: `package:ns/iface.func` with or without the interface version,
     /// `iface.func`, or `func`. The name must be unambiguous.
     pub fn resolve(&self, function: &str) -> Result<FunctionId, CallError> {
-        self.shared.export_table.resolve(function)
+        self.state.export_table.resolve_function(function)
     }
 }

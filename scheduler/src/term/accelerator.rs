@@ -4,14 +4,15 @@ use super::{Scoring, Term};
 use crate::candidate::{Candidate, Choice};
 use crate::verdict::Verdict;
 
-/// Score added for each free thousandth of an accelerator on a node, if the replica needs no accelerator.
+/// Score penalty for placing a replica that needs no accelerator on a node with a free accelerator. It is
+/// applied per free thousandth of an accelerator.
 const IDLE_ACCELERATOR_PENALTY: i64 = -500;
 
 pub(super) const ACCELERATOR_TERM: Term = Term {
     name: "accelerator",
     about: "the node must have enough free accelerator capacity; -500 for each free thousandth if the replica \
          needs none",
-    fits: Some(|choice, candidate| needed_accelerator_milli(choice) <= free_accelerator_milli(candidate)),
+    filter: Some(|choice, candidate| needed_accelerator_milli(choice) <= free_accelerator_milli(candidate)),
     rejection_reason: |choice, candidate| {
         Verdict::Accelerator(needed_accelerator_milli(choice), free_accelerator_milli(candidate))
     },

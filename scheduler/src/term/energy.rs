@@ -10,7 +10,7 @@ const POWER_BUDGET_PENALTY: i64 = -500;
 pub(super) const ENERGY_TERM: Term = Term {
     name: "energy",
     about: "a node with a power budget must have enough of it left; -500 if the node has a budget",
-    fits: Some(|choice, candidate| needed_milliwatts(choice) <= free_milliwatts(candidate)),
+    filter: Some(|choice, candidate| needed_milliwatts(choice) <= free_milliwatts(candidate)),
     rejection_reason: |choice, candidate| {
         Verdict::Power(needed_milliwatts(choice), free_milliwatts(candidate))
     },

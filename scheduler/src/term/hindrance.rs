@@ -4,7 +4,7 @@
 use super::{Term, filter_term};
 use crate::verdict::Verdict;
 
-pub(super) const HINDRANCE_TERM: Term = filter_term(
+pub(super) const NODE_AVAILABILITY_TERM: Term = filter_term(
     "hindrance",
     "the node must be reachable, not be leaving, and not have recently refused or failed the workload",
     |_, candidate| candidate.hindrance.is_none(),

@@ -8,10 +8,10 @@ pub(super) const LABEL_TERM: Term = filter_term(
     "label",
     "the node's labels must satisfy the required conditions",
     |choice, candidate| choice.need.requires.matches(candidate.labels),
-    label_verdict,
+    label_rejection_reason,
 );
 
-fn label_verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
+fn label_rejection_reason(choice: &Choice, candidate: &CandidateContext) -> Verdict {
     choice.need.requires.first_unmet(candidate.labels).map_or(Verdict::Fits, Verdict::Label)
 }
 

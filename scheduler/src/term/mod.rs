@@ -25,25 +25,26 @@ pub struct Term {
     pub name: &'static str,
     /// A human-readable description of the term.
     pub about: &'static str,
-    /// A function that returns whether a candidate is acceptable; `None` if the term never rejects. It is
-    /// called for every node, so it returns a `bool` instead of building a `Verdict`.
-    pub(crate) fits: Option<fn(&Choice, &CandidateContext) -> bool>,
+    /// The filter function, which returns whether a candidate node is acceptable; `None` if this placement
+    /// rule never rejects a node. It returns a `bool` instead of a `Verdict` because it is called for every
+    /// node.
+    pub(crate) filter: Option<fn(&Choice, &CandidateContext) -> bool>,
     /// A function that returns the reason why a candidate was rejected.
     pub(crate) rejection_reason: fn(&Choice, &CandidateContext) -> Verdict,
     /// The term's contribution to the score.
     pub(crate) scoring: Scoring,
 }
 
-/// How a term contributes to the score.
+/// The way in which a placement rule (term) contributes to a candidate node's score.
 #[derive(Clone, Copy)]
 pub(crate) enum Scoring {
     /// The term does not affect the score.
     Unscored,
     /// The score depends only on the node itself.
     ByNode(fn(&Choice, &Candidate) -> i64),
-    /// The score depends on where the workload's other replicas are. It is never positive, so it need not be
-    /// computed for a candidate that loses even without this penalty.
-    ByReplicas(fn(&Choice, &CandidateContext) -> i64),
+    /// The score is a penalty that depends on where the workload's other replicas are. Because it is never
+    /// positive, it is skipped for a candidate that already loses without it.
+    ByReplicaDistribution(fn(&Choice, &CandidateContext) -> i64),
 }
 
 /// One term's contribution to a candidate's score.
@@ -55,8 +56,8 @@ pub struct Share {
     pub value: i64,
 }
 
-/// All placement terms. The first term that rejects a candidate determines the reported reason, so terms with
-/// permanent reasons come before those with temporary ones.
+/// All placement rules (terms). The first rule that rejects a candidate determines the reported reason. Rules
+/// with permanent reasons therefore come before rules with temporary reasons.
 pub const ALL: &[Term] = &[
     label::LABEL_TERM,
     capability::CAPABILITY_TERM,
@@ -66,7 +67,7 @@ pub const ALL: &[Term] = &[
     apart::ANTI_AFFINITY_TERM,
     spread::SPREAD_TERM,
     near::PROXIMITY_TERM,
-    hindrance::HINDRANCE_TERM,
+    hindrance::NODE_AVAILABILITY_TERM,
     preference::PREFERENCE_TERM,
     load::LOAD_TERM,
     ready::STANDBY_TERM,
@@ -80,12 +81,18 @@ const fn filter_term(
     fits: fn(&Choice, &CandidateContext) -> bool,
     verdict: fn(&Choice, &CandidateContext) -> Verdict,
 ) -> Term {
-    Term { name, about, fits: Some(fits), rejection_reason: verdict, scoring: Scoring::Unscored }
+    Term { name, about, filter: Some(fits), rejection_reason: verdict, scoring: Scoring::Unscored }
 }
 
 /// Creates a term that affects the score and rejects no candidates.
 const fn score_term(name: &'static str, about: &'static str, score: fn(&Choice, &Candidate) -> i64) -> Term {
-    Term { name, about, fits: None, rejection_reason: |_, _| Verdict::Fits, scoring: Scoring::ByNode(score) }
+    Term {
+        name,
+        about,
+        filter: None,
+        rejection_reason: |_, _| Verdict::Fits,
+        scoring: Scoring::ByNode(score),
+    }
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ pub(super) const PROXIMITY_TERM: Term = Term {
     name: "near",
     about: "the node must be within the required distance; -1 for each microsecond of round-trip time, at most \
          -900,000 for each target",
-    fits: Some(|choice, candidate| first_target_too_far(choice, candidate).is_none()),
-    rejection_reason: proximity_verdict,
+    filter: Some(|choice, candidate| first_target_too_far(choice, candidate).is_none()),
+    rejection_reason: proximity_rejection_reason,
     scoring: Scoring::ByNode(proximity_score),
 };
 
@@ -38,7 +38,7 @@ fn first_target_too_far<'c>(
     })
 }
 
-fn proximity_verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
+fn proximity_rejection_reason(choice: &Choice, candidate: &CandidateContext) -> Verdict {
     let Some((near, us, limit_ms)) = first_target_too_far(choice, candidate) else { return Verdict::Fits };
     Verdict::TooFar(near.to.to_string(), us, limit_ms)
 }

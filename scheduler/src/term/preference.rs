@@ -3,8 +3,8 @@
 use super::{Term, score_term};
 use crate::candidate::{Candidate, Choice};
 
-/// Score added per unit of weight of a matching preference. At the maximum weight, a match adds as much as
-/// one existing replica on the node subtracts.
+/// Score added per unit of weight of a matching preference. At the maximum weight, a match offsets the
+/// penalty for one existing replica on the node.
 const SCORE_PER_WEIGHT: i64 = 10_000;
 
 pub(super) const PREFERENCE_TERM: Term = score_term(

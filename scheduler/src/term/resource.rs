@@ -13,10 +13,10 @@ pub(super) const RESOURCE_TERM: Term = filter_term(
             && want.memory_bytes <= free.memory_bytes
             && want.instances <= free.instances
     },
-    resource_verdict,
+    resource_rejection_reason,
 );
 
-fn resource_verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
+fn resource_rejection_reason(choice: &Choice, candidate: &CandidateContext) -> Verdict {
     let (want, free) = (&choice.need.resources, &candidate.free);
     if want.cpu_milli > free.cpu_milli {
         Verdict::Cpu(want.cpu_milli, free.cpu_milli)

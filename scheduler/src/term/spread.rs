@@ -12,8 +12,8 @@ use crate::verdict::Verdict;
 
 /// Score added for each replica of the workload that the node already holds.
 const SAME_NODE_PENALTY: i64 = -1_000_000;
-/// Score added for each replica on nodes that share this node's value of the first spread label. The penalty
-/// for each further label is a fifth of the previous one.
+/// Score penalty for each existing replica in the candidate's spread domain, that is, on nodes with the same
+/// value of the first spread label. For each further label, the penalty is a fifth of the previous one.
 const SAME_DOMAIN_PENALTY: i64 = -1_000_000_000;
 /// Maximum number of replicas per domain that affect the score.
 const SCORED_REPLICAS_MAX: u32 = 1_000;
@@ -23,9 +23,9 @@ pub(super) const SPREAD_TERM: Term = Term {
     about: "-1,000,000 for each replica on the node that is not terminating; a thousand times that for each \
          replica that shares the node's value of the first spread label, a fifth of that for the next label, \
          and so on",
-    fits: Some(|choice, place| first_violated_rule(choice, place).is_none()),
-    rejection_reason: spread_verdict,
-    scoring: Scoring::ByReplicas(spread_score),
+    filter: Some(|choice, place| first_violated_rule(choice, place).is_none()),
+    rejection_reason: spread_rejection_reason,
+    scoring: Scoring::ByReplicaDistribution(spread_score),
 };
 
 /// Returns the first spread constraint that one more replica would violate.
@@ -33,36 +33,38 @@ fn first_violated_rule<'c>(choice: &'c Choice, candidate: &CandidateContext) -> 
     let rules = choice.need.policy.spread.iter().zip(&choice.spread_domains).zip(&candidate.domain_replicas);
     let is_violated =
         |((spread, domains), domain_replicas): &((&Spread, &SpreadDomains), &Option<ReplicaCount>)| {
-            would_violate(spread, domain_replicas.map(|at| at.total), domains.min_replicas)
+            would_violate_spread(spread, domain_replicas.map(|at| at.total), domains.lowest_domain_replicas)
         };
     rules.into_iter().find(is_violated).map(|((spread, _), _)| spread)
 }
 
-fn would_violate(spread: &Spread, domain_replicas: Option<u32>, min_replicas: u32) -> bool {
+fn would_violate_spread(spread: &Spread, domain_replicas: Option<u32>, min_replicas: u32) -> bool {
     let Some(domain_replicas) = domain_replicas else {
         return spread.at_most.is_some() || spread.max_skew.is_some();
     };
-    is_at_limit(spread, domain_replicas)
+    is_domain_at_replica_limit(spread, domain_replicas)
         || spread.max_skew.is_some_and(|skew| domain_replicas.saturating_sub(min_replicas) >= skew)
 }
 
-fn is_at_limit(spread: &Spread, domain_replicas: u32) -> bool {
+fn is_domain_at_replica_limit(spread: &Spread, domain_replicas: u32) -> bool {
     spread.at_most.is_some_and(|max| domain_replicas >= max)
 }
 
-fn spread_verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
+fn spread_rejection_reason(choice: &Choice, candidate: &CandidateContext) -> Verdict {
     let Some(spread) = first_violated_rule(choice, candidate) else { return Verdict::Fits };
     let over = spread.over.clone();
-    let Some(value) = domain_value(&over, candidate) else { return Verdict::NoDomain(over) };
+    let Some(value) = spread_label_value(&over, candidate) else { return Verdict::NoDomain(over) };
     let at = choice.need.policy.spread.iter().position(|other| other == spread);
     let domain_replicas = at.and_then(|at| candidate.domain_replicas[at]).map_or(0, |at| at.total);
     match (spread.at_most, spread.max_skew) {
-        (Some(max), _) if is_at_limit(spread, domain_replicas) => Verdict::Crowded(over, value, max),
+        (Some(max), _) if is_domain_at_replica_limit(spread, domain_replicas) => {
+            Verdict::Crowded(over, value, max)
+        }
         (_, skew) => Verdict::Skewed(over, value, skew.unwrap_or(0)),
     }
 }
 
-fn domain_value(over: &str, candidate: &CandidateContext) -> Option<String> {
+fn spread_label_value(over: &str, candidate: &CandidateContext) -> Option<String> {
     match over {
         OVER_NODES => Some(candidate.node.short()),
         _ => candidate.labels.get(over).map(str::to_owned),

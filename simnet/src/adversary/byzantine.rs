@@ -78,7 +78,8 @@ pub const LIES: [Lie; 14] = [
     Lie::MeddlesInMessages,
 ];
 
-/// A record kind that no version defines, used for floods.
+/// A record kind that no protocol version defines. A Byzantine member floods its peers with records of this
+/// kind.
 const UNKNOWN_RECORD_KIND: RecordKind = RecordKind(211);
 /// Total number of records in a flood: enough to fill queues, but few enough for the run to make progress.
 const FLOOD_RECORD_COUNT: u32 = 400;
@@ -111,7 +112,7 @@ impl Liar {
         self.misbehaviour
     }
 
-    /// Signs a record with the host's key, with a timestamp `ahead` of the true time.
+    /// Signs a record with the host's key. The record's timestamp is the true time plus `ahead`.
     fn sign_record(
         &mut self,
         cluster: &Cluster,

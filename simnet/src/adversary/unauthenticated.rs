@@ -54,7 +54,7 @@ impl Stranger {
         }
     }
 
-    fn next_payload(&mut self, cluster: &Cluster) -> Vec<u8> {
+    fn next_hostile_payload(&mut self, cluster: &Cluster) -> Vec<u8> {
         let mut bytes = self.rng.pick(&self.captured_payloads).cloned().unwrap_or_default();
         match self.traffic_kind {
             Noise::Replayed => bytes,
@@ -129,7 +129,7 @@ impl Adversary for Stranger {
         if self.captured_payloads.len() > 64 {
             self.captured_payloads.drain(..32);
         }
-        let bytes = self.next_payload(cluster);
+        let bytes = self.next_hostile_payload(cluster);
         let peer = self.key.node_id();
         let number = self.rng.below(4);
         let input = match self.rng.below(4) {

@@ -12,7 +12,8 @@ use orbweave_core::message::Message;
 use orbweave_model::Hash;
 use orbweave_state::record::Record;
 
-/// Checks that a record spreads only once it is durable at its author. See the [module](self).
+/// Checks that a record is sent to other nodes only after it is durable on its author's disk. See the
+/// [module](self).
 #[derive(Debug, Default)]
 pub struct AuthorRemembers {
     /// Digests of the records that have ever been durable at their author.
@@ -46,15 +47,19 @@ impl Checker for AuthorRemembers {
                 Ok(())
             }
             Observed::Output(Output::Publish { bytes }) => {
-                self.check_sent_bytes(cluster, bytes, "was published")
+                self.check_sent_records_durable(cluster, bytes, "was published")
             }
             Observed::Said { message: Ok(Message::Record(bytes)), .. } => {
-                self.check_sent_bytes(cluster, bytes, "was sent")
+                self.check_sent_records_durable(cluster, bytes, "was sent")
             }
             Observed::Output(Output::Sync { bytes, .. }) => {
                 let long = |token: &crate::cbor::CborToken| token.content_range.len() >= RECORD_BYTES_MIN;
                 for token in tokenize(bytes).filter(|token| token.major_type == 2).filter(long) {
-                    self.check_sent_bytes(cluster, &bytes[token.content_range], "was sent in a frame")?;
+                    self.check_sent_records_durable(
+                        cluster,
+                        &bytes[token.content_range],
+                        "was sent in a frame",
+                    )?;
                 }
                 Ok(())
             }
@@ -64,7 +69,12 @@ impl Checker for AuthorRemembers {
 }
 
 impl AuthorRemembers {
-    fn check_sent_bytes(&self, cluster: &Cluster, bytes: &[u8], action: &str) -> Result<(), String> {
+    fn check_sent_records_durable(
+        &self,
+        cluster: &Cluster,
+        bytes: &[u8],
+        action: &str,
+    ) -> Result<(), String> {
         cluster.read(bytes).map_or(Ok(()), |record| self.check_durable_at_author(cluster, &record, action))
     }
 

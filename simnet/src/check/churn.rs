@@ -2,7 +2,7 @@
 //!
 //! - In a stable cluster, no slot moves from A to B and back to A within [`MOVE_BACK_DELAY_MIN`].
 //! - When one node leaves a stable cluster, others take over as many slots as it held, plus at most a quarter
-//!   and [`EXTRA_MOVES_MAX`], provided that updates reach all nodes immediately. Handovers to a node that
+//!   and [`EXTRA_SLOT_MOVES_MAX`], provided that updates reach all nodes immediately. Handovers to a node that
 //!   joined earlier are not counted.
 //! - A node's tables stay within the limits that it reports.
 //! - In a stable mesh without adversaries, a node sends at most [`GROUND_BYTES_PER_S_MAX`], excluding
@@ -21,18 +21,18 @@ use std::time::Duration;
 
 /// Minimum time before a slot that moved may move back.
 pub const MOVE_BACK_DELAY_MIN: Duration = Duration::from_secs(60);
-/// Number of slot moves allowed after a node's departure, in addition to 125 % of the number of slots that
-/// the node held.
-pub const EXTRA_MOVES_MAX: u32 = 2;
+/// Slack in the limit on slot moves after a node's departure. The limit is 125 % of the slots that the node
+/// held, plus this number.
+pub const EXTRA_SLOT_MOVES_MAX: u32 = 2;
 /// Maximum average send rate of a ground node, in bytes per second. The average is taken over one minute, or
 /// over one second per node in the mesh if that is longer. A long window is needed because node records are
 /// refreshed every fifteen minutes and spread by reconciliation, so a node's traffic varies from minute to
 /// minute.
 pub const GROUND_BYTES_PER_S_MAX: u64 = 2_000;
-/// How long the cluster must have been stable before a move or a departure is checked.
+/// How long the cluster must have been free of faults before the limits on slot moves are checked.
 const STABLE_TIME_MIN: Duration = Duration::from_secs(60);
 /// Time after a node's departure during which slot moves are attributed to that departure.
-const DEPARTURE_SETTLE_TIME: Duration = Duration::from_secs(30);
+const DEPARTURE_MOVE_WINDOW: Duration = Duration::from_secs(30);
 /// Maximum time that nodes take to reconnect after a partition. Only then does each side learn which slots
 /// the other side holds.
 const RECONNECT_TIME_MAX: Duration = Duration::from_secs(75);
@@ -43,14 +43,14 @@ const TRAFFIC_WINDOW_MIN: Duration = Duration::from_secs(60);
 const TABLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The host that holds a slot, and the time at which it claimed the slot.
-type SlotHolding = (usize, Mono);
+type HolderAndClaimTime = (usize, Mono);
 
 /// Checks limits on slot moves, table sizes and traffic. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Churn {
     /// The last two holders of each slot.
-    recent_holders: BTreeMap<(String, u32), [Option<SlotHolding>; 2]>,
-    departure: Option<Departure>,
+    recent_holders: BTreeMap<(String, u32), [Option<HolderAndClaimTime>; 2]>,
+    tracked_departure: Option<Departure>,
     /// How long the cluster had been stable at the previous event.
     stable_for: Duration,
     next_check_at: Mono,
@@ -64,7 +64,7 @@ struct Departure {
     host: usize,
     left_at: Mono,
     slots_held: u32,
-    move_count: u32,
+    slot_move_count: u32,
 }
 
 /// A traffic measurement window: its start, and the bytes that each host had sent by then.
@@ -84,23 +84,27 @@ impl Checker for Churn {
         match event {
             Observed::Killed | Observed::Leaving => {
                 let is_same_departure =
-                    self.departure.as_ref().is_some_and(|departure| departure.host == host);
+                    self.tracked_departure.as_ref().is_some_and(|departure| departure.host == host);
                 if !is_same_departure {
-                    self.departure = (stable_for >= STABLE_TIME_MIN
+                    self.tracked_departure = (stable_for >= STABLE_TIME_MIN
                         && cluster.is_honest()
                         && updates_spread_immediately(cluster))
                     .then(|| {
                         let share = cluster.hosts[host].instances.len() as u32;
-                        Departure { host, left_at: cluster.time, slots_held: share, move_count: 0 }
+                        Departure { host, left_at: cluster.time, slots_held: share, slot_move_count: 0 }
                     });
                 }
                 Ok(())
             }
-            Observed::Output(Output::Persist { writes, .. }) => self.check_claims(cluster, host, writes),
+            Observed::Output(Output::Persist { writes, .. }) => {
+                self.check_written_claims(cluster, host, writes)
+            }
             Observed::Output(Output::Notify(event)) if event.kind == EventKind::HandedOver => {
                 // A node that joined earlier is receiving its share. The departure did not cause this move.
-                if let Some(departure) = self.departure.as_mut().filter(|departure| departure.host != host) {
-                    departure.move_count = departure.move_count.saturating_sub(1);
+                if let Some(departure) =
+                    self.tracked_departure.as_mut().filter(|departure| departure.host != host)
+                {
+                    departure.slot_move_count = departure.slot_move_count.saturating_sub(1);
                 }
                 Ok(())
             }
@@ -117,7 +121,12 @@ impl Checker for Churn {
 }
 
 impl Churn {
-    fn check_claims(&mut self, cluster: &Cluster, host: usize, writes: &[Write]) -> Result<(), String> {
+    fn check_written_claims(
+        &mut self,
+        cluster: &Cluster,
+        host: usize,
+        writes: &[Write],
+    ) -> Result<(), String> {
         for write in writes {
             let Write::PutRecord { value, .. } = write else { continue };
             let Some(record) = cluster.read(value) else { continue };
@@ -125,7 +134,7 @@ impl Churn {
                 continue;
             }
             let Ok(claim) = Claim::decode(record.body()) else { continue };
-            let before = cluster.last_claim(host, &record.id().key).unwrap_or_default();
+            let before = cluster.latest_own_claim(host, &record.id().key).unwrap_or_default();
             for range in &claim.ranges {
                 for slot in (range.slots.start..range.slots.end).filter(|slot| before.at(*slot).is_none()) {
                     self.check_new_claim(cluster, host, (record.id().key.clone(), slot))?;
@@ -137,8 +146,8 @@ impl Churn {
 
     fn check_new_claim(&mut self, cluster: &Cluster, host: usize, slot: (String, u32)) -> Result<(), String> {
         let now = cluster.time;
-        if let Some(departure) = self.departure.as_mut().filter(|departure| departure.host != host) {
-            departure.move_count += 1;
+        if let Some(departure) = self.tracked_departure.as_mut().filter(|departure| departure.host != host) {
+            departure.slot_move_count += 1;
         }
         let holders = self.recent_holders.entry(slot.clone()).or_default();
         let [first, second] = *holders;
@@ -148,7 +157,7 @@ impl Churn {
         *holders = [second, Some((host, now))];
         let (Some((a, _)), Some((b, since))) = (first, second) else { return Ok(()) };
         // The fault that moved the slot off A happened before B claimed it.
-        let is_stable = cluster.calm_for() >= now.since(since) + DEPARTURE_SETTLE_TIME
+        let is_stable = cluster.calm_for() >= now.since(since) + DEPARTURE_MOVE_WINDOW
             && cluster.time_since_link_fault() >= RECONNECT_TIME_MAX;
         let should_check = is_stable && cluster.is_honest() && !either_is_revoked(cluster, a, b);
         if a == host && should_check && now.since(since) < MOVE_BACK_DELAY_MIN {
@@ -163,13 +172,13 @@ impl Churn {
     /// of slots that the node held.
     fn check_departure_moves(&mut self, cluster: &Cluster) -> Result<(), String> {
         let has_settled =
-            |departure: &mut Departure| cluster.time.since(departure.left_at) >= DEPARTURE_SETTLE_TIME;
-        let Some(Departure { host, left_at: at, slots_held: share, move_count: moves }) =
-            self.departure.take_if(has_settled)
+            |departure: &mut Departure| cluster.time.since(departure.left_at) >= DEPARTURE_MOVE_WINDOW;
+        let Some(Departure { host, left_at: at, slots_held: share, slot_move_count: moves }) =
+            self.tracked_departure.take_if(has_settled)
         else {
             return Ok(());
         };
-        let allowed = share + share / 4 + EXTRA_MOVES_MAX;
+        let allowed = share + share / 4 + EXTRA_SLOT_MOVES_MAX;
         if cluster.calm_for() >= cluster.time.since(at) && moves > allowed {
             let name = &cluster.hosts[host].name;
             return Err(format!(
@@ -216,9 +225,9 @@ impl Churn {
     }
 }
 
-/// Returns whether updates reach every node immediately. They do not if gossip is off and some nodes run the
-/// previous version: those nodes rely on reconciliation alone, and meanwhile offer slots that are already
-/// taken.
+/// Returns whether record updates reach every node immediately. This is false if gossip is off and some nodes
+/// run the previous version. Such nodes receive updates only by reconciliation, and may meanwhile offer slots
+/// that are already taken.
 fn updates_spread_immediately(cluster: &Cluster) -> bool {
     cluster.faults.gossip.is_some() || cluster.hosts.iter().all(|host| !host.options.previous_version)
 }
@@ -226,7 +235,7 @@ fn updates_spread_immediately(cluster: &Cluster) -> bool {
 /// Returns whether either host considers the other revoked. In that case they place slots independently.
 fn either_is_revoked(cluster: &Cluster, a: usize, b: usize) -> bool {
     let sees_revoked = |one: usize, other: usize| {
-        let authority = cluster.authority_on_host(one, RecordSet::WithPending);
+        let authority = cluster.authority_on_host(one, RecordSet::DurableAndPending);
         authority.is_some_and(|authority| authority.is_revoked(&cluster.hosts[other].id.into()))
     };
     sees_revoked(a, b) || sees_revoked(b, a)

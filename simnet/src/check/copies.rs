@@ -20,12 +20,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks that a new voter has every acknowledged key and object. See the [module](self).
 #[derive(Debug, Default)]
-pub(crate) struct Handover {
+pub(crate) struct VoterHandoverChecker {
     /// The last voter set that each host joined, per workload.
-    joined_sets: BTreeMap<(usize, WorkloadName), Change>,
+    joined_voter_sets: BTreeMap<(usize, WorkloadName), Change>,
 }
 
-impl Checker for Handover {
+impl Checker for VoterHandoverChecker {
     fn name(&self) -> &'static str {
         "handover"
     }
@@ -35,7 +35,7 @@ impl Checker for Handover {
     }
 
     fn observe(&mut self, cluster: &Cluster, i: usize, event: &Observed<'_>) -> Result<(), String> {
-        let (Some(data), Observed::Durable { records, .. }) = (&cluster.data_clients, event) else {
+        let (Some(data), Observed::Durable { records, .. }) = (&cluster.storage_clients, event) else {
             return Ok(());
         };
         let host = &cluster.hosts[i];
@@ -43,7 +43,7 @@ impl Checker for Handover {
             records.iter().filter_map(|bytes| parse_joined_voter_set(host, &cluster.read(bytes)?))
         {
             if let Some(written) = data.written_by_workload.get(&name)
-                && self.joined_sets.insert((i, name.clone()), set) != Some(set)
+                && self.joined_voter_sets.insert((i, name.clone()), set) != Some(set)
                 && set != Change::default()
                 // On a slow disk the record may outlast the set, and a replaced voter deletes its objects.
                 && cluster.newest_voters(&name).is_none_or(|voters| {
@@ -52,7 +52,7 @@ impl Checker for Handover {
             {
                 let earlier =
                     written.acknowledged_items.iter().filter(|(_, set_number)| **set_number < set.number());
-                check_has_items(host, &name, earlier.map(|(item, _)| *item)).map_err(|why| {
+                check_disk_has_items(host, &name, earlier.map(|(item, _)| *item)).map_err(|why| {
                     format!("the node joined voter set {} of {name}, but {why}", set.number())
                 })?;
             }
@@ -61,12 +61,12 @@ impl Checker for Handover {
     }
 
     fn at_end(&mut self, cluster: &Cluster) -> Result<(), String> {
-        cluster.data_clients.as_ref().map_or(Ok(()), |data| data.check_histories())
+        cluster.storage_clients.as_ref().map_or(Ok(()), |data| data.check_objects_linearizable())
     }
 }
 
-/// Returns the workload and the voter set that `host` joined according to `record`, or `None` if `record` is
-/// not the host's own vote record.
+/// Returns the workload and the voter set that `host` joined according to `record`. Returns `None` unless
+/// `record` is a vote record written by `host`.
 fn parse_joined_voter_set(host: &Host, record: &Record) -> Option<(WorkloadName, Change)> {
     let id = Some(record.id()).filter(|id| id.kind == RecordKind::VOTE && id.author == host.id.into())?;
     Some((id.key.parse().ok()?, Votes::decode(record.body()).ok()?.change.unwrap_or_default()))
@@ -85,11 +85,11 @@ fn stored_registers(host: &Host, workload: &WorkloadName) -> BTreeSet<(String, S
         }
         _ => None,
     };
-    host.disk.entries().filter_map(register).collect()
+    host.disk.durable_entry_values().filter_map(register).collect()
 }
 
 /// Checks that a host's disk has all `items`, including the contents of objects.
-fn check_has_items(
+fn check_disk_has_items(
     host: &Host,
     workload: &WorkloadName,
     items: impl Iterator<Item = StoredItem>,
@@ -99,7 +99,7 @@ fn check_has_items(
         if !registers.contains(&(item.store_name(), item.name())) {
             return Err(format!("lacks the key {}", item.name()));
         }
-        if matches!(item, StoredItem::Object(upload) if !host.disk.has_object(workload, upload)) {
+        if matches!(item, StoredItem::WriteOnceObject(upload) if !host.disk.has_object(workload, upload)) {
             return Err(format!("lacks the bytes of {}", item.name()));
         }
     }
@@ -109,7 +109,7 @@ fn check_has_items(
 impl Cluster {
     /// Returns the workloads listed in the scenario's `[data]` table.
     pub(crate) fn data_workloads(&self) -> impl Iterator<Item = &WorkloadName> {
-        self.data_clients
+        self.storage_clients
             .iter()
             .flat_map(|data| data.written_by_workload.keys().chain(&data.exclusive_workloads))
     }
@@ -129,7 +129,7 @@ impl Cluster {
 
     /// Returns the host indices of a workload's voters. Fails if a voter has not yet joined the newest known
     /// voter set, or if any host has joined a later set.
-    pub(crate) fn settled_voters(&self, workload: &WorkloadName) -> Result<Vec<usize>, String> {
+    pub(crate) fn voter_hosts_if_converged(&self, workload: &WorkloadName) -> Result<Vec<usize>, String> {
         let voters =
             self.newest_voters(workload).ok_or_else(|| format!("no node knows the voters of {workload}"))?;
         let is_voter = |host: &Host| voters.lenders().contains(&host.id);
@@ -146,9 +146,10 @@ impl Cluster {
     }
 }
 
-/// Checks that every workload has all its copies on live voters, and that all data was read back.
-pub(crate) fn check_all_copies(cluster: &Cluster) -> Result<(), String> {
-    let Some(data) = &cluster.data_clients else { return Ok(()) };
+/// Checks that every workload's data is fully replicated on live voters, and that the simulated clients have
+/// read all data back.
+pub(crate) fn check_data_fully_replicated(cluster: &Cluster) -> Result<(), String> {
+    let Some(data) = &cluster.storage_clients else { return Ok(()) };
     for workload in cluster.data_workloads() {
         let newest = cluster.newest_voters(workload);
         let is_voter = |host: &&Host| newest.is_some_and(|voters| voters.lenders().contains(&host.id));
@@ -157,7 +158,7 @@ pub(crate) fn check_all_copies(cluster: &Cluster) -> Result<(), String> {
         if let Some(absent) = voters.iter().find(|host| !is_open(host)) {
             return Err(format!("{} is stopped or drained, but is still a voter of {workload}", absent.name));
         }
-        cluster.settled_voters(workload)?;
+        cluster.voter_hosts_if_converged(workload)?;
         let is_behind = |(_, host): &(usize, &Host)| {
             host.up().is_some_and(|node| node.current_voters(workload) != newest)
         };
@@ -187,8 +188,8 @@ pub(crate) fn check_all_copies(cluster: &Cluster) -> Result<(), String> {
 
 /// Checks that a host's disk has every write-once item and the last version of each reused object.
 fn check_has_all_data(host: &Host, workload: &WorkloadName, written: &WrittenData) -> Result<(), String> {
-    check_has_items(host, workload, written.acknowledged_items.keys().copied())?;
+    check_disk_has_items(host, workload, written.acknowledged_items.keys().copied())?;
     let missing =
-        written.audited_uploads.iter().find(|(_, upload)| !host.disk.has_object(workload, **upload));
+        written.uploads_read_in_audit.iter().find(|(_, upload)| !host.disk.has_object(workload, **upload));
     missing.map_or(Ok(()), |(item, _)| Err(format!("lacks the bytes of {}", item.name())))
 }

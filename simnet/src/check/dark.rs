@@ -12,10 +12,10 @@ use orbweave_model::Mono;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Tolerance for the contact time that a node computes for a satellite. Nodes sample contact windows while
-/// this checker computes them exactly, so each of several passes may appear up to one sample longer at either
-/// end.
-const SAMPLING_TOLERANCE: Duration = Duration::from_secs(6 * SAMPLE.as_secs());
+/// Tolerance for the contact time that a node computes for a satellite. Nodes find contact windows by
+/// sampling, while this checker computes them exactly. Each of several passes may therefore appear up to one
+/// sample interval longer at either end.
+const CONTACT_TIME_TOLERANCE: Duration = Duration::from_secs(6 * SAMPLE.as_secs());
 
 /// Checks that no satellite is declared overdue or lost while out of contact. See the [module](self).
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ impl Checker for Dark {
                     EventKind::MemberDown => LOST_AFTER,
                     _ => return Ok(()),
                 };
-                return self.check_verdict(cluster, event, threshold);
+                return self.check_absence_report_justified(cluster, event, threshold);
             }
             _ => {}
         }
@@ -55,7 +55,12 @@ impl Checker for Dark {
 }
 
 impl Dark {
-    fn check_verdict(&self, cluster: &Cluster, event: &Event, threshold: Duration) -> Result<(), String> {
+    fn check_absence_report_justified(
+        &self,
+        cluster: &Cluster,
+        event: &Event,
+        threshold: Duration,
+    ) -> Result<(), String> {
         let satellite = event.about.and_then(|id| cluster.host_of(&id)).filter(|i| cluster.is_satellite(*i));
         let Some(satellite) = satellite else { return Ok(()) };
         // If the satellite has crashed or restarted, only the links lost since then count.
@@ -64,7 +69,7 @@ impl Dark {
             return Err(format!("{}, but the satellite has a link", event.text));
         }
         let reach = cluster.in_reach(satellite, since);
-        if reach + SAMPLING_TOLERANCE < threshold {
+        if reach + CONTACT_TIME_TOLERANCE < threshold {
             return Err(format!(
                 "{}, but the satellite was in reach of a ground station for only {reach:?} since its last \
                  link",

@@ -16,28 +16,30 @@ use orbweave_state::membership::MemberState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long a node and its links must have been free of faults before declaring the node down counts as a
-/// violation. This exceeds the time that the two sides of a partition take to reconnect.
+/// Minimum fault-free time of a node and its links, after which declaring the node down is a violation. It
+/// exceeds the time that the two sides of a partition take to reconnect.
 pub const STABLE_TIME_MIN: Duration = Duration::from_secs(45);
-/// Time after a node starts to suspect its own isolation during which it may declare many members down. The
-/// suspicion lasts at most 20 s; the node then evaluates all members that stayed silent.
+/// Period in which a node may declare many members down, measured from when it starts to suspect that it is
+/// isolated. The suspicion lasts at most 20 s; the node then evaluates all members that stayed silent.
 const ISOLATION_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// Time window over which this checker counts the members that a node declares down. Slightly shorter than
 /// the window that the node itself uses.
-const MEMBER_LOSS_WINDOW: Duration = Duration::from_secs(25);
-/// Minimum mesh size at which a node that loses most of its peers must suspect its own isolation.
-const ISOLATION_MEMBERS_MIN: usize = 4;
+const DECLARED_DOWN_COUNT_WINDOW: Duration = Duration::from_secs(25);
+/// Minimum mesh size for the isolation check. In a mesh of at least this size, a node that loses most of its
+/// peers must suspect that it is isolated.
+const ISOLATION_CHECK_MEMBERS_MIN: usize = 4;
 
 /// Checks that no node is declared down without sufficient evidence. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Deaths {
     /// The members that each host recently declared down, and when.
-    declared_down: BTreeMap<usize, BTreeMap<NodeId, Mono>>,
+    declared_down_by_host: BTreeMap<usize, BTreeMap<NodeId, Mono>>,
     /// For each host, when it last started to suspect its own isolation, and whether it still does.
     isolation_suspicions: BTreeMap<usize, (Mono, bool)>,
     /// Hosts that left gracefully.
     departed_hosts: BTreeSet<usize>,
-    /// When each host was declared down on the verdicts of two colluding watchers.
+    /// The time at which each host was wrongly declared down because two of its watchers (heartbeat monitors)
+    /// colluded.
     falsely_accused_at: BTreeMap<usize, Mono>,
 }
 
@@ -51,7 +53,7 @@ impl Checker for Deaths {
             Observed::Leaving => drop(self.departed_hosts.insert(host)),
             Observed::Started => {
                 self.departed_hosts.remove(&host);
-                self.declared_down.remove(&host);
+                self.declared_down_by_host.remove(&host);
                 self.isolation_suspicions.remove(&host);
             }
             Observed::Output(Output::Notify(event)) if !cluster.is_controlled(host) => match event.kind {
@@ -66,8 +68,8 @@ impl Checker for Deaths {
                         && event.cause.as_deref() != Some("it announced its shutdown") =>
                 {
                     self.check_down_node_had_fault(cluster, host, event)?;
-                    check_multiple_verdicts(cluster, host, event)?;
-                    return self.check_suspected_isolation(cluster, host, event);
+                    check_enough_failure_reports(cluster, host, event)?;
+                    return self.check_none_declared_down_while_isolated(cluster, host, event);
                 }
                 _ => {}
             },
@@ -78,8 +80,7 @@ impl Checker for Deaths {
 }
 
 impl Deaths {
-    /// Checks that a node that `host` declared down was recently affected by a fault, and so is not a healthy
-    /// node.
+    /// Checks that `host` did not declare a healthy node down: a fault must have affected that node recently.
     fn check_down_node_had_fault(
         &mut self,
         cluster: &Cluster,
@@ -98,7 +99,7 @@ impl Deaths {
         ];
         let cause = event.cause.as_deref().unwrap_or_default();
         // A watcher that the victim rejects as revoked correctly finds the victim silent.
-        let authority = cluster.authority_on_host(dead, RecordSet::WithPending);
+        let authority = cluster.authority_on_host(dead, RecordSet::DurableAndPending);
         let is_revoked = |i: usize| {
             let key = cluster.hosts[i].id.into();
             authority.as_ref().is_some_and(|authority| authority.is_revoked(&key))
@@ -131,7 +132,7 @@ impl Deaths {
 
     /// Checks that a host does not declare members down while it suspects, or should suspect, that it is
     /// isolated.
-    fn check_suspected_isolation(
+    fn check_none_declared_down_while_isolated(
         &mut self,
         cluster: &Cluster,
         host: usize,
@@ -147,15 +148,16 @@ impl Deaths {
                 event.text
             ));
         }
-        let all = self.declared_down.entry(host).or_default();
+        let all = self.declared_down_by_host.entry(host).or_default();
         all.insert(dead, cluster.time);
         all.retain(|other, at| {
-            cluster.time.since(*at) <= MEMBER_LOSS_WINDOW && node.member_state(*other) == MemberState::Down
+            cluster.time.since(*at) <= DECLARED_DOWN_COUNT_WINDOW
+                && node.member_state(*other) == MemberState::Down
         });
         // Members declared down together are already missing from the alive count, so add them back.
         let others = node.alive_count().saturating_sub(1) + all.len();
         let explained = doubt.is_some_and(|(since, _)| cluster.time.since(*since) <= ISOLATION_GRACE_PERIOD);
-        if others + 1 >= ISOLATION_MEMBERS_MIN && all.len() > others / 2 && !explained {
+        if others + 1 >= ISOLATION_CHECK_MEMBERS_MIN && all.len() > others / 2 && !explained {
             let count = all.len();
             return Err(format!(
                 "the node declared {count} of {others} peers down without entering self-doubt"
@@ -165,9 +167,9 @@ impl Deaths {
     }
 }
 
-/// Checks that a host does not declare a member down on a single verdict from another node. One watcher
-/// suffices only if it is the host itself and no other watcher is reachable.
-fn check_multiple_verdicts(cluster: &Cluster, host: usize, event: &Event) -> Result<(), String> {
+/// Checks that a host does not declare a member down on the failure report (verdict) of just one other node.
+/// A single report suffices only if it is the host's own, and no other watcher of the member is reachable.
+fn check_enough_failure_reports(cluster: &Cluster, host: usize, event: &Event) -> Result<(), String> {
     let cause = event.cause.as_deref().unwrap_or_default();
     let Some(watchers) = cause.strip_prefix("its watchers ").and_then(|rest| rest.strip_suffix(" agree"))
     else {

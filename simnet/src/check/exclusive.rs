@@ -62,7 +62,7 @@ impl Checker for OneAtATime {
                 for (name, slot) in to_check {
                     let runs = |(i, other): &(usize, &crate::host::Host)| {
                         *i != host
-                            && cluster.duplicate_of(host) != Some(*i)
+                            && cluster.other_host_with_same_key(host) != Some(*i)
                             && !other.frozen
                             && other.instances.values().any(|x| x.workload == name && x.slot == slot)
                     };

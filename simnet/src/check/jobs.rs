@@ -24,7 +24,7 @@ pub struct Jobs {
     /// Batches that a worker has started.
     started_batches: BTreeSet<(String, u32)>,
     /// For each host, the jobs for which it has written state that is not yet checked.
-    written_jobs: BTreeMap<usize, BTreeSet<String>>,
+    unchecked_jobs_by_host: BTreeMap<usize, BTreeSet<String>>,
 }
 
 /// Returns the outcomes of a job's batches as a client would currently see them, and the number of batches.
@@ -47,8 +47,8 @@ pub fn told(cluster: &Cluster, job: &str) -> Option<(BTreeMap<u32, Conclusion>, 
     Some((concluded(&spec, &reports), spec.lots()))
 }
 
-/// Returns whether a batch's new outcome is consistent with its earlier one. The only change allowed is from
-/// `NotRun` to `GivenUp`, which loses the certainty that the batch did not run.
+/// Returns whether a batch's new outcome is consistent with its earlier outcome. The only change allowed is
+/// from `NotRun` (known not to have run) to `GivenUp` (may have run).
 fn is_outcome_consistent(before: &Conclusion, now: &Conclusion) -> bool {
     match (before, now) {
         (Conclusion::NotRun(before), Conclusion::GivenUp(now)) => before == now,
@@ -84,14 +84,15 @@ impl Checker for Jobs {
                     _ => None,
                 });
                 for job in keys {
-                    self.written_jobs.entry(host).or_default().insert(job.to_owned());
+                    self.unchecked_jobs_by_host.entry(host).or_default().insert(job.to_owned());
                 }
             }
             // Wait until no write is pending, so that all of the host's writes are checked together.
             Observed::Settled
-                if self.written_jobs.contains_key(&host) && cluster.hosts[host].disk.pending() == 0 =>
+                if self.unchecked_jobs_by_host.contains_key(&host)
+                    && cluster.hosts[host].disk.pending() == 0 =>
             {
-                for job in self.written_jobs.remove(&host).unwrap_or_default() {
+                for job in self.unchecked_jobs_by_host.remove(&host).unwrap_or_default() {
                     let Some((told, _)) = told(cluster, &job) else { continue };
                     for (batch, now) in told {
                         let key = (job.clone(), batch);

@@ -13,13 +13,15 @@ use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Authority, Genesis, Roles};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A selection of a host's records: only the durable ones, or also those whose write is pending. A node
-/// applies submitted records once they are durable, and records from peers as soon as their write is pending,
-/// so an outside observer must allow for both.
+/// Selects which of a host's records a checker reads: only durable records, or also those with a pending
+/// write.
+///
+/// Checkers must allow for both, because a node applies submitted records only once they are durable, but
+/// records from peers as soon as their write is pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RecordSet {
     Durable,
-    WithPending,
+    DurableAndPending,
 }
 
 impl Cluster {
@@ -32,12 +34,12 @@ impl Cluster {
     ) -> Vec<&[u8]> {
         match record_set {
             RecordSet::Durable => self.hosts[i].disk.durable_about(kind, key),
-            RecordSet::WithPending => self.hosts[i].disk.about(kind, key),
+            RecordSet::DurableAndPending => self.hosts[i].disk.about(kind, key),
         }
     }
 
-    /// Returns the records in effect on a host: other authors' records from the given set, and its own only
-    /// if they are durable.
+    /// Returns the records in effect on a host. Records by other authors are selected by `record_set`; the
+    /// host's own records are included only if they are durable.
     fn effective_records_on_host(
         &self,
         i: usize,
@@ -153,8 +155,8 @@ impl Cluster {
         claims.filter(|(holder, _)| *holder != self.hosts[i].id).collect()
     }
 
-    /// Returns a workload's zone assignments from the leaders that a host recognizes but does not follow:
-    /// those of other zones, or of other parts of its own zone.
+    /// Returns a workload's zone assignments from remote leaders, according to a host's records. Remote
+    /// leaders are those of other zones, and those of other parts of the host's own zone.
     pub(super) fn remote_assignments_on_host(
         &self,
         i: usize,
@@ -174,7 +176,7 @@ impl Cluster {
         record_set: RecordSet,
         name: &str,
     ) -> Vec<(NodeId, Allotment)> {
-        let recognized = self.leaders_on_host(i, record_set);
+        let recognized = self.leaders_recognized_by_host(i, record_set);
         let records =
             self.effective_records_on_host(i, record_set, RecordKind::ALLOTMENT, Some(name)).into_iter();
         let assignments = records.filter_map(|record| {
@@ -185,15 +187,19 @@ impl Cluster {
 
     /// Returns the slots of a workload that any leader has assigned to `zone`, according to a host's records.
     pub(super) fn claims_assigned_to_zone(&self, i: usize, zone: &str, name: &str) -> Vec<Claim> {
-        let records =
-            self.records_on_host(i, RecordSet::WithPending, RecordKind::ALLOTMENT, Some(name)).into_iter();
+        let records = self
+            .records_on_host(i, RecordSet::DurableAndPending, RecordKind::ALLOTMENT, Some(name))
+            .into_iter();
         let assignments = records.filter_map(|bytes| Allotment::decode(self.read(bytes)?.body()).ok());
         assignments.filter(|assignment| assignment.zone == zone).map(|assignment| assignment.claim).collect()
     }
 
-    /// Returns the leaders that a host recognizes: the one it follows, leaders of other parts of its zone,
-    /// and leaders of other zones that its own leader does not list as gone.
-    pub(super) fn leaders_on_host(&self, i: usize, record_set: RecordSet) -> BTreeSet<NodeId> {
+    /// Returns the zone leaders that a host recognizes:
+    ///
+    /// - its own leader;
+    /// - leaders of other parts of its zone;
+    /// - leaders of other zones, unless its own leader lists them as gone.
+    pub(super) fn leaders_recognized_by_host(&self, i: usize, record_set: RecordSet) -> BTreeSet<NodeId> {
         let node = self.hosts[i].node.as_ref();
         let followed = node.and_then(|node| node.followed_leader());
         let records = self.effective_records_on_host(i, record_set, RecordKind::SUMMARY, None).into_iter();
@@ -230,7 +236,7 @@ impl Cluster {
     }
 
     /// Returns a host's own latest claim on a workload, whether durable or pending.
-    pub(super) fn last_claim(&self, i: usize, name: &str) -> Option<Claim> {
+    pub(super) fn latest_own_claim(&self, i: usize, name: &str) -> Option<Claim> {
         let key = disk_key(RecordKind::CLAIM, name, self.hosts[i].id.into());
         let record = self.read(self.hosts[i].disk.newest(&key)?)?;
         Claim::decode(record.body()).ok()

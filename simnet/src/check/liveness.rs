@@ -55,9 +55,12 @@ fn check_island_converged(cluster: &Cluster, island: usize) -> Result<(), String
     let mut names: BTreeSet<WorkloadName> = node.workloads().into_iter().map(|w| w.name).collect();
     let instances = cluster.up_in(island).flat_map(|(_, host)| host.instances.values());
     names.extend(instances.map(|instance| instance.workload.clone()));
-    let Some(authority) = cluster.authority_on_host(first, RecordSet::WithPending) else { return Ok(()) };
+    let Some(authority) = cluster.authority_on_host(first, RecordSet::DurableAndPending) else {
+        return Ok(());
+    };
     for name in names {
-        let spec = cluster.effective_spec_on_host(first, RecordSet::WithPending, name.as_str(), &authority);
+        let spec =
+            cluster.effective_spec_on_host(first, RecordSet::DurableAndPending, name.as_str(), &authority);
         let all = cluster.zones_in(island);
         if spec.as_ref().is_some_and(|spec| spec.is_on_each_node()) {
             // Each zone has slots of its own.
@@ -124,7 +127,8 @@ fn check_workload_converged(
             let view = part.host_view(authority);
             let hosts = cluster.on_land_of(island, part.zone);
             let mut hosts = hosts.map(|(_, host)| host);
-            let admits = |host: &&Host| would_admit(&view, host, name, spec, slot, &part.holders_by_slot);
+            let admits =
+                |host: &&Host| would_admit_replica(&view, host, name, spec, slot, &part.holders_by_slot);
             hosts.find(admits).map(|host| host.name.clone())
         };
         if let Some(host) = zones.iter().find_map(admits) {
@@ -134,12 +138,12 @@ fn check_workload_converged(
     Ok(())
 }
 
-/// The slots of a workload that one zone holds, and the host whose records are used as that zone's view of
-/// the mesh.
+/// The slots of a workload that one zone holds. The records of one representative host serve as the zone's
+/// view of the mesh.
 struct ZoneSlots<'a> {
     cluster: &'a Cluster,
     zone: &'a str,
-    first_host: usize,
+    representative_host: usize,
     holders_by_slot: BTreeMap<u32, NodeId>,
 }
 
@@ -154,14 +158,14 @@ impl<'a> ZoneSlots<'a> {
         let is_here =
             |id: &NodeId| cluster.host_of(id).is_some_and(|i| cluster.hosts[i].options.zone == zone);
         let holders = holders.iter().filter(|(_, id)| is_here(id)).map(|(slot, id)| (*slot, *id)).collect();
-        Some(Self { cluster, zone, first_host: first, holders_by_slot: holders })
+        Some(Self { cluster, zone, representative_host: first, holders_by_slot: holders })
     }
 
     fn host_view<'b>(&'b self, authority: &'b Authority) -> HostView<'b> {
         HostView {
             cluster: self.cluster,
-            host: self.first_host,
-            record_set: RecordSet::WithPending,
+            host: self.representative_host,
+            record_set: RecordSet::DurableAndPending,
             authority,
         }
     }
@@ -305,7 +309,7 @@ pub(super) fn check_instances_match_holders(
 
 /// Returns whether a host has the labels and capacity for one more replica, given its running instances, and
 /// is able to start it.
-fn would_admit(
+fn would_admit_replica(
     view: &HostView<'_>,
     host: &Host,
     name: &WorkloadName,

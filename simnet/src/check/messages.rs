@@ -31,7 +31,7 @@ pub struct Messages {
     /// Hosts that lost data from their disks.
     hosts_with_data_loss: BTreeSet<usize>,
     /// Disk key prefixes of the messages that were offered to malicious hosts.
-    offered_to_malicious: BTreeSet<Vec<u8>>,
+    messages_offered_to_malicious_hosts: BTreeSet<Vec<u8>>,
 }
 
 impl Messages {
@@ -60,7 +60,7 @@ impl Messages {
     }
 
     /// Records the messages offered to a malicious host, which may falsely acknowledge custody.
-    fn record_offer_to_malicious(&mut self, bytes: &[u8]) {
+    fn record_offer_to_malicious_host(&mut self, bytes: &[u8]) {
         let messages = match Letter::decode(bytes) {
             Ok(Letter::Custody(CustodyMessage::Transfer(transfer))) => {
                 vec![MessageId(Hash::of(&transfer.bundle))]
@@ -70,19 +70,19 @@ impl Messages {
             }
             _ => return,
         };
-        self.offered_to_malicious.extend(messages.into_iter().map(message_key));
+        self.messages_offered_to_malicious_hosts.extend(messages.into_iter().map(message_key));
     }
 
     /// Returns whether a message is exempt from the delivery check, for example because it was on a lost disk
     /// or is waiting for a satellite's next pass.
-    fn is_exempt(&self, cluster: &Cluster, key: &[u8]) -> bool {
+    fn is_exempt_from_delivery_check(&self, cluster: &Cluster, key: &[u8]) -> bool {
         let is_gone = |host: &usize| {
             self.hosts_with_data_loss.contains(host)
                 || cluster.is_controlled(*host)
                 || !cluster.hosts[*host].is_up()
         };
         let waits = |host: &usize| cluster.is_satellite(*host) && cluster.hosts[*host].disk.has_entry(key);
-        self.offered_to_malicious.contains(key)
+        self.messages_offered_to_malicious_hosts.contains(key)
             || self
                 .custodians_by_message_key
                 .get(key)
@@ -128,7 +128,7 @@ impl Checker for Messages {
                 if !cluster.malicious_hosts.is_empty()
                     && cluster.host_of(to).is_some_and(|to| cluster.is_controlled(to)) =>
             {
-                self.record_offer_to_malicious(bytes);
+                self.record_offer_to_malicious_host(bytes);
             }
             Observed::Output(Output::Persist { writes, .. }) => {
                 for write in writes {
@@ -175,7 +175,9 @@ impl Checker for Messages {
         for (message, PublishedMessage { published_at: at, publication, host }) in
             cluster.message_log.acknowledged_messages()
         {
-            if *at + publication.lifetime <= now || self.is_exempt(cluster, &message_key(message)) {
+            if *at + publication.lifetime <= now
+                || self.is_exempt_from_delivery_check(cluster, &message_key(message))
+            {
                 continue;
             }
             let Ok(topic) = publication.topic.parse::<Topic>() else { continue };

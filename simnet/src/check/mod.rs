@@ -59,7 +59,7 @@ pub use crate::cluster::observe::{Checker, Observed, Violation};
 pub use crate::cluster::stability::Calm;
 pub use author_remembers::AuthorRemembers;
 pub use churn::Churn;
-pub(crate) use copies::{Handover, check_all_copies};
+pub(crate) use copies::{VoterHandoverChecker, check_data_fully_replicated};
 pub use dark::Dark;
 pub use deaths::Deaths;
 pub use duplicate_identity::Twins;
@@ -96,7 +96,7 @@ pub fn always() -> Vec<Box<dyn Checker>> {
         Box::<Jobs>::default(),
         Box::<Messages>::default(),
         Box::<Stores>::default(),
-        Box::<Handover>::default(),
+        Box::<VoterHandoverChecker>::default(),
         Box::<Rollouts>::default(),
         Box::<WorkKept>::default(),
         Box::<Deaths>::default(),

@@ -38,15 +38,16 @@ impl Checker for Offers {
                 self.pending_offers.push(Event::clone(event));
                 Ok(())
             }
-            Observed::Settled => {
-                self.pending_offers.drain(..).try_for_each(|offer| check_offer(cluster, host, &offer))
-            }
+            Observed::Settled => self
+                .pending_offers
+                .drain(..)
+                .try_for_each(|offer| check_offered_slot_not_held(cluster, host, &offer)),
             _ => Ok(()),
         }
     }
 }
 
-fn check_offer(cluster: &Cluster, host: usize, offer: &Event) -> Result<(), String> {
+fn check_offered_slot_not_held(cluster: &Cluster, host: usize, offer: &Event) -> Result<(), String> {
     let (Some(workload), Some(slot)) = (&offer.workload, offer.slot) else { return Ok(()) };
     let Some(node) = cluster.hosts[host].node.as_ref() else { return Ok(()) };
     let holders = |record_set| -> Vec<NodeId> {
@@ -66,7 +67,7 @@ fn check_offer(cluster: &Cluster, host: usize, offer: &Event) -> Result<(), Stri
     };
     // A pending write may add a claim that is not yet in effect, or remove one, so require the claim in both
     // sets.
-    let latest_holders = holders(RecordSet::WithPending);
+    let latest_holders = holders(RecordSet::DurableAndPending);
     match holders(RecordSet::Durable).into_iter().find(|holder| latest_holders.contains(holder)) {
         None => Ok(()),
         Some(holder) => Err(format!("{}, which it knows to be held by {}", offer.text, node.name(holder))),

@@ -32,15 +32,15 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Placement {
     /// Instance starts that have not been checked yet. They are checked once the node has emitted all its
     /// outputs.
-    pending_starts: Vec<Start>,
-    /// Workloads in which the host is claiming new slots, each with the number of slots it already holds.
-    /// Checked together with `pending_starts`.
-    pending_claims: Vec<(String, u32)>,
+    unchecked_instance_starts: Vec<Start>,
+    /// Workloads in which the host is claiming new slots, each with the number of slots that the host already
+    /// holds. They are checked once the node has emitted all its outputs.
+    unchecked_claims: Vec<(String, u32)>,
     /// The resources that each running instance uses, by host index and instance id.
     resources_by_instance: BTreeMap<(usize, InstanceId), Resources>,
-    /// The resources that each slot needed when its host accepted the slot. They are kept because a slot
-    /// whose needs grow is not evicted, and restarts on the same host. The key holds the node id rather than
-    /// the host index, so that a cloned host shares the entries of its original.
+    /// The resources that each slot needed when its host accepted the slot. They are kept because a slot is
+    /// not evicted when its needs grow; it restarts on the same host. The map is keyed by node id instead of
+    /// host index, so a cloned host shares the entries of its original.
     admitted_resources_by_slot: BTreeMap<(NodeId, String, u32), Resources>,
 }
 
@@ -51,29 +51,33 @@ impl Checker for Placement {
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
-            Observed::Output(Output::Start(start)) => self.pending_starts.push(Start::clone(start)),
+            Observed::Output(Output::Start(start)) => {
+                self.unchecked_instance_starts.push(Start::clone(start))
+            }
             Observed::Output(Output::Stop { instance }) => {
                 self.resources_by_instance.remove(&(host, *instance));
             }
             Observed::Output(Output::Persist { writes, .. }) => {
                 self.record_claims(cluster, host, writes);
                 if !cluster.is_controlled(host) {
-                    self.pending_claims.extend(newly_claimed_workloads(cluster, host, writes));
+                    self.unchecked_claims.extend(newly_claimed_workloads(cluster, host, writes));
                 }
             }
             Observed::Killed => self.resources_by_instance.retain(|(i, _), _| *i != host),
-            Observed::Settled if !(self.pending_starts.is_empty() && self.pending_claims.is_empty()) => {
-                for (name, held_count) in std::mem::take(&mut self.pending_claims) {
+            Observed::Settled
+                if !(self.unchecked_instance_starts.is_empty() && self.unchecked_claims.is_empty()) =>
+            {
+                for (name, held_count) in std::mem::take(&mut self.unchecked_claims) {
                     let refusal = |record_set| rejection_reason(cluster, host, record_set, &name, held_count);
                     if let (Some(why), Some(_)) =
-                        (refusal(RecordSet::WithPending), refusal(RecordSet::Durable))
+                        (refusal(RecordSet::DurableAndPending), refusal(RecordSet::Durable))
                     {
                         return Err(format!("the host claimed a slot of {name}, but {why}"));
                     }
                 }
-                for start in std::mem::take(&mut self.pending_starts) {
+                for start in std::mem::take(&mut self.unchecked_instance_starts) {
                     if !cluster.is_controlled(host) {
-                        self.check_start(cluster, host, &start).map_err(|why| {
+                        self.check_instance_start(cluster, host, &start).map_err(|why| {
                             format!("{}/{} was started, but {why}", start.workload, start.slot)
                         })?;
                     }
@@ -118,12 +122,12 @@ impl Placement {
         }
     }
 
-    fn check_start(&mut self, cluster: &Cluster, host: usize, start: &Start) -> Result<(), String> {
+    fn check_instance_start(&mut self, cluster: &Cluster, host: usize, start: &Start) -> Result<(), String> {
         let (name, slot) = (start.workload.as_str(), start.slot);
         if cluster.durable_claim(host, name).is_none_or(|claim| claim.at(slot).is_none()) {
             return Err("the host has no durable claim on the slot".into());
         }
-        let wanted = self.spec_permitting_start(cluster, host, start, RecordSet::WithPending);
+        let wanted = self.spec_permitting_start(cluster, host, start, RecordSet::DurableAndPending);
         let spec = wanted.or_else(|why| {
             self.spec_permitting_start(cluster, host, start, RecordSet::Durable).or(Err(why))
         })?;
@@ -136,8 +140,8 @@ impl Placement {
         self.check_capacity(cluster, host, &start.workload, slot, start.instance)
     }
 
-    /// Returns the workload's specification, if it requests this slot and release, and the release may run on
-    /// this host.
+    /// Returns the workload's specification if it permits `start`: the specification requests this slot and
+    /// release, and the release may run on this host.
     fn spec_permitting_start(
         &self,
         cluster: &Cluster,
@@ -220,11 +224,12 @@ fn instance_resources(spec: &WorkloadSpec, start: &Start) -> Resources {
     Resources { instances: need.instances.max(1), ..need }
 }
 
-/// Returns the minimum resources of a replica across all revisions that a host may have used when accepting
-/// the replica. All of them count, because the requested revision can change before the replica starts.
+/// Returns the smallest resource requirements of a replica among the workload's revisions that a host may
+/// have seen. Several revisions are considered because the requested revision can change between accepting a
+/// replica and starting it.
 fn min_requested_resources(cluster: &Cluster, host: usize, name: &str) -> Option<Resources> {
-    let authority = cluster.authority_on_host(host, RecordSet::WithPending)?;
-    let specs = [RecordSet::WithPending, RecordSet::Durable]
+    let authority = cluster.authority_on_host(host, RecordSet::DurableAndPending)?;
+    let specs = [RecordSet::DurableAndPending, RecordSet::Durable]
         .map(|record_set| cluster.effective_spec_on_host(host, record_set, name, &authority));
     let needs = specs.iter().flatten().flat_map(|spec| {
         let previous = spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
@@ -257,7 +262,7 @@ fn newly_claimed_workloads(cluster: &Cluster, host: usize, writes: &[Write]) -> 
         {
             let name = record.id().key.clone();
             let before = last.insert(name.clone(), claim.clone());
-            let before = before.or_else(|| cluster.last_claim(host, &name)).unwrap_or_default();
+            let before = before.or_else(|| cluster.latest_own_claim(host, &name)).unwrap_or_default();
             let mut slots = claim.ranges.iter().flat_map(|range| range.slots.start..range.slots.end);
             if slots.any(|slot| before.at(slot).is_none()) {
                 let held = before.ranges.iter().filter(|range| range.phase != Phase::Draining);

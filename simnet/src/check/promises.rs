@@ -35,14 +35,14 @@ impl Checker for PromisesKept {
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
             Observed::Said { to, message: Ok(message) } if !cluster.is_controlled(host) => {
-                return self.check_datagram(cluster, host, *to, message);
+                return self.check_accepted_offer_durable(cluster, host, *to, message);
             }
             Observed::Output(Output::Reply { id, result: Ok(()) }) => {
-                return self.check_acknowledgement(cluster, host, id.0);
+                return self.check_acknowledged_record_durable(cluster, host, id.0);
             }
             Observed::Started => drop(self.starting_hosts.insert(host)),
             Observed::Settled if self.starting_hosts.remove(&host) => {
-                return self.check_after_restart(cluster, host);
+                return self.check_records_survived_restart(cluster, host);
             }
             _ => {}
         }
@@ -51,7 +51,12 @@ impl Checker for PromisesKept {
 }
 
 impl PromisesKept {
-    fn check_acknowledgement(&mut self, cluster: &Cluster, host: usize, command: u64) -> Result<(), String> {
+    fn check_acknowledged_record_durable(
+        &mut self,
+        cluster: &Cluster,
+        host: usize,
+        command: u64,
+    ) -> Result<(), String> {
         let submitted = cluster.hosts[host].submission(command);
         let Some(record) = submitted.and_then(|bytes| cluster.read(bytes)) else { return Ok(()) };
         if record.id().kind == RecordKind::JOB {
@@ -68,7 +73,7 @@ impl PromisesKept {
         Ok(())
     }
 
-    fn check_datagram(
+    fn check_accepted_offer_durable(
         &mut self,
         cluster: &Cluster,
         host: usize,
@@ -101,7 +106,7 @@ impl PromisesKept {
     }
 
     /// Checks that a restarted node has the records that it acknowledged in earlier incarnations.
-    fn check_after_restart(&mut self, cluster: &Cluster, host: usize) -> Result<(), String> {
+    fn check_records_survived_restart(&mut self, cluster: &Cluster, host: usize) -> Result<(), String> {
         let Some(all) = self.acknowledged_versions_by_host.get_mut(&host) else { return Ok(()) };
         let disk = &cluster.hosts[host].disk;
         if disk.is_blank() || disk.is_rolled_back() {
@@ -111,7 +116,7 @@ impl PromisesKept {
         }
         let in_memory: BTreeSet<Hash> =
             cluster.hosts[host].node.iter().flat_map(|node| node.digests()).collect();
-        let authority = cluster.authority_on_host(host, RecordSet::WithPending);
+        let authority = cluster.authority_on_host(host, RecordSet::DurableAndPending);
         for (key, (hlc, digest)) in all {
             let held = cluster.hosts[host].disk.record(key).and_then(|bytes| cluster.read(bytes));
             let Some(held) = held else {

@@ -22,12 +22,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Minimum interval between the starts of two checked sessions. Only one session is checked at a time.
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+/// Minimum interval between the starts of two reconciliation sessions that are sampled for checking. Only one
+/// session is checked at a time.
+const SESSION_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Time after which both nodes abort a reconciliation session, even if it is incomplete.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
-/// Margin before a record's expiry within which a reconciliation may omit the record.
-const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
+/// Time before a record's expiry during which a reconciliation is allowed to omit the record.
+const RECORD_EXPIRY_MARGIN: Duration = Duration::from_secs(60);
 /// Mask that extracts the initiator's session number from the responder's session number.
 const SESSION_NUMBER_MASK: u64 = (1 << 40) - 1;
 
@@ -56,19 +57,20 @@ struct SampledSession {
     started_at: Mono,
     /// The records that each side had when it entered the session.
     initial_digests: [Option<DigestSet>; 2],
-    is_end_closed: [bool; 2],
-    /// The earliest wall-clock time seen on each side during the session. It is needed because a record that
-    /// a node deferred as dated in the future may no longer be in the future when the session is checked.
-    earliest_clocks: [Wall; 2],
+    is_closed_by_side: [bool; 2],
+    /// The earliest wall-clock time seen on each side during the session. It is used to identify records that
+    /// a node deferred because of a future timestamp, since that timestamp may have passed when the session
+    /// is checked.
+    earliest_wall_times: [Wall; 2],
     /// The latest wall-clock time seen on either side during the session. Records that had expired by this
     /// time may be missing from the exchange.
-    latest_clock: Wall,
+    latest_wall_time: Wall,
 }
 
 impl SampledSession {
-    fn record_clock(&mut self, end: usize, wall: Wall) {
-        self.earliest_clocks[end] = self.earliest_clocks[end].min(wall);
-        self.latest_clock = self.latest_clock.max(wall);
+    fn record_wall_time(&mut self, end: usize, wall: Wall) {
+        self.earliest_wall_times[end] = self.earliest_wall_times[end].min(wall);
+        self.latest_wall_time = self.latest_wall_time.max(wall);
     }
 }
 
@@ -84,7 +86,7 @@ impl Checker for Reconciled {
                     self.maybe_sample_session(cluster, host, *id);
                 }
                 if let Some((session, end)) = self.find_sampled_session(cluster, host, *id) {
-                    session.record_clock(end, cluster.corrected_wall_time(host));
+                    session.record_wall_time(end, cluster.corrected_wall_time(host));
                 }
                 if let Some((session, end)) = self.find_sampled_session(cluster, host, *id)
                     && session.initial_digests[end].is_none()
@@ -97,8 +99,8 @@ impl Checker for Reconciled {
             }
             Observed::Output(Output::SyncClose { id }) => {
                 if let Some((session, end)) = self.find_sampled_session(cluster, host, *id) {
-                    session.record_clock(end, cluster.corrected_wall_time(host));
-                    session.is_end_closed[end] = true;
+                    session.record_wall_time(end, cluster.corrected_wall_time(host));
+                    session.is_closed_by_side[end] = true;
                 }
             }
             Observed::Output(Output::Notify(event)) if event.kind == EventKind::RecordRefused => {
@@ -111,7 +113,7 @@ impl Checker for Reconciled {
                 self.sampled_session
                     .take_if(|session| cluster.time.since(session.started_at) > SESSION_TIMEOUT);
                 if let Some(session) =
-                    self.sampled_session.take_if(|session| session.is_end_closed == [true, true])
+                    self.sampled_session.take_if(|session| session.is_closed_by_side == [true, true])
                 {
                     return self.check_session(cluster, &session);
                 }
@@ -136,7 +138,7 @@ impl Reconciled {
         {
             return;
         }
-        self.next_sample_at = cluster.time + SAMPLE_INTERVAL;
+        self.next_sample_at = cluster.time + SESSION_SAMPLE_INTERVAL;
         let (started_at, number) = (cluster.time, id.number & SESSION_NUMBER_MASK);
         let (clocks, latest) = ([Wall(u64::MAX); 2], Wall(0));
         self.sampled_session = Some(SampledSession {
@@ -144,9 +146,9 @@ impl Reconciled {
             session_number: number,
             started_at,
             initial_digests: [None, None],
-            is_end_closed: [false, false],
-            earliest_clocks: clocks,
-            latest_clock: latest,
+            is_closed_by_side: [false, false],
+            earliest_wall_times: clocks,
+            latest_wall_time: latest,
         });
     }
 
@@ -176,7 +178,7 @@ impl Reconciled {
         for (sender, receiver) in [(0, 1), (1, 0)] {
             let Some(initial) = &session.initial_digests[sender] else { continue };
             let ends = (session.host_indices[sender], session.host_indices[receiver]);
-            let clocks = (session.earliest_clocks[receiver], session.latest_clock);
+            let clocks = (session.earliest_wall_times[receiver], session.latest_wall_time);
             check_nothing_omitted(cluster, ends, clocks, initial, (&now[sender], &now[receiver]))?;
         }
         Ok(())
@@ -214,7 +216,7 @@ fn check_nothing_omitted(
         let digest = record.digest();
         let left_out =
             before.contains(&digest) && sender_now.contains(&digest) && !receiver_now.contains(&digest);
-        if left_out && would_accept(cluster, receiver, clocks, &record) {
+        if left_out && would_accept_record(cluster, receiver, clocks, &record) {
             let (sender, receiver) = (&cluster.hosts[sender].name, &cluster.hosts[receiver].name);
             return Err(format!(
                 "{receiver} lacks {record:?} after reconciling with {sender}, which had the record"
@@ -226,7 +228,7 @@ fn check_nothing_omitted(
 
 /// Returns whether host `i` would accept a record at the given clock readings: the host has no newer version,
 /// and no rule excludes the record.
-fn would_accept(cluster: &Cluster, i: usize, (clock, latest): (Wall, Wall), record: &Record) -> bool {
+fn would_accept_record(cluster: &Cluster, i: usize, (clock, latest): (Wall, Wall), record: &Record) -> bool {
     let (id, host, now) = (record.id(), &cluster.hosts[i], cluster.corrected_wall_time(i));
     let newest = host.disk.newest(&wire::encode(id)).and_then(|bytes| cluster.read(bytes));
     let superseded = newest.is_some_and(|newest| record_precedence(&newest) >= record_precedence(record));
@@ -247,11 +249,11 @@ fn would_accept(cluster: &Cluster, i: usize, (clock, latest): (Wall, Wall), reco
         RecordKind::NODE => Some(record.hlc().wall + node_record_ttl(record)),
         _ => Some(record.hlc().wall + NODE_RECORD_LIFE),
     };
-    let is_expiring = expires_at.is_some_and(|end| end <= latest.max(now) + EXPIRY_MARGIN);
+    let is_expiring = expires_at.is_some_and(|end| end <= latest.max(now) + RECORD_EXPIRY_MARGIN);
     let early = record.hlc().wall > clock.min(now) + limit::CLOCK_AHEAD_MAX / 2;
     // The key of a certificate record names the node whose certificate is renewed.
     let renewed = id.key.parse::<PublicKey>().ok().filter(|_| id.kind == RecordKind::CERTIFICATE);
-    let revoked = cluster.authority_on_host(i, RecordSet::WithPending).is_none_or(|authority| {
+    let revoked = cluster.authority_on_host(i, RecordSet::DurableAndPending).is_none_or(|authority| {
         authority.is_revoked(&id.author) || renewed.is_some_and(|node| authority.is_revoked(&node))
     });
     host.up().is_some() && id.author != host.id.into() && !(superseded || is_expiring || early || revoked)

@@ -24,8 +24,9 @@ use orbweave_trust::{Authority, Genesis, Roles};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Minimum interval between comparisons of a host's memory with its disk. The next comparison also waits for
-/// as many inputs as the host had records, so that checking costs no more than simulating.
+/// Minimum interval between comparisons of a node's in-memory records with its disk. In addition, one node
+/// input per compared record must pass before the next comparison, so that checking costs no more than
+/// simulating.
 const DISK_COMPARISON_INTERVAL: Duration = Duration::from_millis(250);
 /// Record kinds that are kept as long as their author is trusted.
 const PERMANENT_RECORD_KINDS: [RecordKind; 5] =
@@ -35,7 +36,7 @@ const PERMANENT_RECORD_KINDS: [RecordKind; 5] =
 #[derive(Debug, Default)]
 pub struct Records {
     /// Digests of the records that hosts created.
-    authored_digests: Lookup<Hash, ()>,
+    authored_record_digests: Lookup<Hash, ()>,
     /// The host that is currently starting, if any.
     starting_host: Option<usize>,
     next_disk_comparison_at: Mono,
@@ -148,7 +149,7 @@ impl Records {
         let digest = record.digest();
         match cluster.author_of(record) {
             _ if cluster.is_author(host, record) => {
-                self.authored_digests.get_or_insert_with(digest, || ());
+                self.authored_record_digests.get_or_insert_with(digest, || ());
             }
             Some(author) if cluster.is_controlled(author) => {}
             Some(author) => {
@@ -156,7 +157,7 @@ impl Records {
                     let key = wire::encode(record.id());
                     cluster.hosts[author].disk.record(&key).is_some_and(|held| held == &record.bytes()[..])
                 };
-                if self.authored_digests.get(&digest).is_none() && !is_preloaded() {
+                if self.authored_record_digests.get(&digest).is_none() && !is_preloaded() {
                     return Err(format!("{record:?} was not created by its author"));
                 }
             }
@@ -176,7 +177,7 @@ fn check_record_drop(cluster: &Cluster, host: usize, key: &[u8], writes: &[Write
     let Some(record) = held.filter(|record| PERMANENT_RECORD_KINDS.contains(&record.id().kind)) else {
         return Ok(());
     };
-    let authority = cluster.authority_on_host(host, RecordSet::WithPending);
+    let authority = cluster.authority_on_host(host, RecordSet::DurableAndPending);
     let mut revoked = authority.is_some_and(|authority| is_revoked(&authority, record.id()));
     // The revocation itself may be in the same batch.
     revoked |= writes.iter().any(|write| match write {
@@ -198,13 +199,13 @@ fn is_revoked(authority: &Authority, id: &RecordId) -> bool {
 fn check_memory_matches_disk(cluster: &Cluster, i: usize) -> Result<(), String> {
     let host = &cluster.hosts[i];
     let Some(node) = host.up().filter(|_| !cluster.is_controlled(i)) else { return Ok(()) };
-    if host.clock_set_at > Mono(0) && host.last_wakeup.0 <= host.clock_set_at {
+    if host.clock_set_at > Mono(0) && host.last_wakeup_time_and_count.0 <= host.clock_set_at {
         // The node has not read its clock since the clock was set.
         return Ok(());
     }
     let in_memory: BTreeSet<Hash> = node.digests().collect();
     let (authority, now) =
-        (cluster.authority_on_host(i, RecordSet::WithPending), cluster.corrected_wall_time(i));
+        (cluster.authority_on_host(i, RecordSet::DurableAndPending), cluster.corrected_wall_time(i));
     let mut written = BTreeSet::new();
     for bytes in host.disk.latest_records() {
         let Some(record) = cluster.read(bytes) else { continue };
@@ -234,7 +235,8 @@ fn check_memory_matches_disk(cluster: &Cluster, i: usize) -> Result<(), String> 
 }
 
 impl Cluster {
-    /// Returns whether a key that belongs to no host may author records: an operator, admission or root key.
+    /// Returns whether `key` is an operator, admission or root key. These keys may author records although
+    /// they belong to no host.
     fn is_authorized_key(&self, key: &PublicKey) -> bool {
         let entitled = |roles: Roles| roles.contains(Roles::OPERATE) || roles.contains(Roles::ADMIT);
         Genesis::verify(&self.world.genesis, None, &*self.signature_cache).is_ok_and(|(_, genesis)| {

@@ -23,10 +23,10 @@ use std::sync::Arc;
 /// Checks that rollouts are gradual and stop after a failure. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Rollouts {
-    pending_starts: Vec<Start>,
-    /// The revision that has settled in each slot, by host, workload and slot, since the host last started.
-    /// It is tracked here because the host remembers the revision even while a new claim on the slot does not
-    /// report it yet.
+    unchecked_instance_starts: Vec<Start>,
+    /// The revision that has settled (run for the rollout's settle time) in each slot since its host last
+    /// started, by host, workload and slot. The checker tracks it because a new claim on the slot may not
+    /// report the revision yet, although the host still uses it.
     settled_revisions: BTreeMap<(usize, String, u32), u64>,
 }
 
@@ -38,16 +38,19 @@ impl Checker for Rollouts {
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
             Observed::Output(Output::Start(start)) if !cluster.is_controlled(host) => {
-                self.pending_starts.push(Start::clone(start));
+                self.unchecked_instance_starts.push(Start::clone(start));
             }
             Observed::Durable { records, .. } => self.record_settled_revisions(cluster, host, records),
             Observed::Started => self.settled_revisions.retain(|(holder, ..), _| *holder != host),
-            Observed::Settled if !self.pending_starts.is_empty() => {
-                for start in std::mem::take(&mut self.pending_starts) {
+            Observed::Settled if !self.unchecked_instance_starts.is_empty() => {
+                for start in std::mem::take(&mut self.unchecked_instance_starts) {
                     let slot = (host, start.workload.as_str().to_owned(), start.slot);
                     let settled_here = self.settled_revisions.get(&slot).copied();
-                    let judge = |record_set| check_start(cluster, host, &start, record_set, settled_here);
-                    if let (Err(why), Err(_)) = (judge(RecordSet::WithPending), judge(RecordSet::Durable)) {
+                    let judge =
+                        |record_set| check_started_revision(cluster, host, &start, record_set, settled_here);
+                    if let (Err(why), Err(_)) =
+                        (judge(RecordSet::DurableAndPending), judge(RecordSet::Durable))
+                    {
                         let (name, slot) = (&start.workload, start.slot);
                         return Err(format!("{name}/{slot} was started, but {why}"));
                     }
@@ -81,7 +84,7 @@ impl Rollouts {
     }
 }
 
-fn check_start(
+fn check_started_revision(
     cluster: &Cluster,
     host: usize,
     start: &Start,
@@ -120,7 +123,7 @@ fn check_start(
         .collect();
     let runs = |range: &ClaimRange| range.phase == Phase::Running;
     // A host acts on its own failures before they are durable.
-    let own = cluster.last_claim(host, name);
+    let own = cluster.latest_own_claim(host, name);
     let all_claims = live.iter().copied().chain(elsewhere.iter().map(|(_, a)| &a.claim)).chain(&own);
     let failed = all_claims.flat_map(|claim| &claim.ranges).any(|range| range.failed == Some(mark));
     let settled =

@@ -40,7 +40,7 @@ fn check_same_records(
 ) -> Result<(), String> {
     let (count, others) = (node.records().filter(&include).count(), other.records().filter(&include).count());
     let pairs = || node.records().filter(&include).zip(other.records().filter(&include));
-    if count == others && pairs().all(|(a, b)| is_equivalent(a, b)) {
+    if count == others && pairs().all(|(a, b)| are_records_equivalent(a, b)) {
         return Ok(());
     }
     let (only_a, only_b) =
@@ -53,7 +53,7 @@ fn check_same_records(
 }
 
 /// Returns whether two records are equal, ignoring a node's refresh time and network coordinates.
-fn is_equivalent(a: &Record, b: &Record) -> bool {
+fn are_records_equivalent(a: &Record, b: &Record) -> bool {
     a.digest() == b.digest()
         || a.id() == b.id()
             && match a.id().kind {
@@ -76,7 +76,7 @@ fn first_missing_record<'a>(
     let known: BTreeMap<&RecordId, &Record> = other.records().map(|record| (record.id(), record)).collect();
     node.records()
         .filter(include)
-        .find(|record| known.get(record.id()).is_none_or(|held| !is_equivalent(record, held)))
+        .find(|record| known.get(record.id()).is_none_or(|held| !are_records_equivalent(record, held)))
 }
 
 /// Checks that every running node sees exactly the running hosts of its zone as alive.

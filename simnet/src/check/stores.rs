@@ -8,7 +8,7 @@ use crate::cluster::Cluster;
 /// Checks that operations on shared stores are linearizable. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Stores {
-    has_clones: bool,
+    has_cloned_hosts: bool,
 }
 
 impl Checker for Stores {
@@ -21,12 +21,13 @@ impl Checker for Stores {
     }
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
-        self.has_clones |= matches!(event, Observed::Started) && cluster.duplicate_of(host).is_some();
+        self.has_cloned_hosts |=
+            matches!(event, Observed::Started) && cluster.other_host_with_same_key(host).is_some();
         Ok(())
     }
 
     fn at_end(&mut self, cluster: &Cluster) -> Result<(), String> {
-        if self.has_clones || !cluster.malicious_hosts.is_empty() {
+        if self.has_cloned_hosts || !cluster.malicious_hosts.is_empty() {
             Ok(())
         } else {
             cluster.store_history.check_linearizable()

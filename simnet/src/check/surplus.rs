@@ -50,7 +50,7 @@ impl Checker for SurplusReplicaChecker {
             _ if self.leaving_hosts.contains(&host) => {}
             Observed::Output(Output::Notify(event)) if event.kind == EventKind::MemberDown => {
                 let victim = event.about.and_then(|id| cluster.host_of(&id));
-                if victim.is_some_and(|victim| self.is_live(cluster, victim)) {
+                if victim.is_some_and(|victim| self.is_stable_member(cluster, victim)) {
                     let cause = event.cause.as_deref().unwrap_or_default();
                     return Err(format!(
                         "{} ({cause}), but that node is alive and the link graph is connected",
@@ -59,11 +59,11 @@ impl Checker for SurplusReplicaChecker {
                 }
             }
             Observed::Output(Output::Start(start)) => {
-                return self.check_start(cluster, host, &start.workload, start.slot);
+                return self.check_no_live_holder_replaced(cluster, host, &start.workload, start.slot);
             }
             Observed::Settled if cluster.time >= self.next_check_at => {
                 self.next_check_at = cluster.time + DUPLICATE_CHECK_INTERVAL;
-                return self.check_duplicates(cluster);
+                return self.check_duplicate_replicas(cluster);
             }
             _ => {}
         }
@@ -72,14 +72,14 @@ impl Checker for SurplusReplicaChecker {
 }
 
 impl SurplusReplicaChecker {
-    fn is_live(&self, cluster: &Cluster, host: usize) -> bool {
+    fn is_stable_member(&self, cluster: &Cluster, host: usize) -> bool {
         let ran_for = cluster.uptime(host);
         // A host that has run since the start was never dead.
         let is_settled = ran_for >= RESTART_GRACE_PERIOD || ran_for == cluster.time();
         is_settled && !self.leaving_hosts.contains(&host)
     }
 
-    fn check_start(
+    fn check_no_live_holder_replaced(
         &self,
         cluster: &Cluster,
         host: usize,
@@ -92,7 +92,7 @@ impl SurplusReplicaChecker {
             && cluster.uptime(host) < RESTART_GRACE_PERIOD;
         let replaced = cluster.on_land_of(0, &starter.options.zone).find(|(i, holder)| {
             holder.instances.values().any(|x| x.running && (&x.workload, x.slot) == (name, slot))
-                && self.is_live(cluster, *i)
+                && self.is_stable_member(cluster, *i)
                 && !node.counts(holder.id)
         });
         match replaced.filter(|_| !is_resumed) {
@@ -104,9 +104,9 @@ impl SurplusReplicaChecker {
         }
     }
 
-    fn check_duplicates(&mut self, cluster: &Cluster) -> Result<(), String> {
+    fn check_duplicate_replicas(&mut self, cluster: &Cluster) -> Result<(), String> {
         let mut hosts: BTreeMap<(&WorkloadName, u32), BTreeSet<usize>> = BTreeMap::new();
-        for (i, host) in cluster.up().filter(|(i, _)| self.is_live(cluster, *i)) {
+        for (i, host) in cluster.up().filter(|(i, _)| self.is_stable_member(cluster, *i)) {
             for instance in host.instances.values().filter(|instance| instance.running) {
                 hosts.entry((&instance.workload, instance.slot)).or_default().insert(i);
             }
@@ -133,9 +133,9 @@ impl SurplusReplicaChecker {
     }
 }
 
-/// Returns whether an apparent duplicate replica is really two separate slots in different zones, as for a
-/// workload that runs on every node. Deleted workloads also qualify, because a deletion record does not show
-/// whether the workload ran on every node.
+/// Returns whether two apparently duplicate replicas are separate slots in different zones. This is the case
+/// for a workload that runs on every node. It is also assumed for a deleted workload, because the deletion
+/// record does not show the placement policy.
 fn has_slots_per_zone(cluster: &Cluster, (name, _, a, b): &DuplicateReplica) -> bool {
     let is_on_each_node = |node: &Node| {
         node.workloads().iter().any(|w| w.name == *name && (w.spec.is_on_each_node() || w.spec.deleted))

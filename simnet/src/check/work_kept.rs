@@ -36,7 +36,7 @@ use std::collections::BTreeSet;
 /// Checks that a running slot is released only for a valid reason. See the [module](self).
 #[derive(Debug, Default)]
 pub struct WorkKept {
-    /// Slots released by the node's current outputs, each with its previous claim.
+    /// Slots that the node released while handling its current input, each with its previous claim.
     released_slots: Vec<(String, u32, ClaimRange)>,
     leaving_hosts: BTreeSet<usize>,
 }
@@ -80,7 +80,7 @@ impl WorkKept {
                 let name = record.id().key.clone();
                 let before = match last.take() {
                     Some((workload, claim)) if workload == name => claim,
-                    _ => cluster.last_claim(host, &name).unwrap_or_default(),
+                    _ => cluster.latest_own_claim(host, &name).unwrap_or_default(),
                 };
                 for range in before.ranges.iter().filter(|range| range.phase == Phase::Running) {
                     let lost = |slot: &u32| claim.at(*slot).is_none_or(|now| now.phase == Phase::Draining);
@@ -101,7 +101,7 @@ impl WorkKept {
         mine: &ClaimRange,
     ) -> Result<(), String> {
         let any = |record_set| has_reason_to_release(cluster, host, record_set, name, (slot, mine));
-        if any(RecordSet::WithPending) || any(RecordSet::Durable) {
+        if any(RecordSet::DurableAndPending) || any(RecordSet::Durable) {
             return Ok(());
         }
         Err(format!("the node released its running slot {name}/{slot} (epoch {}) for no reason", mine.epoch))
@@ -137,7 +137,7 @@ fn has_reason_to_release(
     let view = HostView { cluster, host, record_set, authority: &authority };
     let yields = view.should_yield(name, slot, me, &spec);
     if spec.is_on_each_node() {
-        let own = cluster.last_claim(host, name).unwrap_or_default();
+        let own = cluster.latest_own_claim(host, name).unwrap_or_default();
         let has_another = own.ranges.iter().any(|r| r.slots.start < slot && r.phase != Phase::Draining);
         if has_another || cluster.cordon_state_on_host(host, record_set, me, &authority) == Service::Drained {
             return true;
@@ -149,7 +149,7 @@ fn has_reason_to_release(
     };
     if yields
         && spec.exclusive.is_some()
-        && cluster.peer_claims_on_host(host, RecordSet::WithPending, name).iter().any(waits)
+        && cluster.peer_claims_on_host(host, RecordSet::DurableAndPending, name).iter().any(waits)
     {
         return true;
     }
@@ -165,12 +165,12 @@ fn has_reason_to_release(
         };
         trusted && counts && running.is_some_and(comes_before)
     };
-    cluster.peer_claims_on_host(host, RecordSet::WithPending, name).iter().any(wins)
+    cluster.peer_claims_on_host(host, RecordSet::DurableAndPending, name).iter().any(wins)
         || runs_in_another_zone(cluster, host, record_set, name, slot, rule)
 }
 
-/// Returns whether another zone's leader reports the slot as running in that zone, and that zone's claim wins
-/// over the claim of the host's zone.
+/// Returns whether a slot runs in another zone with a winning claim: the leader of that zone reports the slot
+/// as running, and its claim beats the claim of the host's zone.
 fn runs_in_another_zone(
     cluster: &Cluster,
     host: usize,

@@ -40,8 +40,8 @@ impl HostView<'_> {
             || self.conflicting_workload(name, holder, spec).is_some_and(|other| *other < *name)
     }
 
-    /// Returns the first workload, in name order, that `holder` holds and that must be kept apart from the
-    /// workload `name`, according to the specification of either workload.
+    /// Returns the first workload on `holder`, in name order, that must not share a node with the workload
+    /// `name`. The specification of either workload may impose this rule.
     pub fn conflicting_workload(&self, name: &str, holder: NodeId, spec: &WorkloadSpec) -> Option<String> {
         let held = self.cluster.held_workloads_on_host(self.host, self.record_set, holder).into_iter();
         let apart = |other: &String| {
@@ -79,7 +79,7 @@ impl HostView<'_> {
         let mut claims = self.cluster.peer_claims_on_host(self.host, self.record_set, name);
         claims.retain(|(holder, _)| node.is_some_and(|node| node.counts(*holder)));
         let own = match self.record_set {
-            RecordSet::WithPending => self.cluster.last_claim(self.host, name),
+            RecordSet::DurableAndPending => self.cluster.latest_own_claim(self.host, name),
             RecordSet::Durable => self.cluster.durable_claim(self.host, name),
         };
         claims.extend(own.map(|claim| (self.cluster.hosts[self.host].id, claim)));

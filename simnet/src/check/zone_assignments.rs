@@ -43,14 +43,14 @@ impl Checker for Allotments {
                     let spec = authority.and_then(|a| cluster.effective_spec_on_host(host, known, &name, &a));
                     spec.is_some_and(|spec| spec.is_on_each_node())
                 };
-                if on_each_node(RecordSet::WithPending) || on_each_node(RecordSet::Durable) {
+                if on_each_node(RecordSet::DurableAndPending) || on_each_node(RecordSet::Durable) {
                     return Ok(());
                 }
                 let holds = |known| {
                     let elsewhere = cluster.remote_assignments_on_host(host, known, &name).into_iter();
                     elsewhere.filter(|(_, a)| a.keeps(slot)).map(|(leader, _)| leader).collect::<Vec<_>>()
                 };
-                let latest_holders = holds(RecordSet::WithPending);
+                let latest_holders = holds(RecordSet::DurableAndPending);
                 match holds(RecordSet::Durable).into_iter().find(|leader| latest_holders.contains(leader)) {
                     None => Ok(()),
                     Some(leader) => {

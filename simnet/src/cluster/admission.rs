@@ -55,7 +55,7 @@ impl Cluster {
         let old = Certificate::verify_for_renewal(shown, node.authority(), wall, &*self.signature_cache);
         if let Ok(new) = old.and_then(|old| old.successor(node.authority(), key.public(), wall)) {
             let round_trip = self.links.round_trip(self.time, i as u32, peer as u32);
-            self.schedule_after(
+            self.schedule_host_event(
                 i,
                 round_trip * HANDSHAKE_ROUND_TRIPS,
                 HostEvent::CertificateRenewed(new.issue(&key)),

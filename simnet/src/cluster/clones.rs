@@ -29,7 +29,8 @@ impl Cluster {
         let is_cloneable =
             original.life > 0 && !self.is_clone(i) && self.island_by_host[i] == self.island_by_host[on];
         let is_scheduled = original.is_scheduled() || host.is_scheduled();
-        let has_no_running_clone = self.duplicate_of(i).is_none_or(|clone| self.hosts[clone].node.is_none());
+        let has_no_running_clone =
+            self.other_host_with_same_key(i).is_none_or(|clone| self.hosts[clone].node.is_none());
         if i == on || is_scheduled || !(is_free && is_cloneable && has_no_running_clone) {
             return false;
         }
@@ -56,7 +57,7 @@ impl Cluster {
     }
 
     /// Returns the latest clone of a host, or the original if the host is a clone.
-    pub(crate) fn duplicate_of(&self, i: usize) -> Option<usize> {
+    pub(crate) fn other_host_with_same_key(&self, i: usize) -> Option<usize> {
         if self.clone_by_original.is_empty() {
             return None;
         }
@@ -67,7 +68,7 @@ impl Cluster {
     /// Returns whether a host and another host with the same key are both running.
     pub(crate) fn has_running_duplicate(&self, i: usize) -> bool {
         let is_on = |i: usize| self.hosts[i].node.is_some();
-        is_on(i) && self.duplicate_of(i).is_some_and(is_on)
+        is_on(i) && self.other_host_with_same_key(i).is_some_and(is_on)
     }
 
     /// Returns whether any two hosts with the same key are running.
@@ -80,16 +81,16 @@ impl Cluster {
         record.id().author == self.hosts[i].id.into()
     }
 
-    /// Resolves a node id from the view of host `i`: returns the clone if `i` has a link to it, and otherwise
-    /// the original.
+    /// Returns the index of the host that host `i` reaches under the node id `id`. If the node has been
+    /// cloned, this is the clone if `i` has a link to the clone, and otherwise the original.
     pub(crate) fn resolve_peer(&self, i: usize, id: &NodeId) -> Option<usize> {
         let original = self.host_of(id)?;
         let clone = self.clone_by_original.get(&original).copied();
         Some(clone.filter(|clone| self.hosts[i].links.contains_peer(&(*clone as u32))).unwrap_or(original))
     }
 
-    /// Returns the host with this node id that host `i` finds at one of `addresses`. If both the original and
-    /// its clone match, a reachable host is preferred.
+    /// Returns the host that host `i` reaches when it dials the node `id` at `addresses`. If both a clone and
+    /// its original match, a reachable host is preferred.
     pub(crate) fn resolve_dial_target(
         &self,
         i: usize,
@@ -105,25 +106,24 @@ impl Cluster {
 
     /// Closes the link from host `i` to any other process that has the node id of `peer`. Called before `i`
     /// links to `peer`, because a node keeps one link per node id.
-    pub(crate) fn supersede_link(&mut self, i: usize, peer: usize) {
+    pub(crate) fn close_superseded_link(&mut self, i: usize, peer: usize) {
         let Some(duplicate) = self
-            .duplicate_of(peer)
+            .other_host_with_same_key(peer)
             .filter(|duplicate| self.hosts[i].links.contains_peer(&(*duplicate as u32)))
         else {
             return;
         };
         self.close_link(i, duplicate);
-        self.schedule_after(duplicate, SUPERSEDED_LINK_GRACE, HostEvent::LinkClosed { peer: i as u32 });
+        self.schedule_host_event(duplicate, SUPERSEDED_LINK_GRACE, HostEvent::LinkClosed { peer: i as u32 });
     }
 
-    /// Stops a host and closes its links if its node has detected that another process uses the same key, and
-    /// that this process must exit.
+    /// Stops a host and closes its links if its node must exit because another process uses the same key.
     pub(crate) fn exit_if_duplicate(&mut self, i: usize) {
         if self.hosts[i].node.as_ref().is_some_and(|node| node.twin().is_some()) {
             let peers: Vec<u32> = self.hosts[i].links.peers().copied().collect();
             self.kill(i);
             for peer in peers {
-                self.schedule_after(
+                self.schedule_host_event(
                     peer as usize,
                     LINK_CLOSE_DELAY,
                     HostEvent::LinkClosed { peer: i as u32 },

@@ -33,7 +33,7 @@ impl Cluster {
         for first in zone.into_iter().chain(island.filter(|_| zone == Some(i))) {
             self.introduce(i, first);
         }
-        self.introduce_seeds(i);
+        self.introduce_seed_peers(i);
     }
 
     /// Starts a stopped host from the state on its disk.
@@ -46,8 +46,9 @@ impl Cluster {
         // The first node of each zone admits other nodes and renews their certificates.
         let first = self.first_host_in_zone_of(i) == self.host_of(&self.hosts[i].id);
         // Peers distinguish the streams of one node id by incarnation.
-        let duplicate_incarnation =
-            self.duplicate_of(i).map_or(0, |duplicate_incarnation| self.hosts[duplicate_incarnation].life);
+        let duplicate_incarnation = self
+            .other_host_with_same_key(i)
+            .map_or(0, |duplicate_incarnation| self.hosts[duplicate_incarnation].life);
         let host = &mut self.hosts[i];
         host.life = host.life.max(duplicate_incarnation) + 1;
         let incarnation = u64::from(host.life);
@@ -58,7 +59,7 @@ impl Cluster {
             genesis: self.world.genesis.clone(),
             certificate: host.certificate.clone(),
             admission: first.then(|| self.world.admission_key()),
-            seed: self.rng.child(rng_stream::NODES_STREAM).child(i as u64).child(incarnation).seed(),
+            seed: self.rng.child(rng_stream::NODES_RNG_STREAM).child(i as u64).child(incarnation).seed(),
             zone: host.options.zone.clone(),
             labels: host.options.labels.clone(),
             capacity: host.options.capacity,
@@ -75,7 +76,7 @@ impl Cluster {
         let node = Node::new(config, host.disk.restored(), host.now(time));
         host.node = Some(node.expect("the host's genesis document and certificate are valid"));
         self.open_endpoint(i);
-        self.start_data_client(i);
+        self.start_storage_client(i);
         self.observe(i, &Observed::Started);
         self.drain_outputs(i);
     }
@@ -99,21 +100,22 @@ impl Cluster {
         let host = &mut self.hosts[i];
         host.node = None;
         host.frozen = false;
-        host.disk.crash();
+        host.disk.simulate_power_loss();
         host.instances.clear();
         host.lots.clear();
-        host.shared_blobs.clear();
+        host.shared_job_blobs.clear();
         host.queued_inputs.clear();
         self.abort_transfers(i);
         self.drop_all_links(i);
         loses
     }
 
-    /// Starts a stopped host and lets it discover running hosts, as tickets and mDNS do in production.
+    /// Starts a stopped host and gives it the addresses of some running hosts. This simulates discovery by
+    /// join tickets and mDNS.
     pub fn boot(&mut self, i: usize) {
         self.start(i);
         self.discover(i);
-        self.introduce_seeds(i);
+        self.introduce_seed_peers(i);
     }
 
     /// Gives a host the addresses of a few running hosts.
@@ -152,9 +154,9 @@ impl Cluster {
         while let Some(input) = self.hosts[i].queued_inputs.pop_front() {
             self.feed(i, input);
         }
-        self.publish_addresses(i);
+        self.report_addresses_to_node(i);
         self.arm_endpoint_timer(i);
-        self.arm_timer(i);
+        self.arm_node_timer(i);
     }
 
     /// Blocks traffic from one host to another, in that direction only. Cuts are reference-counted: each call
@@ -162,13 +164,13 @@ impl Cluster {
     pub fn cut(&mut self, from: usize, to: usize) {
         let before = self.links.is_cut(from as u32, to as u32);
         self.links.cut(from as u32, to as u32);
-        self.invalidate_graph();
+        self.invalidate_link_graph();
         if before {
             return;
         }
         for (i, peer) in [(from, to as u32), (to, from as u32)] {
             if let Some(&incarnation) = self.hosts[i].links.get(&peer) {
-                self.schedule_after(
+                self.schedule_host_event(
                     i,
                     self.faults.notice_after,
                     HostEvent::LinkTimeout { peer, incarnation },
@@ -269,8 +271,7 @@ impl Cluster {
         self.world.job(tasks, batch_size, coordinators.iter().map(|&i| self.hosts[i].id).collect())
     }
 
-    /// Returns a reference to the job `name`, which another job's specification uses to read this job's
-    /// output.
+    /// Returns a reference to the output of the job `name`, for use as the input of another job.
     pub fn source(&self, name: &str, spec: &JobSpec) -> Option<Source> {
         self.world.source(name, spec)
     }
@@ -296,7 +297,7 @@ impl Cluster {
     /// Writes a record directly to a host's disk, as if a node of another version had stored it.
     pub fn plant(&mut self, i: usize, record: &[u8]) {
         if let Some(read) = self.read(record) {
-            self.hosts[i].disk.insert_durable(orbweave_model::wire::encode(read.id()), record.into());
+            self.hosts[i].disk.insert_durable_record(orbweave_model::wire::encode(read.id()), record.into());
         }
     }
 

@@ -20,7 +20,7 @@ pub(crate) enum HostEvent {
     /// An instance performs an operation on its shared store.
     StoreOperationDue(InstanceId),
     /// A scheduled step of the host's simulated storage client.
-    DataClientStep(Box<DataStep>),
+    DataClientStep(Box<StorageClientStep>),
     /// An instance has finished handling a message.
     MessageHandled(Box<PendingDelivery>),
     /// A batch of a job has finished.
@@ -28,7 +28,8 @@ pub(crate) enum HostEvent {
     HandshakeFinished {
         peer: u32,
     },
-    /// The link to this incarnation of the peer times out, unless the peer has responded since.
+    /// The timeout of the link to one incarnation of a peer. The link is closed unless the peer has become
+    /// reachable again.
     LinkTimeout {
         peer: u32,
         incarnation: u32,
@@ -39,14 +40,14 @@ pub(crate) enum HostEvent {
     },
     SyncStreamFailed(SyncId),
     /// The timer of the host's transport has expired. Occurs only in runs with a `[paths]` table.
-    EndpointTimer,
+    TransportTimer,
     /// A peer responded with a renewed certificate.
     CertificateRenewed(Vec<u8>),
 }
 
 /// A scheduled action of a host's storage client.
 #[derive(Debug)]
-pub(crate) enum DataStep {
+pub(crate) enum StorageClientStep {
     RunOperations,
     SweepObjects,
     HandleResponse(u64, StoreResult),
@@ -59,7 +60,7 @@ pub(crate) enum DataStep {
     },
     CommitUpload(u64),
     /// A download of an object has ended. `source` is the source host and its incarnation. `fetch_id` is the
-    /// id of the core's fetch request, if the core requested the download.
+    /// id of the node's fetch request, if the node requested the download.
     DownloadFinished {
         workload: WorkloadName,
         upload_number: u64,

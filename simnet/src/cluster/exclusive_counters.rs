@@ -23,11 +23,12 @@ const CHECKER_NAME: &str = "effects";
 
 type WorkloadSlot = (WorkloadName, u32);
 
-/// The requested and acknowledged counter increments of exclusive work.
+/// The state of the test counters that simulated exclusive workloads increment: pending requests,
+/// acknowledged values and errors.
 #[derive(Debug, Default)]
 pub(crate) struct ExclusiveCounters {
-    /// Outstanding increments by command id: the host and instance, the slot, and the slot's highest
-    /// acknowledged value at the time of the request.
+    /// Outstanding counter increments, by command id. Each entry holds the requesting host and instance, the
+    /// slot, and the slot's highest acknowledged value at the time of the request.
     pending_increments: BTreeMap<u64, ((usize, InstanceId), WorkloadSlot, u64)>,
     highest_value_by_slot: BTreeMap<WorkloadSlot, u64>,
     acknowledged_values: BTreeSet<(WorkloadSlot, u64)>,
@@ -49,8 +50,8 @@ impl ExclusiveCounters {
 }
 
 impl Cluster {
-    /// Returns the number that an exclusive workload's test counters have reached: the sum, over its slots,
-    /// of the highest acknowledged counter value.
+    /// Returns the total of an exclusive workload's test counters. Each slot contributes its highest
+    /// acknowledged counter value.
     pub fn counted(&self, workload: &str) -> u64 {
         self.exclusive_counters.counter_total(workload)
     }
@@ -96,7 +97,7 @@ impl Cluster {
         let id = CommandId(self.last_command_id);
         let operation = Operation::Add(COUNTER_KEY.to_owned(), 1);
         self.feed(i, Input::Vault { id, workload: slot.0, slot: slot.1, operation });
-        self.schedule_after(i, INCREMENT_INTERVAL, HostEvent::IncrementCounter(instance));
+        self.schedule_host_event(i, INCREMENT_INTERVAL, HostEvent::IncrementCounter(instance));
     }
 
     pub(crate) fn on_slot_store_response(

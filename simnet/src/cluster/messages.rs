@@ -123,7 +123,7 @@ impl Cluster {
     fn start_delivery(&mut self, i: usize, delivery: Delivery) {
         let Delivery { id, instance, message, workload, .. } = delivery;
         let after = self.hosts[i].rng.duration(HANDLING_TIME_RANGE);
-        self.schedule_after(
+        self.schedule_host_event(
             i,
             after,
             HostEvent::MessageHandled(Box::new(PendingDelivery { id, instance, message, workload })),

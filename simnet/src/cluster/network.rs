@@ -14,8 +14,8 @@ use paths::UdpPacket;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Number of low bits in a responder's reconciliation session number that hold the initiator's session
-/// number. The remaining bits hold the initiator's incarnation.
+/// Number of low bits that the initiator's session number occupies within a responder's reconciliation
+/// session number. The remaining bits hold the initiator's incarnation.
 const SESSION_NUMBER_BITS: u32 = 40;
 /// Round trips before a new connection carries data: the QUIC handshake and the certificate exchange.
 pub(crate) const HANDSHAKE_ROUND_TRIPS: u32 = 2;
@@ -35,7 +35,7 @@ pub(crate) struct StreamId {
 #[derive(Debug)]
 pub(crate) struct SyncStream {
     pub responder: u32,
-    pub is_end_closed: [bool; 2],
+    pub is_closed_by_side: [bool; 2],
 }
 
 /// A unit of traffic on a link.
@@ -58,13 +58,13 @@ fn wire_length(bytes: &[u8]) -> u32 {
 impl Cluster {
     fn send_packet(&mut self, from: usize, to: u32, reliability: Care, bytes: u32, payload: Packet) {
         if self.path_network.is_some() && !matches!(payload, Packet::Gossip(_)) {
-            self.send_over_paths(from, to as usize, reliability, bytes, payload);
+            self.send_over_quic_connection(from, to as usize, reliability, bytes, payload);
         } else {
-            self.put_on_link(from, to, reliability, bytes, payload);
+            self.transmit_on_link(from, to, reliability, bytes, payload);
         }
     }
 
-    pub(crate) fn put_on_link(
+    pub(crate) fn transmit_on_link(
         &mut self,
         from: usize,
         to: u32,
@@ -92,7 +92,7 @@ impl Cluster {
     pub(crate) fn send_datagram(&mut self, from: usize, to: NodeId, bytes: Vec<u8>) {
         let Some(to) = self.linked_peer(from, &to) else { return };
         let is_store_traffic = matches!(Message::decode(&bytes), Ok(Message::Registers(_)));
-        self.send_and_account(is_store_traffic, from, to, Care::Lossy, Packet::Datagram(bytes));
+        self.send_and_record_traffic(is_store_traffic, from, to, Care::Lossy, Packet::Datagram(bytes));
     }
 
     pub(crate) fn send_stream_message(&mut self, from: usize, to: NodeId, bytes: Vec<u8>) {
@@ -100,15 +100,21 @@ impl Cluster {
         let is_workload_traffic = match Letter::decode(&bytes) {
             Ok(Letter::Custody(_) | Letter::Registers(_)) => true,
             // Several counters on a few hosts exceed the limit for a node's own traffic.
-            Ok(Letter::Vault(_)) => self.data_clients.is_some(),
+            Ok(Letter::Vault(_)) => self.storage_clients.is_some(),
             _ => false,
         };
-        self.send_and_account(is_workload_traffic, from, to, Care::Ordered, Packet::StreamMessage(bytes));
+        self.send_and_record_traffic(
+            is_workload_traffic,
+            from,
+            to,
+            Care::Ordered,
+            Packet::StreamMessage(bytes),
+        );
     }
 
     /// Sends a packet. Workload traffic is recorded separately, because it does not count against the limit
     /// on a node's own protocol traffic.
-    fn send_and_account(
+    fn send_and_record_traffic(
         &mut self,
         is_workload_traffic: bool,
         from: usize,
@@ -157,11 +163,11 @@ impl Cluster {
             return;
         };
         if id.ours && self.connected(i, peer) {
-            self.sync_streams
+            self.reconciliation_streams
                 .entry(stream)
-                .or_insert(SyncStream { responder: peer as u32, is_end_closed: [false, false] });
+                .or_insert(SyncStream { responder: peer as u32, is_closed_by_side: [false, false] });
         }
-        if self.sync_streams.contains_key(&stream) {
+        if self.reconciliation_streams.contains_key(&stream) {
             self.send_packet(
                 i,
                 peer as u32,
@@ -170,7 +176,7 @@ impl Cluster {
                 Packet::SyncFrame(stream, bytes),
             );
         } else {
-            self.schedule_after(i, Duration::from_millis(1), HostEvent::SyncStreamFailed(id));
+            self.schedule_host_event(i, Duration::from_millis(1), HostEvent::SyncStreamFailed(id));
         }
     }
 
@@ -178,8 +184,8 @@ impl Cluster {
         let (Some(stream), Some(peer)) = (self.resolve_stream(i, id), self.resolve_peer(i, &id.peer)) else {
             return;
         };
-        let Some(entry) = self.sync_streams.get_mut(&stream) else { return };
-        entry.is_end_closed[usize::from(i as u32 != stream.initiator)] = true;
+        let Some(entry) = self.reconciliation_streams.get_mut(&stream) else { return };
+        entry.is_closed_by_side[usize::from(i as u32 != stream.initiator)] = true;
         self.send_packet(i, peer as u32, Care::Ordered, STREAM_CLOSE_BYTES, Packet::SyncStreamClosed(stream));
     }
 
@@ -212,7 +218,7 @@ impl Cluster {
             }
             Packet::SyncStreamClosed(stream) => {
                 if let Some(id) = self.sync_id_if_open(stream, to) {
-                    self.sync_streams.remove(&stream);
+                    self.reconciliation_streams.remove(&stream);
                     self.feed(to, Input::SyncClosed { id });
                 }
             }
@@ -225,7 +231,8 @@ impl Cluster {
     /// open.
     fn sync_id_if_open(&self, stream: StreamId, host: usize) -> Option<SyncId> {
         let ours = host as u32 == stream.initiator;
-        let SyncStream { responder: to, is_end_closed: closed } = self.sync_streams.get(&stream)?;
+        let SyncStream { responder: to, is_closed_by_side: closed } =
+            self.reconciliation_streams.get(&stream)?;
         if closed[usize::from(!ours)] {
             return None;
         }
@@ -269,7 +276,7 @@ impl Cluster {
     pub(crate) fn dial(&mut self, i: usize, peer: NodeId, addresses: &[SocketAddr]) {
         let Some(target) = self.resolve_dial_target(i, &peer, addresses) else { return };
         if self.path_network.is_some() {
-            return self.dial_over_paths(i, target, addresses);
+            return self.dial_with_path_selection(i, target, addresses);
         }
         let peer = target as u32;
         if !self.is_reachable(i, target) {
@@ -277,7 +284,11 @@ impl Cluster {
             self.links.meter.count_unanswered(class, i as u32);
         } else {
             let round_trip = self.links.round_trip(self.time, i as u32, peer);
-            self.schedule_after(i, round_trip * HANDSHAKE_ROUND_TRIPS, HostEvent::HandshakeFinished { peer });
+            self.schedule_host_event(
+                i,
+                round_trip * HANDSHAKE_ROUND_TRIPS,
+                HostEvent::HandshakeFinished { peer },
+            );
         }
     }
 
@@ -286,13 +297,13 @@ impl Cluster {
         let (a, b) = (self.hosts[i].life, self.hosts[peer].life);
         let known = |from: usize, to: usize| self.hosts[from].links.get(&(to as u32)).copied();
         let already = known(i, peer) == Some(b) && known(peer, i) == Some(a);
-        if !already && self.is_reachable(i, peer) && self.admit_each_other(i, peer) {
+        if !already && self.is_reachable(i, peer) && self.check_mutual_admission(i, peer) {
             let rtt = self.links.round_trip(self.time, i as u32, peer as u32);
             self.establish_link(i, peer, rtt);
         }
     }
 
-    pub(crate) fn admit_each_other(&mut self, i: usize, peer: usize) -> bool {
+    pub(crate) fn check_mutual_admission(&mut self, i: usize, peer: usize) -> bool {
         self.exchange_wall_times(i, peer);
         self.accepts_certificate_of(i, peer) && self.accepts_certificate_of(peer, i)
     }
@@ -300,8 +311,8 @@ impl Cluster {
     /// Creates a new link on both hosts.
     pub(crate) fn establish_link(&mut self, i: usize, peer: usize, rtt: Duration) {
         let (a, b) = (self.hosts[i].life, self.hosts[peer].life);
-        self.supersede_link(i, peer);
-        self.supersede_link(peer, i);
+        self.close_superseded_link(i, peer);
+        self.close_superseded_link(peer, i);
         for (me, other, incarnation) in [(i, peer, b), (peer, i, a)] {
             if self.hosts[me].links.insert(other as u32, incarnation).is_some() {
                 // The new connection replaces the old one.
@@ -321,7 +332,7 @@ impl Cluster {
             // A radio link detects the end of a contact immediately.
             if let Some(ends) = self.links.closes(self.time, i as u32, peer as u32) {
                 for (me, other, incarnation) in [(i, peer, b), (peer, i, a)] {
-                    self.schedule_after(
+                    self.schedule_host_event(
                         me,
                         ends.since(self.time),
                         HostEvent::LinkTimeout { peer: other as u32, incarnation },
@@ -363,7 +374,7 @@ impl Cluster {
     pub(crate) fn evict_peer(&mut self, i: usize, peer: NodeId) {
         if let Some(peer) = self.linked_peer(i, &peer) {
             self.close_link(i, peer as usize);
-            self.schedule_after(
+            self.schedule_host_event(
                 peer as usize,
                 Duration::from_millis(1),
                 HostEvent::LinkTimeout { peer: i as u32, incarnation: u32::MAX },
@@ -403,10 +414,11 @@ impl Cluster {
             self.remove_gossip_peers(i, peer as usize);
             if self.hosts[peer as usize].links.contains_peer(&(i as u32)) {
                 let silent = HostEvent::LinkTimeout { peer: i as u32, incarnation };
-                self.schedule_after(peer as usize, self.faults.notice_after, silent);
+                self.schedule_host_event(peer as usize, self.faults.notice_after, silent);
             }
         }
-        self.sync_streams.retain(|id, stream| id.initiator != i as u32 && stream.responder != i as u32);
+        self.reconciliation_streams
+            .retain(|id, stream| id.initiator != i as u32 && stream.responder != i as u32);
     }
 
     fn close_sync_streams_between(&mut self, a: usize, b: usize) {
@@ -416,8 +428,10 @@ impl Cluster {
         for (initiator, other) in [(a, b), (b, a)] {
             let first = StreamId { initiator, incarnation: 0, session_number: 0 };
             let after = StreamId { initiator: initiator + 1, ..first };
-            let streams =
-                self.sync_streams.range(first..after).filter(|(_, stream)| stream.responder == other);
+            let streams = self
+                .reconciliation_streams
+                .range(first..after)
+                .filter(|(_, stream)| stream.responder == other);
             gone.extend(streams.map(|(id, stream)| (*id, stream.responder)));
         }
         for (id, to) in gone {
@@ -425,10 +439,10 @@ impl Cluster {
                 if let Some(sync) = self.sync_id_if_open(id, host)
                     && self.hosts[host].node.is_some()
                 {
-                    self.schedule_after(host, Duration::ZERO, HostEvent::SyncStreamFailed(sync));
+                    self.schedule_host_event(host, Duration::ZERO, HostEvent::SyncStreamFailed(sync));
                 }
             }
-            self.sync_streams.remove(&id);
+            self.reconciliation_streams.remove(&id);
         }
     }
 }

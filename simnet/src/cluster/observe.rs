@@ -108,15 +108,15 @@ impl Cluster {
     /// Passes an event on a host to every checker.
     pub(crate) fn observe(&mut self, host: usize, event: &Observed<'_>) {
         if self.path_network.is_some() {
-            self.update_graph_if_due();
+            self.update_link_graph_if_due();
             // A host is still up while its crash is being observed.
             if matches!(event, Observed::Started | Observed::Killed | Observed::Frozen | Observed::Thawed) {
-                self.invalidate_graph();
+                self.invalidate_link_graph();
             }
         }
-        let mut calm = std::mem::take(&mut self.stability);
+        let mut calm = std::mem::take(&mut self.last_fault_times);
         calm.observe(self, host, event);
-        self.stability = calm;
+        self.last_fault_times = calm;
         if self.checkers.is_empty() {
             return;
         }

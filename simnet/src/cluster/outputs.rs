@@ -30,9 +30,9 @@ impl Cluster {
             Output::Share { hash, with_members } => {
                 self.job_blobs.insert(hash);
                 if with_members {
-                    self.hosts[i].shared_blobs.insert(hash);
+                    self.hosts[i].shared_job_blobs.insert(hash);
                 } else {
-                    self.hosts[i].shared_blobs.remove(&hash);
+                    self.hosts[i].shared_job_blobs.remove(&hash);
                 }
             }
             Output::Vault { id, result } => self.on_slot_store_response(i, id, result),
@@ -77,10 +77,14 @@ impl Cluster {
         let provider = if has(i) { Some(i) } else { providers.iter().find_map(reachable_provider) };
         let Some(provider) = provider else {
             let why = Err("no reachable provider has the blob".to_owned());
-            return self.schedule_after(i, self.faults.executor.start.1, HostEvent::BlobFetched(hash, why));
+            return self.schedule_host_event(
+                i,
+                self.faults.executor.start.1,
+                HostEvent::BlobFetched(hash, why),
+            );
         };
         if provider == i {
-            return self.schedule_after(
+            return self.schedule_host_event(
                 i,
                 self.faults.executor.start.0,
                 HostEvent::BlobFetched(hash, Ok(())),
@@ -100,7 +104,7 @@ impl Cluster {
     fn serves_blob(&self, host: usize, hash: &Hash) -> bool {
         let host = &self.hosts[host];
         host.stored_blobs.contains(hash)
-            && (host.shared_blobs.contains(hash) || !self.job_blobs.contains(hash))
+            && (host.shared_job_blobs.contains(hash) || !self.job_blobs.contains(hash))
     }
 
     fn schedule_transfers(&mut self, due: Vec<(Mono, CompletionTimer)>) {
@@ -120,7 +124,7 @@ impl Cluster {
         self.event_count += 1;
         if self.has_data_path(to, from) && self.hosts[from].node.is_some() {
             let round_trip = self.links.round_trip(self.time, done.to, done.from);
-            self.schedule_after(
+            self.schedule_host_event(
                 to,
                 round_trip * FETCH_ROUND_TRIPS,
                 HostEvent::BlobFetched(done.hash, Ok(())),
@@ -141,14 +145,14 @@ impl Cluster {
 
     fn fail_transfer(&mut self, to: usize, hash: Hash) {
         let why = Err("the blob's provider stopped responding".to_owned());
-        self.schedule_after(to, self.faults.notice_after, HostEvent::BlobFetched(hash, why));
+        self.schedule_host_event(to, self.faults.notice_after, HostEvent::BlobFetched(hash, why));
     }
 
     fn precompile(&mut self, i: usize, release: &Release) {
         let statement = release.statement();
         if !self.hosts[i].compiled_components.contains(&statement.blake3) {
             let took = self.faults.executor.compile(statement.size);
-            self.schedule_after(i, took, HostEvent::ComponentCompiled(statement.blake3));
+            self.schedule_host_event(i, took, HostEvent::ComponentCompiled(statement.blake3));
         }
     }
 
@@ -178,7 +182,7 @@ impl Cluster {
         } else {
             Err("no reachable provider has the batch's component or input".to_owned())
         };
-        self.schedule_after(i, took, HostEvent::BatchFinished(key, outcome));
+        self.schedule_host_event(i, took, HostEvent::BatchFinished(key, outcome));
     }
 
     fn start_instance(&mut self, i: usize, start: Start) {
@@ -200,9 +204,9 @@ impl Cluster {
         } else {
             ExecutorEvent::Running
         };
-        self.schedule_after(i, compile, HostEvent::ComponentCompiled(statement.blake3));
+        self.schedule_host_event(i, compile, HostEvent::ComponentCompiled(statement.blake3));
         let compiled = ExecutorEvent::Compiled { cached, took: compile };
-        self.schedule_after(i, compile, HostEvent::InstanceStateChanged(instance, compiled));
-        self.schedule_after(i, compile + start_time, HostEvent::InstanceStateChanged(instance, end));
+        self.schedule_host_event(i, compile, HostEvent::InstanceStateChanged(instance, compiled));
+        self.schedule_host_event(i, compile + start_time, HostEvent::InstanceStateChanged(instance, end));
     }
 }

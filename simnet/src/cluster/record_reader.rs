@@ -20,8 +20,8 @@ const CACHED_RECORDS_MAX: usize = 65_536;
 #[derive(Debug, Default)]
 pub(crate) struct RecordCache(RefCell<Lookup<Hash, Option<Record>>>);
 
-/// Returns a record's precedence: its HLC timestamp and digest. Of two records with the same id, the record
-/// with the greater precedence wins.
+/// Returns the sort key that decides which version of a record wins: its hybrid logical clock (HLC)
+/// timestamp, then its digest. The greater key wins.
 pub(crate) fn record_precedence(record: &Record) -> (Hlc, Hash) {
     (record.hlc(), record.digest())
 }
@@ -41,7 +41,7 @@ pub(crate) fn disk_key(kind: RecordKind, key: &str, author: PublicKey) -> Vec<u8
 
 /// Returns whether an envelope (a payload and a signature) is signed by `author`. Verifies against the key
 /// directly, bypassing the nodes' caches and logic.
-fn is_signed(envelope: &[u8], mesh: MeshId, author: &PublicKey) -> bool {
+fn is_signed_by(envelope: &[u8], mesh: MeshId, author: &PublicKey) -> bool {
     let strings: Vec<_> = tokenize(envelope).filter(|token| token.major_type == 2).collect();
     let [payload, signature] = &strings[..] else { return false };
     let Ok(signature) = envelope[signature.content_range.clone()].try_into() else { return false };
@@ -58,7 +58,7 @@ impl Cluster {
         }
         let open = || {
             let record = Record::open(bytes, self.world.mesh, &*self.signature_cache).ok()?;
-            is_signed(bytes, self.world.mesh, &record.id().author).then_some(record)
+            is_signed_by(bytes, self.world.mesh, &record.id().author).then_some(record)
         };
         cache.get_or_insert_with(Hash::of(bytes), open).clone()
     }

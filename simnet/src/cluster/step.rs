@@ -50,30 +50,30 @@ impl Cluster {
         host.timer_deadline = None;
         if host.next_wakeup_at().is_some_and(|wanted| wanted <= self.time) {
             self.event_count += 1;
-            host.last_wakeup = if host.last_wakeup.0 == self.time {
-                (self.time, host.last_wakeup.1 + 1)
+            host.last_wakeup_time_and_count = if host.last_wakeup_time_and_count.0 == self.time {
+                (self.time, host.last_wakeup_time_and_count.1 + 1)
             } else {
                 (self.time, 0)
             };
             assert!(
-                host.last_wakeup.1 < WAKEUPS_PER_INSTANT_MAX,
+                host.last_wakeup_time_and_count.1 < WAKEUPS_PER_INSTANT_MAX,
                 "{} is in a busy loop at {:?}",
                 host.name,
                 self.time
             );
             let now = host.now(self.time);
             if let Some(node) = host.node.as_mut() {
-                self.decision_timer.measure(|| node.handle_timeout(now));
+                self.processing_timer.measure(|| node.handle_timeout(now));
             }
             self.drain_outputs(i as usize);
         } else {
-            self.arm_timer(i as usize);
+            self.arm_node_timer(i as usize);
         }
     }
 
     /// Arms the timer for a node's next deadline. If the deadline has moved later, the existing timer is kept
-    /// and re-armed when it fires, so postponing costs nothing.
-    pub(crate) fn arm_timer(&mut self, i: usize) {
+    /// and re-armed when it fires. This avoids queueing a new event for each postponement.
+    pub(crate) fn arm_node_timer(&mut self, i: usize) {
         let host = &mut self.hosts[i];
         let Some(at) = host.next_wakeup_at() else { return };
         let at = at.max(self.time);
@@ -83,10 +83,10 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn schedule_after(&mut self, host: usize, after: Duration, job: HostEvent) {
+    pub(crate) fn schedule_host_event(&mut self, host: usize, after: Duration, event: HostEvent) {
         let incarnation = self.hosts[host].life;
         self.event_queues[self.island_by_host[host]]
-            .put(self.time + after, QueuedEvent::Host { host: host as u32, incarnation, event: job });
+            .put(self.time + after, QueuedEvent::Host { host: host as u32, incarnation, event });
     }
 
     fn handle_host_event(&mut self, i: usize, job: HostEvent) {
@@ -94,7 +94,7 @@ impl Cluster {
             // As in production, the write is retried indefinitely and the node is notified of each failure.
             HostEvent::DiskSynced if self.hosts[i].disk_full => {
                 self.hosts[i].disk.record_write_outcome(false);
-                self.schedule_after(i, WRITE_RETRY_DELAY, HostEvent::DiskSynced);
+                self.schedule_host_event(i, WRITE_RETRY_DELAY, HostEvent::DiskSynced);
                 self.feed(i, Input::Disk { writes: false });
             }
             HostEvent::DiskSynced => {
@@ -137,7 +137,7 @@ impl Cluster {
             }
             HostEvent::IncrementCounter(instance) => self.increment_counter(i, instance),
             HostEvent::StoreOperationDue(instance) => self.run_store_operation(i, instance),
-            HostEvent::DataClientStep(step) => self.run_data_step(i, *step),
+            HostEvent::DataClientStep(step) => self.run_storage_client_step(i, *step),
             HostEvent::MessageHandled(handling) => self.finish_delivery(i, *handling),
             HostEvent::BatchFinished((job, batch_index), outcome) => {
                 if self.hosts[i].lots.remove(&(job.clone(), batch_index)).is_none() {
@@ -148,7 +148,7 @@ impl Cluster {
                 }
                 self.feed(i, Input::Lot { job, lot: batch_index, outcome });
             }
-            HostEvent::EndpointTimer => self.handle_endpoint_timer(i),
+            HostEvent::TransportTimer => self.handle_endpoint_timer(i),
             HostEvent::HandshakeFinished { peer } => self.finish_handshake(i, peer as usize),
             HostEvent::LinkTimeout { peer, incarnation } => self.handle_link_timeout(i, peer, incarnation),
             HostEvent::LinkClosed { peer } => {
@@ -167,7 +167,7 @@ impl Cluster {
         let host = &mut self.hosts[i];
         if host.disk.begin_transaction() {
             let took = host.rng.duration((least, host.slow_disk.unwrap_or(most)));
-            self.schedule_after(i, took, HostEvent::DiskSynced);
+            self.schedule_host_event(i, took, HostEvent::DiskSynced);
         }
     }
 
@@ -187,7 +187,7 @@ impl Cluster {
         }
         let Some(node) = host.node.as_mut() else { return };
         let leaves = matches!(input, Input::Leave);
-        self.decision_timer.measure(|| node.handle(now, input));
+        self.processing_timer.measure(|| node.handle(now, input));
         if leaves {
             self.observe(i, &Observed::Leaving);
         }
@@ -197,17 +197,17 @@ impl Cluster {
     /// Executes all of a node's pending outputs and arms its timer.
     pub(crate) fn drain_outputs(&mut self, i: usize) {
         while let Some(output) = self.hosts[i].node.as_mut().and_then(|node| node.poll_output()) {
-            self.trace.add_output(self.time, i as u32, &output);
+            self.output_trace.add_output(self.time, i as u32, &output);
             self.observe(i, &Observed::Output(&output));
             self.intercept_and_execute(i, output);
         }
         while let Some(output) = self.hosts[i].node.as_mut().and_then(|node| node.poll_message_output()) {
-            self.trace.add_message_output(self.time, i as u32, &output);
+            self.output_trace.add_message_output(self.time, i as u32, &output);
             self.observe_message_output(i, &output);
             self.handle_message_output(i, output);
         }
         while let Some(event) = self.hosts[i].node.as_mut().and_then(|node| node.poll_store_event()) {
-            self.trace.add_store_event(self.time, i as u32, &event);
+            self.output_trace.add_store_event(self.time, i as u32, &event);
             match event {
                 StoreEvent::Completed { id, result } => self.on_store_response(i, id, result),
                 StoreEvent::FetchObject(fetch) => self.fetch_object(i, &fetch),
@@ -215,6 +215,6 @@ impl Cluster {
         }
         self.observe(i, &Observed::Settled);
         self.exit_if_duplicate(i);
-        self.arm_timer(i);
+        self.arm_node_timer(i);
     }
 }

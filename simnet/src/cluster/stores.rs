@@ -18,7 +18,7 @@ use std::time::Duration;
 const OPERATION_INTERVAL_RANGE: (Duration, Duration) =
     (Duration::from_millis(100), Duration::from_millis(1_500));
 /// Timeout of one operation on a shared store.
-const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
+const STORE_OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of store keys in use at a time. A key is replaced by a new one after `CALLS_PER_KEY_MAX` calls.
 const ACTIVE_KEY_COUNT: u64 = 3;
 const CALLS_PER_KEY_MAX: usize = 400;
@@ -40,7 +40,7 @@ pub(crate) struct SharedStoreHistory {
     last_values: BTreeMap<(WorkloadName, u64), Option<u64>>,
     /// Instances whose last operation failed, with the error.
     last_errors: BTreeMap<(usize, InstanceId), StoreError>,
-    completed_count: u64,
+    completed_operation_count: u64,
 }
 
 impl SharedStoreHistory {
@@ -60,7 +60,7 @@ fn parse_number(value: Option<&Vec<u8>>) -> Option<u64> {
 impl Cluster {
     /// Returns the number of operations on shared stores that completed successfully.
     pub fn answered_operations(&self) -> u64 {
-        self.store_history.completed_count
+        self.store_history.completed_operation_count
     }
 
     /// Returns whether a workload uses a `mesh` store, according to host `i`.
@@ -106,7 +106,7 @@ impl Cluster {
             let dice = &mut self.hosts[i].rng;
             (dice.duration(OPERATION_INTERVAL_RANGE), dice.below(ACTIVE_KEY_COUNT))
         };
-        self.schedule_after(i, interval, HostEvent::StoreOperationDue(instance));
+        self.schedule_host_event(i, interval, HostEvent::StoreOperationDue(instance));
         let mut name = (workload.clone(), key);
         while self.store_history.calls_by_key.get(&name).is_some_and(|calls| calls.len() >= CALLS_PER_KEY_MAX)
         {
@@ -143,8 +143,12 @@ impl Cluster {
         let calls = self.store_history.calls_by_key.entry(name.clone()).or_default();
         calls.push(Call { start: self.time.0, end: None, operation: op });
         self.store_history.pending_calls.insert(fresh, ((i, instance), name, calls.len() - 1));
-        let request =
-            StoreRequest { workload, store: STORE_NAME.to_owned(), operation, within: OPERATION_TIMEOUT };
+        let request = StoreRequest {
+            workload,
+            store: STORE_NAME.to_owned(),
+            operation,
+            within: STORE_OPERATION_TIMEOUT,
+        };
         self.feed(i, Input::Store { id: CommandId(fresh), request: Box::new(request) });
     }
 
@@ -155,7 +159,7 @@ impl Cluster {
         result: Result<StoreOutcome, StoreError>,
     ) {
         let Some((instance, key, index)) = self.store_history.pending_calls.remove(&id.0) else {
-            return self.on_data_response(i, id, result);
+            return self.queue_storage_response(i, id, result);
         };
         let Some(call) = self.store_history.calls_by_key.get_mut(&key).and_then(|calls| calls.get_mut(index))
         else {
@@ -173,7 +177,7 @@ impl Cluster {
             }
         };
         self.store_history.last_errors.remove(&instance);
-        self.store_history.completed_count += 1;
+        self.store_history.completed_operation_count += 1;
         call.end = Some(self.time.0);
         let (op, seen) = match (call.operation, outcome) {
             (RegisterOperation::Read(_), StoreOutcome::Values(values)) => {

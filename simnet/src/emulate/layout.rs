@@ -15,7 +15,7 @@ pub struct Layout {
     /// Loss, duplication and reordering added to all links.
     pub weather: WeatherLine,
     /// Number of active cuts for each direction between two hosts.
-    cut_counts: BTreeMap<(String, String), u32>,
+    cut_counts_by_direction: BTreeMap<(String, String), u32>,
 }
 
 /// The file format of `orbweave up --links`.
@@ -37,7 +37,7 @@ impl Layout {
             host_sites: schedule.hosts.iter().flat_map(group_sites).collect(),
             link_settings: schedule.links.clone(),
             weather: WeatherLine::default(),
-            cut_counts: BTreeMap::new(),
+            cut_counts_by_direction: BTreeMap::new(),
         }
     }
 
@@ -45,18 +45,18 @@ impl Layout {
     /// be undone separately.
     pub fn cut(&mut self, from: &[String], to: &[String]) {
         for pair in host_pairs(from, to) {
-            *self.cut_counts.entry(pair).or_default() += 1;
+            *self.cut_counts_by_direction.entry(pair).or_default() += 1;
         }
     }
 
     /// Undoes one [`Layout::cut`] from the hosts in `from` to those in `to`.
     pub fn mend(&mut self, from: &[String], to: &[String]) {
         for pair in host_pairs(from, to) {
-            if let Some(cuts) = self.cut_counts.get_mut(&pair) {
+            if let Some(cuts) = self.cut_counts_by_direction.get_mut(&pair) {
                 *cuts = cuts.saturating_sub(1);
             }
         }
-        self.cut_counts.retain(|_, cuts| *cuts > 0);
+        self.cut_counts_by_direction.retain(|_, cuts| *cuts > 0);
     }
 
     /// Blocks traffic in both directions between the hosts in `side` and all other hosts.
@@ -75,7 +75,7 @@ impl Layout {
 
     /// Removes all link cuts and partitions.
     pub fn mend_all(&mut self) {
-        self.cut_counts.clear();
+        self.cut_counts_by_direction.clear();
     }
 
     fn hosts_outside(&self, side: &[String]) -> Vec<String> {
@@ -85,11 +85,11 @@ impl Layout {
     /// Serializes the layout as a links file.
     pub fn to_toml(&self, seed: u64) -> Result<String, String> {
         let mut link = self.link_overrides();
-        for (from, to) in self.cut_counts.keys() {
+        for (from, to) in self.cut_counts_by_direction.keys() {
             let (from, to) = (vec![from.clone()], vec![to.clone()]);
             link.push(LinkLine { from, to, contacts: Some(Vec::new()), ..LinkLine::default() });
         }
-        let default = link_line_for_medium(self.link_settings.between, self.link_settings.loss_ppm);
+        let default = link_settings_for_medium(self.link_settings.between, self.link_settings.loss_ppm);
         let default =
             LinkLine { delay_ms: Some(self.link_settings.between_ms).filter(|ms| *ms > 0), ..default };
         toml::to_string(&LinksFile { seed, weather: self.weather, default, link }).map_err(|e| e.to_string())
@@ -106,7 +106,7 @@ impl Layout {
         let mut lines: Vec<LinkLine> = inside
             .map(|hosts| LinkLine {
                 between: hosts.clone(),
-                ..link_line_for_medium(self.link_settings.inside, None)
+                ..link_settings_for_medium(self.link_settings.inside, None)
             })
             .collect();
         if self.link_settings.matrix.is_some() {
@@ -117,7 +117,8 @@ impl Layout {
                 let round_trip_us =
                     self.link_settings.round_trip_us.get(entry as usize).copied().unwrap_or(0);
                 let delay_ms = Some(u64::from(round_trip_us).div_ceil(2_000));
-                let between = link_line_for_medium(self.link_settings.between, self.link_settings.loss_ppm);
+                let between =
+                    link_settings_for_medium(self.link_settings.between, self.link_settings.loss_ppm);
                 lines.push(LinkLine { from: from.clone(), to: to.clone(), delay_ms, ..between });
             }
         }
@@ -125,7 +126,7 @@ impl Layout {
     }
 }
 
-fn link_line_for_medium(medium: Medium, loss_ppm: Option<u32>) -> LinkLine {
+fn link_settings_for_medium(medium: Medium, loss_ppm: Option<u32>) -> LinkLine {
     let class = match medium {
         Medium::Lan => Class::Lan,
         Medium::Wan => Class::Wan,

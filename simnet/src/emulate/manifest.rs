@@ -7,8 +7,8 @@ use std::fmt::Write;
 /// The bytes of a minimal WebAssembly component, which uses negligible resources when it runs.
 const MINIMAL_COMPONENT: &[u8] = include_bytes!("../../../components/dist/hello-http.wasm");
 
-/// The component of a workload's release: always the same program, padded to the size that the scenario
-/// specifies.
+/// The bytes of the component that an emulated workload runs. It is always the same program, padded to the
+/// size that the scenario specifies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Component(pub Vec<u8>);
 

@@ -32,7 +32,8 @@ pub enum Step {
     Freeze(usize),
     /// Resumes a suspended process.
     Thaw(usize),
-    /// Kills a host that runs a replica, and restarts it after the given number of milliseconds.
+    /// Kills a host that currently runs a replica, and restarts the host after the given number of
+    /// milliseconds.
     KillSomebody(u64),
     /// Replaces the configuration of the emulated links.
     Links(Box<Layout>),
@@ -168,8 +169,8 @@ fn action_keyword(action: &Action) -> String {
     }
 }
 
-/// Lists the clock, version and certificate settings of a host group that cannot be emulated, because
-/// processes on one machine share them.
+/// Returns the settings of a host group that cannot be emulated: clock, version and certificate settings.
+/// These cannot differ between the processes on one machine.
 fn unsupported_settings(group: &Hosts) -> Vec<String> {
     let settings = [
         ("skew-ms", group.skew_ms != 0),

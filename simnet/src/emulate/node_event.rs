@@ -16,7 +16,8 @@ pub enum Told {
     Up,
     /// The node's process was killed. The test harness reports this event, not the node.
     Killed,
-    /// The node accepted a workload specification, identified by the event's text.
+    /// The node accepted a workload specification. Contains the event's text, which identifies the
+    /// specification.
     Accepted(String),
     /// The node fetched a component in the given number of milliseconds.
     Fetched(u64),

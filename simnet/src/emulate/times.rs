@@ -6,14 +6,14 @@ use crate::schedule::Expect;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Minimum fetch time that counts as a transfer. A faster fetch means that the component was already local.
-const TRANSFER_MS_MIN: u64 = 5;
+const TRANSFER_DURATION_MIN_MS: u64 = 5;
 
 /// Accumulator of failover, transfer and propagation times. It expects events in chronological order.
 #[derive(Debug, Clone, Default)]
 pub struct Times {
     started_at_ms_by_host: BTreeMap<usize, u64>,
     /// When each specification was first accepted, and the hosts that have accepted it.
-    acceptances_by_spec: BTreeMap<String, (u64, BTreeSet<usize>)>,
+    first_accept_time_and_hosts_by_spec: BTreeMap<String, (u64, BTreeSet<usize>)>,
     running_hosts_by_slot: BTreeMap<(String, u32), BTreeSet<usize>>,
     /// Slots that have not run since their host was killed, and the time of the kill.
     lost_at_ms_by_slot: BTreeMap<(String, u32), u64>,
@@ -36,14 +36,15 @@ impl Times {
                 }
             }
             Told::Accepted(spec) => {
-                let (since, known) = self.acceptances_by_spec.entry(spec).or_insert((at_ms, BTreeSet::new()));
+                let (since, known) =
+                    self.first_accept_time_and_hosts_by_spec.entry(spec).or_insert((at_ms, BTreeSet::new()));
                 // Skip hosts that were stopped in the meantime: their delay is not caused by the network.
                 let was_up = self.started_at_ms_by_host.get(&host).is_some_and(|up| up <= since);
                 if known.insert(host) && known.len() > 1 && was_up {
                     self.propagation_ms.push(at_ms.saturating_sub(*since));
                 }
             }
-            Told::Fetched(took_ms) if took_ms >= TRANSFER_MS_MIN => self.transfer_ms.push(took_ms),
+            Told::Fetched(took_ms) if took_ms >= TRANSFER_DURATION_MIN_MS => self.transfer_ms.push(took_ms),
             Told::Fetched(_) => {}
             Told::Started(workload, slot) => {
                 let slot = (workload, slot);
@@ -73,20 +74,20 @@ impl Times {
     }
 
     /// Returns each slot of a workload that has ever run, with the number of hosts that currently run it.
-    fn hosts_per_slot<'a>(&'a self, workload: &'a str) -> impl Iterator<Item = (u32, usize)> + 'a {
+    fn host_count_per_slot<'a>(&'a self, workload: &'a str) -> impl Iterator<Item = (u32, usize)> + 'a {
         let select = move |((name, slot), hosts): (&'a (String, u32), &'a BTreeSet<usize>)| {
             (name == workload).then_some((*slot, hosts.len()))
         };
         self.running_hosts_by_slot.iter().filter_map(select)
     }
 
-    /// Checks an expectation against the current state. Returns `None` if the recorded events cannot decide
-    /// it.
+    /// Checks a scenario expectation against the recorded events. Returns `None` if these events are
+    /// insufficient to evaluate the expectation.
     pub fn holds(&self, expectation: &Expect) -> Option<Result<(), String>> {
         Some(match expectation {
             Expect::Placed { workload, replicas } => {
                 let runs: Vec<(u32, usize)> =
-                    self.hosts_per_slot(workload).filter(|(_, hosts)| *hosts > 0).collect();
+                    self.host_count_per_slot(workload).filter(|(_, hosts)| *hosts > 0).collect();
                 let is_placed = runs.len() == *replicas as usize && runs.iter().all(|(_, hosts)| *hosts == 1);
                 let why = || {
                     format!(
@@ -96,12 +97,14 @@ impl Times {
                 };
                 is_placed.then_some(()).ok_or_else(why)
             }
-            Expect::Gone { workload } => match self.hosts_per_slot(workload).find(|(_, hosts)| *hosts > 0) {
-                Some((slot, _)) => Err(format!("{workload}/{slot} still runs")),
-                None => Ok(()),
-            },
+            Expect::Gone { workload } => {
+                match self.host_count_per_slot(workload).find(|(_, hosts)| *hosts > 0) {
+                    Some((slot, _)) => Err(format!("{workload}/{slot} still runs")),
+                    None => Ok(()),
+                }
+            }
             Expect::Running { workload, least, most } => {
-                let runs = self.hosts_per_slot(workload).map(|(_, hosts)| hosts).sum::<usize>() as u32;
+                let runs = self.host_count_per_slot(workload).map(|(_, hosts)| hosts).sum::<usize>() as u32;
                 let is_in_range = (*least..=*most).contains(&runs);
                 is_in_range.then_some(()).ok_or_else(|| {
                     format!("{runs} instances of {workload} are running, expected {least} to {most}")

@@ -55,8 +55,8 @@ impl VerticalScale {
     }
 }
 
-/// Returns the spacing of grid lines: the smallest of the `candidates` that needs at most `lines` lines to
-/// reach `max`.
+/// Returns the spacing between grid lines: the smallest value in `candidates` for which at most `lines` grid
+/// lines cover the range up to `max`.
 fn tick_step(max: u64, lines: u64, candidates: &[u64]) -> u64 {
     let fits = candidates.iter().find(|step| max / **step <= lines);
     fits.copied().unwrap_or_else(|| (max / lines).max(1))

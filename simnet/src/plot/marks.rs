@@ -32,7 +32,7 @@ pub(super) fn event_rows(
         put("power", *at, "good", format!("{host} starts"));
     }
     for event in &schedule.events {
-        if let Some((row, class)) = row_and_class(&event.action) {
+        if let Some((row, class)) = marker_row_and_css_class(&event.action) {
             put(row, event.at_ms, class, format!("{:?}", event.action));
         }
     }
@@ -40,9 +40,9 @@ pub(super) fn event_rows(
     rows
 }
 
-/// Returns the label of the timeline row and the CSS class for an action's marker, or `None` if the action is
-/// plotted from the recording instead.
-fn row_and_class(action: &Action) -> Option<(&'static str, &'static str)> {
+/// Returns the timeline row's label and the CSS class for an action's marker. Returns `None` if the marker is
+/// derived from the recorded run instead of the schedule.
+fn marker_row_and_css_class(action: &Action) -> Option<(&'static str, &'static str)> {
     Some(match action {
         Action::Crash(_) | Action::Start(_) => return None,
         Action::Replace { .. } => ("power", "good"),

@@ -3,7 +3,7 @@
 use super::axis::{LEFT_MARGIN, PLOT_WIDTH, RIGHT_MARGIN, TimeAxis, VerticalScale, round_to_tenth};
 use super::marks::{EventMarker, event_rows};
 use super::recording::{HostState, Recording, Timestamped};
-use super::style::{LEGEND_STATES, STYLE_SHEET, state_class, state_label};
+use super::style::{LEGEND_STATES, STYLE_SHEET, host_state_css_class, state_label};
 use crate::run::{Recovery, Report};
 use crate::schedule::Schedule;
 use std::collections::BTreeMap;
@@ -19,13 +19,12 @@ const CHART_HEIGHT: f64 = 110.0;
 /// Height of one workload's row.
 const WORKLOAD_ROW_HEIGHT: f64 = 36.0;
 const PLOTTED_WORKLOADS_MAX: usize = 16;
-/// Target total height of all host rows (lanes) in the membership panel, in pixels. Each lane's height is
-/// clamped to `LANE_HEIGHT_RANGE`.
-const LANES_TOTAL_HEIGHT: f64 = 420.0;
-const LANE_HEIGHT_RANGE: (f64, f64) = (3.0, 15.0);
-/// Height in pixels that the label of a host's row (lane) needs. If lanes are narrower, only some are
-/// labelled.
-const LANE_LABEL_HEIGHT: f64 = 11.0;
+/// Target total height of all host rows in the membership panel, in pixels. Each row's height is clamped to
+/// `HOST_ROW_HEIGHT_RANGE`.
+const HOST_ROWS_TOTAL_HEIGHT: f64 = 420.0;
+const HOST_ROW_HEIGHT_RANGE: (f64, f64) = (3.0, 15.0);
+/// Height of a host row's label, in pixels. If rows are shorter than this, only some of them are labelled.
+const HOST_ROW_LABEL_HEIGHT: f64 = 11.0;
 /// Height of a chart that has no data.
 const EMPTY_CHART_HEIGHT: f64 = 14.0;
 /// Width in pixels of the label that marks the start of a phase, such as "healed" or "converged".
@@ -126,7 +125,7 @@ impl PlotBuilder {
         for ((name, all), y) in rows.into_iter().zip((0..).map(|k| top + ROW_HEIGHT * f64::from(k))) {
             self.draw_text(LEFT_MARGIN - 8.0, y + 12.5, "right", name);
             for (_, changes) in bands.iter().filter(|(row, _)| *row == name) {
-                self.draw_spans(changes, |on| on.then_some("band"), y + 2.0, ROW_HEIGHT - 4.0);
+                self.draw_interval_bars(changes, |on| on.then_some("band"), y + 2.0, ROW_HEIGHT - 4.0);
             }
             for EventMarker { at_ms, css_class: class, tooltip: label } in all {
                 let x = self.time_axis.x_position(at_ms);
@@ -139,28 +138,33 @@ impl PlotBuilder {
 
     fn draw_membership(&mut self, schedule: &Schedule, recording: &Recording) {
         let names = schedule.host_names();
-        let lane =
-            (LANES_TOTAL_HEIGHT / names.len().max(1) as f64).clamp(LANE_HEIGHT_RANGE.0, LANE_HEIGHT_RANGE.1);
-        let legend = LEGEND_STATES.map(|state| (state_class(state), state_label(state)));
+        let lane = (HOST_ROWS_TOTAL_HEIGHT / names.len().max(1) as f64)
+            .clamp(HOST_ROW_HEIGHT_RANGE.0, HOST_ROW_HEIGHT_RANGE.1);
+        let legend = LEGEND_STATES.map(|state| (host_state_css_class(state), state_label(state)));
         let name =
             format!("Membership: how accurately each of {} hosts sees which others are up", names.len());
         // The legend has a line of its own.
         self.draw_text(LEFT_MARGIN, self.cursor_y + HEADING_HEIGHT - 7.0, "head", name);
         self.cursor_y += HEADING_HEIGHT - 5.0;
         let top = self.start_panel("", lane * names.len() as f64, &legend);
-        let every = (LANE_LABEL_HEIGHT / lane).ceil() as usize;
+        let every = (HOST_ROW_LABEL_HEIGHT / lane).ceil() as usize;
         for (i, (name, changes)) in names.iter().zip(&recording.host_states).enumerate() {
             let y = top + lane * i as f64;
             if i % every.max(1) == 0 {
                 self.draw_text(LEFT_MARGIN - 8.0, y + lane / 2.0 + 4.0, "right", name);
             }
             let gap = if lane > 5.0 { 1.0 } else { 0.0 };
-            self.draw_spans(changes, |state: HostState| Some(state_class(state)), y, lane - gap);
+            self.draw_interval_bars(
+                changes,
+                |state: HostState| Some(host_state_css_class(state)),
+                y,
+                lane - gap,
+            );
         }
     }
 
     /// Draws a bar for each interval between two changes, styled by the value during that interval.
-    fn draw_spans<T: Copy>(
+    fn draw_interval_bars<T: Copy>(
         &mut self,
         changes: &[Timestamped<T>],
         class: impl Fn(T) -> Option<&'static str>,
@@ -204,15 +208,17 @@ impl PlotBuilder {
                 (LEFT_MARGIN, bottom),
                 (PLOT_WIDTH - RIGHT_MARGIN, bottom),
             ));
-            let mut running = step_path(self.time_axis, scale, changes, |(runs, _)| runs);
+            let mut running = step_chart_path(self.time_axis, scale, changes, |(runs, _)| runs);
             if let Some((first, _)) = changes.first() {
                 running = running
                     .line_to((PLOT_WIDTH - RIGHT_MARGIN, bottom))
                     .line_to((self.time_axis.x_position(*first), bottom));
             }
             self.foreground.append(svg_path("running", running.close()));
-            self.foreground
-                .append(svg_path("wanted", step_path(self.time_axis, scale, changes, |(_, wanted)| wanted)));
+            self.foreground.append(svg_path(
+                "wanted",
+                step_chart_path(self.time_axis, scale, changes, |(_, wanted)| wanted),
+            ));
         }
     }
 
@@ -363,7 +369,7 @@ fn svg_path(class: &str, data: Data) -> Path {
 }
 
 /// Returns the path of a step chart, in which each value lasts until the next change.
-fn step_path<T: Copy>(
+fn step_chart_path<T: Copy>(
     time: TimeAxis,
     scale: VerticalScale,
     changes: &[Timestamped<T>],

@@ -41,7 +41,8 @@ pub(super) struct Recording {
     pub host_states: Vec<Vec<Timestamped<HostState>>>,
     /// Changes in the running and desired replica counts of each workload.
     pub replica_counts: BTreeMap<String, Vec<Timestamped<(u32, u32)>>>,
-    /// The times at which the network changed between having at least one cut link (`true`) and having none.
+    /// The times at which the network went from having no cut links to having some (`true`), or back
+    /// (`false`).
     pub link_cut_changes: Vec<Timestamped<bool>>,
     /// The times at which extra packet loss, duplication or reordering was turned on (`true`) or off.
     pub link_degradation_changes: Vec<Timestamped<bool>>,

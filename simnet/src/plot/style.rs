@@ -49,7 +49,7 @@ text { fill: #e6edf3; }
 ";
 
 /// Returns the CSS class for a host's state.
-pub(super) const fn state_class(state: HostState) -> &'static str {
+pub(super) const fn host_state_css_class(state: HostState) -> &'static str {
     match state {
         HostState::AccurateView => "right-view",
         HostState::InaccurateView => "wrong-view",

@@ -35,7 +35,8 @@ pub(super) struct OperatorLog {
     pub revoked_hosts: BTreeSet<usize>,
     /// Hosts that left gracefully, each with the incarnation that left.
     pub graceful_leaves: BTreeSet<(usize, u32)>,
-    /// Crashed gateways, keyed by the name of a host in their zone.
+    /// The host indices of crashed gateways. The key is the host name that the `LoseGateways` action used to
+    /// identify the zone.
     pub crashed_gateways: BTreeMap<String, Vec<usize>>,
     /// Generation of the latest cordon record for each host.
     pub cordon_generations: BTreeMap<usize, u64>,
@@ -110,7 +111,7 @@ impl ActiveRun {
             }
             Action::Join(side) => {
                 let hosts = self.find_hosts(side).into_iter().collect();
-                self.metrics.borrow_mut().start_reconvergence(&self.cluster, hosts);
+                self.metrics.borrow_mut().start_reconvergence_measurement(&self.cluster, hosts);
                 self.for_each_pair_across_partition(side, |stage, a, b| stage.cluster.mend(a, b))
             }
             Action::MendAll => {
@@ -133,7 +134,7 @@ impl ActiveRun {
             Action::Deploy(deploy) => self.deploy(deploy),
             Action::Publish(line) => self.publish_messages(line),
             Action::RunJob { job, node, tasks, lot, stewards, from } => {
-                let (stewards, entry) = (self.find_hosts(stewards), self.entry_host(node));
+                let (stewards, entry) = (self.find_hosts(stewards), self.command_receiving_host(node));
                 let mut spec = self.cluster.job(*tasks, *lot, &stewards);
                 let source = from.as_ref().and_then(|from| self.operator_log.jobs.get_key_value(from));
                 spec.source = source.and_then(|(name, source)| self.cluster.source(name, source));
@@ -161,13 +162,13 @@ impl ActiveRun {
             | Action::SlowDisk { node, .. }
             | Action::JumpClock { node, .. }
             | Action::FailInstances { node, .. } => match self.find_host(node) {
-                Some(i) => self.perform_on_host(action, i),
+                Some(i) => self.perform_action_on_host(action, i),
                 None => false,
             },
         }
     }
 
-    fn perform_on_host(&mut self, action: &Action, i: usize) -> bool {
+    fn perform_action_on_host(&mut self, action: &Action, i: usize) -> bool {
         let (time, now_ms) = (self.cluster.time, BEGIN.0 + self.now_ms());
         let host = &mut self.cluster.hosts[i];
         match action {
@@ -202,7 +203,7 @@ impl ActiveRun {
             Action::Repair(_) => host.options.broken = false,
             Action::JumpClock { ms, .. } => {
                 let wall_time = host.now(time).wall;
-                host.options.clock.jump(*ms, wall_time);
+                host.options.clock.step_wall_clock(*ms, wall_time);
                 host.clock_set_at = time;
             }
             Action::ForgetTime(_) => {
@@ -319,7 +320,7 @@ impl ActiveRun {
 
     /// Returns the host that receives an operator's command: the host named `node` if it is usable, or else
     /// the next usable host of the same mesh (island).
-    pub(super) fn entry_host(&self, node: &str) -> Option<usize> {
+    pub(super) fn command_receiving_host(&self, node: &str) -> Option<usize> {
         let first = self.find_host(node)?;
         let island = &self.cluster.hosts_by_island[self.cluster.island_by_host[first]];
         let from = island.partition_point(|i| *i < first);
@@ -375,7 +376,7 @@ impl ActiveRun {
 
     /// Submits the next generation of a workload. Returns `false` if no host can receive it.
     pub fn submit_workload(&mut self, workload: &str, mut spec: WorkloadSpec, node: &str) -> bool {
-        let Some(i) = self.entry_host(node) else { return false };
+        let Some(i) = self.command_receiving_host(node) else { return false };
         let previous = self.operator_log.workload_specs.get(workload);
         spec.generation = previous.map_or(0, |previous| previous.generation) + 1;
         let now = self.cluster.wall();
@@ -391,7 +392,7 @@ impl ActiveRun {
 
     fn change_voters(&mut self, workload: &str, node: &str, voters: &[String]) -> bool {
         let known = self.operator_log.workload_specs.get(workload).filter(|spec| !spec.deleted).cloned();
-        let Some((known, i)) = known.zip(self.entry_host(node)) else { return false };
+        let Some((known, i)) = known.zip(self.command_receiving_host(node)) else { return false };
         let Ok(name) = workload.parse::<WorkloadName>() else { return false };
         let voters: Vec<NodeId> =
             self.find_hosts(voters).into_iter().map(|i| self.cluster.hosts[i].id).collect();
@@ -436,7 +437,7 @@ impl ActiveRun {
 
     fn delete_workload(&mut self, workload: &str, node: &str) -> bool {
         let known = self.operator_log.workload_specs.get(workload).filter(|spec| !spec.deleted);
-        let Some((known, i)) = known.zip(self.entry_host(node)) else { return false };
+        let Some((known, i)) = known.zip(self.command_receiving_host(node)) else { return false };
         let deletion = WorkloadSpec::deletion(known.generation + 1);
         let spec = WorkloadSpec { exclusive: known.exclusive.clone(), ..deletion };
         let mut options = WorkloadOptions::default();
@@ -449,7 +450,9 @@ impl ActiveRun {
     }
 
     pub(super) fn submit_cordon(&mut self, node: &str, service: ServiceLine, at: &str) -> bool {
-        let (Some(target), Some(i)) = (self.find_host(node), self.entry_host(at)) else { return false };
+        let (Some(target), Some(i)) = (self.find_host(node), self.command_receiving_host(at)) else {
+            return false;
+        };
         let generation = self.operator_log.cordon_generations.entry(target).or_default();
         *generation += 1;
         let cordon = Cordon { generation: *generation, service: service.into() };
@@ -460,7 +463,7 @@ impl ActiveRun {
     }
 
     fn submit_quota(&mut self, namespace: &Namespace, bounds: Bounds, at: &str) -> bool {
-        let Some(i) = self.entry_host(at) else { return false };
+        let Some(i) = self.command_receiving_host(at) else { return false };
         let generation = self.operator_log.quota_generations.entry(namespace.clone()).or_default();
         *generation += 1;
         let quota = Quota { generation: *generation, bounds };
@@ -471,7 +474,7 @@ impl ActiveRun {
 
     pub(super) fn revoke_node(&mut self, node: &str, at: &str) -> bool {
         let Some(victim) = self.find_host(node) else { return false };
-        if self.entry_host(at).is_none_or(|entry| entry == victim) {
+        if self.command_receiving_host(at).is_none_or(|entry| entry == victim) {
             return false;
         }
         self.operator_log.revoked_hosts.insert(victim);
@@ -480,7 +483,7 @@ impl ActiveRun {
     }
 
     fn submit_revocation(&mut self, at: &str, key: orbweave_model::PublicKey) -> bool {
-        let Some(i) = self.entry_host(at) else { return false };
+        let Some(i) = self.command_receiving_host(at) else { return false };
         let record = self.cluster.world.revocation(key, self.cluster.wall());
         self.submit_and_log(i, record);
         true

@@ -12,7 +12,8 @@ use std::time::Duration;
 /// Checker name under which failed expectations are reported.
 const CHECKER_NAME: &str = "expectation";
 
-/// Checks that the mesh reconverged after a partition within the limits on time, round trips and overhead.
+/// Checks that reconvergence after a partition stayed within the limits on time, round trips and traffic
+/// overhead.
 fn check_reconvergence(
     reunion: &Reunion,
     ms: u64,
@@ -41,7 +42,7 @@ fn check_reconvergence(
 
 /// Checks that at most `max_starts` instances were started at or after `ms` milliseconds since the start of
 /// the run.
-fn check_starts_since(cluster: &crate::Cluster, ms: u64, max_starts: usize) -> Result<(), String> {
+fn check_instance_starts_since(cluster: &crate::Cluster, ms: u64, max_starts: usize) -> Result<(), String> {
     let since = Mono(0) + Duration::from_millis(ms);
     let per_host = |host: &'_ crate::Host| {
         let later = host.started.iter().filter(|(at, ..)| *at >= since);
@@ -127,7 +128,7 @@ impl ActiveRun {
                 }
                 reunions.iter().try_for_each(|r| check_reconvergence(r, *ms, *round_trips, *overhead_percent))
             }
-            Expect::StartedSince { ms, most } => check_starts_since(cluster, *ms, *most),
+            Expect::StartedSince { ms, most } => check_instance_starts_since(cluster, *ms, *most),
             Expect::FilledWithin { workloads, replicas, ms } => {
                 let filled = measured
                     .placement_rate_trackers
@@ -228,7 +229,7 @@ impl ActiveRun {
     }
 
     /// Powers off a random host that runs an instance, and returns its index.
-    pub fn kill_random_holder(&mut self, dice: &mut Dice) -> Option<usize> {
+    pub fn kill_random_replica_host(&mut self, dice: &mut Dice) -> Option<usize> {
         let busy = |host: &crate::Host| host.instances.values().any(|instance| instance.running);
         let candidates: Vec<usize> =
             self.cluster.up().filter(|(_, host)| busy(host)).map(|(i, _)| i).collect();

@@ -7,8 +7,8 @@ use orbweave_scheduler::rank;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Percentage of nodes that must have detected a host failure for the `nearly_all` detection time to be
-/// reached.
+/// Percentage of nodes that counts as "nearly all" when measuring how long nodes take to detect a host
+/// failure.
 const NEARLY_ALL_NODES_PERCENT: usize = 99;
 /// Detection time recorded for a node that never detected the failure.
 const NEVER_DETECTED: Duration = Duration::MAX;
@@ -21,9 +21,9 @@ pub(super) struct HostFailures(Vec<HostFailure>);
 struct HostFailure {
     failed_node: NodeId,
     failed_at: Mono,
-    /// The highest-ranked placer (the node that refills a vacant slot) of each slot that the failed node
-    /// held.
-    first_placers: BTreeSet<NodeId>,
+    /// For each slot that the failed node held, the highest-ranked placer (the node that refills a vacant
+    /// slot).
+    top_ranked_placers: BTreeSet<NodeId>,
     observer_count: usize,
     /// Time that each other node took to detect the failure.
     detection_times: BTreeMap<NodeId, Duration>,
@@ -45,7 +45,7 @@ impl HostFailures {
         self.0.push(HostFailure {
             failed_node: cluster.hosts[victim].id,
             failed_at: Mono(0) + cluster.time(),
-            first_placers: slots.iter().filter_map(first).collect(),
+            top_ranked_placers: slots.iter().filter_map(first).collect(),
             observer_count: others.len(),
             detection_times: BTreeMap::new(),
         });
@@ -58,12 +58,12 @@ impl HostFailures {
         }
     }
 
-    /// Returns the times in milliseconds from a host's failure until the highest-ranked placer of each of its
-    /// slots detected the failure.
+    /// Returns the failure detection times of the highest-ranked placers, in milliseconds. Each is measured
+    /// from a host's failure until the placer of one of its slots detected the failure.
     pub fn first_placer_detection_ms(&self) -> Quantiles {
         let placer_times = |death: &HostFailure| -> Vec<Duration> {
             death
-                .first_placers
+                .top_ranked_placers
                 .iter()
                 .map(|placer| death.detection_times.get(placer).copied().unwrap_or(NEVER_DETECTED))
                 .collect()

@@ -15,17 +15,16 @@ pub struct Filled {
     pub ms: u64,
     /// Slots started per second.
     pub per_s: u64,
-    /// Real time that all nodes together spent processing inputs, from the first submission until the last
-    /// slot first ran, in seconds. It is measured on one CPU core and excludes links, disks and executors.
+    /// Total real time, in seconds, that nodes spent processing inputs during the measurement. It is measured
+    /// on one CPU core and excludes links, disks and executors.
     pub deciding_s: f64,
 }
 
-/// A tracker of placement throughput, which counts the started slots of the workloads whose names share a
-/// prefix.
+/// A tracker of placement throughput. It counts the started slots of all workloads with a given name prefix.
 #[derive(Debug, Default)]
 pub(super) struct PlacementRateTracker {
-    /// Virtual time of the first submission, and the real seconds that nodes had spent processing inputs by
-    /// then.
+    /// The baseline at the first workload submission: the virtual time, and the total real seconds that nodes
+    /// had spent processing inputs.
     first_submission: Option<(Mono, f64)>,
     started_slots: BTreeMap<WorkloadName, Slots>,
     measurement: Filled,
@@ -34,7 +33,7 @@ pub(super) struct PlacementRateTracker {
 impl PlacementRateTracker {
     /// Records that a workload was submitted.
     pub fn record_submission(&mut self, cluster: &Cluster) {
-        self.first_submission.get_or_insert((cluster.time, cluster.decision_timer.total_seconds()));
+        self.first_submission.get_or_insert((cluster.time, cluster.processing_timer.total_seconds()));
     }
 
     /// Records that a slot has started.
@@ -48,7 +47,7 @@ impl PlacementRateTracker {
         let replicas = self.measurement.replicas + 1;
         let ms = cluster.time.since(since).as_millis() as u64;
         let per_s = u64::from(replicas) * 1_000 / ms.max(1);
-        let deciding_s = cluster.decision_timer.total_seconds() - deciding;
+        let deciding_s = cluster.processing_timer.total_seconds() - deciding;
         self.measurement = Filled { replicas, ms, per_s, deciding_s };
     }
 

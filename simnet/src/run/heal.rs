@@ -37,25 +37,26 @@ impl ActiveRun {
                 self.start_host(i);
             }
         }
-        self.cluster.heal_paths();
+        self.cluster.restore_connectivity();
         for i in 0..self.cluster.hosts.len() {
             if self.cluster.hosts[i].is_up() {
                 self.cluster.discover(i);
             }
         }
         self.resubmit_lost_records();
-        self.end_data_fault_phase();
+        self.end_storage_fault_phase();
     }
 
-    /// Resubmits records that were not accepted or were lost with their node. Also redeploys each workload
-    /// whose component can no longer be fetched from the node to which it was submitted.
+    /// Resubmits records that were rejected or lost with their node. Also redeploys a workload if the node
+    /// that received it can no longer serve its component.
     fn resubmit_lost_records(&mut self) {
         let islands = 0..self.cluster.islands();
-        let entries: Vec<Option<usize>> = islands.map(|island| self.island_entry_host(island)).collect();
+        let entries: Vec<Option<usize>> =
+            islands.map(|island| self.submission_host_for_island(island)).collect();
         for (host, command) in self.operator_log.submissions.clone().into_values() {
             let accepted = matches!(self.cluster.hosts[host].replies.get(&command), Some(Ok(())));
             let Some(entry) = entries[self.cluster.island_by_host[host]] else { continue };
-            if accepted && self.still_has_record(host, command) {
+            if accepted && self.still_has_submitted_record(host, command) {
                 continue;
             }
             if let Some(record) = self.cluster.hosts[host].submission(command).map(<[u8]>::to_vec) {
@@ -75,7 +76,7 @@ impl ActiveRun {
 
     /// Returns whether the node that accepted a submitted record still has the record. The node's database
     /// may have been deleted, or restored from a backup, before the record was replicated.
-    fn still_has_record(&self, host: usize, command: u64) -> bool {
+    fn still_has_submitted_record(&self, host: usize, command: u64) -> bool {
         let host = &self.cluster.hosts[host];
         let submitted = host.submission(command).and_then(|bytes| self.cluster.read(bytes));
         let held = submitted.zip(host.node.as_ref()).map(|(submitted, node)| {
@@ -90,7 +91,7 @@ impl ActiveRun {
         for (host, command) in check::refused(&self.cluster, &self.operator_log.submissions) {
             let record = self.cluster.hosts[host].submission(command).map(<[u8]>::to_vec);
             if let (Some(entry), Some(record)) =
-                (self.island_entry_host(self.cluster.island_by_host[host]), record)
+                (self.submission_host_for_island(self.cluster.island_by_host[host]), record)
             {
                 self.submit_and_log(entry, record);
             }
@@ -99,7 +100,7 @@ impl ActiveRun {
 
     /// Returns a host of the island (independent mesh) to which records can be submitted, preferring a host
     /// whose clock is not behind.
-    fn island_entry_host(&self, island: usize) -> Option<usize> {
+    fn submission_host_for_island(&self, island: usize) -> Option<usize> {
         let now = self.cluster.wall();
         let clock_is_current = |host: &Host| {
             let local_time = host.now(Mono(0) + self.cluster.time()).wall;
@@ -145,7 +146,7 @@ impl ActiveRun {
         check::known(&self.cluster, &self.operator_log.submissions)?;
         self.check_no_pending_action()?;
         check::whole(&self.cluster)?;
-        check::check_all_copies(&self.cluster)?;
+        check::check_data_fully_replicated(&self.cluster)?;
         check::messages_arrived(&self.cluster)
     }
 }

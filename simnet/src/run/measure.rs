@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::rc::Rc;
 
-/// Maximum number of false failure detections whose description is kept.
+/// Maximum number of false failure detections for which a description is kept.
 const FALSE_DETECTIONS_MAX: usize = 100;
 
 /// Record kinds and their names in reports. All other kinds are counted as `other`.
@@ -54,8 +54,8 @@ impl Coverage {
         *self.0.entry(format!("event:{kind:?}")).or_default() += count;
     }
 
-    /// Returns a count of one for each kind of fault, record and event that a series of random runs (a swarm)
-    /// must cover.
+    /// Returns the required coverage for a series of random runs (`simnet swarm`). Each required kind of
+    /// fault, record and event has a count of one.
     pub fn wanted() -> Self {
         let mut all = Self::default();
         Kind::EVENTS.into_iter().chain(Kind::LASTING).for_each(|kind| all.count_fault(kind));
@@ -190,7 +190,7 @@ impl RunMetrics {
     }
 
     /// Starts measuring reconvergence. Call this just before the partition around `side` heals.
-    pub fn start_reconvergence(&mut self, cluster: &Cluster, side: BTreeSet<usize>) {
+    pub fn start_reconvergence_measurement(&mut self, cluster: &Cluster, side: BTreeSet<usize>) {
         if !self.should_measure_reconvergence {
             return;
         }

@@ -54,17 +54,17 @@ use stopwatch::Stopwatch;
 /// over a shared link and compiling it (30 s), repeating a failed offer (10 s), and draining the superseded
 /// replica. The sum is doubled, because the chain may occur twice in a row.
 pub const CONVERGE_WITHIN: Duration = Duration::from_secs(400);
-/// Intervals between convergence checks: before the mesh has converged, and while confirming that it stays
-/// converged.
+/// Intervals between convergence checks. The first applies until the mesh converges, and the second while
+/// confirming that it stays converged.
 const CONVERGENCE_CHECK_INTERVALS: (Duration, Duration) =
     (Duration::from_millis(500), Duration::from_secs(2));
 /// Number of hosts above which convergence is checked less often, because checking ten thousand hosts takes
 /// seconds.
-const LARGE_CLUSTER_HOSTS: usize = 300;
+const LARGE_CLUSTER_HOST_THRESHOLD: usize = 300;
 /// Interval at which the simulated operator resubmits rejected requests.
 const RESUBMIT_INTERVAL: Duration = Duration::from_secs(30);
 /// How long the convergence checks must keep passing before the mesh counts as converged.
-const STABLE_TIME_MIN: Duration = Duration::from_secs(20);
+const CONVERGENCE_CONFIRMATION_TIME: Duration = Duration::from_secs(20);
 
 /// Parameters for generating a random run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,8 +85,8 @@ impl Default for RunOptions {
 pub struct Run {
     seed: u64,
     schedule: Schedule,
-    paths_plan: Option<PathsPlan>,
-    data_plan: Option<DataPlan>,
+    network_paths_plan: Option<PathsPlan>,
+    stored_data_plan: Option<DataPlan>,
     checkers: Option<Vec<Box<dyn Checker>>>,
     extra_checkers: Vec<Box<dyn Checker>>,
     record_all_events: bool,
@@ -105,8 +105,8 @@ impl Run {
         Self {
             seed,
             schedule: schedule.with_random_faults(seed),
-            paths_plan: None,
-            data_plan: None,
+            network_paths_plan: None,
+            stored_data_plan: None,
             checkers: None,
             extra_checkers: Vec::new(),
             record_all_events: false,
@@ -122,7 +122,7 @@ impl Run {
         let end_ms =
             paths.as_ref().map_or(0, PathsPlan::end_ms).max(data.as_ref().map_or(0, DataPlan::end_ms));
         schedule.faults_s = schedule.faults_s.max(end_ms.div_ceil(1_000));
-        Self { paths_plan: paths, data_plan: data, ..Self::of(schedule, seed) }
+        Self { network_paths_plan: paths, stored_data_plan: data, ..Self::of(schedule, seed) }
     }
 
     /// Sets the clock that measures the run's real time.
@@ -155,11 +155,11 @@ impl Run {
     /// Returns the run's cluster with its hosts started, for callers that advance time manually.
     pub fn into_cluster(self) -> Cluster {
         let mut cluster = boot::build_cluster(&self.schedule, self.seed);
-        if let Some(plan) = &self.paths_plan {
-            cluster.enable_paths(plan);
+        if let Some(plan) = &self.network_paths_plan {
+            cluster.enable_path_simulation(plan);
             cluster.watched_also_by(Box::<SurplusReplicaChecker>::default());
         }
-        self.data_plan.iter().for_each(|plan| cluster.enable_data_clients(plan));
+        self.stored_data_plan.iter().for_each(|plan| cluster.enable_storage_clients(plan));
         boot::start_initial_hosts(&mut cluster, &self.schedule);
         cluster
     }
@@ -184,8 +184,8 @@ impl Run {
         let Self {
             seed,
             schedule,
-            paths_plan: paths,
-            data_plan: data,
+            network_paths_plan: paths,
+            stored_data_plan: data,
             checkers,
             extra_checkers,
             record_all_events,
@@ -194,13 +194,13 @@ impl Run {
         } = self;
         let mut cluster = boot::build_cluster(&schedule, seed);
         if let Some(plan) = &paths {
-            cluster.enable_paths(plan);
+            cluster.enable_path_simulation(plan);
             cluster.watched_also_by(Box::<SurplusReplicaChecker>::default());
         }
-        data.iter().for_each(|plan| cluster.enable_data_clients(plan));
+        data.iter().for_each(|plan| cluster.enable_storage_clients(plan));
         let fills = |e: &Expectation| matches!(e.that, Expect::FilledWithin { .. });
         if let Some(clock) = clock.clone().filter(|_| schedule.expectations.iter().any(fills)) {
-            cluster.decision_timer = ProcessingTimer::with_clock(clock);
+            cluster.processing_timer = ProcessingTimer::with_clock(clock);
         }
         let stopwatch = Stopwatch::new(clock.unwrap_or_else(|| Rc::new(|| 0.0)));
         if let Some(checkers) = checkers.or_else(|| (!schedule.watched).then(Vec::new)) {
@@ -216,7 +216,7 @@ impl Run {
             metrics: measured,
             stopwatch,
             failed_expectations: Vec::new(),
-            pending_data_actions: Vec::new(),
+            pending_operator_actions: Vec::new(),
         };
         boot::start_initial_hosts(&mut stage.cluster, &schedule);
         stage.run_fault_phase(&schedule, (paths.as_ref(), data.as_ref()), seed);
@@ -252,8 +252,8 @@ struct ActiveRun {
     stopwatch: Stopwatch,
     /// Expectations of the scenario that were not met.
     failed_expectations: Vec<Violation>,
-    /// Actions of the `[data]` table that are waiting for their condition.
-    pending_data_actions: Vec<DataAction>,
+    /// Operator actions from the scenario's `[data]` table whose precondition does not hold yet.
+    pending_operator_actions: Vec<DataAction>,
 }
 
 impl ActiveRun {
@@ -269,12 +269,13 @@ impl ActiveRun {
 
     fn run_until_ms(&mut self, at_ms: u64) {
         let end = Mono(0) + Duration::from_millis(at_ms);
-        while !self.pending_data_actions.is_empty() && Mono(0) + self.cluster.time() < end {
-            self.cluster.run_until((Mono(0) + self.cluster.time() + operator::POLL_INTERVAL).min(end));
-            self.poll_data_actions();
+        while !self.pending_operator_actions.is_empty() && Mono(0) + self.cluster.time() < end {
+            self.cluster
+                .run_until((Mono(0) + self.cluster.time() + operator::PENDING_ACTION_POLL_INTERVAL).min(end));
+            self.poll_pending_operator_actions();
         }
         while self.metrics.borrow().reconvergence_tracker.is_some() && Mono(0) + self.cluster.time() < end {
-            let next = Mono(0) + self.cluster.time() + reconvergence::POLL_INTERVAL;
+            let next = Mono(0) + self.cluster.time() + reconvergence::RECONVERGENCE_POLL_INTERVAL;
             self.cluster.run_until(next.min(end));
             self.metrics.borrow_mut().poll_reconvergence(&self.cluster);
         }
@@ -299,12 +300,12 @@ impl ActiveRun {
         let path_events = paths.into_iter().flat_map(|plan| &plan.events);
         agenda.extend(path_events.map(|event| (event.at_ms, ScheduledItem::PathFault(&event.action))));
         let data_events = data.into_iter().flat_map(|plan| &plan.events);
-        agenda.extend(data_events.map(|event| (event.at_ms, ScheduledItem::DataAction(&event.action))));
+        agenda.extend(data_events.map(|event| (event.at_ms, ScheduledItem::OperatorAction(&event.action))));
         if let Some(kills) = &schedule.kills {
             agenda.extend((0..kills.count).map(|k| {
                 (
                     kills.from_ms + kills.every_ms * u64::from(k),
-                    ScheduledItem::KillRandomHolder(kills.back_after_ms),
+                    ScheduledItem::KillRandomReplicaHost(kills.back_after_ms),
                 )
             }));
         }
@@ -329,13 +330,13 @@ impl ActiveRun {
             self.run_until_ms(at);
             match item {
                 ScheduledItem::Event(event) => self.apply_event(event),
-                ScheduledItem::DataAction(action) => self.begin_data_action(action),
+                ScheduledItem::OperatorAction(action) => self.perform_or_queue_operator_action(action),
                 ScheduledItem::MeasurementBoundary => {
                     self.stopwatch.record_snapshot(&self.cluster, &self.metrics.borrow().contact_times)
                 }
                 ScheduledItem::Expectation(expectation) => self.check_expectation_now(expectation),
-                ScheduledItem::KillRandomHolder(back_after) => {
-                    if let Some(host) = self.kill_random_holder(&mut victims) {
+                ScheduledItem::KillRandomReplicaHost(back_after) => {
+                    if let Some(host) = self.kill_random_replica_host(&mut victims) {
                         restarts.push_back((at + back_after, host));
                     }
                 }
@@ -369,11 +370,11 @@ impl ActiveRun {
             if self.should_stop() {
                 return Err("the run stopped at an earlier violation".into());
             }
-            self.poll_data_actions();
+            self.poll_pending_operator_actions();
             match self.check_converged() {
                 Ok(()) => {
                     let since = *converged_since.get_or_insert(now);
-                    if now.saturating_sub(since) >= STABLE_TIME_MIN {
+                    if now.saturating_sub(since) >= CONVERGENCE_CONFIRMATION_TIME {
                         return Ok(since);
                     }
                 }
@@ -388,9 +389,9 @@ impl ActiveRun {
                     }
                 }
             }
-            let large = self.cluster.hosts.len() > LARGE_CLUSTER_HOSTS;
+            let large = self.cluster.hosts.len() > LARGE_CLUSTER_HOST_THRESHOLD;
             self.cluster.run(match converged_since {
-                _ if large => STABLE_TIME_MIN / 2,
+                _ if large => CONVERGENCE_CONFIRMATION_TIME / 2,
                 Some(_) => CONVERGENCE_CHECK_INTERVALS.1,
                 None => CONVERGENCE_CHECK_INTERVALS.0,
             });
@@ -404,9 +405,9 @@ const KILL_RNG_STREAM: u64 = 21;
 enum ScheduledItem<'a> {
     Event(&'a crate::schedule::Timed),
     Expectation(&'a crate::schedule::Expect),
-    KillRandomHolder(u64),
+    KillRandomReplicaHost(u64),
     PathFault(&'a PathAction),
-    DataAction(&'a DataAction),
+    OperatorAction(&'a DataAction),
     /// The start or end of a measurement window.
     MeasurementBoundary,
 }

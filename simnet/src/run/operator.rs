@@ -7,7 +7,7 @@ use crate::cluster::data::{CONTAINER_NAME, STORE_NAME};
 use crate::disk::Disk;
 use crate::schedule::{DataAction, DataKind, ServiceLine};
 use orbweave_core::cordon::Service;
-use orbweave_core::durability::{TARGET_COPY_COUNT, VoterOrder};
+use orbweave_core::durability::{TARGET_COPY_COUNT, VoterChangeRequest};
 use orbweave_core::exclusive::{Exclusive, LEASE};
 use orbweave_core::object::CONTAINER_BYTES_MAX;
 use orbweave_core::register::StoreVoters;
@@ -17,44 +17,44 @@ use orbweave_model::{NodeId, WorkloadName};
 use orbweave_state::record::RecordKind;
 use std::time::Duration;
 
-/// Interval at which the operator checks whether a pending action can be performed.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval at which the simulated operator checks whether a pending action can be performed.
+pub(super) const PENDING_ACTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const EXCLUSIVE_LEASE_MS: u64 = 5_000;
 
 impl ActiveRun {
     /// Performs an operator action from the `[data]` table now, or as soon as its precondition holds.
-    pub(super) fn begin_data_action(&mut self, action: &DataAction) {
+    pub(super) fn perform_or_queue_operator_action(&mut self, action: &DataAction) {
         if let DataAction::Retire { node, at } = action {
             self.cluster.disturb();
             self.submit_cordon(node, ServiceLine::Drained, at);
         }
-        self.pending_data_actions.push(action.clone());
-        self.poll_data_actions();
+        self.pending_operator_actions.push(action.clone());
+        self.poll_pending_operator_actions();
     }
 
-    pub(super) fn poll_data_actions(&mut self) {
-        for action in std::mem::take(&mut self.pending_data_actions) {
-            match self.try_data_action(&action) {
+    pub(super) fn poll_pending_operator_actions(&mut self) {
+        for action in std::mem::take(&mut self.pending_operator_actions) {
+            match self.try_perform_operator_action(&action) {
                 Some(name) => {
                     self.cluster.disturb();
-                    self.cluster.data_clients.iter_mut().for_each(|data| data.increment_counter(name));
+                    self.cluster.storage_clients.iter_mut().for_each(|data| data.increment_counter(name));
                 }
-                None => self.pending_data_actions.push(action),
+                None => self.pending_operator_actions.push(action),
             }
         }
     }
 
     /// Ends the fault phase for stored data: cancels pending operator actions other than deploys and drains,
     /// and starts reading all data back.
-    pub(super) fn end_data_fault_phase(&mut self) {
-        self.pending_data_actions
+    pub(super) fn end_storage_fault_phase(&mut self) {
+        self.pending_operator_actions
             .retain(|action| matches!(action, DataAction::Retire { .. } | DataAction::Deploy { .. }));
-        self.cluster.data_clients.iter_mut().for_each(|data| data.begin_audit());
+        self.cluster.storage_clients.iter_mut().for_each(|data| data.begin_audit());
     }
 
-    /// Repeats the deploy commands that were rejected. A deploy is rejected if its voters match neither the
-    /// last accepted deploy nor the current voters. Repeating the command fixes this, because the command
-    /// reads the current voters.
+    /// Repeats the deploy commands that were rejected because of outdated voters, which match neither the
+    /// last accepted deploy nor the current voters. A repeated command succeeds because it reads the current
+    /// voters.
     pub(super) fn repeat_rejected_deploys(&mut self) {
         let refused = check::refused(&self.cluster, &self.operator_log.submissions);
         for name in self.cluster.data_workloads().cloned().collect::<Vec<_>>() {
@@ -74,12 +74,12 @@ impl ActiveRun {
                 (None, _) => DataKind::Stores,
             };
             let (replicas, at) = (spec.replicas, self.cluster.hosts[*host].name.clone());
-            self.deploy_data_workload(&name, kind, replicas, &at);
+            self.deploy_stateful_workload(&name, kind, replicas, &at);
         }
     }
 
-    /// Repeats the drain commands whose record was stored only on a machine that has since been destroyed. A
-    /// real operator would do the same, because `drain --wait` fails in that case.
+    /// Repeats drain commands that were lost because the only machine with their record was destroyed. A real
+    /// operator would also repeat them, because `drain --wait` fails in this case.
     pub(super) fn repeat_lost_drains(&mut self) {
         let Some((entry, node)) = self.cluster.up().find_map(|(i, host)| Some((i, host.up()?))) else {
             return;
@@ -98,10 +98,10 @@ impl ActiveRun {
 
     /// Checks that the operator has no pending action.
     pub(super) fn check_no_pending_action(&self) -> Result<(), String> {
-        let Some(action) = self.pending_data_actions.first() else { return Ok(()) };
+        let Some(action) = self.pending_operator_actions.first() else { return Ok(()) };
         let risks = match action {
             DataAction::Retire { node, at } => {
-                self.find_host(node).zip(self.entry_host(at)).and_then(|(i, entry)| {
+                self.find_host(node).zip(self.command_receiving_host(at)).and_then(|(i, entry)| {
                     Some(self.cluster.hosts[entry].up()?.risks_of_stopping(self.cluster.hosts[i].id))
                 })
             }
@@ -114,18 +114,18 @@ impl ActiveRun {
 
     /// Attempts an operator action. Returns the name of the report counter for the action, or `None` if its
     /// precondition does not hold yet.
-    fn try_data_action(&mut self, action: &DataAction) -> Option<&'static str> {
+    fn try_perform_operator_action(&mut self, action: &DataAction) -> Option<&'static str> {
         match action {
-            DataAction::Deploy { workload, kind, replicas, at } => {
-                self.deploy_data_workload(&workload.parse().ok()?, *kind, *replicas, at).then_some("deploys")
-            }
+            DataAction::Deploy { workload, kind, replicas, at } => self
+                .deploy_stateful_workload(&workload.parse().ok()?, *kind, *replicas, at)
+                .then_some("deploys"),
             DataAction::Retire { node, at } => {
                 let i = self.find_host(node)?;
                 if !self.operator_log.cordon_generations.contains_key(&i) {
                     // No host was up to receive the command.
                     self.submit_cordon(node, ServiceLine::Drained, at);
                 }
-                let entry = self.entry_host(at)?;
+                let entry = self.command_receiving_host(at)?;
                 let (id, queried) = (self.cluster.hosts[i].id, self.cluster.hosts[entry].up()?);
                 let knows_all =
                     self.cluster.data_workloads().all(|name| queried.current_voters(name).is_some());
@@ -154,12 +154,12 @@ impl ActiveRun {
                 (may_lose && self.revoke_node(node, at)).then_some("revoked")
             }
             DataAction::Order { workload, voters, at } => {
-                let (entry, name) = (self.entry_host(at)?, workload.parse().ok()?);
+                let (entry, name) = (self.command_receiving_host(at)?, workload.parse().ok()?);
                 let after = self.cluster.hosts[entry].up()?.current_voters(&name)?.change();
                 let voters = self.find_hosts(voters).into_iter().map(|i| self.cluster.hosts[i].id).collect();
-                let record = self.cluster.world.sign_voter_order(
+                let record = self.cluster.world.sign_voter_change_request(
                     &name,
-                    &VoterOrder { replaced_voter_set: after, voters },
+                    &VoterChangeRequest { replaced_voter_set: after, voters },
                     self.cluster.wall(),
                 );
                 self.cluster.submit_record(entry, record);
@@ -177,14 +177,14 @@ impl ActiveRun {
         host.stored_blobs.clear();
     }
 
-    /// Returns whether host `i` can be destroyed without losing data: all data that could be placed on the
-    /// host has three copies, according to the voters' disks.
+    /// Returns whether host `i` can be destroyed without losing data. This requires that all data that could
+    /// be on the host has three copies on the voters' disks.
     fn is_safe_to_destroy(&self, i: usize) -> bool {
         let (cluster, ledger) = (&self.cluster, &self.operator_log);
         let is_safe = |name: &WorkloadName| {
-            let Ok(voters) = cluster.settled_voters(name) else { return false };
+            let Ok(voters) = cluster.voter_hosts_if_converged(name) else { return false };
             let is_exclusive =
-                cluster.data_clients.as_ref().is_some_and(|data| data.exclusive_workloads.contains(name));
+                cluster.storage_clients.as_ref().is_some_and(|data| data.exclusive_workloads.contains(name));
             let is_elsewhere =
                 |voter: &usize| cluster.hosts[*voter].options.zone != cluster.hosts[i].options.zone;
             let exists =
@@ -196,8 +196,15 @@ impl ActiveRun {
     }
 
     /// Deploys a workload with stored data. Returns `false` if no host can receive the command.
-    fn deploy_data_workload(&mut self, name: &WorkloadName, kind: DataKind, replicas: u32, at: &str) -> bool {
-        let Some((entry, node)) = self.entry_host(at).and_then(|i| Some((i, self.cluster.hosts[i].up()?)))
+    fn deploy_stateful_workload(
+        &mut self,
+        name: &WorkloadName,
+        kind: DataKind,
+        replicas: u32,
+        at: &str,
+    ) -> bool {
+        let Some((entry, node)) =
+            self.command_receiving_host(at).and_then(|i| Some((i, self.cluster.hosts[i].up()?)))
         else {
             return false;
         };
@@ -219,7 +226,7 @@ impl ActiveRun {
             voters.truncate(if voters.len() < TARGET_COPY_COUNT { 1 } else { TARGET_COPY_COUNT });
             spec.exclusive = Some(known.unwrap_or_else(|| first(voters, EXCLUSIVE_LEASE_MS)));
             self.cluster
-                .data_clients
+                .storage_clients
                 .iter_mut()
                 .for_each(|data| data.exclusive_workloads.extend([name.clone()]));
         } else {
@@ -228,9 +235,10 @@ impl ActiveRun {
                 first(node.choose_initial_voters(name, across_zones), LEASE.0.as_millis() as u64)
             });
             let since = options.stores.as_ref().map_or(self.cluster.wall(), |stores| stores.since);
-            (options.uses, options.stores) = (Some(mesh_store_uses()), Some(StoreVoters { voters, since }));
+            (options.uses, options.stores) =
+                (Some(mesh_storage_declaration()), Some(StoreVoters { voters, since }));
             options.across_zones = across_zones.then_some(true);
-            if let Some(data) = &mut self.cluster.data_clients {
+            if let Some(data) = &mut self.cluster.storage_clients {
                 data.written_by_workload.entry(name.clone()).or_default();
             }
         }
@@ -239,7 +247,7 @@ impl ActiveRun {
 }
 
 /// Returns a declaration of one store and one container, both with the `mesh` provider.
-fn mesh_store_uses() -> Uses {
+fn mesh_storage_declaration() -> Uses {
     let (mut uses, mut store, mut container) =
         (Uses::default(), StoreUse::default(), ContainerUse::default());
     (store.url, container.mesh) = (Some(MESH.to_owned()), Some(CONTAINER_BYTES_MAX));

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Interval between checks of whether both sides of a healed partition have the same records.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const RECONVERGENCE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The time and traffic needed to reconverge after a partition healed.
 #[derive(Debug, Clone, PartialEq, Serialize)]

@@ -55,8 +55,8 @@ pub struct Report {
     pub delivery_ms: Quantiles,
     /// Traffic sent by the nodes.
     pub bytes_per_node_s: Bytes,
-    /// Time in milliseconds from a scheduled host kill until the highest-ranked placer of each affected slot
-    /// detected the failure.
+    /// Failure detection time of the placers, in milliseconds. It is measured from a scheduled host kill
+    /// until the highest-ranked placer of each affected slot detected the failure.
     #[serde(skip_serializing_if = "Quantiles::is_empty")]
     pub first_placer_ms: Quantiles,
     /// Time in milliseconds from a scheduled host kill until 99 % of the nodes detected the failure.
@@ -91,8 +91,8 @@ pub struct Report {
     pub story: String,
 }
 
-/// Number of leading words of a convergence error that `Report::symptom` includes, to distinguish different
-/// causes.
+/// Number of leading words of a convergence error that `Report::symptom` includes. These words distinguish
+/// different causes of non-convergence.
 const SYMPTOM_WORD_COUNT: usize = 6;
 /// Number of log lines kept for a failed run.
 const FAILURE_LOG_LINES: usize = 120;
@@ -166,9 +166,9 @@ impl ActiveRun {
         violations.extend(broken);
         let failed = !violations.is_empty() || unconverged.is_some();
         let mut coverage = measured.coverage();
-        let path_coverage = cluster.path_network.iter().flat_map(|network| &network.coverage);
+        let path_coverage = cluster.path_network.iter().flat_map(|network| &network.path_and_fault_counts);
         coverage.0.extend(path_coverage.map(|(name, count)| (format!("paths:{name}"), *count)));
-        let data_coverage = cluster.data_clients.iter().flat_map(|data| &data.report_counters);
+        let data_coverage = cluster.storage_clients.iter().flat_map(|data| &data.report_counters);
         coverage.0.extend(data_coverage.map(|(name, count)| (format!("data:{name}"), *count)));
         Report {
             scenario: schedule.name,

@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Extra time beyond the latest possible end of a run for which satellite contacts are computed.
+/// Margin by which satellite contacts are computed beyond the latest possible end of a run.
 const CONTACT_HORIZON_MARGIN: Duration = Duration::from_secs(120);
-/// Age, at the start of a run, of the satellites' node records that are preloaded on the ground hosts.
-const INITIAL_RECORD_AGE: Duration = Duration::from_secs(60);
+/// Age that the satellites' preloaded node records have at the start of a run.
+const PRELOADED_RECORD_AGE: Duration = Duration::from_secs(60);
 
 /// Returns the ground topology `land`, extended with satellite links if the schedule has a `[sky]` table.
 pub(super) fn add_satellite_links(
@@ -46,11 +46,12 @@ impl Schedule {
     /// Returns the maximum duration of a run, including the recovery and stability phases.
     pub(crate) fn max_duration(&self) -> Duration {
         let limit = self.converge_within_s.map_or(super::CONVERGE_WITHIN, Duration::from_secs);
-        let calm =
-            self.calm_s.map_or(Duration::ZERO, |calm_s| super::stability::phase_duration(calm_s) + limit);
+        let calm = self
+            .calm_s
+            .map_or(Duration::ZERO, |calm_s| super::stability::stability_phase_duration(calm_s) + limit);
         let random = self.random.as_ref().map_or(0, |options| options.faults_s);
         let faults = Duration::from_millis(self.faults_end_ms()).max(Duration::from_secs(random));
-        faults + limit + calm + super::STABLE_TIME_MIN * 2
+        faults + limit + calm + super::CONVERGENCE_CONFIRMATION_TIME * 2
     }
 }
 
@@ -99,7 +100,7 @@ pub(super) fn preload_satellite_records(cluster: &mut Cluster, schedule: &Schedu
             coordinate: None,
             left: None,
         };
-        let hlc = Hlc { wall: BEGIN - INITIAL_RECORD_AGE, count: 0 };
+        let hlc = Hlc { wall: BEGIN - PRELOADED_RECORD_AGE, count: 0 };
         let (key, id) = (&host.key, host.id.to_string());
         let record = Record::sign(key, cluster.world.mesh, RecordKind::NODE, &id, hlc, info.encode());
         records.push((cluster.island_by_host[i], record));

@@ -13,7 +13,7 @@ const KILL_RNG_STREAM: u64 = 22;
 const KILLED_NODE_DOWNTIME: Duration = Duration::from_secs(40);
 
 /// Returns the duration of the stability phase, excluding the final convergence.
-pub(super) fn phase_duration(calm_s: u64) -> Duration {
+pub(super) fn stability_phase_duration(calm_s: u64) -> Duration {
     Duration::from_secs(calm_s) + KILLED_NODE_DOWNTIME
 }
 

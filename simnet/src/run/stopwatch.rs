@@ -19,8 +19,9 @@ pub struct Measurement {
     pub speed: f64,
     /// Number of simulator events processed, such as message arrivals, timers and completed writes.
     pub events: u64,
-    /// Traffic per node. For a window, only nodes that were up at its start are counted. Satellite traffic is
-    /// divided among the satellites, and other traffic among the remaining nodes.
+    /// Traffic in bytes per node per second. Satellite traffic is averaged over the satellites, and other
+    /// traffic over the remaining nodes. For a measurement window, only nodes that were up at its start are
+    /// counted.
     pub bytes_per_node_s: Bytes,
 }
 

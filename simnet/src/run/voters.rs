@@ -5,8 +5,8 @@ use orbweave_core::durability::VoterReport;
 use orbweave_state::record::RecordKind;
 use std::fmt::Write as _;
 
-/// Appends host `i`'s view of a workload's voters to `trace`, if `record` is that host's own roster (the
-/// record in which it publishes its part in a change of voters).
+/// Appends host `i`'s view of a workload's voters to `trace`. Does nothing unless `record` is the host's own
+/// roster, in which it publishes its part in a change of voters.
 pub(super) fn log_voters(trace: &mut String, cluster: &Cluster, i: usize, record: &[u8]) {
     let host = &cluster.hosts[i];
     let Some(record) = cluster.read(record).filter(|record| record.id().author == host.id.into()) else {

@@ -21,7 +21,7 @@ pub struct Timed {
     /// The fault, repair or operator command to apply.
     #[serde(rename = "do")]
     pub action: Action,
-    /// Kind of fault that this event belongs to, if it was randomly generated.
+    /// The kind of fault that this event is part of, if the event was randomly generated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub part_of: Option<Kind>,
 }
@@ -49,9 +49,11 @@ pub enum Action {
         /// The spare host on which the clone starts.
         on: String,
     },
-    /// Powers off all gateways of this host's zone, as seen by the zone's first running node.
+    /// Powers off all gateways of the named host's zone. The gateways are determined from the view of the
+    /// zone's first running node.
     LoseGateways(String),
-    /// Restarts the gateways that an earlier `LoseGateways` action with the same host name powered off.
+    /// Restarts the gateways that `LoseGateways` powered off. The host name must match the one in that
+    /// action.
     ReturnGateways(String),
     /// Makes a host leave the mesh gracefully.
     Leave(String),
@@ -155,8 +157,8 @@ pub enum Action {
     },
     /// Publishes messages from a workload's replicas in round-robin order.
     Publish(PublishLine),
-    /// Replaces the voters of exclusive work or of a shared store. Has no effect unless the receiving node
-    /// sees the previous voters as active.
+    /// Replaces the voters of an exclusive workload or a shared store. Has no effect unless the node that
+    /// receives the command sees the previous voters as active.
     ChangeVoters {
         /// The workload.
         workload: String,
@@ -344,8 +346,8 @@ pub struct ExclusiveLine {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct RolloutLine {
-    /// Maximum number of slots that are updated at a time, that is, slots in which the new revision has not
-    /// settled yet.
+    /// Maximum number of slots that are updated concurrently. A slot counts as updating until its new
+    /// revision has run for `settle_ms`.
     pub at_a_time: u32,
     /// How long an instance must run to count as settled, in milliseconds.
     pub settle_ms: u64,

@@ -21,6 +21,6 @@ pub const LIARS: [&str; 14] = [
     "meddles-in-jobs",
     "meddles-in-messages",
 ];
-/// Number of leading `LIARS` entries from which random fault schedules choose a malicious member. The last
-/// entry attacks messaging, so it is added only to runs that publish messages.
+/// Number of adversaries, counted from the start of `LIARS`, that random fault schedules choose from. The
+/// last entry is excluded because it attacks messaging; it is added only to runs that publish messages.
 pub const LIARS_DRAWN: usize = LIARS.len() - 1;

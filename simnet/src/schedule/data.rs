@@ -8,8 +8,8 @@ use orbweave_model::WorkloadName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Settings for stored data. With this table, every host writes and reads keys and objects in the stores that
-/// the table deploys.
+/// The `[data]` table of a scenario, which configures tests of stored data. If the table is present, every
+/// host writes and reads keys and objects in the stores of the table's workloads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct DataPlan {
@@ -52,8 +52,8 @@ pub struct DataEvent {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", rename_all_fields = "kebab-case")]
 pub enum DataAction {
-    /// Deploys a workload that stores data. For the first deploy, the receiving host chooses the voters; a
-    /// later deploy specifies the current voters.
+    /// Deploys a workload that stores data. On the first deploy, the receiving host chooses the voters. Later
+    /// deploys specify the current voters.
     Deploy {
         /// The workload's name.
         workload: String,
@@ -64,7 +64,8 @@ pub enum DataAction {
         /// The host that receives the command.
         at: String,
     },
-    /// Drains a host, then stops and wipes it as soon as the host `at` reports that stopping it is safe.
+    /// Drains a host. As soon as the host named by `at` reports that stopping is safe, the drained host is
+    /// stopped and wiped.
     Retire {
         /// The host to drain.
         node: String,

@@ -19,23 +19,23 @@ use std::time::Duration;
 /// last two days.
 const OLD_CERTIFICATE_AGE_HOURS: (u64, u64) = (45 * 24, 88 * 24);
 
-/// Fault-free time in the stability phase, in seconds. Traffic is checked over one minute, after two minutes
-/// without faults.
+/// Duration of the fault-free period in a run's stability phase, in seconds. It covers two minutes for the
+/// mesh to settle, and one minute in which traffic is checked.
 const STABILITY_PHASE_S: u64 = 190;
 /// Limit on the share of malicious hosts: at most one in this many hosts is malicious.
-const HOSTS_PER_MALICIOUS_HOST: usize = 5;
+const HOSTS_PER_MALICIOUS_HOST_MIN: usize = 5;
 
-/// IDs of the random streams. Each part of the generator has its own, so that changing one part does not
-/// affect the others.
+/// IDs of the random number streams. Each part of the schedule generator has its own stream, so that changing
+/// one part does not affect the others.
 mod rng_stream {
-    pub const HOSTS_STREAM: u64 = 11;
-    pub const FAULTS_STREAM: u64 = 12;
-    pub const OPERATORS_STREAM: u64 = 13;
-    pub const JOBS_STREAM: u64 = 14;
-    pub const MESSAGES_STREAM: u64 = 15;
-    pub const STORES_STREAM: u64 = 16;
-    pub const PATHS_STREAM: u64 = 17;
-    pub const DATA_STREAM: u64 = 18;
+    pub const HOSTS_RNG_STREAM: u64 = 11;
+    pub const FAULTS_RNG_STREAM: u64 = 12;
+    pub const OPERATORS_RNG_STREAM: u64 = 13;
+    pub const JOBS_RNG_STREAM: u64 = 14;
+    pub const MESSAGES_RNG_STREAM: u64 = 15;
+    pub const STORES_RNG_STREAM: u64 = 16;
+    pub const PATHS_RNG_STREAM: u64 = 17;
+    pub const DATA_RNG_STREAM: u64 = 18;
 }
 
 impl Schedule {
@@ -53,7 +53,7 @@ impl Schedule {
 
     fn generate(seed: u64, nodes: u32, options: &FaultOptions, with_messages: bool) -> Self {
         let dice = Dice::new(seed);
-        let mut fleet = dice.child(rng_stream::HOSTS_STREAM);
+        let mut fleet = dice.child(rng_stream::HOSTS_RNG_STREAM);
         let enabled = choose_fault_kinds(&mut fleet, options);
         let sites = u64::from(options.sites.0.max(1)).max(1);
         let sites = fleet.between(sites, u64::from(options.sites.1).max(sites)) as u32;
@@ -63,18 +63,18 @@ impl Schedule {
             .map(|i| random_host(&mut fleet, format!("node-{i}"), i % sites, &enabled, low_capacity, options))
             .collect();
         let mut draw = ScheduleGenerator::new(
-            dice.child(rng_stream::FAULTS_STREAM),
+            dice.child(rng_stream::FAULTS_RNG_STREAM),
             hosts.clone(),
             enabled.clone(),
             options,
         );
         draw.add_faults();
-        draw.add_operator_commands(&mut dice.child(rng_stream::OPERATORS_STREAM));
-        draw.add_jobs(&mut dice.child(rng_stream::JOBS_STREAM));
+        draw.add_operator_commands(&mut dice.child(rng_stream::OPERATORS_RNG_STREAM));
+        draw.add_jobs(&mut dice.child(rng_stream::JOBS_RNG_STREAM));
         draw.add_clones();
         if with_messages {
-            draw.add_messages(&mut dice.child(rng_stream::MESSAGES_STREAM));
-            draw.add_shared_store(&mut dice.child(rng_stream::STORES_STREAM));
+            draw.add_messages(&mut dice.child(rng_stream::MESSAGES_RNG_STREAM));
+            draw.add_shared_store(&mut dice.child(rng_stream::STORES_RNG_STREAM));
         }
         hosts = std::mem::take(&mut draw.hosts);
         let links = Net { gossip: !enabled.contains(&Kind::GossipOff), ..Net::default() };
@@ -102,15 +102,19 @@ impl Schedule {
     pub fn with_random_faults(mut self, seed: u64) -> Self {
         let Some(options) = self.random.take() else { return self };
         let dice = Dice::new(seed);
-        let mut enabled = choose_fault_kinds(&mut dice.child(rng_stream::HOSTS_STREAM), &options);
+        let mut enabled = choose_fault_kinds(&mut dice.child(rng_stream::HOSTS_RNG_STREAM), &options);
         // A scenario's expectations assume that a quorum of voters and job coordinators keeps its data.
         enabled.retain(|kind| !matches!(kind, Kind::LostStore | Kind::OldBackup));
         // Spare hosts get no faults.
         let hosts = self.hosts.iter().filter(|group| !group.spare).flat_map(|group| {
             (0..).zip(group.names()).map(|(k, name)| Hosts { site: group.site_of(k), ..Hosts::one(name) })
         });
-        let mut draw =
-            ScheduleGenerator::new(dice.child(rng_stream::FAULTS_STREAM), hosts.collect(), enabled, &options);
+        let mut draw = ScheduleGenerator::new(
+            dice.child(rng_stream::FAULTS_RNG_STREAM),
+            hosts.collect(),
+            enabled,
+            &options,
+        );
         draw.spare_hosts_max = 0;
         draw.add_faults();
         self.faults_s = self.faults_s.max(options.faults_s);
@@ -120,11 +124,12 @@ impl Schedule {
     }
 }
 
-/// Randomly selects the kinds of fault that a run enables, each independently. At least one kind that
-/// produces timed events is enabled, if the options allow any.
+/// Randomly selects the kinds of fault to enable in a run. Each kind is chosen independently. At least one
+/// kind with timed events is enabled, if the options allow any.
 fn choose_fault_kinds(dice: &mut Dice, options: &FaultOptions) -> BTreeSet<Kind> {
     let all = Kind::EVENTS.into_iter().chain(Kind::LASTING);
-    let possible: Vec<Kind> = all.filter(|kind| options.weight(*kind) > 0 && is_selectable(*kind)).collect();
+    let possible: Vec<Kind> =
+        all.filter(|kind| options.weight(*kind) > 0 && is_fault_kind_selectable(*kind)).collect();
     let mut enabled: BTreeSet<Kind> =
         possible.iter().copied().filter(|_| dice.chance(options.kind_on_ppm)).collect();
     if enabled.iter().all(|kind| Kind::LASTING.contains(kind)) {
@@ -135,7 +140,7 @@ fn choose_fault_kinds(dice: &mut Dice, options: &FaultOptions) -> BTreeSet<Kind>
 }
 
 /// Returns whether faults of this kind can be selected at random.
-fn is_selectable(kind: Kind) -> bool {
+fn is_fault_kind_selectable(kind: Kind) -> bool {
     let any = |names: &[&str]| !names.is_empty();
     match kind {
         Kind::Stranger => any(&adversaries::STRANGERS),
@@ -186,7 +191,7 @@ struct ScheduleGenerator<'a> {
     spare_hosts_max: usize,
     /// Hosts that become malicious at some point.
     malicious_hosts: BTreeSet<usize>,
-    enabled_kinds: BTreeSet<Kind>,
+    enabled_fault_kinds: BTreeSet<Kind>,
     options: &'a FaultOptions,
     events: Vec<Timed>,
 }
@@ -203,7 +208,7 @@ impl<'a> ScheduleGenerator<'a> {
             lost_hosts: lost,
             spare_hosts_max: spares_max,
             malicious_hosts,
-            enabled_kinds: enabled,
+            enabled_fault_kinds: enabled,
             options,
             events,
         }
@@ -218,7 +223,7 @@ impl<'a> ScheduleGenerator<'a> {
 
     fn add_faults(&mut self) {
         let enabled: Vec<Kind> =
-            Kind::EVENTS.into_iter().filter(|kind| self.enabled_kinds.contains(kind)).collect();
+            Kind::EVENTS.into_iter().filter(|kind| self.enabled_fault_kinds.contains(kind)).collect();
         let total: u64 = enabled.iter().map(|kind| u64::from(self.options.weight(*kind))).sum();
         if total == 0 || self.initial_host_count == 0 {
             return;
@@ -282,7 +287,7 @@ impl<'a> ScheduleGenerator<'a> {
         all
     }
 
-    fn random_site_hosts(&mut self) -> Vec<String> {
+    fn host_names_of_random_site(&mut self) -> Vec<String> {
         let i = self.random_host_index();
         let site = self.hosts[i].site;
         let mut all: Vec<String> =
@@ -403,11 +408,11 @@ impl<'a> ScheduleGenerator<'a> {
             }
             Kind::Swizzle => self.add_staggered_disconnects(at),
             Kind::SiteCut => {
-                let side = self.random_site_hosts();
+                let side = self.host_names_of_random_site();
                 self.add_fault_and_repair(kind, at, Action::Split(side.clone()), Action::Join(side));
             }
             Kind::SitePower => {
-                let side = self.random_site_hosts();
+                let side = self.host_names_of_random_site();
                 self.add_fault_and_repair(kind, at, Action::Crash(side.clone()), Action::Start(side));
             }
             Kind::Weather => {
@@ -433,7 +438,7 @@ impl<'a> ScheduleGenerator<'a> {
             }
             Kind::Liar => self.add_malicious_member(at),
             Kind::GatewaysLost => {
-                if self.enabled_kinds.contains(&Kind::Zones) {
+                if self.enabled_fault_kinds.contains(&Kind::Zones) {
                     let node = self.random_host_name();
                     let (lose, back) = (Action::LoseGateways(node.clone()), Action::ReturnGateways(node));
                     self.add_fault_and_repair(kind, at, lose, back);
@@ -452,11 +457,11 @@ impl<'a> ScheduleGenerator<'a> {
         self.rng.between(self.options.slow_disk_ms.0, self.options.slow_disk_ms.1)
     }
 
-    /// Adds a malicious member on a random host, provided that the host is already malicious or the limit on
-    /// malicious hosts allows one more.
+    /// Makes a random host a malicious member at time `at`. Does nothing if this would exceed the limit on
+    /// malicious hosts.
     fn add_malicious_member(&mut self, at: u64) {
         let node = self.random_host_index();
-        if (self.malicious_hosts.len() + 1) * HOSTS_PER_MALICIOUS_HOST <= self.initial_host_count
+        if (self.malicious_hosts.len() + 1) * HOSTS_PER_MALICIOUS_HOST_MIN <= self.initial_host_count
             || self.malicious_hosts.contains(&node)
         {
             self.malicious_hosts.insert(node);

@@ -135,14 +135,19 @@ impl Schedule {
                 let why = "converged-within is checked at the end of the run: remove at-ms".to_owned();
                 return Err(table_error(("expect.that", why)));
             }
-            self.check_references(&expect.that, &names).map_err(|why| table_error(("expect.that", why)))?;
+            self.check_expectation_references(&expect.that, &names)
+                .map_err(|why| table_error(("expect.that", why)))?;
         }
         self.events.sort_by_key(|event| event.at_ms);
         Ok(self)
     }
 
     /// Checks that the workload, host or window that an expectation refers to exists.
-    fn check_references(&self, expected: &Expect, hosts: &BTreeSet<String>) -> Result<(), String> {
+    fn check_expectation_references(
+        &self,
+        expected: &Expect,
+        hosts: &BTreeSet<String>,
+    ) -> Result<(), String> {
         let is_deployed = |name: &str| {
             self.events
                 .iter()
@@ -167,7 +172,8 @@ impl Schedule {
         }
     }
 
-    /// Merges leading hosts with identical settings and consecutively numbered names into one group.
+    /// Merges the first hosts in the list into one host group, if they have identical settings and
+    /// consecutively numbered names.
     pub fn compact(&mut self) {
         let Some(first) = self.hosts.first() else { return };
         let Some(prefix) = first.name.strip_suffix("-0").map(str::to_owned) else { return };

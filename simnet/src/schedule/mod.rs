@@ -64,8 +64,8 @@ pub struct Schedule {
     /// [`CONVERGE_WITHIN`](crate::run::CONVERGE_WITHIN).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub converge_within_s: Option<u64>,
-    /// Seconds without faults after convergence, before one more node is killed and restarted. If unset, this
-    /// stability phase is skipped.
+    /// Duration of the stability phase's fault-free period, in seconds. The period starts after convergence;
+    /// then one more node is killed and restarted. If unset, the stability phase is skipped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub calm_s: Option<u64>,
     /// The settings of the network links between hosts.

@@ -15,8 +15,8 @@ pub enum Place {
     /// The hosts are ordinary ground hosts, at the group's site.
     #[default]
     Land,
-    /// The hosts are ground stations: the k-th host is the k-th entry of the stations file. Without `spread`,
-    /// all stations of a group share one site.
+    /// The hosts are ground stations: the k-th host is the k-th entry of the stations file. All stations of a
+    /// group share one network site, unless the group sets `spread`.
     Station,
     /// The hosts are satellites: the k-th host is the k-th satellite.
     Orbit,
@@ -48,8 +48,8 @@ pub struct Sky {
     /// Whether satellites have inter-satellite links to their neighbours in the constellation.
     #[serde(default)]
     pub grid: bool,
-    /// Whether links between ground stations and satellites have a latency spike each time that satellites
-    /// are reallocated to stations.
+    /// Whether to simulate a latency spike on ground-to-satellite links whenever satellites are reallocated
+    /// to ground stations.
     #[serde(default = "super::default_true")]
     pub spike: bool,
 }

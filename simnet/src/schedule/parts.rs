@@ -26,8 +26,8 @@ pub struct Hosts {
     /// `island`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub islands: u32,
-    /// The hosts' site, which is also their row in a round-trip matrix. Links between sites may be slower.
-    /// Use `spread` to give each host its own site.
+    /// Index of the hosts' network site, which is also their row in the round-trip matrix. Links between
+    /// sites may be slower. Use `spread` to give each host its own site.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub site: u32,
     /// Number of sites over which the hosts are distributed, starting at `site`.
@@ -245,8 +245,8 @@ pub enum Expect {
         /// Limit for the 99th percentile, in milliseconds.
         p99_ms: u64,
     },
-    /// The highest-ranked placer of each slot on a killed host (the node that refills the slot) detected the
-    /// failure within these time limits.
+    /// The failure of each killed host was detected within these time limits by the highest-ranked placer of
+    /// each of its slots. A placer is the node that refills a vacant slot.
     FirstPlacerKnew {
         /// Limit for the median, in milliseconds.
         p50_ms: u64,
@@ -277,8 +277,8 @@ pub enum Expect {
         /// Maximum number of instance starts.
         most: usize,
     },
-    /// At least `replicas` slots started within a time limit after the first workload with the given name
-    /// prefix was submitted.
+    /// At least `replicas` slots started within a time limit. The time is measured from the first submission
+    /// of a workload with the given name prefix.
     FilledWithin {
         /// Name prefix of the workloads.
         workloads: String,

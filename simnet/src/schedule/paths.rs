@@ -8,12 +8,13 @@ use std::collections::BTreeSet;
 /// graph takes cubic time.
 const HOSTS_MAX: usize = 200;
 
-/// The NAT, firewall and relay settings of a scenario's `[paths]` table. They still apply in the recovery
-/// phase, unless they leave some hosts without any path.
+/// The NAT, firewall and relay settings of a scenario's `[paths]` table. These settings stay in effect after
+/// faults are healed, unless they leave some hosts without any path.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct PathsPlan {
-    /// Whether path probes and relays are disabled, to demonstrate the failures that they prevent.
+    /// Whether path probes and relays are disabled. Disabling them demonstrates the failures that they
+    /// normally prevent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disabled: bool,
     /// Hosts behind a symmetric NAT, which uses a different port for each destination. These hosts can dial

@@ -63,7 +63,7 @@ impl Repeat {
             ));
         }
         let event = |k: u32| {
-            let text = substitute_number(&self.action.0, self.first.saturating_add(k))?;
+            let text = substitute_repetition_number(&self.action.0, self.first.saturating_add(k))?;
             let ActionTable { action } = toml::from_str(&text).map_err(|e| e.message().to_owned())?;
             let at_ms = self.from_ms.saturating_add(self.every_ms.saturating_mul(u64::from(k)));
             Ok(Timed { at_ms, action, part_of: None })
@@ -73,7 +73,7 @@ impl Repeat {
 }
 
 /// Substitutes `n` for each `{n}` or `{n*FACTOR}` placeholder in `text`.
-fn substitute_number(text: &str, n: u32) -> Result<String, String> {
+fn substitute_repetition_number(text: &str, n: u32) -> Result<String, String> {
     let mut output = String::with_capacity(text.len());
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("{n") {

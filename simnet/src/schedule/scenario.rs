@@ -16,10 +16,10 @@ pub struct Scenario {
     pub data: Option<DataPlan>,
 }
 
-/// The tables that are not part of a [`Schedule`].
+/// The `[paths]` and `[data]` tables of a scenario file, which are not part of a [`Schedule`].
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ExtraTables {
+struct PathsAndDataTables {
     paths: Option<PathsPlan>,
     data: Option<DataPlan>,
 }
@@ -33,9 +33,9 @@ impl From<Schedule> for Scenario {
 impl Scenario {
     /// Parses and validates a scenario file. Errors name the line and the field.
     pub fn parse(text: &str) -> Result<Self, ScenarioError> {
-        let (tables, rest) = split_tables(text);
+        let (tables, rest) = split_off_paths_and_data_tables(text);
         let schedule = Schedule::parse(&rest)?;
-        let ExtraTables { paths, data } =
+        let PathsAndDataTables { paths, data } =
             toml::from_str(&tables).map_err(|e| ScenarioError::Toml(e.to_string()))?;
         let error = |table: &str, why| {
             let line = text.lines().position(|line| parse_table_name(line) == Some(table)).unwrap_or(0) + 1;
@@ -52,7 +52,8 @@ impl Scenario {
         if self.paths.is_none() && self.data.is_none() {
             return schedule;
         }
-        let tables = toml::to_string(&ExtraTables { paths: self.paths.clone(), data: self.data.clone() });
+        let tables =
+            toml::to_string(&PathsAndDataTables { paths: self.paths.clone(), data: self.data.clone() });
         format!("{schedule}\n{}", tables.unwrap_or_else(|error| format!("# {error}\n")))
     }
 }
@@ -66,7 +67,7 @@ fn parse_table_name(line: &str) -> Option<&str> {
 
 /// Splits a scenario file into the text of the `[paths]` and `[data]` tables and the remaining text. In each
 /// part, blank lines replace the lines of the other part, so that errors report the original line numbers.
-fn split_tables(text: &str) -> (String, String) {
+fn split_off_paths_and_data_tables(text: &str) -> (String, String) {
     let (mut tables, mut rest, mut is_table) = (String::new(), String::new(), false);
     for line in text.lines() {
         is_table = parse_table_name(line).map_or(is_table, |name| matches!(name, "paths" | "data"));

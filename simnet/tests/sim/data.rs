@@ -35,7 +35,7 @@ fn a_voter_gets_the_writes_that_a_lossy_network_dropped() {
 fn retired_machines_delay_neither_a_quorum_nor_a_drain() {
     let options = FaultOptions { faults_s: 300, ..FaultOptions::default() };
     for seed in [6_135, 6_096, 7_007] {
-        let report = Run::of_scenario(Scenario::generate_with_data(seed, &options), seed).execute();
+        let report = Run::of_scenario(Scenario::generate_with_stored_data(seed, &options), seed).execute();
         assert_eq!(report.failure(), None, "seed {seed}: {report:#?}\n{}", report.story);
     }
 }
@@ -44,7 +44,7 @@ fn retired_machines_delay_neither_a_quorum_nor_a_drain() {
 fn random_drains_losses_and_revocations_end_with_three_copies() {
     let options = FaultOptions { faults_s: 200, ..FaultOptions::default() };
     let run = |seed| {
-        let scenario = Scenario::generate_with_data(seed, &options);
+        let scenario = Scenario::generate_with_stored_data(seed, &options);
         assert_eq!(Scenario::parse(&scenario.to_toml()).as_ref(), Ok(&scenario));
         let report = Run::of_scenario(scenario, seed).execute();
         assert_eq!(report.failure(), None, "seed {seed}: {report:#?}\n{}", report.story);

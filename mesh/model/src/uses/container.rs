@@ -27,7 +27,8 @@ pub struct ContainerUse {
     pub mesh: Option<u64>,
 }
 
-/// A container provider that the nodes test before an operator switches to it.
+/// A test of a new storage provider for an object container. The nodes run the test before an operator
+/// switches to that provider.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(map)]
 pub struct ProviderTrial {

@@ -10,18 +10,18 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-/// The fixed name under which a shared store's data is listed, as a key-value store and as a container, in
-/// the workload record that owns the shared store.
+/// The fixed entry name for a shared store's data. Each shared store is owned by a workload record, which
+/// lists the data under this name both as a key-value store and as a container.
 pub const SHARED_STORE_ENTRY_NAME: &str = "default";
 /// The label of nodes that can open shared stores.
 pub const SHARED_STORES_LABEL: &str = "orbweave.dev/shared-stores";
 
 const SHARED_STORE_SCHEME: &str = "shared:";
-const OWNER_NAME_PREFIX: &str = "shared--";
-const OWNER_NAME_SEPARATOR: &str = "--";
+const OWNER_WORKLOAD_NAME_PREFIX: &str = "shared--";
+const OWNER_WORKLOAD_NAME_SEPARATOR: &str = "--";
 /// Maximum combined length of a shared store's name and namespace.
 const NAME_AND_NAMESPACE_BYTES_MAX: usize =
-    limit::NAME_BYTES_MAX - OWNER_NAME_PREFIX.len() - OWNER_NAME_SEPARATOR.len();
+    limit::NAME_BYTES_MAX - OWNER_WORKLOAD_NAME_PREFIX.len() - OWNER_WORKLOAD_NAME_SEPARATOR.len();
 
 /// The name of a shared store: `shared:NAME` in the default namespace, otherwise `shared:NAME.NAMESPACE`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,8 +38,8 @@ pub enum SharedStoreNameError {
     /// The name has invalid syntax.
     #[error("{0:?} is not a valid name for a shared store: use lower-case letters, digits and single '-'")]
     Invalid(String),
-    /// The store's name and namespace are too long to form the name of the workload record that owns the
-    /// store.
+    /// The store's name and namespace are too long. Together they must fit in the name of the workload record
+    /// that owns the store.
     #[error(
         "the name of a shared store and its namespace may total at most {NAME_AND_NAMESPACE_BYTES_MAX} bytes: shorten the name \
          or the namespace"
@@ -54,18 +54,20 @@ fn invalid_name_error(text: &str) -> SharedStoreNameError {
 impl SharedStoreName {
     /// Creates the name of the shared store `name` in `namespace`.
     pub fn new(namespace: &Namespace, name: &str) -> Result<Self, SharedStoreNameError> {
-        if name.parse::<WorkloadName>().is_err() || name.contains(OWNER_NAME_SEPARATOR) {
+        if name.parse::<WorkloadName>().is_err() || name.contains(OWNER_WORKLOAD_NAME_SEPARATOR) {
             return Err(invalid_name_error(name));
         }
-        let owner = format!("{OWNER_NAME_PREFIX}{namespace}{OWNER_NAME_SEPARATOR}{name}");
+        let owner = format!("{OWNER_WORKLOAD_NAME_PREFIX}{namespace}{OWNER_WORKLOAD_NAME_SEPARATOR}{name}");
         let owner = owner.parse().map_err(|_| SharedStoreNameError::TooLong)?;
         Ok(Self { owner_workload: owner, namespace: namespace.clone(), name: name.to_owned() })
     }
 
     /// Returns the shared store that the workload record `owner` owns, if any.
-    pub fn from_owner(owner: &WorkloadName) -> Option<Self> {
-        let (namespace, name) =
-            owner.as_str().strip_prefix(OWNER_NAME_PREFIX)?.rsplit_once(OWNER_NAME_SEPARATOR)?;
+    pub fn from_owner_workload(owner: &WorkloadName) -> Option<Self> {
+        let (namespace, name) = owner
+            .as_str()
+            .strip_prefix(OWNER_WORKLOAD_NAME_PREFIX)?
+            .rsplit_once(OWNER_WORKLOAD_NAME_SEPARATOR)?;
         Self::new(&namespace.parse().ok()?, name).ok()
     }
 
@@ -81,7 +83,7 @@ impl SharedStoreName {
 
     /// Parses a command-line argument that names a workload or a shared store. For a shared store, returns
     /// the name of the record that owns it.
-    pub fn parse_owner(text: &str) -> Result<WorkloadName, String> {
+    pub fn parse_workload_or_store_name(text: &str) -> Result<WorkloadName, String> {
         if text.starts_with(SHARED_STORE_SCHEME) {
             return text.parse::<Self>().map(|shared| shared.owner_workload).map_err(|e| e.to_string());
         }
@@ -89,9 +91,9 @@ impl SharedStoreName {
     }
 
     /// Formats a workload record's name for display: as `shared:NAME` if the record owns a shared store, and
-    /// unchanged otherwise. This is the inverse of [`SharedStoreName::parse_owner`].
-    pub fn display_owner(owner: &WorkloadName) -> String {
-        Self::from_owner(owner).map_or_else(|| owner.to_string(), |shared| shared.to_string())
+    /// unchanged otherwise. This is the inverse of [`SharedStoreName::parse_workload_or_store_name`].
+    pub fn format_workload_or_store_name(owner: &WorkloadName) -> String {
+        Self::from_owner_workload(owner).map_or_else(|| owner.to_string(), |shared| shared.to_string())
     }
 }
 
@@ -151,7 +153,7 @@ impl Uses {
     /// Returns all shared stores that the workload refers to.
     pub fn shared_store_names(&self) -> BTreeSet<SharedStoreName> {
         let containers = self.containers.values().filter_map(ContainerUse::shared_store_name);
-        self.all_stores().filter_map(StoreUse::shared_store_name).chain(containers).collect()
+        self.all_key_value_stores().filter_map(StoreUse::shared_store_name).chain(containers).collect()
     }
 
     /// Removes the references to shared stores that are not allowed.
@@ -176,8 +178,11 @@ mod tests {
             ("shared:c.a--b", "shared--a--b--c"),
             ("api", "api"),
         ] {
-            let parsed = SharedStoreName::parse_owner(text).unwrap();
-            assert_eq!((parsed.as_str(), SharedStoreName::display_owner(&parsed).as_str()), (owner, text));
+            let parsed = SharedStoreName::parse_workload_or_store_name(text).unwrap();
+            assert_eq!(
+                (parsed.as_str(), SharedStoreName::format_workload_or_store_name(&parsed).as_str()),
+                (owner, text)
+            );
         }
         let longest = format!("shared:{}.n", "x".repeat(NAME_AND_NAMESPACE_BYTES_MAX - 1));
         assert!(longest.parse::<SharedStoreName>().is_ok());
@@ -188,6 +193,6 @@ mod tests {
                 "{text}"
             );
         }
-        assert_eq!(SharedStoreName::from_owner(&"shared--a---b".parse().unwrap()), None);
+        assert_eq!(SharedStoreName::from_owner_workload(&"shared--a---b".parse().unwrap()), None);
     }
 }

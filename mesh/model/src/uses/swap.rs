@@ -46,7 +46,8 @@ pub enum MigrationStage {
     Cancel,
 }
 
-/// The manifest's original configuration of the stores and containers whose provider was swapped.
+/// The original manifest settings of the stores and containers that an operator has switched to another
+/// provider.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(map)]
 #[non_exhaustive]
@@ -79,16 +80,14 @@ impl Uses {
         swap_provider(&mut self.containers, &mut self.replaced.containers, name, to);
     }
 
-    /// Copies an operator's provider swaps from the `deployed` configuration, for each store or container for
-    /// which this manifest still specifies the replaced provider. Otherwise a redeployment would switch back
-    /// to that provider's stale data.
+    /// Carries over an operator's provider changes from the `deployed` configuration. This applies to each
+    /// store or container for which the new manifest still specifies the old provider. Otherwise a
+    /// redeployment would switch back to that provider's stale data.
     pub fn keep_swaps(&mut self, deployed: &Self) {
         for (name, former) in &deployed.replaced.stores {
-            if self
-                .stores
-                .get(name)
-                .is_some_and(|specified| is_former_provider(specified, former, deployed.stores.get(name)))
-                && let Some(current) = deployed.stores.get(name)
+            if self.stores.get(name).is_some_and(|specified| {
+                refers_to_replaced_provider(specified, former, deployed.stores.get(name))
+            }) && let Some(current) = deployed.stores.get(name)
             {
                 self.swap_store(name, current.clone());
             }
@@ -114,7 +113,7 @@ impl Uses {
     /// Returns the configuration that is retained after the workload is deleted: the stores and containers
     /// that are replicated in the mesh, or whose provider an operator replaced.
     #[doc(hidden)]
-    pub fn into_retained(self) -> Self {
+    pub fn into_storage_kept_after_deletion(self) -> Self {
         let mut retained = self.clone().into_swaps();
         retained.stores.extend(self.stores.into_iter().filter(|(_, store)| store.is_of_mesh()));
         retained
@@ -123,8 +122,9 @@ impl Uses {
         retained
     }
 
-    /// Returns the size limit of a container in the mesh. Also finds a container whose provider was swapped,
-    /// for requests that opened it before the swap.
+    /// Returns the size limit in bytes of an object container that is replicated in the mesh. The limit is
+    /// still returned after a switch to another provider, because requests may have opened the container
+    /// before the switch.
     pub fn mesh_container_bytes(&self, name: &str) -> Option<u64> {
         [&self.containers, &self.replaced.containers]
             .into_iter()
@@ -145,7 +145,7 @@ impl Uses {
 
 /// Returns whether `specified` refers to `former`, the provider that an operator replaced. A store that
 /// differs from `former` only in its size limit or credentials still counts as that provider.
-fn is_former_provider(specified: &StoreUse, former: &StoreUse, current: Option<&StoreUse>) -> bool {
+fn refers_to_replaced_provider(specified: &StoreUse, former: &StoreUse, current: Option<&StoreUse>) -> bool {
     specified == former
         || (specified.url == former.url && current.is_some_and(|current| current.url != specified.url))
 }

@@ -42,14 +42,14 @@ impl BlobStore {
         let added = store.blobs().add_stream(chunks).await;
         let tag = added.temp_tag().await.map_err(|e| NetError::Blobs(e.to_string()))?;
         let hash = Hash(*tag.hash().as_bytes());
-        self.make_durable(&store, hash).await?;
+        self.sync_blob_to_disk(&store, hash).await?;
         Ok(hash)
     }
 
     pub(crate) fn read_chunks(&self, hash: Hash, range: Range<u64>) -> BlobPieces {
         let (sender, receiver) = mpsc::channel(READ_AHEAD_CHUNKS);
         let blobs = self.store.current().blobs().clone();
-        let integrity = Arc::clone(&self.integrity);
+        let integrity = Arc::clone(&self.integrity_tracker);
         if !range.is_empty() {
             tokio::spawn(async move {
                 // An error means that the reader was dropped. Read errors are sent through the channel.
@@ -74,7 +74,7 @@ async fn send_chunks(
         let leaf = match item {
             EncodedItem::Leaf(leaf) => leaf,
             EncodedItem::Error(error) => {
-                integrity.mark_suspect(hash);
+                integrity.mark_possibly_damaged(hash);
                 return sender.send(Err(io::Error::other(error.to_string()))).await;
             }
             EncodedItem::Size(_) | EncodedItem::Parent(_) | EncodedItem::Done => continue,

@@ -31,9 +31,9 @@ pub(super) struct IntegrityTracker(Mutex<IntegrityState>);
 struct IntegrityState {
     verified_blobs: BTreeSet<Hash>,
     /// Blobs that could not be read, and may be damaged.
-    suspect_blobs: BTreeSet<Hash>,
+    possibly_damaged_blobs: BTreeSet<Hash>,
     /// Blobs that were deleted as damaged and are not replaced yet, with their sizes.
-    discarded_blob_sizes: BTreeMap<Hash, u64>,
+    deleted_damaged_blob_sizes: BTreeMap<Hash, u64>,
 }
 
 impl IntegrityTracker {
@@ -48,14 +48,14 @@ impl IntegrityTracker {
     pub fn mark_verified(&self, hash: Hash) {
         let mut state = self.lock_state();
         state.verified_blobs.insert(hash);
-        state.suspect_blobs.remove(&hash);
-        state.discarded_blob_sizes.remove(&hash);
+        state.possibly_damaged_blobs.remove(&hash);
+        state.deleted_damaged_blob_sizes.remove(&hash);
     }
 
-    pub fn mark_suspect(&self, hash: Hash) {
+    pub fn mark_possibly_damaged(&self, hash: Hash) {
         let mut state = self.lock_state();
         state.verified_blobs.remove(&hash);
-        state.suspect_blobs.insert(hash);
+        state.possibly_damaged_blobs.insert(hash);
     }
 }
 
@@ -71,7 +71,7 @@ impl BlobStore {
         let BlobStatus::Complete { size } = self.store.status(to_iroh_hash(hash)).await? else {
             return Ok(false);
         };
-        if self.integrity.is_verified(hash) {
+        if self.integrity_tracker.is_verified(hash) {
             return Ok(true);
         }
         let mut read = self.read_and_verify(hash).await;
@@ -81,7 +81,7 @@ impl BlobStore {
             read = self.read_and_verify(hash).await;
         }
         let Err(error) = read else {
-            self.integrity.mark_verified(hash);
+            self.integrity_tracker.mark_verified(hash);
             return Ok(true);
         };
         // This may be the last copy: running out of file descriptors must not delete it.
@@ -98,7 +98,7 @@ impl BlobStore {
             return Ok(false);
         }
         self.delete_blobs(&BTreeSet::from([hash]), &stored, last_uses).await?;
-        self.integrity.lock_state().discarded_blob_sizes.insert(hash, size);
+        self.integrity_tracker.lock_state().deleted_damaged_blob_sizes.insert(hash, size);
         Ok(false)
     }
 
@@ -126,14 +126,14 @@ impl BlobStore {
 
     /// Verifies the blobs whose reads failed. Returns the damaged blobs that are not replaced yet, with their
     /// sizes.
-    pub(crate) async fn find_damaged(&self) -> BTreeMap<Hash, u64> {
-        let suspect = std::mem::take(&mut self.integrity.lock_state().suspect_blobs);
+    pub(crate) async fn find_damaged_blobs(&self) -> BTreeMap<Hash, u64> {
+        let suspect = std::mem::take(&mut self.integrity_tracker.lock_state().possibly_damaged_blobs);
         for hash in suspect {
             if let Err(error) = self.has_intact_blob(hash).await {
                 tracing::warn!(error = error.to_string(), "a blob could not be verified");
             }
         }
-        self.integrity.lock_state().discarded_blob_sizes.clone()
+        self.integrity_tracker.lock_state().deleted_damaged_blob_sizes.clone()
     }
 
     /// Deletes the blobs that are not in `live` and have not been used within the last `grace`. Returns the
@@ -145,14 +145,16 @@ impl BlobStore {
     ) -> Result<usize, BlobStoreError> {
         let mut last_uses = Arc::clone(&self.last_use_times).lock_owned().await;
         let (stored, now) = (self.list_hashes().await?, Instant::now());
-        for hash in self.locked_blobs().into_iter().chain(stored.intersection(live).copied()) {
+        for hash in
+            self.blobs_being_fetched_or_verified().into_iter().chain(stored.intersection(live).copied())
+        {
             last_uses.insert(hash, now);
         }
         let mut is_expired = |hash: &Hash| now - *last_uses.entry(*hash).or_insert(now) >= grace;
         let expired: BTreeSet<Hash> = stored.difference(live).copied().filter(&mut is_expired).collect();
         last_uses
             .retain(|hash, used| now - *used < grace || (stored.contains(hash) && !expired.contains(hash)));
-        self.integrity.lock_state().discarded_blob_sizes.retain(|hash, _| live.contains(hash));
+        self.integrity_tracker.lock_state().deleted_damaged_blob_sizes.retain(|hash, _| live.contains(hash));
 
         let known: BTreeSet<Hash> = stored.iter().chain(live).chain(last_uses.keys()).copied().collect();
         let directory = self.store_options.path.data_path.clone();
@@ -183,8 +185,8 @@ impl BlobStore {
         // A blob that is being added or fetched may enter the index after `stored` was listed.
         let others = stored.iter().chain(last_uses.keys()).filter(|hash| !hashes.contains(hash));
         let keep: HashSet<_> = others.copied().map(to_iroh_hash).collect();
-        self.integrity.lock_state().verified_blobs.retain(|hash| !hashes.contains(hash));
-        self.store.sweeper().sweep(keep, last_uses).await
+        self.integrity_tracker.lock_state().verified_blobs.retain(|hash| !hashes.contains(hash));
+        self.store.garbage_collector().sweep(keep, last_uses).await
     }
 }
 

@@ -2,7 +2,7 @@
 //! the store's index permanently, after which no blob can be read either.
 
 use super::error::BlobStoreError;
-use super::sweeper::Sweeper;
+use super::sweeper::GarbageCollectorHandle;
 use iroh_blobs::api::blobs::BlobStatus;
 use iroh_blobs::store::fs::FsStore;
 use iroh_blobs::store::fs::options::Options;
@@ -13,28 +13,32 @@ use std::time::{Duration, Instant};
 /// Minimum time between two attempts to reopen the store.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) struct ReopeningStore {
+pub(super) struct AutoReopeningBlobStore {
     dir: PathBuf,
-    store_and_sweeper: Mutex<(FsStore, Sweeper)>,
+    store_and_gc_handle: Mutex<(FsStore, GarbageCollectorHandle)>,
     /// The time of the last attempt to reopen the store. The lock allows one attempt at a time.
-    last_reopen: tokio::sync::Mutex<Option<Instant>>,
+    last_reopen_attempt_at: tokio::sync::Mutex<Option<Instant>>,
 }
 
-impl ReopeningStore {
+impl AutoReopeningBlobStore {
     pub async fn open(dir: &Path) -> Result<Self, BlobStoreError> {
         let store = Mutex::new(open_fs_store(dir).await?);
-        Ok(Self { dir: dir.to_owned(), store_and_sweeper: store, last_reopen: tokio::sync::Mutex::default() })
+        Ok(Self {
+            dir: dir.to_owned(),
+            store_and_gc_handle: store,
+            last_reopen_attempt_at: tokio::sync::Mutex::default(),
+        })
     }
 
     /// Returns the currently open store. A write must be synced through the store that received it: syncing a
     /// store opened later does not make the write durable.
     pub fn current(&self) -> FsStore {
-        self.store_and_sweeper.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
+        self.store_and_gc_handle.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
     }
 
     /// Returns the garbage collector of the current store.
-    pub fn sweeper(&self) -> Sweeper {
-        self.store_and_sweeper.lock().unwrap_or_else(PoisonError::into_inner).1.clone()
+    pub fn garbage_collector(&self) -> GarbageCollectorHandle {
+        self.store_and_gc_handle.lock().unwrap_or_else(PoisonError::into_inner).1.clone()
     }
 
     /// Reopens the store if it has failed.
@@ -52,7 +56,7 @@ impl ReopeningStore {
     }
 
     async fn reopen(&self, hash: iroh_blobs::Hash) -> Result<FsStore, BlobStoreError> {
-        let mut last_reopen = self.last_reopen.lock().await;
+        let mut last_reopen = self.last_reopen_attempt_at.lock().await;
         let store = self.current();
         if store.blobs().status(hash).await.is_ok() {
             return Ok(store);
@@ -63,13 +67,13 @@ impl ReopeningStore {
         *last_reopen = Some(Instant::now());
         let (store, sweeper) = open_fs_store(&self.dir).await?;
         tracing::info!("reopened the blob store");
-        *self.store_and_sweeper.lock().unwrap_or_else(PoisonError::into_inner) = (store.clone(), sweeper);
+        *self.store_and_gc_handle.lock().unwrap_or_else(PoisonError::into_inner) = (store.clone(), sweeper);
         Ok(store)
     }
 }
 
-async fn open_fs_store(dir: &Path) -> Result<(FsStore, Sweeper), BlobStoreError> {
-    let (sweeper, gc) = Sweeper::new();
+async fn open_fs_store(dir: &Path) -> Result<(FsStore, GarbageCollectorHandle), BlobStoreError> {
+    let (sweeper, gc) = GarbageCollectorHandle::new();
     let options = Options { gc: Some(gc), ..Options::new(dir) };
     let store = FsStore::load_with_opts(dir.join("blobs.db"), options).await;
     let store =
@@ -85,7 +89,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_stopped_store_is_reopened_with_its_contents() {
         let dir = tempfile::tempdir().expect("a directory");
-        let store = ReopeningStore::open(dir.path()).await.expect("opened");
+        let store = AutoReopeningBlobStore::open(dir.path()).await.expect("opened");
         let added = store.current().blobs().add_bytes(Bytes::from_static(b"kept")).await.expect("added");
         store.current().shutdown().await.expect("shut down");
         assert!(store.current().blobs().status(added.hash).await.is_err(), "nothing can be read");

@@ -14,23 +14,24 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 
 /// A guard, such as a lock, that is held until a garbage collection sweep has finished, even if the caller is
 /// cancelled.
-type SweepGuard = Box<dyn Send + Sync>;
+type GuardHeldDuringGc = Box<dyn Send + Sync>;
 
-struct SweepRequest {
+struct GarbageCollectionRequest {
     blobs_to_keep: HashSet<Hash>,
     done_sender: oneshot::Sender<()>,
-    _guard: SweepGuard,
+    _guard: GuardHeldDuringGc,
 }
 
 /// A handle that triggers garbage collection in one store.
 #[derive(Clone)]
-pub(super) struct Sweeper(mpsc::Sender<SweepRequest>);
+pub(super) struct GarbageCollectorHandle(mpsc::Sender<GarbageCollectionRequest>);
 
-impl Sweeper {
-    /// Creates a sweeper, and the garbage collector configuration to pass to its store.
+impl GarbageCollectorHandle {
+    /// Creates a handle that triggers garbage collection, and the matching configuration to pass to the blob
+    /// store.
     pub fn new() -> (Self, GcConfig) {
-        let (sender, requests) = mpsc::channel::<SweepRequest>(1);
-        let state = Arc::new(Mutex::new((requests, None::<SweepRequest>)));
+        let (sender, requests) = mpsc::channel::<GarbageCollectionRequest>(1);
+        let state = Arc::new(Mutex::new((requests, None::<GarbageCollectionRequest>)));
         let config = GcConfig {
             interval: Duration::ZERO,
             add_protected: Some(Arc::new(move |keep: &mut HashSet<Hash>| {
@@ -62,7 +63,11 @@ impl Sweeper {
     ) -> Result<(), BlobStoreError> {
         let (done, finished) = oneshot::channel();
         self.0
-            .send(SweepRequest { blobs_to_keep: keep, done_sender: done, _guard: Box::new(guard) })
+            .send(GarbageCollectionRequest {
+                blobs_to_keep: keep,
+                done_sender: done,
+                _guard: Box::new(guard),
+            })
             .await
             .map_err(|_| BlobStoreError::GarbageCollectorStopped)?;
         finished.await.map_err(|_| BlobStoreError::GarbageCollectorStopped)

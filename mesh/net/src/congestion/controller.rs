@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Interval at which a busy flow drains the bottleneck's queue to remeasure the RTT.
+/// Interval at which a window-limited flow drains the bottleneck's queue to remeasure the RTT.
 pub(super) const QUEUE_DRAIN_PERIOD: Duration = Duration::from_secs(10);
 /// Minimum time for which a flow holds its reduced window to drain the bottleneck's queue. It is long enough
 /// to cover the clock offset between nodes that share a bottleneck.
@@ -22,15 +22,15 @@ const QUEUE_DRAIN_HOLD_MIN: Duration = Duration::from_millis(100);
 /// The fraction of the bandwidth-delay product that a flow keeps in flight while it drains the bottleneck's
 /// queue.
 const QUEUE_DRAIN_BDP_FRACTION: f64 = 0.75;
-/// The range of the ratio of new to old base RTT within which a queue drain counts as complete. If the base
-/// RTT changed by more, a queue may remain, so the drain is repeated.
+/// The range within which the base RTT counts as stable, as a ratio of its value after a queue drain to its
+/// value before. Outside this range the bottleneck's queue may not be empty, so the drain is repeated.
 const STABLE_BASE_RTT_RATIO: Range<f64> = 0.8..1.5;
-/// Maximum ratio of the mean RTT to the lowest RTT sample that is attributed to jitter. Any excess is
-/// attributed to a queue.
+/// Maximum ratio of the mean RTT to the lowest RTT sample that jitter alone can explain. Any excess is
+/// attributed to queueing.
 const JITTER_RTT_RATIO_MAX: f64 = 1.5;
-/// The fraction of its peak below which the bandwidth estimate triggers an early queue drain. The drain
-/// remeasures the RTT, because a longer RTT may have caused the drop.
-const RATE_COLLAPSE_FRACTION: f64 = 0.25;
+/// Threshold for detecting a collapse in bandwidth, as a fraction of the peak estimate. Below it, the flow
+/// drains the bottleneck's queue early to remeasure the RTT, because a longer RTT may have caused the drop.
+const BANDWIDTH_COLLAPSE_THRESHOLD: f64 = 0.25;
 /// Lower limit of the modelled RTT. Shorter RTTs are dominated by scheduling and batching in the two hosts.
 const RTT_FLOOR: Duration = Duration::from_millis(5);
 
@@ -42,15 +42,15 @@ const WINDOW_PACKETS_MAX: u64 = 2048;
 /// The growth of the RTT, as a fraction of the base RTT, at which the congestion controller leaves its
 /// startup phase.
 const STARTUP_RTT_GROWTH_MAX: f64 = 0.125;
-/// The congestion window size below which the startup phase grows the window by two bytes per acknowledged
-/// byte instead of one.
+/// Congestion window threshold for fast startup, in bytes. Below it, the startup phase grows the window by
+/// two bytes per acknowledged byte instead of one.
 const FAST_STARTUP_WINDOW_BYTES: u64 = 512 * 1024;
 /// Scale parameter for the number of bytes that a flow aims to keep queued at the bottleneck. That target is
 /// the geometric mean of this value and the flow's bandwidth-delay product.
 const TARGET_QUEUE_SCALE_BYTES: f64 = 16.0 * 1024.0;
-/// Upper limit of the RTT used to compute how many bytes a flow aims to keep queued at the bottleneck. A
-/// longer RTT is clamped to this value.
-const TARGET_QUEUE_RTT_MAX: Duration = Duration::from_millis(200);
+/// Upper limit on the RTT in the formula for a flow's target queue size at the bottleneck. A longer RTT is
+/// clamped to this value.
+const QUEUE_SIZING_RTT_MAX: Duration = Duration::from_millis(200);
 /// Maximum sustained loss, as a fraction of the delivered bytes, that is treated as random loss rather than
 /// congestion.
 const SUSTAINED_LOSS_TOLERANCE: f64 = 0.04;
@@ -60,15 +60,16 @@ const BURST_LOSS_TOLERANCE: f64 = 0.02;
 /// The back-off factor for loss caused by congestion: the window is reduced to this fraction of the bytes
 /// that the path delivered in one RTT.
 const LOSS_BACKOFF_FACTOR: f64 = 0.9;
-/// Maximum number of loss probes assumed in flight beyond the window. quinn sends two per timeout.
-const PROBE_PACKETS_MAX: u64 = 64;
+/// Maximum number of QUIC loss probe packets that are assumed to be in flight in addition to the congestion
+/// window. quinn sends two per probe timeout.
+const LOSS_PROBE_PACKETS_MAX: u64 = 64;
 
 /// The congestion controller of one connection. Clones share only the restart flag.
 #[derive(Debug, Clone)]
 pub(super) struct BdpController {
     restart_requested: Arc<AtomicBool>,
     mtu: u64,
-    next_drain_at: Instant,
+    next_queue_drain_at: Instant,
     /// An upper estimate of the bytes in flight. quinn reports the exact number only with an acknowledgement.
     bytes_in_flight: u64,
     bytes_in_flight_at_last_ack: u64,
@@ -86,7 +87,7 @@ impl BdpController {
         Self {
             restart_requested: Arc::default(),
             mtu,
-            next_drain_at: first_drain,
+            next_queue_drain_at: first_drain,
             bytes_in_flight: 0,
             bytes_in_flight_at_last_ack: 0,
             old_path_bytes_in_flight: 0,
@@ -95,7 +96,8 @@ impl BdpController {
         }
     }
 
-    /// Requests that this controller, or the one that it was cloned from, discard its model of the path.
+    /// Requests that the congestion controller discard its model of the network path. The request also
+    /// reaches the original controller if this is a clone.
     pub(super) fn request_restart(&self) {
         self.restart_requested.store(true, Ordering::Relaxed);
     }
@@ -109,10 +111,10 @@ impl BdpController {
         }
     }
 
-    fn take_due_drain(&mut self, now: Instant) -> bool {
-        let Some(late) = now.checked_duration_since(self.next_drain_at) else { return false };
+    fn advance_queue_drain_timer_if_due(&mut self, now: Instant) -> bool {
+        let Some(late) = now.checked_duration_since(self.next_queue_drain_at) else { return false };
         let into_period = Duration::from_nanos((late.as_nanos() % QUEUE_DRAIN_PERIOD.as_nanos()) as u64);
-        self.next_drain_at = now + (QUEUE_DRAIN_PERIOD - into_period);
+        self.next_queue_drain_at = now + (QUEUE_DRAIN_PERIOD - into_period);
         true
     }
 }
@@ -121,7 +123,8 @@ impl Controller for BdpController {
     fn on_sent(&mut self, now: Instant, bytes: u64, _: u64) {
         self.restart_if_requested(now);
         // `bytes` includes ACK-only packets, which never count as in flight.
-        let possible = self.window().max(self.bytes_in_flight_at_last_ack) + PROBE_PACKETS_MAX * self.mtu;
+        let possible =
+            self.window().max(self.bytes_in_flight_at_last_ack) + LOSS_PROBE_PACKETS_MAX * self.mtu;
         self.bytes_in_flight = (self.bytes_in_flight + bytes).min(possible);
         self.path.delivery_rate.on_sent(now, self.path.modelled_rtt());
     }
@@ -155,16 +158,18 @@ impl Controller for BdpController {
         }
         let in_flight = in_flight - self.old_path_bytes_in_flight;
         let is_busy = !app_limited && in_flight + batch.acked_bytes >= self.path.window_bytes / 2;
-        let drain_is_due = is_busy && self.take_due_drain(now);
+        let drain_is_due = is_busy && self.advance_queue_drain_timer_if_due(now);
         self.path.record_ack_batch(now, &batch, newest, is_busy);
         match self.path.phase {
             CongestionPhase::Startup if !app_limited => {
                 self.path.continue_startup(batch.acked_bytes, newest, self.mtu)
             }
             CongestionPhase::Startup => {}
-            CongestionPhase::Drain(drain) => self.path.continue_drain(now, drain, newest.sent_at, in_flight),
-            CongestionPhase::Steady if drain_is_due || self.path.has_rate_collapsed() => {
-                self.path.start_drain(Duration::MAX)
+            CongestionPhase::Drain(drain) => {
+                self.path.continue_queue_drain(now, drain, newest.sent_at, in_flight)
+            }
+            CongestionPhase::Steady if drain_is_due || self.path.has_bandwidth_collapsed() => {
+                self.path.start_queue_drain(Duration::MAX)
             }
             CongestionPhase::Steady => {}
         }
@@ -229,11 +234,11 @@ struct PathModel {
     /// increase it, and acknowledged bytes decrease it.
     excess_lost_bytes: f64,
     current_round: RoundTripStats,
-    previous_round_was_busy: bool,
+    previous_round_was_window_limited: bool,
     /// The highest bandwidth estimate since the bottleneck's queue was last drained, in bytes per second.
-    peak_rate: f64,
+    peak_bytes_per_s: f64,
     /// RTT samples of the packets sent during the current drain of the bottleneck's queue.
-    drain_rtt_samples: RttSamples,
+    queue_drain_rtt_samples: RttSamples,
     window_ceiling: Option<WindowCeiling>,
 }
 
@@ -252,12 +257,13 @@ enum CongestionPhase {
 #[derive(Debug, Clone, Copy)]
 struct QueueDrain {
     window_bytes: u64,
-    /// Upper limit of the base RTT that this queue drain may set. Outside the periodic drains, other flows
-    /// keep their queues, and the limit prevents those queues from raising the base RTT repeatedly.
+    /// Upper limit on the base RTT that this queue drain may measure. Other flows empty their queues only
+    /// during the periodic drains. At other times, this limit keeps their queues from raising the base RTT
+    /// repeatedly.
     base_rtt_max: Duration,
     /// The start and end of the period for which the reduced window is held. `None` until the bytes in flight
     /// have fallen to that window.
-    hold_period: Option<(Instant, Instant)>,
+    reduced_window_period: Option<(Instant, Instant)>,
 }
 
 /// A limit on the congestion window that is set after loss caused by congestion. It is needed where the
@@ -267,7 +273,7 @@ struct WindowCeiling {
     limit_bytes: u64,
     /// Number of bytes by which the window limit is raised next. The step grows by 50 % with every round trip
     /// without congestion.
-    step_bytes: u64,
+    next_increase_bytes: u64,
     set_at: Instant,
 }
 
@@ -277,7 +283,7 @@ struct RoundTripStats {
     start: Instant,
     /// Whether the congestion window limited the sender during this round trip. Only such round trips can
     /// show that the bandwidth fell.
-    is_busy: bool,
+    is_window_limited: bool,
     acked_bytes: u64,
     lost_bytes: u64,
     rtt_samples: RttSamples,
@@ -285,7 +291,13 @@ struct RoundTripStats {
 
 impl RoundTripStats {
     fn new(start: Instant) -> Self {
-        Self { start, is_busy: false, acked_bytes: 0, lost_bytes: 0, rtt_samples: RttSamples::default() }
+        Self {
+            start,
+            is_window_limited: false,
+            acked_bytes: 0,
+            lost_bytes: 0,
+            rtt_samples: RttSamples::default(),
+        }
     }
 }
 
@@ -300,9 +312,9 @@ impl PathModel {
             lowest_rtt: Duration::MAX,
             excess_lost_bytes: 0.0,
             current_round: RoundTripStats::new(now),
-            previous_round_was_busy: false,
-            peak_rate: 0.0,
-            drain_rtt_samples: RttSamples::default(),
+            previous_round_was_window_limited: false,
+            peak_bytes_per_s: 0.0,
+            queue_drain_rtt_samples: RttSamples::default(),
             window_ceiling: None,
         }
     }
@@ -311,56 +323,60 @@ impl PathModel {
         self.base_rtt.unwrap_or_default().max(RTT_FLOOR)
     }
 
-    fn lower_base_rtt(&mut self, rtt: Duration) {
+    fn update_base_rtt_if_lower(&mut self, rtt: Duration) {
         self.base_rtt = Some(self.base_rtt.map_or(rtt, |base| base.min(rtt)));
     }
 
     fn on_rtt_sample(&mut self, sent: Instant, rtt: Duration) {
-        if let CongestionPhase::Drain(QueueDrain { hold_period: Some((from, until)), .. }) = self.phase
+        if let CongestionPhase::Drain(QueueDrain { reduced_window_period: Some((from, until)), .. }) =
+            self.phase
             && (from..=until).contains(&sent)
         {
-            self.drain_rtt_samples.add(rtt);
+            self.queue_drain_rtt_samples.add(rtt);
         }
     }
 
     fn record_ack_batch(&mut self, now: Instant, batch: &AckBatch, newest: NewestAckedPacket, is_busy: bool) {
         self.delivery_rate.on_acked(now, newest.sent_at, batch.acked_bytes);
         if matches!(self.phase, CongestionPhase::Startup) {
-            self.lower_base_rtt(newest.rtt);
+            self.update_base_rtt_if_lower(newest.rtt);
         }
         self.lowest_rtt = self.lowest_rtt.min(newest.rtt);
         self.excess_lost_bytes =
             (self.excess_lost_bytes - SUSTAINED_LOSS_TOLERANCE * batch.acked_bytes as f64).max(0.0);
-        self.current_round.is_busy |= is_busy;
+        self.current_round.is_window_limited |= is_busy;
         self.current_round.acked_bytes += batch.acked_bytes;
         self.current_round.rtt_samples.merge(batch.rtt_samples);
         if newest.sent_at >= self.current_round.start
             && now.duration_since(self.current_round.start) >= RTT_FLOOR
         {
-            self.end_round(now);
+            self.end_round_trip(now);
         }
     }
 
-    fn end_round(&mut self, now: Instant) {
+    fn end_round_trip(&mut self, now: Instant) {
         let round = std::mem::replace(&mut self.current_round, RoundTripStats::new(now));
         // A round acknowledges the packets that the previous round sent.
-        let was_busy = std::mem::replace(&mut self.previous_round_was_busy, round.is_busy);
-        let Some(rtt) = round.rtt_samples.mean().filter(|_| was_busy && round.is_busy) else { return };
-        self.lower_base_rtt(rtt);
-        self.peak_rate = self.peak_rate.max(self.delivery_rate.bandwidth_estimate());
+        let was_busy =
+            std::mem::replace(&mut self.previous_round_was_window_limited, round.is_window_limited);
+        let Some(rtt) = round.rtt_samples.mean().filter(|_| was_busy && round.is_window_limited) else {
+            return;
+        };
+        self.update_base_rtt_if_lower(rtt);
+        self.peak_bytes_per_s = self.peak_bytes_per_s.max(self.delivery_rate.bandwidth_estimate());
         self.delivery_rate.end_round(rtt.div_duration_f64(self.modelled_rtt()) as usize);
         if let Some(ceiling) = &mut self.window_ceiling
             && ceiling.set_at <= round.start
             && ceiling.limit_bytes <= self.window_bytes
             && round.lost_bytes as f64 <= SUSTAINED_LOSS_TOLERANCE * round.acked_bytes as f64
         {
-            ceiling.limit_bytes += ceiling.step_bytes;
-            ceiling.step_bytes = (ceiling.step_bytes * 3 / 2).min(ceiling.limit_bytes / 4);
+            ceiling.limit_bytes += ceiling.next_increase_bytes;
+            ceiling.next_increase_bytes = (ceiling.next_increase_bytes * 3 / 2).min(ceiling.limit_bytes / 4);
         }
     }
 
     fn continue_startup(&mut self, acked_bytes: u64, newest: NewestAckedPacket, mtu: u64) {
-        if !(self.current_round.is_busy || self.previous_round_was_busy) {
+        if !(self.current_round.is_window_limited || self.previous_round_was_window_limited) {
             return;
         }
         let queue_delay = newest.rtt.min(newest.smoothed_rtt).saturating_sub(self.lowest_rtt);
@@ -375,40 +391,43 @@ impl PathModel {
     }
 
     fn end_startup(&mut self) {
-        self.start_drain(self.modelled_rtt().mul_f64(JITTER_RTT_RATIO_MAX));
+        self.start_queue_drain(self.modelled_rtt().mul_f64(JITTER_RTT_RATIO_MAX));
     }
 
-    fn has_rate_collapsed(&self) -> bool {
-        self.delivery_rate.bandwidth_estimate() < RATE_COLLAPSE_FRACTION * self.peak_rate
+    fn has_bandwidth_collapsed(&self) -> bool {
+        self.delivery_rate.bandwidth_estimate() < BANDWIDTH_COLLAPSE_THRESHOLD * self.peak_bytes_per_s
     }
 
-    fn start_drain(&mut self, base_rtt_max: Duration) {
+    fn start_queue_drain(&mut self, base_rtt_max: Duration) {
         // The base RTT may include the queues of other flows, so the lowest RTT sizes the window.
         let rtt = self.lowest_rtt.clamp(self.modelled_rtt() / 4, self.modelled_rtt()).max(RTT_FLOOR);
         let window =
             (QUEUE_DRAIN_BDP_FRACTION * self.delivery_rate.recent_peak_rate() * rtt.as_secs_f64()) as u64;
-        self.phase =
-            CongestionPhase::Drain(QueueDrain { window_bytes: window, base_rtt_max, hold_period: None });
-        self.drain_rtt_samples = RttSamples::default();
+        self.phase = CongestionPhase::Drain(QueueDrain {
+            window_bytes: window,
+            base_rtt_max,
+            reduced_window_period: None,
+        });
+        self.queue_drain_rtt_samples = RttSamples::default();
     }
 
-    fn continue_drain(&mut self, now: Instant, drain: QueueDrain, sent: Instant, in_flight: u64) {
-        match drain.hold_period {
+    fn continue_queue_drain(&mut self, now: Instant, drain: QueueDrain, sent: Instant, in_flight: u64) {
+        match drain.reduced_window_period {
             None if in_flight <= self.window_bytes => {
                 let hold = Some((now, now + (self.modelled_rtt() / 2).max(QUEUE_DRAIN_HOLD_MIN)));
-                self.phase = CongestionPhase::Drain(QueueDrain { hold_period: hold, ..drain });
+                self.phase = CongestionPhase::Drain(QueueDrain { reduced_window_period: hold, ..drain });
             }
             Some((_, until)) if sent > until => {
                 let before = self.modelled_rtt();
-                if let Some(mean) = self.drain_rtt_samples.mean() {
+                if let Some(mean) = self.queue_drain_rtt_samples.mean() {
                     let jittered =
-                        self.drain_rtt_samples.lowest().max(RTT_FLOOR).mul_f64(JITTER_RTT_RATIO_MAX);
+                        self.queue_drain_rtt_samples.lowest().max(RTT_FLOOR).mul_f64(JITTER_RTT_RATIO_MAX);
                     self.base_rtt = Some(mean.min(jittered).min(drain.base_rtt_max));
                 }
-                self.peak_rate = 0.0;
+                self.peak_bytes_per_s = 0.0;
                 self.phase = CongestionPhase::Steady;
                 if !STABLE_BASE_RTT_RATIO.contains(&self.modelled_rtt().div_duration_f64(before)) {
-                    self.start_drain(self.modelled_rtt());
+                    self.start_queue_drain(self.modelled_rtt());
                 }
             }
             // The packets for the RTT samples have been sent, so the window can open before they are
@@ -434,13 +453,16 @@ impl PathModel {
         }
         let delivered = self
             .delivery_rate
-            .acked_bytes_during_last_flight()
+            .bytes_acked_while_last_packet_in_flight()
             .min(self.window_ceiling.map_or(u64::MAX, |old| old.limit_bytes));
         let bytes = ((LOSS_BACKOFF_FACTOR * delivered as f64) as u64)
             .max(self.window_bytes / 2)
             .max(WINDOW_PACKETS_MIN * mtu);
-        self.window_ceiling =
-            Some(WindowCeiling { limit_bytes: bytes, step_bytes: (bytes / 128).max(mtu / 4), set_at: now });
+        self.window_ceiling = Some(WindowCeiling {
+            limit_bytes: bytes,
+            next_increase_bytes: (bytes / 128).max(mtu / 4),
+            set_at: now,
+        });
         self.excess_lost_bytes = 0.0;
         if matches!(self.phase, CongestionPhase::Startup) {
             self.end_startup();
@@ -462,7 +484,7 @@ impl PathModel {
     /// A smaller flow gets a proportionally larger queue, so flows converge to equal shares.
     fn steady_window(&self, mtu: u64) -> u64 {
         let rate = self.delivery_rate.bandwidth_estimate();
-        let queue_max = rate * self.modelled_rtt().min(TARGET_QUEUE_RTT_MAX).as_secs_f64();
+        let queue_max = rate * self.modelled_rtt().min(QUEUE_SIZING_RTT_MAX).as_secs_f64();
         let queue = (queue_max * TARGET_QUEUE_SCALE_BYTES).sqrt().min(queue_max);
         (rate * self.modelled_rtt().as_secs_f64() + queue + 2.0 * mtu as f64) as u64
     }

@@ -15,7 +15,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
-/// Size of the QUIC header, which the emulator adds although real packets already include it.
+/// Size of the QUIC header in bytes. The link emulator adds this overhead to every packet, although real
+/// packets already include it.
 const QUIC_OVERHEAD_BYTES: u32 = Overhead::DATAGRAM as u32 - 28;
 static PAYLOAD: [u8; 64 * 1024] = [0; 64 * 1024];
 
@@ -49,7 +50,7 @@ pub(super) struct Policer {
 /// One simulated QUIC connection. It carries a heartbeat every 100 ms, and a bulk stream on request.
 pub(super) struct Flow {
     /// The flow's two endpoints: first the sender, then the receiver.
-    ends: [FlowEnd; 2],
+    sender_and_receiver: [FlowEndpoint; 2],
     outgoing_stream: Option<StreamId>,
     incoming_stream: Option<StreamId>,
     next_heartbeat: Duration,
@@ -59,7 +60,7 @@ pub(super) struct Flow {
     pub(super) heartbeat_delays: Vec<Duration>,
 }
 
-struct FlowEnd {
+struct FlowEndpoint {
     endpoint: Endpoint,
     connection: Option<(ConnectionHandle, Connection)>,
 }
@@ -94,7 +95,7 @@ impl Simulation {
         let mut client = ClientConfig::new(tls.quic_client_config);
         client.transport_config(Arc::new(transport));
         let seed = Some([(self.seed as u8).wrapping_add(index as u8); 32]);
-        let mut ends = [None, Some(Arc::new(server))].map(|server| FlowEnd {
+        let mut ends = [None, Some(Arc::new(server))].map(|server| FlowEndpoint {
             endpoint: Endpoint::new(Arc::new(EndpointConfig::default()), server, true, seed),
             connection: None,
         });
@@ -103,7 +104,7 @@ impl Simulation {
             ends[0].endpoint.connect(self.started_at + self.now, client, endpoint_address(1), &name);
         ends[0].connection = Some(dialled.expect("a connection"));
         self.flows.push(Flow {
-            ends,
+            sender_and_receiver: ends,
             outgoing_stream: None,
             incoming_stream: None,
             next_heartbeat: self.now,
@@ -118,7 +119,7 @@ impl Simulation {
 
     fn transport_config(&self) -> TransportConfig {
         let mut transport = TransportConfig::default();
-        super::configure_transport_with_first_drain(
+        super::configure_transport_with_queue_drain_time(
             &mut transport,
             self.started_at + super::QUEUE_DRAIN_PERIOD,
         );
@@ -181,14 +182,18 @@ impl Simulation {
         let (now, mono) = (self.started_at + self.now, Mono(self.now.as_nanos() as u64));
         while let Some(parcel) = self.emulator.poll(mono) {
             let (flow, packet) = parcel.payload;
-            self.flows[flow].ends[parcel.to as usize].receive(now, endpoint_address(parcel.from), &packet);
+            self.flows[flow].sender_and_receiver[parcel.to as usize].receive(
+                now,
+                endpoint_address(parcel.from),
+                &packet,
+            );
         }
         let mut buffer = Vec::new();
         for (index, flow) in self.flows.iter_mut().enumerate() {
-            flow.ends.iter_mut().for_each(|end| end.handle_events(now));
+            flow.sender_and_receiver.iter_mut().for_each(|end| end.handle_events(now));
             flow.write(self.now);
             flow.read(self.now);
-            for (from, end) in (0..).zip(&mut flow.ends) {
+            for (from, end) in (0..).zip(&mut flow.sender_and_receiver) {
                 let Some((_, connection)) = &mut end.connection else { continue };
                 while connection.poll_transmit(now, 1, &mut buffer).is_some() {
                     let packet = Bytes::from(std::mem::take(&mut buffer));
@@ -230,7 +235,7 @@ impl Policer {
 
 impl Flow {
     pub(super) fn sender(&mut self) -> &mut Connection {
-        &mut self.ends[0].connection.as_mut().expect("the sender dials").1
+        &mut self.sender_and_receiver[0].connection.as_mut().expect("the sender dials").1
     }
 
     /// Returns the fraction of the sender's packets that were lost.
@@ -239,19 +244,20 @@ impl Flow {
         path.lost_packets as f64 / path.sent_packets as f64
     }
 
-    pub(super) fn heartbeat_delay(&self, percentile: usize) -> Duration {
+    pub(super) fn heartbeat_delay_percentile(&self, percentile: usize) -> Duration {
         let mut delays = self.heartbeat_delays.clone();
         delays.sort_unstable();
         delays[(delays.len() - 1) * percentile / 100]
     }
 
     fn next_timer(&mut self, origin: Instant) -> Duration {
-        let timers = self.ends.iter_mut().filter_map(|end| end.connection.as_mut()?.1.poll_timeout());
+        let timers =
+            self.sender_and_receiver.iter_mut().filter_map(|end| end.connection.as_mut()?.1.poll_timeout());
         timers.map(|at| at - origin).fold(self.next_heartbeat, Duration::min)
     }
 
     fn write(&mut self, now: Duration) {
-        let Some((_, sender)) = &mut self.ends[0].connection else { return };
+        let Some((_, sender)) = &mut self.sender_and_receiver[0].connection else { return };
         if now >= self.next_heartbeat {
             self.next_heartbeat = now + HEARTBEAT_PERIOD;
             if !sender.is_handshaking() {
@@ -270,7 +276,7 @@ impl Flow {
     }
 
     fn read(&mut self, now: Duration) {
-        let Some((_, receiver)) = &mut self.ends[1].connection else { return };
+        let Some((_, receiver)) = &mut self.sender_and_receiver[1].connection else { return };
         while let Some(heartbeat) = receiver.datagrams().recv() {
             let sent_at = u64::from_be_bytes(heartbeat[..].try_into().expect("a timestamp"));
             self.heartbeat_delays.push(now - Duration::from_nanos(sent_at));
@@ -287,7 +293,7 @@ impl Flow {
     }
 }
 
-impl FlowEnd {
+impl FlowEndpoint {
     fn receive(&mut self, now: Instant, from: SocketAddr, packet: &[u8]) {
         let mut response = Vec::new();
         match self.endpoint.handle(now, from, None, None, BytesMut::from(packet), &mut response) {

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// Number of recent window-limited round trips whose maximum delivery rate is taken as the bandwidth
-/// estimate.
+/// Number of recent round trips over which the maximum delivery rate is taken as the bandwidth estimate. Only
+/// round trips that were limited by the congestion window count.
 const BANDWIDTH_FILTER_ROUNDS: usize = 8;
 const SEND_CHECKPOINTS_PER_RTT: u32 = 16;
 const SEND_CHECKPOINTS_MAX: usize = 64;
@@ -20,7 +20,7 @@ pub(super) struct DeliveryRate {
     /// The highest rate of each past round, newest first.
     past_round_peak_rates: [f64; BANDWIDTH_FILTER_ROUNDS],
     current_round_peak_rate: f64,
-    acked_bytes_during_last_flight: u64,
+    bytes_acked_while_last_packet_in_flight: u64,
 }
 
 impl DeliveryRate {
@@ -36,8 +36,8 @@ impl DeliveryRate {
     }
 
     /// Returns the number of bytes that were acknowledged while the last acknowledged packet was in flight.
-    pub(super) fn acked_bytes_during_last_flight(&self) -> u64 {
-        self.acked_bytes_during_last_flight
+    pub(super) fn bytes_acked_while_last_packet_in_flight(&self) -> u64 {
+        self.bytes_acked_while_last_packet_in_flight
     }
 
     pub(super) fn on_sent(&mut self, now: Instant, rtt: Duration) {
@@ -64,14 +64,14 @@ impl DeliveryRate {
         else {
             return;
         };
-        self.acked_bytes_during_last_flight = self.acked_bytes - acked_then;
-        let rate = self.acked_bytes_during_last_flight as f64 / now.duration_since(at).as_secs_f64();
+        self.bytes_acked_while_last_packet_in_flight = self.acked_bytes - acked_then;
+        let rate = self.bytes_acked_while_last_packet_in_flight as f64 / now.duration_since(at).as_secs_f64();
         self.current_round_peak_rate = self.current_round_peak_rate.max(rate);
     }
 
-    /// Ends a window-limited round trip that lasted `weight` times the RTT of an empty path. The round's rate
-    /// is recorded `weight` times, so that a bandwidth overestimate that has built a long queue expires
-    /// sooner.
+    /// Ends a round trip in which the congestion window limited the sender. `weight` is its duration as a
+    /// multiple of the RTT without queueing. Its delivery rate is recorded `weight` times, so that a
+    /// bandwidth overestimate expires sooner once it has built a long queue.
     pub(super) fn end_round(&mut self, weight: usize) {
         let weight = weight.clamp(1, BANDWIDTH_FILTER_ROUNDS);
         self.past_round_peak_rates.rotate_right(weight);

@@ -52,7 +52,7 @@ fn a_transfer_fills_a_long_link_despite_random_loss_and_keeps_the_queue_short() 
         for loss_ppm in [0, 10_000] {
             let mut sim = with_one_flow(link_model(rtt_ms, mbit_per_s, loss_ppm));
             let share = sim.transfer(0, 100 * MB) / mbit_per_s as f64;
-            let queued = sim.flows[0].heartbeat_delay(95) - ms(rtt_ms / 2);
+            let queued = sim.flows[0].heartbeat_delay_percentile(95) - ms(rtt_ms / 2);
             let case = format!("{rtt_ms} ms, {loss_ppm} ppm: share {share:.3}, queued {queued:?}");
             assert!(share > 0.8 && queued < ms(rtt_ms / 2), "{case}");
         }
@@ -74,7 +74,7 @@ fn a_minute_of_heartbeats_neither_inflates_the_window_nor_slows_the_next_transfe
 fn a_deep_queue_on_a_slow_link_stays_nearly_empty() {
     let mut sim = with_one_flow(link_model(50, 1, 0));
     let goodput = sim.transfer(0, 4 * MB);
-    let worst = sim.flows[0].heartbeat_delay(100);
+    let worst = sim.flows[0].heartbeat_delay_percentile(100);
     assert!(goodput > 0.88 && worst < ms(600), "{goodput} Mbit/s, {worst:?}");
 }
 
@@ -97,7 +97,7 @@ fn a_policer_is_used_without_heavy_loss() {
 fn a_lan_is_filled_and_heartbeats_wait_only_milliseconds() {
     let mut sim = with_one_flow(LinkModel::lan());
     let goodput = sim.transfer(0, 50 * MB);
-    let worst = sim.flows[0].heartbeat_delay(100);
+    let worst = sim.flows[0].heartbeat_delay_percentile(100);
     assert!(goodput > 900.0 && worst < ms(15), "{goodput} Mbit/s, {worst:?}");
 }
 
@@ -109,7 +109,7 @@ fn flows_on_one_bottleneck_converge_to_equal_shares_and_a_short_queue() {
         let goodputs = sim.measure_goodput(seconds(10));
         let fair = 9.5 / flows as f64;
         assert!(goodputs.iter().all(|goodput| shares.contains(&(goodput / fair))), "{goodputs:?}");
-        let delay = sim.flows[0].heartbeat_delay(95);
+        let delay = sim.flows[0].heartbeat_delay_percentile(95);
         assert!(delay < ms(200), "{flows} flows: {delay:?}");
     }
 }
@@ -140,7 +140,7 @@ fn the_window_follows_unannounced_changes_of_bandwidth_and_delay() {
         sim.set_link(link_model(rtt_ms, mbit_per_s, 0));
         sim.run(seconds(6));
         let share = sim.measure_goodput(seconds(2))[0] / mbit_per_s as f64;
-        let queued = sim.flows[0].heartbeat_delay(50) - ms(rtt_ms / 2);
+        let queued = sim.flows[0].heartbeat_delay_percentile(50) - ms(rtt_ms / 2);
         assert!(share > 0.8 && queued < ms(250), "{rtt_ms} ms, {mbit_per_s} Mbit/s: {share}, {queued:?}");
     }
 }
@@ -172,7 +172,7 @@ fn a_path_change_forgets_the_bandwidth_of_the_old_path() {
             notify_of_path_change(&mut sim);
         }
         sim.measure_goodput(seconds(5));
-        sim.flows[0].heartbeat_delay(100)
+        sim.flows[0].heartbeat_delay_percentile(100)
     };
     assert!(worst_delay(false) > seconds(2), "the old window must be too large for the new path");
     assert!(worst_delay(true) < ms(500), "{:?}", worst_delay(true));
@@ -220,7 +220,7 @@ fn compare_with_quinns_controllers() {
                         }
                     });
                     let share = 100.0 * sim.transfer(0, 100 * MB) / mbit_per_s as f64;
-                    let queued = sim.flows[0].heartbeat_delay(99) - ms(rtt_ms / 2);
+                    let queued = sim.flows[0].heartbeat_delay_percentile(99) - ms(rtt_ms / 2);
                     let loss = 100.0 * sim.flows[0].loss_fraction();
                     println!("  {share:.1} % of the line, {loss:.1} % lost, p99 queueing {queued:.0?}");
                 })

@@ -90,7 +90,9 @@ pub(crate) fn build_swarm(
     yamux.set_max_num_streams(LIBP2P_STREAMS_MAX);
     let noise = noise::Config::new(key).map_err(setup_error)?;
     let transport = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
-        .and_then(move |stream, endpoint| divert_tunnel(stream, endpoint.is_listener(), tunnels))
+        .and_then(move |stream, endpoint| {
+            divert_tls_connection_to_tunnels(stream, endpoint.is_listener(), tunnels)
+        })
         .map(move |stream, _| CountedStream::new(stream, counts))
         .upgrade(Version::V1Lazy)
         .authenticate(noise)
@@ -126,7 +128,7 @@ pub(super) fn setup_error(error: impl std::fmt::Display) -> NetError {
 
 /// Diverts an incoming TLS connection from libp2p to the `tunnels` channel, because on this port TLS is used
 /// only by the TCP tunnels that carry links where UDP is blocked.
-async fn divert_tunnel(
+async fn divert_tls_connection_to_tunnels(
     stream: tcp::tokio::TcpStream,
     is_incoming: bool,
     tunnels: mpsc::Sender<TcpStream>,

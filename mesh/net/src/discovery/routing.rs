@@ -20,7 +20,7 @@ pub(crate) type Kad = kad::Behaviour<MemoryStore>;
 /// the allow-list among the behaviours, so it also sees the dials that the allow-list rejects.
 pub(crate) struct RoutingBehaviour {
     pub(crate) kad: Kad,
-    unreported_peers: VecDeque<(PeerId, Vec<Multiaddr>)>,
+    discovered_peers_to_report: VecDeque<(PeerId, Vec<Multiaddr>)>,
 }
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl RoutingBehaviour {
         };
         let mut kad = kad::Behaviour::with_config(peer, MemoryStore::with_config(peer, store), config);
         kad.set_mode(Some(kad::Mode::Server));
-        Self { kad, unreported_peers: VecDeque::new() }
+        Self { kad, discovered_peers_to_report: VecDeque::new() }
     }
 }
 
@@ -79,9 +79,9 @@ impl NetworkBehaviour for RoutingBehaviour {
         let known = self.kad.handle_pending_outbound_connection(connection, peer, addresses, role)?;
         if let Some(peer) = peer
             && !known.is_empty()
-            && self.unreported_peers.len() < FOUND_MAX
+            && self.discovered_peers_to_report.len() < FOUND_MAX
         {
-            self.unreported_peers.push_back((peer, known.clone()));
+            self.discovered_peers_to_report.push_back((peer, known.clone()));
         }
         Ok(known)
     }
@@ -111,7 +111,7 @@ impl NetworkBehaviour for RoutingBehaviour {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
-        if let Some((peer, addresses)) = self.unreported_peers.pop_front() {
+        if let Some((peer, addresses)) = self.discovered_peers_to_report.pop_front() {
             return Poll::Ready(ToSwarm::GenerateEvent(RoutingEvent::AddressesFound(peer, addresses)));
         }
         self.kad.poll(cx).map(|event| event.map_out(|_| RoutingEvent::Other))

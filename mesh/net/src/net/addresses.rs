@@ -21,7 +21,7 @@ const INTERFACE_DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
 /// Interval at which the host's network interfaces are read even without a change event.
 const INTERFACE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of relaying members listed in a ticket.
-const TICKET_RELAYS_MAX: usize = 3;
+const RELAYS_PER_TICKET_MAX: usize = 3;
 const TICKET_ADDRESSES_PER_RELAY_MAX: usize = 3;
 
 pub(crate) struct OwnAddresses {
@@ -108,7 +108,7 @@ pub(crate) fn ticket_addresses(
     });
     let mut relays: Vec<_> = relays.collect();
     relays.sort_by_key(|(rank, _)| *rank);
-    let relays: Vec<_> = relays.into_iter().take(TICKET_RELAYS_MAX).flat_map(|(_, all)| all).collect();
+    let relays: Vec<_> = relays.into_iter().take(RELAYS_PER_TICKET_MAX).flat_map(|(_, all)| all).collect();
     dedup_addresses(own.into_iter().take(ADDRESSES_MAX - relays.len()).chain(relays))
 }
 

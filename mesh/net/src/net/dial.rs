@@ -6,7 +6,7 @@ use super::linking::{establish_link, handle_handshake, report_link_failure};
 use crate::counters::increment;
 use crate::hello::{self, close};
 use crate::limit::{DIAL_DEADLINE, DIAL_STAGGER, DIALS_MAX, RELAY_DIAL_DELAY, TUNNEL_DIAL_DELAY};
-use crate::tunnel::{self, TunnelGuard};
+use crate::tunnel::{self, TunnelCloseGuard};
 use crate::{NetError, PeerAddress, endpoint, tls};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -21,13 +21,13 @@ use tracing::debug;
 
 /// The paths that a dial may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DialPaths {
+pub(crate) enum AllowedDialPaths {
     UdpOnly,
     AnyPath,
 }
 
 /// Starts dialling a peer, unless a dial to it is already in progress.
-pub(crate) fn start_dial(shared: &Arc<SharedNetState>, mut to: PeerAddress, via: DialPaths) {
+pub(crate) fn start_dial(shared: &Arc<SharedNetState>, mut to: PeerAddress, via: AllowedDialPaths) {
     to.addresses.sort_by_key(|address| address.ip().is_loopback());
     let mut dials = shared.peers_being_dialled.lock().unwrap_or_else(PoisonError::into_inner);
     if dials.len() >= DIALS_MAX {
@@ -42,7 +42,7 @@ pub(crate) fn start_dial(shared: &Arc<SharedNetState>, mut to: PeerAddress, via:
     }
 }
 
-async fn dial(shared: &Arc<SharedNetState>, to: &PeerAddress, via: DialPaths) {
+async fn dial(shared: &Arc<SharedNetState>, to: &PeerAddress, via: AllowedDialPaths) {
     if let Some(links) = &shared.options.emulated_links {
         links.know(to.node, None, &to.addresses);
     }
@@ -74,9 +74,13 @@ async fn dial(shared: &Arc<SharedNetState>, to: &PeerAddress, via: DialPaths) {
     }
 }
 
-async fn connect(shared: &SharedNetState, to: &PeerAddress, via: DialPaths) -> Result<Connection, NetError> {
+async fn connect(
+    shared: &SharedNetState,
+    to: &PeerAddress,
+    via: AllowedDialPaths,
+) -> Result<Connection, NetError> {
     let udp = endpoint::connect(&shared.endpoint, to);
-    if via == DialPaths::UdpOnly || shared.options.is_on_scheduled_links {
+    if via == AllowedDialPaths::UdpOnly || shared.options.is_on_scheduled_links {
         return udp.await;
     }
     let mut udp_error = NetError::NoLink(to.node);
@@ -113,7 +117,7 @@ async fn connect_via_relay(shared: &SharedNetState, to: &PeerAddress) -> Option<
 
 async fn connect_via_tunnel(shared: &SharedNetState, to: &PeerAddress) -> Option<Connection> {
     sleep(TUNNEL_DIAL_DELAY).await;
-    let tunnel = open_first_tunnel(shared, to).await?;
+    let tunnel = open_tunnel_to_fastest_address(shared, to).await?;
     let connection = try_handshake(shared, to.node, tunnel.address).await?;
     tunnel.keep_open();
     Some(connection)
@@ -130,7 +134,10 @@ async fn try_handshake(shared: &SharedNetState, peer: NodeId, address: SocketAdd
 }
 
 /// Opens a tunnel to whichever of the peer's addresses responds first.
-pub(crate) async fn open_first_tunnel(shared: &SharedNetState, to: &PeerAddress) -> Option<TunnelGuard> {
+pub(crate) async fn open_tunnel_to_fastest_address(
+    shared: &SharedNetState,
+    to: &PeerAddress,
+) -> Option<TunnelCloseGuard> {
     if shared.options.emulated_links.is_some() {
         return None;
     }

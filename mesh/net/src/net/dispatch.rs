@@ -41,7 +41,7 @@ async fn dispatch_stream(
     mut recv: quinn::RecvStream,
 ) {
     if let Some(kind @ (RELAYED_JOIN_STREAM_KIND | GOSSIP_PUSH_STREAM_KIND)) = kind
-        && let Ok(permit) = Arc::clone(&link.internal_stream_permits).try_acquire_owned()
+        && let Ok(permit) = Arc::clone(&link.gossip_and_join_stream_permits).try_acquire_owned()
     {
         let task = Arc::clone(shared);
         return shared.spawn(async move {

@@ -6,7 +6,7 @@
 //! issuer hides the token from the member.
 
 use super::SharedNetState;
-use crate::hello::{self, IntroductionRequest, PendingVerdict};
+use crate::hello::{self, IssuerRelayRequest, PendingAdmissionReply};
 use crate::limit::{HELLO_DEADLINE, JOIN_DEADLINE, RELAYED_JOIN_BYTES_MAX};
 use crate::stream::RELAYED_JOIN_STREAM_KIND;
 use crate::{NetError, tls};
@@ -17,23 +17,26 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 /// The byte with which a ticket's issuer responds to a token hash that it does not recognise.
-const TOKEN_UNKNOWN: u8 = 0;
-const TOKEN_KNOWN: u8 = 1;
+const REPLY_TICKET_TOKEN_UNKNOWN: u8 = 0;
+const REPLY_TICKET_TOKEN_KNOWN: u8 = 1;
 
 /// Relays the join exchange between a joining node and the issuer of its ticket. Runs on the member that the
 /// joining node connected to.
 pub(crate) async fn relay_join(
     shared: &SharedNetState,
     connection: &Connection,
-    request: IntroductionRequest,
-    (verdict, from_joiner): (PendingVerdict, RecvStream),
+    request: IssuerRelayRequest,
+    (verdict, from_joiner): (PendingAdmissionReply, RecvStream),
 ) -> Result<(), NetError> {
     let opened = timeout(HELLO_DEADLINE, open_issuer_stream(shared, request)).await;
     let opened = opened.unwrap_or(Err("the relaying member got no response from the ticket's issuer"));
     let (to_issuer, from_issuer) = opened.map_err(|reason| hello::refuse_connection(connection, reason))?;
     let to_joiner = verdict.send_and_keep_stream().await?;
     let exchange = async {
-        tokio::join!(copy_limited(from_joiner, to_issuer), copy_limited(from_issuer, to_joiner));
+        tokio::join!(
+            copy_relayed_join_bytes(from_joiner, to_issuer),
+            copy_relayed_join_bytes(from_issuer, to_joiner)
+        );
         // The joining node closes the connection once it has the response.
         connection.closed().await;
     };
@@ -43,7 +46,7 @@ pub(crate) async fn relay_join(
 
 async fn open_issuer_stream(
     shared: &SharedNetState,
-    request: IntroductionRequest,
+    request: IssuerRelayRequest,
 ) -> Result<(SendStream, RecvStream), &'static str> {
     const NO_LINK_MESSAGE: &str = "the relaying member has no link to the ticket's issuer";
     shared.options.relay_bytes_per_s.ok_or("the contacted member does not relay (--no-relay)")?;
@@ -56,13 +59,13 @@ async fn open_issuer_stream(
     let query = [&[RELAYED_JOIN_STREAM_KIND][..], request.token_hash.as_bytes()].concat();
     send.write_all(&query).await.map_err(|_| NO_LINK_MESSAGE)?;
     match recv.read_u8().await {
-        Ok(TOKEN_KNOWN) => Ok((send, recv)),
+        Ok(REPLY_TICKET_TOKEN_KNOWN) => Ok((send, recv)),
         Ok(_) => Err("the issuer does not recognise this ticket, or the ticket has expired"),
         Err(_) => Err("the ticket's issuer is busy"),
     }
 }
 
-async fn copy_limited(from: RecvStream, mut to: SendStream) {
+async fn copy_relayed_join_bytes(from: RecvStream, mut to: SendStream) {
     // Ignore errors: both sides observe them as the end of the stream.
     let _ = tokio::io::copy(&mut from.take(RELAYED_JOIN_BYTES_MAX), &mut to).await;
 }
@@ -77,10 +80,10 @@ pub(crate) async fn accept_relayed_join(
         let mut token_hash = [0; 32];
         AsyncReadExt::read_exact(&mut recv, &mut token_hash).await?;
         if !shared.authorizer.has_ticket(Hash(token_hash)).await {
-            send.write_u8(TOKEN_UNKNOWN).await?;
+            send.write_u8(REPLY_TICKET_TOKEN_UNKNOWN).await?;
             return Err(io::ErrorKind::PermissionDenied.into());
         }
-        send.write_u8(TOKEN_KNOWN).await?;
+        send.write_u8(REPLY_TICKET_TOKEN_KNOWN).await?;
         shared.tls.accept(tokio::io::join(recv, send)).await
     };
     let mut stream = timeout(2 * HELLO_DEADLINE, handshake).await??;

@@ -4,18 +4,18 @@ use super::SharedNetState;
 use super::dispatch::accept_streams;
 use super::introduction;
 use crate::counters::increment;
-use crate::hello::{self, AcceptOutcome, AdmittedPeerInfo, PendingVerdict, close, peer_udp_address};
+use crate::hello::{self, AcceptOutcome, AdmittedPeerInfo, PendingAdmissionReply, close, peer_udp_address};
 use crate::ip::canonical_address;
 use crate::limit::{
-    CLOSED_LINK_PATH_GRACE, HANDSHAKES_BEFORE_RETRY, HANDSHAKES_MAX, HELLO_DEADLINE, SUPERSEDED_GRACE,
+    HANDSHAKES_BEFORE_RETRY, HANDSHAKES_MAX, HELLO_DEADLINE, PATH_LINGER_AFTER_LINK_CLOSE, SUPERSEDED_GRACE,
     SUPERSEDED_LINGER,
 };
-use crate::link::{self, InstallOutcome, Link};
+use crate::link::{self, Link, LinkInstallOutcome};
 use crate::{NetError, NetEvent, tls};
 use futures::FutureExt;
 use orbweave_model::NodeId;
 use orbweave_model::limit::DATAGRAM_BYTES_MAX;
-use orbweave_paths::{LinkInfo, SessionInfo};
+use orbweave_paths::{FrameSessionInfo, LinkInfo};
 use quinn::ConnectionError;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::debug;
 
-/// The TLS exporter label of the secret that authenticates path frames.
+/// The TLS exporter label used to derive the secret that authenticates path probes and relayed packets.
 const PATH_SESSION_EXPORTER_LABEL: &[u8] = b"EXPORTER-orbweave-paths-v1";
 
 pub(crate) async fn accept_connections(shared: Arc<SharedNetState>) {
@@ -74,7 +74,7 @@ async fn handle_incoming(shared: &Arc<SharedNetState>, incoming: quinn::Incoming
             establish_link(shared, connection, admitted, peer, Some(verdict)).await;
         }
         Ok(AcceptOutcome::JoinHandled) => debug!(peer = %peer.short(), "responded to a join request"),
-        Ok(AcceptOutcome::IntroductionRequested(request, verdict, recv)) => {
+        Ok(AcceptOutcome::IssuerRelayRequested(request, verdict, recv)) => {
             let result = introduction::relay_join(shared, &connection, request, (verdict, recv)).await;
             debug!(peer = %peer.short(), ?result, "a joining node requested a relay to its ticket's issuer");
         }
@@ -103,26 +103,26 @@ pub(crate) async fn establish_link(
     connection: quinn::Connection,
     admitted: AdmittedPeerInfo,
     dialler: NodeId,
-    verdict: Option<PendingVerdict>,
+    verdict: Option<PendingAdmissionReply>,
 ) {
     let link = Arc::new(Link::new(connection, admitted, dialler));
     {
         let _changes_guard = shared.links.change_lock.lock().await;
         let peer = link.peer;
         let installed = shared.links.install(&link);
-        register_with_paths(shared, &link, admitted.boot_id, &installed);
-        if installed == InstallOutcome::Refused {
+        register_link_for_path_selection(shared, &link, admitted.boot_id, &installed);
+        if installed == LinkInstallOutcome::Refused {
             return;
         }
-        link.raise_limits();
+        link.raise_limits_after_admission();
         shared.tcp_only_peers.remove_peer(&peer);
         match installed {
-            InstallOutcome::Refused => {}
-            InstallOutcome::ConnectionSwapped | InstallOutcome::KeptAsSpare => {
+            LinkInstallOutcome::Refused => {}
+            LinkInstallOutcome::ConnectionSwapped | LinkInstallOutcome::NewConnectionKeptAsSpare => {
                 tokio::spawn(close_superseded_later(Arc::clone(shared), peer));
             }
-            InstallOutcome::NewLink | InstallOutcome::LinkReplaced => {
-                if installed == InstallOutcome::LinkReplaced {
+            LinkInstallOutcome::NewLink | LinkInstallOutcome::LinkReplaced => {
+                if installed == LinkInstallOutcome::LinkReplaced {
                     let _ = shared.events.send(NetEvent::LinkDown { peer }).await;
                 }
                 let remote = link.listen_address.unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
@@ -130,7 +130,9 @@ pub(crate) async fn establish_link(
                 let _ = shared.events.send(up).await;
             }
         }
-        if installed != InstallOutcome::KeptAsSpare && shared.options.emulated_links.is_none() {
+        if installed != LinkInstallOutcome::NewConnectionKeptAsSpare
+            && shared.options.emulated_links.is_none()
+        {
             let zone = shared.local_info.features.map(|own| own.zone_hash);
             let accepts_pushes =
                 link.features.is_some_and(|peer| peer.accepts_gossip && Some(peer.zone_hash) == zone);
@@ -149,13 +151,18 @@ pub(crate) async fn establish_link(
 
 /// Registers a link with the path state machine. If another connection to the same peer won the tie-break,
 /// registers only the session keys of `link`'s connection.
-fn register_with_paths(shared: &SharedNetState, link: &Link, boot: u64, installed: &InstallOutcome) {
+fn register_link_for_path_selection(
+    shared: &SharedNetState,
+    link: &Link,
+    boot: u64,
+    installed: &LinkInstallOutcome,
+) {
     let (peer, home) = (link.peer, link.initial_remote_address);
     let session = link.features.and_then(|features| {
         let mut secret = [0; 32];
         link.connection.export_keying_material(&mut secret, PATH_SESSION_EXPORTER_LABEL, b"").ok()?;
         let is_remote = shared.local_info.features.is_some_and(|own| own.zone_hash != features.zone_hash);
-        Some(SessionInfo {
+        Some(FrameSessionInfo {
             secret,
             is_relay: features.is_relay,
             is_in_other_zone: is_remote,
@@ -165,16 +172,18 @@ fn register_with_paths(shared: &SharedNetState, link: &Link, boot: u64, installe
     let info = LinkInfo {
         peer,
         boot_id: boot,
-        home_address: home,
+        handshake_address: home,
         rtt: link::rtt(link),
         is_incoming: !link.is_dialled_locally(),
-        session,
+        frame_session: session,
     };
     let known = shared.peer_addresses(peer);
     shared.socket.set_local_ip(home, link.connection.local_ip());
-    shared.socket.with_paths(|paths, now| match (installed, &info.session) {
-        (InstallOutcome::KeptAsSpare, Some(session)) => paths.add_spare_session(peer, &session.secret),
-        (InstallOutcome::KeptAsSpare | InstallOutcome::Refused, _) => {}
+    shared.socket.with_paths(|paths, now| match (installed, &info.frame_session) {
+        (LinkInstallOutcome::NewConnectionKeptAsSpare, Some(session)) => {
+            paths.add_duplicate_connection_keys(peer, &session.secret)
+        }
+        (LinkInstallOutcome::NewConnectionKeptAsSpare | LinkInstallOutcome::Refused, _) => {}
         _ => {
             paths.handle_link_up(now, info.clone());
             known.iter().for_each(|addresses| paths.set_peer_addresses(now, peer, addresses));
@@ -182,15 +191,14 @@ fn register_with_paths(shared: &SharedNetState, link: &Link, boot: u64, installe
     });
 }
 
-/// Closes a superseded connection after its open streams have had time to finish. The node that dialled the
-/// winning connection closes first, because only that node can be sure that both sides use the winning
-/// connection.
+/// Closes a superseded connection after its open streams have had time to finish. The dialler of the
+/// surviving connection closes first, because only it can be sure that both sides have switched.
 async fn close_superseded_later(shared: Arc<SharedNetState>, peer: NodeId) {
     let Some(link) = shared.links.get(&peer) else { return };
     let Some(old) = link.lock_superseded_link().clone() else { return };
     let linger = if link.is_dialled_locally() { SUPERSEDED_LINGER } else { 2 * SUPERSEDED_LINGER };
     let _ = timeout(linger, old.connection.closed()).await;
-    shared.links.close_superseded(&link);
+    shared.links.close_superseded_connection(&link);
 }
 
 /// Forwards a link's datagrams to the node, and removes the link when its connection closes.
@@ -214,7 +222,7 @@ async fn receive_datagrams(shared: Arc<SharedNetState>, link: Arc<Link>) {
         // Wait for the replacement connection, to avoid reporting the link as down.
         tokio::time::sleep(SUPERSEDED_GRACE).await;
     } else if error == ConnectionError::LocallyClosed && link.features.is_some() {
-        tokio::time::sleep(CLOSED_LINK_PATH_GRACE).await;
+        tokio::time::sleep(PATH_LINGER_AFTER_LINK_CLOSE).await;
     }
     let _changes_guard = shared.links.change_lock.lock().await;
     if shared.links.remove(&link) {

@@ -2,7 +2,7 @@
 
 use super::SharedNetState;
 use super::addresses;
-use super::dial::{self, DialPaths};
+use super::dial::{self, AllowedDialPaths};
 use crate::hello::close;
 use crate::ip::canonical_address;
 use crate::limit::TUNNEL_DIALS_MAX;
@@ -15,13 +15,13 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tracing::info;
 
-const MIGRATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const QUIC_MIGRATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) async fn run_path_task(shared: Arc<SharedNetState>) {
+pub(crate) async fn run_path_selection_task(shared: Arc<SharedNetState>) {
     let tunnel_dials = Arc::new(Semaphore::new(TUNNEL_DIALS_MAX));
     loop {
         let mut addresses_changed = false;
-        for output in shared.socket.next_outputs().await {
+        for output in shared.socket.wait_for_path_outputs().await {
             match output {
                 Output::Dial(peer) => redial(&shared, peer),
                 Output::OpenTunnel(peer) => open_tunnel(&shared, &tunnel_dials, peer),
@@ -31,7 +31,9 @@ pub(crate) async fn run_path_task(shared: Arc<SharedNetState>) {
                         link.connection.close(close::OUT_OF_CONTACT.into(), b"address taken by another node");
                     }
                 }
-                Output::AliveWithoutPath { peer } => shared.authorizer.handle_alive_without_link(peer),
+                Output::PeerAliveWithoutDataPath { peer } => {
+                    shared.authorizer.handle_peer_alive_without_link(peer)
+                }
                 Output::ObservedAddressesChanged => addresses_changed = true,
                 // The socket has already sent these.
                 Output::Send { .. } => {}
@@ -45,9 +47,9 @@ pub(crate) async fn run_path_task(shared: Arc<SharedNetState>) {
 
 /// Polls for peers that QUIC migrated to a new address, and reports them to the path state machine. quinn has
 /// no event for migration.
-pub(crate) async fn watch_migrations(shared: Arc<SharedNetState>) {
+pub(crate) async fn watch_quic_address_migrations(shared: Arc<SharedNetState>) {
     loop {
-        tokio::time::sleep(MIGRATION_CHECK_INTERVAL).await;
+        tokio::time::sleep(QUIC_MIGRATION_CHECK_INTERVAL).await;
         for link in shared
             .links
             .all_links()
@@ -62,7 +64,7 @@ pub(crate) async fn watch_migrations(shared: Arc<SharedNetState>) {
     }
 }
 
-fn dial_target(shared: &SharedNetState, node: NodeId) -> PeerAddress {
+fn known_peer_address(shared: &SharedNetState, node: NodeId) -> PeerAddress {
     PeerAddress { node, addresses: shared.socket.with_paths(|paths, _| paths.addresses_of(node)) }
 }
 
@@ -73,7 +75,7 @@ fn redial(shared: &Arc<SharedNetState>, peer: NodeId) {
     let may_be_scheduled = shared.links.get(&peer).is_some_and(|link| link.features.is_none())
         && shared.peer_addresses(peer).is_none();
     if !may_be_scheduled && !shared.options.is_on_scheduled_links {
-        dial::start_dial(shared, dial_target(shared, peer), DialPaths::AnyPath);
+        dial::start_dial(shared, known_peer_address(shared, peer), AllowedDialPaths::AnyPath);
     }
 }
 
@@ -82,7 +84,9 @@ fn open_tunnel(shared: &Arc<SharedNetState>, dials: &Arc<Semaphore>, peer: NodeI
     let Ok(permit) = Arc::clone(dials).try_acquire_owned() else { return };
     let task = Arc::clone(shared);
     shared.spawn(async move {
-        if let Some(tunnel) = dial::open_first_tunnel(&task, &dial_target(&task, peer)).await {
+        if let Some(tunnel) =
+            dial::open_tunnel_to_fastest_address(&task, &known_peer_address(&task, peer)).await
+        {
             let tunnel = tunnel.keep_open();
             task.socket.with_paths(|paths, now| paths.handle_tunnel_open(now, peer, tunnel));
         }

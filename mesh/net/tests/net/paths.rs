@@ -177,7 +177,10 @@ async fn a_member_introduces_only_joining_nodes_whose_ticket_the_issuer_recognis
         other => panic!("{other:?}"),
     };
     let unlinked = other_node(join(issuer.id, member.address, b"token", b"token").await);
-    assert_eq!(unlinked, Failure::OtherNode("the relaying member has no link to the ticket's issuer".into()));
+    assert_eq!(
+        unlinked,
+        Failure::NonIssuerResponded("the relaying member has no link to the ticket's issuer".into())
+    );
     link(&mut issuer, &mut member).await;
     assert_eq!(issuer.net.ticket_addresses(&[].into()), [issuer.address, member.address]);
     let public: SocketAddr = "192.0.2.2:443".parse().expect("an address");
@@ -194,7 +197,9 @@ async fn a_member_introduces_only_joining_nodes_whose_ticket_the_issuer_recognis
     let unknown = other_node(join(issuer.id, member.address, b"guess", b"token").await);
     assert_eq!(
         unknown,
-        Failure::OtherNode("the issuer does not recognise this ticket, or the ticket has expired".into())
+        Failure::NonIssuerResponded(
+            "the issuer does not recognise this ticket, or the ticket has expired".into()
+        )
     );
     assert_eq!(member.net.peers(), [issuer.id]);
 }

@@ -18,10 +18,10 @@ pub enum NatType {
     /// There is no NAT: peers observe this node's own addresses.
     None,
     /// A NAT with a consistent mapping: all peers observe the same translated address.
-    Consistent,
-    /// There is a NAT, but its type cannot be determined yet. Only one peer reports a translated address,
-    /// with a port that differs from the local port, and determining the type takes two peers.
-    Undetermined,
+    ConsistentMapping,
+    /// There is a NAT, but its type is not known yet. Classifying it takes reports from two peers. So far
+    /// only one peer has reported a translated address, whose port differs from the local port.
+    PresentButUnclassified,
     /// A symmetric NAT: each peer observes a different port.
     Symmetric,
 }
@@ -44,7 +44,7 @@ impl Paths {
     pub fn public_addresses(&self, local: &[SocketAddr]) -> Vec<SocketAddr> {
         let is_stable = |(address, count): &(SocketAddr, usize)| {
             *count > 1
-                || has_local_port(local, *address)
+                || matches_a_local_port(local, *address)
                 || self
                     .nat_translated_observations(local)
                     .any(|(seen, link)| seen == *address && link.is_incoming)
@@ -63,8 +63,8 @@ impl Paths {
             all if all.windows(2).any(|two| two[0].ip() == two[1].ip() && two[0] != two[1]) => {
                 NatType::Symmetric
             }
-            [only] if !has_local_port(local, *only) => NatType::Undetermined,
-            _ if self.nat_translated_observations(local).next().is_some() => NatType::Consistent,
+            [only] if !matches_a_local_port(local, *only) => NatType::PresentButUnclassified,
+            _ if self.nat_translated_observations(local).next().is_some() => NatType::ConsistentMapping,
             _ if self.address_observations().next().is_some() => NatType::None,
             _ => NatType::Unknown,
         }
@@ -96,6 +96,6 @@ impl Paths {
     }
 }
 
-fn has_local_port(local: &[SocketAddr], address: SocketAddr) -> bool {
+fn matches_a_local_port(local: &[SocketAddr], address: SocketAddr) -> bool {
     local.iter().any(|own| own.port() == address.port())
 }

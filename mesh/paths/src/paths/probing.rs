@@ -16,25 +16,26 @@ use rand::seq::SliceRandom;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Number of relays tried in each burst of a round while no path responds.
-const RELAYS_BY_BURST: [usize; 4] = [3, 3, 6, 12];
-const ALWAYS_PROBED_RELAY_COUNT: usize = 2;
+/// Number of relays to try in each successive burst of probes within one probe round, while no path to the
+/// peer responds.
+const RELAY_COUNT_BY_PROBE_BURST: [usize; 4] = [3, 3, 6, 12];
+const RELAY_PROBES_EXEMPT_FROM_RATE_LIMIT: usize = 2;
 /// Number of probe rounds after a path change in which all bursts of probes are sent. Later rounds send only
 /// one burst, unless the path in use fails.
-const FULL_PROBE_ROUNDS: u32 = 2;
+const FULL_PROBE_ROUNDS_AFTER_PATH_CHANGE: u32 = 2;
 const PROBE_BURST_INTERVAL_MIN: Duration = Duration::from_millis(200);
 const PROBE_BURST_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// Minimum time between two probe rounds that a peer can trigger.
-const PROBE_ROUND_SPACING_MIN: Duration = Duration::from_secs(1);
+const PEER_TRIGGERED_ROUND_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Minimum pause between periodic probe rounds. The pause grows with the number of peers that either end is
 /// probing, which limits a node's probe traffic.
 const PROBE_ROUND_PAUSE_MIN: Duration = Duration::from_secs(4);
 const PROBE_ROUND_PAUSE_PER_PEER: Duration = Duration::from_millis(500);
 /// Pause between probe rounds while a peer responds only on a path that forwards probes but not data. It is
 /// short because each response proves the peer alive for only five seconds.
-const PROBE_ONLY_ROUND_PAUSE: Duration = Duration::from_millis(1_500);
-pub(crate) const PROBE_ONLY_RESPONSE_TTL: Duration = Duration::from_secs(5);
-const PROBE_TTL: Duration = Duration::from_secs(6);
+const PROBE_ROUND_PAUSE_WITHOUT_DATA_PATH: Duration = Duration::from_millis(1_500);
+pub(crate) const LIVENESS_WITHOUT_DATA_PATH_TTL: Duration = Duration::from_secs(5);
+const PENDING_PROBE_TTL: Duration = Duration::from_secs(6);
 const PENDING_PROBES_PER_PEER_MAX: usize = 192;
 const REDIAL_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(2), max: Duration::from_secs(30) };
 const TUNNEL_OPEN_BACKOFF: Backoff =
@@ -48,10 +49,10 @@ impl Paths {
         {
             self.timers.pop_first();
             let Some(peer) = self.peers.get_mut(&id) else { continue };
-            peer.wake_at = None;
+            peer.timer_due_at = None;
             if peer.next_timeout().is_some_and(|due| due <= now) {
                 let is_silent =
-                    peer.link.as_ref().and_then(|link| link.silence_deadline).is_some_and(|at| at <= now);
+                    peer.link.as_ref().and_then(|link| link.suspect_if_silent_at).is_some_and(|at| at <= now);
                 match &peer.current_probe_round {
                     Some(_) => self.continue_probe_round(now, id),
                     None if is_silent => self.mark_path_suspect(now, id),
@@ -77,36 +78,38 @@ impl Paths {
     }
 
     /// Marks every path through `relay` as suspect. Called when this node loses its direct link to `relay`.
-    pub(crate) fn reroute_peers_using(&mut self, now: Mono, relay: ShortId) {
+    pub(crate) fn mark_paths_via_relay_suspect(&mut self, now: Mono, relay: ShortId) {
         let uses = |peer: &Peer| peer.link.as_ref().is_some_and(|link| link.path == Path::Relay(relay));
         let users: Vec<_> = self.peers.iter().filter(|(_, peer)| uses(peer)).map(|(id, _)| *id).collect();
         users.into_iter().for_each(|id| self.mark_path_suspect(now, id));
     }
 
     /// Schedules probes through a new or recovered neighbour to the peers that have no path.
-    pub(crate) fn try_new_relay(&mut self, now: Mono, relay: ShortId) {
+    pub(crate) fn probe_unreachable_peers_via_relay(&mut self, now: Mono, relay: ShortId) {
         let is_cut_off = |peer: &Peer| peer.link.as_ref().is_none_or(|link| link.health == PathHealth::Lost);
         let cut_off: Vec<_> = self.peers.iter().filter(|(_, p)| is_cut_off(p)).map(|(id, _)| *id).collect();
         for id in cut_off {
             if let Some(peer) = self.peers.get_mut(&id) {
-                peer.relay_hint = Some(relay);
+                peer.preferred_relay = Some(relay);
             }
             self.probe_soon(now, id);
         }
     }
 
-    /// Schedules a probe round for the peer as early as [`PROBE_ROUND_SPACING_MIN`] allows.
+    /// Schedules a probe round for the peer as early as [`PEER_TRIGGERED_ROUND_INTERVAL_MIN`] allows.
     pub(crate) fn probe_soon(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        let at = peer.last_round_started_at.map_or(now, |last| now.max(last + PROBE_ROUND_SPACING_MIN));
+        let at =
+            peer.last_round_started_at.map_or(now, |last| now.max(last + PEER_TRIGGERED_ROUND_INTERVAL_MIN));
         peer.next_round_at = Some(peer.next_round_at.map_or(at, |next| next.min(at)));
         self.update_timer(id);
     }
 
     /// Starts a probe round that a peer triggered, unless a round started recently.
-    pub(crate) fn start_peer_triggered_round(&mut self, now: Mono, id: ShortId) {
+    pub(crate) fn start_peer_triggered_probe_round(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get(&id).filter(|peer| peer.link.is_some()) else { return };
-        if peer.last_round_started_at.is_none_or(|last| now.since(last) >= PROBE_ROUND_SPACING_MIN) {
+        if peer.last_round_started_at.is_none_or(|last| now.since(last) >= PEER_TRIGGERED_ROUND_INTERVAL_MIN)
+        {
             self.start_probe_round(now, id, true);
         }
     }
@@ -122,7 +125,7 @@ impl Paths {
             is_peer_triggered: is_reactive,
             is_path_confirmed: false,
             has_probe_only_response: false,
-            has_traffic: false,
+            has_received_quic_packets: false,
         });
         self.send_probe_burst(now, id);
         self.update_timer(id);
@@ -131,7 +134,7 @@ impl Paths {
     fn continue_probe_round(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let Some(round) = &peer.current_probe_round else { return };
-        let is_eager = peer.probe_round_count < FULL_PROBE_ROUNDS;
+        let is_eager = peer.probe_round_count < FULL_PROBE_ROUNDS_AFTER_PATH_CHANGE;
         let wants_more = match &mut peer.link {
             // A node of an older release does not respond to probes, so only its traffic shows that the path
             // works.
@@ -144,12 +147,12 @@ impl Paths {
             _ => {
                 let responded_recently = peer
                     .last_probe_only_response
-                    .is_some_and(|(_, at)| now.since(at) < PROBE_ONLY_RESPONSE_TTL);
+                    .is_some_and(|(_, at)| now.since(at) < LIVENESS_WITHOUT_DATA_PATH_TTL);
                 !round.is_path_confirmed
                     && (peer.probe_round_count == 0 || (responded_recently && !round.has_probe_only_response))
             }
         };
-        if wants_more && usize::from(round.bursts_sent) < RELAYS_BY_BURST.len() {
+        if wants_more && usize::from(round.bursts_sent) < RELAY_COUNT_BY_PROBE_BURST.len() {
             self.send_probe_burst(now, id);
         } else {
             self.finish_probe_round(now, id);
@@ -189,11 +192,13 @@ impl Paths {
             }
         }
         if should_search {
-            let count = RELAYS_BY_BURST[usize::from(burst)];
+            let count = RELAY_COUNT_BY_PROBE_BURST[usize::from(burst)];
             for (index, relay) in self.select_relays(id, current, count).into_iter().enumerate() {
                 // Always probe the most likely relays, so that no peer starves when many searches run
                 // concurrently.
-                if index < ALWAYS_PROBED_RELAY_COUNT || self.relay_search_budget.try_take(now, 1, 0) {
+                if index < RELAY_PROBES_EXEMPT_FROM_RATE_LIMIT
+                    || self.relay_search_rate_limiter.try_take(now, 1, 0)
+                {
                     paths.push(Path::Relay(relay));
                 }
             }
@@ -201,11 +206,13 @@ impl Paths {
         paths.into_iter().for_each(|path| self.send_ping(now, id, path, wants_probes));
     }
 
-    /// Selects the relays through which to probe a peer: first the relay suggested for that peer, then one
-    /// relay that already serves another peer, then random neighbours. Neighbours that do not relay data come
-    /// last, but one of them is always included.
+    /// Selects the relays through which to probe a peer, in this order:
+    ///
+    /// 1. The relay most likely to reach that peer.
+    /// 2. One relay that already serves another peer.
+    /// 3. Random neighbours. Neighbours that do not relay data come last, but one of them is always included.
     fn select_relays(&mut self, id: ShortId, current: Option<Path>, count: usize) -> Vec<ShortId> {
-        let hint = self.peers.get(&id).and_then(|peer| peer.relay_hint);
+        let hint = self.peers.get(&id).and_then(|peer| peer.preferred_relay);
         let links = || self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.link.as_ref()?)));
         let in_use = links()
             .filter(|(_, link)| link.health == PathHealth::Working)
@@ -234,14 +241,16 @@ impl Paths {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let Some(round) = peer.current_probe_round.take() else { return };
         peer.probe_round_count = peer.probe_round_count.saturating_add(1);
-        let pause =
-            if peer.last_probe_only_response.is_some_and(|(_, at)| now.since(at) < PROBE_ONLY_RESPONSE_TTL) {
-                PROBE_ONLY_ROUND_PAUSE
-            } else if peer.probe_round_count <= FULL_PROBE_ROUNDS {
-                PROBE_ROUND_SPACING_MIN * peer.probe_round_count
-            } else {
-                pause - jitter
-            };
+        let pause = if peer
+            .last_probe_only_response
+            .is_some_and(|(_, at)| now.since(at) < LIVENESS_WITHOUT_DATA_PATH_TTL)
+        {
+            PROBE_ROUND_PAUSE_WITHOUT_DATA_PATH
+        } else if peer.probe_round_count <= FULL_PROBE_ROUNDS_AFTER_PATH_CHANGE {
+            PEER_TRIGGERED_ROUND_INTERVAL_MIN * peer.probe_round_count
+        } else {
+            pause - jitter
+        };
         let requested = peer.next_round_at;
         let next = requested.map_or(now + pause, |soon| soon.min(now + pause));
         peer.next_round_at = Some(next);
@@ -263,14 +272,14 @@ impl Paths {
             }
         } else if link.health != PathHealth::Lost {
             (link.health, peer.probed_peer_count) = (PathHealth::Lost, 0);
-            peer.redial_retry = RetryState::not_before(now + PROBE_ROUND_SPACING_MIN);
-            self.reroute_peers_using(now, id);
+            peer.redial_retry = RetryState::not_before(now + PEER_TRIGGERED_ROUND_INTERVAL_MIN);
+            self.mark_paths_via_relay_suspect(now, id);
         } else {
             if link.has_session() {
                 peer.tunnel_address = None;
                 Self::request_tunnel(now, peer, &mut self.outputs);
             }
-            if !round.has_traffic {
+            if !round.has_received_quic_packets {
                 self.request_redial(now, id);
             }
         }
@@ -280,13 +289,14 @@ impl Paths {
     /// that has lost its session keys can only be reached by a new handshake.
     pub(crate) fn request_redial(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if peer.redial_retry.try_attempt(now, REDIAL_BACKOFF) {
+        if peer.redial_retry.record_attempt_if_due(now, REDIAL_BACKOFF) {
             self.outputs.push_back(Output::Dial(peer.id));
         }
     }
 
     fn request_tunnel(now: Mono, peer: &mut Peer, outputs: &mut std::collections::VecDeque<Output>) {
-        if peer.tunnel_address.is_none() && peer.tunnel_retry.try_attempt(now, TUNNEL_OPEN_BACKOFF) {
+        if peer.tunnel_address.is_none() && peer.tunnel_retry.record_attempt_if_due(now, TUNNEL_OPEN_BACKOFF)
+        {
             outputs.push_back(Output::OpenTunnel(peer.id));
         }
     }
@@ -295,14 +305,18 @@ impl Paths {
         let Some(hop) = self.first_hop(Kind::Control, id, path) else { return };
         let nonce = self.rng.random();
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        peer.pending_probes.retain(|probe| now.since(probe.sent_at) < PROBE_TTL);
+        peer.pending_probes.retain(|probe| now.since(probe.sent_at) < PENDING_PROBE_TTL);
         if peer.pending_probes.len() >= PENDING_PROBES_PER_PEER_MAX {
             peer.pending_probes.remove(0);
         }
         peer.pending_probes.push(Probe { nonce, path, sent_at: now });
         self.send_frame(
             &hop,
-            &Message { ping: Some(Ping { nonce, wants_probes }), ..Message::default() }.encode(),
+            &Message {
+                ping: Some(Ping { nonce, requests_return_probes: wants_probes }),
+                ..Message::default()
+            }
+            .encode(),
         );
     }
 

@@ -17,9 +17,9 @@ const LOST_NEIGHBOUR_REDIAL_BACKOFF: Backoff =
     Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(15) };
 
 impl Paths {
-    /// Handles the loss of the link to a peer that closed it, restarted or timed out, but is still a member.
-    /// Like [`Paths::handle_link_down`], but redials the peer if it may be unable to reach this node. `local`
-    /// holds the addresses of this node's interfaces.
+    /// Handles the loss of the link to a peer that is still a member, after a close, restart or timeout.
+    /// Works like [`Paths::handle_link_down`], but also redials the peer if it may be unable to reach this
+    /// node. `local` holds the addresses of this node's interfaces.
     pub fn handle_link_lost(&mut self, now: Mono, peer: NodeId, local: &[SocketAddr]) {
         let rejoining = self.peers.values().filter(|other| other.link.is_none() && now < other.redial_until);
         let has_capacity = rejoining.count() < LOST_NEIGHBOUR_REDIALS_MAX;
@@ -54,7 +54,7 @@ impl Paths {
     /// link.
     pub(crate) fn redial_lost_neighbour(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id).filter(|peer| now < peer.redial_until) else { return };
-        if peer.redial_retry.try_attempt(now, LOST_NEIGHBOUR_REDIAL_BACKOFF) {
+        if peer.redial_retry.record_attempt_if_due(now, LOST_NEIGHBOUR_REDIAL_BACKOFF) {
             self.outputs.push_back(Output::Dial(peer.id));
         }
     }
@@ -65,6 +65,8 @@ impl Paths {
             link.observed_address.is_some_and(|seen| !local.contains(&seen) && !seen.ip().is_loopback());
         let mut links = self.peers.values().filter_map(|peer| peer.link.as_ref());
         link.has_session()
-            && (is_tunnel(address) || is_translated || links.any(|other| is_placeholder(other.home_address)))
+            && (is_tunnel(address)
+                || is_translated
+                || links.any(|other| is_placeholder(other.handshake_address)))
     }
 }

@@ -19,15 +19,15 @@ const LEARNED_ROUTES_MAX: usize = 4 * MEMBERS_MAX;
 /// Lifetime of a learned route: three of QUIC's keep-alive intervals.
 const ROUTE_TTL: Duration = Duration::from_secs(45);
 const RECENT_ROUTE_AGE_MAX: Duration = Duration::from_secs(3);
-/// Maximum size of a relayed packet that may use the reserved part of a neighbour's relay rate limit.
-/// Heartbeats, acknowledgements and small calls are this small.
+/// Maximum size of a relayed packet that counts as small. Part of each neighbour's relay rate limit is
+/// reserved for small packets, such as heartbeats, acknowledgements and short calls.
 const SMALL_PACKET_BYTES_MAX: usize = 400;
-const SMALL_PACKET_RESERVE_BYTES: usize = 16 * 1024;
+const RELAY_BYTES_RESERVED_FOR_SMALL_PACKETS: usize = 16 * 1024;
 const RELAY_BURST_BYTES_MIN: u64 = 64 * 1024;
 /// Rate limit for probes and probe responses accepted from one neighbour.
-const CONTROL_BYTES_PER_S: u64 = 128 * 1024;
-/// Number of neighbours in other zones to which a relay forwards a probe whose destination it does not know.
-/// This applies only during the probe's first hops.
+const PROBE_BYTES_PER_S_PER_NEIGHBOUR: u64 = 128 * 1024;
+/// Number of neighbours to which a relay forwards a probe when it has no route to the destination. The
+/// neighbours are chosen from other zones, and only during the probe's first hops.
 const PROBE_FAN_OUT: usize = 4;
 const PROBE_FAN_OUT_HOPS_MAX: u8 = 2;
 
@@ -54,8 +54,8 @@ pub enum FrameAction<'a> {
     },
 }
 
-/// A route to a node through the neighbour that last delivered its frames. Used for nodes without a working
-/// link.
+/// A route to a node that has no working link. It leads through the neighbour that last forwarded frames from
+/// that node.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LearnedRoute {
     pub via: ShortId,
@@ -65,7 +65,7 @@ pub(crate) struct LearnedRoute {
     updated_at: Mono,
     /// The neighbour that delivered the most recent frame, even on a probe-only route, and the time of
     /// delivery.
-    last_frame_via: (ShortId, Mono),
+    last_frame_neighbour_and_time: (ShortId, Mono),
 }
 
 impl LearnedRoute {
@@ -88,7 +88,7 @@ impl LearnedRoutes {
         if let Some(route) = self.0.get_mut(&node) {
             if route.is_recent(now) && (!is_probe_only, is_proven) < (!route.is_probe_only, route.is_verified)
             {
-                route.last_frame_via = (via, now);
+                route.last_frame_neighbour_and_time = (via, now);
                 return;
             }
         } else if self.0.len() >= LEARNED_ROUTES_MAX {
@@ -103,7 +103,7 @@ impl LearnedRoutes {
                 is_probe_only,
                 is_verified: is_proven,
                 updated_at: now,
-                last_frame_via: (via, now),
+                last_frame_neighbour_and_time: (via, now),
             },
         );
     }
@@ -115,7 +115,7 @@ pub(crate) fn new_relay_rate_limiter(bytes_per_s: Option<u64>) -> TokenBucket {
 }
 
 pub(crate) fn new_probe_rate_limiter() -> TokenBucket {
-    TokenBucket::new(CONTROL_BYTES_PER_S, CONTROL_BYTES_PER_S)
+    TokenBucket::new(PROBE_BYTES_PER_S_PER_NEIGHBOUR, PROBE_BYTES_PER_S_PER_NEIGHBOUR)
 }
 
 impl Paths {
@@ -169,7 +169,7 @@ impl Paths {
     }
 
     fn deliver_locally<'a>(&mut self, now: Mono, header: &Header, packet: &'a [u8]) -> FrameAction<'a> {
-        let home = self.link(header.source).map(|link| link.home_address);
+        let home = self.link(header.source).map(|link| link.handshake_address);
         let from = if header.kind == Kind::RelayedQuic {
             Some(header.source.to_placeholder_address())
         } else {
@@ -187,7 +187,8 @@ impl Paths {
     fn forward_data(&mut self, now: Mono, sender: ShortId, header: Header, bytes: usize) -> Option<Hop> {
         self.config.relay_bytes_per_s?;
         let hop = self.next_hop(now, sender, header).filter(|hop| !hop.header.is_probe_only)?;
-        let reserve = if bytes <= SMALL_PACKET_BYTES_MAX { 0 } else { SMALL_PACKET_RESERVE_BYTES };
+        let reserve =
+            if bytes <= SMALL_PACKET_BYTES_MAX { 0 } else { RELAY_BYTES_RESERVED_FOR_SMALL_PACKETS };
         if !self.link_mut(sender)?.relay_rate_limiter.try_take(now, bytes, reserve) {
             self.totals.relay_dropped_packets += 1;
             return None;
@@ -225,7 +226,7 @@ impl Paths {
         }
         // If this node's own relayed path is idle, its failure would go unnoticed while the prober depends on it.
         if is_ping && self.link(header.destination).is_some_and(|link| matches!(link.path, Path::Relay(_))) {
-            self.start_peer_triggered_round(now, header.destination);
+            self.start_peer_triggered_probe_round(now, header.destination);
         }
         // Gateways of two zones may have no neighbour in common.
         let is_known = self.peers.get(&header.destination).is_some_and(|peer| peer.link.is_some())
@@ -248,9 +249,9 @@ impl Paths {
         }
     }
 
-    /// Returns the hop to the neighbour that delivered the destination's last frame. This node's own path may
-    /// still lead through a relay that has just failed, so responses retrace the route of their probe. Probes
-    /// use this hop only if this node's own path is not working.
+    /// Returns the next hop that retraces the most recent frame received from the destination. Responses use
+    /// this hop because this node's own path may still lead through a failed relay. Probes use it only if
+    /// this node's own path is not working.
     fn reverse_path_hop(&self, now: Mono, sender: ShortId, header: Header, is_ping: bool) -> Option<Hop> {
         let own = self.link(header.destination).filter(|link| link.health == PathHealth::Working);
         if header.relay_count >= HOPS_MAX
@@ -259,7 +260,7 @@ impl Paths {
             return None;
         }
         let route = self.relay_routes.get(now, header.destination)?;
-        let (neighbour, at) = route.last_frame_via;
+        let (neighbour, at) = route.last_frame_neighbour_and_time;
         // A probe must not advertise a route that data cannot take.
         let is_probe_only =
             header.is_probe_only || (is_ping && (route.is_probe_only || route.via != neighbour));

@@ -1,7 +1,7 @@
 //! Reports the state of each path to operators.
 
 use super::Paths;
-use super::probing::PROBE_ONLY_RESPONSE_TTL;
+use super::probing::LIVENESS_WITHOUT_DATA_PATH_TTL;
 use crate::address::is_tunnel;
 use crate::peer::{Path, PathHealth, Peer};
 use orbweave_model::{Mono, NodeId};
@@ -51,8 +51,8 @@ pub enum Reason {
     UdpFailed,
     /// Direct probes get no response.
     NoDirectPath,
-    /// The peer is alive, but a member on the only path does not relay.
-    RelayRefused {
+    /// The peer is alive, but its only path leads through a member that does not relay data.
+    RelayingDisabledOnPath {
         /// The first relaying member on the path that forwards only probes.
         first_relay: NodeId,
     },
@@ -72,14 +72,14 @@ pub struct PathCounters {
 }
 
 impl Paths {
-    /// Returns the path of every peer that is linked, or that recently responded on a path that forwards
-    /// probes but not data.
+    /// Returns the path to every linked peer. Also includes peers that recently responded on a probe-only
+    /// path, which forwards probes but not data.
     pub fn peer_paths(&self, now: Mono) -> Vec<PeerPath> {
         self.peers.values().filter_map(|peer| self.describe_path(now, peer)).collect()
     }
 
-    /// Returns the path of one peer, if the peer is linked or recently responded on a path that forwards
-    /// probes but not data.
+    /// Returns the path to `peer`. Returns `None` unless the peer is linked, or recently responded on a path
+    /// that forwards probes but not data.
     pub fn path_of(&self, now: Mono, peer: NodeId) -> Option<PeerPath> {
         self.describe_path(now, self.peer(peer)?)
     }
@@ -91,11 +91,11 @@ impl Paths {
 
     fn describe_path(&self, now: Mono, peer: &Peer) -> Option<PeerPath> {
         let refused =
-            peer.last_probe_only_response.filter(|(_, at)| now.since(*at) < PROBE_ONLY_RESPONSE_TTL);
+            peer.last_probe_only_response.filter(|(_, at)| now.since(*at) < LIVENESS_WITHOUT_DATA_PATH_TTL);
         let (path, reason) = match (&peer.link, refused) {
             (Some(link), _) if link.health != PathHealth::Lost => match link.path {
                 Path::Direct(address) if is_tunnel(address) => (PathKind::Tcp, Reason::UdpFailed),
-                Path::Direct(address) if address == link.home_address => {
+                Path::Direct(address) if address == link.handshake_address => {
                     (PathKind::Direct(address), Reason::UdpDialSucceeded)
                 }
                 Path::Direct(address) => (PathKind::Direct(address), Reason::FoundByProbing),
@@ -107,7 +107,7 @@ impl Paths {
                     None => (PathKind::None, Reason::NoResponse),
                 },
             },
-            (_, Some((by, _))) => (PathKind::None, Reason::RelayRefused { first_relay: by }),
+            (_, Some((by, _))) => (PathKind::None, Reason::RelayingDisabledOnPath { first_relay: by }),
             (Some(_), None) => (PathKind::None, Reason::NoResponse),
             (None, None) => return None,
         };

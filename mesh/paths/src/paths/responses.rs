@@ -1,6 +1,6 @@
 //! Responds to peers' probes, and selects a path from the responses to this node's probes.
 
-use super::probing::PROBE_ONLY_RESPONSE_TTL;
+use super::probing::LIVENESS_WITHOUT_DATA_PATH_TTL;
 use super::{Output, Paths, RELAY_SEARCH_DURATION};
 use crate::address::{ShortId, is_tunnel, is_unicast};
 use crate::frame::{Header, Kind};
@@ -10,8 +10,8 @@ use orbweave_model::Mono;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Time after a link is established during which this node ignores probe responses in which the peer reports
-/// having no such link. The grace period is needed because one side registers a new link before the other.
+/// Grace period after a link is established. During it, this node ignores probe responses in which the peer
+/// reports having no link, because one side registers a new link before the other.
 const NEW_LINK_GRACE: Duration = Duration::from_secs(2);
 
 impl Paths {
@@ -42,7 +42,7 @@ impl Paths {
         }
         // The neighbour's frames keep the silence timer from firing, so only a new round can detect that the
         // old address has failed.
-        if is_new && self.relay_search_budget.try_take(now, 1, 0) {
+        if is_new && self.relay_search_rate_limiter.try_take(now, 1, 0) {
             peer.current_probe_round = None;
             self.start_probe_round(now, id, true);
         } else {
@@ -58,7 +58,7 @@ impl Paths {
         let pong = Pong {
             nonce: ping.nonce,
             observed_address: observed,
-            accepts_unframed_packets: from == link.home_address,
+            accepts_plain_quic_packets: from == link.handshake_address,
             probed_peer_count: self.probed_peer_count,
         };
         let is_better = link.health != PathHealth::Working
@@ -66,11 +66,11 @@ impl Paths {
         if let Some(hop) = self.first_hop(Kind::Control, id, Path::Direct(from)) {
             self.send_frame(&hop, &Message { pong: Some(pong), ..Message::default() }.encode());
         }
-        if ping.wants_probes {
+        if ping.requests_return_probes {
             if is_better {
                 self.send_ping(now, id, Path::Direct(from), false);
             }
-            self.start_peer_triggered_round(now, id);
+            self.start_peer_triggered_probe_round(now, id);
         }
     }
 
@@ -91,11 +91,11 @@ impl Paths {
             let signed_pong = Some(pong.sign(&self.config.key));
             self.send_frame(&hop, &Message { signed_pong, ..Message::default() }.encode());
         }
-        if let Some(peer) = self.peers.get_mut(&header.source).filter(|_| ping.wants_probes) {
-            if !header.is_probe_only || peer.relay_hint.is_none() {
-                peer.relay_hint = Some(relay);
+        if let Some(peer) = self.peers.get_mut(&header.source).filter(|_| ping.requests_return_probes) {
+            if !header.is_probe_only || peer.preferred_relay.is_none() {
+                peer.preferred_relay = Some(relay);
             }
-            self.start_peer_triggered_round(now, header.source);
+            self.start_peer_triggered_probe_round(now, header.source);
         }
     }
 
@@ -105,8 +105,8 @@ impl Paths {
             return;
         };
         peer.probed_peer_count = pong.probed_peer_count;
-        let is_plain = pong.accepts_unframed_packets
-            && peer.link.as_ref().is_some_and(|link| link.home_address == address);
+        let is_plain = pong.accepts_plain_quic_packets
+            && peer.link.as_ref().is_some_and(|link| link.handshake_address == address);
         self.handle_path_response(now, id, probe, 0, is_plain);
         let observed = pong.observed_address.filter(|address| is_unicast(*address));
         if let Some(link) =
@@ -134,14 +134,15 @@ impl Paths {
         if pong.is_probe_only {
             self.handle_probe_only_response(now, id, relay);
         } else {
-            self.handle_usable_route(now, id, probe, &pong);
+            self.handle_pong_via_data_relay(now, id, probe, &pong);
         }
         if self.link(id).is_some_and(|link| !link.path.is_udp() || link.health != PathHealth::Working) {
             new.into_iter().for_each(|address| self.send_ping(now, id, Path::Direct(address), true));
         }
     }
 
-    /// Handles a response which shows that the peer is alive, but behind a member that does not relay data.
+    /// Handles a probe response that came through a member that does not relay data. The response shows only
+    /// that the peer is alive.
     fn handle_probe_only_response(&mut self, now: Mono, id: ShortId, relay: ShortId) {
         let Some(by) = self.peers.get(&relay).map(|relay| relay.id) else { return };
         let has_route = self.relay_routes.get(now, id).is_some_and(|route| !route.is_probe_only);
@@ -158,22 +159,23 @@ impl Paths {
             return;
         }
         // A peer that was unresponsive may have restarted, in which case only a dial reaches it.
-        if peer.last_probe_only_response.is_none_or(|(_, at)| now.since(at) >= PROBE_ONLY_RESPONSE_TTL) {
+        if peer.last_probe_only_response.is_none_or(|(_, at)| now.since(at) >= LIVENESS_WITHOUT_DATA_PATH_TTL)
+        {
             peer.redial_retry = RetryState::default();
         }
-        (peer.last_probe_only_response, peer.relay_hint, peer.relay_search_until) =
+        (peer.last_probe_only_response, peer.preferred_relay, peer.relay_search_until) =
             (Some((by, now)), Some(relay), now + RELAY_SEARCH_DURATION);
         if let Some(round) = &mut peer.current_probe_round {
             round.has_probe_only_response = true;
         }
-        self.outputs.push_back(Output::AliveWithoutPath { peer: peer.id });
+        self.outputs.push_back(Output::PeerAliveWithoutDataPath { peer: peer.id });
     }
 
-    fn handle_usable_route(&mut self, now: Mono, id: ShortId, probe: Probe, pong: &RelayedPong) {
+    fn handle_pong_via_data_relay(&mut self, now: Mono, id: ShortId, probe: Probe, pong: &RelayedPong) {
         let shortcut = Some(ShortId(pong.last_relay_short_id))
             .filter(|relay| pong.relay_count > 1 && self.neighbour_address(*relay).is_some());
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        peer.relay_hint = shortcut.or(peer.relay_hint);
+        peer.preferred_relay = shortcut.or(peer.preferred_relay);
         match &mut peer.link {
             Some(link) if pong.boot_id == Some(link.peer_boot_id) => {
                 self.handle_path_response(now, id, probe, pong.relay_count, false)
@@ -189,7 +191,7 @@ impl Paths {
                     peer.redial_retry = RetryState::default();
                 }
                 self.request_redial(now, id);
-                self.reroute_peers_using(now, id);
+                self.mark_paths_via_relay_suspect(now, id);
             }
             None => {
                 peer.current_probe_round.iter_mut().for_each(|round| round.is_path_confirmed = true);
@@ -213,10 +215,10 @@ impl Paths {
             return;
         }
         let (was_neighbour, was_lost) = (link.neighbour_address().is_some(), link.health == PathHealth::Lost);
-        let has_changed = !is_current || link.is_unframed != is_plain;
+        let has_changed = !is_current || link.sends_plain_quic_packets != is_plain;
         let rtt = now.since(probe.sent_at);
         link.rtt = if is_current { (link.rtt + rtt) / 2 } else { rtt };
-        (link.path, link.relay_count, link.is_unframed, link.health) =
+        (link.path, link.relay_count, link.sends_plain_quic_packets, link.health) =
             (probe.path, hops, is_plain, PathHealth::Working);
         link.reset_silence_timer();
         peer.last_probe_only_response = None;
@@ -237,8 +239,8 @@ impl Paths {
             self.probe_soon(now, id);
         }
         match (was_neighbour, self.neighbour_address(id).is_some()) {
-            (true, false) => self.reroute_peers_using(now, id),
-            (false, true) => self.try_new_relay(now, id),
+            (true, false) => self.mark_paths_via_relay_suspect(now, id),
+            (false, true) => self.probe_unreachable_peers_via_relay(now, id),
             _ => {}
         }
     }

@@ -5,7 +5,7 @@ use orbweave_golden::pinned;
 use orbweave_model::Mono;
 use orbweave_paths::frame::{Header, OVERHEAD_BYTES};
 use orbweave_paths::message::{Message, Ping, Pong, RelayedPong};
-use orbweave_paths::{FrameAction, LinkInfo, Output, Paths, Route, SessionInfo, peer_address};
+use orbweave_paths::{FrameAction, FrameSessionInfo, LinkInfo, Output, Paths, Route, peer_address};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::RngSeed;
@@ -20,7 +20,7 @@ fn address(index: usize) -> SocketAddr {
 }
 
 fn link(paths: &mut Paths, peer: usize, secret: u8) {
-    let session = Some(SessionInfo {
+    let session = Some(FrameSessionInfo {
         secret: [secret; 32],
         is_relay: true,
         is_in_other_zone: false,
@@ -32,10 +32,10 @@ fn link(paths: &mut Paths, peer: usize, secret: u8) {
         LinkInfo {
             peer: key(peer).node_id(),
             boot_id: 1,
-            home_address: home,
+            handshake_address: home,
             rtt,
             is_incoming: false,
-            session,
+            frame_session: session,
         },
     );
 }
@@ -78,7 +78,7 @@ fn messages() -> [Message; 3] {
     let pong = Pong {
         nonce: 7,
         observed_address: Some(address(1)),
-        accepts_unframed_packets: true,
+        accepts_plain_quic_packets: true,
         probed_peer_count: 3,
     };
     let addresses = vec![address(2), "[2001:db8::1]:443".parse().unwrap()];
@@ -93,7 +93,7 @@ fn messages() -> [Message; 3] {
         addresses,
     };
     [
-        Message { ping: Some(Ping { nonce: 7, wants_probes: true }), ..Message::default() },
+        Message { ping: Some(Ping { nonce: 7, requests_return_probes: true }), ..Message::default() },
         Message { pong: Some(pong), ..Message::default() },
         Message { signed_pong: Some(relayed.sign(&key(0))), ..Message::default() },
     ]

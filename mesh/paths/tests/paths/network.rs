@@ -5,7 +5,7 @@ use orbweave_model::{Mono, NodeId};
 use orbweave_paths::frame::Header;
 use orbweave_paths::message::Message;
 use orbweave_paths::{
-    Config, FrameAction, LinkInfo, Output, PathKind, Paths, Route, SessionInfo, is_frame, peer_address,
+    Config, FrameAction, FrameSessionInfo, LinkInfo, Output, PathKind, Paths, Route, is_frame, peer_address,
     tunnel_address,
 };
 use orbweave_trust::SecretKey;
@@ -149,7 +149,7 @@ impl Network {
         for (accepted, (me, home), (other, seen)) in [(false, ends[0], ends[1]), (true, ends[1], ends[0])] {
             let Node { id: peer, relays, zone, address, .. } = self.nodes[other];
             let is_remote = zone != self.nodes[me].zone;
-            let session = Some(SessionInfo {
+            let session = Some(FrameSessionInfo {
                 secret,
                 is_relay: relays,
                 is_in_other_zone: is_remote,
@@ -161,10 +161,10 @@ impl Network {
                 LinkInfo {
                     peer,
                     boot_id: 1,
-                    home_address: home,
+                    handshake_address: home,
                     rtt: 2 * STEP,
                     is_incoming: accepted,
-                    session,
+                    frame_session: session,
                 },
             );
             node.paths.set_peer_addresses(self.now, peer, &[address]);
@@ -242,7 +242,7 @@ impl Network {
                 FrameAction::Rejected | FrameAction::Consumed => return,
             }
         } else {
-            paths.handle_unframed_packets(self.now, source);
+            paths.handle_plain_quic_packets(self.now, source);
             (source, bytes)
         };
         // Like a QUIC client, drop packets that do not come from the home address.
@@ -275,7 +275,7 @@ impl Network {
                         self.nodes[me].paths.handle_tunnel_open(self.now, id, tunnel);
                     }
                 }
-                Output::AliveWithoutPath { peer } => {
+                Output::PeerAliveWithoutDataPath { peer } => {
                     self.nodes[me].alive_without_path.insert(peer, self.now);
                 }
                 Output::PathChanged(_) | Output::CloseLink(_) | Output::ObservedAddressesChanged => {}

@@ -120,7 +120,7 @@ fn a_member_that_opted_out_relays_liveness_proofs_but_no_data() {
         |net: &Network| net.now.since(net.nodes[1].alive_without_path[&peer]) > Duration::from_secs(3);
     assert!(!net.run_until(200, is_silent));
     let reason = net.nodes[1].paths.path_of(net.now, peer).unwrap().reason;
-    assert_eq!(reason, Reason::RelayRefused { first_relay: net.nodes[0].id });
+    assert_eq!(reason, Reason::RelayingDisabledOnPath { first_relay: net.nodes[0].id });
     assert!(!net.nodes[1].homes.contains_key(&2));
     assert_eq!(net.nodes[0].paths.counters().relayed_bytes, 0);
     net.nodes[2].is_up = false;
@@ -195,7 +195,7 @@ fn the_nat_type_and_public_address_are_learned_from_peers() {
     assert_eq!(public.paths.nat_type(&[public.address]), NatType::None);
     assert_eq!(
         (home.paths.nat_type(&private), home.paths.public_addresses(&private)),
-        (NatType::Consistent, vec![home.address])
+        (NatType::ConsistentMapping, vec![home.address])
     );
     assert_eq!(
         (symmetric.paths.nat_type(&private), symmetric.paths.public_addresses(&private)),

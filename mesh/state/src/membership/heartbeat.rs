@@ -33,7 +33,7 @@ impl Membership {
         if self.now.since(due) <= LATE_TIMER_THRESHOLD {
             // The timer fired on time, so reduce the penalty. Timely probe responses do so too, but a healthy
             // node sends few probes.
-            self.health_penalty = self.health_penalty.saturating_sub(1);
+            self.local_overload_score = self.local_overload_score.saturating_sub(1);
         }
         for at in 0..self.watchers.len() {
             let (node, due) = self.watchers[at];
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn the_health_penalty_returns_to_zero_once_timers_fire_on_time() {
         let (mut a, b) = connected_pair();
-        a.health_penalty = 4;
+        a.local_overload_score = 4;
         let heartbeat = Frame::Ack(super::super::wire::Probe {
             generation: 1,
             nonce: HEARTBEAT_NONCE,
@@ -92,7 +92,7 @@ mod tests {
                 a.handle_datagram(now, b.local_id, &heartbeat).expect("a heartbeat");
             }
         }
-        assert_eq!(a.health_penalty, 0);
+        assert_eq!(a.local_overload_score, 0);
     }
 
     #[test]

@@ -17,14 +17,14 @@ impl Membership {
     /// Records a proof that a peer without a usable link is alive. For five seconds the peer counts as alive
     /// and cannot be declared down. Unknown peers and peers that left are ignored.
     #[doc(hidden)]
-    pub fn mark_seen_indirectly(&mut self, now: Mono, node: NodeId) {
+    pub fn record_relayed_liveness_proof(&mut self, now: Mono, node: NodeId) {
         if self.has_left || self.peers.get(&node).is_none_or(|peer| peer.status == PeerStatus::Left) {
             return;
         }
         self.advance_time(now);
         let (now, me, window) = (self.now, self.local_id, self.timing.verdict_window);
         let before = self.liveness_proof_expiries.insert(node, Some(now + LIVENESS_PROOF_TTL));
-        self.needs_suspect_evaluation |= before.flatten().is_none();
+        self.must_reevaluate_suspected_peers |= before.flatten().is_none();
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let (generation, is_member) = (peer.generation, peer.is_alive());
         let had_sent_verdict = peer.unresponsive_reports.has_recent_from(me, now, window);
@@ -46,11 +46,11 @@ impl Membership {
                 self.emit_event(Event::Suspect { node });
             }
         }
-        self.process_pending();
+        self.process_pending_actions_and_timers();
     }
 
-    /// Returns whether a peer counts as alive through a proof passed to
-    /// [`mark_seen_indirectly`](Self::mark_seen_indirectly).
+    /// Returns whether a peer counts as alive because of a proof passed to
+    /// [`record_relayed_liveness_proof`](Self::record_relayed_liveness_proof).
     #[doc(hidden)]
     pub fn is_seen_indirectly(&self, node: NodeId) -> bool {
         self.liveness_proof_expiries.contains_key(&node)
@@ -58,14 +58,14 @@ impl Membership {
 
     /// Returns whether any peer counts as alive through a [relayed liveness proof](Self::is_seen_indirectly).
     #[doc(hidden)]
-    pub fn is_any_seen_indirectly(&self) -> bool {
+    pub fn is_any_peer_seen_indirectly(&self) -> bool {
         !self.liveness_proof_expiries.is_empty()
     }
 
     /// Returns whether a peer counts as alive only because of a liveness proof. No traffic should be routed
     /// to such a peer.
     #[doc(hidden)]
-    pub fn is_unreachable(&self, node: NodeId) -> bool {
+    pub fn is_alive_but_unreachable(&self, node: NodeId) -> bool {
         self.is_seen_indirectly(node)
             && self.peers.get(&node).is_some_and(|peer| !peer.is_alive() || peer.missing_since.is_some())
     }
@@ -74,8 +74,8 @@ impl Membership {
         self.liveness_proof_expiries.get(&node).is_some_and(Option::is_some)
     }
 
-    /// Returns whether the proof of a peer that was only seen indirectly has expired, and the peer has yet to
-    /// be declared down.
+    /// Returns whether a peer's relayed liveness proof has expired, but the peer has not been declared down
+    /// yet. Applies to peers that were seen only through such proofs.
     pub(super) fn has_expired_liveness_proof(&self, node: NodeId) -> bool {
         self.liveness_proof_expiries.get(&node).is_some_and(Option::is_none)
     }
@@ -89,11 +89,11 @@ impl Membership {
     pub(super) fn expire_liveness_proofs(&mut self) {
         let now = self.now;
         // Evaluation may have been paused when an earlier proof expired.
-        self.needs_suspect_evaluation |= self.liveness_proof_expiries.values().any(Option::is_none);
+        self.must_reevaluate_suspected_peers |= self.liveness_proof_expiries.values().any(Option::is_none);
         let expired =
             self.liveness_proof_expiries.iter().filter(|(_, until)| until.is_some_and(|until| until <= now));
         for node in expired.map(|(node, _)| *node).collect::<Vec<_>>() {
-            self.needs_suspect_evaluation = true;
+            self.must_reevaluate_suspected_peers = true;
             let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.is_alive()) else {
                 self.liveness_proof_expiries.insert(node, None);
                 continue;
@@ -118,7 +118,7 @@ impl Membership {
             let generation = peer.generation;
             self.next_down_peer_probe_at =
                 self.next_down_peer_probe_at.max(self.now + self.timing.announce_min);
-            self.dirty_peers.push(node);
+            self.peers_needing_timer_update.push(node);
             self.emit_event(Event::Down { node, generation, cause: DownCause::Swim });
         }
     }

@@ -68,7 +68,7 @@ use swim::Swim;
 use verdict::IsolationState;
 use wire::{Frame, LeaveNotice};
 
-/// Bytes reserved for the framing that the caller adds to each message.
+/// Bytes reserved in each datagram for the framing that the caller adds around a membership message.
 const CALLER_FRAMING_BYTES: usize = 16;
 /// Maximum size of a message in [`Output::Send`], chosen so that the framed message fits in a datagram.
 pub const MESSAGE_BYTES_MAX: usize = limit::DATAGRAM_BYTES_MAX - CALLER_FRAMING_BYTES;
@@ -123,15 +123,15 @@ pub enum DownCause {
 /// A change in membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A node is alive. Emitted when the node is new, when it returns with a higher generation (which ends
-    /// the old generation without a `Down` event), or when it is cleared of suspicion in the same generation.
+    /// A node is alive. Emitted in three cases: the node is new, it is no longer suspected, or it has
+    /// returned with a higher generation. A higher generation ends the old one without a `Down` event.
     Up {
         /// The node that is alive.
         node: NodeId,
         /// The node's current generation.
         generation: u64,
-        /// Whether the node became alive with this event, having not counted as alive before. False if a
-        /// suspicion ended, or if one generation replaced another without a `Down` event.
+        /// Whether the node did not count as alive before this event. False if it was merely suspected, or if
+        /// a new generation replaced a live one.
         came: bool,
     },
     /// A node does not respond to this node. It still counts as alive.
@@ -193,8 +193,8 @@ pub struct Membership {
     peers: BTreeMap<NodeId, Peer>,
     /// Peers that have been declared down.
     down_peers: BTreeSet<NodeId>,
-    /// Peers without a usable link that are [known to be alive](indirect) from a signed response relayed by
-    /// other members. Each has the expiry time of that liveness proof, or `None` once the proof has expired.
+    /// Expiry times of the [liveness proofs](indirect) of peers without a usable link. A proof is a signed
+    /// probe response relayed by other members. The value is `None` once the proof has expired.
     liveness_proof_expiries: BTreeMap<NodeId, Option<Mono>>,
     watcher_ring: WatcherRing,
     /// Peers whose heartbeats this node monitors.
@@ -206,21 +206,21 @@ pub struct Membership {
     outputs: VecDeque<Output>,
     peer_timers: BTreeSet<(Mono, NodeId)>,
     /// Peers whose timers may have changed. May contain duplicates.
-    dirty_peers: Vec<NodeId>,
+    peers_needing_timer_update: Vec<NodeId>,
     swim_timers: BTreeMap<(Mono, u64), foca::Timer<Identity>>,
-    swim_timer_count: u64,
-    /// SWIM's gossip timer, parked here while there are no updates to gossip.
-    parked_gossip_timer: Option<foca::Timer<Identity>>,
+    swim_timer_sequence_number: u64,
+    /// SWIM's gossip timer, held here instead of being scheduled while there are no updates to gossip.
+    paused_gossip_timer: Option<foca::Timer<Identity>>,
     indirect_probe_delay: Duration,
     load_report: Vec<u8>,
     load_report_version: u64,
     /// A measure of how overloaded this node is, which rises with late timers and late responses. 0 is
     /// healthy; each point lengthens this node's timeouts by 50 %.
-    health_penalty: u32,
+    local_overload_score: u32,
     isolation: IsolationState,
-    needs_suspect_evaluation: bool,
-    down_notice_senders: BTreeSet<NodeId>,
-    generation_renewed_at: Option<Mono>,
+    must_reevaluate_suspected_peers: bool,
+    peers_reporting_this_node_down: BTreeSet<NodeId>,
+    generation_incremented_at: Option<Mono>,
     next_down_peer_probe_at: Mono,
     last_probed_down_peer: Option<NodeId>,
 }
@@ -248,18 +248,18 @@ impl Membership {
             rng: derive_rng(b"membership"),
             outputs: VecDeque::new(),
             peer_timers: BTreeSet::new(),
-            dirty_peers: Vec::new(),
+            peers_needing_timer_update: Vec::new(),
             swim_timers: BTreeMap::new(),
-            swim_timer_count: 0,
-            parked_gossip_timer: None,
+            swim_timer_sequence_number: 0,
+            paused_gossip_timer: None,
             indirect_probe_delay: timing.swim_timeout_min,
             load_report: Vec::new(),
             load_report_version: 0,
-            health_penalty: 0,
+            local_overload_score: 0,
             isolation: IsolationState::default(),
-            needs_suspect_evaluation: false,
-            down_notice_senders: BTreeSet::new(),
-            generation_renewed_at: None,
+            must_reevaluate_suspected_peers: false,
+            peers_reporting_this_node_down: BTreeSet::new(),
+            generation_incremented_at: None,
             next_down_peer_probe_at: now + timing.down_probe_period,
             last_probed_down_peer: None,
             timing,
@@ -296,7 +296,7 @@ impl Membership {
             None => MemberState::Unknown,
             Some(_) if self.is_seen_indirectly(node) => MemberState::Suspect,
             Some(peer) => match peer.status {
-                PeerStatus::Candidate => MemberState::Unknown,
+                PeerStatus::NotYetSeen => MemberState::Unknown,
                 PeerStatus::Alive if peer.is_suspect() => MemberState::Suspect,
                 PeerStatus::Alive => MemberState::Alive,
                 PeerStatus::Down => MemberState::Down,
@@ -365,20 +365,20 @@ impl Membership {
             return;
         }
         self.removed_nodes.remove(&to);
-        if !self.ensure_capacity_for(to) {
+        if !self.make_room_in_peer_table(to) {
             return;
         }
         let backoff = self.timing.announce_min;
-        let peer = self.peers.entry(to).or_insert_with(|| Peer::new_candidate(0, backoff));
+        let peer = self.peers.entry(to).or_insert_with(|| Peer::new_not_yet_seen(0, backoff));
         match peer.status {
-            PeerStatus::Candidate => {
+            PeerStatus::NotYetSeen => {
                 (peer.should_announce, peer.announce_backoff, peer.probe_round) = (true, backoff, None);
-                self.probe_candidate(to);
+                self.probe_not_yet_seen_peer(to);
             }
             PeerStatus::Down => self.send_probe(to),
             PeerStatus::Alive | PeerStatus::Left => {}
         }
-        self.process_pending();
+        self.process_pending_actions_and_timers();
     }
 
     /// Records `generation`, taken from the signed record of `node`. This ends any older generation of
@@ -389,29 +389,29 @@ impl Membership {
             return;
         }
         self.removed_nodes.remove(&node);
-        if !self.ensure_capacity_for(node) {
+        if !self.make_room_in_peer_table(node) {
             return;
         }
         let backoff = self.timing.announce_min;
         // Many nodes learn of a new node at the same time, so stagger their probes.
         let soon = self.now + self.random_jitter(backoff) + backoff / 4;
-        let peer = self.peers.entry(node).or_insert_with(|| Peer::new_candidate(0, backoff));
+        let peer = self.peers.entry(node).or_insert_with(|| Peer::new_not_yet_seen(0, backoff));
         let is_update = generation > peer.signed_generation
-            || (peer.status == PeerStatus::Candidate && peer.next_deadline().is_none());
+            || (peer.status == PeerStatus::NotYetSeen && peer.next_probe_timer_at().is_none());
         peer.signed_generation = peer.signed_generation.max(generation);
         if is_update && peer.status != PeerStatus::Alive && peer.signed_generation >= peer.generation {
             if peer.signed_generation > peer.generation {
-                (peer.status, peer.generation) = (PeerStatus::Candidate, peer.signed_generation);
+                (peer.status, peer.generation) = (PeerStatus::NotYetSeen, peer.signed_generation);
             }
-            if peer.status == PeerStatus::Candidate {
+            if peer.status == PeerStatus::NotYetSeen {
                 let soon = peer.next_probe_at.map_or(soon, |at| at.min(soon));
                 (peer.announce_backoff, peer.probe_round, peer.next_probe_at) = (backoff, None, Some(soon));
             }
         } else if peer.is_alive() && peer.signed_generation > peer.generation {
             self.start_probe_round(node);
         }
-        self.dirty_peers.push(node);
-        self.process_pending();
+        self.peers_needing_timer_update.push(node);
+        self.process_pending_actions_and_timers();
     }
 
     /// Removes a node that was revoked or evicted. Its datagrams are rejected until it is passed to
@@ -424,12 +424,12 @@ impl Membership {
             self.watcher_ring.remove(node);
             self.swim.remove_member(Identity { node, generation: peer.generation });
             self.isolation.remove_peer(node);
-            self.update_watch_sets();
+            self.update_watchers_and_watched_peers();
         }
         if node != self.local_id && self.removed_nodes.len() < limit::MEMBERS_MAX {
             self.removed_nodes.insert(node);
         }
-        self.process_pending();
+        self.process_pending_actions_and_timers();
     }
 
     /// Notifies all live peers that this node is leaving, and stops all further activity.
@@ -486,7 +486,7 @@ impl Membership {
 
     /// Returns whether the peer table has space for `node`. If the table is full, evicts the peer that went
     /// down or left the earliest.
-    fn ensure_capacity_for(&mut self, node: NodeId) -> bool {
+    fn make_room_in_peer_table(&mut self, node: NodeId) -> bool {
         if self.peers.len() < limit::MEMBERS_MAX || self.peers.contains_key(&node) {
             return true;
         }
@@ -504,7 +504,7 @@ impl Membership {
     }
 
     /// Recomputes this node's watchers and watched peers after the ring has changed.
-    fn update_watch_sets(&mut self) {
+    fn update_watchers_and_watched_peers(&mut self) {
         self.update_watchers();
         let targets: BTreeSet<NodeId> =
             self.watcher_ring.nodes_watched_by(self.local_id).into_iter().collect();
@@ -519,31 +519,31 @@ impl Membership {
             } else if peer.is_alive() && peer.missing_since.is_none() {
                 peer.next_probe_at = None;
             }
-            self.dirty_peers.push(node);
+            self.peers_needing_timer_update.push(node);
         }
         self.watched_peers = targets;
     }
 
     /// Completes the work left pending by a public call: drains SWIM's outputs, re-evaluates suspects if
     /// needed, and reschedules the timers of all affected peers.
-    fn process_pending(&mut self) {
+    fn process_pending_actions_and_timers(&mut self) {
         loop {
             self.process_swim_actions();
-            if !std::mem::take(&mut self.needs_suspect_evaluation) {
+            if !std::mem::take(&mut self.must_reevaluate_suspected_peers) {
                 break;
             }
-            self.evaluate_suspects();
+            self.decide_which_suspects_are_down();
         }
-        self.dirty_peers.sort_unstable();
-        self.dirty_peers.dedup();
-        for node in self.dirty_peers.drain(..) {
+        self.peers_needing_timer_update.sort_unstable();
+        self.peers_needing_timer_update.dedup();
+        for node in self.peers_needing_timer_update.drain(..) {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
             if peer.status == PeerStatus::Down {
                 self.down_peers.insert(node);
             } else {
                 self.down_peers.remove(&node);
             }
-            let due = peer.next_deadline();
+            let due = peer.next_probe_timer_at();
             if due != peer.timer_due_at {
                 if let Some(wake) = std::mem::replace(&mut peer.timer_due_at, due) {
                     self.peer_timers.remove(&(wake, node));

@@ -10,7 +10,7 @@ const REPORTS_PER_PEER_MAX: usize = 8;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PeerStatus {
     /// Known from a record or an announcement, but not yet seen in this generation.
-    Candidate,
+    NotYetSeen,
     Alive,
     Down,
     Left,
@@ -114,17 +114,17 @@ pub(super) struct Peer {
     pub down_at: Option<Mono>,
     pub down_notice_sent_at: Option<Mono>,
     /// The last time that this node moved to a new generation because this peer reported it as down.
-    pub caused_renewal_at: Option<Mono>,
+    pub last_forced_our_generation_bump_at: Option<Mono>,
     pub load_report: Option<Box<(Vec<u8>, Mono)>>,
     /// Version and send time of the last load report sent to the peer.
-    pub last_load_sent: Option<Box<(u64, Mono)>>,
+    pub last_sent_load_report: Option<Box<(u64, Mono)>>,
     pub timer_due_at: Option<Mono>,
 }
 
 impl Peer {
-    pub(super) fn new_candidate(generation: u64, backoff: Duration) -> Self {
+    pub(super) fn new_not_yet_seen(generation: u64, backoff: Duration) -> Self {
         Self {
-            status: PeerStatus::Candidate,
+            status: PeerStatus::NotYetSeen,
             generation,
             signed_generation: generation,
             should_announce: false,
@@ -141,9 +141,9 @@ impl Peer {
             down_reports: PeerReports::default(),
             down_at: None,
             down_notice_sent_at: None,
-            caused_renewal_at: None,
+            last_forced_our_generation_bump_at: None,
             load_report: None,
-            last_load_sent: None,
+            last_sent_load_report: None,
             timer_due_at: None,
         }
     }
@@ -168,7 +168,7 @@ impl Peer {
     }
 
     /// Returns when the peer's next probe or probe timeout is due.
-    pub(super) fn next_deadline(&self) -> Option<Mono> {
+    pub(super) fn next_probe_timer_at(&self) -> Option<Mono> {
         match &self.probe_round {
             Some(round) => Some(round.deadline),
             None => self.next_probe_at,

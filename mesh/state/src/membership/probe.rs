@@ -12,10 +12,10 @@ use std::time::Duration;
 
 /// The delay after which a timer counts as having fired late, which indicates that the process is overloaded.
 pub(super) const LATE_TIMER_THRESHOLD: Duration = Duration::from_millis(100);
-/// Maximum value of the penalty that this node accumulates while it is overloaded. It limits how far probe
-/// timeouts are lengthened.
-const HEALTH_PENALTY_MAX: u32 = 4;
-/// Minimum interval between two notices to the same node that it is considered down.
+/// Maximum value of this node's overload score, which rises with late timers and late responses. It limits
+/// how far probe timeouts are lengthened.
+const LOCAL_OVERLOAD_SCORE_MAX: u32 = 4;
+/// Minimum interval at which this node notifies the same peer that the peer has been declared down.
 const DOWN_NOTICE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Membership {
@@ -27,7 +27,7 @@ impl Membership {
         }
         self.advance_time(now);
         if self.next_timeout().is_some_and(|due| now.since(due) > LATE_TIMER_THRESHOLD) {
-            self.health_penalty = (self.health_penalty + 1).min(HEALTH_PENALTY_MAX);
+            self.local_overload_score = (self.local_overload_score + 1).min(LOCAL_OVERLOAD_SCORE_MAX);
         }
         self.expire_liveness_proofs();
         while let Some(&(at, node)) = self.peer_timers.first()
@@ -37,9 +37,9 @@ impl Membership {
             if let Some(peer) = self.peers.get_mut(&node) {
                 peer.timer_due_at = None;
             }
-            self.dirty_peers.push(node);
+            self.peers_needing_timer_update.push(node);
             self.handle_peer_timer(node);
-            self.process_pending();
+            self.process_pending_actions_and_timers();
         }
         self.send_heartbeats();
         while let Some(entry) = self.swim_timers.first_entry()
@@ -47,14 +47,14 @@ impl Membership {
         {
             let timer = entry.remove();
             self.handle_swim_timer(timer);
-            self.process_pending();
+            self.process_pending_actions_and_timers();
         }
         if self.next_down_peer_probe_at <= self.now {
             self.next_down_peer_probe_at = self.now + self.timing.down_probe_period;
             self.probe_next_down_peer();
         }
         self.expire_isolation_suspicion();
-        self.process_pending();
+        self.process_pending_actions_and_timers();
     }
 
     /// Advances the clock to `now`. If `now` is far past the next timer, the process is assumed to have been
@@ -65,7 +65,7 @@ impl Membership {
         if gap <= self.timing.late_wake {
             return;
         }
-        self.isolation.pause_until(now + self.timing.thaw_grace, gap);
+        self.isolation.pause_down_decisions_until(now + self.timing.thaw_grace, gap);
         self.next_down_peer_probe_at = now + self.timing.down_probe_period;
         // Move overdue timers forward, so that a datagram handled before they fire does not count the gap
         // again.
@@ -83,13 +83,13 @@ impl Membership {
             peer.unresponsive_reports.retain_only_from(self.local_id);
             peer.down_reports.clear();
             peer.next_probe_at = peer.next_probe_at.map(|at| at.max(now));
-            self.dirty_peers.push(node);
+            self.peers_needing_timer_update.push(node);
             if peer.is_alive() {
                 peer.missing_since = None;
                 self.start_probe_round(node);
             }
         }
-        self.process_pending();
+        self.process_pending_actions_and_timers();
     }
 
     fn handle_peer_timer(&mut self, node: NodeId) {
@@ -106,13 +106,13 @@ impl Membership {
                 let late =
                     now.since(round.deadline) > LATE_TIMER_THRESHOLD && round.sent_at.len() < attempts * 2;
                 if round.sent_at.len() < attempts || late {
-                    self.send_round_probe(node);
+                    self.send_next_probe_of_round(node);
                 } else {
-                    self.handle_round_failure(node);
+                    self.handle_unanswered_probe_round(node);
                 }
             }
             (None, Some(at)) if at <= now => match peer.status {
-                PeerStatus::Candidate => self.probe_candidate(node),
+                PeerStatus::NotYetSeen => self.probe_not_yet_seen_peer(node),
                 PeerStatus::Alive => self.start_probe_round(node),
                 PeerStatus::Down | PeerStatus::Left => peer.next_probe_at = None,
             },
@@ -121,7 +121,7 @@ impl Membership {
     }
 
     /// Probes a node that is not yet a member, and schedules the next attempt with backoff.
-    pub(super) fn probe_candidate(&mut self, node: NodeId) {
+    pub(super) fn probe_not_yet_seen_peer(&mut self, node: NodeId) {
         let Some(peer) = self.peers.get(&node) else { return };
         let (backoff, announce, generation) = (peer.announce_backoff, peer.should_announce, peer.generation);
         let retry_at = self.now + backoff + self.random_jitter(backoff / 4);
@@ -138,7 +138,7 @@ impl Membership {
             }
             peer.next_probe_at = Some(retry_at);
         }
-        self.dirty_peers.push(node);
+        self.peers_needing_timer_update.push(node);
     }
 
     /// Starts a probe round for `node`, unless one is in progress.
@@ -151,18 +151,18 @@ impl Membership {
         peer.next_probe_at = None;
         peer.probe_round =
             Some(Box::new(ProbeRound { first_nonce: nonce, sent_at: Vec::new(), deadline: self.now }));
-        self.send_round_probe(node);
+        self.send_next_probe_of_round(node);
     }
 
-    fn send_round_probe(&mut self, node: NodeId) {
-        let (now, health_penalty) = (self.now, self.health_penalty);
+    fn send_next_probe_of_round(&mut self, node: NodeId) {
+        let (now, health_penalty) = (self.now, self.local_overload_score);
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let timeout = self.timing.probe_timeout(peer.rtt);
         let Some(round) = &mut peer.probe_round else { return };
         let nonce = round.first_nonce.wrapping_add(u32::try_from(round.sent_at.len()).unwrap_or_default());
         round.sent_at.push(now);
         round.deadline = now + timeout * (2 + health_penalty) / 2;
-        self.dirty_peers.push(node);
+        self.peers_needing_timer_update.push(node);
         let probe = self.build_probe(node, nonce);
         self.send(node, Frame::Probe(probe).encode());
     }
@@ -181,20 +181,20 @@ impl Membership {
         if !self.load_report.is_empty()
             && let Some(peer) = self.peers.get_mut(&to)
         {
-            let due = peer.last_load_sent.as_deref().is_none_or(|&(sent_version, at)| {
+            let due = peer.last_sent_load_report.as_deref().is_none_or(|&(sent_version, at)| {
                 let interval =
                     if sent_version == version { self.timing.load_refresh } else { self.timing.load_spacing };
                 now.since(at) >= interval
             });
             if due {
-                peer.last_load_sent = Some(Box::new((version, now)));
+                peer.last_sent_load_report = Some(Box::new((version, now)));
                 load = Some(self.load_report.clone());
             }
         }
         Probe { generation: self.generation(), nonce, load_report: load }
     }
 
-    fn handle_round_failure(&mut self, node: NodeId) {
+    fn handle_unanswered_probe_round(&mut self, node: NodeId) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let started_at = peer.probe_round.take().and_then(|round| round.sent_at.first().copied());
         if !peer.is_alive() {
@@ -235,8 +235,8 @@ impl Membership {
         );
     }
 
-    /// Updates the round-trip estimate and the health penalty from a probe response. Returns whether the
-    /// nonce matches an outstanding probe.
+    /// Updates the round-trip estimate and this node's overload score from a probe response. Returns whether
+    /// the nonce matches an outstanding probe.
     pub(super) fn record_rtt_sample(&mut self, node: NodeId, nonce: u32) -> bool {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&node) else { return false };
@@ -244,10 +244,10 @@ impl Membership {
         let Some((sent, is_latest)) = pending_probe else { return false };
         let sample = now.since(sent);
         peer.rtt = Some(peer.rtt.map_or(sample, |rtt| (rtt * 7 + sample) / 8));
-        self.health_penalty = if is_latest {
-            self.health_penalty.saturating_sub(1)
+        self.local_overload_score = if is_latest {
+            self.local_overload_score.saturating_sub(1)
         } else {
-            (self.health_penalty + 1).min(HEALTH_PENALTY_MAX)
+            (self.local_overload_score + 1).min(LOCAL_OVERLOAD_SCORE_MAX)
         };
         true
     }
@@ -255,7 +255,7 @@ impl Membership {
     /// Processes foca's outputs, replacing its timer durations with ones based on measured round-trip times.
     pub(super) fn process_swim_actions(&mut self) {
         if self.swim.has_pending_updates()
-            && let Some(timer) = self.parked_gossip_timer.take()
+            && let Some(timer) = self.paused_gossip_timer.take()
         {
             self.set_swim_timer(self.timing.gossip_period, timer);
         }
@@ -278,7 +278,7 @@ impl Membership {
                 let after = match &timer {
                     Timer::SendIndirectProbe { probed_id, .. } => {
                         self.indirect_probe_delay =
-                            stretch(self.timing.swim_timeout(rtt(probed_id.node)), self.health_penalty);
+                            stretch(self.timing.swim_timeout(rtt(probed_id.node)), self.local_overload_score);
                         self.indirect_probe_delay
                     }
                     // Leave time for the indirect probes, which take two round trips.
@@ -287,11 +287,11 @@ impl Membership {
                         let wait =
                             self.timing.swim_suspicion.max(rtt(member_id.node).unwrap_or_default() * 8);
                         self.handle_swim_suspicion(*member_id, *incarnation);
-                        stretch(wait, self.health_penalty)
+                        stretch(wait, self.local_overload_score)
                     }
                     // Park the timer instead of waking up twice a second with nothing to gossip.
                     Timer::PeriodicGossip(_) if !self.swim.has_pending_updates() => {
-                        self.parked_gossip_timer = Some(timer);
+                        self.paused_gossip_timer = Some(timer);
                         continue;
                     }
                     _ => after,
@@ -305,8 +305,8 @@ impl Membership {
     }
 
     fn set_swim_timer(&mut self, after: Duration, timer: Timer<Identity>) {
-        self.swim_timer_count += 1;
-        self.swim_timers.insert((self.now + after, self.swim_timer_count), timer);
+        self.swim_timer_sequence_number += 1;
+        self.swim_timers.insert((self.now + after, self.swim_timer_sequence_number), timer);
     }
 
     fn handle_swim_suspicion(&mut self, id: Identity, incarnation: u16) {
@@ -328,7 +328,7 @@ impl Membership {
                 return; // The peer was seen since, or has a new generation.
             }
             if peer.missing_since.is_none()
-                || self.is_evaluation_paused()
+                || self.are_down_decisions_paused()
                 || self.is_seen_indirectly(member_id.node)
             {
                 // Wait until this node's own probes have failed too, and until it stops suspecting that it is

@@ -9,11 +9,12 @@ use orbweave_model::wire::WireError;
 use orbweave_model::{Mono, NodeId};
 use std::time::Duration;
 
-/// Maximum amount by which one notice that this node is down can raise this node's generation. Generations
+/// Maximum increase of this node's generation in response to a single report that it is down. Generations
 /// normally increase by one per start. The limit keeps a malicious member from exhausting the generation
 /// counter.
 const GENERATION_JUMP_MAX: u64 = 1_024;
-/// Time after a node leaves during which its datagrams are assumed to have been sent before it left.
+/// Grace period after a node leaves. Datagrams that arrive from it during this period are assumed to have
+/// been sent before it left.
 const LEAVE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The status of a datagram's sender, based on its generation.
@@ -40,7 +41,7 @@ impl Membership {
             return Err(DatagramError::Forgotten { from });
         }
         let result = Frame::decode(bytes).and_then(|frame| self.handle_frame(from, frame));
-        self.process_pending();
+        self.process_pending_actions_and_timers();
         result
     }
 
@@ -48,7 +49,7 @@ impl Membership {
         match frame {
             Frame::Swim(body) => self.handle_swim_datagram(from, body)?,
             Frame::Probe(probe) => {
-                if self.register_sender(from, probe.generation)? == SenderStatus::Live {
+                if self.update_sender_membership(from, probe.generation)? == SenderStatus::Live {
                     self.mark_seen(from, false);
                     self.store_load_report(from, probe.load_report);
                     let response = self.build_probe(from, probe.nonce);
@@ -56,20 +57,20 @@ impl Membership {
                 }
             }
             Frame::Ack(response) => {
-                if self.register_sender(from, response.generation)? == SenderStatus::Live {
+                if self.update_sender_membership(from, response.generation)? == SenderStatus::Live {
                     let measured = self.record_rtt_sample(from, response.nonce);
                     self.mark_seen(from, measured);
                     self.store_load_report(from, response.load_report);
                 }
             }
             Frame::UnresponsiveReport(UnresponsiveReport { generation, subject }) => {
-                if self.register_sender(from, generation)? == SenderStatus::Live {
+                if self.update_sender_membership(from, generation)? == SenderStatus::Live {
                     self.mark_seen(from, false);
                     self.handle_unresponsive_report(from, subject);
                 }
             }
             Frame::Retraction(UnresponsiveReport { generation, subject }) => {
-                if self.register_sender(from, generation)? == SenderStatus::Live {
+                if self.update_sender_membership(from, generation)? == SenderStatus::Live {
                     self.mark_seen(from, false);
                     if let Some(peer) = self.peers.get_mut(&subject.node) {
                         peer.unresponsive_reports.withdraw(from);
@@ -80,14 +81,14 @@ impl Membership {
             Frame::DownNotice(notice) => {
                 // Accept the notice even from a peer that is down: after a partition, each side considers the
                 // other down.
-                let sender_status = self.register_sender(from, notice.generation)?;
+                let sender_status = self.update_sender_membership(from, notice.generation)?;
                 if sender_status == SenderStatus::Live {
                     self.mark_seen(from, false);
                 }
                 self.handle_down_notice(from, notice.down_generation, notice.highest_generation);
             }
             Frame::Leave(notice) => {
-                if self.register_sender(from, notice.generation)? == SenderStatus::Live {
+                if self.update_sender_membership(from, notice.generation)? == SenderStatus::Live {
                     self.handle_leave(from);
                 }
             }
@@ -101,7 +102,7 @@ impl Membership {
         if header.src.node != from || header.dst.node != self.local_id {
             return Err(DatagramError::Forged { from });
         }
-        let sender_status = self.register_sender(from, header.src.generation)?;
+        let sender_status = self.update_sender_membership(from, header.src.generation)?;
         if header.message == Message::TurnUndead {
             self.handle_down_notice(from, header.dst.generation, None);
             return Ok(());
@@ -139,24 +140,24 @@ impl Membership {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&node) else { return };
         match (peer.status, update.state) {
-            (PeerStatus::Candidate, State::Alive | State::Suspect) => {
+            (PeerStatus::NotYetSeen, State::Alive | State::Suspect) => {
                 // The node is known from its record, so probe it now unless it was just probed.
                 let last = peer.probe_round.as_ref().and_then(|round| round.sent_at.last());
                 if last.is_none_or(|at| now.since(*at) >= self.timing.announce_min) {
                     (peer.probe_round, peer.next_probe_at) = (None, Some(now));
-                    self.dirty_peers.push(node);
+                    self.peers_needing_timer_update.push(node);
                 }
             }
             (PeerStatus::Alive, State::Suspect | State::Down)
                 if generation == peer.generation && from != node =>
             {
-                let recent = self.timing.report_contradiction_window(peer.rtt);
+                let recent = self.timing.silence_before_unresponsive_report(peer.rtt);
                 if peer.last_seen.is_some_and(|at| now.since(at) < recent) {
                     return;
                 }
                 if update.state == State::Down {
                     peer.down_reports.record(from, now);
-                    self.needs_suspect_evaluation = true;
+                    self.must_reevaluate_suspected_peers = true;
                 }
                 self.start_probe_round(node);
             }
@@ -165,12 +166,16 @@ impl Membership {
     }
 
     /// Updates the sender's membership from the generation that it reports, which the link authenticates.
-    fn register_sender(&mut self, from: NodeId, generation: u64) -> Result<SenderStatus, DatagramError> {
-        if !self.ensure_capacity_for(from) {
+    fn update_sender_membership(
+        &mut self,
+        from: NodeId,
+        generation: u64,
+    ) -> Result<SenderStatus, DatagramError> {
+        if !self.make_room_in_peer_table(from) {
             return Err(DatagramError::Full { from });
         }
         let (backoff, now) = (self.timing.announce_min, self.now);
-        let peer = self.peers.entry(from).or_insert_with(|| Peer::new_candidate(generation, backoff));
+        let peer = self.peers.entry(from).or_insert_with(|| Peer::new_not_yet_seen(generation, backoff));
         if generation < peer.generation.max(peer.signed_generation) {
             self.send_down_notice(from, generation);
             return Ok(SenderStatus::Stale);
@@ -190,7 +195,7 @@ impl Membership {
                     }
                     return Ok(SenderStatus::Stale);
                 }
-                PeerStatus::Candidate => {}
+                PeerStatus::NotYetSeen => {}
             }
         }
         let old = std::mem::replace(&mut peer.generation, generation);
@@ -204,7 +209,7 @@ impl Membership {
         peer.clear_suspicion();
         peer.probe_round = round;
         (peer.status, peer.down_at, peer.should_announce) = (PeerStatus::Alive, None, false);
-        (peer.next_probe_at, peer.load_report, peer.last_load_sent) = (None, None, None);
+        (peer.next_probe_at, peer.load_report, peer.last_sent_load_report) = (None, None, None);
         if peer.is_watched || is_restart {
             peer.next_probe_at = Some(self.now);
         }
@@ -212,8 +217,8 @@ impl Membership {
         self.watcher_ring.insert(from);
         self.swim.set_member_state(Identity { node: from, generation }, 0, State::Alive);
         self.emit_event(Event::Up { node: from, generation, came });
-        self.dirty_peers.push(from);
-        self.update_watch_sets();
+        self.peers_needing_timer_update.push(from);
+        self.update_watchers_and_watched_peers();
         Ok(SenderStatus::Live)
     }
 
@@ -240,7 +245,7 @@ impl Membership {
             peer.probe_round = round;
         }
         peer.last_seen = Some(now);
-        self.dirty_peers.push(node);
+        self.peers_needing_timer_update.push(node);
         if let Some(incarnation) = suspected {
             self.refute_suspicion(Identity { node, generation }, incarnation);
         }
@@ -271,14 +276,14 @@ impl Membership {
         if !peer.is_alive() || peer.generation != subject.generation || from == subject.node {
             return;
         }
-        let veto = self.timing.report_contradiction_window(peer.rtt);
+        let veto = self.timing.silence_before_unresponsive_report(peer.rtt);
         if peer.last_seen.is_some_and(|at| now.since(at) < veto) {
             // This node saw the peer while the watcher did not. Record the report and probe the peer.
             peer.down_reports.record(from, now);
             self.start_probe_round(subject.node);
         } else {
             peer.unresponsive_reports.record(from, now);
-            self.needs_suspect_evaluation = true;
+            self.must_reevaluate_suspected_peers = true;
         }
     }
 
@@ -291,9 +296,9 @@ impl Membership {
         self.liveness_proof_expiries.remove(&node);
         self.watcher_ring.remove(node);
         self.swim.set_member_state(Identity { node, generation }, 0, State::Down);
-        self.dirty_peers.push(node);
+        self.peers_needing_timer_update.push(node);
         self.emit_event(Event::Left { node });
-        self.update_watch_sets();
+        self.update_watchers_and_watched_peers();
     }
 
     /// Handles a report that a generation of this node is down. The report cannot be refuted, so the node
@@ -306,36 +311,37 @@ impl Membership {
         }
         let (now, timing) = (self.now, &self.timing);
         let Some(peer) = self.peers.get_mut(&from) else { return };
-        self.down_notice_senders.insert(from);
-        let may_renew = self.generation_renewed_at.is_none_or(|at| now.since(at) >= timing.renewal_spacing);
+        self.peers_reporting_this_node_down.insert(from);
+        let may_renew =
+            self.generation_incremented_at.is_none_or(|at| now.since(at) >= timing.renewal_spacing);
         let cooldown_elapsed =
-            peer.caused_renewal_at.is_none_or(|at| now.since(at) >= timing.accuser_cooldown);
-        if !may_renew || !(cooldown_elapsed || self.down_notice_senders.len() > 1) {
+            peer.last_forced_our_generation_bump_at.is_none_or(|at| now.since(at) >= timing.accuser_cooldown);
+        if !may_renew || !(cooldown_elapsed || self.peers_reporting_this_node_down.len() > 1) {
             return;
         }
-        peer.caused_renewal_at = Some(now);
-        self.renew_generation(
+        peer.last_forced_our_generation_bump_at = Some(now);
+        self.advance_generation_past(
             known.unwrap_or(generation).clamp(generation, generation.saturating_add(GENERATION_JUMP_MAX)),
         );
     }
 
-    /// Moves this node to a generation higher than `generation`, which another run of this node has used in a
-    /// signed record. Does nothing if the current generation is already higher.
+    /// Raises this node's generation above `generation`, a value found in a record signed by another run of
+    /// this node. Does nothing if the current generation is already higher.
     pub fn outgrow(&mut self, now: Mono, generation: u64) {
         self.set_now(now);
         if !self.has_left && generation >= self.generation() {
-            self.renew_generation(generation);
-            self.process_pending();
+            self.advance_generation_past(generation);
+            self.process_pending_actions_and_timers();
         }
     }
 
     /// Moves this node to generation `generation + 1`, and notifies all peers.
-    fn renew_generation(&mut self, generation: u64) {
+    fn advance_generation_past(&mut self, generation: u64) {
         // The generation counter is exhausted.
         let Some(next) = generation.checked_add(1) else { return };
         self.swim.set_generation(next);
-        self.down_notice_senders.clear();
-        self.generation_renewed_at = Some(self.now);
+        self.peers_reporting_this_node_down.clear();
+        self.generation_incremented_at = Some(self.now);
         self.emit_event(Event::Renewed { generation: self.generation() });
         let others: Vec<NodeId> = self
             .peers

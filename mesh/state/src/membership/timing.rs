@@ -7,8 +7,8 @@ use std::time::Duration;
 pub struct WatchTiming {
     /// Interval at which a node sends heartbeats to its watchers.
     pub heartbeat: Duration,
-    /// Time without contact after which a watcher probes the node that it monitors: the heartbeat interval
-    /// plus a margin for delivery.
+    /// Time without contact after which a node probes a peer whose heartbeats it monitors. It is the
+    /// heartbeat interval plus a margin for delivery.
     pub patience: Duration,
     /// Number of consecutive probes that must fail before the node counts as missing.
     pub attempts: u8,
@@ -30,8 +30,8 @@ pub struct Timing {
     pub timeout_unmeasured: Duration,
     /// Time for which a watcher's report that a node is unresponsive stays valid.
     pub verdict_window: Duration,
-    /// Time for which a watcher may itself be unresponsive before this node stops waiting for that watcher's
-    /// report about another member.
+    /// Maximum time to wait for an unresponsive watcher. After this time, the decision whether another member
+    /// is down is made without that watcher's report.
     pub unreachable_grace: Duration,
     /// SWIM's probe period.
     pub swim_period: Duration,
@@ -41,15 +41,16 @@ pub struct Timing {
     pub swim_suspicion: Duration,
     /// SWIM's gossip period. Nothing is sent while there are no updates.
     pub gossip_period: Duration,
-    /// Minimum lateness of a timer from which this node concludes that its process was frozen.
+    /// Threshold for detecting a process freeze: if a timer fires at least this late, the node assumes that
+    /// its process was frozen.
     pub late_wake: Duration,
     /// Time after a process freeze during which no member is declared down.
     pub thaw_grace: Duration,
-    /// Time window within which peers that were declared down are counted together when this node decides
-    /// whether it is itself isolated.
+    /// Time window for detecting this node's own isolation. Peers declared down within this window count as
+    /// having been lost together.
     pub doubt_window: Duration,
-    /// Maximum time for which this node, suspecting that it is itself isolated, postpones declaring members
-    /// down.
+    /// Maximum time for which this node postpones declaring members down while it suspects that it is
+    /// isolated.
     pub doubt_max: Duration,
     /// Interval at which one down peer is probed, in case a partition has healed.
     pub down_probe_period: Duration,
@@ -57,11 +58,11 @@ pub struct Timing {
     pub announce_min: Duration,
     /// Maximum backoff between announcements.
     pub announce_max: Duration,
-    /// Minimum interval between two increases of this node's generation in response to being reported as
-    /// down.
+    /// Minimum interval between increases of this node's generation. The node increases its generation when a
+    /// peer reports it as down.
     pub renewal_spacing: Duration,
-    /// Minimum interval between two increases of this node's generation that are caused by the same peer
-    /// reporting it as down.
+    /// Cooldown for each peer that reports this node as down. During the cooldown, further reports from that
+    /// peer alone do not increase this node's generation.
     pub accuser_cooldown: Duration,
     /// Minimum interval at which a changed load report is sent to one peer.
     pub load_spacing: Duration,
@@ -114,9 +115,9 @@ impl Timing {
         self.watch_timing_for_rtt(rtt).timeout_min.max(rtt.unwrap_or_default().saturating_mul(2))
     }
 
-    /// Returns roughly how long a node must be unresponsive before a watcher reports it. If this node saw the
-    /// reported node within that time, the report is contradicted.
-    pub(super) fn report_contradiction_window(&self, rtt: Option<Duration>) -> Duration {
+    /// Returns roughly how long a node must be unresponsive before a watcher reports it. A report is
+    /// considered false if this node has seen the reported node within that time.
+    pub(super) fn silence_before_unresponsive_report(&self, rtt: Option<Duration>) -> Duration {
         let rtt = rtt.unwrap_or_default();
         let silence = self
             .probe_timeout(Some(rtt))

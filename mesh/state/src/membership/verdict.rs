@@ -12,9 +12,9 @@ use rand::RngExt;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Minimum number of members in a zone for this node to suspect that it is itself isolated. With only three
-/// members, the other two may really have failed.
-const ISOLATION_SUSPICION_MEMBERS_MIN: usize = 4;
+/// Minimum zone size at which this node may suspect that it is itself isolated. With only three members, the
+/// other two may really have failed.
+const ZONE_SIZE_MIN_TO_SUSPECT_ISOLATION: usize = 4;
 /// Minimum interval between connectivity checks, in which this node probes other peers after one has gone
 /// missing.
 const CONNECTIVITY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,44 +33,44 @@ const UNRESPONSIVE_REPORTS_REQUIRED: usize = 2;
 /// connectivity.
 #[derive(Debug, Default)]
 pub(super) struct IsolationState {
-    suspected_since: Option<Mono>,
+    isolation_suspected_since: Option<Mono>,
     /// The time at which the last period of suspected isolation timed out. Peers lost up to this time have
     /// been evaluated, and do not count as evidence of isolation again.
-    evaluated_until: Mono,
+    last_suspicion_timed_out_at: Mono,
     /// The end of the pause that follows a process freeze. No member is declared down before this time.
-    evaluation_paused_until: Mono,
+    down_decisions_paused_until: Mono,
     /// Peers that have not yet responded to the current connectivity check.
-    awaiting_response: BTreeSet<NodeId>,
-    last_connectivity_check: Option<(Mono, usize)>,
+    peers_yet_to_respond: BTreeSet<NodeId>,
+    last_check_time_and_peer_limit: Option<(Mono, usize)>,
 }
 
 impl IsolationState {
     pub(super) fn is_suspected(&self) -> bool {
-        self.suspected_since.is_some()
+        self.isolation_suspected_since.is_some()
     }
 
     pub(super) fn suspicion_deadline(&self, timing: &Timing) -> Option<Mono> {
-        self.suspected_since.map(|since| since + timing.doubt_max)
+        self.isolation_suspected_since.map(|since| since + timing.doubt_max)
     }
 
     pub(super) fn remove_peer(&mut self, node: NodeId) {
-        self.awaiting_response.remove(&node);
+        self.peers_yet_to_respond.remove(&node);
     }
 
     /// Postpones decisions to declare members down until `resume_at`, after the process was frozen for `gap`.
-    pub(super) fn pause_until(&mut self, resume_at: Mono, gap: Duration) {
-        self.evaluation_paused_until = resume_at;
-        self.awaiting_response.clear();
-        self.suspected_since = self.suspected_since.map(|since| since + gap);
+    pub(super) fn pause_down_decisions_until(&mut self, resume_at: Mono, gap: Duration) {
+        self.down_decisions_paused_until = resume_at;
+        self.peers_yet_to_respond.clear();
+        self.isolation_suspected_since = self.isolation_suspected_since.map(|since| since + gap);
     }
 }
 
 impl Membership {
     /// Returns whether decisions to declare members down must be postponed.
-    pub(super) fn is_evaluation_paused(&self) -> bool {
+    pub(super) fn are_down_decisions_paused(&self) -> bool {
         self.isolation.is_suspected()
-            || !self.isolation.awaiting_response.is_empty()
-            || self.now < self.isolation.evaluation_paused_until
+            || !self.isolation.peers_yet_to_respond.is_empty()
+            || self.now < self.isolation.down_decisions_paused_until
     }
 
     /// Marks a peer as missing after a whole round of probes got no response.
@@ -80,7 +80,7 @@ impl Membership {
         let is_new_suspect = !std::mem::replace(&mut peer.is_suspect_event_emitted, true);
         let first = peer.missing_since.is_none();
         peer.missing_since.get_or_insert(now);
-        self.isolation.awaiting_response.remove(&node);
+        self.isolation.peers_yet_to_respond.remove(&node);
         if is_new_suspect {
             self.emit_event(Event::Suspect { node });
         }
@@ -91,13 +91,14 @@ impl Membership {
         }
         self.update_isolation_suspicion();
         self.probe_other_watchers(node);
-        self.needs_suspect_evaluation = true;
+        self.must_reevaluate_suspected_peers = true;
     }
 
     /// Re-evaluates whether this node is isolated, after contact with a peer that may have been missing.
     pub(super) fn update_isolation_on_contact(&mut self, node: NodeId) {
-        if self.isolation.awaiting_response.remove(&node) && self.isolation.awaiting_response.is_empty() {
-            self.needs_suspect_evaluation = true;
+        if self.isolation.peers_yet_to_respond.remove(&node) && self.isolation.peers_yet_to_respond.is_empty()
+        {
+            self.must_reevaluate_suspected_peers = true;
         }
         if self.isolation.is_suspected() {
             self.update_isolation_suspicion();
@@ -110,12 +111,12 @@ impl Membership {
         let now = self.now;
         if self
             .isolation
-            .last_connectivity_check
+            .last_check_time_and_peer_limit
             .is_some_and(|(at, last)| now.since(at) < CONNECTIVITY_CHECK_INTERVAL && last >= peer_limit)
         {
             return;
         }
-        self.isolation.last_connectivity_check = Some((now, peer_limit));
+        self.isolation.last_check_time_and_peer_limit = Some((now, peer_limit));
         let mut live = self.live_peers();
         if !live.is_empty() {
             let first = self.rng.random_range(0..live.len());
@@ -125,7 +126,7 @@ impl Membership {
             let Some(peer) = self.peers.get(&node) else { continue };
             let recently_seen = peer.last_seen.is_some_and(|at| now.since(at) < RECENTLY_SEEN_WINDOW);
             if peer.missing_since.is_none() && !recently_seen {
-                self.isolation.awaiting_response.insert(node);
+                self.isolation.peers_yet_to_respond.insert(node);
                 self.start_probe_round(node);
             }
         }
@@ -160,9 +161,9 @@ impl Membership {
         self.watcher_ring.watchers_of(node).into_iter().filter(has_verdict).collect()
     }
 
-    /// Returns whether a member is unresponsive to this node or to two of its watchers. The watchers' reports
-    /// count as much as this node's own probes. Otherwise half the mesh could be declared down on those
-    /// reports alone, before this node began to suspect that it is isolated.
+    /// Returns whether a member is unresponsive, according to either this node's probes or the reports of two
+    /// watchers. The reports must count here. Otherwise they could get half the mesh declared down before
+    /// this node began to suspect its own isolation.
     fn is_peer_lost(&self, node: NodeId, peer: &Peer) -> bool {
         peer.is_alive()
             && (peer.missing_since.is_some()
@@ -173,7 +174,7 @@ impl Membership {
     /// Starts or stops suspecting that this node is isolated, depending on the share of peers that are lost.
     fn update_isolation_suspicion(&mut self) {
         let (now, evaluated_until, window) =
-            (self.now, self.isolation.evaluated_until, self.timing.doubt_window);
+            (self.now, self.isolation.last_suspicion_timed_out_at, self.timing.doubt_window);
         let just_lost = |peer: &Peer| {
             peer.status == PeerStatus::Down
                 && peer.down_at.is_some_and(|at| at > evaluated_until && now.since(at) <= window)
@@ -188,17 +189,17 @@ impl Membership {
                 || (just_lost(peer) && !self.has_valid_liveness_proof(**node))
         };
         let lost = self.peers.iter().filter(is_lost).count();
-        let doubtful = others + 1 >= ISOLATION_SUSPICION_MEMBERS_MIN
+        let doubtful = others + 1 >= ZONE_SIZE_MIN_TO_SUSPECT_ISOLATION
             && lost * 2 > others
             && !plant::on(Plant::SelfDoubtOff);
-        match (self.isolation.suspected_since, doubtful) {
+        match (self.isolation.isolation_suspected_since, doubtful) {
             (None, true) => {
-                self.isolation.suspected_since = Some(now);
+                self.isolation.isolation_suspected_since = Some(now);
                 self.emit_event(Event::SelfDoubt { on: true });
             }
             (Some(_), false) => {
-                self.isolation.suspected_since = None;
-                self.needs_suspect_evaluation = true;
+                self.isolation.isolation_suspected_since = None;
+                self.must_reevaluate_suspected_peers = true;
                 self.emit_event(Event::SelfDoubt { on: false });
             }
             _ => {}
@@ -211,7 +212,8 @@ impl Membership {
         if self.isolation.suspicion_deadline(&self.timing).is_none_or(|end| self.now < end) {
             return;
         }
-        (self.isolation.suspected_since, self.isolation.evaluated_until) = (None, self.now);
+        (self.isolation.isolation_suspected_since, self.isolation.last_suspicion_timed_out_at) =
+            (None, self.now);
         self.emit_event(Event::SelfDoubt { on: false });
         let lost = self.peers.iter().filter(|(node, peer)| self.is_peer_lost(**node, peer));
         let lost: Vec<(NodeId, DownCause)> = lost
@@ -227,14 +229,14 @@ impl Membership {
             self.declare_down(node, cause);
         }
         self.declare_down_peers_with_expired_proofs();
-        self.isolation.evaluated_until = self.now;
+        self.isolation.last_suspicion_timed_out_at = self.now;
     }
 
     /// Re-evaluates whether this node is isolated, then decides for each member that is missing or reported
     /// as unresponsive whether it is down.
-    pub(super) fn evaluate_suspects(&mut self) {
+    pub(super) fn decide_which_suspects_are_down(&mut self) {
         self.update_isolation_suspicion();
-        if !self.is_evaluation_paused() {
+        if !self.are_down_decisions_paused() {
             self.declare_down_peers_with_expired_proofs();
         }
         let suspects: Vec<NodeId> = self
@@ -246,8 +248,8 @@ impl Membership {
             .map(|(node, _)| *node)
             .collect();
         for node in suspects {
-            self.evaluate_peer(node);
-            if self.needs_suspect_evaluation {
+            self.decide_if_peer_is_down(node);
+            if self.must_reevaluate_suspected_peers {
                 // Each failure changes the ring, so check for isolation again before evaluating the next
                 // suspect.
                 return;
@@ -257,8 +259,8 @@ impl Membership {
 
     /// Decides whether a member is down. Two colluding watchers can have a live member declared down; the
     /// member then renews its generation and returns shortly afterwards.
-    fn evaluate_peer(&mut self, node: NodeId) {
-        if self.is_evaluation_paused() || self.is_seen_indirectly(node) {
+    fn decide_if_peer_is_down(&mut self, node: NodeId) {
+        if self.are_down_decisions_paused() || self.is_seen_indirectly(node) {
             return;
         }
         let now = self.now;
@@ -317,10 +319,11 @@ impl Membership {
         }
     }
 
-    /// Retracts this node's report that `subject` is unresponsive, so that two watchers that lose contact
-    /// with a node at different times do not together declare it down. As a result, a node that is
-    /// unresponsive to one watcher at a time is never declared down, and each such outage costs that watcher
-    /// two messages to every member.
+    /// Retracts this node's report that `subject` is unresponsive. Without retraction, two watchers that lose
+    /// contact with a node at different times could together get it declared down.
+    ///
+    /// A node that is unresponsive to only one watcher at a time is therefore never declared down. Each such
+    /// outage costs that watcher two messages to every member.
     pub(super) fn retract_unresponsive_report(&mut self, subject: Identity) {
         let frame = Frame::Retraction(UnresponsiveReport { generation: self.generation(), subject }).encode();
         for to in self.live_peers() {
@@ -340,15 +343,15 @@ impl Membership {
         let generation = peer.generation;
         self.next_down_peer_probe_at = self.next_down_peer_probe_at.max(self.now + self.timing.announce_min);
         self.watcher_ring.remove(node);
-        self.isolation.awaiting_response.remove(&node);
+        self.isolation.peers_yet_to_respond.remove(&node);
         self.swim.set_member_state(Identity { node, generation }, 0, State::Down);
-        self.dirty_peers.push(node);
+        self.peers_needing_timer_update.push(node);
         self.emit_event(Event::Down { node, generation, cause });
         // Notify the node, in case it is still alive.
         self.send_down_notice(node, generation);
-        self.update_watch_sets();
+        self.update_watchers_and_watched_peers();
         // The node may have been a watcher whose missing verdict blocked the decision on another member.
-        self.needs_suspect_evaluation = true;
+        self.must_reevaluate_suspected_peers = true;
     }
 
     /// Declares a member down after SWIM's suspicion timer has expired.

@@ -84,8 +84,7 @@ pub(super) struct UnresponsiveReport {
     pub subject: Identity,
 }
 
-/// A notice that the sender considers a generation of the recipient down. The recipient must renew its
-/// generation.
+/// A notice that the sender considers the recipient to be down. The recipient must move to a new generation.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub(super) struct DownNotice {

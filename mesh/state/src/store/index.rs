@@ -113,7 +113,7 @@ enum TreeNode {
 #[derive(Debug, Clone)]
 struct Branch {
     first_key: Key,
-    total: Total,
+    count_and_digest_sum: Total,
     node: TreeNode,
 }
 
@@ -121,19 +121,19 @@ struct Branch {
 #[derive(Debug, Clone)]
 pub struct Index {
     root: TreeNode,
-    total: Total,
+    count_and_digest_sum: Total,
 }
 
 impl Default for Index {
     fn default() -> Self {
-        Self { root: TreeNode::Leaf(Vec::new()), total: Total::default() }
+        Self { root: TreeNode::Leaf(Vec::new()), count_and_digest_sum: Total::default() }
     }
 }
 
 impl Index {
     /// Returns the count and digest sum of all entries.
     pub fn total(&self) -> Total {
-        self.total
+        self.count_and_digest_sum
     }
 
     /// Returns the count and digest sum of the entries before `key`.
@@ -147,7 +147,7 @@ impl Index {
                 }
                 TreeNode::Inner(branches) => {
                     let at = branch_index(branches, key);
-                    total = branches.iter().take(at).fold(total, |sum, b| sum.plus(&b.total));
+                    total = branches.iter().take(at).fold(total, |sum, b| sum.plus(&b.count_and_digest_sum));
                     let Some(branch) = branches.get(at) else { return total };
                     node = &branch.node;
                 }
@@ -165,10 +165,10 @@ impl Index {
                     let mut at = branches.iter();
                     node = loop {
                         let branch = at.next()?;
-                        if remaining < branch.total.count {
+                        if remaining < branch.count_and_digest_sum.count {
                             break &branch.node;
                         }
-                        remaining -= branch.total.count;
+                        remaining -= branch.count_and_digest_sum.count;
                     };
                 }
             }
@@ -200,14 +200,14 @@ impl Index {
                 TreeNode::Inner([Some(Branch::new(left)), Some(right)].into_iter().flatten().collect());
         }
         if inserted {
-            self.total = self.total.plus(&added);
+            self.count_and_digest_sum = self.count_and_digest_sum.plus(&added);
         }
     }
 
     /// Removes the entry with this key, if present.
     pub fn remove(&mut self, key: &Key) {
         if remove(&mut self.root, key) {
-            self.total = self.total.minus(&Total::of(&key.digest));
+            self.count_and_digest_sum = self.count_and_digest_sum.minus(&Total::of(&key.digest));
         }
         while let TreeNode::Inner(branches) = &mut self.root {
             match branches.len() {
@@ -231,10 +231,10 @@ impl Branch {
             ),
             TreeNode::Inner(branches) => (
                 branches.first().map(|b| b.first_key),
-                branches.iter().fold(Total::default(), |sum, b| sum.plus(&b.total)),
+                branches.iter().fold(Total::default(), |sum, b| sum.plus(&b.count_and_digest_sum)),
             ),
         };
-        Self { first_key: first.unwrap_or(Key::FIRST), total, node }
+        Self { first_key: first.unwrap_or(Key::FIRST), count_and_digest_sum: total, node }
     }
 }
 
@@ -276,10 +276,10 @@ fn insert(node: &mut TreeNode, entry: Entry) -> (bool, Option<Branch>) {
             let (inserted, split) = insert(&mut branch.node, entry);
             if inserted {
                 branch.first_key = branch.first_key.min(key);
-                branch.total = branch.total.plus(&added);
+                branch.count_and_digest_sum = branch.count_and_digest_sum.plus(&added);
             }
             if let Some(right) = split {
-                branch.total = branch.total.minus(&right.total);
+                branch.count_and_digest_sum = branch.count_and_digest_sum.minus(&right.count_and_digest_sum);
                 grow_if_full(branches);
                 branches.insert(at + 1, right);
             }
@@ -317,8 +317,8 @@ fn remove(node: &mut TreeNode, key: &Key) -> bool {
             let Some(branch) = branches.get_mut(at) else { return false };
             let removed = remove(&mut branch.node, key);
             if removed {
-                branch.total = branch.total.minus(&Total::of(&key.digest));
-                if branch.total.count == 0 {
+                branch.count_and_digest_sum = branch.count_and_digest_sum.minus(&Total::of(&key.digest));
+                if branch.count_and_digest_sum.count == 0 {
                     branches.remove(at);
                 }
             }

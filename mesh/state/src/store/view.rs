@@ -54,8 +54,8 @@ impl<'a> View<'a> {
         });
     }
 
-    /// Returns the keys that split `low..high` into `pieces` parts of about equal size, in order. Each is
-    /// paired with its preceding key, so that the boundary can be encoded compactly.
+    /// Returns the keys that split `low..high` into `pieces` parts of about equal size, in order. Each key is
+    /// paired with the key before it, so that the boundary can be encoded compactly.
     pub fn cuts(&self, low: &Key, high: Option<&Key>, pieces: u64) -> Vec<(Key, Key)> {
         let index = self.index;
         let from = index.before(low).count;

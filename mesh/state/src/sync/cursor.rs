@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 /// Maximum number of peers for which a cursor is kept.
 pub const CURSORS_MAX: usize = limit::MEMBERS_MAX;
 
-/// For each peer, the position in its arrival sequence up to which this store has merged its records.
+/// The reconciliation cursor for each peer. A cursor marks how far this store has merged that peer's records,
+/// in the order in which the peer stored them.
 ///
 /// Cursors are not persisted. After a crash the store may lack records that it had merged, and without
 /// cursors the next session compares ranges, which finds exactly the missing records.

@@ -10,8 +10,8 @@ use orbweave_model::{Hash, Wall};
 pub(super) const SHORT_DIGEST_BYTES: usize = 6;
 /// Length of a range fingerprint, in bytes.
 pub(super) const RANGE_FINGERPRINT_BYTES: usize = 8;
-/// Length of an identity tag (a short, salted hash of a record's identity), in bytes.
-pub(super) const IDENTITY_TAG_BYTES: usize = 4;
+/// Length in bytes of an identity tag: a short, salted hash of a record's ID.
+pub(super) const RECORD_ID_HASH_BYTES: usize = 4;
 
 /// Returns the first bytes of a digest.
 pub(super) fn digest_prefix(digest: &Hash) -> [u8; SHORT_DIGEST_BYTES] {
@@ -33,7 +33,7 @@ pub(super) fn range_fingerprint(salt: u64, total: &Total) -> [u8; RANGE_FINGERPR
 }
 
 /// Returns a short hash of a record's identity, salted for one session.
-pub(super) fn identity_tag(salt: u64, entry: &Entry) -> [u8; IDENTITY_TAG_BYTES] {
+pub(super) fn salted_record_id_hash(salt: u64, entry: &Entry) -> [u8; RECORD_ID_HASH_BYTES] {
     salted_hash(salt, &entry.record.identity_hash().to_le_bytes())
 }
 
@@ -94,10 +94,10 @@ pub struct Offered {
     pub wall: Wall,
     /// The first bytes of the record's digest.
     pub prefix: [u8; SHORT_DIGEST_BYTES],
-    pub(super) identity_tag: Option<[u8; IDENTITY_TAG_BYTES]>,
+    pub(super) salted_record_id_hash: Option<[u8; RECORD_ID_HASH_BYTES]>,
 }
 
-/// Encodes an offer of records. Includes their identity tags if `salt` is given.
+/// Encodes an offer of records. If `salt` is given, includes a salted hash of each record's ID.
 pub(super) fn write_offer(entries: &[&Entry], salt: Option<u64>) -> Vec<u8> {
     let mut out = vec![u8::from(salt.is_some())];
     let mut last = 0;
@@ -107,13 +107,13 @@ pub(super) fn write_offer(entries: &[&Entry], salt: Option<u64>) -> Vec<u8> {
         last = wall.0;
         out.extend(digest.0.iter().take(SHORT_DIGEST_BYTES));
         if let Some(salt) = salt {
-            out.extend(identity_tag(salt, entry));
+            out.extend(salted_record_id_hash(salt, entry));
         }
     }
     out
 }
 
-/// Re-encodes a decoded offer, without identity tags.
+/// Re-encodes a decoded offer of records, omitting the hashes of their IDs.
 pub(super) fn reencode_offer(offers: &[Offered]) -> Vec<u8> {
     let (mut out, mut last) = (vec![0], 0);
     for Offered { wall, prefix, .. } in offers {
@@ -139,7 +139,7 @@ pub(super) fn read_offer(mut bytes: &[u8], max: usize) -> Result<Vec<Offered>, S
         last = last.wrapping_add(unzigzag(read_varint(&mut bytes)?));
         let prefix = read_array(&mut bytes)?;
         let tag = if tagged { Some(read_array(&mut bytes)?) } else { None };
-        offers.push(Offered { wall: Wall(last), prefix, identity_tag: tag });
+        offers.push(Offered { wall: Wall(last), prefix, salted_record_id_hash: tag });
     }
     Ok(offers)
 }

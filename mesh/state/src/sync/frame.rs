@@ -57,8 +57,8 @@ pub(super) enum Frame {
     },
     #[n(3)]
     Turn(#[n(0)] Turn),
-    /// A request that a node on scheduled links list its records, sent by the peer that is in contact with
-    /// it.
+    /// A request for the list of records that a node on scheduled links holds. It is sent by the peer that is
+    /// currently in contact with that node.
     #[n(4)]
     #[cbor(map)]
     ListRequest {
@@ -75,21 +75,21 @@ pub(super) enum Frame {
         offered_digests: ByteVec,
     },
     #[n(6)]
-    Transfer(#[n(0)] ScopedTransfer),
+    Transfer(#[n(0)] ScheduledLinkTransfer),
 }
 
-/// The payload of a transfer in a session with a node on scheduled links: the sender's records and, from the
-/// host, a request for the records that the host lacks.
+/// The records that one side sends when reconciling with a node on scheduled links. The other node, called
+/// the host, also uses this payload to request the records that it lacks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(super) struct ScopedTransfer {
-    /// The host's corrected wall clock.
+pub(super) struct ScheduledLinkTransfer {
+    /// The sender's corrected wall-clock time. Set only by the peer of the node on scheduled links.
     #[n(0)]
     pub now: Option<Wall>,
     /// Record envelopes.
     #[n(1)]
     pub records: Vec<ByteVec>,
-    /// Bitmap over the received list, marking the records that the host lacks.
+    /// Bitmap over the record list received from the node on scheduled links. A set bit requests that record.
     #[n(2)]
     pub wanted_bitmap: Option<ByteVec>,
 }
@@ -99,14 +99,15 @@ pub(super) struct ScopedTransfer {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub(super) struct Turn {
-    /// The responder's corrected wall clock. Only in its first turn.
+    /// The responder's corrected wall-clock time. Set only in the responder's first turn of the session.
     #[n(0)]
     pub now: Option<Wall>,
     /// The position of the newest record in the responder's store. Only in the responder's first turn.
     #[n(1)]
     pub store_position: Option<Mark>,
-    /// The position up to which the responder has already merged the initiator's records. Only in the
-    /// responder's first turn, and only if the session starts with cursor-based updates.
+    /// The position up to which the responder has already merged the initiator's records. Set only in the
+    /// responder's first turn, and only if the session starts by exchanging the records added since the
+    /// previous session.
     #[n(2)]
     pub cursor: Option<Mark>,
     /// Set if the total fingerprints match, which ends the session.
@@ -125,10 +126,10 @@ pub(super) struct Turn {
     pub offered_digests: Option<ByteVec>,
     /// Bitmap over the receiver's last offer, marking the records to send.
     #[n(7)]
-    pub wanted_offered_bitmap: Option<ByteVec>,
+    pub requested_from_offer_bitmap: Option<ByteVec>,
     /// Bitmap over the digests listed in the receiver's last ranges, marking the records to send.
     #[n(8)]
-    pub wanted_listed_bitmap: Option<ByteVec>,
+    pub requested_from_range_lists_bitmap: Option<ByteVec>,
     /// Envelopes of the requested records.
     #[n(9)]
     pub records: Option<Vec<ByteVec>>,
@@ -144,7 +145,7 @@ impl Turn {
         self.fingerprint.is_some()
             || self.ranges.is_some()
             || self.offered_digests.is_some()
-            || any(&self.wanted_offered_bitmap)
-            || any(&self.wanted_listed_bitmap)
+            || any(&self.requested_from_offer_bitmap)
+            || any(&self.requested_from_range_lists_bitmap)
     }
 }

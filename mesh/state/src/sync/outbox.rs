@@ -1,18 +1,19 @@
 //! Splits a turn into frames of limited size, within the session's byte budget.
 
 use super::frame::{Frame, Turn};
-use super::{FRAME_RECORD_BYTES_MAX, SESSION_BYTES_MAX};
+use super::{RECORD_BYTES_PER_FRAME_MAX, SESSION_BYTES_MAX};
 use minicbor::bytes::ByteVec;
 use orbweave_model::wire;
 use std::sync::Arc;
 
-/// Tracks the record bytes that a session has sent.
+/// Encodes the outgoing frames of a reconciliation session, and limits the total size of the records that
+/// they carry.
 #[derive(Debug, Default)]
-pub(super) struct Outbox {
+pub(super) struct BudgetedFrameEncoder {
     bytes_sent: usize,
 }
 
-impl Outbox {
+impl BudgetedFrameEncoder {
     /// Encodes a turn and its records as frames. Records beyond the session's budget are omitted, and the
     /// next session finds them again.
     pub fn encode_frames(&mut self, turn: Turn, envelopes: Vec<Arc<[u8]>>) -> Vec<Vec<u8>> {
@@ -22,7 +23,7 @@ impl Outbox {
                 break;
             }
             self.bytes_sent += bytes.len();
-            if size + bytes.len() > FRAME_RECORD_BYTES_MAX && !records.is_empty() {
+            if size + bytes.len() > RECORD_BYTES_PER_FRAME_MAX && !records.is_empty() {
                 let records = Some(std::mem::take(&mut records));
                 let part = Turn { records, has_more_frames: Some(true), ..Turn::default() };
                 frames.push(wire::encode(&Frame::Turn(part)));

@@ -20,14 +20,14 @@ use orbweave_model::{Hash, Wall};
 use std::collections::BTreeMap;
 
 /// Maximum number of records in a range that is sent as a list of digests. Larger ranges are split.
-const LISTED_RECORDS_MAX: u64 = 24;
+const RECORDS_PER_DIGEST_LIST_MAX: u64 = 24;
 /// Target number of records per subrange when a range is split.
 const RECORDS_PER_SUBRANGE: u64 = 8;
 /// Maximum number of subranges per split.
 const SUBRANGES_MAX: u64 = 16;
 /// Minimum and maximum number of subranges in the first split. A wider first split saves a round trip in
 /// large stores.
-const FIRST_SPLIT_SUBRANGE_LIMITS: (u64, u64) = (16, 256);
+const FIRST_SPLIT_SUBRANGES_MIN_MAX: (u64, u64) = (16, 256);
 const FIRST_SPLIT_RECORDS_PER_SUBRANGE: u64 = 64;
 /// Maximum size of one message. Ranges that do not fit are left to the next session.
 const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -54,14 +54,14 @@ pub(super) struct RangeComparison {
 }
 
 /// Returns the first message of a comparison, which splits the whole key space.
-pub(super) fn initial_split(view: &View, salt: u64) -> RangeComparison {
+pub(super) fn split_whole_key_space(view: &View, salt: u64) -> RangeComparison {
     let mut writer = RangeWriter::new(view, salt);
     let count = view.total().count;
     writer.write_subranges(
         &Key::FIRST,
         None,
         (count / FIRST_SPLIT_RECORDS_PER_SUBRANGE)
-            .clamp(FIRST_SPLIT_SUBRANGE_LIMITS.0, FIRST_SPLIT_SUBRANGE_LIMITS.1),
+            .clamp(FIRST_SPLIT_SUBRANGES_MIN_MAX.0, FIRST_SPLIT_SUBRANGES_MIN_MAX.1),
     );
     writer.comparison
 }
@@ -178,7 +178,7 @@ impl<'a> RangeWriter<'a> {
         if self.mark_truncated_if_full() {
             return;
         }
-        if self.view.between(low, high.as_ref()).count <= LISTED_RECORDS_MAX {
+        if self.view.between(low, high.as_ref()).count <= RECORDS_PER_DIGEST_LIST_MAX {
             return self.write_list(low, high.as_ref());
         }
         let mut from = *low;

@@ -12,7 +12,7 @@
 //! No cursors are kept and no fingerprints are compared: two hosts may disagree on which records are relevant
 //! to a node, so the fingerprints would never converge.
 
-use super::frame::{Frame, ScopedTransfer};
+use super::frame::{Frame, ScheduledLinkTransfer};
 use super::{Begins, SESSION_BYTES_MAX, Session, Step, SyncError, digest, into_byte_vecs};
 use crate::store::Store;
 use crate::store::index::{Entry, Key};
@@ -20,36 +20,39 @@ use minicbor::bytes::ByteVec;
 use orbweave_model::{Wall, limit, wire};
 use std::collections::BTreeSet;
 
-/// Maximum number of records that a node on scheduled links lists. The newest are listed.
+/// Maximum number of records that a node on scheduled links lists during reconciliation. If it has more, it
+/// lists the newest.
 pub const CARRIED_MAX: usize = 1_024;
-/// Maximum record bytes that one side sends in a scoped session, so that they fit in one frame.
-const SCOPED_TRANSFER_BYTES_MAX: usize = limit::SYNC_FRAME_BYTES_MAX / 4;
+/// Maximum total size of the records that one side sends when reconciling with a node on scheduled links. The
+/// limit makes them fit in one frame.
+const SCHEDULED_LINK_TRANSFER_BYTES_MAX: usize = limit::SYNC_FRAME_BYTES_MAX / 4;
 
-/// The state of a scoped session.
+/// The state of a reconciliation session with a node on scheduled links.
 pub(super) enum Phase {
-    /// The host has requested the record list of the node on scheduled links and is waiting for it.
+    /// This node has requested the record list of a node on scheduled links, and is waiting for it.
     AwaitList,
-    /// The node on scheduled links has sent the host a list of the records with these keys.
+    /// This node is on scheduled links, and has sent its peer a list of the records with these keys.
     ListSent(Vec<Key>),
-    /// The host has received the peer's record list. The caller must next supply the records that are
-    /// relevant to the peer.
+    /// This node has received the record list of a node on scheduled links. The caller must next supply the
+    /// records that are relevant to that node.
     ListReceived(BTreeSet<(Wall, [u8; digest::SHORT_DIGEST_BYTES])>, Vec<bool>),
-    /// The host is waiting for this many requested records.
+    /// This node is waiting for the given number of records that it requested.
     AwaitRecords(usize),
 }
 
 impl Session {
-    /// Starts a scoped session on the host, and returns a frame that requests the record list of a node on
-    /// scheduled links.
+    /// Starts a reconciliation session with a node on scheduled links. Returns the session, and a frame that
+    /// requests that node's record list.
     pub fn call(now: Wall) -> (Self, Vec<u8>) {
         let session = Self {
-            phase: super::SessionPhase::Scoped(Phase::AwaitList),
+            phase: super::SessionPhase::WithScheduledLinkNode(Phase::AwaitList),
             ..Self::respond(Default::default())
         };
         (session, wire::encode(&Frame::ListRequest { now }))
     }
 
-    /// Starts a scoped session on a node on scheduled links, and returns a frame that lists its records.
+    /// Starts a reconciliation session when this node is on scheduled links. Returns the session, and a frame
+    /// that lists this node's records.
     pub fn carry(store: &Store, now: Wall) -> (Self, Vec<u8>) {
         Self::respond(Default::default()).begin_narrow(store, now)
     }
@@ -68,15 +71,17 @@ impl Session {
         });
         let entries = entries.split_off(entries.len().saturating_sub(CARRIED_MAX));
         let offer = digest::write_offer(&entries, None).into();
-        self.phase =
-            super::SessionPhase::Scoped(Phase::ListSent(entries.iter().map(|entry| entry.key()).collect()));
+        self.phase = super::SessionPhase::WithScheduledLinkNode(Phase::ListSent(
+            entries.iter().map(|entry| entry.key()).collect(),
+        ));
         wire::encode(&Frame::RecordList { now: self.reported_time(now), offered_digests: offer })
     }
 
     /// Responds to a record list. `concerns` holds the keys of the records that are relevant to the peer,
     /// most urgent first.
     pub fn give(&mut self, store: &Store, now: Wall, concerns: &[Key]) -> Result<Step, SyncError> {
-        let super::SessionPhase::Scoped(Phase::ListReceived(peer_has, wants)) = &self.phase else {
+        let super::SessionPhase::WithScheduledLinkNode(Phase::ListReceived(peer_has, wants)) = &self.phase
+        else {
             return Err(SyncError::OutOfTurn);
         };
         let requested = wants.iter().filter(|want| **want).count();
@@ -84,19 +89,22 @@ impl Session {
         let view = store.live(now);
         let missing =
             concerns.iter().filter(|key| !peer_has.contains(&(key.wall, digest::digest_prefix(&key.digest))));
-        let records = take_within_budget(missing.filter_map(|key| view.get(key)));
-        let transfer =
-            ScopedTransfer { now: Some(self.reported_time(now)), records, wanted_bitmap: Some(want.into()) };
-        self.phase = super::SessionPhase::Scoped(Phase::AwaitRecords(requested));
+        let records = take_records_within_size_limit(missing.filter_map(|key| view.get(key)));
+        let transfer = ScheduledLinkTransfer {
+            now: Some(self.reported_time(now)),
+            records,
+            wanted_bitmap: Some(want.into()),
+        };
+        self.phase = super::SessionPhase::WithScheduledLinkNode(Phase::AwaitRecords(requested));
         let step = Step { send: vec![wire::encode(&Frame::Transfer(transfer))], ..Step::default() };
-        Ok(if requested == 0 { self.finish_scoped(step) } else { step })
+        Ok(if requested == 0 { self.finish_scheduled_link_session(step) } else { step })
     }
 
-    /// Returns whether a frame belongs to a scoped session in the current state.
-    pub(super) fn is_scoped_frame(&self, frame: &Frame) -> bool {
+    /// Returns whether, in the current state, a frame belongs to a session with a node on scheduled links.
+    pub(super) fn is_scheduled_link_frame(&self, frame: &Frame) -> bool {
         match (&self.phase, frame) {
             (
-                super::SessionPhase::Scoped(_),
+                super::SessionPhase::WithScheduledLinkNode(_),
                 Frame::ListRequest { .. } | Frame::RecordList { .. } | Frame::Transfer(_),
             ) => true,
             (super::SessionPhase::AwaitHello, Frame::ListRequest { .. }) => {
@@ -109,69 +117,69 @@ impl Session {
         }
     }
 
-    pub(super) fn handle_scoped_frame(
+    pub(super) fn handle_scheduled_link_frame(
         &mut self,
         store: &Store,
         now: Wall,
         frame: Frame,
     ) -> Result<Step, SyncError> {
-        use super::SessionPhase::{AwaitHello, Scoped};
+        use super::SessionPhase::{AwaitHello, WithScheduledLinkNode};
         match (&mut self.phase, frame) {
             (AwaitHello, Frame::ListRequest { now: peer_time }) => {
                 let send = vec![self.send_list(store, now)];
                 Ok(Step { send, peer_now: Some(peer_time), ..Step::default() })
             }
             (
-                AwaitHello | Scoped(Phase::AwaitList),
+                AwaitHello | WithScheduledLinkNode(Phase::AwaitList),
                 Frame::RecordList { now: peer_time, offered_digests: offer },
             ) => {
                 let offers = digest::read_offer(&offer, CARRIED_MAX)?;
                 let wants = offers.iter().map(|o| store.find(o.wall, &o.prefix).is_none()).collect();
                 let peer_has = offers.iter().map(|o| (o.wall, o.prefix)).collect();
-                self.phase = Scoped(Phase::ListReceived(peer_has, wants));
+                self.phase = WithScheduledLinkNode(Phase::ListReceived(peer_has, wants));
                 Ok(Step { scope_due: true, peer_now: Some(peer_time), ..Step::default() })
             }
-            (Scoped(Phase::ListSent(listed)), Frame::Transfer(transfer)) => {
+            (WithScheduledLinkNode(Phase::ListSent(listed)), Frame::Transfer(transfer)) => {
                 let keys = transfer
                     .wanted_bitmap
                     .as_deref()
                     .map_or(Vec::new(), |bits| digest::select_by_bits(listed, bits));
-                let received = check_session_budget(transfer.records)?;
+                let received = check_received_records_size(transfer.records)?;
                 let mut step = Step { received, peer_now: transfer.now, ..Step::default() };
                 if !keys.is_empty() {
                     let view = store.live(now);
-                    let records = take_within_budget(keys.iter().filter_map(|key| view.get(key)));
-                    let response = ScopedTransfer { now: None, records, wanted_bitmap: None };
+                    let records = take_records_within_size_limit(keys.iter().filter_map(|key| view.get(key)));
+                    let response = ScheduledLinkTransfer { now: None, records, wanted_bitmap: None };
                     step.send.push(wire::encode(&Frame::Transfer(response)));
                 }
-                Ok(self.finish_scoped(step))
+                Ok(self.finish_scheduled_link_session(step))
             }
-            (Scoped(Phase::AwaitRecords(requested)), Frame::Transfer(transfer)) => {
+            (WithScheduledLinkNode(Phase::AwaitRecords(requested)), Frame::Transfer(transfer)) => {
                 if transfer.records.len() > *requested {
                     return Err(SyncError::TooMuch);
                 }
-                let received = check_session_budget(transfer.records)?;
-                Ok(self.finish_scoped(Step { received, ..Step::default() }))
+                let received = check_received_records_size(transfer.records)?;
+                Ok(self.finish_scheduled_link_session(Step { received, ..Step::default() }))
             }
             _ => Err(SyncError::OutOfTurn),
         }
     }
 
-    fn finish_scoped(&self, step: Step) -> Step {
+    fn finish_scheduled_link_session(&self, step: Step) -> Step {
         Step { finished: true, ..step }
     }
 }
 
-fn take_within_budget<'a>(entries: impl Iterator<Item = &'a Entry>) -> Vec<ByteVec> {
+fn take_records_within_size_limit<'a>(entries: impl Iterator<Item = &'a Entry>) -> Vec<ByteVec> {
     let mut size = 0;
     let fits = |entry: &&Entry| {
         size += entry.record.bytes().len();
-        size <= SCOPED_TRANSFER_BYTES_MAX
+        size <= SCHEDULED_LINK_TRANSFER_BYTES_MAX
     };
     entries.take_while(fits).map(|entry| ByteVec::from(entry.record.bytes().to_vec())).collect()
 }
 
-fn check_session_budget(records: Vec<ByteVec>) -> Result<Vec<Vec<u8>>, SyncError> {
+fn check_received_records_size(records: Vec<ByteVec>) -> Result<Vec<Vec<u8>>, SyncError> {
     let size: usize = records.iter().map(|record| record.len()).sum();
     if size > SESSION_BYTES_MAX { Err(SyncError::TooMuch) } else { Ok(into_byte_vecs(records)) }
 }

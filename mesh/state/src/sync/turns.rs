@@ -5,8 +5,8 @@ use super::digest::{self, Offered};
 use super::frame::Turn;
 use super::ranges::{self, RangeComparison};
 use super::{
-    NEWS_MAX, OFFERED_DIGESTS_MAX, SESSION_BYTES_MAX, SESSION_RANGE_BYTES_MAX, Session, Step, SyncError,
-    into_byte_vecs,
+    NEWS_MAX, OFFERED_DIGESTS_MAX, RANGE_MESSAGE_BYTES_PER_SESSION_MAX, SESSION_BYTES_MAX, Session, Step,
+    SyncError, into_byte_vecs,
 };
 use crate::store::index::Entry;
 use crate::store::view::View;
@@ -15,13 +15,13 @@ use orbweave_model::Wall;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Inverse of the fraction of sessions that ignore identity tags when cursor-based updates did not make the
-/// stores equal.
+/// One in this many sessions ignores identity tags (salted hashes of record IDs). This applies only if the
+/// stores still differ after exchanging the records added since the previous session.
 ///
 /// Ignoring the tags occasionally keeps a tag collision from hiding a record forever, because peers that
-/// reconcile repeatedly always start with updates. Other sessions always use the tags: ignoring them would
-/// also transfer every superseded record, and a collision hides a record only while just one side has the
-/// newer one.
+/// reconcile repeatedly always start with that exchange. Other sessions always use the tags: ignoring them
+/// would also transfer every superseded record, and a collision hides a record only while just one side has
+/// the newer one.
 const IGNORE_TAGS_ONE_IN_N_SESSIONS: u64 = 8;
 
 impl Session {
@@ -44,19 +44,21 @@ impl Session {
         let has_cursor = self.has_valid_cursor();
         if peer_fingerprint == Some(digest::total_fingerprint(&view.total())?) {
             reply.fingerprints_match = Some(true);
-        } else if let Some(updates) = updates_since(store, &view, peer_cursor).filter(|_| has_cursor) {
+        } else if let Some(updates) =
+            records_added_since_cursor(store, &view, peer_cursor).filter(|_| has_cursor)
+        {
             self.needs_fingerprint_check = true;
-            reply.cursor = self.cursor;
+            reply.cursor = self.peer_records_merged_up_to;
             self.add_offer(&mut reply, &updates, None);
         } else {
-            comparison = ranges::initial_split(&view, self.salt);
+            comparison = ranges::split_whole_key_space(&view, self.salt);
         }
         Ok(self.send_turn(&view, reply, comparison, Vec::new()))
     }
 
     /// Returns whether this side's cursor refers to the peer's current store instance.
     fn has_valid_cursor(&self) -> bool {
-        matches!((self.cursor, self.peer_start_position), (Some(seen), Some(mark)) if seen.store == mark.store && seen.upto <= mark.upto)
+        matches!((self.peer_records_merged_up_to, self.peer_store_position_at_start), (Some(seen), Some(mark)) if seen.store == mark.store && seen.upto <= mark.upto)
     }
 
     /// Handles one frame of the peer's turn. After the last frame, the caller merges the records and then
@@ -78,7 +80,7 @@ impl Session {
         }
         self.phase = super::SessionPhase::ExchangingTurns;
         let peer_now = turn.now;
-        self.pending_turn = Some(turn);
+        self.unanswered_peer_turn = Some(turn);
         Ok(Step { received, answer_due: true, peer_now, ..Step::default() })
     }
 
@@ -91,7 +93,7 @@ impl Session {
         self.is_transfer_complete &= self.received_record_count == self.requested_record_count;
         (self.received_record_count, self.requested_record_count) = (0, 0);
         self.is_transfer_complete |= turn.fingerprints_match == Some(true);
-        self.peer_start_position = self.peer_start_position.or(turn.store_position);
+        self.peer_store_position_at_start = self.peer_store_position_at_start.or(turn.store_position);
         if !turn.expects_response() {
             return Ok(self.finish(Step::default()));
         }
@@ -103,23 +105,23 @@ impl Session {
         let offers = self.read_offer(&turn)?;
         let mut wants: Vec<bool> = offers.iter().map(|o| store.find(o.wall, &o.prefix).is_none()).collect();
         let requested_keys = turn
-            .wanted_listed_bitmap
+            .requested_from_range_lists_bitmap
             .as_deref()
             .map_or(Vec::new(), |bits| digest::select_by_bits(&listed, bits));
         let mut to_send: Vec<&Entry> = requested_keys.iter().filter_map(|key| view.get(key)).collect();
-        self.skip_superseded(&offers, &mut wants, &mut to_send);
-        if let Some(bits) = &turn.wanted_offered_bitmap {
+        self.skip_superseded_records(&offers, &mut wants, &mut to_send);
+        if let Some(bits) = &turn.requested_from_offer_bitmap {
             to_send.extend(digest::select_by_bits(&offered, bits).iter().filter_map(|key| view.get(key)));
         }
         if turn.offered_digests.is_some() {
             self.requested_record_count += wants.iter().filter(|want| **want).count();
-            reply.wanted_offered_bitmap = Some(digest::encode_bitmap(&wants).into());
+            reply.requested_from_offer_bitmap = Some(digest::encode_bitmap(&wants).into());
         }
 
         let mut comparison = RangeComparison::default();
         if let Some(bytes) = &turn.ranges {
             self.range_bytes_received += bytes.len();
-            if self.range_bytes_received > SESSION_RANGE_BYTES_MAX {
+            if self.range_bytes_received > RANGE_MESSAGE_BYTES_PER_SESSION_MAX {
                 return Err(SyncError::TooMuch);
             }
             comparison = ranges::compare_ranges(&view, self.salt, bytes)?;
@@ -127,17 +129,17 @@ impl Session {
         if turn.cursor.is_some() {
             // The peer started with its updates, so offer ours.
             self.needs_fingerprint_check = true;
-            match updates_since(store, &view, turn.cursor) {
+            match records_added_since_cursor(store, &view, turn.cursor) {
                 Some(updates) => self.add_offer(&mut reply, &updates, None),
-                None => comparison = ranges::initial_split(&view, self.salt),
+                None => comparison = ranges::split_whole_key_space(&view, self.salt),
             }
         }
         if let Some(peer_fingerprint) = &turn.fingerprint {
-            (self.needs_fingerprint_check, self.updates_exchanged) = (false, true);
+            (self.needs_fingerprint_check, self.are_incremental_updates_exchanged) = (false, true);
             if peer_fingerprint[..] == digest::total_fingerprint(&view.total())? {
                 (self.is_transfer_complete, reply.fingerprints_match) = (true, Some(true));
             } else {
-                comparison = ranges::initial_split(&view, self.salt);
+                comparison = ranges::split_whole_key_space(&view, self.salt);
             }
         }
         let to_send = to_send.into_iter().map(|entry| entry.record.bytes().clone()).collect();
@@ -168,7 +170,7 @@ impl Session {
         self.listed_keys = listed;
         if we_lack.contains(&true) {
             self.requested_record_count += we_lack.iter().filter(|we_lack| **we_lack).count();
-            reply.wanted_listed_bitmap = Some(digest::encode_bitmap(&we_lack).into());
+            reply.requested_from_range_lists_bitmap = Some(digest::encode_bitmap(&we_lack).into());
         }
         if !peer_lacks.is_empty() {
             self.is_transfer_complete &= peer_lacks.len() <= OFFERED_DIGESTS_MAX;
@@ -181,7 +183,7 @@ impl Session {
             && !reply.expects_response()
             && let Ok(fingerprint) = digest::total_fingerprint(&view.total())
         {
-            (self.needs_fingerprint_check, self.updates_exchanged) = (false, true);
+            (self.needs_fingerprint_check, self.are_incremental_updates_exchanged) = (false, true);
             reply.fingerprint = Some(fingerprint.to_vec().into());
         }
         let last = !reply.expects_response();
@@ -195,7 +197,11 @@ impl Session {
 
     /// Marks the session as successfully finished, and returns the new cursor if no record was left out.
     fn finish(&self, step: Step) -> Step {
-        Step { finished: true, seen: self.peer_start_position.filter(|_| self.is_transfer_complete), ..step }
+        Step {
+            finished: true,
+            seen: self.peer_store_position_at_start.filter(|_| self.is_transfer_complete),
+            ..step
+        }
     }
 
     fn add_offer(&mut self, reply: &mut Turn, entries: &[&Entry], salt: Option<u64>) {
@@ -212,17 +218,20 @@ impl Session {
 
     /// Removes superseded records from both `wants` and `to_send`, so that if each side has a record with the
     /// same identity, only the newer record is transferred.
-    fn skip_superseded(&self, offers: &[Offered], wants: &mut [bool], to_send: &mut Vec<&Entry>) {
-        if self.updates_exchanged && self.salt.is_multiple_of(IGNORE_TAGS_ONE_IN_N_SESSIONS) {
+    fn skip_superseded_records(&self, offers: &[Offered], wants: &mut [bool], to_send: &mut Vec<&Entry>) {
+        if self.are_incremental_updates_exchanged && self.salt.is_multiple_of(IGNORE_TAGS_ONE_IN_N_SESSIONS) {
             return;
         }
-        let peer_tags: BTreeMap<_, (Wall, usize)> =
-            offers.iter().zip(0..).filter_map(|(o, at)| Some((o.identity_tag?, (o.wall, at)))).collect();
+        let peer_tags: BTreeMap<_, (Wall, usize)> = offers
+            .iter()
+            .zip(0..)
+            .filter_map(|(o, at)| Some((o.salted_record_id_hash?, (o.wall, at))))
+            .collect();
         if peer_tags.is_empty() {
             return;
         }
         to_send.retain(|entry| {
-            let Some((wall, at)) = peer_tags.get(&digest::identity_tag(self.salt, entry)) else {
+            let Some((wall, at)) = peer_tags.get(&digest::salted_record_id_hash(self.salt, entry)) else {
                 return true;
             };
             if *wall < entry.record.hlc().wall
@@ -237,7 +246,11 @@ impl Session {
 
 /// Returns the records that arrived after the peer's cursor, or `None` if the cursor is not valid for this
 /// store or there are too many.
-fn updates_since<'a>(store: &Store, view: &View<'a>, peer_cursor: Option<Mark>) -> Option<Vec<&'a Entry>> {
+fn records_added_since_cursor<'a>(
+    store: &Store,
+    view: &View<'a>,
+    peer_cursor: Option<Mark>,
+) -> Option<Vec<&'a Entry>> {
     let (peer_cursor, mark) = (peer_cursor?, store.mark());
     if peer_cursor.store != mark.store || peer_cursor.upto > mark.upto {
         return None;

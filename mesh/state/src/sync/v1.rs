@@ -6,7 +6,7 @@
 
 use super::frame::Frame;
 use super::{
-    FRAME_RECORD_BYTES_MAX, SESSION_BYTES_MAX, Step, SyncError, into_byte_vecs, map_negentropy_error,
+    RECORD_BYTES_PER_FRAME_MAX, SESSION_BYTES_MAX, Step, SyncError, into_byte_vecs, map_negentropy_error,
 };
 use crate::store::Store;
 use crate::store::index::Key;
@@ -161,7 +161,7 @@ impl Session {
             if total > SESSION_BYTES_MAX {
                 break;
             }
-            if size + bytes.len() > FRAME_RECORD_BYTES_MAX && !records.is_empty() {
+            if size + bytes.len() > RECORD_BYTES_PER_FRAME_MAX && !records.is_empty() {
                 let records = std::mem::take(&mut records);
                 frames.push(wire::encode(&Frame::Records {
                     records,

@@ -13,7 +13,7 @@ fn a_peer_seen_indirectly_is_not_declared_down_and_causes_no_self_doubt() {
         assert_eq!(sim.down_events(), [], "{count} nodes");
         assert!(!sim.events.iter().any(|(_, _, event)| matches!(event, Event::SelfDoubt { .. })));
         assert_eq!(sim.members[1].state(id(0)), MemberState::Suspect);
-        assert!(sim.members[1].is_unreachable(id(0)));
+        assert!(sim.members[1].is_alive_but_unreachable(id(0)));
         sim.heal();
         assert!(sim.run_until(secs(2), Sim::all_see_all).is_some(), "{count} nodes");
         assert!(sim.members.iter().all(|member| member.generation() == 1));
@@ -58,7 +58,7 @@ fn an_earlier_proof_does_not_delay_failover_once_the_link_works_again() {
     sim.cut(|n| n == 0);
     sim.run_with_proofs(secs(2));
     sim.heal();
-    (1..5).for_each(|n| sim.members[n].mark_seen_indirectly(sim.now, id(0)));
+    (1..5).for_each(|n| sim.members[n].record_relayed_liveness_proof(sim.now, id(0)));
     assert!(sim.run_until(secs(2), Sim::all_see_all).is_some());
     sim.kill(0);
     assert!(sim.run_until(secs(2), |sim| sim.is_down_everywhere(0)).is_some());

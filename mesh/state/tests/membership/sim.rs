@@ -118,7 +118,7 @@ impl Sim {
             for a in self.running() {
                 for b in self.running() {
                     if self.partition_side[a] != self.partition_side[b] {
-                        self.members[a].mark_seen_indirectly(self.now, id(b));
+                        self.members[a].record_relayed_liveness_proof(self.now, id(b));
                     }
                 }
                 self.drain_outputs(a);

@@ -6,8 +6,8 @@ use orbweave_model::PublicKey;
 use orbweave_model::wire::{self, WireError};
 use std::collections::BTreeMap;
 
-/// Maximum number of (publisher, release name) pairs for which a node's rollback guard tracks a sequence
-/// number.
+/// Maximum number of (publisher, release name) pairs whose highest sequence number a node tracks to prevent
+/// rollbacks.
 pub const GUARD_ENTRIES_MAX: usize = 16_384;
 /// Maximum size of an encoded [`RollbackGuard`].
 pub const GUARD_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -26,8 +26,8 @@ pub enum RollbackError {
         /// The rejected sequence number.
         given: u64,
     },
-    /// The rollback guard is full. A new release name is rejected because its sequence number could not be
-    /// tracked.
+    /// The table of tracked sequence numbers is full, so a release with a new name cannot be protected
+    /// against rollback and is rejected.
     #[error(
         "this node already tracks the maximum of {GUARD_ENTRIES_MAX} release names and cannot accept a new \
          one"
@@ -41,7 +41,7 @@ pub struct RollbackGuard(BTreeMap<(PublicKey, String), u64>);
 
 #[derive(Encode, Decode)]
 #[cbor(array)]
-struct StoredRollbackEntry {
+struct StoredRollbackGuardEntry {
     #[n(0)]
     publisher: PublicKey,
     #[n(1)]
@@ -60,10 +60,10 @@ pub struct Noted {
     pub value: Vec<u8>,
 }
 
-/// A borrowed form of [`StoredRollbackEntry`], for encoding.
+/// A borrowed form of [`StoredRollbackGuardEntry`], for encoding.
 #[derive(Encode)]
 #[cbor(array)]
-struct StoredRollbackEntryRef<'a> {
+struct StoredRollbackGuardEntryRef<'a> {
     #[n(0)]
     publisher: &'a PublicKey,
     #[n(1)]
@@ -113,7 +113,7 @@ impl RollbackGuard {
     /// Restores a persisted entry. Entries may be restored in any order, and never lower a known sequence
     /// number.
     pub fn restore(&mut self, value: &[u8]) -> Result<(), WireError> {
-        let StoredRollbackEntry { publisher, name, sequence } =
+        let StoredRollbackGuardEntry { publisher, name, sequence } =
             wire::decode_exact("an entry of the rollback guard", value, GUARD_BYTES_MAX)?;
         let highest = self.0.entry((publisher, name)).or_default();
         *highest = sequence.max(*highest);
@@ -122,7 +122,7 @@ impl RollbackGuard {
 
     /// Encodes the whole guard.
     pub fn encode(&self) -> Vec<u8> {
-        let entries = self.0.iter().map(|((publisher, name), &sequence)| StoredRollbackEntryRef {
+        let entries = self.0.iter().map(|((publisher, name), &sequence)| StoredRollbackGuardEntryRef {
             publisher,
             name,
             sequence,
@@ -133,7 +133,7 @@ impl RollbackGuard {
     /// Decodes the output of [`RollbackGuard::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let what = "the rollback guard";
-        let stored: Vec<StoredRollbackEntry> = wire::decode_exact(what, bytes, GUARD_BYTES_MAX)?;
+        let stored: Vec<StoredRollbackGuardEntry> = wire::decode_exact(what, bytes, GUARD_BYTES_MAX)?;
         let guard = Self(stored.into_iter().map(|s| ((s.publisher, s.name), s.sequence)).collect());
         // Unordered or duplicate entries cannot have come from `encode`.
         let is_canonical = guard.0.len() <= GUARD_ENTRIES_MAX && guard.encode() == bytes;
@@ -142,6 +142,6 @@ impl RollbackGuard {
 }
 
 fn encode_entry(publisher: &PublicKey, name: &str, sequence: u64) -> Noted {
-    let value = wire::encode(&StoredRollbackEntryRef { publisher, name, sequence });
+    let value = wire::encode(&StoredRollbackGuardEntryRef { publisher, name, sequence });
     Noted { key: wire::encode(&(publisher, name)), value }
 }

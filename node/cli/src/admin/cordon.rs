@@ -2,7 +2,7 @@
 
 use super::drain;
 use crate::args::{CordonArgs, DrainArgs, DrainFlags};
-use crate::client::get_optional;
+use crate::client::get_json_if_supported;
 use crate::client::interrupt::run_until_interrupted;
 use crate::client::nodes::find_node_in_any_zone;
 use crate::{output, signing};
@@ -33,7 +33,7 @@ pub async fn cordon(client: &Client, dir: &StateDir, args: CordonArgs) -> Result
     })
 }
 
-/// Returns a node to service.
+/// Uncordons a node, so that it accepts new work again.
 pub async fn uncordon(client: &Client, dir: &StateDir, args: CordonArgs) -> Result<(), Failure> {
     let (node, changed) =
         submit_cordon_record(client, dir, &args.node, args.operator_key.as_deref(), (Service::Open, false))
@@ -67,7 +67,7 @@ pub async fn drain(
         return Ok(());
     }
     let hint = || format!("the drain of {name} continues; to cancel it: orbweave uncordon {name}");
-    run_until_interrupted(drain::wait_until_safe(client, &node, args.timeout.0), hint).await
+    run_until_interrupted(drain::wait_until_safe_to_stop(client, &node, args.timeout.0), hint).await
 }
 
 /// Submits a cordon record unless the node already has the requested state. Returns the node and whether a
@@ -81,13 +81,14 @@ async fn submit_cordon_record(
 ) -> Result<(NodeView, bool), Failure> {
     let operator = signing::load_operator_key(dir, key)?;
     let node = find_node_in_any_zone(client, node).await?;
-    let current =
-        get_optional(client, &format!("/v1/nodes/{}/cordon", node.id)).await?.unwrap_or(CordonView {
+    let current = get_json_if_supported(client, &format!("/v1/nodes/{}/cordon", node.id)).await?.unwrap_or(
+        CordonView {
             service: node.service,
             generation: node.service_generation,
             since_ms: node.service_since_ms,
             keeps_data: false,
-        });
+        },
+    );
     let before = match current.service {
         ServiceView::Open => Service::Open,
         ServiceView::Cordoned => Service::Cordoned,

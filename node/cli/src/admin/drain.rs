@@ -1,7 +1,7 @@
 //! `drain --wait`: waits until stopping a node loses neither data nor a quorum.
 
-use crate::client::get_optional;
-use crate::client::workloads::describe;
+use crate::client::get_json_if_supported;
+use crate::client::workloads::fetch_workload_details;
 use crate::output;
 use crate::output::progress::Progress;
 use orbweave_api::Client;
@@ -13,33 +13,38 @@ use orbweave_input::manifest::quantity::Span;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Time for which `drain --wait` tolerates a blocker that needs operator action before the command fails. The
-/// delay exists because a node that has just joined may still clear the blocker.
-const OPERATOR_BLOCKER_TIMEOUT: Duration = Duration::from_secs(5);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Time after which `drain --wait` fails if the drain is blocked and needs operator action. The command does
+/// not fail immediately, because a node that has just joined may still unblock the drain.
+const BLOCKED_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that `drain --wait` waits for the mesh to start copying data to a node that has just joined.
-const SPARE_NODE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum number of replicas, and of blockers, that an error lists.
-const LISTED_ITEMS_MAX: usize = 20;
+const SPARE_NODE_COPY_START_TIMEOUT: Duration = Duration::from_secs(15);
+/// Maximum number of entries in each list of a drain error: the remaining replicas, and the problems that
+/// block the drain.
+const ERROR_LIST_ENTRIES_MAX: usize = 20;
 
 /// Waits until the node can safely be stopped. On timeout, or if the operator must act, returns an error that
 /// lists the data and replicas at risk.
-pub async fn wait_until_safe(client: &Client, node: &NodeView, timeout: Duration) -> Result<(), Failure> {
+pub async fn wait_until_safe_to_stop(
+    client: &Client,
+    node: &NodeView,
+    timeout: Duration,
+) -> Result<(), Failure> {
     let (name, started) = (&node.name, Instant::now());
     let (mut progress, mut stuck_since) = (Progress::new(), None);
     loop {
         // Replicas first: they can publish messages until they stop.
         let mut replicas: Vec<InstanceView> = client.get("/v1/instances").await?;
         replicas.retain(|replica| replica.node == Some(node.id));
-        let mut view = match get_optional(client, &format!("/v1/nodes/{}/drain", node.id)).await? {
+        let mut view = match get_json_if_supported(client, &format!("/v1/nodes/{}/drain", node.id)).await? {
             Some(view) => view,
             None => check_drain_on_older_node(client, node).await?,
         };
         if view.blockers.is_empty() && !replicas.is_empty() {
             view.blockers.push(Blocker::for_held_replicas(name, replicas.len()));
         }
-        if view.may_improve && started.elapsed() < SPARE_NODE_TIMEOUT.min(timeout / 2) {
-            view.blockers.push(Blocker::self_resolving(
+        if view.may_improve && started.elapsed() < SPARE_NODE_COPY_START_TIMEOUT.min(timeout / 2) {
+            view.blockers.push(Blocker::new_self_resolving(
                 "waiting for other nodes to take over the remaining copies".to_owned(),
             ));
         }
@@ -57,30 +62,30 @@ pub async fn wait_until_safe(client: &Client, node: &NodeView, timeout: Duration
         });
         let needs_operator = view.blockers.iter().any(|blocker| blocker.fix.is_some());
         stuck_since = needs_operator.then(|| stuck_since.unwrap_or_else(Instant::now));
-        let is_stuck = stuck_since.is_some_and(|since: Instant| since.elapsed() >= OPERATOR_BLOCKER_TIMEOUT);
+        let is_stuck = stuck_since.is_some_and(|since: Instant| since.elapsed() >= BLOCKED_DRAIN_TIMEOUT);
         if is_stuck || started.elapsed() >= timeout {
             let after = if is_stuck { String::new() } else { format!("after {}, ", Span(timeout)) };
             return Err(unsafe_to_stop_error(client, name, &after, &view, &replicas).await?);
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
     }
 }
 
 async fn unsafe_to_stop_error(
     client: &Client,
     name: &str,
-    after: &str,
+    message_prefix: &str,
     view: &DrainView,
     replicas: &[InstanceView],
 ) -> Result<Failure, Failure> {
-    let mut text = format!("{after}it is not safe to stop {name}");
-    for blocker in view.blockers.iter().take(LISTED_ITEMS_MAX) {
+    let mut text = format!("{message_prefix}it is not safe to stop {name}");
+    for blocker in view.blockers.iter().take(ERROR_LIST_ENTRIES_MAX) {
         text.push_str(&format!("\n  {}", blocker.text));
     }
-    if view.blockers.len() > LISTED_ITEMS_MAX {
-        text.push_str(&format!("\n  and {} more", view.blockers.len() - LISTED_ITEMS_MAX));
+    if view.blockers.len() > ERROR_LIST_ENTRIES_MAX {
+        text.push_str(&format!("\n  and {} more", view.blockers.len() - ERROR_LIST_ENTRIES_MAX));
     }
-    for replica in replicas.iter().take(LISTED_ITEMS_MAX) {
+    for replica in replicas.iter().take(ERROR_LIST_ENTRIES_MAX) {
         let (workload, slot) = (&replica.workload, replica.slot);
         let why: Why = client.get(&format!("/v1/workloads/{workload}/why?slot={slot}")).await?;
         let reasons = why.reasons.iter().map(|r| format!("{} of {}: {}", r.nodes, why.places.len(), r.text));
@@ -103,7 +108,7 @@ async fn check_drain_on_older_node(client: &Client, node: &NodeView) -> Result<D
     let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
     let workloads: Vec<WorkloadView> = client.get("/v1/workloads").await?;
     for workload in workloads {
-        let Some(details) = describe(client, &workload.name).await? else { continue };
+        let Some(details) = fetch_workload_details(client, &workload.name).await? else { continue };
         let exclusive = details.exclusive.map(|exclusive| [exclusive.voters, exclusive.before]);
         let sets = exclusive.or(details.stores.map(|stores| [stores.voters, stores.before]));
         let lacks_quorum = sets.iter().flatten().filter(|voters| voters.contains(&node.id)).any(|voters| {
@@ -122,10 +127,10 @@ async fn check_drain_on_older_node(client: &Client, node: &NodeView) -> Result<D
         }
     }
     let queues: Option<Vec<QueueView>> =
-        if node.this { get_optional(client, "/v1/messages").await? } else { None };
+        if node.this { get_json_if_supported(client, "/v1/messages").await? } else { None };
     let messages: u64 = queues.iter().flatten().map(|queue| queue.messages).sum();
     if messages > 0 {
-        view.blockers.push(Blocker::self_resolving(format!(
+        view.blockers.push(Blocker::new_self_resolving(format!(
             "messages still queued on the disk of {name}: {messages}"
         )));
     }

@@ -2,8 +2,8 @@
 //! later.
 //!
 //! Callers can match on [`Command`] and construct its argument structs, so extending those types would break
-//! the API. Add a new subcommand to [`AddedCommand`] instead. To add flags to a released subcommand, register
-//! a struct in [`build_command`] and read it with [`AddedFlags::parse`].
+//! the API. Add a new subcommand to [`ExtensionCommand`] instead. To add flags to a released subcommand, register
+//! a struct in [`build_command`] and read it with [`ExtensionFlags::parse`].
 
 use super::node_flags::{self, NodeFlags};
 use super::store::StoreCommand;
@@ -13,7 +13,7 @@ use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Subcommand};
 
 /// Subcommands that were added after the public [`Command`] enum was released.
 #[derive(Debug, Subcommand)]
-pub(crate) enum AddedCommand {
+pub(crate) enum ExtensionCommand {
     /// List, read, back up, restore or recover stored data
     #[command(subcommand)]
     Store(StoreCommand),
@@ -24,19 +24,22 @@ pub(crate) fn build_command() -> clap::Command {
     let released = Cli::command()
         .mut_subcommand("up", node_flags::add_node_flags)
         .mut_subcommand("join", node_flags::add_node_flags)
-        .mut_subcommand("drain", with_flags::<super::DrainFlags>)
-        .mut_subcommand("revoke", with_flags::<crate::args::trust::RevokeFlags>)
-        .mut_subcommand("voters", with_flags::<super::VotersFlags>);
-    super::help::with_grouped_help(augment_keeping_about(released, AddedCommand::augment_subcommands))
+        .mut_subcommand("drain", with_extension_flags::<super::DrainFlags>)
+        .mut_subcommand("revoke", with_extension_flags::<crate::args::trust::RevokeFlags>)
+        .mut_subcommand("voters", with_extension_flags::<super::VotersFlags>);
+    super::help::with_grouped_help(augment_preserving_description(
+        released,
+        ExtensionCommand::augment_subcommands,
+    ))
 }
 
 /// Adds the flags `F` to a subcommand.
-pub(super) fn with_flags<F: Args>(command: clap::Command) -> clap::Command {
-    augment_keeping_about(command, F::augment_args)
+pub(super) fn with_extension_flags<F: Args>(command: clap::Command) -> clap::Command {
+    augment_preserving_description(command, F::augment_args)
 }
 
 /// Applies `augment` and restores the description, which derived code overwrites with its type's doc comment.
-fn augment_keeping_about(
+fn augment_preserving_description(
     command: clap::Command,
     augment: fn(clap::Command) -> clap::Command,
 ) -> clap::Command {
@@ -55,19 +58,19 @@ pub(crate) struct CommandLine {
 /// later.
 #[derive(Debug)]
 pub(crate) enum ParsedSubcommand {
-    Released(Box<Command>, AddedFlags),
-    Added(AddedCommand),
+    PublicApi(Box<Command>, ExtensionFlags),
+    Extension(ExtensionCommand),
 }
 
 /// The flags that were added to a subcommand after its public argument struct was released.
 #[derive(Debug)]
-pub(crate) struct AddedFlags {
+pub(crate) struct ExtensionFlags {
     matches: ArgMatches,
     /// The added flags of `up` and `join`. Other subcommands get the default value.
     pub node_flags: Box<NodeFlags>,
 }
 
-impl AddedFlags {
+impl ExtensionFlags {
     /// Parses the added flags. `F` must be the struct that [`build_command`] adds to this subcommand.
     pub fn parse<F: FromArgMatches>(&self) -> Result<F, orbweave_failure::Failure> {
         F::from_arg_matches(&self.matches).map_err(orbweave_failure::Failure::new)
@@ -80,10 +83,10 @@ impl CommandLine {
         let global = GlobalArgs::from_arg_matches(matches)?;
         let (name, subcommand_matches) =
             matches.subcommand().ok_or_else(|| clap::Error::new(ErrorKind::MissingSubcommand))?;
-        if AddedCommand::has_subcommand(name) {
+        if ExtensionCommand::has_subcommand(name) {
             return Ok(Self {
                 global,
-                subcommand: ParsedSubcommand::Added(AddedCommand::from_arg_matches(matches)?),
+                subcommand: ParsedSubcommand::Extension(ExtensionCommand::from_arg_matches(matches)?),
             });
         }
         let (command, node) = match name {
@@ -95,7 +98,7 @@ impl CommandLine {
             }
             _ => (Command::from_arg_matches(matches)?, NodeFlags::default()),
         };
-        let flags = AddedFlags { matches: subcommand_matches.clone(), node_flags: Box::new(node) };
-        Ok(Self { global, subcommand: ParsedSubcommand::Released(Box::new(command), flags) })
+        let flags = ExtensionFlags { matches: subcommand_matches.clone(), node_flags: Box::new(node) };
+        Ok(Self { global, subcommand: ParsedSubcommand::PublicApi(Box::new(command), flags) })
     }
 }

@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 /// Lowest allowed value of `--relay-limit`, in bytes per second. Below this rate, heartbeats and handshakes
 /// would be dropped.
-const RELAY_LIMIT_MIN: Memory = Memory(16 << 10);
+const RELAY_BYTES_PER_SECOND_MIN: Memory = Memory(16 << 10);
 
 /// Flags that control how peers reach a node, and whether it relays their traffic.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
@@ -55,10 +55,12 @@ impl FromStr for RelayLimit {
         let size = text.strip_suffix("/s").unwrap_or(text);
         let size = size.strip_suffix('B').unwrap_or(size).replacen(' ', "", 1);
         let Ok(Memory(bytes)) = Memory::any(&size) else {
-            return Err("write bytes per second, such as 512Ki or 2Mi".to_owned());
+            return Err("expected a rate in bytes per second, such as 512Ki or 2Mi".to_owned());
         };
-        if bytes < RELAY_LIMIT_MIN.0 {
-            return Err(format!("the lowest limit is {RELAY_LIMIT_MIN}; to relay nothing, use --no-relay"));
+        if bytes < RELAY_BYTES_PER_SECOND_MIN.0 {
+            return Err(format!(
+                "the lowest limit is {RELAY_BYTES_PER_SECOND_MIN}; to relay nothing, use --no-relay"
+            ));
         }
         Ok(Self(bytes))
     }

@@ -25,7 +25,7 @@ pub struct NodeArgs {
     pub zone: Option<ZoneArg>,
     /// First of four consecutive ports: HTTP ingress (TCP), mesh (UDP and TCP), dashboard and admin API (TCP on
     /// loopback), HTTPS ingress (TCP, with --tls-cert) [default: 8080]
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(FIRST_PORT_MAX)))]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(BASE_PORT_MAX)))]
     pub port: Option<u16>,
     /// IP address to listen on [default: all IPv4 and IPv6 addresses]
     #[arg(long, value_name = "IP")]
@@ -236,7 +236,7 @@ impl FromStr for InterfaceArg {
             return Ok(Self(text.to_owned()));
         }
         let text: String = text.chars().take(80).collect();
-        Err(format!("{text:?} is not a valid interface: write package:name, or package:name/interface"))
+        Err(format!("{text:?} is not a valid interface: expected package:name or package:name/interface"))
     }
 }
 
@@ -268,7 +268,7 @@ impl FromStr for PeerArg {
 }
 
 /// Highest allowed value of `--port`, which is the first of the four consecutive ports that a node uses.
-pub const FIRST_PORT_MAX: u32 = 65_532;
+pub const BASE_PORT_MAX: u32 = 65_532;
 
 /// Highest allowed value of `--instances`, the maximum number of replicas on one node.
 pub const INSTANCES_MAX: u32 = 65_536;

@@ -1,6 +1,6 @@
 //! Flags of `up` and `join` that were added after the public [`NodeArgs`] struct was released.
 
-use super::line::with_flags;
+use super::line::with_extension_flags;
 use super::network::NetworkArgs;
 use super::node::{Forget, NodeArgs};
 use clap::builder::{EnumValueParser, PossibleValue};
@@ -67,26 +67,26 @@ pub(crate) enum ForgetFlag {
 /// A value of `--forget`, which names either a flag of the released [`NodeArgs`] or a flag that was added
 /// later.
 #[derive(Debug, Clone, Copy)]
-enum ForgetValue {
-    Released(Forget),
-    Added(ForgetFlag),
+enum ForgettableSetting {
+    PublicApi(Forget),
+    Extension(ForgetFlag),
 }
 
-impl ValueEnum for ForgetValue {
+impl ValueEnum for ForgettableSetting {
     fn value_variants<'a>() -> &'a [Self] {
-        static ALL: LazyLock<Vec<ForgetValue>> = LazyLock::new(|| {
+        static ALL: LazyLock<Vec<ForgettableSetting>> = LazyLock::new(|| {
             let released = Forget::value_variants().iter().filter(|flag| **flag != Forget::All);
-            let added = ForgetFlag::value_variants().iter().copied().map(ForgetValue::Added);
-            let all = ForgetValue::Released(Forget::All);
-            released.copied().map(ForgetValue::Released).chain(added).chain([all]).collect()
+            let added = ForgetFlag::value_variants().iter().copied().map(ForgettableSetting::Extension);
+            let all = ForgettableSetting::PublicApi(Forget::All);
+            released.copied().map(ForgettableSetting::PublicApi).chain(added).chain([all]).collect()
         });
         &ALL
     }
 
     fn to_possible_value(&self) -> Option<PossibleValue> {
         match self {
-            Self::Released(flag) => flag.to_possible_value(),
-            Self::Added(flag) => flag.to_possible_value(),
+            Self::PublicApi(flag) => flag.to_possible_value(),
+            Self::Extension(flag) => flag.to_possible_value(),
         }
     }
 }
@@ -94,8 +94,8 @@ impl ValueEnum for ForgetValue {
 /// Adds the flags in [`NodeFlags`] to the `up` or `join` subcommand, and moves `--forget` to the end of its
 /// help.
 pub(super) fn add_node_flags(command: clap::Command) -> clap::Command {
-    with_flags::<NodeFlags>(command).mut_arg("forget", |forget| {
-        forget.value_parser(EnumValueParser::<ForgetValue>::new()).display_order(900)
+    with_extension_flags::<NodeFlags>(command).mut_arg("forget", |forget| {
+        forget.value_parser(EnumValueParser::<ForgettableSetting>::new()).display_order(900)
     })
 }
 
@@ -106,14 +106,14 @@ pub(super) fn parse_with_node_flags<A: FromArgMatches>(
 ) -> Result<(A, NodeFlags), clap::Error> {
     let mut matches = matches.clone();
     // Removed first, because `A` expects values of the released type.
-    let forget = matches.try_remove_many::<ForgetValue>("forget");
+    let forget = matches.try_remove_many::<ForgettableSetting>("forget");
     let forget = forget.map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, error))?;
     let (mut args, mut flags) = (A::from_arg_matches(&matches)?, NodeFlags::from_arg_matches(&matches)?);
     let node = node(&mut args);
     for flag in forget.into_iter().flatten() {
         match flag {
-            ForgetValue::Released(flag) => node.forget.push(flag),
-            ForgetValue::Added(flag) => flags.forgotten.push(flag),
+            ForgettableSetting::PublicApi(flag) => node.forget.push(flag),
+            ForgettableSetting::Extension(flag) => flags.forgotten.push(flag),
         }
     }
     Ok((args, flags))

@@ -49,7 +49,7 @@ const LIST_COMMAND_BY_RESOURCE_KIND: &[(&[&str], &str)] = &[
 ];
 
 /// Returns the command that lists the resource kind `word`, as in `get nodes`.
-pub fn list_command_for(word: &str) -> Option<&'static str> {
+pub fn list_command_for_resource_kind(word: &str) -> Option<&'static str> {
     LIST_COMMAND_BY_RESOURCE_KIND.iter().find(|(words, _)| words.contains(&word)).map(|(_, command)| *command)
 }
 
@@ -62,8 +62,8 @@ pub fn parse_args(argv: &[OsString]) -> Result<CommandLine, clap::Error> {
         }
         // Parse again without the environment, whose values would appear in the usage as if they were flags.
         match parse_with_env(argv, |_| false) {
-            Err(plain) => add_suggestion(plain),
-            Ok(_) => match env_var_for_error(&error) {
+            Err(plain) => add_command_suggestion(plain),
+            Ok(_) => match env_var_that_caused_error(&error) {
                 Some(name) => {
                     with_tip(error, &format!("this value comes from the environment variable {name}"))
                 }
@@ -88,7 +88,7 @@ fn parse_with_env(
 /// Returns a tip if `deploy` or `plan` was given a file or an image without a flag.
 fn suggest_manifest_flag(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg) else { return None };
-    let within = parent_commands(error);
+    let within = parent_command_names_from_usage(error);
     let command = within.split(' ').next().filter(|command| matches!(*command, "deploy" | "plan"))?;
     if error.kind() != ErrorKind::UnknownArgument || word.starts_with('-') {
         return None;
@@ -104,15 +104,16 @@ fn suggest_manifest_flag(error: &clap::Error) -> Option<String> {
 }
 
 /// Adds a tip with the equivalent command if the user typed another platform's command.
-fn add_suggestion(mut error: clap::Error) -> clap::Error {
+fn add_command_suggestion(mut error: clap::Error) -> clap::Error {
     if let Some(tip) = suggest_manifest_flag(&error) {
         return with_tip(error, &tip);
     }
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else { return error };
-    let phrase = format!("{}{word}", parent_commands(&error));
+    let phrase = format!("{}{word}", parent_command_names_from_usage(&error));
     let synonym = COMMAND_SYNONYMS.iter().find(|(words, _)| words.contains(&phrase.as_str()));
     let equivalent = synonym.map(|(_, equivalent)| equivalent.join("` or `orbweave "));
-    let Some(equivalent) = equivalent.or_else(|| list_command_for(&phrase).map(str::to_owned)) else {
+    let Some(equivalent) = equivalent.or_else(|| list_command_for_resource_kind(&phrase).map(str::to_owned))
+    else {
         return error;
     };
     error.remove(ContextKind::SuggestedSubcommand);
@@ -125,7 +126,7 @@ fn with_tip(mut error: clap::Error, tip: &str) -> clap::Error {
 }
 
 /// Returns the name of the environment variable for the flag that caused the error.
-fn env_var_for_error(error: &clap::Error) -> Option<String> {
+fn env_var_that_caused_error(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg) else { return None };
     let flag = flag.split(' ').next()?.strip_prefix("--")?;
     let command = line::build_command();
@@ -134,7 +135,7 @@ fn env_var_for_error(error: &clap::Error) -> Option<String> {
 }
 
 /// Returns the parent subcommands from the error's usage line, each followed by a space.
-fn parent_commands(error: &clap::Error) -> String {
+fn parent_command_names_from_usage(error: &clap::Error) -> String {
     let Some(ContextValue::StyledStr(usage)) = error.get(ContextKind::Usage) else { return String::new() };
     let usage = usage.to_string();
     let words = usage.split_whitespace().skip(2).take_while(|word| !word.starts_with(['[', '<']));

@@ -66,7 +66,7 @@ impl FromStr for AssetArg {
             Some((path, from)) if is_guest_path(path) && !from.is_empty() => {
                 Ok(Self { path: path.to_owned(), from: from.into() })
             }
-            _ => Err("write the guest path and the local file, such as /assets=./assets".to_owned()),
+            _ => Err("expected GUEST_PATH=LOCAL_PATH, such as /assets=./assets".to_owned()),
         }
     }
 }

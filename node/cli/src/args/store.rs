@@ -113,7 +113,7 @@ pub struct ImportArgs {
 /// store.
 #[derive(Debug, Clone)]
 pub struct StoreName {
-    pub owner: WorkloadName,
+    pub owner_workload: WorkloadName,
     pub store: Option<String>,
 }
 
@@ -122,13 +122,16 @@ impl FromStr for StoreName {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (owner, store) = text.split_once('/').map_or((text, None), |(owner, store)| (owner, Some(store)));
-        Ok(Self { owner: SharedStoreName::parse_owner(owner)?, store: store.map(str::to_owned) })
+        Ok(Self {
+            owner_workload: SharedStoreName::parse_workload_or_store_name(owner)?,
+            store: store.map(str::to_owned),
+        })
     }
 }
 
 impl fmt::Display for StoreName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&SharedStoreName::display_owner(&self.owner))?;
+        f.write_str(&SharedStoreName::format_workload_or_store_name(&self.owner_workload))?;
         self.store.iter().try_for_each(|store| write!(f, "/{store}"))
     }
 }
@@ -144,7 +147,7 @@ pub struct ListArgs {
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
     /// Workload name, or shared:NAME[.NAMESPACE] for a shared store
-    #[arg(value_parser = SharedStoreName::parse_owner)]
+    #[arg(value_parser = SharedStoreName::parse_workload_or_store_name)]
     pub name: WorkloadName,
     /// Name or ID prefix of the voter whose copy to use [default: the only ready voter]
     #[arg(long, value_name = "NODE")]

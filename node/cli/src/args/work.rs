@@ -87,7 +87,7 @@ impl FromStr for SlotArg {
             Some((name, slot)) => {
                 let slot = slot
                     .parse()
-                    .map_err(|_| format!("{slot:?} is not a valid slot: write a number, starting at 0"))?;
+                    .map_err(|_| format!("{slot:?} is not a valid slot: expected a number, starting at 0"))?;
                 (name, Some(slot))
             }
             None => (text, None),
@@ -206,7 +206,7 @@ fn parse_replicas(text: &str) -> Result<u32, String> {
 #[derive(Debug, Args)]
 pub struct VotersArgs {
     /// Workload name, or shared:NAME[.NAMESPACE] for a shared store
-    #[arg(value_parser = SharedStoreName::parse_owner)]
+    #[arg(value_parser = SharedStoreName::parse_workload_or_store_name)]
     pub name: WorkloadName,
     /// Immediately replace voters that are down or out of service, without the usual delay
     #[arg(long, conflicts_with = "to")]

@@ -1,7 +1,7 @@
 //! Resolves the names of workloads, jobs and nodes, and suggests alternatives for names that do not exist.
 
 use super::workloads::fetch_spec;
-use crate::args::parse::list_command_for;
+use crate::args::parse::list_command_for_resource_kind;
 use orbweave_api::Client;
 use orbweave_api::job::JobView;
 use orbweave_api::types::{Describe, NodeView, WorkloadView};
@@ -24,9 +24,10 @@ pub async fn fetch_application_workloads(
     Ok(all.into_iter().filter(|w| is_in_application(w, application)).map(|workload| workload.name).collect())
 }
 
-/// Fetches a workload's details. A deleted workload is ignored if an application has the same name.
+/// Fetches a workload's details. Returns `None` if the workload does not exist, or if it is deleted and an
+/// application has the same name.
 pub async fn find_workload(client: &Client, name: &WorkloadName) -> Result<Option<Describe>, Failure> {
-    match crate::client::workloads::describe(client, name).await? {
+    match crate::client::workloads::fetch_workload_details(client, name).await? {
         Some(known)
             if known.workload.deleted && !fetch_application_workloads(client, name).await?.is_empty() =>
         {
@@ -45,21 +46,23 @@ pub fn is_in_application(workload: &WorkloadView, application: &WorkloadName) ->
 /// name.
 pub async fn workload_not_found_error(client: &Client, name: &WorkloadName) -> Failure {
     let workloads: Vec<WorkloadView> = client.get("/v1/workloads").await.unwrap_or_default();
-    if let Some(failure) = wrong_kind_error(client, &workloads, name).await {
+    if let Some(failure) = not_a_workload_error(client, &workloads, name).await {
         return failure;
     }
     let failure = Failure::new(format!("no workload is called {name}"));
-    match list_command_for(name.as_str()) {
+    match list_command_for_resource_kind(name.as_str()) {
         // The name is a resource kind, as in `get nodes`.
         Some(command) => failure.fix(format!("to list all resources of this kind, run `orbweave {command}`")),
-        None => {
-            failure.fix(suggest_name(name.as_str(), candidate_names(&workloads), "see `orbweave get --all`"))
-        }
+        None => failure.fix(suggest_name(
+            name.as_str(),
+            suggestable_workload_names(&workloads),
+            "see `orbweave get --all`",
+        )),
     }
 }
 
-/// Returns a "no such workload" message, with a suggested name, for each workload in `wanted` that is not
-/// deployed. Each message is paired with the string that accompanies the workload's name in `wanted`.
+/// Builds a "no such workload" message, with a suggested name, for each workload in `wanted` that is not
+/// deployed. Each entry of `wanted` also has a detail string, which is returned with the message.
 pub async fn describe_missing_workloads<'a>(
     client: &Client,
     wanted: BTreeSet<(&WorkloadName, &'a str)>,
@@ -71,14 +74,14 @@ pub async fn describe_missing_workloads<'a>(
     let exists = |name: &WorkloadName| known.iter().any(|known| known.name == *name && !known.deleted);
     let missing = wanted.into_iter().filter(|(name, _)| !exists(name));
     let describe = |(name, detail): (&WorkloadName, &'a str)| {
-        let instead = suggest_name(name.as_str(), self::candidate_names(&known), "deploy it");
+        let instead = suggest_name(name.as_str(), self::suggestable_workload_names(&known), "deploy it");
         (format!("No workload is called {name}: {instead}"), detail)
     };
     missing.map(describe).collect()
 }
 
 /// Builds an error if the name belongs to an application, node or job instead of a workload.
-async fn wrong_kind_error(
+async fn not_a_workload_error(
     client: &Client,
     workloads: &[WorkloadView],
     name: &WorkloadName,
@@ -140,11 +143,11 @@ pub fn node_not_found_error(nodes: &[NodeView], name: &str) -> Failure {
 pub async fn name_not_found_error(client: &Client, nodes: &[NodeView], name: &str) -> Failure {
     let workloads: Vec<WorkloadView> = client.get("/v1/workloads").await.unwrap_or_default();
     if let Ok(name) = name.parse()
-        && let Some(failure) = wrong_kind_error(client, &workloads, &name).await
+        && let Some(failure) = not_a_workload_error(client, &workloads, &name).await
     {
         return failure;
     }
-    let known = candidate_names(&workloads).chain(nodes.iter().map(|node| &*node.name));
+    let known = suggestable_workload_names(&workloads).chain(nodes.iter().map(|node| &*node.name));
     Failure::new(format!("no workload or node is called {name:?}")).fix(suggest_name(
         name,
         known,
@@ -171,7 +174,7 @@ pub fn match_node<'a>(nodes: &'a [NodeView], name: &str) -> Result<Option<&'a No
 
 /// Returns the names that may be suggested for a mistyped workload name. Application names are included,
 /// because passing one makes the command list the application's workloads.
-fn candidate_names(workloads: &[WorkloadView]) -> impl Iterator<Item = &str> {
+fn suggestable_workload_names(workloads: &[WorkloadView]) -> impl Iterator<Item = &str> {
     let deployed = workloads.iter().filter(|workload| !workload.deleted);
     deployed
         .flat_map(|workload| [Some(&workload.name), workload.application.as_ref()])
@@ -189,8 +192,8 @@ fn suggest_name<'a>(given: &str, known: impl IntoIterator<Item = &'a str>, hint:
     }
 }
 
-/// Fetches the specification of a workload that must exist and not be deleted. Fields added by a newer
-/// version are lost if the result is submitted again.
+/// Fetches the specification of a deployed workload, and fails if the workload is missing or deleted. The
+/// result omits fields that only newer Orbweave versions know, so submitting it again loses them.
 pub async fn fetch_deployed_spec(client: &Client, name: &WorkloadName) -> Result<WorkloadSpec, Failure> {
     let known = fetch_spec(client, name).await?.filter(|spec| !spec.deleted);
     match known {

@@ -1,6 +1,6 @@
 //! Finds nodes in all zones of the mesh.
 
-use super::get_optional;
+use super::get_json_if_supported;
 use super::naming::{match_node, node_not_found_error};
 use orbweave_api::Client;
 use orbweave_api::types::{NodeView, ZoneView};
@@ -11,9 +11,10 @@ use std::time::Duration;
 /// on that cache, so a failed lookup is retried after this time.
 const ZONE_CACHE_REFRESH_INTERVAL: Duration = Duration::from_secs(4);
 
-/// Lists the nodes of all zones. A node of an earlier release lists only its own zone.
+/// Lists the nodes of all zones. If the queried node runs an earlier Orbweave version, lists only the nodes
+/// of its zone.
 pub async fn fetch_nodes_of_all_zones(client: &Client) -> Result<Vec<NodeView>, Failure> {
-    match get_optional(client, "/v1/nodes/everywhere").await? {
+    match get_json_if_supported(client, "/v1/nodes/everywhere").await? {
         Some(nodes) => Ok(nodes),
         None => Ok(client.get("/v1/nodes").await?),
     }

@@ -13,16 +13,23 @@ use orbweave_trust::SecretKey;
 use std::fmt::Display;
 
 /// Fetches a workload's details. Returns `None` if it was never deployed.
-pub async fn describe(client: &Client, name: &WorkloadName) -> Result<Option<Describe>, Failure> {
-    fetch_description(client, &format!("/v1/workloads/{name}")).await
+pub async fn fetch_workload_details(
+    client: &Client,
+    name: &WorkloadName,
+) -> Result<Option<Describe>, Failure> {
+    fetch_details_at_path(client, &format!("/v1/workloads/{name}")).await
 }
 
-/// Like [`describe`], but includes the replica details reported by the nodes that hold replicas.
-pub async fn describe_everywhere(client: &Client, name: &WorkloadName) -> Result<Option<Describe>, Failure> {
-    fetch_description(client, &format!("/v1/workloads/{name}?everywhere=true")).await
+/// Like [`fetch_workload_details`], but also queries the nodes that hold the workload's replicas for their
+/// details.
+pub async fn fetch_workload_details_from_all_holders(
+    client: &Client,
+    name: &WorkloadName,
+) -> Result<Option<Describe>, Failure> {
+    fetch_details_at_path(client, &format!("/v1/workloads/{name}?everywhere=true")).await
 }
 
-async fn fetch_description(client: &Client, path: &str) -> Result<Option<Describe>, Failure> {
+async fn fetch_details_at_path(client: &Client, path: &str) -> Result<Option<Describe>, Failure> {
     match client.get::<Describe>(path).await {
         Ok(known) => Ok(Some(known)),
         Err(ClientError::Refused(ApiError { status: StatusCode::NOT_FOUND, .. })) => Ok(None),
@@ -75,7 +82,7 @@ fn decode_spec_response<T, E: Display>(
 }
 
 /// Submits a new generation of a workload, keeping its current options.
-pub async fn submit(
+pub async fn submit_workload(
     client: &Client,
     operator: &SecretKey,
     mesh: MeshId,
@@ -83,10 +90,10 @@ pub async fn submit(
     spec: &WorkloadSpec,
 ) -> Result<(), Failure> {
     let options = fetch_options(client, name).await?;
-    submit_with_options(client, operator, mesh, name, (spec, &options)).await
+    submit_workload_with_options(client, operator, mesh, name, (spec, &options)).await
 }
 
-pub async fn submit_with_options(
+pub async fn submit_workload_with_options(
     client: &Client,
     operator: &SecretKey,
     mesh: MeshId,
@@ -94,7 +101,8 @@ pub async fn submit_with_options(
     (spec, options): (&WorkloadSpec, &WorkloadOptions),
 ) -> Result<(), Failure> {
     // The timestamp must be later than that of the replaced record, even if the local clock is behind.
-    let previous_time = describe(client, name).await?.map(|known| Wall(known.workload.created_ms));
+    let previous_time =
+        fetch_workload_details(client, name).await?.map(|known| Wall(known.workload.created_ms));
     let after = previous_time.map_or(0, |previous_time| previous_time.0 + 1);
     let hlc = Hlc { wall: Wall(output::now_ms().max(after)), count: 0 };
     let before = fetch_spec(client, name).await?;

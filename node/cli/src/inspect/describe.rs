@@ -1,11 +1,13 @@
 //! `describe`: shows the details of a workload, shared store or node, including placement reasons.
 
-use super::list::{fetch_stop_reasons, format_generation, format_node_state, format_route, instance_cells};
+use super::list::{
+    fetch_workload_stop_reasons, format_generation, format_node_state, format_route, replica_table_cells,
+};
 use super::paths::{self, NodeWithPath};
 use super::preferences::{self, SpecSummary};
 use crate::args::DescribeArgs;
 use crate::client::naming::{match_node, name_not_found_error, node_not_found_error};
-use crate::client::workloads::{describe_everywhere, fetch_spec_if_allowed};
+use crate::client::workloads::{fetch_spec_if_allowed, fetch_workload_details_from_all_holders};
 use crate::logs::follow::{NodeNames, fetch_node_names, format_event};
 use crate::output::{self, Format, TextColour, cell, format_table, name_or_fallback, sanitise_for_terminal};
 use crate::store::listing::{self, is_used_by_workload};
@@ -25,7 +27,8 @@ use orbweave_scheduler::contract::Replace;
 use serde::Serialize;
 use std::time::Duration;
 
-/// Describes the shared store or workload with the given name, or else the node.
+/// Runs `orbweave describe`, which shows the shared store or workload with the given name. If there is none,
+/// shows the node with that name.
 pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
     if !args.node
         && let Ok(shared) = args.name.parse::<SharedStoreName>()
@@ -43,14 +46,14 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
     if !args.node
         && let Ok(name) = args.name.parse()
         && crate::client::naming::find_workload(client, &name).await?.is_some()
-        && let Some(details) = describe_everywhere(client, &name).await?
+        && let Some(details) = fetch_workload_details_from_all_holders(client, &name).await?
     {
         let spec = fetch_spec_if_allowed(client, &name).await?;
-        let stopped = fetch_stop_reasons(client).await?.remove(&name);
+        let stopped = fetch_workload_stop_reasons(client).await?.remove(&name);
         data.retain(|group| is_used_by_workload(group, &name));
         let (wishes, failing) =
             (spec.as_ref().map(SpecSummary::from_spec), provider::fetch_outages(client, &name).await?);
-        let described = DescribedWorkload { known: &details, wishes, data, stopped, failing };
+        let described = WorkloadDescription { known: &details, wishes, data, stopped, failing };
         return match args.output.format {
             Format::Json => output::print_json(&described),
             Format::Text => {
@@ -73,13 +76,13 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
     let paths = paths::fetch_paths(client).await?;
     let with_path = NodeWithPath::new(node, paths.as_ref());
     match args.output.format {
-        Format::Json => output::print_json(&DescribedNode { node: with_path, instances: &held, data }),
+        Format::Json => output::print_json(&NodeDescription { node: with_path, instances: &held, data }),
         Format::Text => output::print(&format_node(node, with_path.path, &held, &data)),
     }
 }
 
 #[derive(Serialize)]
-struct DescribedWorkload<'a> {
+struct WorkloadDescription<'a> {
     #[serde(flatten)]
     known: &'a Describe,
     /// The placement preferences and other settings from the workload's specification. Omitted for clients
@@ -98,7 +101,7 @@ struct DescribedWorkload<'a> {
 }
 
 #[derive(Serialize)]
-struct DescribedNode<'a> {
+struct NodeDescription<'a> {
     node: NodeWithPath<'a>,
     instances: &'a [InstanceView],
     /// The stored data for which the node is a voter.
@@ -133,11 +136,11 @@ pub fn format_resources(r: &Resources) -> String {
 }
 
 fn format_workload(
-    described: &DescribedWorkload<'_>,
+    described: &WorkloadDescription<'_>,
     spec: Option<&WorkloadSpec>,
     names: &NodeNames,
 ) -> String {
-    let DescribedWorkload { known: d, data, stopped, .. } = described;
+    let WorkloadDescription { known: d, data, stopped, .. } = described;
     let w = &d.workload;
     let mut page = TextReport(String::new());
     page.push_line("Workload", w.name.as_str());
@@ -170,7 +173,7 @@ fn format_workload(
         let deadline = Span(Duration::from_millis(route.deadline_ms));
         page.push_line("Route", format!("{} within {deadline}{retry_note}", format_route(Some(route))));
     }
-    for (what, text) in spec.map(preferences::format_rows).unwrap_or_default() {
+    for (what, text) in spec.map(preferences::format_spec_rows).unwrap_or_default() {
         page.push_line(what, text);
     }
     let topics = d.messages.clone().unwrap_or_default();
@@ -179,7 +182,7 @@ fn format_workload(
             page.push_line(what, topics.join(", "));
         }
     }
-    for line in d.uses.iter().flat_map(uses::format_lines) {
+    for line in d.uses.iter().flat_map(uses::format_uses_lines) {
         page.push_line("May use", line);
     }
     let mut failing = described.failing.clone();
@@ -202,7 +205,7 @@ fn format_workload(
     if let Some(release) = &d.release {
         page.push_section("Release", &format_release(release));
     }
-    let rows: Vec<_> = d.instances.iter().map(instance_cells).collect();
+    let rows: Vec<_> = d.instances.iter().map(replica_table_cells).collect();
     if !rows.is_empty() {
         page.push_section(
             "Replicas",
@@ -319,7 +322,7 @@ fn format_node(
     }
     let rows = held.iter().map(|i| {
         let mut row = vec![cell(i.workload.as_str(), None)];
-        row.extend(instance_cells(i));
+        row.extend(replica_table_cells(i));
         row
     });
     let rows: Vec<_> = rows.collect();

@@ -13,7 +13,8 @@ use orbweave_failure::Failure;
 use orbweave_host::doctor::{files, sorted};
 use orbweave_model::Wall;
 
-/// Prints all findings, the most severe first. The exit code is 1 if there is a problem.
+/// Runs `orbweave doctor`, which prints all diagnostic findings, the most severe first. The exit code is 1 if
+/// there is a problem.
 pub async fn run(client: &Client, dir: &StateDir, with_files: bool, args: ListArgs) -> Result<(), Failure> {
     let found = findings(client, dir, with_files).await?;
     match args.output.format {
@@ -67,7 +68,7 @@ fn check_settings(dir: &StateDir) -> Option<Finding> {
     let path = dir.settings();
     let at = path.display();
     if Settings::are_restored_from_backup(dir) {
-        let what = format!("{at} is empty; the next start uses the settings of the last start");
+        let what = format!("{at} is empty; the node will start with the settings from its previous start");
         return Some(Finding::warning("settings", what, "orbweave down; orbweave up -d"));
     }
     if std::fs::metadata(&path).is_ok_and(|meta| meta.len() == 0) {

@@ -13,7 +13,7 @@ use crate::output::{
 use crate::store::listing::{self, is_used_by_workload};
 use crate::workload::rollout::describe_rollback;
 use comfy_table::Cell;
-use orbweave_api::backend::StopReasons;
+use orbweave_api::backend::RevocationStopReasons;
 use orbweave_api::types::{InstanceView, NodeState, NodeView, RouteView, Service, WorkloadView};
 use orbweave_api::voters::GroupView;
 use orbweave_api::{Client, ClientError};
@@ -52,7 +52,7 @@ pub async fn list_replicas(client: &Client, args: PsArgs) -> Result<(), Failure>
     }
     let rows = instances.iter().map(|i| {
         let mut row = vec![cell(i.workload.as_str(), None)];
-        row.extend(instance_cells(i));
+        row.extend(replica_table_cells(i));
         row
     });
     output::print(&format_table(
@@ -62,7 +62,7 @@ pub async fn list_replicas(client: &Client, args: PsArgs) -> Result<(), Failure>
 }
 
 /// Returns a replica's table cells: slot, phase, node, epoch, age and note.
-pub fn instance_cells(i: &InstanceView) -> Vec<Cell> {
+pub fn replica_table_cells(i: &InstanceView) -> Vec<Cell> {
     let node = name_or_fallback(&i.node_name, &i.node.map_or_else(|| "-".to_owned(), |id| id.short()));
     let (epoch, since) = match i.node {
         // The replica's node did not report the age.
@@ -93,18 +93,18 @@ struct WorkloadRow<'a> {
 }
 
 impl<'a> WorkloadRow<'a> {
-    fn new(workload: &'a WorkloadView, groups: &'a [GroupView], stopped: &'a StopReasons) -> Self {
+    fn new(workload: &'a WorkloadView, groups: &'a [GroupView], stopped: &'a RevocationStopReasons) -> Self {
         let data = groups.iter().filter(|group| is_used_by_workload(group, &workload.name)).collect();
         Self { workload, data, stopped: stopped.get(&workload.name) }
     }
 }
 
-/// Fetches the workloads that a revocation stopped, with the reasons. A node of an earlier release reports
-/// none.
-pub async fn fetch_stop_reasons(client: &Client) -> Result<StopReasons, Failure> {
+/// Fetches the workloads that a key revocation stopped, each with the reason. The result is empty if the node
+/// runs an earlier Orbweave version.
+pub async fn fetch_workload_stop_reasons(client: &Client) -> Result<RevocationStopReasons, Failure> {
     match client.get("/v1/stopped").await {
         Err(ClientError::Refused(error)) if error.status == http::StatusCode::NOT_FOUND => {
-            Ok(StopReasons::new())
+            Ok(RevocationStopReasons::new())
         }
         reasons => Ok(reasons?),
     }
@@ -114,7 +114,7 @@ pub async fn fetch_stop_reasons(client: &Client) -> Result<StopReasons, Failure>
 pub async fn list_workloads(client: &Client, args: GetArgs) -> Result<(), Failure> {
     let mut workloads: Vec<WorkloadView> = client.get("/v1/workloads").await?;
     // `store ls` lists the records that own shared stores.
-    workloads.retain(|w| !w.deleted || SharedStoreName::from_owner(&w.name).is_none());
+    workloads.retain(|w| !w.deleted || SharedStoreName::from_owner_workload(&w.name).is_none());
     workloads.sort_by(|a, b| a.name.cmp(&b.name));
     let is_application = |name: &WorkloadName| workloads.iter().any(|w| is_in_application(w, name));
     let is_one =
@@ -127,7 +127,7 @@ pub async fn list_workloads(client: &Client, args: GetArgs) -> Result<(), Failur
     }
     let mut groups = GroupView::fetch_all(client).await?;
     groups.retain(|group| workloads.iter().any(|w| is_used_by_workload(group, &w.name)));
-    let stopped = fetch_stop_reasons(client).await?;
+    let stopped = fetch_workload_stop_reasons(client).await?;
     let listed: Vec<WorkloadRow<'_>> =
         workloads.iter().map(|workload| WorkloadRow::new(workload, &groups, &stopped)).collect();
     match (&args.name, listed.first()) {

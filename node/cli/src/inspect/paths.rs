@@ -10,8 +10,8 @@ use orbweave_failure::Failure;
 use serde::Serialize;
 use std::fmt::Write;
 
-/// Maximum number of links that `status` lists. `nodes` lists all.
-const STATUS_LINKS_MAX: usize = 20;
+/// Maximum number of peer links that `orbweave status` lists. `orbweave nodes` lists all of them.
+const STATUS_LISTED_LINKS_MAX: usize = 20;
 
 /// A node with the path to it, for `-o json`.
 #[derive(Serialize)]
@@ -72,14 +72,14 @@ pub fn format_network_status(Paths { network, peers, .. }: &Paths) -> String {
     );
     let mut shown: Vec<_> = peers.iter().collect();
     shown.sort_by_key(|peer| peer.path.kind == PathKind::Direct);
-    for (index, peer) in shown.iter().take(STATUS_LINKS_MAX).enumerate() {
+    for (index, peer) in shown.iter().take(STATUS_LISTED_LINKS_MAX).enumerate() {
         line(
             if index == 0 { "paths" } else { "" },
             &format!("{}: {}", peer.name, peer.path.format_details()),
         );
     }
-    if shown.len() > STATUS_LINKS_MAX {
-        line("", &format!("and {} more: see `orbweave nodes`", shown.len() - STATUS_LINKS_MAX));
+    if shown.len() > STATUS_LISTED_LINKS_MAX {
+        line("", &format!("and {} more: see `orbweave nodes`", shown.len() - STATUS_LISTED_LINKS_MAX));
     }
     text
 }

@@ -36,7 +36,7 @@ impl<'a> SpecSummary<'a> {
 }
 
 /// Returns a label and a description for each link, placement rule, health check and rollout setting.
-pub fn format_rows(spec: &WorkloadSpec) -> Vec<(&'static str, String)> {
+pub fn format_spec_rows(spec: &WorkloadSpec) -> Vec<(&'static str, String)> {
     let Policy { prefers, spread, apart_from, near, .. } = spec.policy();
     let span = |ms: u64| Span(Duration::from_millis(ms)).to_string();
     let link = |link: &Link| ("Link", format!("{} is provided by {}", link.import, link.workload));
@@ -58,7 +58,12 @@ pub fn format_rows(spec: &WorkloadSpec) -> Vec<(&'static str, String)> {
     let health = spec.health.iter().map(|path| ("Health", format!("{path} must respond")));
     let update = spec.rollout.iter().map(|rollout| {
         let (count, settle) = (rollout.max_unavailable, span(rollout.settle_ms));
-        ("Update", format!("{count} at a time, each of which must run for {settle}"))
+        (
+            "Update",
+            format!(
+                "{count} at a time; each updated replica must run for {settle} before the update continues"
+            ),
+        )
     });
     let apart = apart_from.iter().map(|name| ("Apart from", name.to_string()));
     let links = spec.links.iter().flatten().map(link);
@@ -86,7 +91,7 @@ mod tests {
             ..WorkloadSpec::deletion(1)
         };
         let rows: Vec<_> =
-            format_rows(&spec).into_iter().map(|(name, text)| format!("{name}: {text}")).collect();
+            format_spec_rows(&spec).into_iter().map(|(name, text)| format!("{name}: {text}")).collect();
         let expected = [
             "Link: shop:prices/lookup is provided by prices",
             "Prefers: site=hamburg, weight 50",

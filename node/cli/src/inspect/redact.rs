@@ -11,8 +11,8 @@ const REDACTED_PLACEHOLDER: &str = "[hidden]";
 const REDACTED_VALUE_BYTES_MIN: usize = 4;
 /// Minimum number of characters after the prefix `ow1` for a word to be redacted as a join ticket. Real
 /// tickets have a few hundred characters.
-const TICKET_BYTES_MIN: usize = 40;
-/// Keywords whose following value is a secret.
+const REDACTED_TICKET_LENGTH_MIN: usize = 40;
+/// Keywords that introduce a secret in text. The value that follows such a keyword is redacted.
 const SECRET_KEYWORDS: [&str; 8] =
     ["authorization", "bearer", "password", "passwd", "secret", "token", "credential", "api_key"];
 
@@ -120,7 +120,7 @@ fn redact_tickets_and_urls(line: &str) -> String {
     let word = |word: &str| {
         let ticket = word.find("ow1").filter(|at| {
             let letters = word[at + 3..].bytes().take_while(u8::is_ascii_alphanumeric);
-            letters.count() >= TICKET_BYTES_MIN
+            letters.count() >= REDACTED_TICKET_LENGTH_MIN
         });
         match (ticket, word.split_once("://")) {
             (Some(at), _) => format!("{}{REDACTED_PLACEHOLDER}", &word[..at]),

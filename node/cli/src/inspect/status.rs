@@ -19,7 +19,7 @@ use serde::Serialize;
 use std::time::Duration;
 
 /// Maximum time that `orbweave down` waits for the node's process to exit.
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+const NODE_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Prints the node's status.
 pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
@@ -127,14 +127,14 @@ pub async fn down(client: &Client, dir: &StateDir) -> Result<(), Failure> {
     let waiting = dir.clone();
     // The operating system releases the lock when the process exits, for whatever reason.
     let ended = tokio::task::spawn_blocking(move || waiting.wait_unlocked());
-    match tokio::time::timeout(STOP_TIMEOUT, ended).await {
+    match tokio::time::timeout(NODE_STOP_TIMEOUT, ended).await {
         Ok(Ok(unlocked)) => unlocked?,
         Ok(Err(e)) => return Err(Failure::new(e)),
         Err(_) => {
             let process = pid.map_or_else(|| "the node's process".to_owned(), |pid| format!("process {pid}"));
             return Err(Failure::new(format!(
                 "the node has not stopped within {} s",
-                STOP_TIMEOUT.as_secs()
+                NODE_STOP_TIMEOUT.as_secs()
             ))
             .fix(format!("see node.log; kill {process} manually if necessary")));
         }

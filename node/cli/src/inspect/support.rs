@@ -22,12 +22,12 @@ const LOG_TAIL_BYTES_MAX: u64 = 512 * 1024;
 /// Maximum number of recent events that the diagnostic report includes.
 const REPORT_EVENTS_MAX: usize = 2_000;
 
-/// The admin API endpoints included in the report. None contains a workload's environment, unless a guest
-/// printed it when it failed.
+/// The admin API endpoints whose responses the diagnostic report includes. The responses contain no
+/// environment variables of workloads, unless a failing guest printed them.
 const REPORT_ENDPOINTS: [&str; 8] =
     ["status", "nodes", "paths", "zones", "workloads", "quotas", "instances", "jobs"];
 /// Number of entries at the start of `REPORT_ENDPOINTS` whose responses contain no text written by guests.
-const GUEST_FREE_ENDPOINT_COUNT: usize = 5;
+const ENDPOINTS_WITHOUT_GUEST_TEXT_COUNT: usize = 5;
 
 const REPORT_HEADER: &str = "This is a diagnostic report on an orbweave node. Keys, tokens, tickets and the environments \
      of\nworkloads are omitted, and anything that looks like a secret is redacted. The report contains \
@@ -48,7 +48,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: SupportBundleArgs) -> Re
     };
     // Create the file first, because collecting the report may take seconds.
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path).map_err(failed)?;
-    let text = build_report(client, dir).await;
+    let text = build_diagnostic_report(client, dir).await;
     file.write_all(text.as_bytes()).map_err(failed)?;
     let size = output::bytes(text.len() as u64);
     output::print(&format!(
@@ -57,7 +57,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: SupportBundleArgs) -> Re
     ))
 }
 
-async fn build_report(client: &Client, dir: &StateDir) -> String {
+async fn build_diagnostic_report(client: &Client, dir: &StateDir) -> String {
     let mut text = REPORT_HEADER.to_owned();
     let section = |text: &mut String, name: &str, content: &str| {
         let _ = write!(text, "\n===== {name}\n{}\n", content.trim_end());
@@ -73,10 +73,10 @@ async fn build_report(client: &Client, dir: &StateDir) -> String {
     );
     let mut public = String::new();
     for (i, endpoint) in REPORT_ENDPOINTS.into_iter().enumerate() {
-        if i == GUEST_FREE_ENDPOINT_COUNT {
+        if i == ENDPOINTS_WITHOUT_GUEST_TEXT_COUNT {
             public.clone_from(&text);
         }
-        section(&mut text, endpoint, &fetch_section(client, endpoint).await);
+        section(&mut text, endpoint, &fetch_report_section(client, endpoint).await);
     }
     section(
         &mut text,
@@ -97,7 +97,7 @@ async fn build_report(client: &Client, dir: &StateDir) -> String {
     Redactor::load(client, dir, &public).await.redact(&text)
 }
 
-async fn fetch_section(client: &Client, endpoint: &str) -> String {
+async fn fetch_report_section(client: &Client, endpoint: &str) -> String {
     match client.get::<Value>(&format!("/v1/{endpoint}")).await {
         Ok(value) => serde_json::to_string_pretty(&value).unwrap_or_default(),
         Err(error) => error.to_string(),

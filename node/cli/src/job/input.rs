@@ -14,7 +14,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// Target number of batches per node, so that no node idles for long while the last batches finish.
-const BATCHES_PER_NODE: usize = 16;
+const TARGET_BATCHES_PER_NODE: usize = 16;
 
 /// Preferred maximum total size of the inputs of one batch, in bytes. Batches with larger inputs are split if
 /// possible.
@@ -57,7 +57,7 @@ pub fn read(files: &[PathBuf], lines: Option<&Path>, tasks: u32) -> Result<Input
     } else {
         fs::read(path)
     };
-    let text = text.map_err(|e| read_error(path, &e))?;
+    let text = text.map_err(|e| input_read_error(path, &e))?;
     let text = decode_bom(text).map_err(|e| ManifestError { file: Some(path.to_owned()), ..e })?;
     let lines: Vec<Vec<u8>> = text.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
     if lines.is_empty() {
@@ -83,13 +83,13 @@ fn expand_input_path(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
-    let entries = fs::read_dir(path).map_err(|e| read_error(path, &e))?;
+    let entries = fs::read_dir(path).map_err(|e| input_read_error(path, &e))?;
     let mut entries: Vec<PathBuf> = entries
         .map(|entry| entry.map(|entry| entry.path()))
         .collect::<Result<_, _>>()
-        .map_err(|e| read_error(path, &e))?;
+        .map_err(|e| input_read_error(path, &e))?;
     entries.sort();
-    directory_notes(&entries).iter().for_each(|note| output::note(note));
+    input_directory_warnings(&entries).iter().for_each(|note| output::note(note));
     let files: Vec<PathBuf> = entries.into_iter().filter(|path| path.is_file()).collect();
     if files.is_empty() {
         return Err(Failure::new(format!("{} contains no files, so there are no tasks", path.display())));
@@ -99,7 +99,7 @@ fn expand_input_path(path: &Path) -> Result<Vec<PathBuf>, Failure> {
 
 /// Returns notes about directory entries whose treatment may surprise the user: subdirectories and hidden
 /// files.
-fn directory_notes(entries: &[PathBuf]) -> Vec<String> {
+fn input_directory_warnings(entries: &[PathBuf]) -> Vec<String> {
     let named = |predicate: fn(&Path) -> bool| {
         let mut found = entries.iter().filter(|path| predicate(path));
         let first = found.next()?.display();
@@ -129,7 +129,7 @@ fn is_standard_input(path: &Path) -> bool {
 /// Reads all of standard input. Fails if it exceeds a task's input limit.
 fn read_piped_input(input: impl Read) -> Result<Vec<u8>, Failure> {
     let (max, mut bytes) = (limit::COMPONENT_BYTES_MAX / 2, Vec::new());
-    input.take(max + 1).read_to_end(&mut bytes).map_err(|e| read_error(Path::new("-"), &e))?;
+    input.take(max + 1).read_to_end(&mut bytes).map_err(|e| input_read_error(Path::new("-"), &e))?;
     if bytes.len() as u64 > max {
         let max = output::bytes(max);
         return Err(Failure::new(format!("standard input exceeds the limit of {max} per task"))
@@ -138,7 +138,7 @@ fn read_piped_input(input: impl Read) -> Result<Vec<u8>, Failure> {
     Ok(bytes)
 }
 
-fn read_error(path: &Path, error: &std::io::Error) -> Failure {
+fn input_read_error(path: &Path, error: &std::io::Error) -> Failure {
     Failure::new(format!("cannot read the input {}: {error}", path.display()))
 }
 
@@ -161,7 +161,7 @@ impl InputSource {
                     if is_standard_input(path) {
                         return Ok(piped.len() as u64);
                     }
-                    fs::metadata(path).map(|m| m.len()).map_err(|e| read_error(path, &e))
+                    fs::metadata(path).map(|m| m.len()).map_err(|e| input_read_error(path, &e))
                 };
                 files.iter().map(size).collect()
             }
@@ -176,7 +176,7 @@ impl InputSource {
             matches!(&self, Self::Files(files) if files.iter().any(|path| is_standard_input(path)));
         let piped = if is_piped { read_piped_input(std::io::stdin())? } else { Vec::new() };
         let tasks = self.task_count();
-        let batch_count = (BATCHES_PER_NODE * nodes.max(1)).min(LOTS_MAX as usize) as u32;
+        let batch_count = (TARGET_BATCHES_PER_NODE * nodes.max(1)).min(LOTS_MAX as usize) as u32;
         let mut batch_size = tasks.div_ceil(batch_count).clamp(1, LOT_MAX);
         // Use smaller batches for large inputs, as long as the number of batches stays within its limit.
         let sizes = self.input_sizes(&piped)?;
@@ -209,17 +209,17 @@ impl InputSource {
             Self::Lines(lines) => {
                 for lines in lines.chunks(size) {
                     let tasks = lines.iter().map(|line| line.clone().into()).collect();
-                    inputs.push(upload_pack(client, Inputs { tasks }).await?);
+                    inputs.push(upload_batch_inputs(client, Inputs { tasks }).await?);
                 }
             }
             Self::Files(files) => {
                 for files in files.chunks(size) {
                     let read = |path: &PathBuf| {
                         let bytes = if is_standard_input(path) { Ok(piped.clone()) } else { fs::read(path) };
-                        bytes.map(Into::into).map_err(|e| read_error(path, &e))
+                        bytes.map(Into::into).map_err(|e| input_read_error(path, &e))
                     };
                     let tasks = files.iter().map(read).collect::<Result<_, _>>()?;
-                    inputs.push(upload_pack(client, Inputs { tasks }).await?);
+                    inputs.push(upload_batch_inputs(client, Inputs { tasks }).await?);
                 }
             }
         }
@@ -227,7 +227,7 @@ impl InputSource {
     }
 }
 
-async fn upload_pack(client: &Client, inputs: Inputs) -> Result<Pack, Failure> {
+async fn upload_batch_inputs(client: &Client, inputs: Inputs) -> Result<Pack, Failure> {
     let bytes = inputs.encode();
     let size = bytes.len() as u64;
     Ok(Pack { hash: upload_blob(client, bytes.into()).await?, size })
@@ -267,7 +267,7 @@ mod tests {
             );
         }
         let cut = read_lines(b"\xff\xfea\0b").unwrap_err();
-        assert!(cut.contains("lines.txt: this is UTF-16") && cut.contains("as UTF-8"), "{cut}");
+        assert!(cut.contains("lines.txt: the file starts as UTF-16") && cut.contains("as UTF-8"), "{cut}");
         assert!(read_lines(b"\xef\xbb\xbf").unwrap_err().contains("has no lines"));
     }
 
@@ -294,9 +294,9 @@ mod tests {
         }
         fs::create_dir(&entries[3]).unwrap();
         assert_eq!(expand_input_path(dir.path()).unwrap(), &entries[..3]);
-        let notes = directory_notes(&entries);
+        let notes = input_directory_warnings(&entries);
         assert!(notes[0].starts_with("subdirectories are skipped") && notes[0].contains("sub)"), "{notes:?}");
         assert!(notes[1].starts_with("hidden files") && notes[1].contains(".a and 1 more)"), "{notes:?}");
-        assert!(directory_notes(&entries[2..3]).is_empty());
+        assert!(input_directory_warnings(&entries[2..3]).is_empty());
     }
 }

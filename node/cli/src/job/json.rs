@@ -12,8 +12,8 @@ use serde::Serialize;
 
 /// Maximum size of one task's standard output or standard error that is included in the JSON, in bytes. For a
 /// longer stream, only the length is included; `job logs --task N` prints the contents.
-const STREAM_OUTPUT_BYTES_MAX: usize = 1 << 20;
-/// Maximum total size of all outputs that are printed together.
+const JSON_BYTES_PER_STREAM_MAX: usize = 1 << 20;
+/// Maximum total size, in bytes, of the task output that is included in one JSON document.
 const TOTAL_OUTPUT_BYTES_MAX: usize = 64 << 20;
 
 /// A finished job with its tasks' results.
@@ -43,7 +43,7 @@ struct TaskResult {
     /// The standard output in base64, if it is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     stdout_base64: Option<String>,
-    /// The length of the standard output, if it was omitted for its size.
+    /// The length of the standard output in bytes, if the output is too large to include.
     #[serde(skip_serializing_if = "Option::is_none")]
     stdout_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -138,15 +138,17 @@ async fn read_batch_results(
 struct CapturedOutput {
     buffer: Vec<u8>,
     total_bytes: u64,
-    is_omitted: bool,
+    is_omitted_as_too_large: bool,
 }
 
 impl CapturedOutput {
-    /// Appends bytes to the stream. `budget` is the remaining capacity shared by all outputs.
+    /// Appends bytes to the captured output. `budget` is the number of bytes that all captured outputs
+    /// together may still use.
     fn append(&mut self, bytes: &[u8], budget: &mut usize) {
         self.total_bytes += bytes.len() as u64;
-        self.is_omitted |= self.buffer.len() + bytes.len() > STREAM_OUTPUT_BYTES_MAX || bytes.len() > *budget;
-        if self.is_omitted {
+        self.is_omitted_as_too_large |=
+            self.buffer.len() + bytes.len() > JSON_BYTES_PER_STREAM_MAX || bytes.len() > *budget;
+        if self.is_omitted_as_too_large {
             *budget += std::mem::take(&mut self.buffer).len();
         } else {
             *budget -= bytes.len();
@@ -156,7 +158,7 @@ impl CapturedOutput {
 
     /// Returns the output as text, as base64, or as only its length. Exactly one is `Some`.
     fn into_json_fields(self) -> (Option<String>, Option<String>, Option<u64>) {
-        if self.is_omitted {
+        if self.is_omitted_as_too_large {
             return (None, None, Some(self.total_bytes));
         }
         match String::from_utf8(self.buffer) {
@@ -200,7 +202,7 @@ mod tests {
             chunks.iter().for_each(|chunk| written.append(chunk, budget));
             written
         };
-        let (mut budget, long) = (TOTAL_OUTPUT_BYTES_MAX, vec![b'x'; STREAM_OUTPUT_BYTES_MAX]);
+        let (mut budget, long) = (TOTAL_OUTPUT_BYTES_MAX, vec![b'x'; JSON_BYTES_PER_STREAM_MAX]);
         let end = || TaskOutput { status: Some(3), runs: 2, ..TaskOutput::default() };
         let to_json =
             |stdout, stderr| serde_json::to_string(&build_task_result(7, end(), stdout, stderr)).unwrap();

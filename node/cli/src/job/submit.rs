@@ -3,8 +3,8 @@
 use super::input::{self, UploadedInputs};
 use super::task_output::print_task_outputs;
 use super::{
-    check_outcome, fetch_job, fetch_ticket, find_job, json, require_coordinator_quorum, submit_ticket,
-    unreachable_coordinators, wait_and_print, wait_until_finished,
+    ensure_job_succeeded, fetch_job, fetch_job_ticket, find_job, json, require_coordinator_quorum,
+    submit_job_ticket, unreachable_coordinators, wait_and_print_job_result, wait_until_finished,
 };
 use crate::args::JobRunArgs;
 use crate::client::upload_blob;
@@ -45,15 +45,15 @@ struct JobSubmitter<'a> {
     nodes: Vec<NodeView>,
     /// Whether `--force` was given: submit the job even if unreachable nodes may already have a job with the
     /// same name.
-    is_forced: bool,
+    force_submission: bool,
     plain_http_registries: PlainHttp,
 }
 
 /// Submits the jobs that the flags or a manifest describe, and waits for them unless `--detach` is set.
 pub async fn run(client: &Client, dir: &StateDir, args: JobRunArgs) -> Result<(), Failure> {
     if args.component.is_none() && args.input.len() == 1 {
-        return Err(Failure::new("an input is specified, but no component")
-            .fix("write `orbweave job run COMPONENT --input FILE`")
+        return Err(Failure::new("the job has an input, but no component is specified")
+            .fix("specify the component: `orbweave job run COMPONENT --input FILE`")
             .code(EXIT_USAGE));
     }
     let submitter = JobSubmitter {
@@ -62,7 +62,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: JobRunArgs) -> Result<()
         publisher_key: signing::load_publisher_key(dir, args.key.as_deref())?,
         node_status: client.get("/v1/status").await?,
         nodes: client.get("/v1/nodes").await?,
-        is_forced: args.force,
+        force_submission: args.force,
         plain_http_registries: args.registries.plain(),
     };
     unmet::other_version(&submitter.node_status.version).iter().for_each(|text| output::note(text));
@@ -73,12 +73,17 @@ pub async fn run(client: &Client, dir: &StateDir, args: JobRunArgs) -> Result<()
             None => {
                 let context =
                     "the last --input value, which is used as the component because none is specified";
-                Some(submitter.load_program(&job, None).await.map_err(|failure| failure.about(context))?)
+                Some(
+                    submitter
+                        .load_job_component(&job, None)
+                        .await
+                        .map_err(|failure| failure.about(context))?,
+                )
             }
         };
         let name = submitter.submit(args.name, &job, program).await?;
         return match (args.detach, format) {
-            (false, _) => wait_and_print(client, &name, format).await,
+            (false, _) => wait_and_print_job_result(client, &name, format).await,
             (true, Format::Text) => output::print(&format!("{name}\n")),
             (true, Format::Json) => output::print_json(&fetch_job(client, &name).await?),
         };
@@ -94,7 +99,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: JobRunArgs) -> Result<()
         jobs.into_iter().map(|(name, job)| (name, job.within(&base_dir))).collect();
     let (mut programs, mut packed) = (BTreeMap::new(), Vec::new());
     for (_, job) in &jobs {
-        let program = submitter.load_program(job, programs.get(&job.component)).await?;
+        let program = submitter.load_job_component(job, programs.get(&job.component)).await?;
         crate::workload::secret::check(client, &job.uses).await?;
         packed.push(program.clone().with_files(&job.uses.files, &base_dir)?);
         programs.insert(job.component.clone(), program);
@@ -129,13 +134,13 @@ pub async fn run(client: &Client, dir: &StateDir, args: JobRunArgs) -> Result<()
             }
         }
     }
-    views.iter().try_for_each(check_outcome)
+    views.iter().try_for_each(ensure_job_succeeded)
 }
 
 impl JobSubmitter<'_> {
     /// Returns a job's component, after checking that it can run as a job. The component is read from its
     /// file or registry unless `cached` is given.
-    async fn load_program(&self, job: &Job, cached: Option<&Component>) -> Result<Component, Failure> {
+    async fn load_job_component(&self, job: &Job, cached: Option<&Component>) -> Result<Component, Failure> {
         let path = &job.component;
         let component = match cached {
             Some(cached) => cached.clone(),
@@ -173,7 +178,7 @@ impl JobSubmitter<'_> {
         }
         let program = match program {
             Some(program) => program,
-            None => self.load_program(job, None).await?,
+            None => self.load_job_component(job, None).await?,
         };
         let component = job_name_prefix(&program.name);
         let name = name.map_or_else(|| generate_job_name(&component), Ok)?;
@@ -182,7 +187,7 @@ impl JobSubmitter<'_> {
             None => None,
         };
         let (tasks, UploadedInputs { batch_size, batch_inputs: inputs }) = match &source {
-            Some((source, spec)) => derive_tasks_from_source(&source.job, spec, job.tasks)?,
+            Some((source, spec)) => derive_tasks_from_source_job(&source.job, spec, job.tasks)?,
             None => {
                 let inputs = input::read(&job.input, job.lines.as_deref(), job.tasks.unwrap_or(1))?;
                 (inputs.task_count(), inputs.upload(client, self.nodes.len()).await?)
@@ -230,7 +235,7 @@ impl JobSubmitter<'_> {
         let mut options = JobOptions::default();
         options.output_bytes_max = job.max_output.map(|max| max.0);
         options.uses = job.uses.as_agreed();
-        submit_ticket(client, &self.operator_key, status, &name, (&spec, &options)).await?;
+        submit_job_ticket(client, &self.operator_key, status, &name, (&spec, &options)).await?;
         // Another client may have submitted the same name concurrently. Its deadline would differ from ours.
         let accepted = if has_explicit_name { find_job(client, &name).await.ok().flatten() } else { None };
         if accepted.is_some_and(|job| job.deadline_ms != spec.deadline.0) {
@@ -267,7 +272,7 @@ impl JobSubmitter<'_> {
             return Ok(true);
         }
         let unreachable = unreachable_possible_coordinators(name, &self.nodes);
-        if !unreachable.is_empty() && !self.is_forced {
+        if !unreachable.is_empty() && !self.force_submission {
             return Err(Failure::new(format!(
                 "cannot determine whether {name} has already run: the nodes that would store the job ({}) \
                  cannot be reached",
@@ -284,7 +289,7 @@ impl JobSubmitter<'_> {
     /// Looks up the job whose output another job will read.
     async fn resolve_source_job(&self, name: &WorkloadName) -> Result<(Source, Arc<JobSpec>), Failure> {
         fetch_job(self.client, name).await?;
-        let (ticket, spec) = fetch_ticket(self.client, &self.node_status, name).await?;
+        let (ticket, spec) = fetch_job_ticket(self.client, &self.node_status, name).await?;
         let identity = spec.identity(&ticket.id().author);
         Ok((Source { job: name.clone(), identity, stewards: spec.stewards.clone() }, spec))
     }
@@ -296,7 +301,7 @@ fn print_job_exists_note(name: &WorkloadName) {
 
 /// Returns the task count and batch size of a job that reads the output of the job `source`. The new job
 /// either has the same tasks and batches as `source`, or has a single task that reads all of the output.
-fn derive_tasks_from_source(
+fn derive_tasks_from_source_job(
     source: &WorkloadName,
     source_spec: &JobSpec,
     tasks: Option<u32>,
@@ -344,11 +349,11 @@ fn select_coordinators(name: &WorkloadName, this: Option<NodeId>, nodes: &[NodeV
     coordinators
 }
 
-/// Returns the names of the unreachable nodes that would coordinate a job with this name, if so many are
-/// unreachable that it is unknown whether the job exists. Otherwise returns an empty list.
+/// Returns the names of the unreachable nodes among those that would coordinate a job with this name. Returns
+/// an empty list if enough of those nodes are reachable to determine whether the job exists.
 ///
-/// After a partition of more than 45 minutes, the records of those nodes have expired, so they are not found
-/// and the job runs again.
+/// After a partition of more than 45 minutes, the records of the unreachable nodes have expired. The nodes
+/// are then not found, and the job runs again.
 fn unreachable_possible_coordinators(name: &WorkloadName, nodes: &[NodeView]) -> Vec<String> {
     // A node that has left or is cordoned may also be a coordinator.
     let all = nodes.iter().filter(|node| !node.scheduled).map(|node| node.id);

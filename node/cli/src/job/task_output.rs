@@ -9,8 +9,8 @@ use orbweave_failure::Failure;
 use orbweave_model::Hash;
 use std::io::Write;
 
-/// Maximum amount of a task's standard output that is buffered until its standard error has been printed.
-/// Longer output is printed as it arrives.
+/// Maximum number of bytes of a task's standard output that are buffered so that its standard error can be
+/// printed first. Longer output is printed as it arrives.
 const BUFFERED_STDOUT_BYTES_MAX: usize = 1 << 20;
 
 /// Prints the tasks' output in task order. Their standard output goes to standard output, and everything else
@@ -80,7 +80,7 @@ fn format_task_range((first, end): (u32, u32)) -> String {
     if first == last { format!("task {first}") } else { format!("tasks {first} to {last}") }
 }
 
-/// Prints the parts of a batch's output.
+/// Prints the output and the failures of a batch's tasks as they are decoded.
 struct TaskOutputPrinter {
     selected_task: Option<u32>,
     /// The buffered standard output of the current task, or `None` once that output has exceeded the buffer's

@@ -38,7 +38,7 @@ fn explain_empty_workload_log(
     (what, when): (&str, &str),
     only_here: bool,
 ) -> String {
-    let (nodes, zones) = running_locations(instances);
+    let (nodes, zones) = running_replica_nodes_and_zones(instances);
     let (node_list, zone_list) = (format_name_list(&nodes), format_name_list(&zones));
     match (nodes.is_empty(), zones.is_empty()) {
         (true, true) => {
@@ -77,9 +77,9 @@ pub fn explain_empty_events(EventsArgs { workload, here, since, .. }: &EventsArg
     }
 }
 
-/// Returns the names of the nodes in this zone that run the given replicas, and the names of the other zones
-/// that run some of them.
-fn running_locations(instances: &[InstanceView]) -> (BTreeSet<String>, BTreeSet<String>) {
+/// Returns two sets of names: the nodes that run the given replicas in this zone, and the other zones that
+/// run any of them.
+fn running_replica_nodes_and_zones(instances: &[InstanceView]) -> (BTreeSet<String>, BTreeSet<String>) {
     let here = instances.iter().filter(|instance| instance.phase == Phase::Running);
     let node = |i: &InstanceView| Some(name_or_fallback(&i.node_name, &i.node?.short()));
     let elsewhere = instances.iter().filter(|instance| instance.elsewhere_runs);

@@ -5,7 +5,9 @@ use super::lines::{self, AssembledLine};
 use super::tail::Tail;
 use crate::args::{EventsArgs, GuestStream, LogsArgs};
 use crate::client::naming::workload_not_found_error;
-use crate::output::{self, Format, TextColour, colourise, format_host_text, hints, sanitise_for_terminal};
+use crate::output::{
+    self, Format, TextColour, colourise, format_host_log_message, hints, sanitise_for_terminal,
+};
 use orbweave_api::Client;
 use orbweave_api::client::{Item, Lines};
 use orbweave_api::event::{Event, EventKind};
@@ -18,16 +20,16 @@ use orbweave_model::{NodeId, WorkloadName};
 use std::collections::BTreeMap;
 use std::io::Write;
 
-/// The skip count (zero) that marks the end of the stored entries in a stream. The node sends this marker
-/// only on request.
+/// The value that marks the end of the stored entries in a log or event stream. The marker is sent as a
+/// report of zero skipped entries, and only on request.
 const END_OF_HISTORY_SKIP_COUNT: u64 = 0;
 
 /// Runs the `logs` command, which prints the log output of workloads.
 pub async fn print_logs(client: &Client, args: LogsArgs) -> Result<(), Failure> {
-    let details = require_workload(client, args.workload.as_ref()).await?;
+    let details = fetch_workload_if_named(client, args.workload.as_ref()).await?;
     let path = build_stream_url_path("logs", args.workload.as_ref(), args.follow, args.here)
-        + end_marker_param(args.follow, args.tail);
-    let (mut items, since) = (client.lines(&path).await?, cutoff_ms(args.since));
+        + end_of_history_query_param(args.follow, args.tail);
+    let (mut items, since) = (client.lines(&path).await?, unix_ms_before_now(args.since));
     // Host lines are always shown, because they may report dropped output.
     let is_wanted = |line: &LogLine| match args.stream {
         _ if line.at_ms < since => false,
@@ -57,7 +59,7 @@ pub async fn print_logs(client: &Client, args: LogsArgs) -> Result<(), Failure> 
             }
             missing => {
                 push_lines_to_tail(&mut tail, lines.flush()).into_iter().try_for_each(show)?;
-                print_gap_note(&missing);
+                print_skipped_lines_note(&missing);
             }
         }
         is_empty = false;
@@ -94,7 +96,7 @@ fn print_raw(
     only: Option<GuestStream>,
 ) -> Result<(), Failure> {
     match line.stream {
-        LogStream::Host => output::note(&format_host_text(&line.text)),
+        LogStream::Host => output::note(&format_host_log_message(&line.text)),
         LogStream::Stderr if only.is_none() => drop(std::io::stderr().lock().write_all(bytes)),
         LogStream::Stdout | LogStream::Stderr => output::print_bytes(bytes)?,
     }
@@ -104,7 +106,7 @@ fn print_raw(
     Ok(())
 }
 
-fn print_gap_note<T>(item: &Item<T>) {
+fn print_skipped_lines_note<T>(item: &Item<T>) {
     match item {
         Item::Value(_) => {}
         Item::Skipped(count) => {
@@ -116,12 +118,12 @@ fn print_gap_note<T>(item: &Item<T>) {
 
 /// Runs the `events` command, which prints the events of a workload or of this node.
 pub async fn run_events_command(client: &Client, args: EventsArgs) -> Result<(), Failure> {
-    require_workload(client, args.workload.as_ref()).await?;
+    fetch_workload_if_named(client, args.workload.as_ref()).await?;
     let path = build_stream_url_path("events", args.workload.as_ref(), args.follow, args.here)
-        + end_marker_param(args.follow, args.tail);
+        + end_of_history_query_param(args.follow, args.tail);
     let lines = client.lines(&path).await?;
     let (names, colour, since) =
-        (fetch_node_names(client).await?, output::colour_on_stdout(), cutoff_ms(args.since));
+        (fetch_node_names(client).await?, output::colour_on_stdout(), unix_ms_before_now(args.since));
     let show = |event: Event| match args.output.format {
         Format::Json => output::print_json_line(&event),
         Format::Text => output::print(&format!("{}\n", format_event(&event, &names, colour))),
@@ -134,12 +136,12 @@ pub async fn run_events_command(client: &Client, args: EventsArgs) -> Result<(),
 }
 
 /// Returns the query parameter that requests a marker after the stored entries, if one is needed.
-fn end_marker_param(follow: bool, tail: Option<usize>) -> &'static str {
+fn end_of_history_query_param(follow: bool, tail: Option<usize>) -> &'static str {
     if follow && tail.is_some() { "&mark=true" } else { "" }
 }
 
 /// Returns the time `ago` before the present, in milliseconds since the Unix epoch, or 0 for `None`.
-fn cutoff_ms(ago: Option<Span>) -> u64 {
+fn unix_ms_before_now(ago: Option<Span>) -> u64 {
     ago.map_or(0, |ago| output::now_ms().saturating_sub(ago.millis()))
 }
 
@@ -154,7 +156,7 @@ pub async fn fetch_node_names(client: &Client) -> Result<NodeNames, Failure> {
 
 /// Fetches the details of the named workload, or returns `None` if no name is given. Fails if the workload
 /// was never deployed, because empty output would wrongly suggest that it exists and has been silent.
-async fn require_workload(
+async fn fetch_workload_if_named(
     client: &Client,
     workload: Option<&WorkloadName>,
 ) -> Result<Option<Describe>, Failure> {
@@ -218,7 +220,7 @@ async fn print_events(
                 tail.flush().into_iter().try_for_each(&show)?;
                 continue;
             }
-            missing => print_gap_note(&missing),
+            missing => print_skipped_lines_note(&missing),
         }
         is_empty = false;
     }
@@ -235,7 +237,7 @@ fn format_log_line(line: &LogLine, colour: bool) -> String {
         LogStream::Host => colourise(colour, TextColour::Cyan, " host"),
     };
     let text = match line.stream {
-        LogStream::Host => format_host_text(&line.text),
+        LogStream::Host => format_host_log_message(&line.text),
         LogStream::Stdout | LogStream::Stderr => sanitise_for_terminal(&line.text),
     };
     format!("{time} {}/{}{stream} {text}", line.workload, line.instance)
@@ -246,15 +248,18 @@ pub fn format_event(event: &Event, names: &NodeNames, colour: bool) -> String {
     let time = colourise(colour, TextColour::Dim, &output::time_of_day(event.at_ms));
     let kind = colourise(colour, event_kind_colour(event.kind), &format!("{:<22}", event.kind));
     // Omit the workload's name if the text already contains it.
-    let unmentioned =
-        event.workload.as_ref().map(SharedStoreName::display_owner).filter(|name| !event.text.contains(name));
+    let unmentioned = event
+        .workload
+        .as_ref()
+        .map(SharedStoreName::format_workload_or_store_name)
+        .filter(|name| !event.text.contains(name));
     let workload = unmentioned.map(|name| match event.slot {
         Some(slot) => format!("{name}[{slot}] "),
         None => format!("{name} "),
     });
     let took = event.took_ms.map(|ms| format!(" ({ms} ms)")).unwrap_or_default();
     let cause =
-        event.cause.as_ref().map(|cause| format!(": {}", format_host_text(cause))).unwrap_or_default();
+        event.cause.as_ref().map(|cause| format!(": {}", format_host_log_message(cause))).unwrap_or_default();
     let node = names.get(&event.node).cloned().unwrap_or_else(|| event.node.short());
     let node = colourise(colour, TextColour::Dim, &format!("{node:<10}"));
     format!(
@@ -293,7 +298,10 @@ mod tests {
             text: "a\x1b[2Jb\tc".into(),
         };
         assert_eq!(format_log_line(&line, false), "00:00:01.500 hello/i7 stderr a\u{fffd}[2Jb\tc");
-        assert_eq!(format_host_text("a call ended:\n0: main\u{1b}"), "a call ended:\n    0: main\u{fffd}");
+        assert_eq!(
+            format_host_log_message("a call ended:\n0: main\u{1b}"),
+            "a call ended:\n    0: main\u{fffd}"
+        );
     }
 
     #[test]

@@ -2,23 +2,24 @@
 
 use std::collections::VecDeque;
 
-/// Buffers the last values of a stream until all stored entries have arrived.
+/// A buffer that keeps only the last N stored entries of a log or event stream, like `tail`. It holds them
+/// until all stored entries have arrived.
 #[derive(Debug)]
 pub struct Tail<T> {
     /// Number of most recent values to keep, or `None` to pass values through as they arrive.
-    keep_count: Option<usize>,
+    last_entries_max: Option<usize>,
     buffer: VecDeque<T>,
 }
 
 impl<T> Tail<T> {
     /// Creates a buffer that keeps the last `keep` values, or passes all values through for `None`.
     pub fn new(keep: Option<usize>) -> Self {
-        Self { keep_count: keep, buffer: VecDeque::new() }
+        Self { last_entries_max: keep, buffer: VecDeque::new() }
     }
 
     /// Adds a value. Returns it if it can be shown immediately.
     pub fn push(&mut self, value: T) -> Option<T> {
-        let Some(keep) = self.keep_count else { return Some(value) };
+        let Some(keep) = self.last_entries_max else { return Some(value) };
         self.buffer.push_back(value);
         if self.buffer.len() > keep {
             self.buffer.pop_front();
@@ -28,7 +29,7 @@ impl<T> Tail<T> {
 
     /// Marks the end of the stored entries, and returns the buffered values.
     pub fn flush(&mut self) -> VecDeque<T> {
-        self.keep_count = None;
+        self.last_entries_max = None;
         std::mem::take(&mut self.buffer)
     }
 }

@@ -93,7 +93,7 @@ fn read_log_tail(dir: &StateDir, offset: u64) -> String {
 }
 
 /// Reports readiness to the parent process and closes the pipe. Called in the child.
-pub fn notify_parent(status: &Status) {
+pub fn notify_parent_of_readiness(status: &Status) {
     let mut line = serde_json::to_vec(status).unwrap_or_default();
     line.push(b'\n');
     let mut out = std::io::stdout().lock();

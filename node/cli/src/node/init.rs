@@ -26,11 +26,11 @@ pub fn run(dir: &StateDir, args: InitArgs) -> Result<(), Failure> {
     let (created, keys) = create_mesh(dir, args)?;
     match format {
         Format::Json => output::print_json(&created),
-        Format::Text => output::print(&format_summary(&created, &keys)),
+        Format::Text => output::print(&format_created_mesh_summary(&created, &keys)),
     }
 }
 
-fn create_mesh(dir: &StateDir, args: InitArgs) -> Result<(CreatedMesh, PrincipalKeys), Failure> {
+fn create_mesh(dir: &StateDir, args: InitArgs) -> Result<(CreatedMesh, MeshSigningKeys), Failure> {
     dir.create()?;
     // Check first without the lock, which a running node would hold. Check again with it, in case a mesh was
     // created in between.
@@ -39,7 +39,7 @@ fn create_mesh(dir: &StateDir, args: InitArgs) -> Result<(CreatedMesh, Principal
     ensure_not_member(dir)?;
     let node = dir.key_or_new(KeyFile::Node)?;
     let name = args.name.unwrap_or_else(|| node_name(node.node_id()));
-    let keys = PrincipalKeys::load_or_generate(dir)?;
+    let keys = MeshSigningKeys::load_or_generate(dir)?;
     let (mesh, genesis, certificate) =
         create_genesis(&args.mesh, &name, node.node_id(), &keys, args.partition.millis())?;
     dir.write(&dir.certificate(), &certificate)?;
@@ -60,14 +60,14 @@ fn ensure_not_member(dir: &StateDir) -> Result<(), Failure> {
         .fix("start the existing node with `orbweave up`, or pass another --dir"))
 }
 
-struct PrincipalKeys {
+struct MeshSigningKeys {
     root: SecretKey,
     admission: SecretKey,
     publisher: SecretKey,
     operator: SecretKey,
 }
 
-impl PrincipalKeys {
+impl MeshSigningKeys {
     fn load_or_generate(dir: &StateDir) -> Result<Self, Failure> {
         Ok(Self {
             root: dir.key_or_new(KeyFile::Root)?,
@@ -83,7 +83,7 @@ fn create_genesis(
     mesh: &WorkloadName,
     name: &WorkloadName,
     node: NodeId,
-    keys: &PrincipalKeys,
+    keys: &MeshSigningKeys,
     partition_max_ms: u64,
 ) -> Result<(MeshId, Vec<u8>, Vec<u8>), Failure> {
     let now = Wall(output::now_ms());
@@ -112,7 +112,7 @@ fn create_genesis(
     Ok((mesh, document, certificate))
 }
 
-fn format_summary(created: &CreatedMesh, keys: &PrincipalKeys) -> String {
+fn format_created_mesh_summary(created: &CreatedMesh, keys: &MeshSigningKeys) -> String {
     let CreatedMesh { mesh, mesh_name, node, name, dir } = created;
     let dir = dir.display();
     format!(

@@ -32,8 +32,8 @@ pub async fn run(dir: StateDir, args: JoinArgs, flags: &NodeFlags) -> Result<(),
             "this node is already a member of that mesh, and keeps its name; the ticket was not used",
         );
     } else {
-        ensure_not_expired(&ticket)?;
-        ensure_not_scheduled(&dir, &up, flags)?;
+        ensure_ticket_not_expired(&ticket)?;
+        ensure_not_on_scheduled_links(&dir, &up, flags)?;
         if std::mem::take(&mut up.fresh_store) {
             repair::move_database_aside(&dir)?;
         }
@@ -49,7 +49,7 @@ pub async fn run(dir: StateDir, args: JoinArgs, flags: &NodeFlags) -> Result<(),
             _ => None,
         };
         let peers = Settings::load(&dir)?.with_overrides(&up.node, flags).peers.unwrap_or_default();
-        let addresses = resolve_addresses(&ticket, &peers).await;
+        let addresses = resolve_join_addresses(&ticket, &peers).await;
         let response = request_admission(&node, &ticket, &addresses, old_certificate, name.as_str()).await;
         let response = response.map_err(|error| join_failure::explain_join_error(&ticket, &error))?;
         let joined = verify_join_response(&ticket, node.node_id(), &response.response)?;
@@ -57,7 +57,7 @@ pub async fn run(dir: StateDir, args: JoinArgs, flags: &NodeFlags) -> Result<(),
             if let Some(archive_dir) = rekey::archive_identity(&dir)? {
                 output::note(&format!("the former node's state was moved to {}", archive_dir.display()));
             }
-            rekey::promote_next_key(&dir)?;
+            rekey::activate_new_node_key(&dir)?;
         }
         save_credentials(&dir, &ticket, response.relay.as_ref(), &joined)?;
     }
@@ -81,7 +81,7 @@ fn is_key_lost(dir: &StateDir, missing: Option<&Lack>) -> Result<bool, Failure> 
 
 /// Returns the addresses to which the join request is sent, from the ticket and from `--peer`. A host name
 /// that does not resolve is reported and skipped.
-async fn resolve_addresses(ticket: &Ticket, peers: &[PeerArg]) -> Vec<SocketAddr> {
+async fn resolve_join_addresses(ticket: &Ticket, peers: &[PeerArg]) -> Vec<SocketAddr> {
     let results = join_all(peers.iter().map(|peer| resolve_host_port(&peer.address))).await;
     let mut resolved = Vec::new();
     for (peer, result) in peers.iter().zip(results) {
@@ -90,12 +90,12 @@ async fn resolve_addresses(ticket: &Ticket, peers: &[PeerArg]) -> Vec<SocketAddr
             Err(error) => output::warn(&format!("--peer: cannot resolve {}: {error}", peer.address)),
         }
     }
-    order_addresses(ticket, &resolved)
+    order_join_addresses(ticket, &resolved)
 }
 
 /// Orders the addresses for a join attempt: first the ticket issuer's addresses from `--peer`, then those in
 /// the ticket, then those of other peers, which may relay the request.
-fn order_addresses(ticket: &Ticket, peers: &[(NodeId, SocketAddr)]) -> Vec<SocketAddr> {
+fn order_join_addresses(ticket: &Ticket, peers: &[(NodeId, SocketAddr)]) -> Vec<SocketAddr> {
     let peer_addresses = |is_issuer: bool| {
         peers.iter().filter(move |(node, _)| (*node == ticket.issuer) == is_issuer).map(|(_, at)| *at)
     };
@@ -128,7 +128,7 @@ async fn request_admission(
 
 /// Fails if the joining node is configured with scheduled links. Such a node waits to be dialled by members
 /// that already have its record, so it must first join without a contact plan.
-fn ensure_not_scheduled(dir: &StateDir, up: &UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
+fn ensure_not_on_scheduled_links(dir: &StateDir, up: &UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
     let settings = Settings::load(dir)?.with_overrides(&up.node, flags);
     let plan = settings.contacts.as_deref().map(contacts::read).transpose().map_err(Failure::new)?;
     if plan.is_some_and(|plan| plan.is_scheduled()) {
@@ -158,7 +158,7 @@ fn ensure_same_mesh(dir: &StateDir, own: &Authority, mesh: MeshId) -> Result<(),
     .fix("pass another --dir to create a second node"))
 }
 
-fn ensure_not_expired(ticket: &Ticket) -> Result<(), Failure> {
+fn ensure_ticket_not_expired(ticket: &Ticket) -> Result<(), Failure> {
     if ticket.expires > Wall(output::now_ms()) {
         return Ok(());
     }
@@ -254,6 +254,6 @@ mod tests {
             uses: 1,
         };
         let peers = [(other, at(200)), (issuer, at(100))];
-        assert_eq!(order_addresses(&ticket(vec![at(1), at(100)]), &peers), [at(100), at(1), at(200)]);
+        assert_eq!(order_join_addresses(&ticket(vec![at(1), at(100)]), &peers), [at(100), at(1), at(200)]);
     }
 }

@@ -7,8 +7,8 @@ use orbweave_host::driver::network::{NetworkOptions, listen_tcp};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 
-/// Maximum number of `--advertise` addresses. This is half of the number that a node record can hold, which
-/// leaves space for addresses that the node discovers itself.
+/// Maximum number of `--advertise` addresses. A node record can hold twice as many, which leaves space for
+/// automatically discovered addresses.
 const ADVERTISED_ADDRESSES_MAX: usize = 8;
 
 /// Builds the driver's network options from the settings, and checks that the fallback port can be opened.
@@ -29,7 +29,7 @@ pub fn build_network_options(settings: &Settings, up: &UpOptions) -> Result<Netw
         .fix("advertise a DNS name that has several addresses"));
     }
     let named = settings.peers.iter().flatten().filter(|peer| peer.address.socket_addr().is_none());
-    options.named_peers = named.map(|peer| (peer.node, peer.address.clone())).collect();
+    options.dns_named_peers = named.map(|peer| (peer.node, peer.address.clone())).collect();
     options.no_relay = settings.relay == Some(false);
     options.relay_bytes_per_s = settings.relay_limit.map(|limit| limit.0);
     // The mesh port accepts the fallback anyway.

@@ -5,9 +5,10 @@ use orbweave_dir::{KeyFile, StateDir, StateDirError, io_error};
 use std::fs;
 use std::path::PathBuf;
 
-/// Moves the node's identity, and the state and credentials tied to it, to a new directory. Settings,
-/// components and the root, admission, publisher and operator keys stay. Returns the directory, or `None` if
-/// there was nothing to move.
+/// Moves the node's identity, with the state and credentials tied to it, to a new archive directory. Returns
+/// that directory, or `None` if there was nothing to move.
+///
+/// Settings, components and the root, admission, publisher and operator keys are not moved.
 pub fn archive_identity(dir: &StateDir) -> Result<Option<PathBuf>, StateDirError> {
     // Move the key last, so that a retry can still name the directory after it.
     let files = [
@@ -35,7 +36,7 @@ pub fn archive_identity(dir: &StateDir) -> Result<Option<PathBuf>, StateDirError
 }
 
 /// Replaces the node's key file with the new key that the mesh has just admitted.
-pub fn promote_next_key(dir: &StateDir) -> Result<(), StateDirError> {
+pub fn activate_new_node_key(dir: &StateDir) -> Result<(), StateDirError> {
     let next = dir.key(KeyFile::NextNode);
     fs::rename(&next, dir.key(KeyFile::Node)).map_err(io_error("move", &next))
 }
@@ -64,7 +65,7 @@ mod tests {
         let next = dir.create_key(KeyFile::NextNode).unwrap().node_id();
         let archive_dir = archive_identity(&dir).unwrap().unwrap();
         assert_eq!(archive_dir, dir.path().join(format!("former-{}", former.short())));
-        promote_next_key(&dir).unwrap();
+        activate_new_node_key(&dir).unwrap();
         assert_eq!(dir.read_key(KeyFile::Node).unwrap().node_id(), next);
         let mut remaining: Vec<_> =
             fs::read_dir(dir.path()).unwrap().map(|e| e.unwrap().file_name()).collect();

@@ -1,7 +1,7 @@
 //! The flags of `up` and `join`, saved in `node.yaml` in the state directory, so that a restart without flags
 //! has the same configuration. A flag overrides the saved value, and replaces it once the node has started.
 
-use crate::args::node::{FIRST_PORT_MAX, INSTANCES_MAX, to_absolute_path};
+use crate::args::node::{BASE_PORT_MAX, INSTANCES_MAX, to_absolute_path};
 use crate::args::{
     CompileMemory, CompileTime, Delay, FolderArg, Forget, ForgetFlag, InterfaceArg, NodeArgs, NodeFlags,
     PeerArg, RelayLimit, ZoneArg,
@@ -74,10 +74,10 @@ pub(crate) struct Settings {
     /// Average electrical power available to workloads.
     #[serde(deserialize_with = "field::parsed_option")]
     pub power: Option<Power>,
-    /// Interfaces, or whole packages, denied to all guests.
+    /// WebAssembly interfaces, or whole packages, that no guest on this node may use.
     #[serde(deserialize_with = "field::parsed_list")]
     pub denies: Option<Vec<InterfaceArg>>,
-    /// Path of this node's contact file.
+    /// Path of the file that describes this node's scheduled contacts.
     #[serde(deserialize_with = "field::parsed_option")]
     pub contacts: Option<PathBuf>,
     /// Path of the link emulation file.
@@ -110,7 +110,7 @@ pub(crate) struct Settings {
     /// Total size limit for the scratch directories of workloads.
     #[serde(deserialize_with = "deserialize_memory")]
     pub scratch: Option<Memory>,
-    /// Whether the admin API listens on loopback too.
+    /// Whether the admin API also listens on a loopback TCP port.
     pub admin_tcp: Option<bool>,
     /// How long a voter may be down before it is replaced.
     #[serde(deserialize_with = "field::parsed_option")]
@@ -121,7 +121,7 @@ pub(crate) struct Settings {
 }
 
 fn deserialize_port<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u16>, D::Error> {
-    let port = field::number(d, 1, FIRST_PORT_MAX)?;
+    let port = field::number(d, 1, BASE_PORT_MAX)?;
     u16::try_from(port).map(Some).map_err(serde::de::Error::custom)
 }
 
@@ -182,10 +182,10 @@ impl Settings {
     /// Returns these settings with the command line flags applied.
     #[must_use]
     pub fn with_overrides(self, args: &NodeArgs, flags: &NodeFlags) -> Self {
-        self.with_args(args).with_flags(flags)
+        self.with_node_args(args).with_node_flags(flags)
     }
 
-    fn with_flags(mut self, flags: &NodeFlags) -> Self {
+    fn with_node_flags(mut self, flags: &NodeFlags) -> Self {
         for flag in &flags.forgotten {
             match flag {
                 ForgetFlag::Advertise => self.advertise = None,
@@ -211,7 +211,7 @@ impl Settings {
         }
     }
 
-    fn with_args(mut self, args: &NodeArgs) -> Self {
+    fn with_node_args(mut self, args: &NodeArgs) -> Self {
         args.forget.iter().for_each(|flag_to_reset| self.reset_to_default(*flag_to_reset));
         let some = |flag: bool, value: bool| flag.then_some(value);
         let list = |given: bool| given.then_some(());

@@ -222,7 +222,7 @@ async fn run_node(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<()
     setup.folders = folders.map(|folder| (folder.name.clone(), folder.path.clone())).collect();
     setup.scratch_bytes = settings.scratch.map(|size| size.0);
     setup.voter_replacement_delay = settings.replace_voters_after.map(|delay| delay.0.0);
-    setup.reclaim_delay = settings.reclaim_after.map(|delay| delay.0.0);
+    setup.unused_blob_retention = settings.reclaim_after.map(|delay| delay.0.0);
     setup.network = network::build_network_options(&settings, &options)?;
     let admin = AdminServer::bind(dir, options.admin).await?;
     let stop = CancellationToken::new();
@@ -234,7 +234,8 @@ async fn run_node(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<()
             settings.save(&dir)
         }
     };
-    let supervisor = tokio::spawn(supervise_node(started, admin, remember, stop.clone(), args.detached));
+    let supervisor =
+        tokio::spawn(serve_admin_until_shutdown(started, admin, remember, stop.clone(), args.detached));
     let result = driver::run_as(setup, dir.clone(), options, ready).await;
     stop.cancel();
     let _ = tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, supervisor).await;
@@ -249,7 +250,7 @@ fn load_emulated_links(settings: &Settings) -> Result<Option<LinksFile>, Failure
     })
 }
 
-/// Checks that the node could start with these arguments. The existing node database is checked too, unless
+/// Checks that the node could start with these arguments. Also checks the existing node database, unless
 /// `fresh_store` is set.
 pub fn can_start(dir: &StateDir, args: &UpArgs, fresh_store: bool) -> Result<(), Failure> {
     check_can_start_with_flags(dir, args, &NodeFlags::default(), fresh_store)
@@ -286,7 +287,7 @@ pub(crate) fn check_can_start_with_flags(
 }
 
 /// Announces the node once it is up, serves its admin API, and stops it on a signal.
-async fn supervise_node(
+async fn serve_admin_until_shutdown(
     started: oneshot::Receiver<NodeHandle>,
     admin: AdminServer,
     save_settings: impl FnOnce() -> Result<(), Failure> + Send,
@@ -335,7 +336,7 @@ async fn wait_for_shutdown_signal() {
 
 fn announce_ready(status: &Status, detached: bool) {
     if detached {
-        super::daemon::notify_parent(status);
+        super::daemon::notify_parent_of_readiness(status);
     } else {
         let _ = std::io::stderr().lock().write_all(told(status).as_bytes());
     }

@@ -6,9 +6,9 @@ use std::sync::OnceLock;
 
 static DIR_FLAG_VALUE: OnceLock<String> = OnceLock::new();
 
-/// Subcommands that start, stop or query the node of a state directory. Suggested commands get the user's
-/// `--dir` flag only if they are in this list.
-const NODE_COMMANDS: [&str; 22] = [
+/// Subcommands that start, stop or query a node. When a hint suggests one of these commands, the user's
+/// `--dir` flag is added to it.
+const COMMANDS_NEEDING_DIR_FLAG: [&str; 22] = [
     "init",
     "up",
     "down",
@@ -34,7 +34,7 @@ const NODE_COMMANDS: [&str; 22] = [
 ];
 
 /// Records the directory that was passed with `--dir`.
-pub fn set_dir(dir: &Path) {
+pub fn set_dir_flag_value(dir: &Path) {
     let word = dir.display().to_string();
     let is_plain = word.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
     let _ = DIR_FLAG_VALUE.set(if is_plain { word } else { format!("'{}'", word.replace('\'', "'\\''")) });
@@ -57,7 +57,7 @@ fn insert_dir_flag(text: &str, dir: &str) -> String {
         let command = part.split(|c: char| !c.is_alphanumeric() && c != '-').next().unwrap_or_default();
         let is_remote = part.split_once('`').is_some_and(|(_, rest)| rest.starts_with(" there"));
         out.push_str(PROGRAM_PREFIX);
-        if NODE_COMMANDS.contains(&command) && !is_remote {
+        if COMMANDS_NEEDING_DIR_FLAG.contains(&command) && !is_remote {
             out.push_str(&format!("--dir {dir} "));
         }
         out.push_str(part);

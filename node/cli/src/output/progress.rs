@@ -11,20 +11,22 @@ const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(2);
 /// A progress indicator. Dropping it clears the spinner.
 pub struct Progress {
     spinner: ProgressBar,
-    last_line: (Instant, String),
+    last_printed_time_and_text: (Instant, String),
 }
 
 impl Progress {
     pub fn new() -> Self {
-        Self { spinner: output::spinner(), last_line: (Instant::now(), String::new()) }
+        Self { spinner: output::spinner(), last_printed_time_and_text: (Instant::now(), String::new()) }
     }
 
     pub fn show(&mut self, text: &str) {
         if !self.spinner.is_hidden() {
             self.spinner.set_message(text.to_owned());
-        } else if self.last_line.0.elapsed() >= PROGRESS_LINE_INTERVAL && self.last_line.1 != text {
+        } else if self.last_printed_time_and_text.0.elapsed() >= PROGRESS_LINE_INTERVAL
+            && self.last_printed_time_and_text.1 != text
+        {
             output::note(text);
-            self.last_line = (Instant::now(), text.to_owned());
+            self.last_printed_time_and_text = (Instant::now(), text.to_owned());
         }
     }
 }

@@ -40,7 +40,7 @@ impl StoreSelectionArgs {
 async fn list_keys(client: &Client, args: KeysArgs) -> Result<(), Failure> {
     let (store, prefix) = (args.store.open(client).await?, args.prefix.unwrap_or_default());
     let is_json = args.output.format == Format::Json;
-    let (mut after, mut is_first) = (cursor_before(&prefix), true);
+    let (mut after, mut is_first) = (cursor_before_prefix(&prefix), true);
     loop {
         let (page, mut text) = (store.fetch_keys(after.as_deref()).await?, String::new());
         for key in page.keys.iter().filter(|key| key.key.starts_with(&prefix)) {
@@ -61,7 +61,7 @@ async fn list_keys(client: &Client, args: KeysArgs) -> Result<(), Failure> {
 }
 
 /// Returns a pagination cursor that sorts just before the keys that start with `prefix`.
-fn cursor_before(prefix: &str) -> Option<String> {
+fn cursor_before_prefix(prefix: &str) -> Option<String> {
     let mut cursor = prefix.to_owned();
     let last = cursor.pop()?;
     cursor.extend(u32::from(last).checked_sub(1).and_then(char::from_u32));
@@ -75,8 +75,10 @@ fn escape_key(key: &str) -> String {
 
 async fn print_value(client: &Client, args: GetArgs) -> Result<(), Failure> {
     let store = args.store.open(client).await?;
-    let Some(mut value) =
-        store.fetch_value(&args.key, remote::RETRY_TIMEOUT).await.map_err(|e| store.to_failure(e))?
+    let Some(mut value) = store
+        .fetch_value(&args.key, remote::UNAVAILABLE_STORE_RETRY_TIMEOUT)
+        .await
+        .map_err(|e| store.to_failure(e))?
     else {
         let flag = if args.store.container { " --container" } else { "" };
         return Err(Failure::new(format!("{store} has no key {:?}", args.key))

@@ -1,12 +1,12 @@
 //! The `store recover` command, which uses one surviving copy to rebuild a voter set that has lost its
 //! quorum.
 
-use super::voters::voter_from_nodes;
+use super::voters::voter_view_from_node_list;
 use crate::args::store::RecoverArgs;
 use crate::client::interrupt::run_until_interrupted;
 use crate::client::naming::workload_not_found_error;
 use crate::client::nodes::fetch_nodes_of_all_zones;
-use crate::client::workloads::{fetch_options, fetch_spec, submit_with_options};
+use crate::client::workloads::{fetch_options, fetch_spec, submit_workload_with_options};
 use crate::output::progress::Progress;
 use crate::{output, signing};
 use orbweave_api::Client;
@@ -23,19 +23,19 @@ use std::io::IsTerminal;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const RECOVERY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(client: &Client, dir: &StateDir, args: RecoverArgs) -> Result<(), Failure> {
     let name = &args.name;
     let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
-    let group = require_lost_quorum(client, name).await?;
+    let group = fetch_group_without_quorum(client, name).await?;
     let previous = live_previous_voters(client, &group).await?;
-    let survivor = select_survivor(&group, &previous, args.from.as_deref())?;
+    let survivor = select_recovery_source_voter(&group, &previous, args.from.as_deref())?;
     output::warn(&format_recovery_warning(&group, survivor));
     if !args.yes {
         prompt_for_confirmation(&group.name)?;
         // The voters may have returned while the prompt was waiting for input.
-        if require_lost_quorum(client, name).await?.set != group.set {
+        if fetch_group_without_quorum(client, name).await?.set != group.set {
             return Err(Failure::new("the voters changed while waiting for the confirmation")
                 .fix("run the command again"));
         }
@@ -50,9 +50,9 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RecoverArgs) -> R
     *voters = voters.with_forced_voters(vec![survivor.id]);
     let restart = voters.change();
     let status: Status = client.get("/v1/status").await?;
-    submit_with_options(client, &operator, status.mesh, name, (&spec, &options)).await?;
+    submit_workload_with_options(client, &operator, status.mesh, name, (&spec, &options)).await?;
     let hint = || format!("the recovery continues: see `orbweave voters {}`", group.name);
-    run_until_interrupted(wait_until_available(client, &group, restart, args.timeout), hint).await?;
+    run_until_interrupted(wait_until_group_available(client, &group, restart, args.timeout), hint).await?;
     output::print(&format!("Recovered {} from the copy on {}\n", group.name, survivor.name))?;
     output::note("the number of copies returns to three automatically once three nodes are in service");
     Ok(())
@@ -63,14 +63,14 @@ fn no_voters_error(name: &str) -> Failure {
         .fix("see `orbweave store ls`")
 }
 
-async fn require_lost_quorum(client: &Client, name: &WorkloadName) -> Result<GroupView, Failure> {
+async fn fetch_group_without_quorum(client: &Client, name: &WorkloadName) -> Result<GroupView, Failure> {
     let group = GroupView::fetch(client, name)
         .await?
-        .ok_or_else(|| no_voters_error(&SharedStoreName::display_owner(name)))?;
+        .ok_or_else(|| no_voters_error(&SharedStoreName::format_workload_or_store_name(name)))?;
     if group.health != Health::Unavailable {
         let shown = &group.name;
         return Err(Failure::new(format!(
-            "{shown} has a quorum ({}), and recovery could lose writes",
+            "{shown} still has a quorum ({}), so it needs no recovery; a recovery could lose writes",
             group.format_summary()
         ))
         .fix(format!(
@@ -90,7 +90,7 @@ async fn live_previous_voters(client: &Client, group: &GroupView) -> Result<Vec<
     let mut previous = Vec::new();
     for node in voters.voters.iter().filter(|node| !voters.lenders().contains(node)) {
         let needed_by: Vec<WorkloadName> = client.get(&format!("/v1/nodes/{node}/needed-by")).await?;
-        let voter = voter_from_nodes(*node, &nodes);
+        let voter = voter_view_from_node_list(*node, &nodes);
         if voter.state == VoterState::Ready && needed_by.contains(&group.workload) {
             previous.push(voter);
         }
@@ -99,7 +99,7 @@ async fn live_previous_voters(client: &Client, group: &GroupView) -> Result<Vec<
 }
 
 /// Selects the voter to recover from: a ready voter or, if there is none, the previous voter that `from` names.
-fn select_survivor<'a>(
+fn select_recovery_source_voter<'a>(
     group: &'a GroupView,
     previous: &'a [VoterView],
     from: Option<&str>,
@@ -119,7 +119,8 @@ fn select_survivor<'a>(
     let (shown, matching) = (&group.name, ready.iter().copied().filter(is_named).collect::<Vec<_>>());
     match (&matching[..], from) {
         (_, None) if only_previous => Err(Failure::new(format!(
-            "no current voter of {shown} with a complete copy is reachable, but previous voters are: {names}"
+            "no current voter of {shown} with a complete copy is reachable; these previous voters are \
+             reachable: {names}"
         ))
         .fix(
             "start a current voter if you can. If the current voters were lost before they had copied the \
@@ -167,7 +168,7 @@ fn prompt_for_confirmation(name: &str) -> Result<(), Failure> {
     if typed.trim() == name { Ok(()) } else { Err(Failure::new("not confirmed: nothing was changed")) }
 }
 
-async fn wait_until_available(
+async fn wait_until_group_available(
     client: &Client,
     lost: &GroupView,
     restart: Change,
@@ -180,7 +181,7 @@ async fn wait_until_available(
             return Ok(());
         }
         progress.show(&format!("waiting for {shown} to become available"));
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(RECOVERY_POLL_INTERVAL).await;
     }
     Err(Failure::new(format!("timed out after {timeout} waiting for {shown} to become available"))
         .fix(format!("the recovery continues: see `orbweave voters {shown}`")))

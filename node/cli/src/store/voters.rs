@@ -4,9 +4,9 @@
 mod change;
 
 use crate::args::{VotersArgs, VotersFlags};
-use crate::client::get_optional;
+use crate::client::get_json_if_supported;
 use crate::client::naming::workload_not_found_error;
-use crate::client::workloads::describe;
+use crate::client::workloads::fetch_workload_details;
 use crate::output::{self, Format, TextColour, cell, format_table};
 use orbweave_api::Client;
 use orbweave_api::types::{ExclusiveView, NodeState, NodeView, Service};
@@ -74,7 +74,7 @@ pub async fn choose_store_voters(
     match dropped {
         None if existing.stores.is_some() || !needs_voters => return Ok(existing.stores.clone()),
         // A node that runs an older release rejects a restarted voter set.
-        Some(dropped) if get_optional::<IgnoredAny>(client, "/v1/stores").await?.is_none() => {
+        Some(dropped) if get_json_if_supported::<IgnoredAny>(client, "/v1/stores").await?.is_none() => {
             return Ok(Some(StoreVoters { since, ..dropped.clone() }));
         }
         _ => {}
@@ -82,7 +82,7 @@ pub async fn choose_store_voters(
     let across_zones = wanted.across_zones == Some(true);
     let chosen: Vec<NodeId> =
         client.get(&format!("/v1/workloads/{name}/store-voters?acrossZones={across_zones}")).await?;
-    let shown = SharedStoreName::display_owner(name);
+    let shown = SharedStoreName::format_workload_or_store_name(name);
     if chosen.is_empty() {
         return Err(Failure::new(format!("no node in service can hold the stores of {shown}"))
             .fix("see `orbweave nodes`, and uncordon a node or join a new one"));
@@ -126,7 +126,7 @@ struct VotersReport {
 
 impl VotersReport {
     async fn fetch(client: &Client, name: &WorkloadName) -> Result<Self, Failure> {
-        let known = describe(client, name).await?;
+        let known = fetch_workload_details(client, name).await?;
         if let Some(group) = GroupView::fetch(client, name).await? {
             let lease_ms = known.and_then(|known| known.exclusive).map_or(0, |exclusive| exclusive.lease_ms);
             let (voters, before) = match &group.change {
@@ -150,7 +150,7 @@ impl VotersReport {
                  ls`")
             })?;
         let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
-        let current = sets.voters.iter().map(|id| voter_from_nodes(*id, &nodes)).collect();
+        let current = sets.voters.iter().map(|id| voter_view_from_node_list(*id, &nodes)).collect();
         Ok(Self { sets, group: None, current_voters: current })
     }
 
@@ -160,7 +160,7 @@ impl VotersReport {
         }
         let joining = self.group.iter().flat_map(|group| &group.change).flat_map(|change| &change.to);
         let mut all: Vec<VoterView> = Vec::new();
-        let previous = self.sets.before.iter().map(|id| voter_from_nodes(*id, nodes));
+        let previous = self.sets.before.iter().map(|id| voter_view_from_node_list(*id, nodes));
         for voter in joining.chain(&self.current_voters).cloned().chain(previous) {
             if all.iter().all(|listed| listed.id != voter.id) {
                 all.push(voter);
@@ -210,9 +210,9 @@ fn is_live(voter: &VoterView) -> bool {
     matches!(voter.state, VoterState::Ready | VoterState::Copying)
 }
 
-/// Builds the view of a voter from the node list alone, without its voter group's report. A node that is
-/// alive is assumed to be ready.
-pub fn voter_from_nodes(id: NodeId, nodes: &[NodeView]) -> VoterView {
+/// Builds a voter's view from the node list, for use when no report on the voter group is available. A node
+/// that is alive is assumed to be ready.
+pub fn voter_view_from_node_list(id: NodeId, nodes: &[NodeView]) -> VoterView {
     let node = nodes.iter().find(|node| node.id == id);
     let is_alive = node.is_some_and(|node| node.state == NodeState::Alive);
     VoterView {

@@ -2,7 +2,7 @@
 
 use crate::args::CallArgs;
 use crate::client::naming::workload_not_found_error;
-use crate::client::workloads::describe_everywhere;
+use crate::client::workloads::fetch_workload_details_from_all_holders;
 use crate::output::{self, Format, sanitise_for_terminal};
 use http::StatusCode;
 use orbweave_api::types::{CallRequest, CallResponse};
@@ -36,7 +36,9 @@ pub async fn run(client: &Client, args: CallArgs) -> Result<(), Failure> {
 
 /// Lists the callable functions of a workload, as reported by a running replica.
 async fn list_functions(client: &Client, name: &WorkloadName, format: Format) -> Result<(), Failure> {
-    let details = describe_everywhere(client, name).await?.filter(|details| !details.workload.deleted);
+    let details = fetch_workload_details_from_all_holders(client, name)
+        .await?
+        .filter(|details| !details.workload.deleted);
     let Some(details) = details else { return Err(workload_not_found_error(client, name).await) };
     match format {
         Format::Json => output::print_json(&details.functions),

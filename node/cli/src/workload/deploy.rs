@@ -11,7 +11,9 @@ use super::{manifests, plan, provider, rollout, secret, uses, wait};
 use crate::args::{DeployArgs, SourceArgs};
 use crate::client::naming::fetch_application_workloads;
 use crate::client::upload_blob;
-use crate::client::workloads::{describe, fetch_options, fetch_spec, submit_with_options};
+use crate::client::workloads::{
+    fetch_options, fetch_spec, fetch_workload_details, submit_workload_with_options,
+};
 use crate::output::{self, Format};
 use crate::signing;
 use crate::store::voters;
@@ -64,7 +66,7 @@ pub struct PreparedWorkload {
     /// The state of the latest rollout, if the workload uses rolling updates.
     pub rollout_state: Option<RolloutState>,
     /// The key that signed a new release for this deploy, or `None` if an existing release is used.
-    publisher: Option<PublicKey>,
+    new_release_publisher: Option<PublicKey>,
 }
 
 impl PreparedWorkload {
@@ -89,9 +91,9 @@ impl PreparedWorkload {
             && self.options == self.current_options
     }
 
-    /// Returns whether the workload has no unfinished rollout and keeps its revision. Such a workload is not
-    /// part of the application's update, and is not rolled back with it.
-    fn keeps_revision(&self) -> bool {
+    /// Returns whether the workload keeps its current revision and has no unfinished rollout. Such a workload
+    /// takes no part in its application's update or rollback.
+    fn keeps_current_revision(&self) -> bool {
         let is_settled = matches!(self.rollout_state, None | Some(RolloutState::Complete));
         let current = self.current_spec.as_ref().filter(|current| !current.deleted);
         is_settled && current.is_some_and(|current| current.run_key() == self.spec.run_key())
@@ -111,8 +113,8 @@ pub struct PreparedManifest {
 /// Prepares a manifest for deployment: reads it and its components, and signs a release for each component
 /// that has no reusable release. Submits nothing.
 ///
-/// If the manifest describes an application, an existing workload that it names and that belongs to no
-/// application becomes part of that application.
+/// If an application's manifest names an existing standalone workload, that workload becomes part of the
+/// application.
 pub async fn prepare_manifest(
     client: &Client,
     dir: &StateDir,
@@ -170,7 +172,7 @@ pub async fn prepare_manifest(
             prepared.spec.part_of = Some(PartOf { generation, ..part.clone() });
         }
         if workloads.iter().any(|prepared| !prepared.is_unchanged()) {
-            for prepared in workloads.iter_mut().filter(|prepared| !prepared.keeps_revision()) {
+            for prepared in workloads.iter_mut().filter(|prepared| !prepared.keeps_current_revision()) {
                 prepared.spec.part_of = Some(part.clone());
             }
         }
@@ -188,14 +190,19 @@ async fn prepare_workload(
     let path = file.component();
     let component = Component::read(&path, &args.registries.plain()).await?;
     let (current, current_options) = (fetch_spec(client, name).await?, fetch_options(client, name).await?);
-    if let Some(store) =
-        SharedStoreName::from_owner(name).filter(|_| current.as_ref().is_none_or(|current| current.deleted))
+    if let Some(store) = SharedStoreName::from_owner_workload(name)
+        .filter(|_| current.as_ref().is_none_or(|current| current.deleted))
     {
         return Err(Failure::new(format!("the name {name} is reserved for the store {store}"))
             .fix("choose another name"));
     }
     if let Some(current) = &current {
-        delete::check_namespace(name, &file.manifest.metadata.namespace, current, &current_options)?;
+        delete::ensure_name_available_in_namespace(
+            name,
+            &file.manifest.metadata.namespace,
+            current,
+            &current_options,
+        )?;
     }
     fit::check(
         &component,
@@ -247,14 +254,14 @@ async fn prepare_workload(
     }
     let (run_key, mut state) = (spec.run_key(), None);
     if let (Some(rollout), Some(current)) = (&mut spec.rollout, &current) {
-        let before = describe(client, name).await?.and_then(|d| d.rollout);
+        let before = fetch_workload_details(client, name).await?.and_then(|d| d.rollout);
         state = before.as_ref().map(|before| before.state);
-        rollout::inherit_state(rollout, run_key, current, before.as_ref());
+        rollout::inherit_rollout_state(rollout, run_key, current, before.as_ref());
     }
     let mut options = file.options();
     shared::warn_of_uncopied_private_data(name, &current_options, &options);
     secret::check(client, &file.manifest.spec.uses).await?;
-    provider::preserve_overrides(name, &current_options, &mut options)?;
+    provider::preserve_provider_overrides(name, &current_options, &mut options)?;
     options.stores = voters::choose_store_voters(client, name, &spec, (&current_options, &options)).await?;
     Ok(PreparedWorkload {
         component_bytes: bytes,
@@ -263,7 +270,7 @@ async fn prepare_workload(
         spec,
         current_options,
         options,
-        publisher,
+        new_release_publisher: publisher,
         file,
         rollout_state: state,
     })
@@ -286,7 +293,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<()
     let owners = shared::prepare_shared_stores(client, &source.workloads, &source.removed_workloads).await?;
     // Upload all components before any workload of an application changes.
     for prepared in &source.workloads {
-        if let Some(key) = prepared.publisher {
+        if let Some(key) = prepared.new_release_publisher {
             let (name, version) = (prepared.name(), &prepared.file.manifest.spec.version.0);
             output::note(&format!("Signed {name} {version} with the publisher key {}", key.short()));
         }
@@ -295,7 +302,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<()
     references::warn_of_missing_workloads(client, &source.workloads).await;
     for owner in owners.iter().filter(|owner| !owner.is_unchanged) {
         let status: Status = client.get("/v1/status").await?;
-        submit_with_options(
+        submit_workload_with_options(
             client,
             &operator,
             status.mesh,
@@ -323,7 +330,14 @@ pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<()
     if args.wait {
         for (prepared, result) in source.workloads.iter().zip(&deployed) {
             let generation = result.generation;
-            wait::until_running(client, prepared.name(), generation, generation, args.timeout.0).await?;
+            wait::wait_until_replicas_running(
+                client,
+                prepared.name(),
+                generation,
+                generation,
+                args.timeout.0,
+            )
+            .await?;
         }
     }
     // Delete these last, because the previous revisions may call them until they are replaced.
@@ -356,15 +370,21 @@ async fn deploy_workload<'a>(
         prepared.current_spec.as_ref().filter(|_| prepared.is_unchanged()).map(|current| current.generation);
     let generation = unchanged.unwrap_or(spec.generation);
     if unchanged.is_none() {
-        submit_with_options(client, operator, prepared.node_status.mesh, name, (spec, &prepared.options))
-            .await?;
+        submit_workload_with_options(
+            client,
+            operator,
+            prepared.node_status.mesh,
+            name,
+            (spec, &prepared.options),
+        )
+        .await?;
     }
     if args.output.format == Format::Text {
         output::print(&match unchanged {
             Some(generation) => format!("{name} is unchanged, generation {generation}\n"),
             None => {
                 let (topics, uses) =
-                    (format_topics(&prepared.options), uses::format_summary(&prepared.options));
+                    (format_topics(&prepared.options), uses::format_uses_summary(&prepared.options));
                 format!("Deployed {name}, generation {generation}, {}{topics}{uses}\n", format_replicas(spec))
             }
         })?;
@@ -376,7 +396,7 @@ async fn deploy_workload<'a>(
         workload: name,
         generation,
         component: Hash::of(&prepared.component_bytes),
-        publisher: prepared.publisher,
+        publisher: prepared.new_release_publisher,
         operator: operator.public(),
         unchanged: unchanged.is_some(),
         shared_stores: prepared.file.shared_stores().iter().map(|used| used.name.to_string()).collect(),

@@ -17,9 +17,9 @@ use orbweave_model::uses::SharedStoreName;
 use serde::Serialize;
 
 /// Exit code of `plan` if deploying the manifest would change something.
-const EXIT_CHANGES: u8 = 1;
-/// Exit code of `plan` on error. It differs from `EXIT_CHANGES` so that scripts can tell an error from a
-/// change.
+const EXIT_PLAN_HAS_CHANGES: u8 = 1;
+/// Exit code of `plan` on error. It differs from `EXIT_PLAN_HAS_CHANGES` so that scripts can distinguish an
+/// error from a change.
 const EXIT_ERROR: u8 = 255;
 
 /// The node's plan for one workload, and the manifest fields that would change.
@@ -56,7 +56,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: PlanArgs) -> Result<(), 
     };
     // A closed output pipe must not change the exit code.
     printed.or_else(|failure| if failure.is_silent() { Ok(()) } else { Err(failure.code(EXIT_ERROR)) })?;
-    if changes { Err(Failure::only_code(EXIT_CHANGES)) } else { Ok(()) }
+    if changes { Err(Failure::only_code(EXIT_PLAN_HAS_CHANGES)) } else { Ok(()) }
 }
 
 /// Requests the planned action for each slot of a workload.
@@ -115,7 +115,7 @@ fn format_plan(WorkloadPlan { plan, fields }: &WorkloadPlan) -> String {
         return format!("{name}: nothing would change\n");
     }
     let moving: Vec<&PlannedView> = plan.slots.iter().filter(|slot| slot.fate != Fate::Stays).collect();
-    let mut text = format!("{name}: {}\n", format_summary(plan));
+    let mut text = format!("{name}: {}\n", format_plan_summary(plan));
     if let Some(why) = &plan.refused {
         text.push_str(&format!("The deployment would be rejected: {why}\n"));
     }
@@ -123,7 +123,7 @@ fn format_plan(WorkloadPlan { plan, fields }: &WorkloadPlan) -> String {
         text.push('\n');
         text.push_str(&format_table(
             &["SLOT", "WHAT", "FROM", "TO", "WHY"],
-            moving.into_iter().map(slot_row).collect(),
+            moving.into_iter().map(format_planned_slot_row).collect(),
         ));
     }
     if !fields.is_empty() {
@@ -135,7 +135,7 @@ fn format_plan(WorkloadPlan { plan, fields }: &WorkloadPlan) -> String {
     text
 }
 
-fn format_summary(plan: &Plan) -> String {
+fn format_plan_summary(plan: &Plan) -> String {
     let count = |fate| plan.slots.iter().filter(|slot| slot.fate == fate).count();
     let parts = [
         (count(Fate::Starts), "would start"),
@@ -151,7 +151,7 @@ fn format_summary(plan: &Plan) -> String {
     if phrases.is_empty() { "no replica would change".to_owned() } else { phrases }
 }
 
-fn slot_row(slot: &PlannedView) -> Vec<Cell> {
+fn format_planned_slot_row(slot: &PlannedView) -> Vec<Cell> {
     let (what, paint) = match slot.fate {
         Fate::Stays => ("stays", TextColour::Dim),
         Fate::Starts => ("starts", TextColour::Green),

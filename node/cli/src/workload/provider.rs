@@ -9,7 +9,7 @@ use super::secret;
 use super::uses::{format_container_provider, format_store_provider};
 use crate::args::{ProviderArgs, ProviderCommand, ProviderListArgs, ProviderSetArgs};
 use crate::client::naming::fetch_deployed_spec;
-use crate::client::workloads::{fetch_options, submit_with_options};
+use crate::client::workloads::{fetch_options, submit_workload_with_options};
 use crate::output::{self, Format, cell, format_table};
 use crate::signing;
 use crate::store::voters;
@@ -48,14 +48,18 @@ pub async fn run(client: &Client, dir: &StateDir, command: ProviderCommand) -> R
         ProviderCommand::Set(args) => {
             ProviderSwap::new(client, dir, &args.workload)?.set_provider(args).await
         }
-        ProviderCommand::Resume(args) => ProviderSwap::new(client, dir, args)?.resume_migration(false).await,
-        ProviderCommand::Cancel(args) => ProviderSwap::new(client, dir, args)?.resume_migration(true).await,
+        ProviderCommand::Resume(args) => {
+            ProviderSwap::new(client, dir, args)?.resume_or_cancel_migration(false).await
+        }
+        ProviderCommand::Cancel(args) => {
+            ProviderSwap::new(client, dir, args)?.resume_or_cancel_migration(true).await
+        }
     }
 }
 
-/// Carries providers set with `provider set` over to the options of a new deploy. Fails while a copy is in
-/// progress.
-pub fn preserve_overrides(
+/// Copies the provider overrides made with `provider set` into the options of a new deployment. Fails while a
+/// store's data is being copied to a new provider.
+pub fn preserve_provider_overrides(
     name: &WorkloadName,
     current: &WorkloadOptions,
     desired: &mut WorkloadOptions,
@@ -74,8 +78,8 @@ pub fn preserve_overrides(
     Ok(())
 }
 
-/// Fails if a store's data is being copied to a new provider, because until the copy completes only the nodes
-/// can determine which provider is authoritative.
+/// Fails if a store's data is being copied to a new provider. Until the copy completes, only the nodes can
+/// determine which provider is authoritative.
 pub fn ensure_no_copy_in_progress(name: &WorkloadName, uses: &Uses) -> Result<(), Failure> {
     let Some(Migration { store, to, stage: Stage::Copy | Stage::Cancel, .. }) = &uses.migration else {
         return Ok(());
@@ -107,7 +111,7 @@ async fn list_providers(client: &Client, args: &ProviderListArgs) -> Result<(), 
 /// Fetches the current outages of a workload's providers. Returns an empty list if the node runs an earlier
 /// release that does not report outages.
 pub async fn fetch_outages(client: &Client, name: &WorkloadName) -> Result<Vec<OutageView>, Failure> {
-    Ok(crate::client::get_optional(client, &format!("/v1/workloads/{name}/outages"))
+    Ok(crate::client::get_json_if_supported(client, &format!("/v1/workloads/{name}/outages"))
         .await?
         .unwrap_or_default())
 }
@@ -230,14 +234,14 @@ impl<'a> ProviderSwap<'a> {
         if args.force || *from == migration.to {
             return self.switch_provider(before, &migration, None).await;
         }
-        watch::fetch_node_states(self.client, self.workload_name, copies).await?;
+        watch::fetch_migration_states(self.client, self.workload_name, copies).await?;
         self.update_uses(before, |uses| uses.migration = Some(migration.clone())).await?;
         self.complete_migration(migration).await
     }
 
-    /// Tests a bucket by having the workload's nodes list it.
+    /// Tests access to an S3 bucket by having the workload's nodes list its objects.
     async fn test_bucket(&self, before: Option<&Migration>, bucket: &ContainerUse) -> Result<(), Failure> {
-        if watch::fetch_node_states(self.client, self.workload_name, false).await.is_err() {
+        if watch::fetch_migration_states(self.client, self.workload_name, false).await.is_err() {
             output::note(&format!(
                 "No node of this zone runs {}, so the bucket was not tested",
                 self.workload_name
@@ -256,7 +260,7 @@ impl<'a> ProviderSwap<'a> {
 
     /// Fails if a store of any workload already uses the database or bucket at `url`, because a copy would
     /// overwrite that store's keys. Only the addresses are compared.
-    async fn ensure_target_unused(&self, url: &str) -> Result<(), Failure> {
+    async fn ensure_target_provider_unused(&self, url: &str) -> Result<(), Failure> {
         let workloads: Vec<WorkloadView> = self.client.get("/v1/workloads").await?;
         for WorkloadView { name, .. } in &workloads {
             let uses = fetch_options(self.client, name).await?.uses.unwrap_or_default();
@@ -275,7 +279,7 @@ impl<'a> ProviderSwap<'a> {
         Ok(())
     }
 
-    async fn resume_migration(&self, cancels: bool) -> Result<(), Failure> {
+    async fn resume_or_cancel_migration(&self, cancels: bool) -> Result<(), Failure> {
         let name = self.workload_name;
         let Some(mut migration) = fetch_uses(self.client, name).await?.migration else {
             return Err(Failure::new(format!("no store of {name} is being moved"))
@@ -286,7 +290,7 @@ impl<'a> ProviderSwap<'a> {
             return self.print_result(format!("keyvalue.{}", migration.store), None).await;
         }
         if cancels {
-            self.enter_stage(&mut migration, Stage::Cancel).await?;
+            self.submit_migration_stage(&mut migration, Stage::Cancel).await?;
         }
         self.complete_migration(migration).await
     }
@@ -297,7 +301,7 @@ impl<'a> ProviderSwap<'a> {
         if migration.stage == Stage::Check {
             let check = async {
                 if let Some(url) = migration.to.url.as_ref().filter(|_| migration.copies) {
-                    self.ensure_target_unused(url).await?;
+                    self.ensure_target_provider_unused(url).await?;
                 }
                 watch::wait_until_provider_checked(self.client, self.workload_name, migration.copies).await
             };
@@ -308,15 +312,15 @@ impl<'a> ProviderSwap<'a> {
             if !migration.copies {
                 return self.switch_provider(Some(&migration), &migration, None).await;
             }
-            self.enter_stage(&mut migration, Stage::Copy).await?;
+            self.submit_migration_stage(&mut migration, Stage::Copy).await?;
             output::note(&format!(
                 "Copying the keys; if this command is interrupted, run `orbweave provider resume {}`",
                 self.workload_name
             ));
         }
         let end = tokio::select! {
-            end = watch::wait_for_outcome(self.client, self.workload_name) => end?,
-            failure = self.wait_until_superseded(&migration) => return Err(failure),
+            end = watch::wait_for_migration_outcome(self.client, self.workload_name) => end?,
+            failure = self.wait_until_migration_superseded(&migration) => return Err(failure),
         };
         if end.state == MigrationState::Moved {
             return self.switch_provider(Some(&migration), &migration, Some(end)).await;
@@ -332,12 +336,12 @@ impl<'a> ProviderSwap<'a> {
             return self.print_result(label, None).await;
         }
         // A dead node is the likely cause, and would also block the next attempt.
-        let lost = watch::fetch_node_states(self.client, self.workload_name, true).await.err();
+        let lost = watch::fetch_migration_states(self.client, self.workload_name, true).await.err();
         Err(lost.unwrap_or_else(|| Failure::new(end.why.unwrap_or_default())).about(unchanged))
     }
 
     /// Returns once another command has ended the migration.
-    async fn wait_until_superseded(&self, migration: &Migration) -> Failure {
+    async fn wait_until_migration_superseded(&self, migration: &Migration) -> Failure {
         loop {
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
             match fetch_uses(self.client, self.workload_name).await {
@@ -347,7 +351,7 @@ impl<'a> ProviderSwap<'a> {
         }
     }
 
-    async fn enter_stage(&self, migration: &mut Migration, stage: Stage) -> Result<(), Failure> {
+    async fn submit_migration_stage(&self, migration: &mut Migration, stage: Stage) -> Result<(), Failure> {
         let next = Migration { stage, ..migration.clone() };
         self.update_uses(Some(migration), |uses| uses.migration = Some(next)).await?;
         migration.stage = stage;
@@ -395,7 +399,7 @@ impl<'a> ProviderSwap<'a> {
         options.stores = voters::choose_store_voters(client, name, &spec, (&current, &options)).await?;
         let spec = WorkloadSpec { generation: spec.generation + 1, ..spec };
         let status: Status = client.get("/v1/status").await?;
-        submit_with_options(client, &self.operator_key, status.mesh, name, (&spec, &options)).await
+        submit_workload_with_options(client, &self.operator_key, status.mesh, name, (&spec, &options)).await
     }
 
     fn concurrent_change_error(&self) -> Failure {

@@ -20,8 +20,9 @@ struct PushResult {
 /// Pushes a component, and prints its reference with the digest.
 pub async fn run(args: PushArgs) -> Result<(), Failure> {
     let given = &args.reference;
-    let malformed =
-        |why: String| Failure::new(why).fix("write REGISTRY/NAME:TAG, as in localhost:5000/app:1");
+    let malformed = |why: String| {
+        Failure::new(why).fix("specify the target as REGISTRY/NAME:TAG, such as localhost:5000/app:1")
+    };
     let reference: Reference = given.parse().map_err(|e| malformed(format!("the reference {given} {e}")))?;
     if reference.digest.is_some() {
         return Err(malformed(format!("{given} must not include a digest: the registry assigns it")));

@@ -2,7 +2,7 @@
 
 use crate::args::{RolloutArgs, RolloutChangeArgs, RolloutCommand};
 use crate::client::naming::{fetch_deployed_spec, workload_not_found_error};
-use crate::client::workloads::{describe, submit};
+use crate::client::workloads::{fetch_workload_details, submit_workload};
 use crate::output::{self, Format};
 use crate::signing;
 use orbweave_api::Client;
@@ -23,15 +23,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub async fn run(client: &Client, dir: &StateDir, command: RolloutCommand) -> Result<(), Failure> {
     match command {
         RolloutCommand::Status(args) => show_status(client, args).await,
-        RolloutCommand::Pause(args) => set_paused(client, dir, args, true).await,
-        RolloutCommand::Resume(args) => set_paused(client, dir, args, false).await,
+        RolloutCommand::Pause(args) => set_rollout_paused(client, dir, args, true).await,
+        RolloutCommand::Resume(args) => set_rollout_paused(client, dir, args, false).await,
         RolloutCommand::Undo(args) => undo_rollout(client, dir, args).await,
     }
 }
 
 /// Carries rollout state over to a new generation: the revision to roll back to and, if the revision is
 /// unchanged, the paused flag and the attempt count.
-pub fn inherit_state(
+pub fn inherit_rollout_state(
     rollout: &mut Rollout,
     run_key: Hash,
     current: &WorkloadSpec,
@@ -43,7 +43,7 @@ pub fn inherit_state(
         return;
     }
     rollout.previous = before.and_then(|before| before.previous.clone());
-    rollout.proven = is_proven(before, view);
+    rollout.proven = is_revision_proven(before, view);
     let attempt = before.and_then(|before| before.attempt);
     rollout.attempt = match state {
         Some(RolloutState::RolledBack) => Some(attempt.unwrap_or(0) + 1),
@@ -54,10 +54,10 @@ pub fn inherit_state(
     };
 }
 
-/// Returns `Some(true)` if the running revision has settled in all replicas, either in this generation or
-/// before an earlier change that kept the revision. Replicas that are added later start directly with such a
+/// Returns `Some(true)` if the running revision is proven: it has settled in all replicas, in this generation
+/// or in an earlier generation with the same revision. Replicas that are added later start directly with a
 /// proven revision.
-pub fn is_proven(before: Option<&Rollout>, view: Option<&RolloutView>) -> Option<bool> {
+pub fn is_revision_proven(before: Option<&Rollout>, view: Option<&RolloutView>) -> Option<bool> {
     let view = view.filter(|view| view.state != RolloutState::RolledBack)?;
     let settled = view.state == RolloutState::Complete && view.settled > 0;
     before.and_then(|before| before.proven).or(settled.then_some(true))
@@ -65,7 +65,7 @@ pub fn is_proven(before: Option<&Rollout>, view: Option<&RolloutView>) -> Option
 
 /// Gives a workload its own application generation, so that its change is rolled back independently of the
 /// application's other workloads.
-fn with_own_generation(part: Option<PartOf>) -> Option<PartOf> {
+fn with_separate_application_generation(part: Option<PartOf>) -> Option<PartOf> {
     // The current time gives a generation number that no other change uses.
     part.map(|part| PartOf { generation: output::now_ms().max(part.generation + 1), ..part })
 }
@@ -109,7 +109,7 @@ fn with_revision(spec: WorkloadSpec, revision: Revision) -> WorkloadSpec {
 async fn show_status(client: &Client, args: RolloutArgs) -> Result<(), Failure> {
     let deadline = Instant::now() + args.timeout.0;
     loop {
-        let details = describe(client, &args.name).await?.filter(|d| !d.workload.deleted);
+        let details = fetch_workload_details(client, &args.name).await?.filter(|d| !d.workload.deleted);
         let Some(details) = details else { return Err(workload_not_found_error(client, &args.name).await) };
         let state = details.rollout.as_ref().map(|rollout| rollout.state);
         let is_finished = match state {
@@ -182,7 +182,7 @@ fn format_status(details: &Describe) -> String {
     }
 }
 
-async fn set_paused(
+async fn set_rollout_paused(
     client: &Client,
     dir: &StateDir,
     args: RolloutChangeArgs,
@@ -196,14 +196,15 @@ async fn set_paused(
     let Some(rollout) = in_progress else {
         return Err(Failure::new(format!("{name} has no rollout")).fix("deploy a change first"));
     };
-    let state = describe(client, name).await?.and_then(|d| d.rollout).map(|rollout| rollout.state);
+    let state =
+        fetch_workload_details(client, name).await?.and_then(|d| d.rollout).map(|rollout| rollout.state);
     if state == Some(RolloutState::RolledBack) && !paused {
         let attempt = Some(rollout.attempt.unwrap_or(0) + 1);
         let generation = current.generation + 1;
         let rollout = Some(Rollout { attempt, paused, ..rollout });
-        let part_of = with_own_generation(current.part_of.clone());
+        let part_of = with_separate_application_generation(current.part_of.clone());
         let spec = WorkloadSpec { generation, rollout, part_of, ..current };
-        submit(client, &operator, status.mesh, name, &spec).await?;
+        submit_workload(client, &operator, status.mesh, name, &spec).await?;
         return output::print(&format!("Retrying the rollout of {name} as generation {generation}\n"));
     }
     if matches!(state, Some(RolloutState::RolledBack | RolloutState::Complete)) {
@@ -216,7 +217,7 @@ async fn set_paused(
     }
     let generation = current.generation + 1;
     let spec = WorkloadSpec { generation, rollout: Some(Rollout { paused, ..rollout }), ..current };
-    submit(client, &operator, status.mesh, name, &spec).await?;
+    submit_workload(client, &operator, status.mesh, name, &spec).await?;
     let verb = if paused { "Paused the rollout of" } else { "Resumed the rollout of" };
     output::print(&format!("{verb} {name}\n"))
 }
@@ -227,7 +228,8 @@ async fn undo_rollout(client: &Client, dir: &StateDir, args: RolloutChangeArgs) 
     let status: Status = client.get("/v1/status").await?;
     let name = &args.name;
     let current = fetch_deployed_spec(client, name).await?;
-    let state = describe(client, name).await?.and_then(|d| d.rollout).map(|rollout| rollout.state);
+    let state =
+        fetch_workload_details(client, name).await?.and_then(|d| d.rollout).map(|rollout| rollout.state);
     let target = current.rollout.as_ref().and_then(|rollout| rollout.previous.clone());
     let (Some(target), Some(rollout)) = (target, current.rollout.clone()) else {
         return Err(Failure::new(format!("{name} has no previous revision to roll back to"))
@@ -260,11 +262,11 @@ async fn undo_rollout(client: &Client, dir: &StateDir, args: RolloutChangeArgs) 
     let before = target.generation;
     let spec = WorkloadSpec {
         generation: current.generation + 1,
-        part_of: with_own_generation(current.part_of.clone()),
+        part_of: with_separate_application_generation(current.part_of.clone()),
         rollout: Some(Rollout { previous, paused: false, attempt: None, proven: None, ..rollout }),
         ..with_revision(current, Revision { release: statement.sign(&publisher), ..target })
     };
-    submit(client, &operator, status.mesh, name, &spec).await?;
+    submit_workload(client, &operator, status.mesh, name, &spec).await?;
     let generation = spec.generation;
     output::print(&format!(
         "Rolling {name} back to version {version} (generation {before}), as generation {generation}\n"

@@ -4,7 +4,7 @@ use super::deploy::format_replica_count;
 use super::{plan, rollout, wait};
 use crate::args::ScaleArgs;
 use crate::client::naming::fetch_deployed_spec;
-use crate::client::workloads::{describe, submit};
+use crate::client::workloads::{fetch_workload_details, submit_workload};
 use crate::output::{self, Format};
 use crate::signing;
 use orbweave_api::Client;
@@ -41,7 +41,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: ScaleArgs) -> Result<(),
     // With `--wait`, placement problems are reported during the wait.
     let placement_warning = if args.wait { None } else { plan::placement_warning(client, name, &spec).await };
     if !unchanged {
-        submit(client, &operator, status.mesh, name, &spec).await?;
+        submit_workload(client, &operator, status.mesh, name, &spec).await?;
     }
     let generation = spec.generation;
     if args.output.format == Format::Text {
@@ -58,7 +58,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: ScaleArgs) -> Result<(),
     }
     placement_warning.iter().for_each(|text| output::note(text));
     if args.wait {
-        wait::until_running(client, name, generation, 0, args.timeout.0).await?;
+        wait::wait_until_replicas_running(client, name, generation, 0, args.timeout.0).await?;
     }
     match args.output.format {
         Format::Text => Ok(()),
@@ -79,11 +79,11 @@ async fn scaled_spec(
     current: WorkloadSpec,
     replicas: u32,
 ) -> Result<WorkloadSpec, Failure> {
-    let view = describe(client, name).await?.and_then(|d| d.rollout);
+    let view = fetch_workload_details(client, name).await?.and_then(|d| d.rollout);
     let is_quarter = |max_unavailable: u32| max_unavailable == current.replicas.div_ceil(4);
     let mut rollout = current.rollout.clone();
     if let Some(rollout) = &mut rollout {
-        rollout.proven = rollout::is_proven(Some(rollout), view.as_ref());
+        rollout.proven = rollout::is_revision_proven(Some(rollout), view.as_ref());
         if is_quarter(rollout.max_unavailable) {
             // Keep the default of a quarter of the replicas.
             rollout.max_unavailable = replicas.div_ceil(4);

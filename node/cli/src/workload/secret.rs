@@ -26,8 +26,8 @@ use tokio::time::{Instant, sleep};
 
 const SECRETS_API_PATH: &str = "/v1/secrets";
 /// Maximum time that `secret set` waits for the new value to be copied to other nodes.
-const COPY_TIMEOUT: Duration = Duration::from_secs(10);
-const COPY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const SECRET_REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
+const SECRET_REPLICATION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A row of `secret ls`.
 #[derive(Serialize)]
@@ -84,10 +84,10 @@ async fn set_secret(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Res
     let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let before = find_secret(client, name).await?;
     let from = args.file.as_ref().map_or("the value".into(), |path| path.to_string_lossy());
-    let bytes = read_value(name, args.file.as_deref())
+    let bytes = read_secret_value(name, args.file.as_deref())
         .map_err(|e| Failure::new(format!("cannot read {from}: {e}")))?;
     let salt: [u8; SALT_BYTES] = random_bytes().map_err(Failure::new)?;
-    let salted = [&salt, decode_value(&bytes)?.as_bytes()].concat();
+    let salted = [&salt, decode_secret_value(&bytes)?.as_bytes()].concat();
     let record =
         sign_secret_record(client, &operator, name, before.as_ref(), Some(Hash::of(&salted))).await?;
     client.post_bytes(SECRETS_API_PATH, wire::encode(&SetSecret { record, salted }).into()).await?;
@@ -117,7 +117,7 @@ fn format_copy_count(copies: u32) -> String {
 
 /// Fetches the replication status of every secret. Returns an empty list if the node runs an earlier release
 /// that does not report it.
-async fn fetch_copies(client: &Client) -> Result<Vec<SecretCopies>, Failure> {
+async fn fetch_secret_copy_counts(client: &Client) -> Result<Vec<SecretCopies>, Failure> {
     match client.get("/v1/secrets/copies").await {
         Err(ClientError::Refused(error)) if error.status == StatusCode::NOT_FOUND => Ok(Vec::new()),
         copies => Ok(copies?),
@@ -127,20 +127,21 @@ async fn fetch_copies(client: &Client) -> Result<Vec<SecretCopies>, Failure> {
 /// Waits until a new value has been copied to other nodes, or the timeout expires. Returns `None` if the node
 /// does not report copies.
 async fn wait_for_copies(client: &Client, name: &str) -> Option<SecretCopies> {
-    let deadline = Instant::now() + COPY_TIMEOUT;
+    let deadline = Instant::now() + SECRET_REPLICATION_TIMEOUT;
     loop {
-        let found = fetch_copies(client).await.ok()?.into_iter().find(|copies| copies.name == name)?;
+        let found =
+            fetch_secret_copy_counts(client).await.ok()?.into_iter().find(|copies| copies.name == name)?;
         if found.copies >= found.wanted || Instant::now() >= deadline {
             return Some(found);
         }
-        sleep(COPY_POLL_INTERVAL).await;
+        sleep(SECRET_REPLICATION_POLL_INTERVAL).await;
     }
 }
 
 async fn remove_secret(client: &Client, dir: &StateDir, args: SecretRemoveArgs) -> Result<(), Failure> {
     let name = &args.name;
     let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
-    let has_value = fetch_copies(client).await?.iter().any(|copies| copies.name == *name);
+    let has_value = fetch_secret_copy_counts(client).await?.iter().any(|copies| copies.name == *name);
     let Some(existing) = find_secret(client, name).await?.filter(|existing| !existing.deleted || has_value)
     else {
         return Err(Failure::new(format!("no secret is called {name}")).fix("see `orbweave secret ls`"));
@@ -162,7 +163,7 @@ async fn remove_secret(client: &Client, dir: &StateDir, args: SecretRemoveArgs) 
 
 async fn list_secrets(client: &Client, format: Format) -> Result<(), Failure> {
     let (existing, copies) =
-        (client.get::<Vec<SecretView>>(SECRETS_API_PATH).await?, fetch_copies(client).await?);
+        (client.get::<Vec<SecretView>>(SECRETS_API_PATH).await?, fetch_secret_copy_counts(client).await?);
     let mut secrets = Vec::new();
     for secret in existing {
         let (name, copies) = (&secret.name, copies.iter().find(|copies| copies.name == secret.name));
@@ -176,7 +177,7 @@ async fn list_secrets(client: &Client, format: Format) -> Result<(), Failure> {
         } else if secret.deleted {
             if !secret.used_by.is_empty() {
                 output::warn(&format!(
-                    "the secret {name} is deleted, and still named by {}",
+                    "the secret {name} is deleted, but is still referenced by {}",
                     format_dependent_workloads(&secret)
                 ));
             }
@@ -254,7 +255,7 @@ fn format_dependent_workloads(secret: &SecretView) -> String {
     secret.used_by.iter().map(WorkloadName::as_str).collect::<Vec<_>>().join(", ")
 }
 
-fn read_value(name: &str, file: Option<&Path>) -> io::Result<Vec<u8>> {
+fn read_secret_value(name: &str, file: Option<&Path>) -> io::Result<Vec<u8>> {
     let source: Box<dyn Read> = match file.filter(|path| *path != "-") {
         Some(path) => Box::new(std::fs::File::open(path)?),
         None if io::stdin().is_terminal() => return prompt_for_value(name),
@@ -281,7 +282,7 @@ fn prompt_for_value(name: &str) -> io::Result<Vec<u8>> {
 
 /// Decodes a secret's value from any Unicode encoding. If the value is a single line, removes the line ending
 /// that `echo` and editors add.
-fn decode_value(bytes: &[u8]) -> Result<String, Failure> {
+fn decode_secret_value(bytes: &[u8]) -> Result<String, Failure> {
     let too_long =
         || Failure::new(format!("a secret can be at most {}", words::bytes(VALUE_BYTES_MAX as u64)));
     if bytes.len() > VALUE_BYTES_MAX {
@@ -310,12 +311,12 @@ mod tests {
     #[test]
     fn a_value_is_read_as_shells_and_editors_write_it() {
         for saved in [&b" ab"[..], b" ab\n", b"\xef\xbb\xbf ab\r\n", b"\xff\xfe \0a\0b\0\r\0\n\0"] {
-            assert_eq!(decode_value(saved).unwrap(), " ab");
+            assert_eq!(decode_secret_value(saved).unwrap(), " ab");
         }
-        assert_eq!(decode_value(b"a\r\nb\n").unwrap(), "a\r\nb\n");
+        assert_eq!(decode_secret_value(b"a\r\nb\n").unwrap(), "a\r\nb\n");
         for (bytes, why) in [(&b"\n"[..], "empty"), (b"battery\xe9", "base64"), (&[b'a'; 40_000], "at most")]
         {
-            let error = decode_value(bytes).unwrap_err().to_string();
+            let error = decode_secret_value(bytes).unwrap_err().to_string();
             assert!(error.contains(why) && !error.contains("battery"), "{error}");
         }
     }

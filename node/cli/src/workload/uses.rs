@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Manifest path prefix of `wasi:config` values.
 const CONFIG_PREFIX: &str = "spec.uses.config.";
 
-/// Formats the granted resources for the output of `deploy`, starting with a semicolon. Returns an empty
-/// string if there are none.
-pub fn format_summary(options: &WorkloadOptions) -> String {
+/// Formats the resources in a manifest's `uses` section as a suffix for the output of `deploy`. The text
+/// starts with a semicolon, or is empty if there are no resources.
+pub fn format_uses_summary(options: &WorkloadOptions) -> String {
     let Some(uses) = &options.uses else { return String::new() };
     let named = [
         ("config", uses.config.keys().cloned().collect::<Vec<_>>()),
@@ -52,8 +52,8 @@ pub fn changed_fields(current: &WorkloadOptions, wanted: &WorkloadOptions) -> Ve
     differs.map(change).collect()
 }
 
-/// Formats the granted resources for the output of `describe`, one per line.
-pub fn format_lines(view: &UsesView) -> Vec<String> {
+/// Formats the resources in a manifest's `uses` section for the output of `describe`, one per line.
+pub fn format_uses_lines(view: &UsesView) -> Vec<String> {
     let mut lines: Vec<_> =
         view.config.iter().map(|(name, value)| format!("config {name}={value}")).collect();
     lines.extend(view.http.iter().map(|to| format!("http {to}")));
@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn granted_resources_are_listed_by_name_without_values() {
         let (mut options, mut uses) = (WorkloadOptions::default(), Uses::default());
-        assert_eq!(format_summary(&options), "");
+        assert_eq!(format_uses_summary(&options), "");
         uses.config.insert("region".into(), "eu-central".into());
         uses.http = vec!["api.example.com".parse().unwrap(), "*.internal:8443".parse().unwrap()];
         uses.stores.insert("default".into(), StoreUse::default());
@@ -182,7 +182,7 @@ mod tests {
         options.uses = Some(uses);
         let summary = "; may use config region; http api.example.com, *.internal:8443; keyvalue default; \
                     blobstore images; files /assets, /tmp";
-        assert_eq!(format_summary(&options), summary);
+        assert_eq!(format_uses_summary(&options), summary);
         let changes = changed_fields(&WorkloadOptions::default(), &options);
         let changes: Vec<_> = changes.iter().map(|c| (&*c.field, c.to.as_deref().unwrap())).collect();
         let expected = [

@@ -1,10 +1,10 @@
 //! `deploy --wait`: reports the progress of each slot and, on timeout, why replicas are not running.
 
 use crate::client::interrupt::run_until_interrupted;
-use crate::client::workloads::{describe, describe_everywhere};
+use crate::client::workloads::{fetch_workload_details, fetch_workload_details_from_all_holders};
 use crate::logs::follow::fetch_failure_events;
 use crate::output::{
-    self, colour_on_stderr, colourise, format_host_text, phase_colour, sanitise_for_terminal,
+    self, colour_on_stderr, colourise, format_host_log_message, phase_colour, sanitise_for_terminal,
 };
 use indicatif::ProgressBar;
 use orbweave_api::Client;
@@ -26,7 +26,7 @@ const ERROR_LIST_ENTRIES_MAX: usize = 20;
 
 /// Waits until all replicas required by the workload's `generation` are running. A replica counts only if it
 /// runs generation `oldest` or later.
-pub async fn until_running(
+pub async fn wait_until_replicas_running(
     client: &Client,
     name: &WorkloadName,
     generation: u64,
@@ -49,7 +49,7 @@ async fn poll_until_running(
     let deadline = Instant::now() + timeout;
     let mut next_failure_poll = Instant::now() + FAILURE_POLL_INTERVAL;
     loop {
-        let description = describe(client, name).await?;
+        let description = fetch_workload_details(client, name).await?;
         if let Some(description) = &description {
             if description.workload.generation > generation || description.workload.deleted {
                 return Err(Failure::new(format!(
@@ -78,7 +78,7 @@ async fn poll_until_running(
                     .fix(format!("continue with `orbweave rollout resume {name}`")));
             }
             if description.workload.generation == generation
-                && count_running(description, oldest) >= description.workload.replicas
+                && count_running_replicas(description, oldest) >= description.workload.replicas
             {
                 progress.finish();
                 output::note(&format!(
@@ -97,16 +97,16 @@ async fn poll_until_running(
             progress.finish();
             // Query the other nodes too, because only a slot's holder can report why the replica is not
             // running.
-            let description = describe_everywhere(client, name).await.ok().flatten().or(description);
+            let description =
+                fetch_workload_details_from_all_holders(client, name).await.ok().flatten().or(description);
             return Err(timeout_error(name, description.as_ref(), oldest, timeout));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Counts the required slots that have a running replica of `generation` or newer. Replicas whose generation
-/// is unknown are included.
-fn count_running(description: &Describe, generation: u64) -> u32 {
+/// Counts the required slots whose running replica is of `generation` or newer, or of an unknown generation.
+fn count_running_replicas(description: &Describe, generation: u64) -> u32 {
     let slots: BTreeSet<u32> = description
         .instances
         .iter()
@@ -138,7 +138,7 @@ struct DeployProgress {
     bar: ProgressBar,
     shown_phase_by_slot_and_node: BTreeMap<(u32, Option<NodeId>), Phase>,
     reported_events: BTreeSet<(u64, String)>,
-    started_ms: u64,
+    started_at_unix_ms: u64,
 }
 
 impl DeployProgress {
@@ -149,7 +149,7 @@ impl DeployProgress {
             bar,
             shown_phase_by_slot_and_node: BTreeMap::new(),
             reported_events: BTreeSet::new(),
-            started_ms: output::now_ms(),
+            started_at_unix_ms: output::now_ms(),
         }
     }
 
@@ -177,16 +177,19 @@ impl DeployProgress {
         let replicas = description.workload.replicas;
         self.bar.set_message(format!(
             "{} of {replicas} replicas are running",
-            count_running(description, generation)
+            count_running_replicas(description, generation)
         ));
     }
 
     /// Prints the failure events that occurred since the wait started, skipping those already printed.
     fn report_failures(&mut self, failures: &[Event]) {
-        for event in failures.iter().filter(|event| event.at_ms >= self.started_ms) {
+        for event in failures.iter().filter(|event| event.at_ms >= self.started_at_unix_ms) {
             if self.reported_events.insert((event.at_ms, event.text.clone())) {
-                let cause =
-                    event.cause.as_ref().map(|c| format!(": {}", format_host_text(c))).unwrap_or_default();
+                let cause = event
+                    .cause
+                    .as_ref()
+                    .map(|c| format!(": {}", format_host_log_message(c)))
+                    .unwrap_or_default();
                 self.print_line(&format!("  {}{cause}", event.text));
             }
         }
@@ -212,7 +215,7 @@ fn timeout_error(
     let replicas = description.workload.replicas;
     let mut text = format!(
         "after {within}, {} of {replicas} replicas of {name} are running",
-        count_running(description, generation)
+        count_running_replicas(description, generation)
     );
     let waiting =
         description.instances.iter().filter(|i| !is_running(i, generation) && i.phase != Phase::Draining);

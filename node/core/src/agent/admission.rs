@@ -13,13 +13,13 @@ use orbweave_scheduler::rivals::Phase;
 use orbweave_scheduler::verdict::Verdict;
 use orbweave_scheduler::zones;
 
-/// Maximum number of slot batches of a large workload that this node may hold beyond those known to the
-/// placer. Above this limit, the placer's offer is refused as stale.
-const UNSEEN_BATCHES_MAX: u32 = 2;
+/// Limit on how outdated a placer's view of this node may be, in batches of slots. If this node holds more
+/// batches of a large workload than the placer has seen, beyond this limit, it refuses the offer as stale.
+const SLOT_BATCHES_UNKNOWN_TO_PLACER_MAX: u32 = 2;
 /// Maximum length, in characters, of the reason sent when a release is refused.
 const REFUSAL_REASON_CHARS_MAX: usize = 200;
 
-/// This node's decision on an offer.
+/// This node's decision on a placer's offer of a slot.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum OfferDecision {
     /// Respond immediately with this verdict.
@@ -30,7 +30,8 @@ pub(crate) enum OfferDecision {
     Claim(SlotRange),
 }
 
-/// An admission rule. Returns a verdict on the offer, or `None` to defer to the next rule.
+/// A rule that decides whether this node accepts an offered slot. Returns a verdict, or `None` to defer to
+/// the next rule.
 type AdmissionRule = fn(&OfferContext<'_>) -> Option<Verdict>;
 
 /// The admission rules, in evaluation order. An offer that no rule decides is accepted. To add a reason for
@@ -40,9 +41,9 @@ const ADMISSION_RULES: &[AdmissionRule] = &[
     refuse_if_cut_off,
     decide_if_already_held,
     refuse_if_disk_unwritable,
-    refuse_if_view_stale,
+    refuse_if_placer_view_stale,
     refuse_if_quota_exhausted,
-    refuse_if_claim_full,
+    refuse_if_claim_record_full,
     accept_if_defect_injected,
     refuse_if_release_invalid,
     refuse_if_node_unsuitable,
@@ -107,12 +108,12 @@ fn refuse_if_disk_unwritable(input: &OfferContext<'_>) -> Option<Verdict> {
 
 /// Refuses an offer based on outdated information: the slot is not needed, another node or zone holds it, or
 /// this node holds more slots of the workload than the placer has seen.
-fn refuse_if_view_stale(input: &OfferContext<'_>) -> Option<Verdict> {
+fn refuse_if_placer_view_stale(input: &OfferContext<'_>) -> Option<Verdict> {
     let (name, slot) = (&input.offer.workload, input.offer.slot);
-    let assignment = input.view.zones.assignment(name, slot);
+    let assignment = input.view.zones.slot_zone_assignment(name, slot);
     // Many batches of a large workload are placed concurrently, so no placer sees all of them.
-    let batch_size = input.desired_workload.batch_size();
-    let unseen = if batch_size > 1 { UNSEEN_BATCHES_MAX * batch_size } else { 0 };
+    let batch_size = input.desired_workload.placement_batch_size();
+    let unseen = if batch_size > 1 { SLOT_BATCHES_UNKNOWN_TO_PLACER_MAX * batch_size } else { 0 };
     let is_stale = matches!(
         assignment,
         SlotZoneAssignment::PreparingInOtherZone | SlotZoneAssignment::RunningInOtherZone
@@ -130,7 +131,7 @@ fn refuse_if_quota_exhausted(input: &OfferContext<'_>) -> Option<Verdict> {
 }
 
 /// Refuses an offer if one more slot might not fit into this node's claim record.
-fn refuse_if_claim_full(input: &OfferContext<'_>) -> Option<Verdict> {
+fn refuse_if_claim_record_full(input: &OfferContext<'_>) -> Option<Verdict> {
     let (name, max_ranges) = (&input.offer.workload, limit::SLOT_RANGES_MAX);
     let is_full = input.agent.held_slot_count(name) as usize >= max_ranges
         && input.agent.build_claim(name).ranges.len() >= max_ranges;
@@ -157,10 +158,11 @@ fn refuse_if_node_unsuitable(input: &OfferContext<'_>) -> Option<Verdict> {
 }
 
 impl OfferContext<'_> {
-    /// Returns whether another node holds the slot, either because it has a claim that the placer has not
-    /// seen or because it runs the slot and is healthy. An unresponsive holder does not count, because the
-    /// placer may be right that it is dead. A holder that is offering its own slot to this node in order to
-    /// shed load does not count either.
+    /// Returns whether another node holds the slot. This is the case if that node has a claim that the placer
+    /// has not seen, or if it runs the slot and is healthy.
+    ///
+    /// An unresponsive holder does not count, because it may be dead. A holder does not count either if it is
+    /// offering its own slot in order to shed load.
     fn is_held_by_another(&self, slot: u32) -> bool {
         let holdings = self.agent.claims_on_slot(self.view, &self.offer.workload, slot);
         holdings.iter().filter(|holding| holding.phase != Phase::Draining).any(|holding| {
@@ -179,14 +181,14 @@ impl OfferContext<'_> {
         let (name, first) = (&self.offer.workload, self.offer.slot);
         let Some(count) = self.offer.count else { return SlotRange { start: first, end: first + 1 } };
         let batch = SlotRange { start: first, end: self.desired_workload.slot_count() }
-            .lots(self.desired_workload.batch_size())
+            .lots(self.desired_workload.placement_batch_size())
             .next();
         let jobs = self.view.placement.resources_used_by_jobs();
         let free =
-            self.agent.free_capacity(&self.view.local_info.capacity, jobs, self.ctx.disk.is_writable());
+            self.agent.free_capacity(&self.view.local_node_info.capacity, jobs, self.ctx.disk.is_writable());
         let room = zones::room(&free, &resources_per_replica(&self.desired_workload.spec.need));
         let max_count = count.min(room).min(batch.map_or(1, |batch| batch.len()));
-        let assignment = |slot| self.view.zones.assignment(name, slot);
+        let assignment = |slot| self.view.zones.slot_zone_assignment(name, slot);
         let is_free = |slot: &u32| {
             !self.agent.slots.contains_key(&(name.clone(), *slot))
                 && assignment(*slot) == assignment(first)

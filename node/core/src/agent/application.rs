@@ -45,6 +45,8 @@ impl Agent {
     /// Called when a rollout fails.
     pub(super) fn queue_sibling_workloads(&mut self, catalogue: &Catalogue, name: &WorkloadName) {
         let Some(desired) = catalogue.workloads().get(name) else { return };
-        self.changes.workloads_to_evaluate.extend(sibling_workloads(catalogue, name, &desired.spec).cloned());
+        self.pending_changes
+            .workloads_to_evaluate
+            .extend(sibling_workloads(catalogue, name, &desired.spec).cloned());
     }
 }

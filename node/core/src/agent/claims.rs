@@ -11,8 +11,8 @@ use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName};
 use orbweave_scheduler::rivals::Phase;
 use std::time::Duration;
 
-/// Minimum number of a workload's slots on this node at which claim updates for started instances are batched
-/// instead of published immediately.
+/// Number of slots of one workload at which this node starts to batch its claim updates. With fewer slots,
+/// the claim is published immediately after each instance starts.
 const CLAIM_BATCHING_SLOTS_MIN: u32 = 8;
 /// Delay before a batched claim update is published, so that further updates can be included.
 const CLAIM_BATCHING_DELAY: Duration = Duration::from_millis(100);
@@ -20,7 +20,7 @@ const CLAIM_BATCHING_DELAY: Duration = Duration::from_millis(100);
 const CLAIM_CORRECTION_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum amount by which an offer may raise a claim's epoch above the highest epoch that this node has
 /// seen.
-const EPOCH_LEAD_MAX: u64 = 1_024;
+const OFFERED_EPOCH_INCREASE_MAX: u64 = 1_024;
 
 /// A claim waiting to be published.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct PendingClaim {
     /// When to publish the claim.
     pub(super) publish_at: Mono,
     /// Actions to run once the claim is durable.
-    pub after_commit: Vec<AfterCommit>,
+    pub after_commit_actions: Vec<AfterCommit>,
     /// Whether the claim corrects a wrong version that peers hold, and so must be published even if it is
     /// unchanged.
     pub is_correction: bool,
@@ -44,13 +44,17 @@ impl Agent {
                     let need = catalogue.replica_resources(name);
                     let slot = AssignedSlot::new(range.epoch, range.score, need, false, ctx.now.mono);
                     let (settled, failed) = (range.settled, range.failed);
-                    let slot =
-                        AssignedSlot { settled_mark: settled, failed_mark: failed, has_run: true, ..slot };
+                    let slot = AssignedSlot {
+                        settled_revision_mark: settled,
+                        failed_revision_mark: failed,
+                        has_run_on_this_node: true,
+                        ..slot
+                    };
                     self.slots.insert((name.clone(), number), slot);
                 }
             }
-            self.publish_claim(ctx, name);
-            self.changes.workloads_to_evaluate.insert(name.clone());
+            self.schedule_claim_publication(ctx, name);
+            self.pending_changes.workloads_to_evaluate.insert(name.clone());
         }
     }
 
@@ -73,7 +77,7 @@ impl Agent {
         let claimed = AfterCommit::StartClaimedSlots { workload: name.clone(), slots };
         let respond =
             AfterCommit::AcceptOffer { to: from, offer: offer.id, workload: name.clone(), slot: offer.slot };
-        self.publish_claim(ctx, name).after_commit.extend([claimed, respond]);
+        self.schedule_claim_publication(ctx, name).after_commit_actions.extend([claimed, respond]);
     }
 
     /// Marks the claim on these slots as durable, which allows their instances to start.
@@ -83,12 +87,12 @@ impl Agent {
             slot.is_claim_pending = false;
             let text = format!("claimed {name}/{number}");
             ctx.emit_event(Event::new(EventKind::Claim, text).of(name).slot(number).epoch(slot.epoch));
-            self.changes.workloads_to_evaluate.insert(name.clone());
+            self.pending_changes.workloads_to_evaluate.insert(name.clone());
         }
     }
 
     /// Schedules this node's claim on a workload to be published at the end of the current processing step.
-    pub fn publish_claim(&mut self, ctx: &Context, name: &WorkloadName) -> &mut PendingClaim {
+    pub fn schedule_claim_publication(&mut self, ctx: &Context, name: &WorkloadName) -> &mut PendingClaim {
         self.publish_claim_at(name, ctx.now.mono)
     }
 
@@ -104,7 +108,7 @@ impl Agent {
     }
 
     fn publish_claim_at(&mut self, name: &WorkloadName, due: Mono) -> &mut PendingClaim {
-        let new = || PendingClaim { publish_at: due, after_commit: Vec::new(), is_correction: false };
+        let new = || PendingClaim { publish_at: due, after_commit_actions: Vec::new(), is_correction: false };
         let pending = self.pending_claims.entry(name.clone()).or_insert_with(new);
         pending.publish_at = pending.publish_at.min(due);
         pending
@@ -114,19 +118,19 @@ impl Agent {
     /// claim comes from an earlier incarnation that is missing from this node's database, or from another
     /// process with the same key.
     pub fn correct_claim(&mut self, ctx: &Context, name: &WorkloadName) {
-        if self.try_start_correction(ctx, name) {
-            self.publish_claim(ctx, name).is_correction = true;
+        if self.try_start_claim_correction(ctx, name) {
+            self.schedule_claim_publication(ctx, name).is_correction = true;
         }
     }
 
     /// Returns whether a correction of this node's claim on the workload may be published now, and if so
     /// records the time. Without this rate limit, two processes with the same key would overwrite each
     /// other's claims forever.
-    pub fn try_start_correction(&mut self, ctx: &Context, name: &WorkloadName) -> bool {
+    pub fn try_start_claim_correction(&mut self, ctx: &Context, name: &WorkloadName) -> bool {
         let now = ctx.now.mono;
-        self.last_correction_by_workload.retain(|_, last| *last + CLAIM_CORRECTION_INTERVAL > now);
-        !self.last_correction_by_workload.contains_key(name)
-            && self.last_correction_by_workload.insert(name.clone(), now).is_none()
+        self.last_claim_correction_by_workload.retain(|_, last| *last + CLAIM_CORRECTION_INTERVAL > now);
+        !self.last_claim_correction_by_workload.contains_key(name)
+            && self.last_claim_correction_by_workload.insert(name.clone(), now).is_none()
     }
 
     /// Removes and returns the claims that are due for publication.
@@ -136,10 +140,10 @@ impl Agent {
 
     /// Builds this node's claim on a workload from the slots assigned to it.
     pub fn build_claim(&self, name: &WorkloadName) -> Claim {
-        Claim::of(self.slots_of(name).map(|(number, slot)| {
+        Claim::of(self.slots_of_workload(name).map(|(number, slot)| {
             let generation = slot.current_instance.as_ref().map(|instance| instance.generation);
             let range = ClaimRange::one(number, slot.epoch, slot.phase, slot.placement_score, generation);
-            ClaimRange { settled: slot.settled_mark, failed: slot.failed_mark, ..range }
+            ClaimRange { settled: slot.settled_revision_mark, failed: slot.failed_revision_mark, ..range }
         }))
     }
 }
@@ -147,6 +151,7 @@ impl Agent {
 /// Returns the epoch with which to claim an offered slot.
 fn next_epoch(catalogue: &Catalogue, offer: &Offer, slot: u32) -> u64 {
     let seen = catalogue.highest_epoch(&offer.workload, slot);
-    let epoch = offer.epoch_seen.min(seen.saturating_add(EPOCH_LEAD_MAX)).max(seen).saturating_add(1);
+    let epoch =
+        offer.epoch_seen.min(seen.saturating_add(OFFERED_EPOCH_INCREASE_MAX)).max(seen).saturating_add(1);
     epoch.min(EPOCH_MAX)
 }

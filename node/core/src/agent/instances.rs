@@ -16,7 +16,7 @@ use orbweave_scheduler::rivals::Phase;
 use std::time::Duration;
 
 /// Time for which a draining instance keeps serving, while other nodes learn that it is draining.
-const DRAIN_TIME: Duration = Duration::from_secs(2);
+const INSTANCE_DRAIN_DURATION: Duration = Duration::from_secs(2);
 /// Backoff between attempts to start an instance on this node.
 const START_RETRY_BACKOFF: Backoff =
     Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
@@ -25,7 +25,7 @@ const OUT_OF_CONTACT_RETRY_DELAY: Duration = Duration::from_secs(15);
 /// Number of failed starts after which this node releases the slot, so that another node can try to run it.
 const START_FAILURES_MAX: u32 = 3;
 /// The reason reported when a leaving node stops its slots.
-const REASON_LEAVING: &str = "this node is leaving";
+const REASON_NODE_LEAVING: &str = "this node is leaving";
 
 impl Agent {
     /// Carries out the action that was decided for a slot: runs, keeps, suspends or releases it.
@@ -40,18 +40,18 @@ impl Agent {
             SlotAction::Run => {
                 let wanted =
                     self.desired_revision(catalogue, &key.0, key.1).filter(|wanted| wanted.release.is_ok());
-                self.stop_unwanted_replacement(ctx, key, wanted.map(|wanted| wanted.run_key));
+                self.stop_unwanted_replacement_instance(ctx, key, wanted.map(|wanted| wanted.run_key));
                 self.start_desired_revision(ctx, catalogue, key);
             }
-            SlotAction::KeepUntilReplaced => self.stop_unwanted_replacement(ctx, key, None),
-            SlotAction::Suspend(why) => self.suspend(ctx, key, why),
-            SlotAction::Release(why) => self.drain(ctx, key, why),
+            SlotAction::KeepUntilReplaced => self.stop_unwanted_replacement_instance(ctx, key, None),
+            SlotAction::Suspend(why) => self.suspend_slot(ctx, key, why),
+            SlotAction::Release(why) => self.drain_slot(ctx, key, why),
         }
     }
 
-    /// Stops the slot's starting replacement instance unless its run key equals `wanted`. A replacement
-    /// becomes unwanted when its release is revoked or an operator rolls back.
-    fn stop_unwanted_replacement(&mut self, ctx: &mut Context, key: &SlotKey, wanted: Option<Hash>) {
+    /// Stops the instance that is starting as a replacement in this slot, unless it runs the `wanted`
+    /// revision. A replacement becomes unwanted when its release is revoked or an operator rolls back.
+    fn stop_unwanted_replacement_instance(&mut self, ctx: &mut Context, key: &SlotKey, wanted: Option<Hash>) {
         let Some(slot) = self.slots.get_mut(key) else { return };
         if let Some(instance) = slot.next_instance.take_if(|next| wanted != Some(next.run_key)) {
             ctx.emit(Output::Stop { instance: instance.id });
@@ -69,20 +69,20 @@ impl Agent {
             |current: &&mut Box<Instance>| current.run_key == run_key && current.generation != generation;
         if let Some(current) = slot.current_instance.as_mut().filter(is_older) {
             current.generation = generation;
-            self.publish_claim(ctx, &key.0);
+            self.schedule_claim_publication(ctx, &key.0);
             return;
         }
         if slot.instances().any(|instance| instance.run_key == run_key) || slot.retry_at.is_some() {
             return;
         }
         slot.required_resources = resources_per_replica(&wanted.required_resources);
-        if slot.attempted_generation != generation {
-            (slot.attempted_generation, slot.consecutive_failures) = (generation, 0);
+        if slot.last_attempted_generation != generation {
+            (slot.last_attempted_generation, slot.consecutive_failures) = (generation, 0);
         }
-        self.instances_started += 1;
-        ctx.own_entry_dirty = true;
+        self.started_instance_count += 1;
+        ctx.is_node_state_entry_dirty = true;
         slot.next_instance = Some(Box::new(Instance {
-            id: InstanceId(self.instances_started),
+            id: InstanceId(self.started_instance_count),
             run_key,
             generation,
             component: statement.blake3,
@@ -105,13 +105,13 @@ impl Agent {
         // A prefetch in progress serves this slot too.
         if !matches!(
             self.prefetches.get(&hash),
-            Some(PrefetchState::Fetching | PrefetchState::FetchingForOthers(_))
+            Some(PrefetchState::Fetching | PrefetchState::FetchingForOtherNodes(_))
         ) {
-            self.changes.fetches.push(ComponentFetch { hash, size_bytes: size, workload });
+            self.pending_changes.fetches.push(ComponentFetch { hash, size_bytes: size, workload });
         }
     }
 
-    /// Handles the result of a component fetch. `has_contact` is false on a node on scheduled links that
+    /// Handles the result of a component fetch. `has_contact` is false if this node is on scheduled links and
     /// could not reach any peer.
     pub fn on_component_fetched(
         &mut self,
@@ -202,7 +202,7 @@ impl Agent {
                 next.stage = StartupStage::Running;
                 let took = now.since(std::mem::replace(&mut next.started_at, now));
                 let replaced = slot.current_instance.replace(next);
-                (slot.consecutive_failures, slot.has_run) = (0, true);
+                (slot.consecutive_failures, slot.has_run_on_this_node) = (0, true);
                 if slot.phase == Phase::Preparing {
                     (slot.phase, slot.phase_entered_at) = (Phase::Running, now);
                 }
@@ -248,7 +248,7 @@ impl Agent {
             slot.phase = Phase::Preparing;
             // The failures counted so far belong to the replacement, not to this instance.
             slot.consecutive_failures = 0;
-            self.publish_claim(ctx, &key.0);
+            self.schedule_claim_publication(ctx, &key.0);
         }
         // The replacement instance continues to start.
         if next.is_some_and(|(id, _)| id != instance) {
@@ -284,18 +284,18 @@ impl Agent {
             return;
         }
         slot.consecutive_failures += 1;
-        let stays = slot.current_instance.is_some() || (is_pinned && slot.has_run);
+        let stays = slot.current_instance.is_some() || (is_pinned && slot.has_run_on_this_node);
         if slot.consecutive_failures < START_FAILURES_MAX || stays {
             let retry_at = now + START_RETRY_BACKOFF.delay_after_failures(slot.consecutive_failures);
             slot.retry_at = Some(retry_at);
             self.next_slot_deadline = self.next_slot_deadline.min(retry_at);
         } else {
-            self.release_and_back_off(ctx, key, format!("failed {START_FAILURES_MAX} times: {why}"));
+            self.release_slot_and_back_off(ctx, key, format!("failed {START_FAILURES_MAX} times: {why}"));
         }
     }
 
     /// Releases a slot that cannot run on this node, and refuses slots of its workload for a backoff period.
-    pub fn release_and_back_off(&mut self, ctx: &mut Context, key: &SlotKey, why: String) {
+    pub fn release_slot_and_back_off(&mut self, ctx: &mut Context, key: &SlotKey, why: String) {
         let now = ctx.now.mono;
         let before =
             self.backoff_by_workload.get(&key.0).filter(|(_, until)| *until + START_RETRY_BACKOFF.max > now);
@@ -311,14 +311,14 @@ impl Agent {
             Some(slot) if slot.phase == Phase::Draining => {
                 self.release_slot(ctx, key, EventKind::Stopped, why.to_owned());
             }
-            Some(slot) if slot.has_instance() => self.suspend(ctx, key, why),
+            Some(slot) if slot.has_instance() => self.suspend_slot(ctx, key, why),
             _ => {}
         }
     }
 
     /// Stops a slot's instances. The slot stays assigned to this node unless another node takes it in the
     /// meantime.
-    fn suspend(&mut self, ctx: &mut Context, key: &SlotKey, why: &str) {
+    fn suspend_slot(&mut self, ctx: &mut Context, key: &SlotKey, why: &str) {
         let Some(slot) = self.slots.get_mut(key) else { return };
         slot.retry_at = None;
         if !slot.has_instance() {
@@ -329,21 +329,21 @@ impl Agent {
         (slot.phase, slot.phase_entered_at) = (Phase::Preparing, ctx.now.mono);
         let text = format!("{}/{} is suspended on this node", key.0, key.1);
         ctx.emit_event(Event::new(EventKind::Stopped, text).of(&key.0).slot(key.1).because(why));
-        self.publish_claim(ctx, &key.0);
+        self.schedule_claim_publication(ctx, &key.0);
         ctx.emit(Output::RoutesChanged);
     }
 
     /// Stops routing new calls to a slot's instance, and stops the instance once other nodes have had time to
     /// notice.
-    fn drain(&mut self, ctx: &mut Context, key: &SlotKey, why: String) {
+    fn drain_slot(&mut self, ctx: &mut Context, key: &SlotKey, why: String) {
         let now = ctx.now.mono;
         let Some(slot) = self.slots.get_mut(key) else { return };
         if slot.current_instance.is_none() {
             return self.release_slot(ctx, key, EventKind::ClaimReleased, why);
         }
         (slot.phase, slot.phase_entered_at, slot.drain_deadline) =
-            (Phase::Draining, now, Some(now + DRAIN_TIME));
-        self.next_slot_deadline = self.next_slot_deadline.min(now + DRAIN_TIME);
+            (Phase::Draining, now, Some(now + INSTANCE_DRAIN_DURATION));
+        self.next_slot_deadline = self.next_slot_deadline.min(now + INSTANCE_DRAIN_DURATION);
         // Cancel the replacement instance too.
         slot.retry_at = None;
         if let Some(next) = slot.next_instance.take() {
@@ -351,7 +351,7 @@ impl Agent {
         }
         let text = format!("{}/{} is draining", key.0, key.1);
         ctx.emit_event(Event::new(EventKind::Drained, text).of(&key.0).slot(key.1).because(why));
-        self.publish_claim(ctx, &key.0);
+        self.schedule_claim_publication(ctx, &key.0);
         ctx.emit(Output::RoutesChanged);
     }
 
@@ -361,22 +361,23 @@ impl Agent {
         slot.instance_ids().for_each(|instance| ctx.emit(Output::Stop { instance }));
         let text = format!("{}/{} is released by this node", key.0, key.1);
         ctx.emit_event(Event::new(kind, text).of(&key.0).slot(key.1).epoch(slot.epoch).because(why));
-        self.publish_claim(ctx, &key.0);
-        self.changes.workloads_to_evaluate.insert(key.0.clone());
+        self.schedule_claim_publication(ctx, &key.0);
+        self.pending_changes.workloads_to_evaluate.insert(key.0.clone());
         ctx.emit(Output::RoutesChanged);
     }
 
-    /// Drains all slots because this node is leaving. If a workload's partition contract waits for an absent
-    /// holder to return, its slots are suspended instead, unless `is_revoked` indicates that this node's key
-    /// was revoked.
+    /// Drains all slots because this node is leaving.
+    ///
+    /// Some workloads have a partition contract that waits for an absent holder to return. Their slots are
+    /// suspended instead, unless this node's key was revoked (`is_revoked`).
     pub fn drain_all_slots(&mut self, ctx: &mut Context, catalogue: &Catalogue, is_revoked: bool) {
         for key in self.slots.keys().cloned().collect::<Vec<_>>() {
             let waits =
                 catalogue.partition_contracts().get(&key.0).is_some_and(|contract| contract.waits_at_all());
             if waits && !is_revoked {
-                self.suspend(ctx, &key, REASON_LEAVING);
+                self.suspend_slot(ctx, &key, REASON_NODE_LEAVING);
             } else {
-                self.drain(ctx, &key, REASON_LEAVING.to_owned());
+                self.drain_slot(ctx, &key, REASON_NODE_LEAVING.to_owned());
             }
         }
     }
@@ -394,7 +395,7 @@ impl Agent {
         let now = ctx.now.mono;
         let Some(slot) = self.slots.get_mut(key) else { return };
         if slot.settles_at.take_if(|at| *at <= now).is_some() {
-            self.changes.workloads_to_evaluate.insert(key.0.clone());
+            self.pending_changes.workloads_to_evaluate.insert(key.0.clone());
         }
         if slot.drain_deadline.is_some_and(|at| at <= now) {
             self.release_slot(ctx, key, EventKind::Stopped, "the replica finished draining".to_owned());

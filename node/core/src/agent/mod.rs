@@ -43,9 +43,9 @@ pub(crate) struct Agent {
     /// Lower bound on the next deadline of any slot.
     next_slot_deadline: Mono,
     /// Number of instances that this node has started, across restarts. Used to assign unique instance IDs.
-    instances_started: u64,
-    /// For each workload that failed on this node: the number of times that a slot was released after
-    /// failures, and the time until which this node refuses the workload's slots.
+    started_instance_count: u64,
+    /// For each workload that failed on this node: how often its failures caused a slot to be released, and
+    /// the end of the backoff. During the backoff, this node refuses the workload's slots.
     backoff_by_workload: BTreeMap<WorkloadName, (u32, Mono)>,
     /// Components being fetched for slots, each with the workload that needs it.
     component_fetches: BTreeSet<(Hash, WorkloadName)>,
@@ -53,8 +53,8 @@ pub(crate) struct Agent {
     rollouts: BTreeMap<WorkloadName, RolloutState>,
     pending_claims: BTreeMap<WorkloadName, PendingClaim>,
     /// For each workload, when this node last published a correction of its claim.
-    last_correction_by_workload: BTreeMap<WorkloadName, Mono>,
-    changes: AgentChanges,
+    last_claim_correction_by_workload: BTreeMap<WorkloadName, Mono>,
+    pending_changes: AgentChanges,
 }
 
 /// Follow-up work that the agent's changes cause for other subsystems.
@@ -62,7 +62,8 @@ pub(crate) struct Agent {
 pub(crate) struct AgentChanges {
     /// Workloads whose scheduling must be re-evaluated.
     pub workloads_to_evaluate: BTreeSet<WorkloadName>,
-    /// Components to fetch, in order. The fetches are issued after all outputs that were emitted so far.
+    /// Components to fetch, in order. The fetches start after all outputs that are already queued for the
+    /// driver.
     pub fetches: Vec<ComponentFetch>,
 }
 
@@ -80,20 +81,20 @@ impl Agent {
         Self {
             slots: BTreeMap::new(),
             next_slot_deadline: now,
-            instances_started: instances,
+            started_instance_count: instances,
             backoff_by_workload: BTreeMap::new(),
             component_fetches: BTreeSet::new(),
             prefetches: BTreeMap::new(),
             rollouts: BTreeMap::new(),
             pending_claims: BTreeMap::new(),
-            last_correction_by_workload: BTreeMap::new(),
-            changes: AgentChanges::default(),
+            last_claim_correction_by_workload: BTreeMap::new(),
+            pending_changes: AgentChanges::default(),
         }
     }
 
     /// Returns and clears the changes accumulated since the previous call.
     pub fn take_changes(&mut self) -> AgentChanges {
-        std::mem::take(&mut self.changes)
+        std::mem::take(&mut self.pending_changes)
     }
 
     /// Returns the time at which the agent next has work to do.
@@ -103,8 +104,8 @@ impl Agent {
     }
 
     /// Returns the number of instances that this node has started, across restarts.
-    pub fn instances_started(&self) -> u64 {
-        self.instances_started
+    pub fn started_instance_count(&self) -> u64 {
+        self.started_instance_count
     }
 
     /// Returns the slots assigned to this node, including those whose claim is not yet durable.
@@ -118,7 +119,7 @@ impl Agent {
     }
 
     /// Returns this node's slots of a workload, in ascending order.
-    pub fn slots_of<'a>(
+    pub fn slots_of_workload<'a>(
         &'a self,
         name: &WorkloadName,
     ) -> impl DoubleEndedIterator<Item = (u32, &'a AssignedSlot)> + use<'a> {
@@ -127,12 +128,12 @@ impl Agent {
 
     /// Returns the number of slots of a workload that this node holds.
     pub fn held_slot_count(&self, name: &WorkloadName) -> u32 {
-        self.slots_of(name).count() as u32
+        self.slots_of_workload(name).count() as u32
     }
 
     /// Returns the number of slots of a workload that are draining on this node.
     pub fn draining_slot_count(&self, name: &WorkloadName) -> u32 {
-        self.slots_of(name).filter(|(_, slot)| slot.phase == Phase::Draining).count() as u32
+        self.slots_of_workload(name).filter(|(_, slot)| slot.phase == Phase::Draining).count() as u32
     }
 
     /// Returns whether no instance is running or starting on this node.

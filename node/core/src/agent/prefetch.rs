@@ -19,16 +19,16 @@ use orbweave_scheduler::rank;
 use orbweave_trust::Release;
 use std::time::Duration;
 
-/// Number of standbys per workload.
+/// Number of standbys per workload. A standby is a node that compiles the workload's component in advance.
 const STANDBY_COUNT: usize = 2;
 /// Delay before a standby retries a failed fetch.
 const STANDBY_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Backoff between attempts to fetch a component on behalf of other nodes. It is short because the source
 /// node may merely not have finished its own fetch yet.
-const FETCH_FOR_OTHERS_BACKOFF: Backoff =
+const FETCH_FOR_OTHER_NODES_BACKOFF: Backoff =
     Backoff { initial: Duration::from_millis(250), max: Duration::from_secs(8) };
 /// Placeholder slot number that stands for the whole workload in rendezvous hashing.
-const ANY_SLOT: u32 = u32::MAX;
+const WHOLE_WORKLOAD_SLOT: u32 = u32::MAX;
 
 /// The state of a prefetched component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,11 +38,11 @@ pub(super) enum PrefetchState {
     /// The component is compiled or being compiled, and the executor retains it.
     Prepared,
     /// The component is being fetched on behalf of other nodes. Holds the number of failed attempts so far.
-    FetchingForOthers(u32),
+    FetchingForOtherNodes(u32),
     /// The component is stored locally, and other nodes can fetch it from this node.
-    Shared,
-    /// The fetch failed. Holds the earliest retry time and the number of failed attempts on behalf of other
-    /// nodes.
+    AvailableToOtherNodes,
+    /// The fetch failed. Holds the earliest retry time, and the number of failed attempts to fetch the
+    /// component for other nodes.
     Failed(Mono, u32),
     /// An earlier fetch failed and its retry delay has passed, so the component may be fetched again on
     /// demand. Holds the number of failed attempts.
@@ -50,23 +50,25 @@ pub(super) enum PrefetchState {
 }
 
 impl AgentView<'_> {
-    /// Returns the standbys of a workload.
+    /// Returns a workload's standbys: the nodes that compile its component in advance, so that they can take
+    /// over quickly.
     pub fn standbys(&self, name: &WorkloadName) -> Vec<NodeId> {
         let Some(desired) = self.catalogue.workloads().get(name) else { return Vec::new() };
         let fit = self.members.alive_members().filter(|node| self.is_standby_candidate(name, desired, *node));
-        rank::placers(name.as_str(), ANY_SLOT, fit, STANDBY_COUNT)
+        rank::placers(name.as_str(), WHOLE_WORKLOAD_SLOT, fit, STANDBY_COUNT)
     }
 
     /// Returns whether this node is a standby for the workload.
     fn is_standby(&self, name: &WorkloadName, desired: &DesiredWorkload) -> bool {
         let fits = |node| self.is_standby_candidate(name, desired, node);
         let alive = self.members.alive_members();
-        fits(self.me) && rank::is_placer(self.me, name.as_str(), ANY_SLOT, alive, STANDBY_COUNT, fits)
+        fits(self.me)
+            && rank::is_placer(self.me, name.as_str(), WHOLE_WORKLOAD_SLOT, alive, STANDBY_COUNT, fits)
     }
 
     fn is_standby_candidate(&self, name: &WorkloadName, desired: &DesiredWorkload, node: NodeId) -> bool {
         self.catalogue.claimed_slot_count(name, node) == 0
-            && self.catalogue.service_state(node) == Service::Open
+            && self.catalogue.cordon_state(node) == Service::Open
             && self.nodes.get(&node).is_some_and(|info| desired.spec.requires.matches(&info.labels))
     }
 }
@@ -74,14 +76,20 @@ impl AgentView<'_> {
 impl Agent {
     /// Returns the release that this node should prepare as a standby, if any. Preparation waits until the
     /// workload is running.
-    pub fn release_to_prepare(&self, view: &AgentView<'_>, name: &WorkloadName) -> Option<Release> {
+    pub fn release_to_prepare_as_standby(
+        &self,
+        view: &AgentView<'_>,
+        name: &WorkloadName,
+    ) -> Option<Release> {
         let desired = view.catalogue.workloads().get(name).filter(|desired| desired.slot_count() > 0)?;
         let release = desired.release.as_ref().ok()?;
         let prefetch = self.prefetches.get(&release.statement().blake3);
-        let is_due = matches!(prefetch, None | Some(PrefetchState::Retryable(_) | PrefetchState::Shared))
-            && self.held_slot_count(name) == 0
+        let is_due = matches!(
+            prefetch,
+            None | Some(PrefetchState::Retryable(_) | PrefetchState::AvailableToOtherNodes)
+        ) && self.held_slot_count(name) == 0
             && !view.is_leaving
-            && view.zones.all_local_slots_running(name)
+            && view.zones.are_all_slots_in_zone_running(name)
             && view.is_standby(name, desired);
         is_due.then(|| release.clone())
     }
@@ -89,40 +97,42 @@ impl Agent {
     /// Fetches and compiles the component of a release.
     pub fn prepare_as_standby(&mut self, ctx: &mut Context, name: &WorkloadName, release: Release) {
         let (hash, size) = (release.statement().blake3, release.statement().size);
-        if self.prefetches.get(&hash) == Some(&PrefetchState::Shared) {
+        if self.prefetches.get(&hash) == Some(&PrefetchState::AvailableToOtherNodes) {
             self.prefetches.insert(hash, PrefetchState::Prepared);
             return ctx.emit(Output::Prepare { release });
         }
         self.prefetches.insert(hash, PrefetchState::Fetching);
         let text = format!("prefetching the component of {name} as a standby");
         ctx.emit_event(Event::new(EventKind::FetchStarted, text).of(name));
-        self.changes.fetches.push(ComponentFetch { hash, size_bytes: size, workload: name.clone() });
+        self.pending_changes.fetches.push(ComponentFetch { hash, size_bytes: size, workload: name.clone() });
     }
 
-    /// Fetches, on behalf of other nodes, the components from which instances of a workload may currently
-    /// start. There are two such components during a rollout. Returns one flag per component, newest first,
-    /// which is `true` if the component is already stored locally.
+    /// Fetches a workload's components so that other nodes can download them from this node. Only components
+    /// from which instances may currently start are fetched; there are two during a rollout. Returns one flag
+    /// per component, newest first, which is `true` if the component is already stored locally.
     ///
-    /// A node on scheduled links can then get the component from its host within a short contact, and a
-    /// member of this zone can get it from the zone's leader.
+    /// This lets a node on scheduled links get the component from its ground host within a short contact, and
+    /// lets a member of this zone get it from the zone's leader.
     pub fn prefetch_for_other_nodes(&mut self, catalogue: &Catalogue, name: &WorkloadName) -> Vec<bool> {
         let mut is_available = Vec::new();
         for release in self.startable_releases(catalogue, name) {
             let (hash, size) = (release.statement().blake3, release.statement().size);
             let known = self.prefetches.get(&hash).copied();
             is_available.push(match known {
-                Some(PrefetchState::Shared | PrefetchState::Prepared) => true,
+                Some(PrefetchState::AvailableToOtherNodes | PrefetchState::Prepared) => true,
                 Some(
-                    PrefetchState::Fetching | PrefetchState::FetchingForOthers(_) | PrefetchState::Failed(..),
+                    PrefetchState::Fetching
+                    | PrefetchState::FetchingForOtherNodes(_)
+                    | PrefetchState::Failed(..),
                 ) => false,
                 _ if self.has_component(name, hash) => true,
                 _ => {
                     let attempts =
                         if let Some(PrefetchState::Retryable(attempts)) = known { attempts } else { 0 };
-                    self.prefetches.insert(hash, PrefetchState::FetchingForOthers(attempts));
+                    self.prefetches.insert(hash, PrefetchState::FetchingForOtherNodes(attempts));
                     // A fetch in progress for a local slot serves other nodes too.
                     if !self.component_fetches.iter().any(|(fetched, _)| *fetched == hash) {
-                        self.changes.fetches.push(ComponentFetch {
+                        self.pending_changes.fetches.push(ComponentFetch {
                             hash,
                             size_bytes: size,
                             workload: name.clone(),
@@ -137,7 +147,7 @@ impl Agent {
 
     /// Returns whether a local instance of the workload has already fetched this component.
     fn has_component(&self, name: &WorkloadName, component: Hash) -> bool {
-        let mut instances = self.slots_of(name).flat_map(|(_, slot)| slot.instances());
+        let mut instances = self.slots_of_workload(name).flat_map(|(_, slot)| slot.instances());
         instances.any(|instance| instance.component == component && instance.stage != StartupStage::Fetching)
     }
 
@@ -153,10 +163,11 @@ impl Agent {
         let now = ctx.now.mono;
         match self.prefetches.get(&hash) {
             Some(PrefetchState::Fetching) => {}
-            Some(PrefetchState::FetchingForOthers(attempts)) => {
-                let retry_at = now + FETCH_FOR_OTHERS_BACKOFF.delay_after_failures(*attempts);
+            Some(PrefetchState::FetchingForOtherNodes(attempts)) => {
+                let retry_at = now + FETCH_FOR_OTHER_NODES_BACKOFF.delay_after_failures(*attempts);
                 let failed = PrefetchState::Failed(retry_at, attempts.saturating_add(1));
-                self.prefetches.insert(hash, if is_available { PrefetchState::Shared } else { failed });
+                self.prefetches
+                    .insert(hash, if is_available { PrefetchState::AvailableToOtherNodes } else { failed });
                 return is_available;
             }
             _ => return false,
@@ -196,7 +207,7 @@ impl Agent {
             {
                 *prefetch = PrefetchState::Retryable(attempts);
                 let needs = catalogue.workloads().iter().filter(|(_, desired)| desired.uses_component(*hash));
-                self.changes.workloads_to_evaluate.extend(needs.map(|(name, _)| name.clone()));
+                self.pending_changes.workloads_to_evaluate.extend(needs.map(|(name, _)| name.clone()));
             }
         }
     }

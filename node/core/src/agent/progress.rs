@@ -17,11 +17,11 @@ mod flag {
     /// The new revision has settled in the slot and is running.
     pub const SETTLED: u8 = 4;
     /// The new revision has settled in the slot at some point, under any holder.
-    pub const HAD_SETTLED: u8 = 8;
+    pub const EVER_SETTLED: u8 = 8;
     /// A live holder runs the slot, and has not reported that the new revision settled.
     pub const UNSETTLED: u8 = 16;
-    /// The slot has no holder and needs none. This occurs for a workload that runs on each node, which has
-    /// one slot per possible node.
+    /// The slot has no holder and needs none. Such slots occur in a workload that runs on each node, because
+    /// that workload has one slot per possible node.
     pub const UNUSED: u8 = 32;
 }
 
@@ -32,21 +32,22 @@ pub(crate) struct RolloutState {
     revision_mark: u64,
     slot_flags: Vec<u8>,
     /// The first node that reported the rollout as failed.
-    failure_reporter: Option<NodeId>,
-    /// The name of another workload whose failed rollout caused this rollout to fail, because both were
-    /// updated in the same deployment of an application.
-    failed_sibling: Option<WorkloadName>,
+    failure_reported_by: Option<NodeId>,
+    /// The workload whose failed rollout caused this rollout to fail, if any. Both workloads were updated in
+    /// the same deployment of an application.
+    failed_sibling_workload: Option<WorkloadName>,
     /// Number of slots without a holder.
     vacant_slot_count: usize,
     /// Number of slots in which the new revision has settled.
     settled_slot_count: usize,
     /// Number of additional slots, in other zones, in which the new revision has settled.
     remote_settled_slot_count: usize,
-    /// The lowest slots that are held but not settled, up to `max_unavailable` of them.
+    /// The lowest-numbered slots that have a holder, but in which the new revision has not settled. Contains
+    /// at most `max_unavailable` slots.
     unsettled_slots: Vec<u32>,
     max_unavailable: usize,
     /// Whether the revision had settled in all slots before the number of slots increased.
-    was_proven_before_scaling: bool,
+    had_fully_settled_before_scale_up: bool,
 }
 
 impl RolloutState {
@@ -59,42 +60,44 @@ impl RolloutState {
     }
 
     /// Returns whether the new revision has ever settled in the slot, and no holder reports it as unsettled.
-    pub(super) fn had_settled(&self, slot: u32) -> bool {
-        self.flags_of_slot(slot) & (flag::HAD_SETTLED | flag::UNSETTLED) == flag::HAD_SETTLED
+    pub(super) fn has_revision_ever_settled(&self, slot: u32) -> bool {
+        self.flags_of_slot(slot) & (flag::EVER_SETTLED | flag::UNSETTLED) == flag::EVER_SETTLED
     }
 
     /// Returns whether the new revision has settled in every slot at some point.
     fn is_complete(&self) -> bool {
-        let unused = self.count_slots_with_flags(flag::UNUSED, flag::HAD_SETTLED);
-        self.count_slots_with_flags(flag::HAD_SETTLED, flag::UNSETTLED) + unused == self.slot_flags.len()
+        let unused = self.count_slots_with_flags(flag::UNUSED, flag::EVER_SETTLED);
+        self.count_slots_with_flags(flag::EVER_SETTLED, flag::UNSETTLED) + unused == self.slot_flags.len()
     }
 
     pub(super) fn has_failed(&self) -> bool {
-        self.failure_reporter.is_some()
+        self.failure_reported_by.is_some()
     }
 
     /// Returns the first node that reported a failed rollout of the revision with this mark.
     pub(super) fn failure_reporter(&self, mark: u64) -> Option<NodeId> {
-        self.failure_reporter.filter(|_| self.revision_mark == mark)
+        self.failure_reported_by.filter(|_| self.revision_mark == mark)
     }
 
-    /// Returns the name of another workload whose failed rollout caused this rollout to fail, because both
-    /// were updated in the same deployment of an application.
-    pub(super) fn failed_sibling(&self) -> Option<&WorkloadName> {
-        self.failed_sibling.as_ref()
+    /// Returns the workload whose failed rollout caused this rollout to fail, if any. Both workloads were
+    /// updated in the same deployment of an application.
+    pub(super) fn failed_sibling_workload(&self) -> Option<&WorkloadName> {
+        self.failed_sibling_workload.as_ref()
     }
 
     /// Returns whether the new revision is proven, which means that it has settled in at least
     /// `max_unavailable` slots or in all slots. Failures of a proven revision do not cause a rollback.
-    pub(super) fn is_proven(&self) -> bool {
-        self.was_proven_before_scaling
+    pub(super) fn is_revision_proven(&self) -> bool {
+        self.had_fully_settled_before_scale_up
             || self.settled_slot_count + self.remote_settled_slot_count >= self.max_unavailable
             || self.is_complete()
     }
 
-    /// Returns whether the slot may start the new revision. This requires that the other vacant slots and the
-    /// lower-numbered unsettled slots together number fewer than `max_unavailable`. Vacant slots alone never
-    /// block the rollout, because the new instance starts beside the old one and so costs no availability.
+    /// Returns whether the slot may start the new revision.
+    ///
+    /// Counts the other vacant slots and the lower-numbered slots that have not settled. The total must be
+    /// below `max_unavailable`. Vacant slots alone never block the rollout, because the new instance starts
+    /// beside the old one and does not reduce availability.
     pub(super) fn may_start_new_revision(&self, slot: u32) -> bool {
         let vacant = self.vacant_slot_count
             - usize::from(self.vacant_slot_count > 0 && self.flags_of_slot(slot) & flag::HELD == 0);
@@ -112,7 +115,7 @@ impl Agent {
             updated: count(flag::UPDATED),
             settled: u32::try_from(state.settled_slot_count).unwrap_or(u32::MAX),
             is_over: state.is_complete(),
-            failed: state.failure_reporter,
+            failed: state.failure_reported_by,
         })
     }
 
@@ -137,7 +140,7 @@ impl Agent {
             revision_mark: mark,
             slot_flags: slots,
             max_unavailable,
-            was_proven_before_scaling: proven,
+            had_fully_settled_before_scale_up: proven,
             ..RolloutState::default()
         };
         let nodes = view.catalogue.claims().get(name).into_iter().flatten();
@@ -152,7 +155,7 @@ impl Agent {
         for ((holder, claim, counts), slots) in all {
             for range in &claim.ranges {
                 let settled = range.settled == Some(mark);
-                let mut flags = if settled { flag::HAD_SETTLED } else { 0 };
+                let mut flags = if settled { flag::EVER_SETTLED } else { 0 };
                 if counts {
                     let runs = range.phase == Phase::Running;
                     let updated = runs && range.generation == Some(generation);
@@ -171,16 +174,16 @@ impl Agent {
                 }
                 // A failure counts even if its slot has since been scaled away.
                 if counts && range.failed == Some(mark) {
-                    state.failure_reporter.get_or_insert(holder);
+                    state.failure_reported_by.get_or_insert(holder);
                 }
             }
         }
-        if self.slots_of(name).any(|(_, slot)| slot.failed_mark == Some(mark)) {
-            state.failure_reporter.get_or_insert(view.me);
+        if self.slots_of_workload(name).any(|(_, slot)| slot.failed_revision_mark == Some(mark)) {
+            state.failure_reported_by.get_or_insert(view.me);
         }
-        if state.failure_reporter.is_none() {
+        if state.failure_reported_by.is_none() {
             let sibling = self.find_failed_sibling(view.catalogue, name, &desired.spec);
-            (state.failed_sibling, state.failure_reporter) = sibling.unzip();
+            (state.failed_sibling_workload, state.failure_reported_by) = sibling.unzip();
         }
         if desired.is_on_each_node() {
             state

@@ -10,10 +10,11 @@ use orbweave_scheduler::rivals::{self, Phase};
 use orbweave_scheduler::verdict::Verdict;
 use std::sync::Arc;
 
-/// The reason reported when instances are suspended because they must not run without a majority of the zone.
+/// The reason reported when this node suspends instances because it cannot reach a majority of its zone.
 const REASON_CUT_OFF: &str = "this node has been cut off from the majority of its zone for too long";
 
-/// The slots of a workload on this node for which the agent must decide an action, in order.
+/// The slots of one workload that the agent must review on this node, in order. The review decides an action
+/// for each slot.
 #[derive(Debug, Default)]
 pub(crate) struct SlotReview {
     pub slots: Vec<u32>,
@@ -36,13 +37,13 @@ pub(crate) enum SlotAction {
 
 impl AgentView<'_> {
     /// Returns the first label requirement of a workload that this node does not satisfy.
-    fn unmet_local_requirement(&self, name: &WorkloadName) -> Option<Verdict> {
-        self.unmet_requirement(&self.catalogue.workloads().get(name)?.spec, self.me)
+    fn first_unmet_local_label_requirement(&self, name: &WorkloadName) -> Option<Verdict> {
+        self.first_unmet_label_requirement(&self.catalogue.workloads().get(name)?.spec, self.me)
     }
 
     /// Returns whether only other zones have nodes with the labels that a workload requires. The local
     /// replicas must then stop before they can move, because a slot stays assigned to the zone that runs it.
-    fn fits_only_other_zones(&self, name: &WorkloadName) -> bool {
+    fn only_other_zones_have_required_labels(&self, name: &WorkloadName) -> bool {
         let Some(desired) = self.catalogue.workloads().get(name) else { return false };
         let qualifies = |(node, info): (&NodeId, &Arc<NodeInfo>)| {
             desired.spec.requires.matches(&info.labels) && self.members.has_effective_claims(*node)
@@ -55,7 +56,8 @@ impl Agent {
     /// Starts a review of this node's slots of a workload. Skips slots that are already draining or whose
     /// claim is not yet durable.
     pub fn start_slot_review(&self, view: &AgentView<'_>, name: &WorkloadName) -> SlotReview {
-        let reviewed = self.slots_of(name).filter(|(_, s)| !s.is_claim_pending && s.phase != Phase::Draining);
+        let reviewed =
+            self.slots_of_workload(name).filter(|(_, s)| !s.is_claim_pending && s.phase != Phase::Draining);
         let slots: Vec<u32> = reviewed.map(|(number, _)| number).collect();
         let has_conflicts = !slots.is_empty() && self.has_conflicting_claims(view, name);
         SlotReview { slots, has_conflicting_claims: has_conflicts }
@@ -64,11 +66,11 @@ impl Agent {
     /// Decides the action for one slot of a review. The result depends on the actions applied to the
     /// preceding slots.
     pub fn decide_slot_action(&self, view: &AgentView<'_>, key: &SlotKey, review: &SlotReview) -> SlotAction {
-        if let Some(why) = self.reason_to_release(view, key, review.has_conflicting_claims) {
+        if let Some(why) = self.reason_to_release_slot(view, key, review.has_conflicting_claims) {
             SlotAction::Release(why)
         } else if view.is_leaving || view.members.is_cut_off_too_long_for(&key.0) {
             SlotAction::Suspend(REASON_CUT_OFF)
-        } else if view.unmet_local_requirement(&key.0).is_some() {
+        } else if view.first_unmet_local_label_requirement(&key.0).is_some() {
             SlotAction::KeepUntilReplaced
         } else {
             SlotAction::Run
@@ -80,7 +82,9 @@ impl Agent {
         let mine = self.build_claim(name);
         let claims = view.catalogue.claims().get(name).into_iter().flatten();
         let mut others = claims.filter(|(holder, _)| **holder != view.me);
-        others.any(|(holder, claim)| claim.overlaps(&mine) && view.members.is_serving(name, *holder))
+        others.any(|(holder, claim)| {
+            claim.overlaps(&mine) && view.members.is_holder_serving_workload(name, *holder)
+        })
     }
 
     /// Returns the reason why this node must release a slot, if any.
@@ -88,7 +92,12 @@ impl Agent {
     /// After a scale-down, surplus slots are released immediately, even if a lower slot has no instance yet.
     /// A node that sees the losing holder release a slot before it sees the winning claim reschedules the
     /// slot.
-    fn reason_to_release(&self, view: &AgentView<'_>, key: &SlotKey, has_conflicts: bool) -> Option<String> {
+    fn reason_to_release_slot(
+        &self,
+        view: &AgentView<'_>,
+        key: &SlotKey,
+        has_conflicts: bool,
+    ) -> Option<String> {
         let (name, slot) = (&key.0, key.1);
         let Some(desired) = view.catalogue.workloads().get(name) else {
             return Some("the workload's specification was removed".to_owned());
@@ -102,14 +111,16 @@ impl Agent {
             }
             return Some("the workload was scaled down".to_owned());
         }
-        if let Some(why) = view.catalogue.quota_refusal(name, slot)
+        if let Some(why) = view.catalogue.quota_refusal_reason(name, slot)
             && !plant::on(Plant::QuotaAtPlacerOnly)
         {
             return Some(why);
         }
         let current = self.slots.get(key)?.current_instance.as_ref();
-        if let Some(why) = view.unmet_local_requirement(name)
-            && (current.is_none() || desired.is_on_each_node() || view.fits_only_other_zones(name))
+        if let Some(why) = view.first_unmet_local_label_requirement(name)
+            && (current.is_none()
+                || desired.is_on_each_node()
+                || view.only_other_zones_have_required_labels(name))
         {
             return Some(format!("this node does not qualify: {why}"));
         }
@@ -124,7 +135,7 @@ impl Agent {
             return Some("the publisher of the running component was revoked".to_owned());
         }
         // A workload with a replica on each node has nowhere to move this replica.
-        let (is_on_each, service) = (desired.is_on_each_node(), view.catalogue.service_state(view.me));
+        let (is_on_each, service) = (desired.is_on_each_node(), view.catalogue.cordon_state(view.me));
         if (is_on_each || plant::on(Plant::DrainDropsTheLast)) && service == Service::Drained {
             return Some("this node is drained".to_owned());
         }
@@ -134,11 +145,11 @@ impl Agent {
         if let Some(why) = view.zones.describe_remote_holder(name, slot) {
             return Some(why);
         }
-        if has_conflicts { self.reason_to_cede(view, key) } else { None }
+        if has_conflicts { self.reason_to_cede_slot(view, key) } else { None }
     }
 
     /// Returns the reason why this node must cede a slot to another node that claims it, if any.
-    fn reason_to_cede(&self, view: &AgentView<'_>, key: &SlotKey) -> Option<String> {
+    fn reason_to_cede_slot(&self, view: &AgentView<'_>, key: &SlotKey) -> Option<String> {
         let (name, slot) = (&key.0, key.1);
         let desired = view.catalogue.workloads().get(name)?;
         let holdings = self.claims_on_slot(view, name, slot);
@@ -160,7 +171,7 @@ impl Agent {
         }
         let winner = rivals::keeper(desired.conflict_policy(), &holdings)?;
         // If the winner can start concurrently, the loser keeps running until the winner is serving.
-        let is_serving = winner.phase == Phase::Running && !view.members.is_new(winner.holder);
+        let is_serving = winner.phase == Phase::Running && !view.members.has_recently_joined(winner.holder);
         let ends = is_serving || cedes || plant::on(Plant::LoserDrainsFirst);
         let stays = winner.holder == view.me && !(plant::on(Plant::BothRivalsDrain) && holdings.len() > 1);
         let reason = || {

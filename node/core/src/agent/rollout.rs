@@ -50,21 +50,22 @@ pub struct Progress {
     pub failed: Option<NodeId>,
 }
 
-/// Returns the mark, a number that identifies a revision in claims. It stays the same across generations that
-/// do not affect instances, and changes when an operator retries a revision that was rolled back.
+/// Returns a revision's mark: the number that identifies the revision in claims. The mark stays the same
+/// across generations that do not affect instances. It changes when an operator retries a revision that was
+/// rolled back.
 pub fn mark(run_key: &Hash, attempt: u64) -> u64 {
     let attempted = Hash::of(&[&run_key.0[..], &attempt.to_be_bytes()].concat());
     let [a, b, c, d, e, f, g, h, ..] = attempted.0;
     u64::from_be_bytes([a, b, c, d, e, f, g, h])
 }
 
-/// Returns the [`mark`] of a specification's revision.
+/// Returns the number that identifies a specification's revision in claims. See [`mark`].
 pub fn mark_of(spec: &WorkloadSpec) -> u64 {
     mark(&spec.run_key(), rollout_attempt(spec))
 }
 
-/// Returns the attempt number from which, together with the run key, a revision's [`mark`] is computed. Each
-/// new deployment of the workload's application also counts as a new attempt.
+/// Returns the rollout's attempt number, which is an input to the revision's [`mark`]. Each new deployment of
+/// the workload's application also counts as a new attempt.
 fn rollout_attempt(spec: &WorkloadSpec) -> u64 {
     let attempt = spec.rollout.as_ref().and_then(|rollout| rollout.attempt).unwrap_or(0);
     let change = spec.part_of.as_ref().map_or(0, |part| part.generation);
@@ -132,13 +133,15 @@ impl Agent {
             return Some(previous);
         }
         let starts = runs == Some(desired.run_key)
-            || assigned.is_some_and(|slot| slot.settled_mark == Some(desired.revision_mark()))
+            || assigned.is_some_and(|slot| slot.settled_revision_mark == Some(desired.revision_mark()))
             || plant::on(Plant::GateIgnored)
             || state.is_some_and(|state| {
                 // An empty slot can safely start a revision that is proven elsewhere. A node that only has
                 // capacity for the previous revision waits.
-                let proven = runs.is_none() && state.is_proven();
-                proven || state.had_settled(slot) || (!rollout.paused && state.may_start_new_revision(slot))
+                let proven = runs.is_none() && state.is_revision_proven();
+                proven
+                    || state.has_revision_ever_settled(slot)
+                    || (!rollout.paused && state.may_start_new_revision(slot))
             });
         match runs {
             _ if starts => Some(desired.latest_revision()),
@@ -157,7 +160,7 @@ impl Agent {
     ) -> impl Iterator<Item = &'a Release> + use<'a> {
         let state = self.rollouts.get(name);
         let has_failed = state.is_some_and(RolloutState::has_failed);
-        let is_proven = !has_failed && state.is_some_and(RolloutState::is_proven);
+        let is_proven = !has_failed && state.is_some_and(RolloutState::is_revision_proven);
         let desired = catalogue.workloads().get(name);
         let latest = desired.filter(|_| !has_failed).map(DesiredWorkload::latest_revision);
         let previous = desired.filter(|_| !is_proven).and_then(DesiredWorkload::previous_revision);
@@ -165,10 +168,12 @@ impl Agent {
         both.filter_map(|wanted| wanted.release.as_ref().ok())
     }
 
-    /// Updates the local slots from `state`, the newly computed rollout state, if any. Marks the slots that
-    /// have settled. Also copies a failure reported by another node into this node's claim, so that the
-    /// report survives if that node is lost. As a result, even a failure that a single member fabricated is
-    /// final for that rollout attempt.
+    /// Applies a newly computed rollout state, if any, to the local slots, and marks the slots that have
+    /// settled.
+    ///
+    /// If another node reported a failure, copies the report into this node's claim, so that it survives the
+    /// loss of that node. As a result, even a failure that a single member fabricated is final for that
+    /// rollout attempt.
     pub fn update_rollout(
         &mut self,
         ctx: &mut Context,
@@ -192,20 +197,20 @@ impl Agent {
             let current = slot.current_instance.as_ref().filter(|current| current.run_key == run_key);
             let settles_at = current
                 .map(|current| current.started_at + settle)
-                .filter(|_| slot.settled_mark != Some(mark));
+                .filter(|_| slot.settled_revision_mark != Some(mark));
             slot.settles_at = settles_at.filter(|at| *at > now);
             self.next_slot_deadline =
                 slot.settles_at.map_or(self.next_slot_deadline, |at| at.min(self.next_slot_deadline));
             // A slot that has settled stays settled across holders, until a holder runs it without having
             // settled.
             let has_settled = settles_at.is_some_and(|at| at <= now)
-                || (slot.current_instance.is_none() && state.had_settled(*number));
-            let settled = if has_settled { Some(mark) } else { slot.settled_mark };
-            changed |= (slot.settled_mark, slot.failed_mark) != (settled, failed);
-            rolls_back |= failed.is_some() && slot.failed_mark != failed;
-            (slot.settled_mark, slot.failed_mark) = (settled, failed);
+                || (slot.current_instance.is_none() && state.has_revision_ever_settled(*number));
+            let settled = if has_settled { Some(mark) } else { slot.settled_revision_mark };
+            changed |= (slot.settled_revision_mark, slot.failed_revision_mark) != (settled, failed);
+            rolls_back |= failed.is_some() && slot.failed_revision_mark != failed;
+            (slot.settled_revision_mark, slot.failed_revision_mark) = (settled, failed);
         }
-        if let Some(other) = state.failed_sibling().filter(|_| rolls_back) {
+        if let Some(other) = state.failed_sibling_workload().filter(|_| rolls_back) {
             let event =
                 Event::new(EventKind::RolledBack, format!("{name} is rolled back together with {other}"));
             ctx.emit_event(
@@ -219,7 +224,7 @@ impl Agent {
             self.queue_sibling_workloads(catalogue, name);
         }
         if changed {
-            self.publish_claim(ctx, name);
+            self.schedule_claim_publication(ctx, name);
         }
     }
 
@@ -242,22 +247,23 @@ impl Agent {
         let Some(desired) = desired.filter(|desired| desired.run_key == run_key) else { return false };
         let (generation, mark) = (desired.spec.generation, desired.revision_mark());
         let Some(slot) = self.slots.get_mut(key) else { return false };
-        let failures = match slot.rollout_failures {
+        let failures = match slot.revision_mark_and_failure_count {
             Some((failed_mark, failures)) if failed_mark == mark => failures.saturating_add(1),
             _ => 1,
         };
-        slot.rollout_failures = Some((mark, failures));
-        let is_blameless =
-            |state: &RolloutState| state.has_failed() || state.is_proven() || state.had_settled(number);
+        slot.revision_mark_and_failure_count = Some((mark, failures));
+        let is_blameless = |state: &RolloutState| {
+            state.has_failed() || state.is_revision_proven() || state.has_revision_ever_settled(number)
+        };
         if failures < ROLLOUT_FAILURES_MAX || self.rollouts.get(name).is_none_or(is_blameless) {
             return false;
         }
-        (slot.failed_mark, slot.consecutive_failures, slot.retry_at) = (Some(mark), 0, None);
+        (slot.failed_revision_mark, slot.consecutive_failures, slot.retry_at) = (Some(mark), 0, None);
         let text = format!("generation {generation} of {name} is rolled back");
         let event = Event::new(EventKind::RolledBack, text).of(name).slot(number);
         ctx.emit_event(event.because(format!("{failures} failures: {why}")));
-        self.publish_claim(ctx, name);
-        self.changes.workloads_to_evaluate.insert(name.clone());
+        self.schedule_claim_publication(ctx, name);
+        self.pending_changes.workloads_to_evaluate.insert(name.clone());
         true
     }
 }

@@ -45,20 +45,20 @@ pub(crate) struct AssignedSlot {
     pub(super) next_instance: Option<Box<Instance>>,
     pub(super) retry_at: Option<Mono>,
     /// Whether the slot has ever run on this node, including before a restart.
-    pub(super) has_run: bool,
+    pub(super) has_run_on_this_node: bool,
     pub(super) drain_deadline: Option<Mono>,
     /// Number of consecutive failures of the most recently attempted generation.
     pub(super) consecutive_failures: u32,
-    pub(super) attempted_generation: u64,
+    pub(super) last_attempted_generation: u64,
     /// When the instance will count as settled, if a rollout is waiting for it.
     pub(super) settles_at: Option<Mono>,
     /// The [mark](super::rollout::mark) that identifies the revision that has settled in this slot.
-    /// `failed_mark` likewise identifies a revision whose rollout failed.
-    pub(super) settled_mark: Option<u64>,
-    pub(super) failed_mark: Option<u64>,
+    /// `failed_revision_mark` likewise identifies a revision whose rollout failed.
+    pub(super) settled_revision_mark: Option<u64>,
+    pub(super) failed_revision_mark: Option<u64>,
     /// The [mark](super::rollout::mark) that identifies the revision being rolled out, and the number of
     /// times that instances of that revision failed in this slot.
-    pub(super) rollout_failures: Option<(u64, u32)>,
+    pub(super) revision_mark_and_failure_count: Option<(u64, u32)>,
 }
 
 impl AssignedSlot {
@@ -73,14 +73,14 @@ impl AssignedSlot {
             current_instance: None,
             next_instance: None,
             retry_at: None,
-            has_run: false,
+            has_run_on_this_node: false,
             drain_deadline: None,
             consecutive_failures: 0,
-            attempted_generation: 0,
+            last_attempted_generation: 0,
             settles_at: None,
-            settled_mark: None,
-            failed_mark: None,
-            rollout_failures: None,
+            settled_revision_mark: None,
+            failed_revision_mark: None,
+            revision_mark_and_failure_count: None,
         }
     }
 

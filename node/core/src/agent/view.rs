@@ -11,12 +11,12 @@ use orbweave_trust::Authority;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A read-only view of the current state of the rest of the node.
+/// A read-only view of the node's other subsystems, as needed by the agent.
 #[derive(Clone, Copy)]
 pub(crate) struct AgentView<'a> {
     pub me: NodeId,
     /// The information that this node publishes about itself.
-    pub local_info: &'a NodeInfo,
+    pub local_node_info: &'a NodeInfo,
     pub is_leaving: bool,
     /// All nodes in this zone.
     pub nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
@@ -24,7 +24,7 @@ pub(crate) struct AgentView<'a> {
     pub authority: &'a Authority,
     pub members: &'a dyn MemberQueries,
     pub zones: &'a dyn ZoneQueries,
-    pub placement: &'a dyn LocalPlacement,
+    pub placement: &'a dyn LocalPlacementQueries,
 }
 
 /// The agent's queries about the members of this zone, such as whether they are alive and whether their
@@ -35,12 +35,12 @@ pub(crate) trait MemberQueries {
     /// Returns whether a member is alive and not suspected.
     fn is_healthy(&self, node: NodeId) -> bool;
     /// Returns whether a member joined so recently that its claims may be outdated.
-    fn is_new(&self, node: NodeId) -> bool;
+    fn has_recently_joined(&self, node: NodeId) -> bool;
     /// Returns whether a node's claims on slots are taken into account when scheduling.
     fn has_effective_claims(&self, node: NodeId) -> bool;
     /// Returns whether `holder` still counts as serving its slots of a workload: it has not lost them, and no
     /// surrogate runs in its place.
-    fn is_serving(&self, name: &WorkloadName, holder: NodeId) -> bool;
+    fn is_holder_serving_workload(&self, name: &WorkloadName, holder: NodeId) -> bool;
     /// Returns whether this node has been cut off from the majority of its zone for longer than the workload
     /// allows.
     fn is_cut_off_too_long_for(&self, name: &WorkloadName) -> bool;
@@ -51,24 +51,24 @@ pub(crate) trait MemberQueries {
 /// Queries about how the slots of a workload are divided among zones.
 pub(crate) trait ZoneQueries {
     /// Returns the zone assignment of a slot.
-    fn assignment(&self, name: &WorkloadName, slot: u32) -> SlotZoneAssignment;
+    fn slot_zone_assignment(&self, name: &WorkloadName, slot: u32) -> SlotZoneAssignment;
     /// If another zone runs the slot, returns a message that names that zone.
     fn describe_remote_holder(&self, name: &WorkloadName, slot: u32) -> Option<String>;
     /// Returns the claims of other zones on a workload, each with the zone's leader.
     fn remote_claims(&self, name: &WorkloadName) -> Vec<(NodeId, &Claim)>;
     /// Returns whether this zone has slots of the workload, and all of them are running.
-    fn all_local_slots_running(&self, name: &WorkloadName) -> bool;
+    fn are_all_slots_in_zone_running(&self, name: &WorkloadName) -> bool;
     /// Returns whether another zone has capacity for a replica.
     fn has_remote_capacity(&self, spec: &WorkloadSpec) -> bool;
 }
 
 /// Queries about this node as a candidate for a slot.
-pub(crate) trait LocalPlacement {
+pub(crate) trait LocalPlacementQueries {
     /// Evaluates whether a slot fits on this node, by labels, resources and placement rules.
     fn evaluate_fit(&self, name: &WorkloadName, slot: u32) -> Verdict;
     /// Returns the resources that jobs use on this node.
     fn resources_used_by_jobs(&self) -> Resources;
-    /// Returns whether the load on `holder` exceeds this node's load by enough that this node may take over
-    /// one of the holder's running slots.
+    /// Returns whether this node may take over one of the running slots of `holder`. It may if the holder's
+    /// load is sufficiently higher than its own.
     fn may_take_load_from(&self, holder: NodeId) -> bool;
 }

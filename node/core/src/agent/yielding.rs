@@ -18,14 +18,14 @@ use orbweave_scheduler::verdict::Verdict;
 impl AgentView<'_> {
     /// Returns the first label requirement of `spec` that `node` does not satisfy. Returns `None` if the
     /// node's labels are unknown.
-    pub fn unmet_requirement(&self, spec: &WorkloadSpec, node: NodeId) -> Option<Verdict> {
-        let info = if node == self.me { self.local_info } else { self.nodes.get(&node)? };
+    pub fn first_unmet_label_requirement(&self, spec: &WorkloadSpec, node: NodeId) -> Option<Verdict> {
+        let info = if node == self.me { self.local_node_info } else { self.nodes.get(&node)? };
         spec.requires.first_unmet(&info.labels).map(Verdict::Label)
     }
 
     /// Splits one holder's slot range into groups whose slots either all move to another node or all stay.
     /// Omits slots beyond the workload's slot count, because a claim may name any slot number.
-    pub fn yield_groups(
+    pub fn split_into_yield_groups(
         &self,
         name: &WorkloadName,
         slots: SlotRange,
@@ -44,7 +44,7 @@ impl Agent {
     pub fn claims_on_slot(&self, view: &AgentView<'_>, name: &WorkloadName, slot: u32) -> Vec<Holding> {
         let claims = view.catalogue.claims().get(name).into_iter().flatten();
         let ranges = claims.filter_map(|(&holder, claim)| Some((holder, claim.at(slot)?)));
-        let serving = ranges.filter(|(holder, _)| view.members.is_serving(name, *holder));
+        let serving = ranges.filter(|(holder, _)| view.members.is_holder_serving_workload(name, *holder));
         let holding = |(holder, range): (NodeId, &ClaimRange)| {
             let yields = self.should_yield(view, name, slot, holder);
             Holding { holder, epoch: range.epoch, phase: range.phase, score: range.score, yields }
@@ -78,14 +78,14 @@ impl Agent {
         holder: NodeId,
         spec: &WorkloadSpec,
     ) -> Option<String> {
-        if view.catalogue.service_state(holder) == Service::Drained {
+        if view.catalogue.cordon_state(holder) == Service::Drained {
             return Some("the replica's node is drained".to_owned());
         }
-        if let Some(unmet) = view.unmet_requirement(spec, holder) {
+        if let Some(unmet) = view.first_unmet_label_requirement(spec, holder) {
             return Some(unmet.to_string());
         }
         // Most workloads have no rules that could be broken.
-        if view.catalogue.constrained_workloads().is_empty() && spec.policy.is_none() {
+        if view.catalogue.workloads_with_colocation_rules().is_empty() && spec.policy.is_none() {
             return None;
         }
         let mut spreads = spec.policy().spread.iter();
@@ -100,9 +100,10 @@ impl Agent {
         Some(format!("the workload must be kept apart from {other}, which is on the same node"))
     }
 
-    /// Returns whether the slot violates the spread rule's `atMost` limit, because enough lower-numbered
-    /// slots already run on nodes with the same label value as `holder`. A slot counts twice during a
-    /// handover, so a higher-numbered slot may yield unnecessarily.
+    /// Returns whether the slot violates the `atMost` limit of the spread rule. It does if too many
+    /// lower-numbered slots already run on nodes with the same label value as `holder`.
+    ///
+    /// A slot counts twice during a handover, so a higher-numbered slot may yield unnecessarily.
     fn exceeds_spread_limit(
         &self,
         view: &AgentView<'_>,

@@ -11,13 +11,13 @@ use orbweave_trust::Roles;
 
 impl Catalogue {
     /// Returns whether a node is open, cordoned or drained.
-    pub fn service_state(&self, node: NodeId) -> Service {
+    pub fn cordon_state(&self, node: NodeId) -> Service {
         self.cordons.get(&node).map_or(Service::Open, |(cordon, _)| cordon.service)
     }
 
     /// Returns whether a node was drained with its copies of data kept in place.
-    pub fn keeps_data(&self, node: NodeId) -> bool {
-        self.nodes_keeping_data.contains(&node)
+    pub fn is_drained_keeping_data(&self, node: NodeId) -> bool {
+        self.drained_nodes_keeping_data.contains(&node)
     }
 
     /// Returns the cordon in effect for a node and the time of its record, or `None` if there is no record.
@@ -29,7 +29,7 @@ impl Catalogue {
     pub fn resolve_cordon(&mut self, ctx: &mut Context, view: &CatalogueView<'_>, node: NodeId) {
         let key = node.to_string();
         let best = view
-            .store
+            .record_store
             .rivals(RecordKind::CORDON, &key)
             .filter(|r| view.authority.was_entrusted(&r.id().author, Roles::OPERATE))
             .filter_map(|r| Some((Cordon::decode(r.body()).ok()?, r)))
@@ -37,16 +37,16 @@ impl Catalogue {
         if best.is_some_and(|(cordon, r)| {
             cordon.service == Service::Drained && Cordon::has_keep_data_flag(r.body())
         }) {
-            self.nodes_keeping_data.insert(node);
+            self.drained_nodes_keeping_data.insert(node);
         } else {
-            self.nodes_keeping_data.remove(&node);
+            self.drained_nodes_keeping_data.remove(&node);
         }
-        let before = self.service_state(node);
+        let before = self.cordon_state(node);
         match best {
             Some((cordon, record)) => drop(self.cordons.insert(node, (cordon, record.hlc().wall))),
             None => drop(self.cordons.remove(&node)),
         }
-        let after = self.service_state(node);
+        let after = self.cordon_state(node);
         if before == after {
             return;
         }
@@ -57,7 +57,7 @@ impl Catalogue {
             Service::Drained => format!("{name} is drained: its work moves to other nodes"),
         };
         ctx.emit_event(Event::new(EventKind::Cordon, text).about(node));
-        self.changes.cordon_changed_nodes.insert(node);
+        self.changes.nodes_with_changed_cordon.insert(node);
     }
 
     /// Re-evaluates all cordons. Called when operator permissions change.

@@ -10,7 +10,7 @@ mod topics;
 pub(crate) mod view;
 mod workloads;
 
-pub(crate) use quotas::format_shortfall;
+pub(crate) use quotas::format_quota_shortfall;
 pub(crate) use workloads::{DesiredWorkload, placement_requirements};
 
 use crate::claim::Claim;
@@ -29,9 +29,9 @@ pub(crate) struct Catalogue {
     rollback_guard: RollbackGuard,
     desired_workloads: BTreeMap<WorkloadName, DesiredWorkload>,
     /// Workloads whose release this node does not accept.
-    refused_workloads: BTreeSet<WorkloadName>,
+    workloads_with_refused_release: BTreeSet<WorkloadName>,
     /// Workloads with rules that restrict which replicas may be co-located.
-    constrained_workloads: BTreeSet<WorkloadName>,
+    workloads_with_colocation_rules: BTreeSet<WorkloadName>,
     /// Workloads with a non-default partition contract.
     partition_contracts: BTreeMap<WorkloadName, Contract>,
     /// Workloads that subscribe to topics.
@@ -45,9 +45,10 @@ pub(crate) struct Catalogue {
     /// The cordon in effect for each node, with the time of its record.
     cordons: BTreeMap<NodeId, (Cordon, Wall)>,
     /// Drained nodes whose copies of data stay in place.
-    nodes_keeping_data: BTreeSet<NodeId>,
-    /// For each workload, the specification record that was in effect when its author's key lost its
-    /// permissions, if no other key has signed a replacement. Such a workload is treated as stopped.
+    drained_nodes_keeping_data: BTreeSet<NodeId>,
+    /// Orphaned specification records, by workload. A record is orphaned if it was in effect when its
+    /// author's key lost its permissions, and no other key has signed a replacement. Such a workload is
+    /// treated as stopped.
     orphaned_records: BTreeMap<WorkloadName, Record>,
     /// The state of the first reconciliation after startup. Until it is done, the catalogue may lack some
     /// workloads.
@@ -73,19 +74,19 @@ pub(crate) struct CatalogueChanges {
     /// Workloads whose scheduling must be re-evaluated.
     pub workloads_to_evaluate: BTreeSet<WorkloadName>,
     /// Workloads whose zone assignment must be recomputed.
-    pub workloads_to_reassign: BTreeSet<WorkloadName>,
+    pub workloads_needing_zone_assignment: BTreeSet<WorkloadName>,
     /// Workloads whose specification changed.
     pub changed_workloads: BTreeSet<WorkloadName>,
     /// Workloads that were removed because no valid specification record remains for them.
     pub removed_workloads: BTreeSet<WorkloadName>,
     /// Nodes whose service state (open, cordoned or drained) changed.
-    pub cordon_changed_nodes: BTreeSet<NodeId>,
+    pub nodes_with_changed_cordon: BTreeSet<NodeId>,
     /// Whether a component may have become unused.
-    pub components_changed: bool,
+    pub may_have_unused_components: bool,
     /// Whether the partition contract of any workload changed.
-    pub contracts_changed: bool,
+    pub partition_contracts_changed: bool,
     /// Whether the `stopAfter` time of any workload changed.
-    pub stop_after_changed: bool,
+    pub stop_after_setting_changed: bool,
 }
 
 impl Catalogue {
@@ -93,15 +94,15 @@ impl Catalogue {
         Self {
             rollback_guard: guard,
             desired_workloads: BTreeMap::new(),
-            refused_workloads: BTreeSet::new(),
-            constrained_workloads: BTreeSet::new(),
+            workloads_with_refused_release: BTreeSet::new(),
+            workloads_with_colocation_rules: BTreeSet::new(),
             partition_contracts: BTreeMap::new(),
             subscribing_workloads: BTreeSet::new(),
             workloads_by_application: BTreeMap::new(),
             claims: BTreeMap::new(),
             claimed_workloads_by_node: BTreeMap::new(),
             cordons: BTreeMap::new(),
-            nodes_keeping_data: BTreeSet::new(),
+            drained_nodes_keeping_data: BTreeSet::new(),
             orphaned_records: BTreeMap::new(),
             initial_sync: InitialSync::Done,
             quotas: BTreeMap::new(),
@@ -132,8 +133,8 @@ impl Catalogue {
     }
 
     /// Returns the workloads with rules that restrict which replicas may be co-located.
-    pub fn constrained_workloads(&self) -> &BTreeSet<WorkloadName> {
-        &self.constrained_workloads
+    pub fn workloads_with_colocation_rules(&self) -> &BTreeSet<WorkloadName> {
+        &self.workloads_with_colocation_rules
     }
 
     /// Returns the workloads with a non-default partition contract.

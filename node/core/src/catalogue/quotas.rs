@@ -16,7 +16,7 @@ impl Catalogue {
     /// Selects the winning quota record for a namespace: by highest generation, then HLC, then author.
     pub fn resolve_quota(&mut self, ctx: &mut Context, view: &CatalogueView<'_>, namespace: &Namespace) {
         let best = view
-            .store
+            .record_store
             .rivals(RecordKind::QUOTA, namespace.as_str())
             .filter(|r| view.authority.was_entrusted(&r.id().author, Roles::ADMIT))
             .filter_map(|r| Some((Quota::decode(r.body()).ok()?, r.hlc(), r.id().author)))
@@ -38,7 +38,7 @@ impl Catalogue {
             _ => format!("the quota of namespace {namespace} was removed"),
         };
         ctx.emit_event(Event::new(EventKind::Quota, text));
-        self.update_coverage(ctx, view, namespace);
+        self.update_quota_coverage(ctx, view, namespace);
     }
 
     /// Re-evaluates all quotas. Called when the permissions of admission keys change.
@@ -49,34 +49,34 @@ impl Catalogue {
     }
 
     /// Returns the limits of a namespace, or `None` if it is unlimited.
-    fn limits_of(&self, namespace: &Namespace) -> Option<Bounds> {
+    fn quota_limits_of(&self, namespace: &Namespace) -> Option<Bounds> {
         let bounds = self.quotas.get(namespace).map(|(quota, _)| quota.bounds);
         bounds.filter(|bounds| *bounds != Bounds::default())
     }
 
-    /// Recomputes quota coverage after a workload of the namespace has changed. Does nothing if the namespace
-    /// has no quota.
-    pub(super) fn update_coverage_if_limited(
+    /// Recomputes how many replicas the namespace's quota allows, after one of its workloads has changed.
+    /// Does nothing if the namespace has no quota.
+    pub(super) fn update_quota_coverage_if_limited(
         &mut self,
         ctx: &mut Context,
         view: &CatalogueView<'_>,
         namespace: &Namespace,
     ) {
-        if self.limits_of(namespace).is_some() {
-            self.update_coverage(ctx, view, namespace);
+        if self.quota_limits_of(namespace).is_some() {
+            self.update_quota_coverage(ctx, view, namespace);
         }
     }
 
     /// Recomputes how many replicas of each workload in a namespace the namespace's quota allows. Scans all
     /// workloads.
-    fn update_coverage(&mut self, ctx: &mut Context, view: &CatalogueView<'_>, namespace: &Namespace) {
-        let bounds = self.limits_of(namespace);
+    fn update_quota_coverage(&mut self, ctx: &mut Context, view: &CatalogueView<'_>, namespace: &Namespace) {
+        let bounds = self.quota_limits_of(namespace);
         let in_namespace =
             self.desired_workloads.iter().filter(|(_, desired)| desired.spec.namespace() == *namespace);
         let specs: Vec<_> =
             in_namespace.map(|(name, desired)| (name, &*desired.spec, desired.hlc.wall)).collect();
         let covered: Vec<Option<Covered>> = match &bounds {
-            Some(bounds) => compute_coverage(bounds, &specs).into_iter().map(Some).collect(),
+            Some(bounds) => compute_quota_coverage(bounds, &specs).into_iter().map(Some).collect(),
             None => vec![None; specs.len()],
         };
         let names: Vec<WorkloadName> = specs.into_iter().map(|(name, ..)| name.clone()).collect();
@@ -89,7 +89,8 @@ impl Catalogue {
                 continue;
             }
             if after < wanted {
-                let event = Event::new(EventKind::Quota, format_coverage(namespace, after, wanted)).of(&name);
+                let event =
+                    Event::new(EventKind::Quota, format_quota_coverage(namespace, after, wanted)).of(&name);
                 let short_of = covered.and_then(|covered| covered.short_of);
                 ctx.emit_event(match short_of {
                     Some(resource) => event.because(format_limit_reached(resource)),
@@ -104,14 +105,14 @@ impl Catalogue {
 
     /// Returns how many replicas the namespace's quota would allow if `spec` were submitted now, or `None` if
     /// there is no quota.
-    pub fn preview_coverage(
+    pub fn preview_quota_coverage(
         &self,
         ctx: &Context,
         name: &WorkloadName,
         spec: &WorkloadSpec,
     ) -> Option<Covered> {
         let namespace = spec.namespace();
-        let bounds = self.limits_of(&namespace)?;
+        let bounds = self.quota_limits_of(&namespace)?;
         let (mut spec, now) = (spec.clone(), ctx.wall_time());
         let before = self.desired_workloads.get(name);
         spec.grow_from(before.map(|before| (&*before.spec, before.hlc.wall)), now);
@@ -121,28 +122,28 @@ impl Catalogue {
             .filter(|(other, d)| *other != name && d.spec.namespace() == namespace);
         let mut specs = vec![(name, &spec, now)];
         specs.extend(others.map(|(name, desired)| (name, &*desired.spec, desired.hlc.wall)));
-        compute_coverage(&bounds, &specs).into_iter().next()
+        compute_quota_coverage(&bounds, &specs).into_iter().next()
     }
 
     /// If a requested slot is not covered by the quota, returns a message that explains why.
-    pub fn quota_refusal(&self, name: &WorkloadName, slot: u32) -> Option<String> {
+    pub fn quota_refusal_reason(&self, name: &WorkloadName, slot: u32) -> Option<String> {
         let desired = self.desired_workloads.get(name)?;
         let covered = desired.quota_coverage.filter(|_| !desired.spec.deleted)?;
         let is_uncovered = (covered.replicas..desired.spec.replicas).contains(&slot);
-        is_uncovered.then(|| format_shortfall(&desired.spec, covered))
+        is_uncovered.then(|| format_quota_shortfall(&desired.spec, covered))
     }
 }
 
 /// Computes how many replicas of each specification in one namespace the quota allows. The result depends
 /// only on the limits, the specifications and the timestamps of their records.
-fn compute_coverage(bounds: &Bounds, specs: &[(&WorkloadName, &WorkloadSpec, Wall)]) -> Vec<Covered> {
+fn compute_quota_coverage(bounds: &Bounds, specs: &[(&WorkloadName, &WorkloadSpec, Wall)]) -> Vec<Covered> {
     let demands: Vec<Demand<'_>> =
         specs.iter().map(|(name, spec, signed_at)| quota_demand(name, spec, *signed_at)).collect();
     quota::cover(bounds, &demands)
 }
 
 fn quota_demand<'a>(name: &'a WorkloadName, spec: &WorkloadSpec, signed_at: Wall) -> Demand<'a> {
-    let steps = if spec.deleted { Vec::new() } else { spec.growth_steps(signed_at) };
+    let steps = if spec.deleted { Vec::new() } else { spec.replica_increase_history(signed_at) };
     // A workload with a replica on each node requests more than will ever run, so it comes last and gets the
     // remainder, separately in each zone. Other requests are ordered by time, which is capped at the time of
     // their record.
@@ -153,15 +154,15 @@ fn quota_demand<'a>(name: &'a WorkloadName, spec: &WorkloadSpec, signed_at: Wall
 }
 
 /// Formats a message that states how many replicas the quota covers, and which limit is reached.
-pub(crate) fn format_shortfall(spec: &WorkloadSpec, covered: Covered) -> String {
-    let text = format_coverage(&spec.namespace(), covered.replicas, spec.replicas);
+pub(crate) fn format_quota_shortfall(spec: &WorkloadSpec, covered: Covered) -> String {
+    let text = format_quota_coverage(&spec.namespace(), covered.replicas, spec.replicas);
     match covered.short_of {
         Some(resource) => format!("{text}: {}", format_limit_reached(resource)),
         None => text,
     }
 }
 
-fn format_coverage(namespace: &Namespace, covered: u32, wanted: u32) -> String {
+fn format_quota_coverage(namespace: &Namespace, covered: u32, wanted: u32) -> String {
     format!("the quota of namespace {namespace} covers {covered} of {wanted} replicas")
 }
 

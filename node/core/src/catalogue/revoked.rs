@@ -18,7 +18,7 @@ use orbweave_trust::{Authority, Release, Roles, Strict};
 /// Maximum generation number reported for a workload whose record was signed by a revoked key. The cap
 /// prevents that key from exhausting the generation numbers.
 const ORPHAN_GENERATION_MAX: u64 = u32::MAX as u64;
-/// Maximum encoded size of a stop marker, excluding its release.
+/// Maximum encoded size of a [`StopMarker`] in bytes, excluding the original release that it contains.
 const STOP_MARKER_BYTES_MAX: usize = 128;
 
 /// A marker that replaces the `release` field of a specification when a key revocation stops the workload.
@@ -40,7 +40,7 @@ pub(crate) struct StopMarker {
 }
 
 impl StopMarker {
-    pub fn from_spec(spec: &WorkloadSpec) -> Option<Self> {
+    pub fn decode_from_spec(spec: &WorkloadSpec) -> Option<Self> {
         if spec.deleted || spec.replicas > 0 {
             return None;
         }
@@ -66,8 +66,8 @@ impl WorkloadSpec {
     /// Returns a copy of this specification that is stopped because the key `revoked` was revoked. A deleted
     /// or already stopped specification is returned unchanged.
     #[must_use]
-    pub fn stopped_by(&self, revoked: PublicKey) -> Self {
-        if self.deleted || StopMarker::from_spec(self).is_some() {
+    pub fn to_stopped_by_revocation(&self, revoked: PublicKey) -> Self {
+        if self.deleted || StopMarker::decode_from_spec(self).is_some() {
             return self.clone();
         }
         let fits = self.release.len() + STOP_MARKER_BYTES_MAX <= limit::RELEASE_BYTES_MAX;
@@ -82,13 +82,13 @@ impl WorkloadSpec {
     }
 
     /// Returns the key whose revocation stopped this specification, if any.
-    pub fn stopping_key(&self) -> Option<PublicKey> {
-        StopMarker::from_spec(self).map(|marker| marker.revoked_key)
+    pub fn revoked_key_causing_stop(&self) -> Option<PublicKey> {
+        StopMarker::decode_from_spec(self).map(|marker| marker.revoked_key)
     }
 
-    /// Returns the specification as it was before [`WorkloadSpec::stopped_by`].
-    pub fn before_stop(&self) -> Option<Self> {
-        let marker = StopMarker::from_spec(self)?;
+    /// Returns the specification as it was before [`WorkloadSpec::to_stopped_by_revocation`] stopped it.
+    pub fn original_before_revocation(&self) -> Option<Self> {
+        let marker = StopMarker::decode_from_spec(self)?;
         let (release, replicas) = (marker.release?.into(), marker.original_replicas);
         Some(Self { release, replicas, growth: None, ..self.clone() })
     }
@@ -96,15 +96,22 @@ impl WorkloadSpec {
 
 /// Returns the stopped form of `spec`, for a workload whose record is orphaned because its `author` was
 /// revoked.
-pub(super) fn orphan_spec(spec: &WorkloadSpec, author: PublicKey) -> WorkloadSpec {
-    WorkloadSpec { generation: spec.generation.min(ORPHAN_GENERATION_MAX), ..spec.stopped_by(author) }
+pub(super) fn stopped_spec_for_revoked_author(spec: &WorkloadSpec, author: PublicKey) -> WorkloadSpec {
+    WorkloadSpec {
+        generation: spec.generation.min(ORPHAN_GENERATION_MAX),
+        ..spec.to_stopped_by_revocation(author)
+    }
 }
 
 impl Catalogue {
     /// Retains the workload records in effect whose authors have just lost their permissions. These *orphans*
     /// keep their workloads in the catalogue, in a stopped state. A record that arrived after the revocation
     /// was signed is not retained, regardless of its timestamp.
-    pub fn adopt_orphans(&mut self, authority: &Authority, revoked_at: impl Fn() -> Wall) {
+    pub fn retain_records_of_revoked_authors(
+        &mut self,
+        authority: &Authority,
+        revoked_at: impl Fn() -> Wall,
+    ) {
         let is_lost = |record: &Record| !authority.was_entrusted(&record.id().author, Roles::OPERATE);
         let mut lost =
             self.desired_workloads.iter().filter(|(_, desired)| is_lost(&desired.record)).peekable();
@@ -119,7 +126,7 @@ impl Catalogue {
 
     /// Restores from disk an orphan: a workload record that was retained after its author lost its
     /// permissions.
-    pub fn restore_orphan(&mut self, name: WorkloadName, record: Record) {
+    pub fn restore_orphaned_record(&mut self, name: WorkloadName, record: Record) {
         if self.orphaned_records.get(&name).is_none_or(|held| held.hlc() < record.hlc()) {
             self.orphaned_records.insert(name, record);
         }
@@ -133,14 +140,14 @@ impl Catalogue {
 
     /// Returns whether the workload's record in effect is an orphan, that is, its author has lost its
     /// permissions.
-    pub fn is_orphan(&self, name: &WorkloadName) -> bool {
+    pub fn has_orphaned_record(&self, name: &WorkloadName) -> bool {
         self.orphaned_records.contains_key(name)
     }
 
     /// Returns the workload's orphaned record, whose author has lost its permissions. If the best valid
     /// record, `valid`, supersedes the orphan by generation or timestamp, removes the orphan and returns
     /// `None`.
-    pub(super) fn current_orphan(
+    pub(super) fn effective_orphaned_record(
         &mut self,
         ctx: &mut Context,
         authority: &Authority,

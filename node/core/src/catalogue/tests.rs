@@ -39,7 +39,7 @@ impl Bench {
 
     fn with_view<T>(&mut self, act: impl FnOnce(&mut Catalogue, &mut Context, &CatalogueView<'_>) -> T) -> T {
         let view = CatalogueView {
-            store: &self.store,
+            record_store: &self.store,
             authority: &self.papers.authority,
             is_multi_zone: false,
             names: &ShortIdNames,
@@ -58,7 +58,7 @@ impl Bench {
     fn deploy(&mut self, by: &SecretKey, second: u64, name: &str, spec: &WorkloadSpec) -> CatalogueChanges {
         self.store_record(by, second, RecordKind::WORKLOAD, name, spec.encode());
         let name = workload(name);
-        self.with_view(|catalogue, ctx, view| catalogue.resolve_workload(ctx, view, &name));
+        self.with_view(|catalogue, ctx, view| catalogue.resolve_effective_spec(ctx, view, &name));
         self.catalogue.take_changes()
     }
 
@@ -71,10 +71,11 @@ impl Bench {
     /// Applies a revocation that was signed at the given second, as `Node::evict_revoked_key` does.
     fn revoke(&mut self, key: PublicKey, second: u64) {
         self.papers.revoke(key);
-        self.catalogue
-            .adopt_orphans(&self.papers.authority, || START_TIME.wall + Duration::from_secs(second));
+        self.catalogue.retain_records_of_revoked_authors(&self.papers.authority, || {
+            START_TIME.wall + Duration::from_secs(second)
+        });
         self.store.bar(key);
-        self.with_view(|catalogue, ctx, view| catalogue.resolve_workload(ctx, view, &workload("shop")));
+        self.with_view(|catalogue, ctx, view| catalogue.resolve_effective_spec(ctx, view, &workload("shop")));
     }
 
     fn replicas(&self, name: &str) -> Option<u32> {
@@ -156,9 +157,9 @@ fn quota_covers_workloads_in_request_order() {
     bench.store_record(&admission, 4, RecordKind::QUOTA, namespace.as_str(), quota.encode());
     bench.with_view(|catalogue, ctx, view| catalogue.resolve_quota(ctx, view, &namespace));
     assert_eq!((bench.replicas("early"), bench.replicas("late")), (Some(4), Some(1)));
-    let why = bench.catalogue.quota_refusal(&workload("late"), 1).unwrap();
+    let why = bench.catalogue.quota_refusal_reason(&workload("late"), 1).unwrap();
     assert!(why.contains("covers 1 of 4 replicas"), "{why}");
-    assert_eq!(bench.catalogue.quota_refusal(&workload("late"), 0), None);
+    assert_eq!(bench.catalogue.quota_refusal_reason(&workload("late"), 0), None);
 }
 
 /// Returns `spec` with its replicas marked as requested at the given second.
@@ -177,8 +178,8 @@ fn conflicting_cordons_are_resolved_by_generation() {
         bench.store_record(by, second, RecordKind::CORDON, &node.to_string(), body);
         bench.with_view(|catalogue, ctx, view| catalogue.resolve_cordon(ctx, view, node));
         (
-            bench.catalogue.service_state(node),
-            bench.catalogue.take_changes().cordon_changed_nodes.contains(&node),
+            bench.catalogue.cordon_state(node),
+            bench.catalogue.take_changes().nodes_with_changed_cordon.contains(&node),
         )
     };
     assert_eq!(apply(&one, 1, 2, Service::Drained), (Service::Drained, true));
@@ -214,7 +215,7 @@ fn a_revoked_operators_workload_is_stopped_until_a_valid_key_deploys_it() {
     bench.revoke(revoked_key.public(), 3);
     let stopped = bench.catalogue.workloads()[&workload("shop")].clone();
     assert_eq!((stopped.slot_count(), stopped.revoked_key), (0, Some(revoked_key.public())));
-    assert_eq!(stopped.spec.before_stop().map(|spec| spec.replicas), Some(2));
+    assert_eq!(stopped.spec.original_before_revocation().map(|spec| spec.replicas), Some(2));
     assert_eq!(bench.catalogue.components().len(), 1);
     bench.deploy(&valid_key, 4, "shop", &bench.spec(stopped.spec.generation + 1, 3));
     assert_eq!(bench.replicas("shop"), Some(3));
@@ -290,7 +291,7 @@ fn an_expired_delegation_covers_older_records_from_peers_but_no_submission() {
 fn stop_marker_encoding_is_stable_and_is_not_a_valid_release() {
     let bench = Bench::new();
     let spec = bench.spec(1, 2);
-    let release = pinned!("stop-marker", &spec.stopped_by(PublicKey([4; 32])).release);
+    let release = pinned!("stop-marker", &spec.to_stopped_by_revocation(PublicKey([4; 32])).release);
     assert!(Release::read(&release, &*bench.ctx.signature_verifier).is_err());
-    assert_eq!(WorkloadSpec { release, ..bench.spec(1, 0) }.before_stop(), Some(spec));
+    assert_eq!(WorkloadSpec { release, ..bench.spec(1, 0) }.original_before_revocation(), Some(spec));
 }

@@ -4,10 +4,10 @@ use orbweave_model::NodeId;
 use orbweave_state::store::Store;
 use orbweave_trust::Authority;
 
-/// A read-only view of the current state of the rest of the node.
+/// A read-only view of the node's other subsystems, as needed by the catalogue.
 pub(crate) struct CatalogueView<'a> {
     /// The store that holds all of this node's records.
-    pub store: &'a Store,
+    pub record_store: &'a Store,
     pub authority: &'a Authority,
     pub is_multi_zone: bool,
     pub names: &'a dyn NodeNames,

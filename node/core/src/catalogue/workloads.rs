@@ -1,13 +1,13 @@
 //! Selects the specification in effect for each workload from conflicting records, and derives state from it.
 
 use super::Catalogue;
-use super::revoked::{StopMarker, orphan_spec, stop_reason};
+use super::revoked::{StopMarker, stop_reason, stopped_spec_for_revoked_author};
 use super::view::CatalogueView;
 use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::io::Output;
 use crate::messaging::Topics;
-use crate::protocol::body::WorkloadBody;
+use crate::protocol::body::WorkloadRecordBody;
 use crate::protocol::register::StoreVoters;
 use crate::workload::{PartOf, WorkloadSpec, resources_per_replica};
 use orbweave_model::uses::{SharedStoreName, Uses};
@@ -41,7 +41,7 @@ pub(crate) struct DesiredWorkload {
     /// The voters of the stores that the workload's replicas share.
     pub store_voters: Option<Arc<StoreVoters>>,
     /// Whether the stores are deleted together with the workload.
-    pub drops_stores: bool,
+    pub deletes_stores_with_workload: bool,
     /// Whether the voters of the stores should be in different zones.
     pub spreads_voters_across_zones: bool,
     /// The signed record that contains the specification.
@@ -72,7 +72,7 @@ impl DesiredWorkload {
 
     /// Returns the number of slots that are placed together. This is 1 if the policy has spread limits, which
     /// depend on the other replicas.
-    pub fn batch_size(&self) -> u32 {
+    pub fn placement_batch_size(&self) -> u32 {
         if self.spec.policy().looks_around() { 1 } else { lots::size(self.spec.replicas) }
     }
 
@@ -100,7 +100,7 @@ impl DesiredWorkload {
     /// Returns whether the mesh keeps data for the workload: stores, or the data of exclusive work, which is
     /// never deleted.
     pub fn has_data(&self) -> bool {
-        self.spec.exclusive.is_some() || (self.store_voters.is_some() && !self.drops_stores)
+        self.spec.exclusive.is_some() || (self.store_voters.is_some() && !self.deletes_stores_with_workload)
     }
 
     pub fn is_on_each_node(&self) -> bool {
@@ -136,14 +136,14 @@ pub(crate) fn placement_requirements<'a>(
 }
 
 impl Catalogue {
-    /// Returns the workloads that must not share a node with the workload `name`, because the `apartFrom`
-    /// rule of one names the other. Searches only the workloads that have placement rules.
+    /// Returns the workloads that must not share a node with the workload `name`. The `apartFrom` rule of
+    /// either workload can require this. Searches only the workloads that have placement rules.
     pub fn anti_affine_workloads<'a>(
         &'a self,
         name: &'a WorkloadName,
         spec: &'a WorkloadSpec,
     ) -> impl Iterator<Item = &'a WorkloadName> {
-        let theirs = self.constrained_workloads.iter().filter(|other| {
+        let theirs = self.workloads_with_colocation_rules.iter().filter(|other| {
             self.desired_workloads
                 .get(*other)
                 .is_some_and(|desired| desired.spec.policy().apart_from.contains(name))
@@ -166,17 +166,22 @@ impl Catalogue {
     }
 
     /// Selects the winning specification of a workload: by highest generation, then HLC, then author.
-    pub fn resolve_workload(&mut self, ctx: &mut Context, view: &CatalogueView<'_>, name: &WorkloadName) {
+    pub fn resolve_effective_spec(
+        &mut self,
+        ctx: &mut Context,
+        view: &CatalogueView<'_>,
+        name: &WorkloadName,
+    ) {
         let wall = ctx.wall_time();
         let valid = view
-            .store
+            .record_store
             .rivals(RecordKind::WORKLOAD, name.as_str())
             .filter(|r| view.authority.was_entrusted(&r.id().author, Roles::OPERATE))
-            .filter_map(|r| Some((WorkloadBody::from_record(r).ok()?, r)))
+            .filter_map(|r| Some((WorkloadRecordBody::from_record(r).ok()?, r)))
             .max_by_key(|(body, r)| (body.spec.generation, r.hlc(), r.id().author));
         let newest = valid.as_ref().map(|(body, record)| (body.spec.generation, *record));
-        let best = match self.current_orphan(ctx, view.authority, name, newest) {
-            Some(orphan) => WorkloadBody::from_record(&orphan).ok().map(|body| (body, orphan)),
+        let best = match self.effective_orphaned_record(ctx, view.authority, name, newest) {
+            Some(orphan) => WorkloadRecordBody::from_record(&orphan).ok().map(|body| (body, orphan)),
             None => valid.map(|(body, record)| (body, record.clone())),
         };
         self.changes.workloads_to_evaluate.insert(name.clone());
@@ -190,17 +195,20 @@ impl Catalogue {
             self.changes.removed_workloads.insert(name.clone());
             namespace
                 .into_iter()
-                .for_each(|namespace| self.update_coverage_if_limited(ctx, view, &namespace));
-            self.refused_workloads.remove(name);
+                .for_each(|namespace| self.update_quota_coverage_if_limited(ctx, view, &namespace));
+            self.workloads_with_refused_release.remove(name);
             self.index_placement_rules(name, None);
-            self.index_contract(name, None);
+            self.index_partition_contract(name, None);
             self.index_subscriptions(name);
-            self.changes.components_changed = true;
+            self.changes.may_have_unused_components = true;
             return;
         };
-        let (hlc, is_orphan) = (record.hlc(), self.is_orphan(name));
-        let spec =
-            if is_orphan { orphan_spec(&body.spec, record.id().author).into() } else { body.spec.clone() };
+        let (hlc, is_orphan) = (record.hlc(), self.has_orphaned_record(name));
+        let spec = if is_orphan {
+            stopped_spec_for_revoked_author(&body.spec, record.id().author).into()
+        } else {
+            body.spec.clone()
+        };
         let known = self.desired_workloads.get(name);
         let before = known.map(|d| (d.spec.generation, d.hlc, d.revoked_key));
         let received = known.filter(|d| d.record.digest() == record.digest()).map_or(wall, |d| d.received_at);
@@ -209,7 +217,7 @@ impl Catalogue {
         let verify = |release: &[u8], guard: &RollbackGuard| {
             Release::verify_for_resume(release, view.authority, guard, wall, &*ctx.signature_verifier)
         };
-        let marker = StopMarker::from_spec(&spec);
+        let marker = StopMarker::decode_from_spec(&spec);
         let (release, revoked) = match &marker {
             _ if spec.deleted => (Err("the workload is deleted".to_owned()), None),
             Some(marker) => (Err(marker.reason()), Some(marker.revoked_key)),
@@ -236,12 +244,12 @@ impl Catalogue {
         let refusal = release.as_ref().err().filter(|_| !deleted).cloned();
         // Keep retrying an orphan: if a root key was revoked, its author may get a new delegation.
         if is_orphan || (release.is_err() && !deleted && revoked.is_none()) {
-            self.refused_workloads.insert(name.clone());
+            self.workloads_with_refused_release.insert(name.clone());
         } else {
-            self.refused_workloads.remove(name);
+            self.workloads_with_refused_release.remove(name);
         }
         self.index_placement_rules(name, Some(&spec));
-        self.index_contract(name, Some(&spec));
+        self.index_partition_contract(name, Some(&spec));
         self.queue_anti_affine_workloads(name);
         let new_namespace = spec.namespace();
         let displaced = self
@@ -258,7 +266,7 @@ impl Catalogue {
             .filter(|_| is_same_namespace);
         let (topics, uses, stores) =
             (body.topics.clone(), body.external_resources.clone(), body.store_voters.clone());
-        let (run_key, drops_stores) = (body.run_config_hash, body.deletes_stores && spec.deleted);
+        let (run_key, drops_stores) = (body.instance_settings_hash, body.deletes_stores && spec.deleted);
         let desired = DesiredWorkload {
             run_key,
             spec,
@@ -269,21 +277,22 @@ impl Catalogue {
             topics,
             uses,
             store_voters: stores,
-            drops_stores,
+            deletes_stores_with_workload: drops_stores,
             spreads_voters_across_zones: body.stores_span_zones,
             record,
             received_at: received,
             revoked_key: revoked,
             retained_component: marker.and_then(|marker| marker.component),
         };
-        self.changes.components_changed |= self.desired_workloads.insert(name.clone(), desired).is_some();
+        self.changes.may_have_unused_components |=
+            self.desired_workloads.insert(name.clone(), desired).is_some();
         self.index_subscriptions(name);
         self.changes.changed_workloads.insert(name.clone());
-        self.update_coverage_if_limited(ctx, view, &new_namespace);
+        self.update_quota_coverage_if_limited(ctx, view, &new_namespace);
         namespace
             .filter(|_| !is_same_namespace)
             .into_iter()
-            .for_each(|before| self.update_coverage_if_limited(ctx, view, &before));
+            .for_each(|before| self.update_quota_coverage_if_limited(ctx, view, &before));
         self.queue_zone_reassignment(ctx, view, name);
         if before != Some((generation, hlc, revoked)) {
             if !deleted {
@@ -295,7 +304,7 @@ impl Catalogue {
                     ));
                 }
                 ctx.emit_event(event);
-            } else if SharedStoreName::from_owner(name).is_none() {
+            } else if SharedStoreName::from_owner_workload(name).is_none() {
                 ctx.emit_event(Event::new(EventKind::WorkloadDeleted, format!("{name} is deleted")).of(name));
             }
             if let Some(why) = refusal {
@@ -310,8 +319,8 @@ impl Catalogue {
     /// Verifies refused releases again. A release is accepted if it has become valid, or its publisher has
     /// been authorized in the meantime.
     pub fn recheck_refused_releases(&mut self, ctx: &mut Context, view: &CatalogueView<'_>) {
-        for name in self.refused_workloads.clone() {
-            self.resolve_workload(ctx, view, &name);
+        for name in self.workloads_with_refused_release.clone() {
+            self.resolve_effective_spec(ctx, view, &name);
         }
     }
 
@@ -325,7 +334,7 @@ impl Catalogue {
         if view.is_multi_zone {
             self.changes.workloads_to_evaluate.insert(name.clone());
             ctx.emit(Output::RoutesChanged);
-            self.changes.workloads_to_reassign.insert(name.clone());
+            self.changes.workloads_needing_zone_assignment.insert(name.clone());
         }
     }
 
@@ -336,16 +345,16 @@ impl Catalogue {
             !spec.deleted && (spec.policy().looks_around() || !spec.policy().apart_from.is_empty())
         };
         if spec.is_some_and(has_rules) {
-            self.constrained_workloads.insert(name.clone());
+            self.workloads_with_colocation_rules.insert(name.clone());
         } else {
-            self.constrained_workloads.remove(name);
+            self.workloads_with_colocation_rules.remove(name);
         }
     }
 
-    /// Queues for evaluation all workloads that must not share a node with the workload `name`, because the
-    /// `apartFrom` rule of one names the other.
+    /// Queues for evaluation all workloads that must not share a node with the workload `name`. The
+    /// `apartFrom` rule of either workload can require this.
     pub(super) fn queue_anti_affine_workloads(&mut self, name: &WorkloadName) {
-        for constrained in &self.constrained_workloads {
+        for constrained in &self.workloads_with_colocation_rules {
             let Some(desired) = self.desired_workloads.get(constrained) else { continue };
             let apart = &desired.spec.policy().apart_from;
             if constrained == name {
@@ -357,7 +366,7 @@ impl Catalogue {
     }
 
     /// Updates a workload's entry in the map of non-default partition contracts.
-    fn index_contract(&mut self, name: &WorkloadName, spec: Option<&WorkloadSpec>) {
+    fn index_partition_contract(&mut self, name: &WorkloadName, spec: Option<&WorkloadSpec>) {
         let contract = spec.filter(|spec| !spec.deleted).and_then(|spec| spec.partition);
         let contract = contract.filter(|contract| *contract != Contract::default());
         let before = match contract {
@@ -368,11 +377,11 @@ impl Catalogue {
             return;
         }
         // Lost zones and majority visibility are tracked only for contracts.
-        self.changes.contracts_changed = true;
+        self.changes.partition_contracts_changed = true;
         if before.and_then(|before| before.stop_after())
             != contract.and_then(|contract| contract.stop_after())
         {
-            self.changes.stop_after_changed = true;
+            self.changes.stop_after_setting_changed = true;
         }
     }
 

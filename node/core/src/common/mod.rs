@@ -10,6 +10,6 @@ pub(crate) use quorum::Quorum;
 use std::time::Duration;
 
 /// Converts a round-trip time to microseconds, saturating, for comparing candidates.
-pub(crate) fn saturating_micros(rtt: Duration) -> u32 {
+pub(crate) fn rtt_to_saturating_micros(rtt: Duration) -> u32 {
     u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX)
 }

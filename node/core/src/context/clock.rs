@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Minimum number of peers whose reported times are needed to override the system clock.
-const OVERRIDING_PEERS_MIN: usize = 2;
+const PEERS_TO_OVERRIDE_CLOCK_MIN: usize = 2;
 /// Maximum number of peers whose latest clock reading is kept.
 const PEER_READINGS_MAX: usize = 16;
 /// Tolerated error of one clock, in milliseconds. Two clocks agree if they differ by at most twice this
@@ -23,13 +23,13 @@ const PEER_READINGS_MAX: usize = 16;
 const CLOCK_TOLERANCE_MS: i64 = 5_000;
 /// Deviation from the monotonic clock, in milliseconds, above which the wall clock is considered to have been
 /// stepped.
-const STEP_THRESHOLD_MS: i64 = 2_000;
+const CLOCK_STEP_THRESHOLD_MS: i64 = 2_000;
 /// Maximum amount by which a persisted timestamp may plausibly be ahead of the current time. A persisted
 /// timestamp can be ahead because it may come from a peer whose clock is slightly fast.
 pub(crate) const PERSISTED_TIME_AHEAD_MAX: Duration =
     Duration::from_secs(2 * limit::CLOCK_AHEAD_MAX.as_secs());
-/// Maximum age at which a peer's clock reading can still put the local clock in doubt. It allows for two
-/// connection attempts plus a margin.
+/// Maximum age of a peer's clock reading that can still mark the local time as disputed. The age allows for
+/// two connection attempts plus a margin.
 const DISPUTING_READING_AGE_MAX: Duration = Duration::from_secs(150);
 /// Maximum offset of a peer's clock from the local one, in milliseconds.
 const PEER_OFFSET_MS_MAX: i64 = 200 * 366 * 24 * 3_600_000;
@@ -43,7 +43,7 @@ pub enum Verdict {
     /// The system clock is ahead of the majority by this many milliseconds, or behind it if negative.
     Skewed(i64),
     /// Only one peer reported its time, and it disagrees with the system clock, so the correct time is
-    /// unknown. Holds the peer and the milliseconds by which its clock is behind (negative if ahead).
+    /// unknown. Holds the peer, and how far its clock is behind in milliseconds (negative if ahead).
     Disputed(NodeId, i64),
 }
 
@@ -59,14 +59,14 @@ struct PeerClockReading {
 /// The node's corrected wall clock.
 #[derive(Debug, Default)]
 pub struct Clock {
-    time_floor: Wall,
+    persisted_time_floor: Wall,
     /// When this node became a member. A clock that shows an earlier time is wrong.
     joined_at: Wall,
-    readings: BTreeMap<NodeId, PeerClockReading>,
+    readings_by_peer: BTreeMap<NodeId, PeerClockReading>,
     reading_count: u64,
-    offset_ms: i64,
+    correction_offset_ms: i64,
     /// Whether the system time is earlier than a time that this node has already persisted.
-    is_behind_floor: bool,
+    is_system_time_before_floor: bool,
     /// The result of the clock comparison when `poll_verdict_change` was last called.
     last_verdict: Verdict,
 }
@@ -75,7 +75,7 @@ impl Clock {
     /// Creates a clock that never returns a time before `floor`, unless other clocks agree on an earlier
     /// time.
     pub fn new(floor: Wall) -> Self {
-        Self { time_floor: floor, ..Self::default() }
+        Self { persisted_time_floor: floor, ..Self::default() }
     }
 
     /// Sets the time at which this node became a member.
@@ -87,15 +87,15 @@ impl Clock {
     /// system time is well before the floor, one of the two is wrong, so the clock continues from the floor
     /// until a peer corrects it.
     pub fn resume_from_floor_if_behind(&mut self, wall: Wall) {
-        if self.time_floor > self.unclamped_time(wall) + PERSISTED_TIME_AHEAD_MAX {
-            self.offset_ms = difference_ms(self.time_floor, wall);
-            self.is_behind_floor = true;
+        if self.persisted_time_floor > self.corrected_time_ignoring_floor(wall) + PERSISTED_TIME_AHEAD_MAX {
+            self.correction_offset_ms = difference_ms(self.persisted_time_floor, wall);
+            self.is_system_time_before_floor = true;
         }
     }
 
     /// Returns the corrected time for the system time `wall`.
     pub fn corrected_time(&self, wall: Wall) -> Wall {
-        self.unclamped_time(wall).max(self.time_floor)
+        self.corrected_time_ignoring_floor(wall).max(self.persisted_time_floor)
     }
 
     /// Returns the time to report to peers: the system time, unless it is certainly wrong.
@@ -104,14 +104,14 @@ impl Clock {
     }
 
     /// Returns the corrected time, even if it is earlier than the latest time that this node persisted.
-    fn unclamped_time(&self, wall: Wall) -> Wall {
-        Wall(wall.0.saturating_add_signed(self.offset_ms))
+    fn corrected_time_ignoring_floor(&self, wall: Wall) -> Wall {
+        Wall(wall.0.saturating_add_signed(self.correction_offset_ms))
     }
 
     /// Raises the clock's lower bound to `seen`, a time that was persisted, so that the clock never returns
     /// an earlier time.
     pub fn raise_floor(&mut self, seen: Wall) {
-        self.time_floor = self.time_floor.max(seen);
+        self.persisted_time_floor = self.persisted_time_floor.max(seen);
     }
 
     /// Handles the passing of time from `before` to `now`. If the wall clock was stepped in between, adjusts
@@ -120,22 +120,27 @@ impl Clock {
         let passed = i128::from(now.mono.0.saturating_sub(before.mono.0) / 1_000_000);
         let step = i128::from(now.wall.0) - i128::from(before.wall.0) - passed;
         let step = i64::try_from(step).unwrap_or(0);
-        if step.abs() > STEP_THRESHOLD_MS {
+        if step.abs() > CLOCK_STEP_THRESHOLD_MS {
             // The time before the step is a source too: together with one agreeing peer, it outvotes the
             // stepped clock.
-            let is_confirmed =
-                self.readings.values().any(|reading| self.agrees_with_corrected_time(reading.ahead_ms));
-            self.is_behind_floor |= now.wall < self.joined_at;
-            for reading in self.readings.values_mut() {
+            let is_confirmed = self
+                .readings_by_peer
+                .values()
+                .any(|reading| self.agrees_with_corrected_time(reading.ahead_ms));
+            self.is_system_time_before_floor |= now.wall < self.joined_at;
+            for reading in self.readings_by_peer.values_mut() {
                 reading.ahead_ms = reading.ahead_ms.saturating_sub(step);
             }
-            if self.is_behind_floor || is_confirmed || self.readings.len() >= OVERRIDING_PEERS_MIN {
-                self.offset_ms = self.offset_ms.saturating_sub(step);
+            if self.is_system_time_before_floor
+                || is_confirmed
+                || self.readings_by_peer.len() >= PEERS_TO_OVERRIDE_CLOCK_MIN
+            {
+                self.correction_offset_ms = self.correction_offset_ms.saturating_sub(step);
             }
             // If the system clock was behind the floor, trust its new time, provided that time does not go
             // backwards.
-            if self.is_behind_floor && self.offset_ms <= CLOCK_TOLERANCE_MS {
-                (self.offset_ms, self.is_behind_floor) = (0, false);
+            if self.is_system_time_before_floor && self.correction_offset_ms <= CLOCK_TOLERANCE_MS {
+                (self.correction_offset_ms, self.is_system_time_before_floor) = (0, false);
             }
             // A clock stepped to before the floor would otherwise stand still until real time caught up.
             self.resume_from_floor_if_behind(now.wall);
@@ -144,30 +149,32 @@ impl Clock {
 
     /// Removes the reading of a peer that has ceased to be a member.
     pub fn remove_peer(&mut self, peer: NodeId) {
-        self.readings.remove(&peer);
+        self.readings_by_peer.remove(&peer);
     }
 
     /// Records the time that an authenticated peer reported, and updates the correction.
     pub fn on_peer_time(&mut self, peer: NodeId, now: Now, theirs: Wall) {
-        if self.readings.len() >= PEER_READINGS_MAX
-            && !self.readings.contains_key(&peer)
-            && let Some(oldest) = self.readings.iter().min_by_key(|(_, r)| r.sequence).map(|(id, _)| *id)
+        if self.readings_by_peer.len() >= PEER_READINGS_MAX
+            && !self.readings_by_peer.contains_key(&peer)
+            && let Some(oldest) =
+                self.readings_by_peer.iter().min_by_key(|(_, r)| r.sequence).map(|(id, _)| *id)
         {
-            self.readings.remove(&oldest);
+            self.readings_by_peer.remove(&oldest);
         }
         self.reading_count += 1;
         let ahead_ms = difference_ms(theirs, now.wall).clamp(-PEER_OFFSET_MS_MAX, PEER_OFFSET_MS_MAX);
-        self.readings
+        self.readings_by_peer
             .insert(peer, PeerClockReading { ahead_ms, sequence: self.reading_count, measured_at: now.mono });
         self.update_offset(now.wall);
     }
 
-    /// Computes the clock correction from the largest set of clocks that agree, as NTP does, because wrong
-    /// clocks are unlikely to agree with one another. If the system clock is certainly wrong, one peer
-    /// suffices. A lying peer can then make this node give its records future timestamps, and other nodes
-    /// defer such records.
+    /// Computes the clock correction from the largest set of clocks that agree, as NTP does. Wrong clocks are
+    /// unlikely to agree with one another.
+    ///
+    /// If the system clock is certainly wrong, one peer suffices. A lying peer can then cause this node's
+    /// records to have future timestamps; other nodes defer such records.
     fn update_offset(&mut self, wall: Wall) {
-        let peers: Vec<i64> = self.readings.values().map(|reading| reading.ahead_ms).collect();
+        let peers: Vec<i64> = self.readings_by_peer.values().map(|reading| reading.ahead_ms).collect();
         // The system clock takes part too, unless it is certainly wrong.
         let mut views: Vec<i64> =
             peers.iter().copied().chain((wall >= self.joined_at).then_some(0)).collect();
@@ -178,9 +185,9 @@ impl Clock {
         let order = |view: &i64| (support(*view), Reverse(view.abs_diff(median)));
         let Some(best) = peers.into_iter().max_by_key(order) else { return };
         if wall >= self.joined_at && support(0) >= support(best).max(2) {
-            (self.offset_ms, self.is_behind_floor) = (0, false);
-        } else if self.is_behind_floor || support(best) >= 2 {
-            self.offset_ms = best;
+            (self.correction_offset_ms, self.is_system_time_before_floor) = (0, false);
+        } else if self.is_system_time_before_floor || support(best) >= 2 {
+            self.correction_offset_ms = best;
         }
         self.lower_floor(wall);
     }
@@ -188,59 +195,59 @@ impl Clock {
     /// Lowers the clock's lower bound if two clocks agree on an earlier time, because the bound must then
     /// have been persisted while the clock was wrong.
     fn lower_floor(&mut self, wall: Wall) {
-        let time = self.unclamped_time(wall);
+        let time = self.corrected_time_ignoring_floor(wall);
         let peers = self
-            .readings
+            .readings_by_peer
             .values()
             .filter(|reading| self.agrees_with_corrected_time(reading.ahead_ms))
             .count();
-        if self.time_floor > time + PERSISTED_TIME_AHEAD_MAX
+        if self.persisted_time_floor > time + PERSISTED_TIME_AHEAD_MAX
             && peers + usize::from(self.agrees_with_corrected_time(0)) >= 2
         {
-            self.time_floor = time;
+            self.persisted_time_floor = time;
         }
     }
 
     /// Returns whether a clock that is `ahead_ms` ahead of the system clock agrees with the corrected time.
     fn agrees_with_corrected_time(&self, ahead_ms: i64) -> bool {
-        offsets_agree(ahead_ms, self.offset_ms)
+        offsets_agree(ahead_ms, self.correction_offset_ms)
     }
 
     /// Returns whether at least one peer has reported its time, and the time is not disputed.
-    pub fn is_confirmed(&self, now: Mono) -> bool {
-        !self.readings.is_empty() && !self.is_disputed(now)
+    pub fn is_confirmed_by_peer(&self, now: Mono) -> bool {
+        !self.readings_by_peer.is_empty() && !self.is_disputed(now)
     }
 
     /// Returns whether the system clock and the only reporting peer disagree, so that the right time is
     /// unknown.
     pub fn is_disputed(&self, now: Mono) -> bool {
-        matches!(self.verdict(now), Verdict::Disputed(..))
+        matches!(self.compare_with_peers(now), Verdict::Disputed(..))
     }
 
     /// Compares the system clock with the peers' clocks, and returns the result if it is a different variant
     /// than at the previous call.
     pub fn poll_verdict_change(&mut self, now: Mono) -> Option<Verdict> {
-        let verdict = self.verdict(now);
+        let verdict = self.compare_with_peers(now);
         let before = std::mem::replace(&mut self.last_verdict, verdict);
         (std::mem::discriminant(&verdict) != std::mem::discriminant(&before)).then_some(verdict)
     }
 
     /// Compares the system clock with the peers' readings.
-    pub fn verdict(&self, now: Mono) -> Verdict {
+    pub fn compare_with_peers(&self, now: Mono) -> Verdict {
         let tolerated = limit::CLOCK_AHEAD_MAX.as_millis() as i64;
-        let mut readings = self.readings.iter();
+        let mut readings = self.readings_by_peer.iter();
         if let (Some((peer, reading)), None) = (readings.next(), readings.next())
-            && !self.is_behind_floor
-            && (self.offset_ms == 0 || !self.agrees_with_corrected_time(reading.ahead_ms))
+            && !self.is_system_time_before_floor
+            && (self.correction_offset_ms == 0 || !self.agrees_with_corrected_time(reading.ahead_ms))
         {
             let is_far =
                 reading.ahead_ms.abs() > tolerated && reading.measured_at + DISPUTING_READING_AGE_MAX > now;
             return if is_far { Verdict::Disputed(*peer, -reading.ahead_ms) } else { Verdict::InSync };
         }
-        if self.readings.is_empty() || self.offset_ms.abs() <= tolerated {
+        if self.readings_by_peer.is_empty() || self.correction_offset_ms.abs() <= tolerated {
             Verdict::InSync
         } else {
-            Verdict::Skewed(-self.offset_ms)
+            Verdict::Skewed(-self.correction_offset_ms)
         }
     }
 }
@@ -344,7 +351,7 @@ mod tests {
         report(&mut clock, 1, 100);
         (17..=23).for_each(|n| report(&mut clock, n, 100));
         // Nine clocks are at 0 and eight at 100: the first peer reported again, so it was not evicted.
-        assert_eq!((clock.readings.len(), clock.corrected_time(WALL)), (16, WALL));
+        assert_eq!((clock.readings_by_peer.len(), clock.corrected_time(WALL)), (16, WALL));
         report(&mut clock, 24, 100);
         assert_eq!(clock.corrected_time(WALL).0, WALL.0 + 100_000);
         clock.remove_peer(NodeId([24; 32]));
@@ -477,7 +484,7 @@ mod tests {
     fn wrong_floor_is_outvoted_by_the_system_clock_and_one_peer() {
         let mut clock = clock_with_future_floor();
         clock.on_peer_time(NodeId([1; 32]), at(0, WALL.0), WALL);
-        assert_eq!((clock.corrected_time(WALL), clock.verdict(Mono(0))), (WALL, Verdict::InSync));
+        assert_eq!((clock.corrected_time(WALL), clock.compare_with_peers(Mono(0))), (WALL, Verdict::InSync));
     }
 
     #[test]
@@ -495,15 +502,15 @@ mod tests {
     fn dispute_lasts_until_a_third_clock_reports_or_the_peer_is_silent() {
         let mut clock = Clock::new(Wall(0));
         clock.on_peer_time(NodeId([1; 32]), at(0, WALL.0), Wall(WALL.0 - 3_600_000));
-        assert_eq!(clock.verdict(Mono(0)), Verdict::Disputed(NodeId([1; 32]), 3_600_000));
-        assert!(!clock.is_confirmed(Mono(0)));
+        assert_eq!(clock.compare_with_peers(Mono(0)), Verdict::Disputed(NodeId([1; 32]), 3_600_000));
+        assert!(!clock.is_confirmed_by_peer(Mono(0)));
         assert_eq!(
-            clock.verdict(Mono(0) + DISPUTING_READING_AGE_MAX),
+            clock.compare_with_peers(Mono(0) + DISPUTING_READING_AGE_MAX),
             Verdict::InSync,
             "the peer may be gone"
         );
         clock.on_peer_time(NodeId([2; 32]), at(0, WALL.0), Wall(WALL.0 - 3_600_000));
-        assert_eq!(clock.verdict(Mono(0)), Verdict::Skewed(3_600_000));
+        assert_eq!(clock.compare_with_peers(Mono(0)), Verdict::Skewed(3_600_000));
         assert_eq!(clock.corrected_time(WALL).0, WALL.0 - 3_600_000);
     }
 }

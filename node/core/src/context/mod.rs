@@ -20,9 +20,11 @@ use rand_chacha::ChaCha8Rng;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time after startup during which peers can reveal that this node lost state, by reporting an incarnation
-/// that is missing from its database. During this time, the node does not serve responses from its stored
-/// state. If the node reaches no peer in this time, it trusts its database.
+/// Period after startup in which this node waits to learn whether it has lost state. A peer reveals a loss by
+/// reporting an incarnation that is missing from this node's database.
+///
+/// During this period, the node does not serve responses from its stored state. If it reaches no peer, it
+/// trusts its database.
 pub(crate) const STATE_LOSS_DETECTION_TIME: Duration = Duration::from_secs(3);
 
 /// Time after startup for which a node waits for a peer to confirm its clock before it expires any records.
@@ -41,7 +43,7 @@ pub(crate) struct Context {
     /// When this process started.
     pub started_at: Mono,
     /// Whether the database entry that holds this node's own state has changed and must be written again.
-    pub own_entry_dirty: bool,
+    pub is_node_state_entry_dirty: bool,
     key: SecretKey,
     outbox: Outbox,
 }
@@ -64,7 +66,7 @@ impl Context {
             hlc,
             disk,
             started_at: now.mono,
-            own_entry_dirty: true,
+            is_node_state_entry_dirty: true,
             key,
             outbox,
         }
@@ -76,21 +78,21 @@ impl Context {
     }
 
     /// Returns the latest plausible timestamp. Any later timestamp is assumed to come from a wrong clock.
-    pub fn max_plausible_time(&self) -> Wall {
+    pub fn latest_plausible_timestamp(&self) -> Wall {
         self.wall_time() + limit::CLOCK_AHEAD_MAX
     }
 
-    /// Returns the time beyond which a peer's timestamp is certainly wrong, even if this node's clock is as
-    /// far behind as possible.
-    pub fn max_possible_time(&self) -> Wall {
-        self.max_plausible_time() + PERSISTED_TIME_AHEAD_MAX + limit::CLOCK_AHEAD_MAX
+    /// Returns the latest timestamp that a peer with a correct clock could report. It allows for this node's
+    /// clock being as far behind as possible.
+    pub fn latest_possible_peer_timestamp(&self) -> Wall {
+        self.latest_plausible_timestamp() + PERSISTED_TIME_AHEAD_MAX + limit::CLOCK_AHEAD_MAX
     }
 
     /// Returns whether records may be expired, which is not the case while the time is uncertain.
     pub fn may_expire_records(&self) -> bool {
         let is_alone = !self.clock.is_disputed(self.now.mono)
             && self.now.mono >= self.started_at + CLOCK_CONFIRMATION_TIMEOUT;
-        is_alone || self.clock.is_confirmed(self.now.mono)
+        is_alone || self.clock.is_confirmed_by_peer(self.now.mono)
     }
 
     /// Returns a uniformly random duration between `from` and `to`.

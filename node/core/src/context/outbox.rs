@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 #[derive(Debug, Clone)]
 pub(crate) enum AfterCommit {
     /// Reply to the command that submitted the record.
-    Reply(CommandId),
+    ReplyToCommand(CommandId),
     /// Notify the placer that its offer is accepted.
     AcceptOffer {
         /// The placer that sent the offer.
@@ -35,14 +35,14 @@ pub(crate) enum AfterCommit {
         slots: SlotRange,
     },
     /// Notify a holder of exclusive work that its lease is granted.
-    LeaseGranted {
+    SendLeaseGrant {
         /// The node that requested the lease.
         to: NodeId,
         /// The lease request that was granted.
         request: LeaseRequest,
     },
     /// Start granting the leases that this node took over from the previous voters.
-    LeasesInherited {
+    StartGrantingInheritedLeases {
         /// The exclusive workload whose leases this node took over.
         workload: WorkloadName,
         /// The leases that the previous voters had granted.
@@ -56,7 +56,7 @@ pub(crate) struct RecordDraft {
     pub kind: RecordKind,
     pub key: String,
     pub body: Vec<u8>,
-    pub after_commit: Vec<AfterCommit>,
+    pub after_commit_actions: Vec<AfterCommit>,
     /// Whether the record corrects a wrong version that peers may hold, and so must be published even if it
     /// is unchanged.
     pub is_correction: bool,
@@ -64,16 +64,16 @@ pub(crate) struct RecordDraft {
 
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
-    drafts: VecDeque<RecordDraft>,
+    record_drafts: VecDeque<RecordDraft>,
     outputs: VecDeque<Output>,
     /// Messages from this node to itself.
-    loopback: VecDeque<Letter>,
+    loopback_messages: VecDeque<Letter>,
     /// The disk writes of the next batch.
     pending_writes: Vec<Write>,
-    messages_awaiting_next_batch: Vec<(NodeId, Letter)>,
+    messages_awaiting_next_write_batch: Vec<(NodeId, Letter)>,
     /// Messages waiting for batches that were passed to the driver but are not yet durable.
     messages_by_uncommitted_batch: BTreeMap<BatchId, Vec<(NodeId, Letter)>>,
-    batch_count: u64,
+    write_batch_count: u64,
 }
 
 impl Context {
@@ -106,7 +106,7 @@ impl Context {
     pub fn send(&mut self, to: NodeId, message: impl Into<Letter>) {
         let message = message.into();
         if to == self.me {
-            self.outbox.loopback.push_back(message);
+            self.outbox.loopback_messages.push_back(message);
         } else {
             self.emit(Output::Letter { to, bytes: message.encode() });
         }
@@ -119,41 +119,41 @@ impl Context {
         if self.disk.is_writable()
             || !self.outbox.messages_by_uncommitted_batch.values().flatten().any(|other| *other == waiting)
         {
-            self.outbox.messages_awaiting_next_batch.push(waiting);
+            self.outbox.messages_awaiting_next_write_batch.push(waiting);
         }
     }
 
     /// Returns the next message that this node sent to itself.
     pub fn next_loopback_message(&mut self) -> Option<Letter> {
-        self.outbox.loopback.pop_front()
+        self.outbox.loopback_messages.pop_front()
     }
 
     /// Queues a record to be published once it is durable.
     pub fn publish_record(&mut self, kind: RecordKind, key: &str, body: Vec<u8>, after: Vec<AfterCommit>) {
-        self.outbox.drafts.push_back(RecordDraft {
+        self.outbox.record_drafts.push_back(RecordDraft {
             kind,
             key: key.to_owned(),
             body,
-            after_commit: after,
+            after_commit_actions: after,
             is_correction: false,
         });
     }
 
     /// Queues a record that overrides one published by another incarnation or a clone of this node.
-    pub fn publish_correction(&mut self, kind: RecordKind, key: &str, body: Vec<u8>) {
+    pub fn publish_correcting_record(&mut self, kind: RecordKind, key: &str, body: Vec<u8>) {
         let after = Vec::new();
-        self.outbox.drafts.push_back(RecordDraft {
+        self.outbox.record_drafts.push_back(RecordDraft {
             kind,
             key: key.to_owned(),
             body,
-            after_commit: after,
+            after_commit_actions: after,
             is_correction: true,
         });
     }
 
     /// Returns the next record to publish.
-    pub fn next_draft(&mut self) -> Option<RecordDraft> {
-        self.outbox.drafts.pop_front()
+    pub fn next_record_draft(&mut self) -> Option<RecordDraft> {
+        self.outbox.record_drafts.pop_front()
     }
 
     /// Adds a write to the next batch of disk writes.
@@ -167,20 +167,20 @@ impl Context {
     }
 
     /// Returns whether any disk writes are waiting for the next batch.
-    pub fn has_writes(&self) -> bool {
+    pub fn has_pending_writes(&self) -> bool {
         !self.outbox.pending_writes.is_empty()
     }
 
     /// Returns the ID that the next batch of disk writes will have.
     pub fn next_batch_id(&self) -> BatchId {
-        BatchId(self.outbox.batch_count + 1)
+        BatchId(self.outbox.write_batch_count + 1)
     }
 
     /// Passes the pending disk writes to the driver as one batch to persist, and returns the batch's ID.
     pub fn commit_batch(&mut self) -> BatchId {
-        self.outbox.batch_count += 1;
-        let batch = BatchId(self.outbox.batch_count);
-        let waiting = std::mem::take(&mut self.outbox.messages_awaiting_next_batch);
+        self.outbox.write_batch_count += 1;
+        let batch = BatchId(self.outbox.write_batch_count);
+        let waiting = std::mem::take(&mut self.outbox.messages_awaiting_next_write_batch);
         if !waiting.is_empty() {
             self.outbox.messages_by_uncommitted_batch.insert(batch, waiting);
         }
@@ -190,7 +190,7 @@ impl Context {
     }
 
     /// Removes and returns the messages that were waiting for `batch` to become durable.
-    pub fn take_committed_messages(&mut self, batch: BatchId) -> Option<Vec<(NodeId, Letter)>> {
+    pub fn take_messages_awaiting_batch(&mut self, batch: BatchId) -> Option<Vec<(NodeId, Letter)>> {
         self.outbox.messages_by_uncommitted_batch.remove(&batch)
     }
 }

@@ -9,9 +9,9 @@ use orbweave_model::wire::{self, WireError};
 use orbweave_model::{WorkloadName, limit};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(crate) enum ExtensionMessage {
-    /// A message of the protocol that copies a workload's stores, with the session ID chosen by the receiver
-    /// of the data.
+pub(crate) enum DurabilityMessage {
+    /// A message of the protocol that copies a workload's stores. Holds the workload, the session ID and the
+    /// message. The node that receives the data chooses the session ID.
     #[n(16)]
     Copy(#[n(0)] WorkloadName, #[n(1)] u64, #[n(2)] CopyMessage),
     /// A signed record, sent directly to the peer so that it arrives sooner than by gossip.
@@ -22,8 +22,8 @@ pub(crate) enum ExtensionMessage {
     Ping,
     #[n(19)]
     Pong,
-    /// A digest of the sender's copy of a workload's stores, sent to another voter of the given voter set for
-    /// comparison. The digest is the sum of the registers' ballots.
+    /// A digest of the sender's copy of a workload's stores, which another voter compares with its own. Holds
+    /// the workload, the voter set and the digest. The digest is the sum of the registers' ballots.
     #[n(20)]
     Digest(#[n(0)] WorkloadName, #[n(1)] Change, #[n(2)] u64),
 }
@@ -33,7 +33,7 @@ pub(crate) enum CopyMessage {
     /// Requests the next page of the source's key listing, and acknowledges the earlier pages. Page 0 starts
     /// the copy session.
     #[n(0)]
-    Scan {
+    RequestKeyPage {
         /// The voter set to copy from.
         #[n(0)]
         source_voter_set: Change,
@@ -44,19 +44,19 @@ pub(crate) enum CopyMessage {
         page_number: u64,
     },
     #[n(1)]
-    Page(#[n(0)] Box<KeyListingPage>),
+    KeyPage(#[n(0)] Box<KeyListingPage>),
     /// Requests registers by store and key.
     #[n(2)]
-    Fetch(#[n(0)] Vec<(String, String)>),
-    /// The response to `Fetch`: as many of the requested registers as fit into one message.
+    FetchRegisters(#[n(0)] Vec<(String, String)>),
+    /// The response to `FetchRegisters`: as many of the requested registers as fit into one message.
     #[n(3)]
-    Entries(#[n(0)] Vec<RegisterEntry>),
+    Registers(#[n(0)] Vec<RegisterEntry>),
     /// The session is unknown to the source, so the receiver must start again.
     #[n(4)]
-    Restart,
+    RestartSession,
     /// The receiver has finished, so the source can end the session.
     #[n(5)]
-    Close,
+    CloseSession,
 }
 
 /// One page of the key listing that a source node sends while its stores are copied. The source lists all
@@ -65,7 +65,7 @@ pub(crate) enum CopyMessage {
 #[cbor(map)]
 pub(crate) struct KeyListingPage {
     #[n(0)]
-    pub number: u64,
+    pub page_number: u64,
     /// A nonce that distinguishes this copy session from an earlier session with the same ID.
     #[n(1)]
     pub nonce: u64,
@@ -75,9 +75,9 @@ pub(crate) struct KeyListingPage {
     /// Complete registers, included to save the receiver a round trip while writes are paused.
     #[n(3)]
     pub entries: Vec<RegisterEntry>,
-    /// The source's voter state, present only if it had no more keys to list.
+    /// The source node's voter state. Present only if the source had no more keys to list.
     #[n(4)]
-    pub final_source_state: Option<SourceState>,
+    pub final_source_state: Option<CopySourceVoterState>,
     /// The highest ballot that the source has promised.
     #[n(5)]
     pub highest_ballot: Ballot,
@@ -89,17 +89,17 @@ pub(crate) struct KeyListingPage {
 /// The persisted voter state of the node from which stores are being copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
-pub(crate) struct SourceState {
+pub(crate) struct CopySourceVoterState {
     /// The voter set that the source joined last.
     #[n(0)]
     pub joined_voter_set: Change,
-    /// The latest successor voter set for which the source node has sealed its copy. After sealing, the
-    /// source accepts no writes under earlier voter sets.
+    /// The latest successor voter set for which the source node has sealed its copy. A sealed copy accepts no
+    /// writes under earlier voter sets.
     #[n(1)]
-    pub sealed_for: Option<Change>,
+    pub sealed_for_voter_set: Option<Change>,
 }
 
-impl ExtensionMessage {
+impl DurabilityMessage {
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         wire::decode_open("a message", bytes, limit::LETTER_BYTES_MAX)
     }
@@ -119,35 +119,39 @@ mod tests {
         let (store, ballot) = (key.0.clone(), Ballot(3, 4));
         let entry = RegisterEntry { workload: workload.clone(), store, key: key.1.clone(), ballot, content };
         let page = KeyListingPage {
-            number: 1,
+            page_number: 1,
             nonce: 2,
             keys: vec![(key.0.clone(), key.1.clone(), ballot, 66)],
             entries: vec![entry.clone()],
-            final_source_state: Some(SourceState {
+            final_source_state: Some(CopySourceVoterState {
                 joined_voter_set: Change::default(),
-                sealed_for: Some(Change::default()),
+                sealed_for_voter_set: Some(Change::default()),
             }),
             highest_ballot: Ballot(5, 6),
             total_bytes: 66,
         };
-        let copy = |message| ExtensionMessage::Copy(workload.clone(), 9, message);
+        let copy = |message| DurabilityMessage::Copy(workload.clone(), 9, message);
         for (name, message) in [
             (
                 "copy-scan",
-                copy(CopyMessage::Scan { source_voter_set: Change::default(), nonce: 2, page_number: 1 }),
+                copy(CopyMessage::RequestKeyPage {
+                    source_voter_set: Change::default(),
+                    nonce: 2,
+                    page_number: 1,
+                }),
             ),
-            ("copy-page", copy(CopyMessage::Page(Box::new(page)))),
-            ("copy-fetch", copy(CopyMessage::Fetch(vec![key]))),
-            ("copy-entries", copy(CopyMessage::Entries(vec![entry]))),
-            ("copy-restart", copy(CopyMessage::Restart)),
-            ("copy-close", copy(CopyMessage::Close)),
-            ("digest", ExtensionMessage::Digest(workload.clone(), Change::default(), 7)),
-            ("record", ExtensionMessage::Record(vec![1, 2].into())),
-            ("ping", ExtensionMessage::Ping),
-            ("pong", ExtensionMessage::Pong),
+            ("copy-page", copy(CopyMessage::KeyPage(Box::new(page)))),
+            ("copy-fetch", copy(CopyMessage::FetchRegisters(vec![key]))),
+            ("copy-entries", copy(CopyMessage::Registers(vec![entry]))),
+            ("copy-restart", copy(CopyMessage::RestartSession)),
+            ("copy-close", copy(CopyMessage::CloseSession)),
+            ("digest", DurabilityMessage::Digest(workload.clone(), Change::default(), 7)),
+            ("record", DurabilityMessage::Record(vec![1, 2].into())),
+            ("ping", DurabilityMessage::Ping),
+            ("pong", DurabilityMessage::Pong),
         ] {
             let bytes = orbweave_golden::pinned!(&format!("extension-{name}"), &wire::encode(&message));
-            assert_eq!(ExtensionMessage::decode(&bytes), Ok(message));
+            assert_eq!(DurabilityMessage::decode(&bytes), Ok(message));
             assert!(Letter::decode(&bytes).is_err());
         }
     }

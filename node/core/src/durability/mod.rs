@@ -10,10 +10,10 @@ pub(crate) mod roster;
 pub use error::StoreError;
 pub use objects::{FetchOutcome, ObjectFetch, UploadQuorum};
 pub use report::{
-    GroupHealth, GroupKind, GroupReport, NodeStopRisk, RiskKind, StoreUsage, VoterChangeObstacle,
+    GroupHealth, GroupKind, GroupReport, NodeStopRisk, NodeStopRiskKind, StoreUsage, VoterChangeObstacle,
     VoterChangeReport, VoterReport, VoterState,
 };
-pub use roster::VoterOrder;
+pub use roster::VoterChangeRequest;
 
 use crate::io::CommandId;
 use crate::register::StoreOutcome;
@@ -23,7 +23,8 @@ use std::time::Duration;
 pub const TARGET_COPY_COUNT: usize = 3;
 /// The default time for which a voter may be dead before it is replaced.
 pub const DEFAULT_VOTER_REPLACEMENT_DELAY: Duration = Duration::from_secs(5 * 60);
-/// Minimum time before a voter that was drained for maintenance, with its data kept in place, is replaced.
+/// Minimum delay before the mesh replaces a voter that is drained for maintenance. Such a voter keeps its
+/// copy of the data.
 pub const MAINTENANCE_REPLACEMENT_DELAY: Duration = Duration::from_secs(3_600);
 
 /// A result or request that the store subsystem passes to the driver. Returned by

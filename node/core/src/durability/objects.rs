@@ -42,7 +42,7 @@ pub struct ObjectFetch {
     /// The object's upload ID, size and hash.
     pub version: Version,
     /// The other nodes that should have the object.
-    pub sources: Vec<NodeId>,
+    pub source_nodes: Vec<NodeId>,
 }
 
 /// The result of an [`ObjectFetch`].
@@ -53,6 +53,6 @@ pub enum FetchOutcome {
     /// The object's contents were not stored. The node retries the fetch.
     Failed {
         /// The nodes that responded that they do not have the object.
-        absent_on: Vec<NodeId>,
+        nodes_without_object: Vec<NodeId>,
     },
 }

@@ -14,7 +14,8 @@ pub struct GroupReport {
     pub kind: GroupKind,
     /// Whether the workload is deleted while its data is kept.
     pub is_deleted: bool,
-    /// The ID of the current voter set, to which a [`VoterOrder`](super::VoterOrder) refers.
+    /// The ID of the current voter set. A [`VoterChangeRequest`](super::VoterChangeRequest) refers to this
+    /// ID.
     pub voter_set_id: Change,
     /// The current voters.
     pub voters: Vec<VoterReport>,
@@ -32,8 +33,8 @@ pub struct GroupReport {
     /// The size of each store. The sizes are exact if this node is a voter; otherwise they are the values
     /// that the voters last published.
     pub stores: Vec<StoreUsage>,
-    /// Number of objects that a container's index lists, but whose contents no voter had when the data was
-    /// last copied.
+    /// Number of lost objects. An object is lost if a container's index lists it, but no voter had its
+    /// contents when the data was last copied.
     pub lost_object_count: u64,
 }
 
@@ -51,7 +52,7 @@ pub enum GroupKind {
 pub enum GroupHealth {
     /// All copies are available.
     Healthy,
-    /// All voters are ready, but there are fewer than three.
+    /// All voters are ready, but the group has fewer than three voters.
     Unreplicated,
     /// At least one voter is not ready, but the ready voters still form a quorum.
     Degraded,
@@ -108,14 +109,14 @@ pub enum VoterChangeObstacle {
     /// A voter is unreachable, and the delay before its replacement has not passed.
     WaitingForVoter,
     /// A voter is drained with its data kept in place.
-    Maintenance,
+    VoterInMaintenance,
     /// Too many voters run an Orbweave release that does not support automatic voter replacement.
     VotersTooOld,
     /// No majority of the voters is reachable, which is needed to choose new ones.
     NoQuorum,
     /// The history of voter changes has reached its size limit. The next deployment of the workload resets
     /// the history.
-    HistoryFull,
+    VoterHistoryFull,
 }
 
 /// The size of one store or container.
@@ -133,28 +134,28 @@ pub struct StoreUsage {
     pub bytes_max: Option<u64>,
 }
 
-/// A risk to a workload's data or availability that stopping a node now would cause.
+/// A risk to a workload's data or availability if a given node were stopped now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStopRisk {
     /// The workload whose data is at risk.
     pub workload: WorkloadName,
     /// The consequence of stopping the node.
-    pub kind: RiskKind,
-    /// The obstacle that prevents the mesh from removing the risk, in which case waiting does not help.
-    /// `None` while the mesh is removing the risk.
+    pub kind: NodeStopRiskKind,
+    /// The obstacle that prevents the mesh from removing the risk automatically. `None` if the mesh is
+    /// already removing the risk, so that waiting helps.
     pub obstacle: Option<VoterChangeObstacle>,
 }
 
 /// The consequence of stopping a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RiskKind {
+pub enum NodeStopRiskKind {
     /// The node has the only reachable copy.
     OnlyCopy,
     /// Without this node, the remaining voters would not form a quorum.
     QuorumLost,
     /// A quorum remains, but the node's copy is being moved to another node.
     CopyBeingMoved,
-    /// The consequence is unknown: no quorum is reachable from this node, so it cannot determine whether it
-    /// has become a voter.
+    /// The consequence is unknown. This node cannot reach a quorum, so it cannot determine whether it has
+    /// become a voter.
     Unknown,
 }

@@ -7,14 +7,14 @@ use orbweave_model::uses::STORES_MAX;
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{NodeId, Signature, limit};
 
-/// Maximum number of voter changes that may be recorded between the voter set in a workload's specification
-/// and the current voter set.
+/// Maximum number of voter changes that can be recorded since the voter set named in a workload's
+/// specification.
 pub(crate) const VOTER_HISTORY_MAX: usize = 112;
-/// Maximum number of voter changes from before the current specification that a roster keeps. They are kept
-/// for nodes that still have an older specification.
-pub(crate) const EARLIER_DECISIONS_MAX: usize = 8;
+/// Maximum number of old voter changes that a roster keeps. These changes predate the current specification,
+/// and are needed by nodes that still have an older specification.
+pub(crate) const VOTER_CHANGES_BEFORE_SPEC_MAX: usize = 8;
 /// Maximum number of stores and containers whose size a roster reports.
-pub(crate) const USAGE_ENTRIES_MAX: usize = 4 * STORES_MAX;
+pub(crate) const STORE_USAGE_ENTRIES_MAX: usize = 4 * STORES_MAX;
 
 /// One node's state as a voter of one workload: the body of a `ROSTER` record, whose key is the workload.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -30,26 +30,27 @@ pub(crate) struct Roster {
     /// The decided changes of the voter set, oldest first. Each remains valid even after the nodes that
     /// signed it are gone.
     #[n(3)]
-    pub history: Vec<VoterChangeDecision>,
+    pub voter_change_history: Vec<VoterChangeDecision>,
     /// The ID of the voter set that the roster's author joined most recently.
     #[n(4)]
     pub joined_voter_set: Change,
-    /// The successor voters for which the author most recently sealed its copy against further writes.
-    /// Published for nodes in other zones, and used only for stores.
+    /// The successor voters for which this roster's author last sealed its copy of the stores. A sealed copy
+    /// accepts no further writes. This field is published for nodes in other zones, and is not used for
+    /// exclusive work.
     #[n(5)]
-    pub seal: Option<Successors>,
+    pub sealed_for_successors: Option<Successors>,
     /// Whether the author has the data of the voter set that it joined most recently.
     #[n(6)]
-    pub has_data: bool,
+    pub has_data_of_joined_voter_set: bool,
     /// The ID of the voter set whose data the author has deleted or overwritten.
     #[n(7)]
-    pub discarded_voter_set: Option<Change>,
+    pub voter_set_with_discarded_data: Option<Change>,
     #[n(8)]
-    pub election: Option<Election>,
+    pub election: Option<VoterElectionState>,
     /// The new voters that the author proposes. They copy the data before the election of the next voter set
     /// starts.
     #[n(9)]
-    pub proposed_voters: Option<VoterOrder>,
+    pub proposed_voters: Option<VoterChangeRequest>,
     #[n(10)]
     pub copy_progress: Option<CopyProgress>,
     #[n(11)]
@@ -73,7 +74,7 @@ pub(crate) struct ElectionBallot(#[n(0)] pub u64, #[n(1)] pub u8);
 /// A voter's Paxos acceptor state in the election of the next voters.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
-pub(crate) struct Election {
+pub(crate) struct VoterElectionState {
     /// The voter set to replace.
     #[n(0)]
     pub replaced_voter_set: Change,
@@ -138,16 +139,16 @@ impl Roster {
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let roster: Self = wire::decode_open("a roster", body, limit::RECORD_BYTES_MAX)?;
         let accepted = roster.election.iter().flat_map(|election| &election.accepted_proposal);
-        let mut sets = (roster.history.iter().map(|decision| &decision.voters))
+        let mut sets = (roster.voter_change_history.iter().map(|decision| &decision.voters))
             .chain(accepted.map(|accepted| &accepted.voters))
-            .chain(roster.seal.iter().map(|seal| &seal.voters))
+            .chain(roster.sealed_for_successors.iter().map(|seal| &seal.voters))
             .chain(roster.proposed_voters.iter().map(|invitation| &invitation.voters));
         let is_bounded = sets.all(|set| is_valid_voter_set(set))
-            && roster.history.len() <= VOTER_HISTORY_MAX + EARLIER_DECISIONS_MAX
-            && roster.history.iter().all(|decision| decision.signatures.len() <= VOTERS_MAX)
+            && roster.voter_change_history.len() <= VOTER_HISTORY_MAX + VOTER_CHANGES_BEFORE_SPEC_MAX
+            && roster.voter_change_history.iter().all(|decision| decision.signatures.len() <= VOTERS_MAX)
             && roster.zone.len() <= limit::NAME_BYTES_MAX
             && roster.addresses.len() <= limit::ADDRESSES_MAX
-            && roster.store_usage.len() <= USAGE_ENTRIES_MAX
+            && roster.store_usage.len() <= STORE_USAGE_ENTRIES_MAX
             && roster.unreachable_voters.len() <= VOTERS_MAX;
         if !is_bounded {
             return Err(WireError::Malformed { what: "a roster", why: "it exceeds a limit".to_owned() });
@@ -161,7 +162,7 @@ impl Roster {
 /// when the voter set changes.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub struct VoterOrder {
+pub struct VoterChangeRequest {
     /// The voter set to replace.
     #[n(0)]
     pub replaced_voter_set: Change,
@@ -170,8 +171,8 @@ pub struct VoterOrder {
     pub voters: Vec<NodeId>,
 }
 
-impl VoterOrder {
-    /// Encodes the order as a record body.
+impl VoterChangeRequest {
+    /// Encodes the request as a record body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
@@ -203,23 +204,23 @@ mod tests {
     fn roster_and_order_encodings_are_stable_and_limits_are_checked() {
         let (voters, after) = (vec![NodeId([1; 32]), NodeId([2; 32])], Change::default());
         let (round, signature) = (ElectionBallot(2, 1), Signature([3; 64]));
-        let order = VoterOrder { replaced_voter_set: after, voters: voters.clone() };
+        let order = VoterChangeRequest { replaced_voter_set: after, voters: voters.clone() };
         let accepted = Some(AcceptedProposal { ballot: round, voters: voters.clone(), signature });
         let roster = Roster {
             certificate: vec![9],
             zone: "east".to_owned(),
             addresses: vec!["192.0.2.1:7400".to_owned()],
-            history: vec![VoterChangeDecision {
+            voter_change_history: vec![VoterChangeDecision {
                 replaced_voter_set: after,
                 ballot: round,
                 voters: voters.clone(),
                 signatures: vec![(0, signature)],
             }],
             joined_voter_set: after,
-            seal: Some(Successors { change: after, after, voters: voters.clone() }),
-            has_data: true,
-            discarded_voter_set: Some(after),
-            election: Some(Election {
+            sealed_for_successors: Some(Successors { change: after, after, voters: voters.clone() }),
+            has_data_of_joined_voter_set: true,
+            voter_set_with_discarded_data: Some(after),
+            election: Some(VoterElectionState {
                 replaced_voter_set: after,
                 promised_ballot: round,
                 accepted_proposal: accepted,
@@ -236,9 +237,9 @@ mod tests {
             incarnation: Some((Life { number: 5, began: orbweave_model::Wall(6) }, 2)),
         };
         assert_eq!(Roster::decode(&pinned!("roster", &wire::encode(&roster))).as_ref(), Ok(&roster));
-        assert_eq!(VoterOrder::decode(&pinned!("voter-order", &order.encode())), Ok(order));
-        let twice = VoterOrder { replaced_voter_set: after, voters: vec![NodeId([1; 32]); 2] };
-        assert!(VoterOrder::decode(&twice.encode()).is_err());
+        assert_eq!(VoterChangeRequest::decode(&pinned!("voter-order", &order.encode())), Ok(order));
+        let twice = VoterChangeRequest { replaced_voter_set: after, voters: vec![NodeId([1; 32]); 2] };
+        assert!(VoterChangeRequest::decode(&twice.encode()).is_err());
         assert!(Roster::decode(&wire::encode(&Roster { proposed_voters: Some(twice), ..roster })).is_err());
     }
 

@@ -29,15 +29,17 @@ pub enum JobMessage {
     /// Requests that a coordinator accept the job with this ticket.
     #[n(0)]
     Take(#[n(0)] ByteVec),
-    /// The response to `Take`: the job's name, the ticket's digest, and the reason for a refusal. `None`
-    /// means that the coordinator has persisted the job with all inputs.
+    /// A coordinator's response to a request to accept a job (`Take`). Contains the job's name, the ticket's
+    /// digest, and the reason for a refusal. If the reason is `None`, the coordinator has persisted the job
+    /// with all inputs.
     #[n(1)]
     Taken(#[n(0)] WorkloadName, #[n(1)] Hash, #[n(2)] Option<String>),
-    /// Requests that a worker run a batch. Includes the ticket if the worker may lack it, and the output
-    /// packs of the source job if the tasks read one.
+    /// Requests that a worker run a batch. Contains the job's name, the batch index, and the ticket if the
+    /// worker may lack it. If the tasks read another job's output, also contains references to that output.
     #[n(2)]
     Run(#[n(0)] WorkloadName, #[n(1)] u32, #[n(2)] Option<ByteVec>, #[n(3)] Option<Vec<Pack>>),
-    /// A worker's response for a batch.
+    /// A worker's response to a request to run a batch. Contains the job's name, the batch index and the
+    /// response.
     #[n(3)]
     Ran(#[n(0)] WorkloadName, #[n(1)] u32, #[n(2)] Ran),
     /// Notifies a worker that the given batch of the job has a final result, so the worker can discard the
@@ -48,18 +50,18 @@ pub enum JobMessage {
     /// because two jobs may be submitted concurrently under one name.
     #[n(5)]
     Among(#[n(0)] WorkloadName, #[n(1)] Hash, #[n(2)] StewardMessage),
-    /// Notifies a coordinator that a majority of the coordinators have stored the job with this ticket, so no
-    /// other job with the same name was accepted.
+    /// Notifies a coordinator that the job with this ticket is accepted, because a majority of the
+    /// coordinators have stored it. No other job with the same name can then have been accepted.
     #[n(6)]
     Held(#[n(0)] ByteVec),
     /// Requests a coordinator's report on a job, starting at the given batch.
     #[n(7)]
     Tell(#[n(0)] WorkloadName, #[n(1)] u32),
-    /// The response to `Tell`: the coordinator's report on the job.
+    /// A coordinator's report on a job, sent in response to a report request (`Tell`).
     #[n(8)]
     Told(#[n(0)] WorkloadName, #[n(1)] JobReport),
-    /// Reports that the sender lost its database, and requests the jobs that it coordinated together with the
-    /// receiver.
+    /// Reports that the sender lost its database. Requests the tickets of the jobs that the sender and the
+    /// receiver both coordinate.
     #[n(9)]
     Forgot,
 }
@@ -70,7 +72,8 @@ pub enum StewardMessage {
     /// Requests that the receiver record a batch's final result under a ballot (Paxos accept).
     #[n(0)]
     Record(#[n(0)] LotReport),
-    /// The response to `Record`: the final result of the given batch is durable under the given ballot.
+    /// Confirms that a batch's final result is durable (Paxos accepted). Contains the batch index and the
+    /// ballot. Sent in response to `Record`.
     #[n(1)]
     Recorded(#[n(0)] u32, #[n(1)] u64),
     /// Requests a promise that the receiver will record no more results under a ballot lower than the given
@@ -92,8 +95,9 @@ pub enum StewardMessage {
     /// recorded batch results.
     #[n(6)]
     Recall,
-    /// The response to `Recall`, sent once the reported state is durable. Contains the highest promised
-    /// ballot, the recorded batch results, and whether those results are known to be complete.
+    /// The response to a state recovery request (`Recall`), sent once the reported state is durable. Contains
+    /// the highest promised ballot, the recorded batch results, and whether those results are known to be
+    /// complete.
     #[n(7)]
     Recalled(#[n(0)] u64, #[n(1)] Vec<LotReport>, #[n(2)] bool),
 }

@@ -24,7 +24,7 @@ use outcome::LotReport;
 
 /// Maximum number of jobs that one node coordinates at a time.
 pub const JOBS_MAX: usize = 1_024;
-/// Maximum number of jobs in a node's listing, newest first. Any job can still be looked up by name.
+/// Maximum number of jobs that a node lists, newest first. Older jobs can still be looked up by name.
 pub const LISTED_MAX: usize = 64;
 
 /// A piece of job state that a job coordinator persists on disk.

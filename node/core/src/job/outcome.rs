@@ -94,8 +94,8 @@ pub(crate) fn truncate_reason(reason: &str) -> String {
     reason[..end].to_owned()
 }
 
-/// The final result of a batch. If the coordinators have recorded different results, the valid one is the
-/// result that a majority recorded under the same ballot.
+/// The final result of a batch. Coordinators may record different results. A result is valid only if a
+/// majority of them recorded it under the same ballot.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Conclusion {
     /// A worker ran the batch. Contains its signed receipt.
@@ -113,10 +113,11 @@ pub enum Conclusion {
 }
 
 impl Conclusion {
-    /// Returns the result that a new leader must propose when it finds this result already recorded. `NotRun`
-    /// becomes `GivenUp`, because if only a minority recorded `NotRun`, another leader may have dispatched
+    /// Returns the result that a new leader must propose if it finds this result already recorded.
+    ///
+    /// `NotRun` becomes `GivenUp`. If only a minority recorded `NotRun`, another leader may have dispatched
     /// the batch in the meantime.
-    pub(crate) fn for_next_leader(self) -> Self {
+    pub(crate) fn into_reproposed_conclusion(self) -> Self {
         match self {
             Self::NotRun(why) => Self::GivenUp(why),
             other => other,
@@ -161,8 +162,8 @@ pub struct JobReport {
     pub waits: Option<String>,
 }
 
-/// Returns the final result of each batch for which a majority of the coordinators recorded the same result
-/// under the same ballot. Batches without such a majority are omitted.
+/// Returns the agreed final result of each batch. A result is agreed if a majority of the coordinators
+/// recorded it under the same ballot. Batches without an agreed result are omitted.
 pub fn concluded(spec: &JobSpec, reports: &[JobReport]) -> BTreeMap<u32, Conclusion> {
     let reports: BTreeMap<NodeId, &JobReport> =
         reports.iter().map(|report| (report.steward, report)).collect();

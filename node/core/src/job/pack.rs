@@ -55,24 +55,24 @@ impl TaskOutput {
 }
 
 impl Inputs {
-    /// Encodes the inputs as a pack.
+    /// Encodes the inputs of a batch as a blob.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Decodes a pack that has been verified by its hash.
+    /// Decodes the inputs of a batch from a blob. The blob must already have been verified against its hash.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         wire::decode_open("the input of a batch", bytes, usize::MAX)
     }
 }
 
 impl Outputs {
-    /// Encodes the outputs as a pack.
+    /// Encodes the outputs of a batch as a blob.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Decodes a pack that has been verified by its hash.
+    /// Decodes the outputs of a batch from a blob. The blob must already have been verified against its hash.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         wire::decode_open("the output of a batch", bytes, usize::MAX)
     }

@@ -4,7 +4,7 @@ use crate::job::ticket::{OUTPUTS_BYTES_MAX, Pack};
 use minicbor::{Decode, Encode};
 use orbweave_model::{Hash, NodeId, WorkloadName};
 
-/// A ticket's reference to the job whose output it reads.
+/// A reference to a job whose output another job reads as its input.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Source {

@@ -23,7 +23,8 @@ pub const LOT_MAX: u32 = 4_096;
 pub const WORDS_MAX: usize = 1_024;
 /// Maximum size, in bytes, of a batch's input. Also the default limit on the size of a batch's output.
 pub const PACK_BYTES_MAX: u64 = 1024 * 1024 * 1024;
-/// Absolute limit, in bytes, on a batch's output, and on the input that a batch reads from another job.
+/// Hard limit on the size of a batch's output, in bytes. It also limits the input that a batch reads from
+/// another job.
 pub const OUTPUTS_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
 
 /// Maximum time for a worker to fetch the input of a batch.
@@ -91,8 +92,8 @@ pub struct JobSpec {
     pub source: Option<Source>,
 }
 
-/// Additional job settings, stored in a ticket's body beside its [`JobSpec`]. They are excluded from the
-/// job's identity hash, because nodes of the first Orbweave release forward them without interpreting them.
+/// Additional job settings, stored in the job's ticket next to its [`JobSpec`]. They are excluded from the
+/// job's identity hash, because the first Orbweave release forwards them without interpreting them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 #[non_exhaustive]
@@ -172,8 +173,8 @@ impl JobSpec {
         Duration::from_millis(self.task_ms.saturating_mul(tries)).saturating_add(INPUT_FETCH_TIME_MAX)
     }
 
-    /// Returns whether a receipt is for the given batch of the job with the given identity hash, and reports
-    /// an output size and failure count within the limits.
+    /// Returns whether a receipt is valid for this job. It must name the given `batch` and `identity` hash,
+    /// and its output size and failure count must be within the limits.
     pub(crate) fn is_valid_receipt(&self, receipt: &Receipt, identity: Hash, batch: u32) -> bool {
         receipt.job == identity
             && receipt.lot == batch
@@ -184,7 +185,7 @@ impl JobSpec {
 
     /// Returns the number of coordinators that form a majority.
     pub fn majority(&self) -> usize {
-        Quorum(&self.stewards).size()
+        Quorum(&self.stewards).majority_size()
     }
 
     /// Validates the specification, and returns a description of the first violated limit, if any.

@@ -21,7 +21,7 @@ use minicbor::bytes::ByteVec;
 use orbweave_model::{Hash, Mono, NodeId, Wall, WorkloadName, wire};
 use orbweave_state::record::Record;
 use orbweave_trust::Release;
-use recovery::Recovery;
+use recovery::CoordinatorRecovery;
 use replication::JobReplication;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,12 +31,12 @@ use std::time::Duration;
 const TOMBSTONES_MAX: usize = 65_536;
 /// Maximum amount by which a received ballot may exceed the highest promised ballot. Ballots grow in small
 /// steps, so a larger jump is treated as forged.
-const BALLOT_AHEAD_MAX: u64 = 1 << 20;
-/// Maximum number of batch results on one node that are waiting for the batch's output to be fetched.
+const BALLOT_JUMP_MAX: u64 = 1 << 20;
+/// Maximum number of batch results that one node queues while it fetches the batches' output.
 const PENDING_CONCLUSIONS_MAX: usize = 4 * LOTS_MAX as usize;
 /// Time within which peers are expected to correct a local clock that jumped ahead. A node keeps each job for
 /// at least this long, so that a clock jump cannot make it delete the job early.
-const CLOCK_CORRECTION_TIME: Duration = Duration::from_secs(3_600);
+const CLOCK_CORRECTION_GRACE_PERIOD: Duration = Duration::from_secs(3_600);
 /// Time for which a job's data is retained after the job's deadline or completion.
 pub(super) const JOB_RETENTION: Duration = Duration::from_secs(24 * 3_600);
 
@@ -60,11 +60,11 @@ pub(crate) struct JobCoordinator {
     /// Blobs that must be fetched before this node confirms that it has the job.
     pub missing_blobs: BTreeSet<Hash>,
     /// Whether the fetch of a missing blob failed and has not been retried.
-    has_failed_fetch: bool,
+    has_failed_blob_fetch: bool,
     /// Nodes to notify once the job is durable on this node.
-    pub awaiting_ack: BTreeSet<NodeId>,
+    pub nodes_awaiting_durability_ack: BTreeSet<NodeId>,
     /// Nodes that requested a report before the job was durable.
-    pub awaiting_report: BTreeSet<NodeId>,
+    pub nodes_awaiting_report: BTreeSet<NodeId>,
     /// Digests of this job's tickets that were queued for writing.
     written_ticket_digests: BTreeSet<Hash>,
     /// Whether the job and all its inputs are persisted. Until then this node makes no Paxos promises,
@@ -80,24 +80,25 @@ pub(crate) struct JobCoordinator {
     pub leader_last_seen: Mono,
     /// The leader state, present while this node leads the job or is a candidate to lead it.
     pub leadership: Option<Leadership>,
-    /// Whether the job was newly received and no promise has been made for it yet. Only then may this node
-    /// lead under ballot 0, and only once.
+    /// Whether this node may lead under ballot 0. It may do so only once, and only for a newly received job
+    /// for which it has made no Paxos promise.
     pub may_use_first_ballot: bool,
     /// Whether another job was submitted under the same name.
     has_name_conflict: bool,
-    /// The identity and ticket of the job that each other coordinator has under this name.
-    conflicting_jobs: BTreeMap<NodeId, (Hash, Record)>,
-    /// Whether this node has seen a leader that a majority follows, which means that no other job can take
-    /// this job's name.
-    pub is_accepted: bool,
+    /// The conflicting jobs that other coordinators have stored under this job's name. Maps each coordinator
+    /// to its job's identity hash and ticket.
+    conflicting_jobs_by_coordinator: BTreeMap<NodeId, (Hash, Record)>,
+    /// Whether the job is known to be accepted, because this node has seen a leader with a majority of
+    /// followers. No other job can then take this job's name.
+    pub is_accepted_by_majority: bool,
     /// Whether all batches of the job have a final result.
     pub is_finished: bool,
     pub expires_at: Wall,
     /// When this process received or restored the job.
-    known_since: Mono,
-    /// The recovery state, present while this node may have lost promises or batch results that it had
-    /// acknowledged.
-    recovery: Option<Recovery>,
+    received_or_restored_at: Mono,
+    /// The recovery state. Present while this node may have lost Paxos promises or batch results after
+    /// acknowledging them.
+    recovery: Option<CoordinatorRecovery>,
     pub replication: JobReplication,
 }
 
@@ -106,14 +107,14 @@ impl JobCoordinator {
         let expires_at = spec.deadline + JOB_RETENTION;
         Self {
             identity: spec.identity(&ticket.id().author),
-            known_since: now,
+            received_or_restored_at: now,
             ticket,
             spec,
             release,
             missing_blobs: BTreeSet::new(),
-            has_failed_fetch: false,
-            awaiting_ack: BTreeSet::new(),
-            awaiting_report: BTreeSet::new(),
+            has_failed_blob_fetch: false,
+            nodes_awaiting_durability_ack: BTreeSet::new(),
+            nodes_awaiting_report: BTreeSet::new(),
             written_ticket_digests: BTreeSet::new(),
             is_durable: false,
             is_newest_ticket_durable: false,
@@ -123,8 +124,8 @@ impl JobCoordinator {
             leadership: None,
             may_use_first_ballot: true,
             has_name_conflict: false,
-            conflicting_jobs: BTreeMap::new(),
-            is_accepted: false,
+            conflicting_jobs_by_coordinator: BTreeMap::new(),
+            is_accepted_by_majority: false,
             is_finished: false,
             expires_at,
             recovery: None,
@@ -145,7 +146,7 @@ impl JobCoordinator {
 
     /// Returns whether a ballot is higher than any that honest coordinators could reach.
     pub fn is_implausible_ballot(&self, ballot: u64) -> bool {
-        ballot > self.promised_ballot.saturating_add(BALLOT_AHEAD_MAX)
+        ballot > self.promised_ballot.saturating_add(BALLOT_JUMP_MAX)
     }
 
     /// Returns whether a receipt belongs to this batch of this job, and is within the limits.
@@ -183,7 +184,7 @@ impl JobCoordinator {
 /// A batch's final result that cannot be recorded or proposed until the batch's output has been fetched.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PendingConclusion {
-    /// A batch result that the given leader requested this node to record.
+    /// A batch result to record, with the job's name and the leader that sent the request.
     Record(WorkloadName, LotReport, NodeId),
     /// A receipt that this node, as the leader, proposes once it has the output.
     Propose { job: WorkloadName, batch: u32, worker: NodeId, receipt: ByteVec },
@@ -217,7 +218,7 @@ impl Jobs {
                 .coordinated_jobs
                 .values_mut()
                 .filter(|coordinator| coordinator.missing_blobs.contains(&hash));
-            affected.for_each(|coordinator| coordinator.has_failed_fetch = true);
+            affected.for_each(|coordinator| coordinator.has_failed_blob_fetch = true);
             return;
         }
         let mut complete = Vec::new();
@@ -237,7 +238,7 @@ impl Jobs {
 
     /// Fetches a batch's output from its worker or the other coordinators, and queues `pending` until it
     /// arrives. Returns `false` if the queue is full.
-    pub(super) fn await_output(
+    pub(super) fn fetch_output_and_defer_conclusion(
         &mut self,
         ctx: &mut Context,
         job: &WorkloadName,
@@ -267,7 +268,7 @@ impl Jobs {
         let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
         let entry = Kept::Ticket(coordinator.ticket.bytes().to_vec().into());
         let (awaiting_ack, digest) =
-            (std::mem::take(&mut coordinator.awaiting_ack), coordinator.ticket.digest());
+            (std::mem::take(&mut coordinator.nodes_awaiting_durability_ack), coordinator.ticket.digest());
         coordinator.written_ticket_digests.insert(digest);
         self.persist_entry(ctx, Kept::key(name, "ticket"), entry);
         for to in awaiting_ack {
@@ -302,7 +303,7 @@ impl Jobs {
         if is_invalid || report.lot >= coordinator.spec.lots() {
             return;
         }
-        (coordinator.leader_last_seen, coordinator.is_accepted) = (ctx.now.mono, true);
+        (coordinator.leader_last_seen, coordinator.is_accepted_by_majority) = (ctx.now.mono, true);
         match &report.conclusion {
             Conclusion::Ran(receipt) => {
                 let Ok((worker, receipt)) = Receipt::open(receipt, ctx.mesh, &name, &*ctx.signature_verifier)
@@ -313,7 +314,7 @@ impl Jobs {
                 // propose the recorded receipt again, so rejecting it here would block the batch forever.
                 if coordinator.is_valid_receipt(report.lot, &receipt) {
                     let pending = PendingConclusion::Record(name.clone(), report, from);
-                    self.await_output(ctx, &name, worker, receipt.output, pending);
+                    self.fetch_output_and_defer_conclusion(ctx, &name, worker, receipt.output, pending);
                 }
             }
             Conclusion::GivenUp(why) | Conclusion::NotRun(why) if why.len() > REASON_BYTES_MAX => {}
@@ -360,7 +361,7 @@ impl Jobs {
 
     /// Handles the completion of a disk write: marks the ticket or batch result that `message` acknowledges
     /// as durable. Called just before `message`, which was waiting for that write, is sent.
-    pub fn on_committed(&mut self, ctx: &mut Context, message: &JobMessage) {
+    pub fn on_write_committed(&mut self, ctx: &mut Context, message: &JobMessage) {
         match message {
             JobMessage::Taken(name, digest, None) => {
                 let (me, now) = (ctx.me, ctx.now.mono);
@@ -376,12 +377,12 @@ impl Jobs {
                 coordinator.is_newest_ticket_durable |= coordinator.ticket.digest() == *digest;
                 // Nodes whose requests arrived during the write.
                 let awaiting_ack = if coordinator.is_newest_ticket_durable {
-                    std::mem::take(&mut coordinator.awaiting_ack)
+                    std::mem::take(&mut coordinator.nodes_awaiting_durability_ack)
                 } else {
                     BTreeSet::new()
                 };
                 let (name, digest) = (name.clone(), *digest);
-                let awaiting_report = std::mem::take(&mut coordinator.awaiting_report);
+                let awaiting_report = std::mem::take(&mut coordinator.nodes_awaiting_report);
                 let leads_first = std::mem::take(&mut coordinator.may_use_first_ballot)
                     && coordinator.promised_ballot == 0
                     && coordinator.ballot_owner(0) == me;
@@ -395,7 +396,7 @@ impl Jobs {
                     self.on_report_request(ctx, to, &name, u32::MAX);
                 }
                 if leads_first {
-                    self.request_followers(ctx, &name);
+                    self.request_leadership_support(ctx, &name);
                 }
             }
             JobMessage::Among(name, _, StewardMessage::Recorded(batch, ballot)) => {
@@ -421,12 +422,12 @@ impl Jobs {
     /// Removes expired tombstones, so that their job names can be reused.
     fn expire_tombstones(&mut self, ctx: &mut Context) {
         let wall = ctx.wall_time();
-        if self.tombstones.is_empty() || ctx.now.mono < Mono(0) + CLOCK_CORRECTION_TIME {
+        if self.evicted_job_tombstones.is_empty() || ctx.now.mono < Mono(0) + CLOCK_CORRECTION_GRACE_PERIOD {
             return;
         }
-        let free = self.tombstones.iter().filter(|(_, until)| **until <= wall);
+        let free = self.evicted_job_tombstones.iter().filter(|(_, until)| **until <= wall);
         for name in free.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            self.tombstones.remove(&name);
+            self.evicted_job_tombstones.remove(&name);
             ctx.queue_write(Write::DropEntry { key: Kept::key(&name, "gone") });
         }
     }

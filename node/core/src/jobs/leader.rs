@@ -35,11 +35,11 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of failed attempts, such as lost workers, after which a batch is abandoned.
 const BATCH_ATTEMPTS_MAX: u32 = 5;
 /// Delay before a node that cannot run a job is tried again.
-const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
-/// Number of rounds in which all nodes refuse a job before it is abandoned.
-const REFUSAL_ROUNDS_MAX: u32 = 3;
+const REFUSING_WORKER_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Number of dispatch rounds after which a job is abandoned if every node refused it in each round.
+const ALL_WORKERS_REFUSED_ROUNDS_MAX: u32 = 3;
 /// The initial and the maximum number of concurrent batches per worker.
-const WINDOW_SIZE_RANGE: (u32, u32) = (2, 64);
+const WORKER_WINDOW_INITIAL_AND_MAX: (u32, u32) = (2, 64);
 /// Time for which a busy worker gets no new batch, unless it finishes one.
 const BUSY_WORKER_PAUSE: Duration = Duration::from_millis(500);
 
@@ -55,7 +55,7 @@ struct DispatchedBatch {
 /// The flow control window that limits a worker's concurrent batches.
 #[derive(Debug, Clone, Copy)]
 struct WorkerWindow {
-    size: u32,
+    batches_in_flight_max: u32,
     batches_in_flight: u32,
     paused_until: Mono,
 }
@@ -78,33 +78,33 @@ pub(crate) struct Leadership {
     last_request_at: Mono,
     followers: BTreeSet<NodeId>,
     pub is_elected: bool,
-    /// For each batch, the result with the highest ballot among those that the followers recorded under
-    /// earlier leaders.
-    prior_conclusions: BTreeMap<u32, (u64, Conclusion)>,
+    /// The results that followers recorded under earlier leaders, by batch. Only the result with the highest
+    /// ballot is kept, together with that ballot.
+    conclusions_from_earlier_leaders: BTreeMap<u32, (u64, Conclusion)>,
     proposals: BTreeMap<u32, Proposal>,
     /// Batches whose final result a majority of the coordinators have recorded.
     concluded_batches: BTreeSet<u32>,
-    pub ready_batches: BTreeSet<u32>,
+    pub batches_ready_to_dispatch: BTreeSet<u32>,
     /// Batches whose input the source job has not written yet.
     pub batches_awaiting_input: BTreeSet<u32>,
-    pub source_outputs: SourceOutputs,
+    pub source_job_outputs: SourceOutputs,
     dispatched_batches: BTreeMap<u32, DispatchedBatch>,
     /// Batches that have been sent to a worker at least once.
     ever_dispatched_batches: BTreeSet<u32>,
     failed_attempts_by_batch: BTreeMap<u32, u32>,
     /// Batches whose output is being fetched, each with the worker that produced it.
-    fetching_outputs: BTreeSet<(u32, NodeId)>,
-    windows: BTreeMap<NodeId, WorkerWindow>,
+    output_fetches_in_progress: BTreeSet<(u32, NodeId)>,
+    worker_windows: BTreeMap<NodeId, WorkerWindow>,
     /// Nodes that refused this job, each with the time until which it is skipped.
-    refused_until: BTreeMap<NodeId, Mono>,
+    refusing_workers_skipped_until: BTreeMap<NodeId, Mono>,
     /// Number of dispatch rounds in which all nodes refused the job, counted since a batch last ran.
-    /// `is_refused_by_all` is set during such a round.
-    refusal_rounds: u32,
-    is_refused_by_all: bool,
+    /// `is_refused_by_all_workers` is set during such a round.
+    all_workers_refused_round_count: u32,
+    is_refused_by_all_workers: bool,
     /// Nodes that refused each batch.
     refusing_nodes_by_batch: BTreeMap<u32, BTreeSet<NodeId>>,
     /// Workers to which the job's ticket has been sent.
-    ticket_sent_to: BTreeSet<NodeId>,
+    workers_with_ticket: BTreeSet<NodeId>,
     /// The reason why the remaining batches are not being dispatched.
     pub wait_reason: Option<String>,
 }
@@ -118,22 +118,22 @@ impl Leadership {
             last_request_at: now,
             followers: BTreeSet::new(),
             is_elected: false,
-            prior_conclusions: BTreeMap::new(),
+            conclusions_from_earlier_leaders: BTreeMap::new(),
             proposals: BTreeMap::new(),
             concluded_batches: BTreeSet::new(),
-            ready_batches: BTreeSet::new(),
+            batches_ready_to_dispatch: BTreeSet::new(),
             batches_awaiting_input: BTreeSet::new(),
-            source_outputs: SourceOutputs::default(),
+            source_job_outputs: SourceOutputs::default(),
             dispatched_batches: BTreeMap::new(),
             ever_dispatched_batches: BTreeSet::new(),
             failed_attempts_by_batch: BTreeMap::new(),
-            fetching_outputs: BTreeSet::new(),
-            windows: BTreeMap::new(),
-            refused_until: BTreeMap::new(),
-            refusal_rounds: 0,
-            is_refused_by_all: false,
+            output_fetches_in_progress: BTreeSet::new(),
+            worker_windows: BTreeMap::new(),
+            refusing_workers_skipped_until: BTreeMap::new(),
+            all_workers_refused_round_count: 0,
+            is_refused_by_all_workers: false,
             refusing_nodes_by_batch: BTreeMap::new(),
-            ticket_sent_to: BTreeSet::new(),
+            workers_with_ticket: BTreeSet::new(),
             wait_reason: None,
         }
     }
@@ -144,8 +144,8 @@ impl Leadership {
     }
 
     fn worker_window_mut(&mut self, worker: NodeId) -> &mut WorkerWindow {
-        self.windows.entry(worker).or_insert(WorkerWindow {
-            size: WINDOW_SIZE_RANGE.0,
+        self.worker_windows.entry(worker).or_insert(WorkerWindow {
+            batches_in_flight_max: WORKER_WINDOW_INITIAL_AND_MAX.0,
             batches_in_flight: 0,
             paused_until: Mono(0),
         })
@@ -170,7 +170,7 @@ impl Leadership {
         *attempts += u32::from(counts_as_attempt);
         let is_exhausted = *attempts >= BATCH_ATTEMPTS_MAX;
         if !is_exhausted {
-            self.ready_batches.insert(batch);
+            self.batches_ready_to_dispatch.insert(batch);
         }
         is_exhausted
     }
@@ -184,7 +184,7 @@ impl Jobs {
 
     /// Requests the support of the coordinators that do not follow this node yet: sends them the job's ticket
     /// and, for any ballot after the first, a `Prepare` message.
-    pub(super) fn request_followers(&mut self, ctx: &mut Context, name: &WorkloadName) {
+    pub(super) fn request_leadership_support(&mut self, ctx: &mut Context, name: &WorkloadName) {
         let now = ctx.now.mono;
         let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
         let Some(leadership) = &mut coordinator.leadership else { return };
@@ -217,7 +217,7 @@ impl Jobs {
     ) {
         let known = self.coordinated_jobs.get_mut(name).filter(|known| known.ticket.digest() == digest);
         let Some(known) = known else { return };
-        known.replication.held_by.insert(from);
+        known.replication.coordinators_with_job.insert(from);
         let me = ctx.me;
         let Some((leadership, spec)) = self.leadership_mut(name) else { return };
         if !spec.stewards.contains(&from) {
@@ -254,14 +254,16 @@ impl Jobs {
         }
         let is_own = from == me;
         for LotReport { lot: batch, ballot, conclusion } in batches {
-            let is_newer =
-                leadership.prior_conclusions.get(&batch).is_none_or(|(before, _)| *before < ballot);
+            let is_newer = leadership
+                .conclusions_from_earlier_leaders
+                .get(&batch)
+                .is_none_or(|(before, _)| *before < ballot);
             if is_newer && batch < spec.lots() {
-                leadership.prior_conclusions.insert(batch, (ballot, conclusion));
+                leadership.conclusions_from_earlier_leaders.insert(batch, (ballot, conclusion));
             }
         }
         if is_own {
-            self.request_followers(ctx, name);
+            self.request_leadership_support(ctx, name);
         }
         self.lead_if_majority(ctx, view, name);
     }
@@ -273,20 +275,20 @@ impl Jobs {
         if leadership.is_elected || leadership.followers.len() < majority {
             return;
         }
-        (leadership.is_elected, coordinator.is_accepted) = (true, true);
-        let found = std::mem::take(&mut leadership.prior_conclusions);
+        (leadership.is_elected, coordinator.is_accepted_by_majority) = (true, true);
+        let found = std::mem::take(&mut leadership.conclusions_from_earlier_leaders);
         let open = (0..spec.lots()).filter(|batch| !found.contains_key(batch)).collect();
         if spec.source.is_some() {
             leadership.batches_awaiting_input = open;
         } else {
-            leadership.ready_batches = open;
+            leadership.batches_ready_to_dispatch = open;
         }
         for (batch, (_, conclusion)) in found {
-            self.propose_conclusion(ctx, name, batch, conclusion.for_next_leader());
+            self.propose_conclusion(ctx, name, batch, conclusion.into_reproposed_conclusion());
         }
         // Notify the coordinators that hold another job with this name that this job is accepted, and notify
         // the remaining coordinators that it has a leader.
-        self.request_followers(ctx, name);
+        self.request_leadership_support(ctx, name);
         self.send_heartbeats(ctx, name);
         self.dispatch_batches(ctx, view, name);
         self.query_source_job(ctx, name);
@@ -360,12 +362,12 @@ impl Jobs {
             Ran::Receipt(_) | Ran::Working => return,
             Ran::Busy => {
                 let window = leadership.worker_window_mut(from);
-                window.size = window.batches_in_flight.saturating_sub(1).max(1);
+                window.batches_in_flight_max = window.batches_in_flight.saturating_sub(1).max(1);
                 window.paused_until = now + BUSY_WORKER_PAUSE;
                 leadership.requeue_batch(batch, false);
             }
             Ran::Unable(why) => {
-                leadership.refused_until.insert(from, now + REFUSAL_BACKOFF);
+                leadership.refusing_workers_skipped_until.insert(from, now + REFUSING_WORKER_RETRY_DELAY);
                 leadership.wait_reason = Some(truncate_reason(&why));
                 // If all nodes refuse this batch, the batch itself is at fault.
                 let refusals = leadership.refusing_nodes_by_batch.entry(batch).or_default();
@@ -377,7 +379,7 @@ impl Jobs {
                 }
             }
             Ran::Unknown => {
-                leadership.ticket_sent_to.remove(&from);
+                leadership.workers_with_ticket.remove(&from);
                 self.send_batch(ctx, &name, batch, from);
             }
         }
@@ -400,12 +402,12 @@ impl Jobs {
                 } else if now >= last_request + REQUEST_RETRY_DELAY
                     && (ballot == 0 || leadership.followers.contains(&me))
                 {
-                    self.request_followers(ctx, &name);
+                    self.request_leadership_support(ctx, &name);
                 }
                 continue;
             }
             if now >= leadership.last_request_at + LAGGING_COORDINATOR_RETRY_DELAY {
-                self.request_followers(ctx, &name);
+                self.request_leadership_support(ctx, &name);
             }
             self.send_heartbeats(ctx, &name);
             self.requeue_lost_batches(ctx, view, &name);
@@ -429,14 +431,14 @@ impl Jobs {
                 continue;
             }
             let Some((leadership, _)) = self.leadership_mut(name) else { return };
-            if leadership.fetching_outputs.contains(&(batch, run.worker)) {
+            if leadership.output_fetches_in_progress.contains(&(batch, run.worker)) {
                 continue;
             }
             if is_late {
                 ctx.send(run.worker, JobMessage::Over(name.clone(), batch));
             }
             let Some((leadership, _)) = self.leadership_mut(name) else { return };
-            leadership.ticket_sent_to.remove(&run.worker);
+            leadership.workers_with_ticket.remove(&run.worker);
             if leadership.requeue_batch(batch, true) {
                 self.abandon_batch(ctx, name, batch, "several workers were lost while running the batch");
             }

@@ -25,12 +25,12 @@ pub(crate) struct Jobs {
     coordinated_jobs: BTreeMap<WorkloadName, coordinator::JobCoordinator>,
     /// The names of finished jobs that were evicted to free capacity, each with the time until which it stays
     /// reserved.
-    tombstones: BTreeMap<WorkloadName, Wall>,
+    evicted_job_tombstones: BTreeMap<WorkloadName, Wall>,
     /// Batch results that cannot be recorded until the batch's output has been fetched, keyed by the output's
     /// hash.
     pending_conclusions_by_output: BTreeMap<Hash, Vec<coordinator::PendingConclusion>>,
-    /// Minimum time for which this node must have held an expired job before deleting it. `None` selects the
-    /// default.
+    /// Minimum time that this node keeps a job before deleting it, even if the job has expired. `None`
+    /// selects the default.
     expiry_grace_period: Option<Duration>,
 }
 
@@ -72,7 +72,7 @@ impl Jobs {
             JobMessage::Run(..) | JobMessage::Over(..) | JobMessage::Ran(..) | JobMessage::Forgot => {}
             JobMessage::Tell(job, first) => self.on_report_request(ctx, from, &job, first),
             JobMessage::Told(job, report) => {
-                self.on_same_name_report(ctx, view, from, &job, &report);
+                self.on_job_report_for_name_conflict(ctx, view, from, &job, &report);
                 self.on_source_report(ctx, view, from, &job, report);
             }
         }

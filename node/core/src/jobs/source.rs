@@ -18,7 +18,8 @@ use std::time::Duration;
 /// Interval between queries to the coordinators of the source job.
 const SOURCE_QUERY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The outputs of the source job, as known to the leader of the reading job.
+/// The outputs of a source job, which another job reads as its input. The leader of the reading job keeps
+/// this state.
 #[derive(Debug, Default)]
 pub(crate) struct SourceOutputs {
     last_request_at: Option<Mono>,
@@ -33,7 +34,7 @@ pub(crate) struct SourceOutputs {
 impl SourceOutputs {
     /// Returns the input of a batch of `spec`, or `None` if the source job has not written it yet.
     pub fn input_for_batch(&self, spec: &JobSpec, batch: u32) -> Option<Result<Vec<Pack>, String>> {
-        match self.packs_for(spec, batch) {
+        match self.source_packs_for_batch(spec, batch) {
             Some(Ok(packs)) if exceeds_input_limit(&packs) => {
                 let max = OUTPUTS_BYTES_MAX >> 30;
                 Some(Err(format!("the output of the source job exceeds the input limit of {max} GiB")))
@@ -42,7 +43,7 @@ impl SourceOutputs {
         }
     }
 
-    fn packs_for(&self, spec: &JobSpec, batch: u32) -> Option<Result<Vec<Pack>, String>> {
+    fn source_packs_for_batch(&self, spec: &JobSpec, batch: u32) -> Option<Result<Vec<Pack>, String>> {
         let (tasks, size) = self.task_count_and_batch_size?;
         if spec.tasks == 1 {
             let all: Result<Vec<Pack>, String> = self.outputs_by_batch.values().cloned().collect();
@@ -58,7 +59,7 @@ impl SourceOutputs {
     }
 
     /// Returns the first batch of the source job whose result is unknown.
-    fn first_unknown_batch(&self) -> u32 {
+    fn first_batch_without_known_result(&self) -> u32 {
         (0..).find(|batch| !self.outputs_by_batch.contains_key(batch)).unwrap_or(0)
     }
 
@@ -69,12 +70,12 @@ impl SourceOutputs {
         for (batch, conclusion) in
             concluded(spec, &reports).into_iter().filter(|(batch, _)| *batch < spec.lots())
         {
-            self.outputs_by_batch.insert(batch, output_of(&conclusion));
+            self.outputs_by_batch.insert(batch, output_pack_of_conclusion(&conclusion));
         }
     }
 }
 
-fn output_of(conclusion: &Conclusion) -> Result<Pack, String> {
+fn output_pack_of_conclusion(conclusion: &Conclusion) -> Result<Pack, String> {
     match conclusion {
         Conclusion::Ran(receipt) => match Receipt::decode_unverified(receipt) {
             Some(receipt) if receipt.failed == 0 => Ok(receipt.output),
@@ -100,17 +101,20 @@ impl Jobs {
             return;
         };
         if leadership
-            .source_outputs
+            .source_job_outputs
             .last_request_at
             .is_some_and(|last_request| last_request + SOURCE_QUERY_INTERVAL > now)
         {
             return;
         }
-        leadership.source_outputs.last_request_at = Some(now);
-        if leadership.ready_batches.is_empty() {
+        leadership.source_job_outputs.last_request_at = Some(now);
+        if leadership.batches_ready_to_dispatch.is_empty() {
             leadership.wait_reason = Some(format!("waiting for the output of job {}", source.job));
         }
-        let message = JobMessage::Tell(source.job.clone(), leadership.source_outputs.first_unknown_batch());
+        let message = JobMessage::Tell(
+            source.job.clone(),
+            leadership.source_job_outputs.first_batch_without_known_result(),
+        );
         for coordinator in source.stewards.clone() {
             ctx.send(coordinator, message.clone());
         }
@@ -128,7 +132,7 @@ impl Jobs {
             self.coordinated_jobs.get_mut(name).filter(|coordinator| !coordinator.is_durable)
         {
             // The job could still be lost, so respond only once the ticket is durable.
-            coordinator.awaiting_report.insert(from);
+            coordinator.nodes_awaiting_report.insert(from);
             return;
         }
         for mut report in self.job_reports(ctx, Some(name)) {
@@ -138,7 +142,8 @@ impl Jobs {
         }
     }
 
-    /// Handles a coordinator's report on a job that may be the source of jobs led by this node.
+    /// Handles a coordinator's report on the job `source`. Jobs led by this node may be waiting for that
+    /// job's output.
     pub(super) fn on_source_report(
         &mut self,
         ctx: &mut Context,
@@ -161,7 +166,7 @@ impl Jobs {
         let identity = spec.identity(&ticket.id().author);
         for (name, _) in readers.into_iter().filter(|(_, wanted)| *wanted == identity) {
             let Some((leadership, _)) = self.leadership_mut(&name) else { continue };
-            leadership.source_outputs.add_report(&spec, report.clone());
+            leadership.source_job_outputs.add_report(&spec, report.clone());
             self.dispatch_ready_batches(ctx, view, &name);
         }
     }
@@ -176,10 +181,10 @@ impl Jobs {
         };
         let mut failed = Vec::new();
         for batch in leadership.batches_awaiting_input.clone() {
-            match leadership.source_outputs.input_for_batch(spec, batch) {
+            match leadership.source_job_outputs.input_for_batch(spec, batch) {
                 None => continue,
                 Some(Ok(_)) => {
-                    leadership.ready_batches.insert(batch);
+                    leadership.batches_ready_to_dispatch.insert(batch);
                     leadership.wait_reason = None;
                 }
                 Some(Err(why)) => failed.push((batch, why)),

@@ -19,7 +19,8 @@ use orbweave_state::record::Record;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Delay after which unresponsive coordinators are contacted again, together with the next one in order.
+/// Delay before a submission contacts unresponsive coordinators again. Each retry also contacts the next
+/// coordinator in the ticket's list.
 const SUBMISSION_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Time after which a coordinator is skipped if it reports a name conflict but does not send the conflicting
 /// ticket.
@@ -28,7 +29,7 @@ const NAME_CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
 const SUBMISSION_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum number of job tickets that one submission tracks. Few are needed, because each coordinator holds
 /// only one ticket per job name at a time.
-const TICKETS_MAX: usize = 8;
+const TICKETS_PER_SUBMISSION_MAX: usize = 8;
 
 /// A submitted ticket, with the responses of its coordinators.
 #[derive(Debug)]
@@ -37,7 +38,7 @@ struct SubmittedTicket {
     digest: Hash,
     coordinators: Vec<NodeId>,
     /// Number of coordinators contacted so far, in order.
-    contacted_count: usize,
+    contacted_coordinator_count: usize,
     accepted_by: BTreeSet<NodeId>,
     refusals: BTreeMap<NodeId, String>,
 }
@@ -48,14 +49,14 @@ impl SubmittedTicket {
             bytes: ticket.bytes().to_vec().into(),
             digest: ticket.digest(),
             coordinators: spec.stewards.clone(),
-            contacted_count: 0,
+            contacted_coordinator_count: 0,
             accepted_by: BTreeSet::new(),
             refusals: BTreeMap::new(),
         }
     }
 
     fn majority_size(&self) -> usize {
-        Quorum(&self.coordinators).size()
+        Quorum(&self.coordinators).majority_size()
     }
 
     /// Returns the coordinators that have not accepted the ticket.
@@ -67,7 +68,7 @@ impl SubmittedTicket {
     fn awaits_response(&self) -> bool {
         let has_responded =
             |node: &NodeId| self.accepted_by.contains(node) || self.refusals.contains_key(node);
-        !self.coordinators[..self.contacted_count].iter().all(has_responded)
+        !self.coordinators[..self.contacted_coordinator_count].iter().all(has_responded)
     }
 }
 
@@ -79,7 +80,7 @@ pub(crate) struct Submission {
     /// same name.
     tickets: Vec<SubmittedTicket>,
     /// Whether acceptance of another job with the same name also counts as success. False for a cancellation.
-    accepts_other_job: bool,
+    succeeds_if_same_name_job_accepted: bool,
     started_at: Mono,
     last_request_at: Mono,
     /// The hashes of the job's component and inputs, which the coordinators fetch from this node.
@@ -110,7 +111,7 @@ impl Jobs {
             Submission {
                 name,
                 tickets,
-                accepts_other_job,
+                succeeds_if_same_name_job_accepted: accepts_other_job,
                 started_at: now,
                 last_request_at: now,
                 blob_hashes: blobs,
@@ -126,9 +127,10 @@ impl Jobs {
     fn send_ticket(&mut self, ctx: &mut Context, id: CommandId, nth: usize, count: usize) {
         let submission = self.submissions.get_mut(&id);
         let Some(ticket) = submission.and_then(|submission| submission.tickets.get_mut(nth)) else { return };
-        ticket.contacted_count = count.clamp(ticket.contacted_count, ticket.coordinators.len());
+        ticket.contacted_coordinator_count =
+            count.clamp(ticket.contacted_coordinator_count, ticket.coordinators.len());
         let message = JobMessage::Take(ticket.bytes.clone());
-        let contacted = &ticket.coordinators[..ticket.contacted_count];
+        let contacted = &ticket.coordinators[..ticket.contacted_coordinator_count];
         let lacking: Vec<NodeId> =
             ticket.pending_coordinators().filter(|coordinator| contacted.contains(coordinator)).collect();
         for coordinator in lacking {
@@ -164,7 +166,8 @@ impl Jobs {
         refused: Option<String>,
     ) {
         let Some(submission) = self.submissions.get_mut(&id) else { return };
-        let (accepts_other_job, is_alone) = (submission.accepts_other_job, submission.tickets.len() == 1);
+        let (accepts_other_job, is_alone) =
+            (submission.succeeds_if_same_name_job_accepted, submission.tickets.len() == 1);
         let matches_response =
             |ticket: &SubmittedTicket| ticket.digest == digest && ticket.coordinators.contains(&from);
         let Some(nth) = submission.tickets.iter().position(matches_response) else { return };
@@ -178,7 +181,7 @@ impl Jobs {
             }
             // The first acceptance secures the name, so all other coordinators can be contacted now.
             let all = ticket.coordinators.len();
-            if ticket.contacted_count < all {
+            if ticket.contacted_coordinator_count < all {
                 self.send_ticket(ctx, id, nth, all);
             }
             return;
@@ -193,7 +196,7 @@ impl Jobs {
         if nth > 0 || !is_alone {
             return;
         }
-        let contacted = ticket.contacted_count;
+        let contacted = ticket.contacted_coordinator_count;
         if ticket.coordinators.len() - ticket.refusals.len() < ticket.majority_size() {
             self.submissions.remove(&id);
             ctx.reply(id, Err(why));
@@ -204,7 +207,9 @@ impl Jobs {
 
     /// Returns whether a local submission is waiting for any job with this name to be accepted.
     pub(super) fn has_pending_submission(&self, name: &WorkloadName) -> bool {
-        self.submissions.values().any(|submission| submission.accepts_other_job && submission.name == *name)
+        self.submissions
+            .values()
+            .any(|submission| submission.succeeds_if_same_name_job_accepted && submission.name == *name)
     }
 
     /// Adds a conflicting job's ticket, which a coordinator reported, to each local submission with the same
@@ -220,8 +225,9 @@ impl Jobs {
         let mut learned = Vec::new();
         for (id, submission) in &mut self.submissions {
             let tickets = &mut submission.tickets;
-            let is_known = tickets.len() >= TICKETS_MAX || tickets.iter().any(|known| known.digest == digest);
-            if submission.name == *name && submission.accepts_other_job && !is_known {
+            let is_known = tickets.len() >= TICKETS_PER_SUBMISSION_MAX
+                || tickets.iter().any(|known| known.digest == digest);
+            if submission.name == *name && submission.succeeds_if_same_name_job_accepted && !is_known {
                 learned.push((*id, tickets.len()));
                 tickets.push(SubmittedTicket::new(ticket, spec));
             }
@@ -249,7 +255,7 @@ impl Jobs {
             let mut counts = Vec::new();
             for ticket in &mut submission.tickets {
                 let next = usize::from(conflict_timed_out || ticket.awaits_response());
-                counts.push(ticket.contacted_count + next);
+                counts.push(ticket.contacted_coordinator_count + next);
                 // Retry after a name conflict: it may be resolved, or the coordinator that reported it may be
                 // gone.
                 ticket.refusals.retain(|_, why| !is_name_taken(why));

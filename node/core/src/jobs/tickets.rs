@@ -41,7 +41,7 @@ pub(crate) enum TicketError {
 impl JobsView<'_> {
     /// Parses a ticket, and checks that its author is or was an operator.
     pub fn verify_ticket(&self, ctx: &Context, bytes: &[u8]) -> Result<ParsedTicket, TicketError> {
-        let examined = self.read_ticket(ctx, bytes)?;
+        let examined = self.parse_ticket_without_authorization(ctx, bytes)?;
         if self.authority.was_entrusted(&examined.1.id().author, Roles::OPERATE) {
             Ok(examined)
         } else {
@@ -50,7 +50,11 @@ impl JobsView<'_> {
     }
 
     /// Parses and validates a ticket, without checking its author's permissions.
-    pub(super) fn read_ticket(&self, ctx: &Context, bytes: &[u8]) -> Result<ParsedTicket, TicketError> {
+    pub(super) fn parse_ticket_without_authorization(
+        &self,
+        ctx: &Context,
+        bytes: &[u8],
+    ) -> Result<ParsedTicket, TicketError> {
         let ticket = Record::open(bytes, ctx.mesh, &*ctx.signature_verifier)?;
         let id = ticket.id();
         if id.kind != RecordKind::JOB {

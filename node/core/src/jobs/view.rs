@@ -8,7 +8,7 @@ use orbweave_trust::{Authority, RollbackGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A read-only view of the current state of the rest of the node.
+/// A read-only view of the node's other subsystems, as needed by jobs.
 pub(crate) struct JobsView<'a> {
     pub authority: &'a Authority,
     pub rollback_guard: &'a RollbackGuard,
@@ -17,7 +17,7 @@ pub(crate) struct JobsView<'a> {
     pub is_leaving: bool,
     /// When this node learned that it had lost its database: the time at which a peer reported an incarnation
     /// that is missing from the database.
-    pub store_lost_at: Option<Wall>,
+    pub database_loss_detected_at: Option<Wall>,
     /// All nodes in this zone.
     pub nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
     /// The gateways of this zone, leader first.
@@ -30,7 +30,7 @@ pub(crate) struct JobsView<'a> {
 pub(crate) trait MeshQueries {
     fn member_state(&self, node: NodeId) -> MemberState;
     /// Returns whether a node is open, cordoned or drained.
-    fn service_state(&self, node: NodeId) -> Service;
+    fn cordon_state(&self, node: NodeId) -> Service;
     /// Returns the free resources that a node reported, if the report is recent.
     fn reported_free_capacity(&self, node: NodeId) -> Option<Resources>;
     /// Returns this node's free resources, given the amount that jobs use.
@@ -40,10 +40,10 @@ pub(crate) trait MeshQueries {
     /// Returns a node's display name.
     fn display_name(&self, node: NodeId) -> String;
     /// Returns whether a node is in another zone.
-    fn is_remote(&self, node: NodeId) -> bool;
+    fn is_in_other_zone(&self, node: NodeId) -> bool;
     /// Returns whether another zone has capacity for a task with these requirements.
     fn has_remote_capacity(&self, requires: &Selector, need: &Resources) -> bool;
     /// Returns the connected gateways of the other zones that have capacity for a task with these
     /// requirements.
-    fn remote_gateways(&self, requires: &Selector, need: &Resources) -> Vec<NodeId>;
+    fn remote_gateways_with_capacity(&self, requires: &Selector, need: &Resources) -> Vec<NodeId>;
 }

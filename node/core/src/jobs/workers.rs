@@ -57,7 +57,7 @@ impl JobsView<'_> {
     /// Returns whether `from` may dispatch a job's batches to this node. The job's coordinators may, and so
     /// may gateways, which forward batches.
     pub fn may_dispatch(&self, from: NodeId, spec: &JobSpec) -> bool {
-        spec.stewards.contains(&from) || self.gateways.contains(&from) || self.mesh.is_remote(from)
+        spec.stewards.contains(&from) || self.gateways.contains(&from) || self.mesh.is_in_other_zone(from)
     }
 
     /// Returns the other nodes in this zone that may have capacity for a task. This node receives capacity
@@ -79,7 +79,7 @@ impl JobsView<'_> {
             **node != ctx.me
                 && is_alive(**node)
                 && spec.requires.matches(&info.labels)
-                && self.mesh.service_state(**node) == Service::Open
+                && self.mesh.cordon_state(**node) == Service::Open
                 && has_capacity()
         };
         self.nodes.iter().filter(fits).map(|(node, _)| *node).collect()

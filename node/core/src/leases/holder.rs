@@ -48,16 +48,17 @@ struct ReceivedGrant {
 /// The lease on a slot of exclusive work that this node holds or is requesting.
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
-    /// The time since which this node has been requesting the lease while a majority of the voters was alive.
+    /// The start of the period in which this node has been requesting the lease and a majority of the voters
+    /// has been alive.
     requesting_since: Mono,
     ballot: u64,
     /// The send time of each recent request, by round number.
     request_times_by_round: BTreeMap<u64, Mono>,
     /// The latest grant from each voter.
     grants: BTreeMap<Voter, ReceivedGrant>,
-    /// For each voter, the ballot that a request must exceed according to the voter's latest refusal, or 0 if
-    /// its latest response granted the lease.
-    refused_ballots: BTreeMap<NodeId, u64>,
+    /// For each voter, the ballot that the next request must exceed, according to the voter's latest refusal.
+    /// The value is 0 if the voter's latest response granted the lease.
+    ballot_to_exceed_by_voter: BTreeMap<NodeId, u64>,
     /// Whether the vote is split: another node has some of the grants, and neither node has a majority.
     is_contested: bool,
     next_request_at: Mono,
@@ -70,8 +71,8 @@ impl Lease {
         if self.expires_at > now { self.next_request_at.min(self.expires_at) } else { self.next_request_at }
     }
 
-    /// Returns the start of the lease: the latest time such that a majority of the voters granted requests
-    /// sent at or after that time.
+    /// Returns the time from which the lease's duration is measured. This is the send time of the oldest
+    /// request among the most recent grants that form a majority.
     fn majority_granted_at(&self, exclusive: &Exclusive) -> Option<Mono> {
         let has_majority_since = |since: &Mono| {
             exclusive
@@ -97,7 +98,7 @@ impl Lease {
 
     /// Returns whether a majority of the voters grant the lease, but under different ballots. This happens
     /// after several nodes competed for the lease.
-    fn has_mixed_ballots(&self, exclusive: &Exclusive, now: Mono) -> bool {
+    fn is_granted_under_mixed_ballots(&self, exclusive: &Exclusive, now: Mono) -> bool {
         let ballots = self.unexpired_grant_ballots(exclusive, now);
         exclusive.is_most(|voter| ballots.contains_key(&voter))
             && self.majority_ballot(exclusive, now).is_none()
@@ -158,8 +159,8 @@ impl Leases {
     }
 
     /// Enables lease requests. Called once the node generation of this process has been persisted.
-    pub fn on_generation_durable(&mut self, ctx: &Context) {
-        if !std::mem::replace(&mut self.is_generation_durable, true) {
+    pub fn on_node_generation_durable(&mut self, ctx: &Context) {
+        if !std::mem::replace(&mut self.is_node_generation_durable, true) {
             let now = ctx.now.mono;
             self.held_leases.values_mut().for_each(|lease| lease.next_request_at = now);
         }
@@ -209,7 +210,7 @@ impl Leases {
         let now = ctx.now.mono;
         let Some(exclusive) = self.exclusive_voters(&key.0).cloned() else { return };
         let jitter = ctx.jitter(Duration::ZERO, exclusive.lease());
-        let is_generation_durable = self.is_generation_durable;
+        let is_generation_durable = self.is_node_generation_durable;
         let Some(lease) = self.held_leases.get_mut(key) else { return };
         if !is_generation_durable {
             // After a crash, the next incarnation could reuse this generation, and with it the numbers of its
@@ -223,11 +224,11 @@ impl Leases {
             return;
         }
         let voters = exclusive.lenders().len();
-        let refused = highest_plausible_ballot(lease.refused_ballots.values().copied(), voters);
+        let refused = highest_plausible_ballot(lease.ballot_to_exceed_by_voter.values().copied(), voters);
         lease.ballot = lease.ballot.max(refused.saturating_add(1));
         // A voter that granted a lower ballot adopts this one, and its replica accepts writes again.
         lease.ballot = lease.ballot.max(lease.majority_ballot(&exclusive, now).unwrap_or(0));
-        if lease.has_mixed_ballots(&exclusive, now) {
+        if lease.is_granted_under_mixed_ballots(&exclusive, now) {
             // Choose a ballot above all granted ones: the slot store needs a majority under a single ballot.
             let ballots = lease.unexpired_grant_ballots(&exclusive, now);
             lease.ballot =
@@ -235,8 +236,8 @@ impl Leases {
         }
         // Use a unique round number, so that responses to an earlier incarnation or an earlier lease are
         // ignored.
-        self.request_count += 1;
-        let round = (view.node_generation << 32).saturating_add(self.request_count);
+        self.sent_lease_request_count += 1;
+        let round = (view.node_generation << 32).saturating_add(self.sent_lease_request_count);
         lease.request_times_by_round.insert(round, now);
         if lease.request_times_by_round.len() > TRACKED_REQUESTS_MAX {
             lease.request_times_by_round.pop_first();
@@ -267,7 +268,7 @@ impl Leases {
         let Some(mut sent) = lease.request_times_by_round.get(&response.round).copied() else { return };
         let could_run = lease.expires_at > now;
         if let Some(refusal) = response.refused {
-            lease.refused_ballots.insert(from, refusal.highest);
+            lease.ballot_to_exceed_by_voter.insert(from, refusal.highest);
             let wait = Duration::from_millis(refusal.wait_ms);
             let has_some = lease.grants.values().any(|grant| grant.requested_at + exclusive.lease() > now);
             if !could_run && has_some {
@@ -280,7 +281,7 @@ impl Leases {
         if plant::on(Plant::LeaseFromTheAnswer) {
             sent = now;
         }
-        lease.refused_ballots.insert(from, 0);
+        lease.ballot_to_exceed_by_voter.insert(from, 0);
         // A voter that runs an older version reports no ballot and keeps no data.
         let ballot = response.ballot.unwrap_or(0);
         let before = lease.grants.get(&voter).map_or(sent, |grant| grant.requested_at);
@@ -290,8 +291,11 @@ impl Leases {
         lease.expires_at = since + exclusive.lease();
         if lease.expires_at > now {
             lease.is_contested = false;
-            let soon =
-                if lease.has_mixed_ballots(&exclusive, now) { now } else { since + exclusive.lease() / 3 };
+            let soon = if lease.is_granted_under_mixed_ballots(&exclusive, now) {
+                now
+            } else {
+                since + exclusive.lease() / 3
+            };
             let next = soon.max(now + LEASE_REQUEST_RETRY_DELAY);
             lease.next_request_at = lease.next_request_at.min(next);
             if !could_run {
@@ -300,9 +304,9 @@ impl Leases {
         }
     }
 
-    /// Returns whether this node should release a slot to other nodes: a majority of the voters is alive, but
-    /// has not granted it the lease for three lease periods. Either the links to the voters are broken, or
-    /// another node has the lease.
+    /// Returns whether this node should release a slot because it cannot get the lease. This is the case if a
+    /// majority of the voters is alive, but has not granted the lease for three lease periods. Either the
+    /// links to the voters are broken, or another node has the lease.
     pub fn is_lease_unobtainable(
         &mut self,
         ctx: &Context,

@@ -24,7 +24,7 @@ mod voter;
 pub(crate) use holder::{REASON_NO_LEASE, REASON_VOTERS_UNREACHABLE};
 pub(crate) use state_loss::StateLoss;
 pub(crate) use stores::VoterStatus;
-pub(crate) use succession::{VoterChangeError, effective_voters, sealed_successors};
+pub(crate) use succession::{VoterChangeError, effective_voters, successors_sealed_by_majority};
 
 use crate::context::Context;
 use crate::exclusive::Exclusive;
@@ -35,11 +35,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use view::LeasesView;
 
 type SlotKey = (WorkloadName, u32);
-/// The ID of a holder's session with a slot store: the holder's ballot, and a number that increases each time
-/// the holder opens a store.
-type StoreSession = (u64, u64);
+/// The ID of a session between a slot's holder and the slot's store. It consists of the holder's ballot and a
+/// counter. The counter increases each time the holder opens a store.
+type SlotStoreSessionId = (u64, u64);
 /// The placeholder session ID for slot store messages that are not part of a session.
-const NO_SESSION: StoreSession = (0, 0);
+const NO_SESSION: SlotStoreSessionId = (0, 0);
 
 /// The role of a workload's voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,24 +58,24 @@ pub(crate) struct Leases {
     /// Leases that this node holds or is requesting.
     held_leases: BTreeMap<SlotKey, holder::Lease>,
     /// Number of lease requests that this process has sent.
-    request_count: u64,
+    sent_lease_request_count: u64,
     /// Whether the node generation of this process has been persisted. No lease is requested before then.
-    is_generation_durable: bool,
+    is_node_generation_durable: bool,
     /// Workloads for which this node acquired a lease since the last call to `take_newly_leased_workloads`.
     newly_leased_workloads: BTreeSet<WorkloadName>,
     /// Leases that this node granted as a voter.
     granted_leases: BTreeMap<SlotKey, voter::Grant>,
     /// For each workload, the voter set in which this node grants leases.
-    voter_terms: BTreeMap<WorkloadName, succession::VoterTerm>,
+    voter_set_memberships: BTreeMap<WorkloadName, succession::VoterSetMembership>,
     /// The voter changes in progress that involve this node, by workload.
     voter_handovers: BTreeMap<WorkloadName, succession::VoterHandover>,
     state_loss_tracker: StateLossTracker,
     /// The open stores of the slots that this node holds.
     slot_stores: BTreeMap<SlotKey, store::SlotStore>,
     /// Number of times that this process has opened a slot store.
-    session_count: u64,
+    slot_store_session_count: u64,
     /// The slot store replicas that this node keeps as a voter.
-    replicas: BTreeMap<SlotKey, replica::Replica>,
+    slot_store_replicas: BTreeMap<SlotKey, replica::Replica>,
 }
 
 impl Leases {
@@ -83,16 +83,16 @@ impl Leases {
         Self {
             voter_sets: BTreeMap::new(),
             held_leases: BTreeMap::new(),
-            request_count: 0,
-            is_generation_durable: false,
+            sent_lease_request_count: 0,
+            is_node_generation_durable: false,
             newly_leased_workloads: BTreeSet::new(),
             granted_leases: BTreeMap::new(),
-            voter_terms: BTreeMap::new(),
+            voter_set_memberships: BTreeMap::new(),
             voter_handovers: BTreeMap::new(),
             state_loss_tracker: StateLossTracker::new(now, loss),
             slot_stores: BTreeMap::new(),
-            session_count: 0,
-            replicas: BTreeMap::new(),
+            slot_store_session_count: 0,
+            slot_store_replicas: BTreeMap::new(),
         }
     }
 
@@ -117,13 +117,13 @@ impl Leases {
             Words::Opened(_) | Words::Durable(_) | Words::Behind | Words::Fenced => {
                 self.on_replica_response(ctx, (change.unwrap_or_default(), from), &key, opening, body);
             }
-            Words::Inherit => self.on_inherit_request(ctx, from, &key),
-            Words::Inherited(copy) => self.on_inherit_response(ctx, view, from, &key, copy),
+            Words::Inherit => self.on_slot_data_request(ctx, from, &key),
+            Words::Inherited(copy) => self.on_slot_data_response(ctx, view, from, &key, copy),
         }
     }
 }
 
-fn slot_store_message(key: &SlotKey, opening: StoreSession, body: Words) -> VaultMessage {
+fn slot_store_message(key: &SlotKey, opening: SlotStoreSessionId, body: Words) -> VaultMessage {
     let ((workload, slot), (ballot, opening)) = (key.clone(), opening);
     VaultMessage { workload, slot, ballot, opening, words: body, change: None }
 }

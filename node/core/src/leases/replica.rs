@@ -2,7 +2,7 @@
 //! other voters succeed it.
 
 use super::Leases;
-use super::{SlotKey, StoreSession, slot_store_message};
+use super::{SlotKey, SlotStoreSessionId, slot_store_message};
 use crate::context::Context;
 use crate::entry::Entry;
 use crate::io::Write;
@@ -45,13 +45,14 @@ impl Replica {
 }
 
 impl Leases {
-    /// Handles a slot store request from a node that holds the slot, or wrongly assumes that it does.
+    /// Handles a slot store request from the slot's holder. The sender may be wrong in assuming that it holds
+    /// the slot.
     pub(super) fn on_holder_request(
         &mut self,
         ctx: &mut Context,
         from: NodeId,
         key: &SlotKey,
-        session: StoreSession,
+        session: SlotStoreSessionId,
         body: Words,
     ) {
         if !self
@@ -67,12 +68,12 @@ impl Leases {
         };
         let may_write = (holder, ballot) == (from, session.0) || plant::on(Plant::FenceUnchecked);
         if !may_write {
-            return ctx.send(from, self.replica_message(key, session, Words::Fenced));
+            return ctx.send(from, self.build_replica_message(key, session, Words::Fenced));
         }
         if matches!(body, Words::Open) && !self.is_replica_complete(ctx, key) {
             return;
         }
-        let replica = self.replicas.entry(key.clone()).or_default();
+        let replica = self.slot_store_replicas.entry(key.clone()).or_default();
         if (replica.version.0, replica.version.1) > session && !plant::on(Plant::FenceUnchecked) {
             // The request belongs to a session that the holder has abandoned.
             return;
@@ -82,7 +83,7 @@ impl Leases {
             Words::Replace(_) | Words::Change(..) if !ctx.disk.is_writable() => {}
             Words::Open => {
                 let opened = Words::Opened(replica.snapshot());
-                ctx.send(from, self.replica_message(key, session, opened));
+                ctx.send(from, self.build_replica_message(key, session, opened));
             }
             Words::Replace(copy) => self.replace_replica(ctx, from, key, session, copy),
             Words::Change(number, changes) => {
@@ -97,10 +98,10 @@ impl Leases {
         ctx: &mut Context,
         from: NodeId,
         key: &SlotKey,
-        session: StoreSession,
+        session: SlotStoreSessionId,
         copy: Copy,
     ) {
-        let Some(replica) = self.replicas.get_mut(key) else { return };
+        let Some(replica) = self.slot_store_replicas.get_mut(key) else { return };
         let (ballot, number, written) = copy.version;
         let new = Replica { version: copy.version, entries: copy.entries.into_iter().collect() };
         if (ballot, number) != session || !new.is_within_limits() {
@@ -111,32 +112,35 @@ impl Leases {
         }
         self.on_replica_recopied(ctx, key);
         self.persist_replica_version(ctx, key);
-        ctx.send_after_commit(from, self.replica_message(key, session, Words::Durable(written)));
+        ctx.send_after_commit(from, self.build_replica_message(key, session, Words::Durable(written)));
     }
 
     /// Replaces all entries of a slot store replica. The replica's version is persisted separately, by
     /// `persist_replica_version`.
     fn replace_all_entries(&mut self, ctx: &mut Context, key: &SlotKey, new: Replica) {
-        let replica = self.replicas.entry(key.clone()).or_default();
+        let replica = self.slot_store_replicas.entry(key.clone()).or_default();
         let before = std::mem::replace(replica, new);
         let gone = before.entries.keys().filter(|name| !replica.entries.contains_key(*name));
         let gone: Vec<Write> =
             gone.map(|name| Write::DropEntry { key: value_storage_key(key, name) }).collect();
         let changed = replica.entries.iter().filter(|(name, value)| before.entries.get(*name) != Some(value));
-        let changed: Vec<Write> = changed.map(|(name, value)| put_value_write(key, name, value)).collect();
+        let changed: Vec<Write> =
+            changed.map(|(name, value)| build_value_disk_write(key, name, value)).collect();
         gone.into_iter().chain(changed).for_each(|write| ctx.queue_write(write));
     }
 
     /// Returns a snapshot of this node's replica of a slot store, to be sent to another node.
     pub(super) fn replica_snapshot(&self, key: &SlotKey) -> Copy {
-        self.replicas.get(key).map(Replica::snapshot).unwrap_or_default()
+        self.slot_store_replicas.get(key).map(Replica::snapshot).unwrap_or_default()
     }
 
     /// Replaces the local replica with `copy` if that is newer. Returns `false` if `copy` exceeds the limits.
-    pub(super) fn replace_if_newer(&mut self, ctx: &mut Context, key: &SlotKey, copy: Copy) -> bool {
+    pub(super) fn replace_replica_if_newer(&mut self, ctx: &mut Context, key: &SlotKey, copy: Copy) -> bool {
         let new = Replica { version: copy.version, entries: copy.entries.into_iter().collect() };
         let fits = new.is_within_limits();
-        if fits && self.replicas.get(key).map_or(Version::default(), |replica| replica.version) < new.version
+        if fits
+            && self.slot_store_replicas.get(key).map_or(Version::default(), |replica| replica.version)
+                < new.version
         {
             self.replace_all_entries(ctx, key, new);
             self.persist_replica_version(ctx, key);
@@ -149,18 +153,18 @@ impl Leases {
         ctx: &mut Context,
         from: NodeId,
         key: &SlotKey,
-        session: StoreSession,
+        session: SlotStoreSessionId,
         number: u64,
         changes: Changes,
     ) {
-        let Some(replica) = self.replicas.get_mut(key) else { return };
+        let Some(replica) = self.slot_store_replicas.get_mut(key) else { return };
         if plant::on(Plant::FenceUnchecked) && (replica.version.0, replica.version.1) != session {
             // Injected defect: accept the write regardless of its sender.
             replica.version = (session.0, session.1, number.saturating_sub(1));
         }
         let next = replica.version.2.saturating_add(1);
         if (replica.version.0, replica.version.1) != session || number > next {
-            return ctx.send(from, self.replica_message(key, session, Words::Behind));
+            return ctx.send(from, self.build_replica_message(key, session, Words::Behind));
         }
         if number == next {
             let mut new =
@@ -169,7 +173,7 @@ impl Leases {
             for (name, value) in changes {
                 match value {
                     Some(value) => {
-                        writes.push(put_value_write(key, &name, &value));
+                        writes.push(build_value_disk_write(key, &name, &value));
                         new.entries.insert(name, value);
                     }
                     None => {
@@ -185,16 +189,16 @@ impl Leases {
             writes.into_iter().for_each(|write| ctx.queue_write(write));
         }
         self.persist_replica_version(ctx, key);
-        ctx.send_after_commit(from, self.replica_message(key, session, Words::Durable(number)));
+        ctx.send_after_commit(from, self.build_replica_message(key, session, Words::Durable(number)));
     }
 
     /// Builds a message from this node as a voter, tagged with its voter set.
-    fn replica_message(&self, key: &SlotKey, session: StoreSession, body: Words) -> VaultMessage {
+    fn build_replica_message(&self, key: &SlotKey, session: SlotStoreSessionId, body: Words) -> VaultMessage {
         VaultMessage { change: Some(self.joined_voter_set(&key.0)), ..slot_store_message(key, session, body) }
     }
 
     fn persist_replica_version(&mut self, ctx: &mut Context, key: &SlotKey) {
-        let Some(replica) = self.replicas.get(key) else { return };
+        let Some(replica) = self.slot_store_replicas.get(key) else { return };
         let head = VaultEntry::Head(key.0.clone(), key.1, replica.version);
         let value = wire::encode(&Entry::Vault(head));
         ctx.queue_write(Write::PutEntry { key: format!("vault {}/{}", key.0, key.1).into_bytes(), value });
@@ -204,10 +208,10 @@ impl Leases {
     pub fn restore_replica(&mut self, entry: VaultEntry) {
         match entry {
             VaultEntry::Head(name, slot, version) => {
-                self.replicas.entry((name, slot)).or_default().version = version;
+                self.slot_store_replicas.entry((name, slot)).or_default().version = version;
             }
             VaultEntry::Value(name, slot, key, value) => {
-                self.replicas.entry((name, slot)).or_default().entries.insert(key, value);
+                self.slot_store_replicas.entry((name, slot)).or_default().entries.insert(key, value);
             }
         }
     }
@@ -217,7 +221,7 @@ fn value_storage_key(slot: &SlotKey, name: &str) -> Vec<u8> {
     format!("vault {}/{} {name}", slot.0, slot.1).into_bytes()
 }
 
-fn put_value_write(slot: &SlotKey, name: &str, value: &ByteVec) -> Write {
+fn build_value_disk_write(slot: &SlotKey, name: &str, value: &ByteVec) -> Write {
     let entry = VaultEntry::Value(slot.0.clone(), slot.1, name.to_owned(), value.clone());
     Write::PutEntry { key: value_storage_key(slot, name), value: wire::encode(&Entry::Vault(entry)) }
 }

@@ -15,7 +15,8 @@ use minicbor::{Decode, Encode};
 use orbweave_model::{Mono, Wall, WorkloadName};
 use std::collections::BTreeSet;
 
-/// A persisted marker that this node lost its voter state, with the data that is known to be complete again.
+/// A persisted record that this node lost its voter state. It also lists the slots and workloads whose data
+/// is known to be complete despite the loss.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub(crate) struct StateLoss {
@@ -27,13 +28,13 @@ pub(crate) struct StateLoss {
     recopied_slots: BTreeSet<SlotKey>,
     /// Workloads that were first submitted after the loss.
     #[n(2)]
-    newer_workloads: Option<BTreeSet<WorkloadName>>,
+    workloads_created_after_loss: Option<BTreeSet<WorkloadName>>,
 }
 
 /// Tracks whether this node has lost voter state, and which of its grants and replicas are complete.
 #[derive(Debug)]
 pub(crate) struct StateLossTracker {
-    detection_started_at: Mono,
+    loss_detection_started_at: Mono,
     /// The time since which the recorded grants are complete. Earlier grants may have been lost.
     grants_complete_since: Mono,
     loss: Option<StateLoss>,
@@ -42,7 +43,7 @@ pub(crate) struct StateLossTracker {
 impl StateLossTracker {
     /// Creates the tracker for a node that starts at `now`, with its persisted loss record, if any.
     pub fn new(now: Mono, loss: Option<StateLoss>) -> Self {
-        Self { detection_started_at: now, grants_complete_since: now, loss }
+        Self { loss_detection_started_at: now, grants_complete_since: now, loss }
     }
 
     /// Returns the details of this node's state loss, if any, so that they can be persisted.
@@ -62,30 +63,36 @@ impl StateLossTracker {
 
     fn record_loss(&mut self, now: Mono, wall: Wall) {
         self.grants_complete_since = now;
-        self.loss =
-            Some(StateLoss { detected_at: wall, recopied_slots: BTreeSet::new(), newer_workloads: None });
+        self.loss = Some(StateLoss {
+            detected_at: wall,
+            recopied_slots: BTreeSet::new(),
+            workloads_created_after_loss: None,
+        });
     }
 
     /// Records that a workload was first submitted at `created_at`. Returns whether the loss record changed
     /// and must be persisted.
-    fn record_workload(&mut self, workload: &WorkloadName, created_at: Wall) -> bool {
+    fn record_workload_creation(&mut self, workload: &WorkloadName, created_at: Wall) -> bool {
         let loss = self.loss.as_mut().filter(|loss| created_at > loss.detected_at);
-        loss.is_some_and(|loss| loss.newer_workloads.get_or_insert_default().insert(workload.clone()))
+        loss.is_some_and(|loss| {
+            loss.workloads_created_after_loss.get_or_insert_default().insert(workload.clone())
+        })
     }
 
     /// Returns whether this node's replica of a slot's data contains every write that it acknowledged.
     fn is_replica_complete(&self, slot: &SlotKey, now: Mono) -> bool {
-        let is_newer =
-            |loss: &StateLoss| loss.newer_workloads.as_ref().is_some_and(|younger| younger.contains(&slot.0));
+        let is_newer = |loss: &StateLoss| {
+            loss.workloads_created_after_loss.as_ref().is_some_and(|younger| younger.contains(&slot.0))
+        };
         let is_unaffected = |loss: &StateLoss| loss.recopied_slots.contains(slot) || is_newer(loss);
-        now >= self.detection_started_at + STATE_LOSS_DETECTION_TIME
+        now >= self.loss_detection_started_at + STATE_LOSS_DETECTION_TIME
             && self.loss.as_ref().is_none_or(is_unaffected)
     }
 
     /// Returns whether this node's replica of a slot's data contains every write that this node acknowledged.
     /// `since` is the time at which the data was created.
-    pub fn is_complete_since(&self, slot: &SlotKey, now: Mono, since: Wall) -> bool {
-        now >= self.detection_started_at + STATE_LOSS_DETECTION_TIME
+    pub fn has_all_acknowledged_writes(&self, slot: &SlotKey, now: Mono, since: Wall) -> bool {
+        now >= self.loss_detection_started_at + STATE_LOSS_DETECTION_TIME
             && !self.has_lost_writes_since(slot, now, since)
     }
 
@@ -93,12 +100,12 @@ impl StateLossTracker {
     /// `since` is the time at which the data was created.
     pub fn has_lost_writes_since(&self, slot: &SlotKey, now: Mono, since: Wall) -> bool {
         let is_lost = |loss: &StateLoss| since <= loss.detected_at && !loss.recopied_slots.contains(slot);
-        now >= self.detection_started_at + STATE_LOSS_DETECTION_TIME
+        now >= self.loss_detection_started_at + STATE_LOSS_DETECTION_TIME
             && self.loss.as_ref().is_some_and(is_lost)
     }
 
     /// Records that a slot's data was copied after a loss. Returns whether the loss record changed.
-    fn mark_copied(&mut self, slot: &SlotKey) -> bool {
+    fn mark_slot_recopied(&mut self, slot: &SlotKey) -> bool {
         self.loss.as_mut().is_some_and(|loss| loss.recopied_slots.insert(slot.clone()))
     }
 }
@@ -108,7 +115,7 @@ impl Leases {
     /// this node's database.
     pub fn on_state_lost(&mut self, ctx: &mut Context) {
         self.state_loss_tracker.record_loss(ctx.now.mono, ctx.wall_time());
-        ctx.own_entry_dirty = true;
+        ctx.is_node_state_entry_dirty = true;
         let now = ctx.now.mono;
         for key in self.granted_leases.keys().cloned().collect::<Vec<_>>() {
             let until =
@@ -123,7 +130,7 @@ impl Leases {
     /// Restarts the period in which peers can reveal that this node lost state. Called when peers had no
     /// opportunity to do so before `now`.
     pub fn restart_loss_detection(&mut self, now: Mono) {
-        self.state_loss_tracker.detection_started_at = now;
+        self.state_loss_tracker.loss_detection_started_at = now;
     }
 
     /// Returns the details of this node's state loss, if any, so that they can be persisted.
@@ -144,8 +151,8 @@ impl Leases {
     /// Records when the first specification of an exclusive workload was submitted. All the workload's data
     /// is newer than that time, so an earlier state loss cannot have affected it.
     pub fn record_workload_creation(&mut self, ctx: &mut Context, workload: &WorkloadName, created_at: Wall) {
-        if self.state_loss_tracker.record_workload(workload, created_at) {
-            ctx.own_entry_dirty = true;
+        if self.state_loss_tracker.record_workload_creation(workload, created_at) {
+            ctx.is_node_state_entry_dirty = true;
         }
     }
 
@@ -155,10 +162,11 @@ impl Leases {
         self.voter_sets.remove(workload);
     }
 
-    /// Records that a holder has replaced this node's replica with the data of a majority.
+    /// Records that this node's replica of a slot store is complete again after a state loss. The slot's
+    /// holder has replaced it with data read from a majority of the voters.
     pub(super) fn on_replica_recopied(&mut self, ctx: &mut Context, slot: &SlotKey) {
-        if self.state_loss_tracker.mark_copied(slot) {
-            ctx.own_entry_dirty = true;
+        if self.state_loss_tracker.mark_slot_recopied(slot) {
+            ctx.is_node_state_entry_dirty = true;
         }
     }
 }
@@ -179,12 +187,14 @@ mod tests {
         let later = Mono(0) + STATE_LOSS_DETECTION_TIME;
         assert!(memory.is_replica_complete(&slot, later));
         memory.record_loss(later, Wall(1_000));
-        assert!(!memory.record_workload(&slot.0, Wall(999)) && !memory.is_replica_complete(&slot, later));
-        assert!(memory.mark_copied(&slot) && !memory.mark_copied(&slot));
+        assert!(
+            !memory.record_workload_creation(&slot.0, Wall(999)) && !memory.is_replica_complete(&slot, later)
+        );
+        assert!(memory.mark_slot_recopied(&slot) && !memory.mark_slot_recopied(&slot));
         let younger: SlotKey = ("door".parse().unwrap(), 0);
         assert!(
-            memory.record_workload(&younger.0, Wall(1_001))
-                && !memory.record_workload(&younger.0, Wall(1_001))
+            memory.record_workload_creation(&younger.0, Wall(1_001))
+                && !memory.record_workload_creation(&younger.0, Wall(1_001))
         );
         let restarted = StateLossTracker::new(Mono(0), memory.state_loss());
         assert!(restarted.is_replica_complete(&slot, later), "also after a restart");

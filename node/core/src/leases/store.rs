@@ -3,7 +3,7 @@
 use super::Leases;
 use super::replica::fits_store_limits;
 use super::view::LeasesView;
-use super::{SlotKey, StoreSession, slot_store_message};
+use super::{SlotKey, SlotStoreSessionId, slot_store_message};
 use crate::context::Context;
 use crate::exclusive::{Exclusive, Voter};
 use crate::io::{CommandId, Output};
@@ -19,7 +19,7 @@ const REPLICA_REQUEST_RETRY_DELAY: Duration = Duration::from_millis(500);
 const QUEUED_OPERATIONS_MAX: usize = 4_096;
 /// Size in bytes at which a slot store stops combining further queued operations into one write. The first
 /// operation is always included.
-const WRITE_BYTES_MAX: usize = 128 * 1024;
+const COMBINED_WRITE_BYTES_MAX: usize = 128 * 1024;
 
 /// The reason why an operation on a slot store failed.
 #[derive(Debug, thiserror::Error)]
@@ -42,12 +42,12 @@ enum OperationError {
 
 /// Progress of opening a slot store.
 #[derive(Debug)]
-enum OpenStage {
+enum SlotStoreOpeningStage {
     /// Reading the data from the replicas. Holds the copies received so far.
-    Reading(BTreeMap<Voter, Copy>),
+    ReadingReplicas(BTreeMap<Voter, Copy>),
     /// Writing the newest copy back to the replicas.
-    WritingBack,
-    Open,
+    WritingBackNewestCopy,
+    Ready,
 }
 
 /// A write that a quorum has not acknowledged yet.
@@ -61,35 +61,35 @@ struct PendingWrite {
 /// The store of a slot that this node holds.
 #[derive(Debug)]
 pub(crate) struct SlotStore {
-    session: StoreSession,
-    stage: OpenStage,
+    session: SlotStoreSessionId,
+    stage: SlotStoreOpeningStage,
     entries: BTreeMap<String, Vec<u8>>,
     /// Sequence number of the last committed write.
     committed_sequence: u64,
     pending_write: Option<PendingWrite>,
     /// Replicas that have persisted the pending write, or the copy that is being written back.
-    acked_by: BTreeSet<Voter>,
+    acknowledging_replicas: BTreeSet<Voter>,
     /// Replicas that rejected this holder because they follow another holder or ballot.
-    fenced_by: BTreeSet<Voter>,
+    rejecting_replicas: BTreeSet<Voter>,
     queued_operations: VecDeque<(CommandId, Operation)>,
     last_request_at: Mono,
     /// The write that was pending when the store was reopened under another ballot, with the session in which
     /// it was sent.
-    interrupted_write: Option<(StoreSession, PendingWrite)>,
+    interrupted_write: Option<(SlotStoreSessionId, PendingWrite)>,
     /// Version of the data when the store was opened.
     version_at_open: Version,
 }
 
 impl SlotStore {
-    fn new(opening: StoreSession, now: Mono) -> Self {
+    fn new(opening: SlotStoreSessionId, now: Mono) -> Self {
         Self {
             session: opening,
-            stage: OpenStage::Reading(BTreeMap::new()),
+            stage: SlotStoreOpeningStage::ReadingReplicas(BTreeMap::new()),
             entries: BTreeMap::new(),
             committed_sequence: 0,
             pending_write: None,
-            acked_by: BTreeSet::new(),
-            fenced_by: BTreeSet::new(),
+            acknowledging_replicas: BTreeSet::new(),
+            rejecting_replicas: BTreeSet::new(),
             queued_operations: VecDeque::new(),
             last_request_at: now,
             interrupted_write: None,
@@ -99,7 +99,7 @@ impl SlotStore {
 
     /// Returns whether the store is waiting for responses from its replicas.
     fn is_awaiting_replicas(&self) -> bool {
-        self.pending_write.is_some() || !matches!(self.stage, OpenStage::Open)
+        self.pending_write.is_some() || !matches!(self.stage, SlotStoreOpeningStage::Ready)
     }
 
     /// Resolves a write that was interrupted by reopening the store, and returns the results of its
@@ -110,12 +110,12 @@ impl SlotStore {
     /// indeterminate.
     fn resolve_interrupted_write(
         &mut self,
-        (opening, writing): (StoreSession, PendingWrite),
+        (opening, writing): (SlotStoreSessionId, PendingWrite),
     ) -> Vec<(CommandId, Result<Outcome, OperationError>)> {
         let PendingWrite { sequence: number, changes, outcomes: answers } = writing;
         let is_same_opening = (self.version_at_open.0, self.version_at_open.1) == opening;
         if is_same_opening && self.version_at_open.2.checked_add(1) == Some(number) {
-            self.acked_by.clear();
+            self.acknowledging_replicas.clear();
             self.pending_write = Some(PendingWrite {
                 sequence: self.committed_sequence.saturating_add(1),
                 changes,
@@ -142,8 +142,8 @@ impl SlotStore {
         let mut writing =
             PendingWrite { sequence: self.committed_sequence.saturating_add(1), ..PendingWrite::default() };
         let mut draft =
-            UncommittedOverlay { entries: &self.entries, changed: BTreeMap::new(), total_bytes: 0 };
-        while draft.total_bytes < WRITE_BYTES_MAX
+            UncommittedOverlay { entries: &self.entries, changed_entries: BTreeMap::new(), total_bytes: 0 };
+        while draft.total_bytes < COMBINED_WRITE_BYTES_MAX
             && let Some((id, operation)) = self.queued_operations.pop_front()
         {
             match draft.execute(operation) {
@@ -151,12 +151,12 @@ impl SlotStore {
                 Err(why) => refused.push((id, why)),
             }
         }
-        let changes = draft.changed.into_iter();
+        let changes = draft.changed_entries.into_iter();
         writing.changes = changes.map(|(key, value)| (key, value.map(Into::into))).collect();
         writing
     }
 
-    fn apply(&mut self, changes: Changes) {
+    fn apply_changes(&mut self, changes: Changes) {
         for (key, value) in changes {
             match value {
                 Some(value) => drop(self.entries.insert(key, value.into())),
@@ -170,14 +170,14 @@ impl SlotStore {
 struct UncommittedOverlay<'a> {
     entries: &'a BTreeMap<String, Vec<u8>>,
     /// New values by key. `None` marks a deleted key.
-    changed: BTreeMap<String, Option<Vec<u8>>>,
+    changed_entries: BTreeMap<String, Option<Vec<u8>>>,
     /// Total size, in bytes, of the values read and the changes made by the operations so far.
     total_bytes: usize,
 }
 
 impl UncommittedOverlay<'_> {
     fn get(&self, key: &str) -> Option<&Vec<u8>> {
-        self.changed.get(key).map_or_else(|| self.entries.get(key), Option::as_ref)
+        self.changed_entries.get(key).map_or_else(|| self.entries.get(key), Option::as_ref)
     }
 
     fn execute(&mut self, operation: Operation) -> Result<Outcome, OperationError> {
@@ -192,7 +192,7 @@ impl UncommittedOverlay<'_> {
                 Ok(Outcome::Values(keys.iter().map(|key| self.get(key).cloned()).collect()))
             }
             Operation::Keys => {
-                let all: BTreeSet<&String> = self.entries.keys().chain(self.changed.keys()).collect();
+                let all: BTreeSet<&String> = self.entries.keys().chain(self.changed_entries.keys()).collect();
                 Ok(Outcome::Keys(all.into_iter().filter(|key| self.get(key).is_some()).cloned().collect()))
             }
             Operation::Set(changes) => self.set(changes).map(|()| Outcome::Done),
@@ -214,7 +214,7 @@ impl UncommittedOverlay<'_> {
             changes.into_iter().filter(|(key, value)| value.is_some() || self.get(key).is_some()).collect();
         let bytes = changes.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len));
         let bytes: usize = bytes.sum();
-        let mut next = self.changed.clone();
+        let mut next = self.changed_entries.clone();
         next.extend(changes);
         let old = self.entries.iter().filter(|(key, _)| !next.contains_key(*key));
         let old = old.map(|(key, value)| (key, value.len()));
@@ -222,7 +222,7 @@ impl UncommittedOverlay<'_> {
         if !fits_store_limits(old.chain(new)) {
             return Err(OperationError::LimitExceeded);
         }
-        (self.changed, self.total_bytes) = (next, self.total_bytes + bytes);
+        (self.changed_entries, self.total_bytes) = (next, self.total_bytes + bytes);
         Ok(())
     }
 }
@@ -261,8 +261,8 @@ impl Leases {
             return;
         }
         // Higher than any opening number of this node's earlier incarnations.
-        self.session_count += 1;
-        let opening = (ballot, (view.node_generation << 32).saturating_add(self.session_count));
+        self.slot_store_session_count += 1;
+        let opening = (ballot, (view.node_generation << 32).saturating_add(self.slot_store_session_count));
         let mut store = SlotStore::new(opening, ctx.now.mono);
         if let Some(previous) = self.slot_stores.remove(key) {
             store.queued_operations = previous.queued_operations;
@@ -297,13 +297,13 @@ impl Leases {
     }
 
     /// Returns whether this node still holds the slot under the ballot of the store session `opening`.
-    fn holds_slot_for_session(&self, ctx: &Context, key: &SlotKey, opening: StoreSession) -> bool {
+    fn holds_slot_for_session(&self, ctx: &Context, key: &SlotKey, opening: SlotStoreSessionId) -> bool {
         self.granted_ballot(ctx, key) == Some(opening.0)
     }
 
     /// Retries requests that got no response, reopens stores whose ballot changed, and closes the stores of
     /// lost slots.
-    pub fn advance_stores(&mut self, ctx: &mut Context, view: &LeasesView<'_>) {
+    pub fn advance_slot_stores(&mut self, ctx: &mut Context, view: &LeasesView<'_>) {
         let now = ctx.now.mono;
         for key in self.slot_stores.keys().cloned().collect::<Vec<_>>() {
             let Some(store) = self.slot_stores.get(&key) else { continue };
@@ -335,14 +335,16 @@ impl Leases {
         let Some(store) = self.slot_stores.get_mut(key) else { return };
         store.last_request_at = now;
         let payload = match (&store.stage, &store.pending_write) {
-            (OpenStage::Reading(_), _) => Words::Open,
-            (OpenStage::WritingBack, _) => Words::Replace(store.snapshot()),
-            (OpenStage::Open, Some(writing)) => Words::Change(writing.sequence, writing.changes.clone()),
-            (OpenStage::Open, None) => return,
+            (SlotStoreOpeningStage::ReadingReplicas(_), _) => Words::Open,
+            (SlotStoreOpeningStage::WritingBackNewestCopy, _) => Words::Replace(store.snapshot()),
+            (SlotStoreOpeningStage::Ready, Some(writing)) => {
+                Words::Change(writing.sequence, writing.changes.clone())
+            }
+            (SlotStoreOpeningStage::Ready, None) => return,
         };
         let has_responded = |replica: &Voter| match &store.stage {
-            OpenStage::Reading(copies) => copies.contains_key(replica),
-            _ => store.acked_by.contains(replica),
+            SlotStoreOpeningStage::ReadingReplicas(copies) => copies.contains_key(replica),
+            _ => store.acknowledging_replicas.contains(replica),
         };
         let pending: Vec<Voter> = replicas.into_iter().filter(|replica| !has_responded(replica)).collect();
         let opening = store.session;
@@ -357,7 +359,7 @@ impl Leases {
         ctx: &mut Context,
         from: Voter,
         key: &SlotKey,
-        opening: StoreSession,
+        opening: SlotStoreSessionId,
         payload: Words,
     ) {
         let Some(exclusive) = self.exclusive_voters(&key.0).filter(|e| e.has(from)).cloned() else { return };
@@ -369,7 +371,7 @@ impl Leases {
         };
         match payload {
             Words::Opened(copy) => {
-                let OpenStage::Reading(copies) = &mut store.stage else { return };
+                let SlotStoreOpeningStage::ReadingReplicas(copies) = &mut store.stage else { return };
                 if !fits_store_limits(copy.entries.iter().map(|(key, value)| (key, value.len()))) {
                     return;
                 }
@@ -383,7 +385,7 @@ impl Leases {
                 let Copy { version, entries } = newest.unwrap_or_default();
                 store.version_at_open = version;
                 store.entries = entries.into_iter().map(|(key, value)| (key, value.into())).collect();
-                store.stage = OpenStage::WritingBack;
+                store.stage = SlotStoreOpeningStage::WritingBackNewestCopy;
                 self.send_to_replicas(ctx, key);
             }
             Words::Durable(number) => self.on_replica_ack(ctx, from, key, number, &exclusive),
@@ -393,8 +395,8 @@ impl Leases {
                 ctx.send(from.1, slot_store_message(key, opening, Words::Replace(copy)));
             }
             Words::Fenced => {
-                store.fenced_by.insert(from);
-                if !exclusive.is_most(|replica| !store.fenced_by.contains(&replica)) {
+                store.rejecting_replicas.insert(from);
+                if !exclusive.is_most(|replica| !store.rejecting_replicas.contains(&replica)) {
                     self.close_store(ctx, key);
                 }
             }
@@ -411,12 +413,12 @@ impl Leases {
         exclusive: &Exclusive,
     ) {
         let Some(store) = self.slot_stores.get_mut(key) else { return };
-        store.fenced_by.remove(&from);
+        store.rejecting_replicas.remove(&from);
         match (&store.stage, &store.pending_write) {
-            (OpenStage::WritingBack, _) => {
-                store.acked_by.insert(from);
-                if exclusive.is_most(|replica| store.acked_by.contains(&replica)) {
-                    store.stage = OpenStage::Open;
+            (SlotStoreOpeningStage::WritingBackNewestCopy, _) => {
+                store.acknowledging_replicas.insert(from);
+                if exclusive.is_most(|replica| store.acknowledging_replicas.contains(&replica)) {
+                    store.stage = SlotStoreOpeningStage::Ready;
                     let carried = store.interrupted_write.take();
                     let answers =
                         carried.map(|carried| store.resolve_interrupted_write(carried)).unwrap_or_default();
@@ -427,19 +429,19 @@ impl Leases {
                     self.process_store_queue(ctx, key);
                 }
             }
-            (OpenStage::Open, Some(writing)) if number < writing.sequence => {
+            (SlotStoreOpeningStage::Ready, Some(writing)) if number < writing.sequence => {
                 let payload = Words::Change(writing.sequence, writing.changes.clone());
                 let opening = store.session;
                 ctx.send(from.1, slot_store_message(key, opening, payload));
             }
-            (OpenStage::Open, Some(writing)) if number == writing.sequence => {
-                store.acked_by.insert(from);
-                if !exclusive.is_most(|replica| store.acked_by.contains(&replica)) {
+            (SlotStoreOpeningStage::Ready, Some(writing)) if number == writing.sequence => {
+                store.acknowledging_replicas.insert(from);
+                if !exclusive.is_most(|replica| store.acknowledging_replicas.contains(&replica)) {
                     return;
                 }
                 let Some(writing) = store.pending_write.take() else { return };
                 store.committed_sequence = writing.sequence;
-                store.apply(writing.changes);
+                store.apply_changes(writing.changes);
                 for (id, outcome) in writing.outcomes {
                     self.complete_operation(ctx, id, Ok(outcome));
                 }
@@ -459,7 +461,7 @@ impl Leases {
             let mut refused = Vec::new();
             let mut writing = store.build_next_write(&mut refused);
             if !writing.changes.is_empty() {
-                store.acked_by.clear();
+                store.acknowledging_replicas.clear();
                 store.pending_write = Some(writing);
                 self.send_to_replicas(ctx, key);
             } else {

@@ -6,8 +6,8 @@ use crate::context::Context;
 use crate::exclusive::{Change, Exclusive};
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 
-/// A placeholder slot number that stands for a workload's shared stores in the state loss tracker, which
-/// records recopied data by slot.
+/// A placeholder slot number that represents a workload's shared stores. It is needed because the state loss
+/// tracker records recopied data per slot.
 const SHARED_STORES_SLOT: u32 = u32::MAX;
 
 /// This node's status as a voter of a workload.
@@ -15,8 +15,8 @@ const SHARED_STORES_SLOT: u32 = u32::MAX;
 pub(crate) struct VoterStatus {
     /// The voter set that this node joined most recently.
     pub joined_voter_set: Change,
-    /// Whether this node is an active voter: the voter set that it joined most recently is the current one,
-    /// and this node has not sealed it for a handover.
+    /// Whether this node currently acts as a voter. It does if it has joined the current voter set, and has
+    /// not stopped voting in order to hand over to new voters.
     pub is_active_voter: bool,
     /// Whether this node's disk may lack writes that it acknowledged.
     pub has_lost_state: bool,
@@ -45,10 +45,10 @@ impl Leases {
     pub fn active_store_voter_set(&self, (me, now): (NodeId, Mono), name: &WorkloadName) -> Option<Change> {
         let (voters, since) = self.shared_store_voters(name)?;
         let votes = self.is_active_voter(me, name, voters)
-            && self.state_loss_tracker.is_complete_since(
+            && self.state_loss_tracker.has_all_acknowledged_writes(
                 &(name.clone(), SHARED_STORES_SLOT),
                 now,
-                self.state_required_since(name, voters, since),
+                self.intact_state_required_since(name, voters, since),
             );
         votes.then(|| voters.change())
     }
@@ -56,15 +56,16 @@ impl Leases {
     pub fn voter_status(&self, (me, now): (NodeId, Mono), name: &WorkloadName) -> VoterStatus {
         let Some(voters) = self.voters(name) else { return VoterStatus::default() };
         let slot = (name.clone(), SHARED_STORES_SLOT);
-        let since =
-            self.shared_store_voters(name).map(|(_, since)| self.state_required_since(name, voters, since));
+        let since = self
+            .shared_store_voters(name)
+            .map(|(_, since)| self.intact_state_required_since(name, voters, since));
         VoterStatus {
             joined_voter_set: self.joined_voter_set(name),
             is_active_voter: self.is_active_voter(me, name, voters),
             has_lost_state: since
                 .is_some_and(|since| self.state_loss_tracker.has_lost_writes_since(&slot, now, since)),
             has_intact_state: since
-                .is_none_or(|since| self.state_loss_tracker.is_complete_since(&slot, now, since)),
+                .is_none_or(|since| self.state_loss_tracker.has_all_acknowledged_writes(&slot, now, since)),
             has_copied_stores: self
                 .voter_handovers
                 .get(name)
@@ -81,9 +82,9 @@ impl Leases {
         }
     }
 
-    /// Returns the time since which this node must have lost no state in order to vote. Returns the maximum
-    /// time for a sole voter, which is exempt because it has no other voter to copy from.
-    fn state_required_since(&self, name: &WorkloadName, voters: &Exclusive, since: Wall) -> Wall {
+    /// Returns the time from which this node's state must be complete for the node to vote. Returns the
+    /// maximum time if this node is the only voter: it is exempt, because it has no other voter to copy from.
+    fn intact_state_required_since(&self, name: &WorkloadName, voters: &Exclusive, since: Wall) -> Wall {
         let own_set = match &voters.next {
             Some(next) if next.after == self.joined_voter_set(name) => &voters.voters,
             _ => voters.lenders(),

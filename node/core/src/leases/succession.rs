@@ -34,12 +34,12 @@ use std::time::Duration;
 /// Delay before a request for slot data is resent to voters that have not responded.
 const SLOT_DATA_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a voter that joins late waits for the data of the previous voters.
-const INHERIT_TIMEOUT: Duration = Duration::from_secs(10);
+const PREVIOUS_VOTER_DATA_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of slots whose data a new voter requests concurrently. Each slot may hold up to 512 KiB.
 const CONCURRENT_SLOT_REQUESTS_MAX: usize = 4;
-/// Maximum number of past voter changes for which a voter keeps a seal, the persisted promise to grant no
-/// more leases in the replaced voter set.
-const SEALS_MAX: usize = 8;
+/// Maximum number of seals that a voter keeps, one per past voter change. A seal is a persisted promise to
+/// grant no more leases in the replaced voter set.
+const RETAINED_SEALS_MAX: usize = 8;
 /// Placeholder node ID for the holder of a slot that the previous voters granted to different nodes.
 ///
 /// Any of those nodes may hold the slot until its lease expires, so until then the slot is neither renewed
@@ -49,23 +49,25 @@ pub(crate) const UNKNOWN_HOLDER: NodeId = NodeId([0; 32]);
 /// This node's membership in a workload's voter sets: the set that it joined most recently, and the sets that
 /// it has handed over.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct VoterTerm {
+pub(crate) struct VoterSetMembership {
     /// The ID of the voter change that made this node a voter.
-    pub change: Change,
-    /// For each recent voter change, the successor voters in favour of which this node sealed its grants
-    /// (stopped granting leases).
-    pub seals: Vec<Successors>,
+    pub joined_voter_set: Change,
+    /// The successor voters of each recent voter change for which this node stopped granting leases.
+    pub sealed_successor_sets: Vec<Successors>,
 }
 
-impl VoterTerm {
+impl VoterSetMembership {
     pub(crate) fn from_votes(votes: &Votes) -> Self {
-        Self { change: votes.change.unwrap_or_default(), seals: votes.seals.clone().unwrap_or_default() }
+        Self {
+            joined_voter_set: votes.change.unwrap_or_default(),
+            sealed_successor_sets: votes.seals.clone().unwrap_or_default(),
+        }
     }
 
     /// Returns the number of the latest voter change for which this node sealed its grants (stopped granting
     /// leases), or 0 if there is none.
-    fn last_sealed_change(&self) -> u64 {
-        self.seals.last().map_or(0, |seal| seal.change.number())
+    fn last_sealed_voter_change_number(&self) -> u64 {
+        self.sealed_successor_sets.last().map_or(0, |seal| seal.change.number())
     }
 }
 
@@ -73,23 +75,23 @@ impl VoterTerm {
 #[derive(Debug, Default)]
 pub(crate) struct VoterHandover {
     /// The voter change in progress.
-    change: Change,
+    voter_change: Change,
     /// For each slot, the previous voters from which this node has received the slot's data.
-    received_from: BTreeMap<u32, BTreeSet<NodeId>>,
+    data_senders_by_slot: BTreeMap<u32, BTreeSet<NodeId>>,
     /// When this node learned of the voter change.
     started_at: Mono,
     /// The voter change for which this node has copied the workload's shared stores, if any.
-    stores_copied_for: Option<Change>,
+    stores_copied_for_voter_change: Option<Change>,
     last_request_at: Option<Mono>,
 }
 
 impl VoterHandover {
     pub fn has_copied_stores(&self, change: Change) -> bool {
-        self.stores_copied_for == Some(change)
+        self.stores_copied_for_voter_change == Some(change)
     }
 
     pub fn mark_stores_copied(&mut self, change: Option<Change>) {
-        self.stores_copied_for = change.or(self.stores_copied_for);
+        self.stores_copied_for_voter_change = change.or(self.stores_copied_for_voter_change);
     }
 }
 
@@ -105,14 +107,14 @@ pub(crate) enum VoterChangeError {
         "the voters of {name} are already being changed: wait until a majority of the new voters has taken \
          over"
     )]
-    InProgress { name: WorkloadName },
+    ChangeInProgress { name: WorkloadName },
     #[error(
         "this node cannot reach a majority of the voters of {name}, which is needed to replace them: retry \
          when they are back, or run `orbweave store recover {name}` if they are lost for good"
     )]
-    NoOldQuorum { name: WorkloadName },
+    NoQuorumOfCurrentVoters { name: WorkloadName },
     #[error("a majority of the new voters of {name} is not alive, so they could not form a quorum")]
-    NoNewQuorum { name: WorkloadName },
+    NoQuorumOfNewVoters { name: WorkloadName },
 }
 
 impl Leases {
@@ -132,7 +134,7 @@ impl Leases {
     /// may the voters be changed again.
     pub fn is_handover_complete(&self, name: &WorkloadName, votes: &[(NodeId, Votes)]) -> bool {
         let next = self.voters(name).and_then(|exclusive| exclusive.next.as_ref());
-        next.is_none_or(|next| has_taken_over(votes, next))
+        next.is_none_or(|next| have_successors_taken_over(votes, next))
     }
 
     /// Recomputes a workload's voters after its specification or its vote records changed. `specified` is
@@ -161,14 +163,18 @@ impl Leases {
 
     /// Returns the ID of the voter change that made this node a voter of a workload.
     pub(super) fn joined_voter_set(&self, name: &WorkloadName) -> Change {
-        self.voter_terms.get(name).map_or(Change::default(), |term| term.change)
+        self.voter_set_memberships.get(name).map_or(Change::default(), |term| term.joined_voter_set)
     }
 
-    /// Returns whether this node currently grants leases for a workload. A voter that sealed its grants for a
-    /// voter change grants none if a later specification reverted that change, although `orbweave voters`
-    /// still lists it.
+    /// Returns whether this node currently grants leases for a workload.
+    ///
+    /// A voter stops granting leases when a voter change starts. It does not resume if a later specification
+    /// reverts that change, although `orbweave voters` still lists it.
     pub(super) fn is_active_voter(&self, me: NodeId, name: &WorkloadName, exclusive: &Exclusive) -> bool {
-        let sealed_for = self.voter_terms.get(name).map_or(0, VoterTerm::last_sealed_change);
+        let sealed_for = self
+            .voter_set_memberships
+            .get(name)
+            .map_or(0, VoterSetMembership::last_sealed_voter_change_number);
         exclusive.lenders().contains(&me)
             && self.joined_voter_set(name) == exclusive.change()
             && sealed_for <= exclusive.change().number()
@@ -193,22 +199,22 @@ impl Leases {
             return Err(VoterChangeError::VotersMismatch { name: name.clone() });
         }
         if !self.is_handover_complete(name, votes) {
-            return Err(VoterChangeError::InProgress { name: name.clone() });
+            return Err(VoterChangeError::ChangeInProgress { name: name.clone() });
         }
         // The previous voters stop as soon as they learn of the change, and no successor starts until a
         // majority of them has sealed.
         let has_live_quorum = |voters: &[NodeId]| Quorum(voters).has_majority(&is_alive);
         if !has_live_quorum(before.lenders()) {
-            return Err(VoterChangeError::NoOldQuorum { name: name.clone() });
+            return Err(VoterChangeError::NoQuorumOfCurrentVoters { name: name.clone() });
         }
         if !has_live_quorum(after.lenders()) {
-            return Err(VoterChangeError::NoNewQuorum { name: name.clone() });
+            return Err(VoterChangeError::NoQuorumOfNewVoters { name: name.clone() });
         }
         Ok(())
     }
 
-    /// Advances all voter changes: seals this node's grants as a previous voter, and takes over grants as a
-    /// successor.
+    /// Advances all voter changes. As a previous voter, this node stops granting leases. As a new voter, it
+    /// takes over the previous voters' grants.
     pub fn advance_voter_handovers(&mut self, ctx: &mut Context, view: &LeasesView<'_>) {
         for name in self.voter_handovers.keys().cloned().collect::<Vec<_>>() {
             let Some(Exclusive { voters, next: Some(next), lease_ms }) = self.voters(&name).cloned() else {
@@ -226,12 +232,12 @@ impl Leases {
                 continue;
             }
             let succession = self.voter_handovers.entry(name.clone()).or_default();
-            if succession.change != next.change {
-                let (began, copied_for) = (ctx.now.mono, succession.stores_copied_for);
+            if succession.voter_change != next.change {
+                let (began, copied_for) = (ctx.now.mono, succession.stores_copied_for_voter_change);
                 *succession = VoterHandover {
-                    change: next.change,
+                    voter_change: next.change,
                     started_at: began,
-                    stores_copied_for: copied_for,
+                    stores_copied_for_voter_change: copied_for,
                     ..VoterHandover::default()
                 };
             }
@@ -247,27 +253,27 @@ impl Leases {
         name: &WorkloadName,
         grant_duration: Duration,
     ) -> bool {
-        !self.voter_terms.contains_key(name) && ctx.now.mono < ctx.started_at + grant_duration
+        !self.voter_set_memberships.contains_key(name) && ctx.now.mono < ctx.started_at + grant_duration
     }
 
     fn seal_grants(&mut self, ctx: &mut Context, name: &WorkloadName, voters: &[NodeId], next: &Successors) {
         if !voters.contains(&ctx.me) {
             return;
         }
-        let term = self.voter_terms.entry(name.clone()).or_default();
+        let term = self.voter_set_memberships.entry(name.clone()).or_default();
         // A voter never seals for two different successor sets under the same change number.
-        if term.last_sealed_change() < next.change.number() {
-            term.seals.push(next.clone());
-            if term.seals.len() > SEALS_MAX {
-                term.seals.remove(0);
+        if term.last_sealed_voter_change_number() < next.change.number() {
+            term.sealed_successor_sets.push(next.clone());
+            if term.sealed_successor_sets.len() > RETAINED_SEALS_MAX {
+                term.sealed_successor_sets.remove(0);
             }
             self.publish_votes(ctx, name, Vec::new());
         }
     }
 
-    /// Returns the previous voters that have sealed their grants in favour of the successors `next`, each
+    /// Returns the previous voters that have stopped granting leases in order to hand over to `next`, each
     /// with its vote record.
-    pub(super) fn sealed_votes(
+    pub(super) fn votes_of_sealed_voters(
         &self,
         view: &LeasesView<'_>,
         name: &WorkloadName,
@@ -291,19 +297,20 @@ impl Leases {
         next: &Successors,
         grant_duration: Duration,
     ) {
-        let sealed = self.sealed_votes(view, name, voters, next);
-        let majority = if plant::on(Plant::FollowsUnsealed) { 0 } else { Quorum(voters).size() };
+        let sealed = self.votes_of_sealed_voters(view, name, voters, next);
+        let majority = if plant::on(Plant::FollowsUnsealed) { 0 } else { Quorum(voters).majority_size() };
         let Some(succession) = self.voter_handovers.get(name) else { return };
         // While the previous voters respond, a late voter takes their data too, so that there are three copies.
         let alive = sealed.keys().filter(|voter| **voter == ctx.me || view.queries.is_alive(**voter)).count();
-        let inherits = alive >= majority && ctx.now.mono < succession.started_at + INHERIT_TIMEOUT;
+        let inherits =
+            alive >= majority && ctx.now.mono < succession.started_at + PREVIOUS_VOTER_DATA_TIMEOUT;
         let granted = if let Some((stores, _)) = self.shared_store_voters(name) {
             // Copying the stores has already established that a majority of the previous voters sealed.
             if !succession.has_copied_stores(next.change) && !stores.has_forced_voters() {
                 return;
             }
             BTreeMap::new()
-        } else if !inherits && has_taken_over(&view.queries.votes_of(name), next) {
+        } else if !inherits && have_successors_taken_over(&view.queries.votes_of(name), next) {
             // This node was offline, and the previous voters may be gone. A majority of the other successors
             // has all the state, so every quorum includes one of them.
             BTreeMap::new()
@@ -316,7 +323,8 @@ impl Leases {
         if voters.contains(&ctx.me) && !sealed.contains_key(&ctx.me) {
             return;
         }
-        let lacks = |slot: &u32| succession.received_from.get(slot).map_or(0, BTreeSet::len) < majority;
+        let lacks =
+            |slot: &u32| succession.data_senders_by_slot.get(slot).map_or(0, BTreeSet::len) < majority;
         let missing_slots: Vec<u32> = granted.keys().copied().filter(lacks).collect();
         if !missing_slots.is_empty() {
             return self.request_slot_data(ctx, name, &missing_slots, &sealed);
@@ -331,8 +339,12 @@ impl Leases {
                 Grant { vote: *vote, granted_at: ctx.now.mono, expires_at: until, is_durable: false };
             self.granted_leases.insert((name.clone(), vote.slot), granted);
         }
-        self.voter_terms.entry(name.clone()).or_default().change = next.change;
-        self.publish_votes(ctx, name, vec![AfterCommit::LeasesInherited { workload: name.clone(), votes }]);
+        self.voter_set_memberships.entry(name.clone()).or_default().joined_voter_set = next.change;
+        self.publish_votes(
+            ctx,
+            name,
+            vec![AfterCommit::StartGrantingInheritedLeases { workload: name.clone(), votes }],
+        );
     }
 
     /// Marks the grants that this node took over as durable.
@@ -358,7 +370,7 @@ impl Leases {
         succession.last_request_at = Some(now);
         let mut pending = Vec::new();
         for slot in slots.iter().take(CONCURRENT_SLOT_REQUESTS_MAX) {
-            let received = succession.received_from.entry(*slot).or_default();
+            let received = succession.data_senders_by_slot.entry(*slot).or_default();
             pending
                 .extend(voters.keys().filter(|voter| !received.contains(voter)).map(|voter| (*voter, *slot)));
         }
@@ -368,8 +380,14 @@ impl Leases {
     }
 
     /// Handles a successor's request for the data of a slot.
-    pub(super) fn on_inherit_request(&mut self, ctx: &mut Context, from: NodeId, key: &(WorkloadName, u32)) {
-        let seals = self.voter_terms.get(&key.0).map_or(&[][..], |term| &term.seals);
+    pub(super) fn on_slot_data_request(
+        &mut self,
+        ctx: &mut Context,
+        from: NodeId,
+        key: &(WorkloadName, u32),
+    ) {
+        let seals =
+            self.voter_set_memberships.get(&key.0).map_or(&[][..], |term| &term.sealed_successor_sets);
         if seals.iter().any(|seal| seal.voters.contains(&from)) && self.is_replica_complete(ctx, key) {
             let copy = self.replica_snapshot(key);
             ctx.send(from, slot_store_message(key, NO_SESSION, Words::Inherited(copy)));
@@ -377,7 +395,7 @@ impl Leases {
     }
 
     /// Handles the data of a slot sent by a previous voter.
-    pub(super) fn on_inherit_response(
+    pub(super) fn on_slot_data_response(
         &mut self,
         ctx: &mut Context,
         view: &LeasesView<'_>,
@@ -390,19 +408,23 @@ impl Leases {
         let was_requested = self
             .voter_handovers
             .get(name)
-            .is_some_and(|succession| succession.received_from.contains_key(slot));
-        let sealed = self.sealed_votes(view, name, &voters, &next);
+            .is_some_and(|succession| succession.data_senders_by_slot.contains_key(slot));
+        let sealed = self.votes_of_sealed_voters(view, name, &voters, &next);
         // No data can have been written under a ballot that was never granted.
         let was_granted =
             latest_grants(&sealed, voters.len()).get(slot).is_some_and(|vote| copy.version.0 <= vote.ballot);
         if was_requested
             && was_granted
             && sealed.contains_key(&from)
-            && self.replace_if_newer(ctx, key, copy)
+            && self.replace_replica_if_newer(ctx, key, copy)
             && let Some(succession) = self.voter_handovers.get_mut(name)
         {
-            succession.received_from.entry(*slot).or_default().insert(from);
-            if succession.received_from.values().all(|received| received.len() >= Quorum(&voters).size()) {
+            succession.data_senders_by_slot.entry(*slot).or_default().insert(from);
+            if succession
+                .data_senders_by_slot
+                .values()
+                .all(|received| received.len() >= Quorum(&voters).majority_size())
+            {
                 // Request the next slots without waiting for the retry delay.
                 succession.last_request_at = None;
             }
@@ -411,10 +433,10 @@ impl Leases {
 }
 
 /// Returns whether a majority of the successors `next` report that they have taken over.
-fn has_taken_over(votes: &[(NodeId, Votes)], next: &Successors) -> bool {
+fn have_successors_taken_over(votes: &[(NodeId, Votes)], next: &Successors) -> bool {
     let follows =
         |(voter, votes): &&(NodeId, Votes)| next.voters.contains(voter) && votes.change == Some(next.change);
-    votes.iter().filter(follows).count() >= Quorum(&next.voters).size()
+    votes.iter().filter(follows).count() >= Quorum(&next.voters).majority_size()
 }
 
 /// Returns the effective voters. Starts from the voters in the specification, and follows each voter change
@@ -426,18 +448,19 @@ fn has_taken_over(votes: &[(NodeId, Votes)], next: &Successors) -> bool {
 pub(crate) fn effective_voters(mut exclusive: Exclusive, votes: &[(NodeId, Votes)]) -> Exclusive {
     // If two changes were requested concurrently, the specification may name the one that was not sealed.
     if let Some(next) = &mut exclusive.next
-        && let Some(sealed) = sealed_successors(&exclusive.voters, next.after, votes)
+        && let Some(sealed) = successors_sealed_by_majority(&exclusive.voters, next.after, votes)
     {
         *next = sealed;
     }
-    while let Some(next) = sealed_successors(exclusive.lenders(), exclusive.change(), votes) {
+    while let Some(next) = successors_sealed_by_majority(exclusive.lenders(), exclusive.change(), votes) {
         exclusive = Exclusive { voters: exclusive.lenders().to_vec(), next: Some(next), ..exclusive };
     }
     exclusive
 }
 
-/// Returns the successor voters in favour of which a majority of `voters` have sealed their grants, if any.
-pub(crate) fn sealed_successors(
+/// Returns the agreed successor voters, if any. Successors are agreed once a majority of `voters` have
+/// stopped granting leases in order to hand over to them.
+pub(crate) fn successors_sealed_by_majority(
     voters: &[NodeId],
     after: Change,
     votes: &[(NodeId, Votes)],
@@ -446,7 +469,7 @@ pub(crate) fn sealed_successors(
     let is_next = |seal: &&Successors| {
         seal.after == after
             && seal.change > after
-            && own().filter(|votes| votes.has_sealed(seal)).count() >= Quorum(voters).size()
+            && own().filter(|votes| votes.has_sealed(seal)).count() >= Quorum(voters).majority_size()
     };
     own().flat_map(|votes| votes.seals.iter().flatten()).find(is_next).cloned()
 }

@@ -8,7 +8,7 @@
 
 use super::Leases;
 use super::VoterRole;
-use super::succession::VoterTerm;
+use super::succession::VoterSetMembership;
 use super::view::LeasesView;
 use crate::context::AfterCommit;
 use crate::context::Context;
@@ -26,13 +26,13 @@ use std::time::Duration;
 const NEW_BALLOT_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// Maximum amount by which a ballot may plausibly exceed the ballots of the other voters. Honest ballots
 /// increase by one at a time, so a larger lead is treated as forged.
-const BALLOT_AHEAD_MAX: u64 = 1 << 20;
+const BALLOT_JUMP_MAX: u64 = 1 << 20;
 
 /// Returns the highest ballot that at least one honest voter has reached.
 ///
 /// `ballots` has at most one entry for each of the `voters` voters, of which fewer than half may be
 /// malicious.
-fn trusted_ballot(ballots: &[u64], voters: usize) -> u64 {
+fn highest_ballot_of_honest_voter(ballots: &[u64], voters: usize) -> u64 {
     let mut ballots = ballots.to_vec();
     ballots.sort_unstable_by(|a, b| b.cmp(a));
     ballots.get(voters.saturating_sub(1) / 2).copied().unwrap_or(0)
@@ -42,8 +42,8 @@ fn trusted_ballot(ballots: &[u64], voters: usize) -> u64 {
 /// as forged.
 pub(crate) fn highest_plausible_ballot(ballots: impl Iterator<Item = u64>, voters: usize) -> u64 {
     let ballots: Vec<u64> = ballots.collect();
-    let trusted = trusted_ballot(&ballots, voters);
-    let honest = ballots.into_iter().filter(|ballot| *ballot <= trusted.saturating_add(BALLOT_AHEAD_MAX));
+    let trusted = highest_ballot_of_honest_voter(&ballots, voters);
+    let honest = ballots.into_iter().filter(|ballot| *ballot <= trusted.saturating_add(BALLOT_JUMP_MAX));
     honest.max().unwrap_or(0)
 }
 
@@ -112,7 +112,7 @@ impl Leases {
         }
         // Reject ballots that other nodes would treat as forged. A requester uses the highest plausible
         // ballot plus one, and a single voter may have been tricked into granting that highest ballot.
-        let trusted = self.trusted_ballot_of(view, &key).saturating_add(BALLOT_AHEAD_MAX / 2);
+        let trusted = self.highest_honest_ballot_for_slot(view, &key).saturating_add(BALLOT_JUMP_MAX / 2);
         if request.ballot > trusted.max(self.highest_recorded_ballot(view, &key).saturating_add(1)) {
             return self.send_lease_response(ctx, from, &request, Some(Refusal { highest, wait_ms: 0 }));
         }
@@ -124,7 +124,7 @@ impl Leases {
         self.granted_leases
             .insert(key, Grant { vote, granted_at: now, expires_at: until, is_durable: false });
         let name = request.workload.clone();
-        self.publish_votes(ctx, &name, vec![AfterCommit::LeaseGranted { to: from, request }]);
+        self.publish_votes(ctx, &name, vec![AfterCommit::SendLeaseGrant { to: from, request }]);
     }
 
     /// Returns the holder and ballot of a slot's latest grant.
@@ -133,7 +133,8 @@ impl Leases {
     }
 
     pub fn publish_votes(&mut self, ctx: &mut Context, name: &WorkloadName, after: Vec<AfterCommit>) {
-        let VoterTerm { change, seals } = self.voter_terms.get(name).cloned().unwrap_or_default();
+        let VoterSetMembership { joined_voter_set: change, sealed_successor_sets: seals } =
+            self.voter_set_memberships.get(name).cloned().unwrap_or_default();
         let votes = Votes {
             votes: self.votes_for_workload(name),
             change: (change > Change::default()).then_some(change),
@@ -181,7 +182,7 @@ impl Leases {
         let until = ctx.now.mono
             + voter_lease_duration(self.exclusive_voters(name).map_or(LEASE.1, Exclusive::lease));
         if *votes != Votes::default() {
-            self.voter_terms.insert(name.clone(), VoterTerm::from_votes(votes));
+            self.voter_set_memberships.insert(name.clone(), VoterSetMembership::from_votes(votes));
         }
         for vote in &votes.votes {
             let grant = Grant { vote: *vote, granted_at: Mono(0), expires_at: until, is_durable: true };
@@ -207,9 +208,9 @@ impl Leases {
         highest_plausible_ballot(ballots.into_iter(), voters)
     }
 
-    fn trusted_ballot_of(&self, view: &LeasesView<'_>, key: &(WorkloadName, u32)) -> u64 {
+    fn highest_honest_ballot_for_slot(&self, view: &LeasesView<'_>, key: &(WorkloadName, u32)) -> u64 {
         let (ballots, voters) = self.recorded_ballots(view, key);
-        trusted_ballot(&ballots, voters)
+        highest_ballot_of_honest_voter(&ballots, voters)
     }
 }
 

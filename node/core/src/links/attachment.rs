@@ -6,36 +6,37 @@ use super::fleet::HOSTS;
 use super::standing::NEWS_AFTER;
 use orbweave_model::{NodeId, Wall};
 
-/// The state of this node's current contact, if it is on scheduled links: the hosts (ground nodes) that it is
-/// attached to, and its record exchanges with them.
+/// The current contact of this node, if it is on scheduled links. Tracks the ground nodes (hosts) that this
+/// node is attached to, and its record exchanges with them.
 #[derive(Debug, Default)]
 pub(super) struct ContactAttachment {
     /// The hosts that this node is attached to, in the order in which their links came up. There are at most
     /// [`HOSTS`].
-    hosts: Vec<NodeId>,
-    is_exchange_due: bool,
+    attached_ground_hosts: Vec<NodeId>,
+    is_record_exchange_due: bool,
     /// Number of record exchanges started with hosts during the current contact.
-    exchange_attempts: usize,
+    record_exchange_attempts: usize,
     /// When this node last published its node record, which shows that it is alive.
-    last_published_at: Wall,
+    node_record_published_at: Wall,
 }
 
 impl Links {
     /// Returns the hosts (ground nodes) that this node is attached to in its current contact.
     pub fn attached_hosts(&self) -> &[NodeId] {
-        &self.attachment.hosts
+        &self.contact_attachment.attached_ground_hosts
     }
 
     /// Attaches this node to a newly linked host, unless it already has [`HOSTS`] hosts. Returns whether this
     /// starts a new contact.
     pub fn attach_to_host(&mut self, host: NodeId) -> bool {
-        let attachment = &mut self.attachment;
-        let starts_contact = attachment.hosts.is_empty();
-        if attachment.hosts.len() < HOSTS && !attachment.hosts.contains(&host) {
-            attachment.hosts.push(host);
+        let attachment = &mut self.contact_attachment;
+        let starts_contact = attachment.attached_ground_hosts.is_empty();
+        if attachment.attached_ground_hosts.len() < HOSTS && !attachment.attached_ground_hosts.contains(&host)
+        {
+            attachment.attached_ground_hosts.push(host);
         }
         if starts_contact {
-            attachment.exchange_attempts = 0;
+            attachment.record_exchange_attempts = 0;
         }
         starts_contact
     }
@@ -44,7 +45,7 @@ impl Links {
     /// because of the [`HOSTS`] limit, attaches that host instead.
     pub fn detach_from_host(&mut self, host: NodeId) {
         self.remove_peer(host);
-        let hosts = &mut self.attachment.hosts;
+        let hosts = &mut self.contact_attachment.attached_ground_hosts;
         hosts.retain(|other| *other != host);
         if hosts.len() < HOSTS {
             let replacement = self.peers.iter().find(|(id, peer)| peer.is_linked && !hosts.contains(id));
@@ -53,39 +54,40 @@ impl Links {
     }
 
     /// Returns whether this node, which is on scheduled links, is currently attached to at least one host.
-    pub fn is_attached(&self) -> bool {
-        !self.attachment.hosts.is_empty()
+    pub fn is_attached_to_ground_host(&self) -> bool {
+        !self.contact_attachment.attached_ground_hosts.is_empty()
     }
 
     /// Returns whether this node needs to exchange records with a host.
-    pub fn is_exchange_due(&self) -> bool {
-        self.attachment.is_exchange_due
+    pub fn is_record_exchange_due(&self) -> bool {
+        self.contact_attachment.is_record_exchange_due
     }
 
-    pub fn set_exchange_due(&mut self, is_due: bool) {
-        self.attachment.is_exchange_due = is_due;
+    pub fn set_record_exchange_due(&mut self, is_due: bool) {
+        self.contact_attachment.is_record_exchange_due = is_due;
     }
 
-    /// Returns the host for the next exchange, in round-robin order, and whether the exchange is the first of
-    /// this contact. Returns `None` if no exchange is due or no host is attached.
-    pub fn next_exchange_host(&mut self) -> Option<(NodeId, bool)> {
-        let attachment = &mut self.attachment;
-        if !attachment.is_exchange_due || attachment.hosts.is_empty() {
+    /// Returns the ground host for the next record exchange, in round-robin order, and whether that exchange
+    /// is the first of this contact. Returns `None` if no exchange is due or no host is attached.
+    pub fn next_record_exchange_host(&mut self) -> Option<(NodeId, bool)> {
+        let attachment = &mut self.contact_attachment;
+        if !attachment.is_record_exchange_due || attachment.attached_ground_hosts.is_empty() {
             return None;
         }
-        let host = attachment.hosts[attachment.exchange_attempts % attachment.hosts.len()];
-        attachment.exchange_attempts = attachment.exchange_attempts.wrapping_add(1);
-        Some((host, attachment.exchange_attempts <= 1))
+        let host = attachment.attached_ground_hosts
+            [attachment.record_exchange_attempts % attachment.attached_ground_hosts.len()];
+        attachment.record_exchange_attempts = attachment.record_exchange_attempts.wrapping_add(1);
+        Some((host, attachment.record_exchange_attempts <= 1))
     }
 
     /// Returns whether this node is due to republish its node record to show that it is alive.
     pub fn is_liveness_update_due(&self, now: Wall) -> bool {
-        now >= self.attachment.last_published_at + NEWS_AFTER
+        now >= self.contact_attachment.node_record_published_at + NEWS_AFTER
     }
 
     /// Records the timestamp of this node's latest node record. It may be earlier than the previous one if
     /// the clock was ahead.
     pub fn on_liveness_published(&mut self, at: Wall) {
-        self.attachment.last_published_at = at;
+        self.contact_attachment.node_record_published_at = at;
     }
 }

@@ -12,23 +12,24 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Backoff between dials of one peer. Its maximum is also the interval between dials of lost peers, which are
-/// dialled one at a time in rotation because each failed dial sends 4 KB.
+/// Backoff between dials of one peer. The maximum delay is also the interval between dials of lost peers.
+/// Lost peers are dialled one at a time in rotation, because each failed dial sends 4 KB.
 const DIAL_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
-/// Backoff between dials of lost peers while this node has no links at all. It starts short because another
-/// process with this node's key may have taken over the links, and that can only be detected over a link.
+/// Backoff between dials of lost peers while this node has no links at all. The first delay is short because
+/// another process with this node's key may have taken over the links. This node needs a link to detect such
+/// a duplicate.
 const ISOLATED_DIAL_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(2), max: DIAL_BACKOFF.max };
 /// Maximum delay between dials of a voter in another zone. It is short because stores may be blocked until
 /// the voter is reachable.
-const PINNED_DIAL_DELAY_MAX: Duration = Duration::from_secs(16);
+const REMOTE_VOTER_DIAL_DELAY_MAX: Duration = Duration::from_secs(16);
 /// Time after startup before this node reports peers as unreachable.
-const STARTUP_GRACE: Duration = Duration::from_secs(5);
+const UNREACHABLE_REPORT_STARTUP_DELAY: Duration = Duration::from_secs(5);
 /// Number of failed dials after which a peer counts as lost, unless membership declares it down earlier.
-const LOST_AFTER_ATTEMPTS: u32 = 6;
+const FAILED_DIALS_BEFORE_PEER_LOST: u32 = 6;
 /// Maximum number of dials of a discovered peer that has never been linked. The attempts take about half a
 /// minute.
-const DISCOVERED_ATTEMPTS_MAX: u32 = 5;
-/// Links that went down within this time of each other are assumed to have failed for the same reason.
+const DISCOVERED_PEER_DIALS_MAX: u32 = 5;
+/// Time window within which link failures are assumed to have the same cause.
 const CORRELATED_FAILURE_WINDOW: Duration = Duration::from_secs(30);
 /// Delay before the node with the higher ID dials, so that most pairs of nodes dial only once.
 const HIGHER_ID_DIAL_DELAY: Duration = Duration::from_secs(2);
@@ -42,7 +43,7 @@ pub(super) struct Peer {
     pub is_linked: bool,
     /// The peer's zone, if it differs from this node's.
     pub remote_zone: Option<String>,
-    was_linked: bool,
+    was_ever_linked: bool,
     pub rtt: Option<Duration>,
     pub last_seen: Option<Mono>,
     /// The peer's addresses from configuration and discovery, ordered from least to most recently reported.
@@ -51,19 +52,19 @@ pub(super) struct Peer {
     is_configured: bool,
     /// Whether the peer is a voter in another zone, and is therefore dialled even if this node is not a
     /// gateway.
-    is_pinned: bool,
+    is_pinned_remote_voter: bool,
     /// Whether the peer is known only from discovery, and so may belong to another mesh.
-    is_only_discovered: bool,
+    is_known_only_from_discovery: bool,
     /// The addresses in the peer's latest record, kept after the record expires.
     published_addresses: Arc<[SocketAddr]>,
     dial_attempts: u32,
     next_dial_at: Option<Mono>,
-    dialled_at: Option<Mono>,
+    last_dialled_at: Option<Mono>,
     /// When the link went down. `None` once it is up again.
     link_down_at: Option<Mono>,
     /// When membership last reported the peer as up, and the number of times that this has happened in quick
     /// succession.
-    recent_joins: (Mono, u32),
+    last_join_time_and_count: (Mono, u32),
     /// Whether there has been evidence that the peer is alive since it was last dialled.
     is_likely_alive: bool,
 }
@@ -73,10 +74,10 @@ impl Peer {
         self.remote_zone.is_some()
     }
 
-    /// Returns whether this node should have a link to the peer. A peer in another zone is linked only if
-    /// this node links across zones, as gateways do, or depends on the peer as a voter.
+    /// Returns whether this node should have a link to the peer. A peer in another zone needs a link only if
+    /// it is a voter that this node depends on, or if `links_across_zones` is set, as on gateways.
     fn should_link(&self, links_across_zones: bool) -> bool {
-        !self.is_remote() || links_across_zones || self.is_pinned
+        !self.is_remote() || links_across_zones || self.is_pinned_remote_voter
     }
 
     fn has_address(&self) -> bool {
@@ -104,7 +105,7 @@ impl Peer {
 
     /// Marks the peer as likely alive and schedules a dial no later than `at`, bypassing the rotation of lost
     /// peers.
-    fn schedule_dial_by(&mut self, at: Mono) {
+    fn schedule_dial_no_later_than(&mut self, at: Mono) {
         self.is_likely_alive = true;
         self.next_dial_at = Some(self.next_dial_at.map_or(at, |due| due.min(at)));
     }
@@ -114,10 +115,10 @@ impl Links {
     /// Records that the link to a peer is up. Returns whether it is a reconnection.
     pub fn on_link_up(&mut self, now: Mono, peer: NodeId, rtt: Duration) -> bool {
         let entry = self.peers.entry(peer).or_default();
-        let is_reconnect = std::mem::replace(&mut entry.was_linked, true);
+        let is_reconnect = std::mem::replace(&mut entry.was_ever_linked, true);
         let down_at = entry.link_down_at.take();
         entry.is_linked = true;
-        entry.is_only_discovered = false;
+        entry.is_known_only_from_discovery = false;
         entry.rtt = Some(rtt);
         entry.dial_attempts = 0;
         entry.next_dial_at = None;
@@ -135,7 +136,7 @@ impl Links {
     fn redial_peers_lost_at(&mut self, now: Mono, at: Mono) {
         let is_correlated = |gone: Mono| gone.since(at).max(at.since(gone)) < CORRELATED_FAILURE_WINDOW;
         for peer in self.peers.values_mut().filter(|peer| peer.link_down_at.is_some_and(is_correlated)) {
-            peer.schedule_dial_by(now);
+            peer.schedule_dial_no_later_than(now);
         }
         self.next_dial_at = now;
     }
@@ -173,7 +174,7 @@ impl Links {
         addresses: Vec<SocketAddr>,
     ) {
         let Some(entry) = self.get_or_insert_peer(view, peer) else { return };
-        (entry.is_configured, entry.is_only_discovered) = (true, false);
+        (entry.is_configured, entry.is_known_only_from_discovery) = (true, false);
         self.add_addresses(ctx, view, peer, addresses);
     }
 
@@ -187,7 +188,7 @@ impl Links {
     ) {
         let is_unknown = !self.peers.contains_key(&peer);
         let Some(entry) = self.get_or_insert_peer(view, peer) else { return };
-        entry.is_only_discovered |= is_unknown;
+        entry.is_known_only_from_discovery |= is_unknown;
         self.add_addresses(ctx, view, peer, addresses);
     }
 
@@ -214,12 +215,14 @@ impl Links {
         let now = ctx.now.mono;
         let Some(entry) = self.peers.get_mut(&peer) else { return };
         let is_new = entry.add_known_addresses(addresses);
-        let is_unscheduled = entry.next_dial_at.is_none() && !entry.is_only_discovered;
+        let is_unscheduled = entry.next_dial_at.is_none() && !entry.is_known_only_from_discovery;
         if entry.is_linked || !(is_new || is_unscheduled) {
             return;
         }
         entry.dial_attempts = 0;
-        entry.schedule_dial_by(entry.dialled_at.map_or(now, |at| now.max(at + DIAL_BACKOFF.initial)));
+        entry.schedule_dial_no_later_than(
+            entry.last_dialled_at.map_or(now, |at| now.max(at + DIAL_BACKOFF.initial)),
+        );
         self.unlinked_peers.insert(peer);
         self.next_dial_at = now;
         self.dial_unlinked_peers(ctx, view);
@@ -246,10 +249,10 @@ impl Links {
     ) -> bool {
         let peer = self.peers.entry(node).or_default();
         peer.published_addresses = addresses;
-        peer.is_only_discovered = false;
+        peer.is_known_only_from_discovery = false;
         if !peer.is_linked {
             let head_start = if ctx.me < node { Duration::ZERO } else { HIGHER_ID_DIAL_DELAY };
-            peer.schedule_dial_by(ctx.now.mono + head_start);
+            peer.schedule_dial_no_later_than(ctx.now.mono + head_start);
             self.next_dial_at = ctx.now.mono;
             self.unlinked_peers.insert(node);
         }
@@ -259,10 +262,11 @@ impl Links {
     /// Pins a voter in another zone, so that this node keeps a link to it even if it is not a gateway.
     pub fn pin_peer(&mut self, ctx: &Context, node: NodeId, zone: &str, addresses: Vec<SocketAddr>) {
         let peer = self.peers.entry(node).or_default();
-        let is_new = !std::mem::replace(&mut peer.is_pinned, true) | peer.add_known_addresses(addresses);
+        let is_new =
+            !std::mem::replace(&mut peer.is_pinned_remote_voter, true) | peer.add_known_addresses(addresses);
         if is_new && !peer.is_linked {
-            peer.schedule_dial_by(
-                peer.dialled_at.map_or(ctx.now.mono, |at| ctx.now.mono.max(at + DIAL_BACKOFF.initial)),
+            peer.schedule_dial_no_later_than(
+                peer.last_dialled_at.map_or(ctx.now.mono, |at| ctx.now.mono.max(at + DIAL_BACKOFF.initial)),
             );
             self.next_dial_at = ctx.now.mono;
             self.unlinked_peers.insert(node);
@@ -271,19 +275,19 @@ impl Links {
         if !peer.is_linked && peer.remote_zone.is_none() {
             self.set_zone(node, Some(zone));
         }
-        self.pinned_peers.insert(node);
+        self.pinned_remote_voters.insert(node);
     }
 
     /// Unpins all peers except those in `kept`. A pinned peer is a voter in another zone to which this node
     /// keeps a link.
-    pub fn retain_pinned(&mut self, kept: &BTreeSet<NodeId>) {
-        for node in self.pinned_peers.extract_if(.., |node| !kept.contains(node)) {
-            self.peers.get_mut(&node).into_iter().for_each(|peer| peer.is_pinned = false);
+    pub fn retain_pinned_peers(&mut self, kept: &BTreeSet<NodeId>) {
+        for node in self.pinned_remote_voters.extract_if(.., |node| !kept.contains(node)) {
+            self.peers.get_mut(&node).into_iter().for_each(|peer| peer.is_pinned_remote_voter = false);
         }
     }
 
     pub fn has_pinned_peers(&self) -> bool {
-        !self.pinned_peers.is_empty()
+        !self.pinned_remote_voters.is_empty()
     }
 
     /// Sets a peer's zone: `Some` for another zone, `None` for this one. Returns whether the peer is known
@@ -309,11 +313,11 @@ impl Links {
             return;
         }
         // A node on scheduled links waits for a host to dial it.
-        if view.is_on_scheduled_links && !self.needs_first_contact(ctx, view) {
+        if view.is_on_scheduled_links && !self.must_dial_for_first_contact(ctx, view) {
             return;
         }
         // Once a zone has gateways, only they link to other zones.
-        let links_across_zones = view.queries.links_across_zones();
+        let links_across_zones = view.queries.must_link_to_other_zones();
         self.dial_due_peers(ctx, view, links_across_zones);
         let next = self
             .unlinked_peers
@@ -324,7 +328,7 @@ impl Links {
 
     /// Returns whether this node is in one of its scheduled passes and has had no link since it started. In
     /// that case it must dial other nodes itself, because they may not have its pass schedule yet.
-    fn needs_first_contact(&self, ctx: &Context, view: &LinksView<'_>) -> bool {
+    fn must_dial_for_first_contact(&self, ctx: &Context, view: &LinksView<'_>) -> bool {
         let own = view.nodes.get(&ctx.me).and_then(|info| info.plan.as_ref()?.passes.as_deref());
         let now = ctx.wall_time();
         !self.has_ever_linked() && own.into_iter().flatten().any(|pass| pass.begins <= now && now < pass.ends)
@@ -334,7 +338,7 @@ impl Links {
     fn next_dial_time(&self, view: &LinksView<'_>, node: NodeId, links_across_zones: bool) -> Option<Mono> {
         let peer = self.peers.get(&node).filter(|peer| peer.should_link(links_across_zones))?;
         let rotation_at = if is_peer_lost(view, node, peer, self.is_isolated()) {
-            self.next_lost_dial_at[usize::from(peer.is_remote())]
+            self.next_lost_peer_dial_at[usize::from(peer.is_remote())]
         } else {
             Mono(0)
         };
@@ -359,7 +363,7 @@ impl Links {
             let is_lost = is_peer_lost(view, node, peer, is_isolated);
             // Remote peers have their own rotation, so that gateways do not wait behind this zone's dead
             // members.
-            let next_lost = &mut self.next_lost_dial_at[usize::from(peer.is_remote())];
+            let next_lost = &mut self.next_lost_peer_dial_at[usize::from(peer.is_remote())];
             if (is_lost && now < *next_lost) || !peer.has_address() {
                 continue;
             }
@@ -375,11 +379,13 @@ impl Links {
             }
             peer.is_likely_alive = false;
             peer.dial_attempts = peer.dial_attempts.saturating_add(1);
-            let is_last = peer.is_only_discovered && peer.dial_attempts >= DISCOVERED_ATTEMPTS_MAX;
+            let is_last =
+                peer.is_known_only_from_discovery && peer.dial_attempts >= DISCOVERED_PEER_DIALS_MAX;
             let pause = DIAL_BACKOFF.delay_after_failures(peer.dial_attempts);
-            let pause = if peer.is_pinned { pause.min(PINNED_DIAL_DELAY_MAX) } else { pause };
+            let pause =
+                if peer.is_pinned_remote_voter { pause.min(REMOTE_VOTER_DIAL_DELAY_MAX) } else { pause };
             peer.next_dial_at = (!is_last).then(|| now + pause);
-            peer.dialled_at = Some(now);
+            peer.last_dialled_at = Some(now);
             let addresses = peer.addresses();
             ctx.emit(if view.may_only_renew_certificate {
                 Output::AskRenewal { peer: node, addresses }
@@ -396,10 +402,10 @@ impl Links {
     /// Resets the dial backoff and dials all unlinked peers immediately. Called once the cause of failed
     /// dials is fixed.
     pub fn redial_all(&mut self, ctx: &mut Context, view: &LinksView<'_>) {
-        let should_dial = |peer: &&mut Peer| peer.next_dial_at.is_some() || peer.is_only_discovered;
+        let should_dial = |peer: &&mut Peer| peer.next_dial_at.is_some() || peer.is_known_only_from_discovery;
         for peer in self.peers.values_mut().filter(|peer| !peer.is_linked).filter(should_dial) {
             peer.dial_attempts = 0;
-            peer.schedule_dial_by(ctx.now.mono);
+            peer.schedule_dial_no_later_than(ctx.now.mono);
         }
         self.next_dial_at = ctx.now.mono;
         self.dial_unlinked_peers(ctx, view);
@@ -407,7 +413,7 @@ impl Links {
 
     /// Returns whether any peer has been linked since this node started.
     pub fn has_ever_linked(&self) -> bool {
-        self.peers.values().any(|peer| peer.was_linked)
+        self.peers.values().any(|peer| peer.was_ever_linked)
     }
 
     /// Returns the peers selected by `is_missing` that did not respond to dials, with the addresses that were
@@ -417,7 +423,7 @@ impl Links {
         ctx: &Context,
         is_missing: impl Fn(NodeId) -> bool,
     ) -> Vec<(NodeId, Vec<SocketAddr>)> {
-        if ctx.now.mono < ctx.started_at + STARTUP_GRACE {
+        if ctx.now.mono < ctx.started_at + UNREACHABLE_REPORT_STARTUP_DELAY {
             return Vec::new();
         }
         let unlinked = self.unlinked_peers.iter().filter(|node| is_missing(**node));
@@ -428,12 +434,12 @@ impl Links {
 
     /// Records that membership reported a peer as up. Returns the number of consecutive such reports that
     /// were less than `within` apart, or `None` if the peer is unknown.
-    pub fn count_join(&mut self, now: Mono, peer: NodeId, within: Duration) -> Option<u32> {
+    pub fn record_join_and_count_recent(&mut self, now: Mono, peer: NodeId, within: Duration) -> Option<u32> {
         let peer = self.peers.get_mut(&peer)?;
-        let (before, times) = peer.recent_joins;
+        let (before, times) = peer.last_join_time_and_count;
         let flaps = times > 0 && before + within > now;
-        peer.recent_joins = (now, if flaps { times.saturating_add(1) } else { 1 });
-        Some(peer.recent_joins.1)
+        peer.last_join_time_and_count = (now, if flaps { times.saturating_add(1) } else { 1 });
+        Some(peer.last_join_time_and_count.1)
     }
 
     /// Removes a peer whose key was revoked.
@@ -455,6 +461,7 @@ impl Links {
 /// dialled.
 fn is_peer_lost(view: &LinksView<'_>, node: NodeId, peer: &Peer, is_isolated: bool) -> bool {
     let is_down = || matches!(view.queries.member_state(node), MemberState::Down | MemberState::Left);
-    let skips_the_queue = peer.is_likely_alive || peer.is_pinned || (is_isolated && peer.is_configured);
-    !skips_the_queue && (peer.dial_attempts >= LOST_AFTER_ATTEMPTS || is_down())
+    let skips_the_queue =
+        peer.is_likely_alive || peer.is_pinned_remote_voter || (is_isolated && peer.is_configured);
+    !skips_the_queue && (peer.dial_attempts >= FAILED_DIALS_BEFORE_PEER_LOST || is_down())
 }

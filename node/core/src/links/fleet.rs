@@ -3,7 +3,7 @@
 //!
 //! Nodes on scheduled links do not take part in SWIM. Among the live stations that can see such a node, the
 //! first [`HOSTS`] by rendezvous hashing link to it. The choice is re-evaluated at each reallocation.
-//! [`crate::standing`] interprets a node's silence.
+//! [`crate::health`] interprets a node's silence.
 
 mod contacts;
 
@@ -22,17 +22,17 @@ use orbweave_state::membership::MemberState;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Maximum number of hosts that a node on scheduled links is attached to at a time.
+/// Maximum number of ground nodes (hosts) that a node on scheduled links is attached to at a time.
 pub const HOSTS: usize = 3;
 /// Maximum number of tracked nodes on scheduled links, and of tracked ground stations.
 pub(crate) const FLEET_NODES_MAX: usize = 16_384;
 /// Maximum gap between two evaluations of the nodes on scheduled links. A longer gap counts as unobserved
 /// time, and does not count towards any node becoming overdue or lost.
-const OBSERVATION_GAP_MAX: Duration = Duration::from_secs(120);
+const FLEET_EVALUATION_GAP_MAX: Duration = Duration::from_secs(120);
 /// How far ahead to search for the next contact of a dark node.
 const CONTACT_LOOKAHEAD: Duration = Duration::from_secs(6 * 3_600);
 
-/// The known nodes on scheduled links and ground stations.
+/// The known satellites (nodes on scheduled links) and ground stations.
 #[derive(Debug, Default)]
 pub(super) struct Fleet {
     /// Other nodes on scheduled links.
@@ -41,17 +41,17 @@ pub(super) struct Fleet {
     stations: BTreeMap<NodeId, GroundStation>,
     /// Start of the most recently evaluated reallocation period, the fixed interval at which hosts are chosen
     /// again.
-    last_evaluated_period: Wall,
+    last_reallocation_period_start: Wall,
     /// When this node last checked whether any node's scheduled pass has started.
-    last_pass_check: Wall,
+    last_pass_check_at: Wall,
 }
 
 /// The state of another node on scheduled links.
 #[derive(Debug)]
 struct ScheduledNode {
     link_schedule: Chart,
-    silence: Silence,
-    standing: Standing,
+    silent_time_counter: Silence,
+    health: Standing,
     /// When the node was last in reach of any station. Tracked only if a surrogate could replace it.
     last_reachable_at: Option<Wall>,
 }
@@ -95,9 +95,9 @@ impl ScheduledNode {
 
     /// Returns the latest time at which the node was seen, or was in reach of one of `stations`. For an
     /// overdue or lost node, only the time at which it was last seen counts.
-    fn last_in_reach(&self, now: Wall, stations: &[(NodeId, &GroundStation)]) -> Wall {
-        let last_seen = self.silence.heard();
-        if self.standing != Standing::Well {
+    fn last_in_reach_at(&self, now: Wall, stations: &[(NodeId, &GroundStation)]) -> Wall {
+        let last_seen = self.silent_time_counter.heard();
+        if self.health != Standing::Well {
             return last_seen;
         }
         if self.is_in_reach(now, stations) {
@@ -111,7 +111,8 @@ impl ScheduledNode {
         self.last_reachable_at.unwrap_or_else(before).max(last_seen)
     }
 
-    /// Returns whether `me` is one of the hosts of `node` at `moment`.
+    /// Returns whether the node `me` is one of the ground hosts that link to the satellite `node` at
+    /// `moment`.
     fn is_hosted_by(
         &self,
         (me, node): (NodeId, NodeId),
@@ -143,23 +144,23 @@ impl ScheduledNode {
 
 impl Links {
     /// Returns the number of known nodes on scheduled links or of ground stations, whichever is larger.
-    pub fn fleet_len(&self) -> usize {
-        self.fleet.len()
+    pub fn largest_fleet_table_len(&self) -> usize {
+        self.satellite_fleet.len()
     }
 
     /// Returns the other nodes on scheduled links.
     pub fn scheduled_nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.fleet.scheduled_nodes.keys().copied()
+        self.satellite_fleet.scheduled_nodes.keys().copied()
     }
 
     /// Returns whether another node is on scheduled links.
     pub fn is_scheduled(&self, node: NodeId) -> bool {
-        self.fleet.is_scheduled(node)
+        self.satellite_fleet.is_scheduled(node)
     }
 
     /// Removes the link plan of a node whose record expired.
     pub fn remove_link_plan(&mut self, node: NodeId) {
-        self.fleet.remove(node);
+        self.satellite_fleet.remove(node);
     }
 
     /// Updates the known ground stations and nodes on scheduled links from the link plan in a node's record.
@@ -174,67 +175,73 @@ impl Links {
         (info, last_seen): (&NodeInfo, Wall),
     ) {
         let chart = info.plan.as_ref().and_then(|plan| plan.chart(&node.short()).ok());
-        let Some(chart) = chart.filter(|_| self.fleet.len() < FLEET_NODES_MAX || self.fleet.contains(node))
+        let Some(chart) = chart
+            .filter(|_| self.satellite_fleet.len() < FLEET_NODES_MAX || self.satellite_fleet.contains(node))
         else {
-            return self.fleet.remove(node);
+            return self.satellite_fleet.remove(node);
         };
         match &chart.station {
-            Some(station) => drop(self.fleet.stations.insert(node, station.clone())),
-            None => drop(self.fleet.stations.remove(&node)),
+            Some(station) => drop(self.satellite_fleet.stations.insert(node, station.clone())),
+            None => drop(self.satellite_fleet.stations.remove(&node)),
         }
         if node == ctx.me || !info.is_scheduled() {
-            self.fleet.scheduled_nodes.remove(&node);
+            self.satellite_fleet.scheduled_nodes.remove(&node);
             return;
         }
         let since = ctx.wall_time();
-        let before = self.fleet.scheduled_nodes.get(&node);
-        let standing = before.map_or(Standing::Well, |before| before.standing);
+        let before = self.satellite_fleet.scheduled_nodes.get(&node);
+        let standing = before.map_or(Standing::Well, |before| before.health);
         // If the record is not newer, keep counting the silence observed so far.
         let silence = match before {
-            Some(before) if before.silence.heard() >= last_seen => before.silence,
+            Some(before) if before.silent_time_counter.heard() >= last_seen => before.silent_time_counter,
             // The record may be old, but silence counts only from now, when this node starts observing.
             _ => Silence::new(last_seen, since),
         };
         let reached = before.and_then(|before| before.last_reachable_at);
-        self.fleet.scheduled_nodes.insert(
+        self.satellite_fleet.scheduled_nodes.insert(
             node,
-            ScheduledNode { link_schedule: chart, silence, standing, last_reachable_at: reached },
+            ScheduledNode {
+                link_schedule: chart,
+                silent_time_counter: silence,
+                health: standing,
+                last_reachable_at: reached,
+            },
         );
-        self.update_standing(ctx, view, node);
+        self.update_scheduled_node_health(ctx, view, node);
     }
 
     /// Dials the nodes on scheduled links that this node should host. Once per reallocation period, also
     /// re-evaluates whether each such node is overdue or lost.
     pub fn tick_fleet(&mut self, ctx: &mut Context, view: &LinksView<'_>) {
-        if view.is_on_scheduled_links || self.fleet.scheduled_nodes.is_empty() {
+        if view.is_on_scheduled_links || self.satellite_fleet.scheduled_nodes.is_empty() {
             return;
         }
         let now = ctx.wall_time();
         self.dial_starting_passes(ctx, view, now);
         let at = allocation(now).begins;
-        if at == self.fleet.last_evaluated_period {
+        if at == self.satellite_fleet.last_reallocation_period_start {
             return;
         }
         // After a clock change or a process freeze, the elapsed time was not observed and does not count as
         // silence.
-        let is_watched = self.fleet.last_evaluated_period + OBSERVATION_GAP_MAX >= at
-            && at > self.fleet.last_evaluated_period;
-        self.fleet.last_evaluated_period = at;
+        let is_watched = self.satellite_fleet.last_reallocation_period_start + FLEET_EVALUATION_GAP_MAX >= at
+            && at > self.satellite_fleet.last_reallocation_period_start;
+        self.satellite_fleet.last_reallocation_period_start = at;
         let is_doubtful = !is_watched || !view.is_membership_reliable;
         let me = ctx.me;
-        let stations = self.fleet.live_stations(|node| node == me || view.queries.is_alive(node));
-        let own_station = self.fleet.stations.get(&me);
+        let stations = self.satellite_fleet.live_stations(|node| node == me || view.queries.is_alive(node));
+        let own_station = self.satellite_fleet.stations.get(&me);
         let moment = Moment::at(at);
         let (mut dial, mut silences, mut reached) = (Vec::new(), Vec::new(), Vec::new());
-        for (&node, other) in &self.fleet.scheduled_nodes {
+        for (&node, other) in &self.satellite_fleet.scheduled_nodes {
             let is_linked = self.is_linked(node);
             if !is_linked && other.is_hosted_by((me, node), view, &moment, own_station, &stations) {
                 dial.push(node);
             }
             if view.queries.may_have_surrogates(node) {
-                reached.push((node, if is_linked { now } else { other.last_in_reach(now, &stations) }));
+                reached.push((node, if is_linked { now } else { other.last_in_reach_at(now, &stations) }));
             }
-            let mut silence = other.silence;
+            let mut silence = other.silent_time_counter;
             if is_linked || is_doubtful {
                 silence.skip(now);
                 silences.push((node, silence));
@@ -244,13 +251,13 @@ impl Links {
             }
         }
         for (node, silence) in silences {
-            if let Some(other) = self.fleet.scheduled_nodes.get_mut(&node) {
-                other.silence = silence;
+            if let Some(other) = self.satellite_fleet.scheduled_nodes.get_mut(&node) {
+                other.silent_time_counter = silence;
             }
-            self.update_standing(ctx, view, node);
+            self.update_scheduled_node_health(ctx, view, node);
         }
         for (node, at) in reached {
-            if let Some(other) = self.fleet.scheduled_nodes.get_mut(&node) {
+            if let Some(other) = self.satellite_fleet.scheduled_nodes.get_mut(&node) {
                 other.last_reachable_at = Some(at);
             }
             self.changes.nodes_to_evaluate.insert(node);
@@ -264,7 +271,7 @@ impl Links {
     /// Dials the nodes whose scheduled pass started since the last tick. This cannot wait for the next
     /// reallocation period, because the pass may be over by then.
     fn dial_starting_passes(&mut self, ctx: &mut Context, view: &LinksView<'_>, now: Wall) {
-        let since = std::mem::replace(&mut self.fleet.last_pass_check, now);
+        let since = std::mem::replace(&mut self.satellite_fleet.last_pass_check_at, now);
         let moment = Moment::at(now);
         let is_due = |(node, other): &(&NodeId, &ScheduledNode)| {
             other.link_schedule.pass_at(now).is_some_and(|pass| pass.begins > since)
@@ -272,7 +279,7 @@ impl Links {
                 && other.is_hosted_by((ctx.me, **node), view, &moment, None, &[])
         };
         let due: Vec<NodeId> =
-            self.fleet.scheduled_nodes.iter().filter(is_due).map(|(node, _)| *node).collect();
+            self.satellite_fleet.scheduled_nodes.iter().filter(is_due).map(|(node, _)| *node).collect();
         for peer in due {
             let addresses = view.nodes.get(&peer).map(|info| info.socket_addresses()).unwrap_or_default();
             ctx.emit(Output::Dial { peer, addresses });
@@ -281,16 +288,16 @@ impl Links {
 
     /// Re-evaluates whether a node on scheduled links is well, overdue or lost, and emits an event if that
     /// changed.
-    fn update_standing(&mut self, ctx: &mut Context, view: &LinksView<'_>, node: NodeId) {
-        let Some(other) = self.fleet.scheduled_nodes.get_mut(&node) else { return };
-        let standing = other.silence.standing();
-        let before = std::mem::replace(&mut other.standing, standing);
+    fn update_scheduled_node_health(&mut self, ctx: &mut Context, view: &LinksView<'_>, node: NodeId) {
+        let Some(other) = self.satellite_fleet.scheduled_nodes.get_mut(&node) else { return };
+        let standing = other.silent_time_counter.standing();
+        let before = std::mem::replace(&mut other.health, standing);
         if standing == before {
             return;
         }
-        let lasted = other.silence.lasted().as_secs() / 60;
+        let lasted = other.silent_time_counter.lasted().as_secs() / 60;
         let name = view.queries.display_name(node);
-        let why = format!("the node was in reach for {lasted} minutes without making contact");
+        let why = format!("the node should have been reachable for {lasted} minutes, but made no contact");
         let event = match standing {
             Standing::Well => Event::new(EventKind::MemberUp, format!("{name} made contact")),
             Standing::Overdue => {
@@ -302,46 +309,48 @@ impl Links {
         if Standing::Lost == standing.max(before) {
             self.changes.nodes_to_evaluate.insert(node);
         }
-        self.changes.standing_changes.push((node, standing == Standing::Lost));
+        self.changes.scheduled_node_health_changes.push((node, standing == Standing::Lost));
     }
 
     /// Returns how long a node on scheduled links has been out of reach of all stations. Returns `None` if it
     /// is in reach, or if no surrogate could replace it.
     pub fn out_of_reach_duration(&self, now: Wall, node: NodeId) -> Option<Duration> {
-        let reached = self.fleet.scheduled_nodes.get(&node)?.last_reachable_at?;
+        let reached = self.satellite_fleet.scheduled_nodes.get(&node)?.last_reachable_at?;
         let away = Duration::from_millis(now.0.saturating_sub(reached.0));
         (away > SAMPLE).then_some(away)
     }
 
-    /// Marks the time since the nodes on scheduled links were last evaluated as unobserved, so that it does
-    /// not count towards any of them becoming overdue or lost.
-    pub fn reset_fleet_observation(&mut self) {
-        self.fleet.last_evaluated_period = Wall(0);
+    /// Excludes the time since the last evaluation of the nodes on scheduled links. That time then does not
+    /// count towards any of them becoming overdue or lost.
+    pub fn skip_unobserved_fleet_time(&mut self) {
+        self.satellite_fleet.last_reallocation_period_start = Wall(0);
     }
 
     /// Returns whether a node on scheduled links is lost, or `None` for any other node.
     pub fn is_scheduled_node_lost(&self, node: NodeId) -> Option<bool> {
-        self.fleet.scheduled_nodes.get(&node).map(|other| other.standing == Standing::Lost)
+        self.satellite_fleet.scheduled_nodes.get(&node).map(|other| other.health == Standing::Lost)
     }
 
     /// Returns the state of a node on scheduled links, or `None` for any other node.
     ///
     /// Searching for the next contact takes milliseconds, so use this for reports only, not for decisions.
-    pub fn scheduled_state(
+    pub fn scheduled_node_state(
         &self,
         ctx: &Context,
         is_alive: impl Fn(NodeId) -> bool,
         node: NodeId,
     ) -> Option<MemberState> {
-        let other = self.fleet.scheduled_nodes.get(&node)?;
+        let other = self.satellite_fleet.scheduled_nodes.get(&node)?;
         // An open link proves little: unless the radio reports the end of a contact, the link stays up until
         // it has been idle for minutes.
         let last_seen = self.last_seen(node).filter(|_| self.is_linked(node));
-        Some(match other.standing {
+        Some(match other.health {
             Standing::Lost => MemberState::Down,
             Standing::Overdue => MemberState::Overdue,
             Standing::Well if last_seen.is_some_and(|at| at + SAMPLE > ctx.now.mono) => MemberState::Alive,
-            Standing::Well => predicted_state(ctx.wall_time(), other, &self.fleet.live_stations(is_alive)),
+            Standing::Well => {
+                predicted_member_state(ctx.wall_time(), other, &self.satellite_fleet.live_stations(is_alive))
+            }
         })
     }
 }
@@ -349,7 +358,11 @@ impl Links {
 /// Returns `Alive` if the node is in reach, and otherwise `Dark` with the time of its next contact.
 ///
 /// The search is not cached. With hundreds of dark satellites it takes tenths of a second in total.
-fn predicted_state(now: Wall, node: &ScheduledNode, stations: &[(NodeId, &GroundStation)]) -> MemberState {
+fn predicted_member_state(
+    now: Wall,
+    node: &ScheduledNode,
+    stations: &[(NodeId, &GroundStation)],
+) -> MemberState {
     if node.is_in_reach(now, stations) {
         return MemberState::Alive;
     }

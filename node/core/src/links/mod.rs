@@ -21,11 +21,11 @@ pub(crate) struct Links {
     /// Known peers that have no link.
     unlinked_peers: BTreeSet<NodeId>,
     /// Voters in other zones to which this node keeps a link, because it depends on them.
-    pinned_peers: BTreeSet<NodeId>,
+    pinned_remote_voters: BTreeSet<NodeId>,
     /// The earliest time at which any peer may need to be dialled.
     next_dial_at: Mono,
     /// The earliest time for the next dial of a lost peer: `[in this zone, in other zones]`.
-    next_lost_dial_at: [Mono; 2],
+    next_lost_peer_dial_at: [Mono; 2],
     /// Number of dials of lost peers since this node last had any link.
     dials_while_isolated: u32,
     /// Linked peers whose zone is not known yet, each with the time at which its link came up and whether
@@ -34,9 +34,9 @@ pub(crate) struct Links {
     /// Whether this node has ever known a peer in another zone.
     has_seen_remote_peer: bool,
     /// This node's network coordinate, from which round-trip times are estimated.
-    coordinate: Coordinate,
-    fleet: Fleet,
-    attachment: ContactAttachment,
+    network_coordinate: Coordinate,
+    satellite_fleet: Fleet,
+    contact_attachment: ContactAttachment,
     changes: LinkChanges,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct LinkChanges {
     pub nodes_to_evaluate: BTreeSet<NodeId>,
     /// Nodes on scheduled links whose health (well, overdue or lost) changed, each with whether the node is
     /// now lost.
-    pub standing_changes: Vec<(NodeId, bool)>,
+    pub scheduled_node_health_changes: Vec<(NodeId, bool)>,
 }
 
 impl Links {
@@ -55,15 +55,15 @@ impl Links {
         Self {
             peers: BTreeMap::new(),
             unlinked_peers: BTreeSet::new(),
-            pinned_peers: BTreeSet::new(),
+            pinned_remote_voters: BTreeSet::new(),
             next_dial_at: now,
-            next_lost_dial_at: [now; 2],
+            next_lost_peer_dial_at: [now; 2],
             dials_while_isolated: 0,
             peers_awaiting_zone: BTreeMap::new(),
             has_seen_remote_peer: false,
-            coordinate: Coordinate::default(),
-            fleet: Fleet::default(),
-            attachment: ContactAttachment::default(),
+            network_coordinate: Coordinate::default(),
+            satellite_fleet: Fleet::default(),
+            contact_attachment: ContactAttachment::default(),
             changes: LinkChanges::default(),
         }
     }
@@ -74,7 +74,7 @@ impl Links {
     }
 
     /// Returns the number of known peers.
-    pub fn len(&self) -> usize {
+    pub fn peer_count(&self) -> usize {
         self.peers.len()
     }
 
@@ -94,14 +94,15 @@ impl Links {
 
     /// Returns whether a peer is in another zone. Called for every datagram, so it has a fast path for meshes
     /// with a single zone.
-    pub fn is_remote(&self, peer: NodeId) -> bool {
+    pub fn is_in_other_zone(&self, peer: NodeId) -> bool {
         self.has_seen_remote_peer && self.peers.get(&peer).is_some_and(Peer::is_remote)
     }
 
     /// Returns the linked peers in this zone or in an unknown zone, excluding those on scheduled links.
     pub fn linked_local_peers(&self) -> impl Iterator<Item = NodeId> {
-        let is_local =
-            |(id, p): &(&NodeId, &Peer)| p.is_linked && !p.is_remote() && !self.fleet.is_scheduled(**id);
+        let is_local = |(id, p): &(&NodeId, &Peer)| {
+            p.is_linked && !p.is_remote() && !self.satellite_fleet.is_scheduled(**id)
+        };
         self.peers.iter().filter(is_local).map(|(id, _)| *id)
     }
 
@@ -114,21 +115,21 @@ impl Links {
     pub fn linked_scheduled_peers(&self) -> impl Iterator<Item = NodeId> {
         self.peers
             .iter()
-            .filter(|(id, peer)| peer.is_linked && self.fleet.is_scheduled(**id))
+            .filter(|(id, peer)| peer.is_linked && self.satellite_fleet.is_scheduled(**id))
             .map(|(id, _)| *id)
     }
 
     pub fn coordinate(&self) -> Coordinate {
-        self.coordinate
+        self.network_coordinate
     }
 
     pub fn set_coordinate(&mut self, coordinate: Coordinate) {
-        self.coordinate = coordinate;
+        self.network_coordinate = coordinate;
     }
 
     /// Updates this node's network coordinate from a measured round-trip time to a peer at `peer_coordinate`.
     pub fn update_coordinate(&mut self, peer_coordinate: &Coordinate, rtt_us: u32, nodes: [NodeId; 2]) {
-        self.coordinate.observe(peer_coordinate, rtt_us, nodes);
+        self.network_coordinate.observe(peer_coordinate, rtt_us, nodes);
     }
 
     /// Records a linked peer whose zone is not known yet.

@@ -17,8 +17,8 @@ use orbweave_contact::{Allocation, REALLOCATION, allocation};
 use orbweave_model::Wall;
 use std::time::Duration;
 
-/// Interval at which a node on scheduled links is checked for being in reach of a station. It equals the
-/// reallocation period, at which hosts are chosen again.
+/// Interval between checks of whether a node on scheduled links is in reach of a station. It equals the
+/// interval at which the node's ground hosts are chosen again.
 pub const SAMPLE: Duration = REALLOCATION;
 /// Interval between liveness updates. A node on scheduled links republishes its node record at its first
 /// contact after this time.
@@ -48,7 +48,8 @@ pub enum Standing {
     Lost,
 }
 
-/// A counter of the time that a node on scheduled links has been in reach without sending a liveness update.
+/// A counter of how long a node on scheduled links has been silent. Only time in which the node was in reach
+/// of a station and sent no liveness update counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Silence {
     /// Time of the node's last liveness update.
@@ -82,9 +83,8 @@ impl Silence {
         self.next_sample_at + TRAVEL <= now
     }
 
-    /// Evaluates the reachability samples up to `now` minus [`TRAVEL`], the time that a liveness update needs
-    /// to propagate. Each sample for which `in_reach` returns `true` counts as time in which the node was
-    /// silent.
+    /// Adds the time in which the node was reachable but silent. Samples `in_reach` at regular intervals up
+    /// to `now` minus [`TRAVEL`], the time that a liveness update needs to propagate.
     pub fn advance(&mut self, now: Wall, mut in_reach: impl FnMut(Wall) -> bool) {
         let horizon = Wall(now.0.saturating_sub(TRAVEL.as_millis() as u64));
         let behind = horizon.0.saturating_sub(self.next_sample_at.0) / SAMPLE.as_millis() as u64;
@@ -102,7 +102,7 @@ impl Silence {
         self.next_sample_at = self.next_sample_at.max(allocation(now).ends);
     }
 
-    /// Returns the total time in reach without a liveness update.
+    /// Returns the total time for which the node was in reach of a station without sending a liveness update.
     pub fn lasted(&self) -> Duration {
         SAMPLE.saturating_mul(u32::try_from(self.silent_samples).unwrap_or(u32::MAX))
     }

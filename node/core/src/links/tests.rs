@@ -42,7 +42,7 @@ impl LinkQueries for Members {
         node.short()
     }
 
-    fn links_across_zones(&self) -> bool {
+    fn must_link_to_other_zones(&self) -> bool {
         false
     }
 
@@ -255,10 +255,10 @@ fn a_node_on_scheduled_links_exchanges_with_its_hosts_round_robin() {
         assert_eq!(bench.links.attach_to_host(*host), *host == hosts[0], "the first host starts the contact");
     }
     assert_eq!(bench.links.attached_hosts(), &hosts[..HOSTS]);
-    assert_eq!(bench.links.next_exchange_host(), None);
-    bench.links.set_exchange_due(true);
-    assert_eq!(bench.links.next_exchange_host(), Some((hosts[0], true)));
-    assert_eq!(bench.links.next_exchange_host(), Some((hosts[1], false)));
+    assert_eq!(bench.links.next_record_exchange_host(), None);
+    bench.links.set_record_exchange_due(true);
+    assert_eq!(bench.links.next_record_exchange_host(), Some((hosts[0], true)));
+    assert_eq!(bench.links.next_record_exchange_host(), Some((hosts[1], false)));
     bench.links.detach_from_host(hosts[0]);
     assert_eq!(bench.links.attached_hosts(), &hosts[1..], "the spare host replaces the detached one");
 }
@@ -280,7 +280,7 @@ fn a_node_that_is_silent_in_its_contacts_is_lost_and_a_dark_one_is_not() {
         }
         (
             [LOW_ID, HIGH_ID].map(|node| bench.links.is_scheduled_node_lost(node)),
-            bench.links.take_changes().standing_changes,
+            bench.links.take_changes().scheduled_node_health_changes,
         )
     };
     assert_eq!(silence(39), ([Some(false); 2], vec![(LOW_ID, false)]), "it is overdue");

@@ -28,7 +28,7 @@ pub(crate) trait LinkQueries {
     /// Returns a node's display name.
     fn display_name(&self, node: NodeId) -> String;
     /// Returns whether this node is responsible for linking to other zones.
-    fn links_across_zones(&self) -> bool;
+    fn must_link_to_other_zones(&self) -> bool;
     /// Returns whether surrogates run some of a node's replicas while it is out of reach.
     fn may_have_surrogates(&self, node: NodeId) -> bool;
 }

@@ -16,7 +16,7 @@ const ACTIVE_DELIVERIES_MAX: usize = 64;
 const DELIVERY_RETRY_BACKOFF: Backoff =
     Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
 /// Number of consecutive rejections of a message after which an event is emitted.
-const REJECTIONS_BEFORE_EVENT: u32 = 3;
+const DELIVERY_REJECTIONS_BEFORE_EVENT: u32 = 3;
 /// Maximum number of times that a message is rechecked if its target workload does not subscribe to its
 /// topic. The checks take about three minutes, and are needed because the workload's specification may arrive
 /// after the message.
@@ -38,19 +38,23 @@ impl Messages {
     pub(super) fn deliver_locally(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
         for (target, instances) in self.routing.local_targets() {
             // Further deliveries would wait for a permit, and count as rejected if the wait is too long.
-            let calls =
-                target.workload().map_or(1, |workload| view.queries.concurrency_limit(workload)) as usize;
+            let calls = target.workload().map_or(1, |workload| view.node_queries.concurrency_limit(workload))
+                as usize;
             let limit = calls.saturating_mul(instances.len()).clamp(1, ACTIVE_DELIVERIES_MAX);
             while self.active_delivery_count_by_target.get(&target).is_none_or(|active| *active < limit)
-                && let Some((_, number)) =
-                    self.queue.ready_by_target().get(&target).and_then(|places| places.first()).copied()
+                && let Some((_, number)) = self
+                    .queue
+                    .ready_messages_by_target()
+                    .get(&target)
+                    .and_then(|places| places.first())
+                    .copied()
             {
                 let is_subscribed =
                     self.queue.get(number).is_some_and(|queued| view.may_receive(&target, &queued.message));
                 if is_subscribed {
                     self.start_delivery(ctx, view, number, &target, &instances);
                 } else {
-                    self.retry_unsubscribed(ctx, number, &target);
+                    self.schedule_subscription_recheck(ctx, number, &target);
                 }
             }
         }
@@ -58,12 +62,12 @@ impl Messages {
 
     /// Schedules another check of a message whose target workload does not subscribe to its topic. After too
     /// many checks, removes that target from the message instead.
-    fn retry_unsubscribed(&mut self, ctx: &mut Context, number: u64, target: &Target) {
+    fn schedule_subscription_recheck(&mut self, ctx: &mut Context, number: u64, target: &Target) {
         match self.queue.target_state_mut(number, target) {
             Some(leg) if leg.rejection_count < SUBSCRIPTION_CHECKS_MAX => {
                 leg.rejection_count += 1;
                 let after = DELIVERY_RETRY_BACKOFF.delay_after_failures(leg.rejection_count - 1);
-                self.schedule_attempt(ctx, number, target, after);
+                self.schedule_delivery_attempt(ctx, number, target, after);
             }
             _ => self.queue.remove_target(ctx, number, target),
         }
@@ -77,13 +81,13 @@ impl Messages {
         target: &Target,
         instances: &[(u32, InstanceId)],
     ) {
-        let index = self.delivery_count as usize % instances.len().max(1);
+        let index = self.started_delivery_count as usize % instances.len().max(1);
         let (Some(&(slot, instance)), Some(workload)) = (instances.get(index), target.workload()) else {
             return;
         };
         let Some(QueuedMessage { message, .. }) = self.queue.get(number) else { return };
-        self.delivery_count += 1;
-        let id = DeliveryId(self.delivery_count);
+        self.started_delivery_count += 1;
+        let id = DeliveryId(self.started_delivery_count);
         self.outputs.push_back(MessageOutput::Deliver(Box::new(Delivery {
             id,
             instance,
@@ -96,7 +100,7 @@ impl Messages {
             published: message.published,
         })));
         self.queue.set_stage(number, target, DeliveryStage::Delivering(id));
-        let until = ctx.now.mono + view.queries.call_timeout(workload) + DELIVERY_TIMEOUT_MARGIN;
+        let until = ctx.now.mono + view.node_queries.call_timeout(workload) + DELIVERY_TIMEOUT_MARGIN;
         self.timers.insert((until, Timer::DeliveryTimeout(id)));
         self.active_deliveries
             .insert(id, ActiveDelivery { message_number: number, target: target.clone(), deadline: until });
@@ -137,13 +141,13 @@ impl Messages {
         };
         leg.rejection_count = leg.rejection_count.saturating_add(1);
         let refusals = leg.rejection_count;
-        self.schedule_attempt(
+        self.schedule_delivery_attempt(
             ctx,
             number,
             &target,
             DELIVERY_RETRY_BACKOFF.delay_after_failures(refusals - 1),
         );
-        if refusals == REJECTIONS_BEFORE_EVENT
+        if refusals == DELIVERY_REJECTIONS_BEFORE_EVENT
             && let (Some(queued), Some(workload)) = (self.queue.get(number), target.workload())
         {
             let text =
@@ -158,7 +162,7 @@ impl MessagingView<'_> {
     fn may_receive(&self, target: &Target, message: &Message) -> bool {
         match (
             message.destination(),
-            target.workload().map(|workload| self.queries.workload_status(workload)),
+            target.workload().map(|workload| self.node_queries.workload_status(workload)),
         ) {
             (Address::Topic(topic), Some(WorkloadStatus::Deployed(topics))) => topics.subscribes_to(topic),
             (Address::Inbox { .. }, Some(WorkloadStatus::Deployed(_))) => true,

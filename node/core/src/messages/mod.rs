@@ -110,35 +110,35 @@ pub(crate) struct Messages {
     outputs: VecDeque<MessageOutput>,
     options: MessageOptions,
     queue: MessageQueue,
-    /// Messages that the next write batch will persist. They move to `committing_messages` while the batch is
-    /// being written.
-    staged_messages: Vec<StagedMessage>,
-    committing_messages: BTreeMap<BatchId, Vec<StagedMessage>>,
+    /// Messages that the next write batch will persist. They move to `messages_being_persisted` while the
+    /// batch is being written.
+    messages_awaiting_write_batch: Vec<StagedMessage>,
+    messages_being_persisted: BTreeMap<BatchId, Vec<StagedMessage>>,
     timers: BTreeSet<(Mono, Timer)>,
     /// Custody transfers and offers that await a peer's response, by request ID.
     pending_transfers: BTreeMap<u64, PendingTransfer>,
-    peers: BTreeMap<NodeId, PeerFlowControl>,
+    flow_control_by_peer: BTreeMap<NodeId, PeerFlowControl>,
     /// Deliveries that local instances are processing.
     active_deliveries: BTreeMap<DeliveryId, ActiveDelivery>,
     /// Number of active deliveries per target.
     active_delivery_count_by_target: BTreeMap<Target, usize>,
-    delivery_count: u64,
+    started_delivery_count: u64,
     /// Number of messages that expired or were dropped since startup before all targets received them.
-    dropped_count: u64,
+    dropped_message_count: u64,
     duplicate_filter: DuplicateFilter,
     routing: RoutingTable,
 }
 
-/// A queued message with targets that have not been persisted yet.
+/// A queued message that is waiting for some of its targets (recipients) to be written to disk.
 #[derive(Debug)]
 struct StagedMessage {
     message_number: u64,
     targets: Vec<Target>,
     /// The publish request to acknowledge once the message is persisted.
-    command: Option<(CommandId, MessageId)>,
-    /// Whether `targets` are the subscribers that this node found when it expanded
-    /// `Target::OtherSubscribers`.
-    is_resolved: bool,
+    publish_command: Option<(CommandId, MessageId)>,
+    /// Whether `targets` resulted from expanding the placeholder `Target::OtherSubscribers` into the actual
+    /// subscribers.
+    are_targets_resolved_subscribers: bool,
 }
 
 /// A scheduled messaging event. A stale timer has no effect.
@@ -163,13 +163,14 @@ impl Messages {
     }
 
     /// Returns how many messages expired or were dropped since startup before all targets received them.
-    pub fn dropped_count(&self) -> u64 {
-        self.dropped_count
+    pub fn dropped_message_count(&self) -> u64 {
+        self.dropped_message_count
     }
 
     /// Returns when `advance` must next be called, or `None` if nothing is pending.
     pub fn next_timeout(&self) -> Option<Mono> {
-        let refresh = (!self.queue.ready_by_target().is_empty()).then_some(self.routing.refresh_at());
+        let refresh =
+            (!self.queue.ready_messages_by_target().is_empty()).then_some(self.routing.refresh_at());
         let timer = self.timers.first().map(|(at, _)| *at);
         let expiry = self.queue.next_expiry().map(|(at, _)| at);
         timer.into_iter().chain(expiry).chain(refresh).min()
@@ -181,14 +182,14 @@ impl Messages {
         while let Some((_, timer)) = self.timers.first().filter(|(at, _)| *at <= ctx.now.mono).cloned() {
             self.timers.pop_first();
             match timer {
-                Timer::Retry(number, target) => self.end_backoff(number, &target),
+                Timer::Retry(number, target) => self.end_delivery_backoff(number, &target),
                 Timer::TransferTimeout(ticket) => self.on_transfer_timeout(ctx, ticket),
                 Timer::DeliveryTimeout(id) => {
                     self.on_delivered(ctx, id, Err("the instance did not respond in time".to_owned()))
                 }
             }
         }
-        if self.queue.ready_by_target().is_empty() {
+        if self.queue.ready_messages_by_target().is_empty() {
             return;
         }
         if self.routing.refresh_at() <= ctx.now.mono {
@@ -196,20 +197,27 @@ impl Messages {
         }
         self.find_routes(ctx, view);
         self.deliver_locally(ctx, view);
-        self.forward_ready(ctx, view);
+        self.forward_ready_messages(ctx, view);
     }
 
     /// Associates the staged messages with the write batch that persists them.
-    pub fn on_batch_started(&mut self, batch: BatchId) {
-        if !self.staged_messages.is_empty() {
-            self.committing_messages.insert(batch, std::mem::take(&mut self.staged_messages));
+    pub fn on_write_batch_started(&mut self, batch: BatchId) {
+        if !self.messages_awaiting_write_batch.is_empty() {
+            self.messages_being_persisted
+                .insert(batch, std::mem::take(&mut self.messages_awaiting_write_batch));
         }
     }
 
     /// Releases the messages persisted by `batch` for delivery. Returns whether there were any.
-    pub fn on_persisted(&mut self, ctx: &mut Context, batch: BatchId) -> bool {
-        let Some(durable) = self.committing_messages.remove(&batch) else { return false };
-        for StagedMessage { message_number: number, targets, command, is_resolved } in durable {
+    pub fn on_write_batch_persisted(&mut self, ctx: &mut Context, batch: BatchId) -> bool {
+        let Some(durable) = self.messages_being_persisted.remove(&batch) else { return false };
+        for StagedMessage {
+            message_number: number,
+            targets,
+            publish_command: command,
+            are_targets_resolved_subscribers: is_resolved,
+        } in durable
+        {
             if is_resolved {
                 self.on_subscribers_resolved(number, &targets);
             }
@@ -235,30 +243,30 @@ impl Messages {
         targets.iter().for_each(|target| self.queue.add_target(number, target, hops));
         self.queue.persist(ctx, number);
         let command = command.map(|command| (command, id));
-        self.staged_messages.push(StagedMessage {
+        self.messages_awaiting_write_batch.push(StagedMessage {
             message_number: number,
             targets,
-            command,
-            is_resolved: false,
+            publish_command: command,
+            are_targets_resolved_subscribers: false,
         });
     }
 
     /// Makes a message ready for a target after `delay`, or immediately if `delay` is zero.
-    fn schedule_attempt(&mut self, ctx: &Context, number: u64, target: &Target, delay: Duration) {
+    fn schedule_delivery_attempt(&mut self, ctx: &Context, number: u64, target: &Target, delay: Duration) {
         if delay.is_zero() {
-            return self.queue.set_stage(number, target, DeliveryStage::Ready);
+            return self.queue.set_stage(number, target, DeliveryStage::ReadyToSend);
         }
         self.queue.set_stage(number, target, DeliveryStage::BackingOff);
         self.timers.insert((ctx.now.mono + delay, Timer::Retry(number, target.clone())));
     }
 
-    fn end_backoff(&mut self, number: u64, target: &Target) {
+    fn end_delivery_backoff(&mut self, number: u64, target: &Target) {
         if self
             .queue
             .target_state_mut(number, target)
             .is_some_and(|leg| leg.stage == DeliveryStage::BackingOff)
         {
-            self.queue.set_stage(number, target, DeliveryStage::Ready);
+            self.queue.set_stage(number, target, DeliveryStage::ReadyToSend);
         }
     }
 }

@@ -37,7 +37,7 @@ impl Messages {
         if let Some(reply_to) = reply_to {
             Address::parse(reply_to)?;
         }
-        let is_allowed = match (view.queries.workload_status(workload), &to) {
+        let is_allowed = match (view.node_queries.workload_status(workload), &to) {
             (WorkloadStatus::Deployed(topics), Address::Topic(topic)) => topics.may_publish(topic),
             // Any workload that receives messages may reply to them.
             (WorkloadStatus::Deployed(topics), Address::Inbox { .. }) => !topics.subscribes.is_empty(),
@@ -77,7 +77,7 @@ impl Messages {
             let counts = |queued: &QueuedMessage| whose == Quota::Node || queued.source == *source;
             // Until this node has caught up with its zone, it does not know the subscribers.
             let is_unwanted = |queued: &QueuedMessage| {
-                view.has_learned_members
+                view.has_discovered_all_members
                     && !view.is_on_scheduled_links
                     && queued.targets.keys().all(|to| *to == Target::OtherSubscribers)
                     && view.resolve_targets(queued.message.destination(), &queued.excluded_workloads)
@@ -88,7 +88,7 @@ impl Messages {
                 return Err(PublishError::Full { messages: used.messages, bytes: used.bytes, whose });
             };
             if let Some(queued) = self.queue.remove(ctx, number) {
-                self.dropped_count += 1;
+                self.dropped_message_count += 1;
                 let text = format!(
                     "dropped a message to {} to free queue space: it has no subscribers",
                     queued.message.destination()
@@ -109,14 +109,15 @@ impl MessagingView<'_> {
             Address::Inbox { node, workload, .. } => return vec![Target::Inbox(*node, workload.clone())],
             Address::Topic(topic) => topic,
         };
-        let subscribers = self.queries.subscribers(topic).into_iter().filter(|name| !all_but.contains(name));
+        let subscribers =
+            self.node_queries.subscribers(topic).into_iter().filter(|name| !all_but.contains(name));
         if self.is_on_scheduled_links {
             // A node on scheduled links knows only the workloads that run or ran on it.
-            let here = subscribers.filter(|name| !self.queries.local_instances(name).is_empty());
+            let here = subscribers.filter(|name| !self.node_queries.local_instances(name).is_empty());
             return here.map(Target::Workload).chain([Target::OtherSubscribers]).collect();
         }
         let known: Vec<Target> =
-            subscribers.filter(|_| self.has_learned_members).map(Target::Workload).collect();
+            subscribers.filter(|_| self.has_discovered_all_members).map(Target::Workload).collect();
         if known.is_empty() { vec![Target::OtherSubscribers] } else { known }
     }
 }

@@ -4,7 +4,7 @@
 //! matching request are ignored.
 
 use super::view::MessagingView;
-use super::waiting::{BYTES_PER_TARGET, DeliveryStage, MessageSource, QueuedMessage};
+use super::waiting::{DeliveryStage, MessageSource, QUOTA_BYTES_PER_EXTRA_TARGET, QueuedMessage};
 use super::{Messages, StagedMessage, Target, seen};
 use crate::common::Backoff;
 use crate::context::Context;
@@ -17,14 +17,16 @@ use std::time::Duration;
 
 /// Hop count above which a message is assumed to be in a routing loop, and is delayed at each further hop.
 /// Loops occur when nodes disagree on where the receiving workload runs.
-const HOPS_WITHOUT_DELAY_MAX: u32 = 8;
+const ROUTING_LOOP_HOP_THRESHOLD: u32 = 8;
 /// Maximum number of targets for which one message is queued on this node.
 const TARGETS_PER_MESSAGE_MAX: usize = 1_024;
 /// Delay applied at each further hop of a looping message.
-const LOOP_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
+const ROUTING_LOOP_BACKOFF: Backoff =
+    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
 
 impl Messages {
-    /// Handles a custody message from a peer.
+    /// Handles a message of the custody protocol, by which a peer hands over responsibility for undelivered
+    /// messages.
     pub fn handle_message(
         &mut self,
         ctx: &mut Context,
@@ -54,11 +56,11 @@ impl Messages {
 
     /// Returns the reply to a custody offer, or `None` if the message is still being persisted.
     fn evaluate_offer(&mut self, ctx: &Context, from: NodeId, offer: &Offered) -> Option<Reply> {
-        let (number, ttl) = (self.queue.number_of(offer.message), Duration::from_millis(offer.left_ms));
+        let (number, ttl) = (self.queue.queue_number_of(offer.message), Duration::from_millis(offer.left_ms));
         self.extend_expiry(ctx, number, ttl);
         let queued = number.and_then(|number| self.queue.get(number));
         let targets = match queued {
-            Some(queued) => Target::from_share(&queued.message, &offer.share),
+            Some(queued) => Target::from_wire_subscribers(&queued.message, &offer.share),
             None => offer.share.subscribers.iter().cloned().map(Target::Workload).collect(),
         };
         let others = offer.share.all_but.iter().map(|_| Target::OtherSubscribers);
@@ -76,7 +78,7 @@ impl Messages {
                     ttl,
                 ) => {}
                 None => {
-                    let has_capacity = queued.is_some() || self.has_capacity(from, offer.bytes);
+                    let has_capacity = queued.is_some() || self.has_queue_space_for_peer(from, offer.bytes);
                     return Some(if has_capacity && ctx.disk.is_writable() {
                         Reply::Wanted
                     } else {
@@ -101,7 +103,7 @@ impl Messages {
         }
     }
 
-    fn has_capacity(&self, peer: NodeId, bytes: u64) -> bool {
+    fn has_queue_space_for_peer(&self, peer: NodeId, bytes: u64) -> bool {
         self.queue.check_capacity(&MessageSource::Peer(peer), bytes, self.options.waiting_bytes_max).is_ok()
     }
 
@@ -125,14 +127,14 @@ impl Messages {
         if ttl.is_zero() {
             return Some(Reply::Taken);
         }
-        self.extend_expiry(ctx, self.queue.number_of(message.id), ttl);
+        self.extend_expiry(ctx, self.queue.queue_number_of(message.id), ttl);
         let all_but = share.all_but.as_deref().unwrap_or_default();
         let others =
             share.all_but.iter().flat_map(|all_but| view.resolve_targets(message.destination(), all_but));
-        let named = Target::from_share(&message, share)
+        let named = Target::from_wire_subscribers(&message, share)
             .into_iter()
             .filter(|target| *target != Target::OtherSubscribers);
-        let number = self.queue.number_of(message.id);
+        let number = self.queue.queue_number_of(message.id);
         let mut new_targets = Vec::new();
         for target in named.chain(others) {
             let queued = number.and_then(|number| self.queue.get(number));
@@ -149,8 +151,9 @@ impl Messages {
         }
         let queued = number.and_then(|number| self.queue.get(number));
         let legs = queued.map_or(0, |queued| queued.targets.len()) + new_targets.len();
-        let bytes = queued.map_or(message.len(), |_| 0) + new_targets.len() as u64 * BYTES_PER_TARGET;
-        let has_capacity = legs <= TARGETS_PER_MESSAGE_MAX && self.has_capacity(from, bytes);
+        let bytes =
+            queued.map_or(message.len(), |_| 0) + new_targets.len() as u64 * QUOTA_BYTES_PER_EXTRA_TARGET;
+        let has_capacity = legs <= TARGETS_PER_MESSAGE_MAX && self.has_queue_space_for_peer(from, bytes);
         if !has_capacity || !ctx.disk.is_writable() {
             return Some(Reply::Full);
         }
@@ -163,8 +166,8 @@ impl Messages {
                 self.stage_message(ctx, queued, (new_targets, *hops), None);
             }
         }
-        if let Some(staged) = self.staged_messages.last_mut() {
-            staged.is_resolved = resolved;
+        if let Some(staged) = self.messages_awaiting_write_batch.last_mut() {
+            staged.are_targets_resolved_subscribers = resolved;
         }
         ctx.send_after_commit(
             from,
@@ -191,11 +194,11 @@ impl Messages {
         }
         targets.iter().for_each(|target| self.queue.add_target(number, target, hops));
         self.queue.persist_custody(ctx, number);
-        self.staged_messages.push(StagedMessage {
+        self.messages_awaiting_write_batch.push(StagedMessage {
             message_number: number,
             targets,
-            command: None,
-            is_resolved: false,
+            publish_command: None,
+            are_targets_resolved_subscribers: false,
         });
     }
 
@@ -206,12 +209,12 @@ impl Messages {
             .target_state_mut(number, target)
             .filter(|leg| leg.stage == DeliveryStage::AwaitingPersist)
         {
-            let excess_hops = leg.hops.checked_sub(HOPS_WITHOUT_DELAY_MAX).filter(|more| *more > 0);
-            self.schedule_attempt(
+            let excess_hops = leg.hops.checked_sub(ROUTING_LOOP_HOP_THRESHOLD).filter(|more| *more > 0);
+            self.schedule_delivery_attempt(
                 ctx,
                 number,
                 target,
-                excess_hops.map_or(Duration::ZERO, |more| LOOP_BACKOFF.delay_after_failures(more)),
+                excess_hops.map_or(Duration::ZERO, |more| ROUTING_LOOP_BACKOFF.delay_after_failures(more)),
             );
         }
     }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Delay before a possibly expired message is rechecked while the wall clock is not trusted.
-const UNTRUSTED_CLOCK_RETRY: Duration = Duration::from_secs(10);
+const UNTRUSTED_CLOCK_EXPIRY_RECHECK_DELAY: Duration = Duration::from_secs(10);
 
 impl Messages {
     /// Restores the messages that an earlier incarnation persisted. Incomplete or corrupt entries are
@@ -34,14 +34,14 @@ impl Messages {
                 .min(LIFETIME_MAX);
             let source =
                 from.map_or_else(|| MessageSource::Workload(message.workload.clone()), MessageSource::Peer);
-            let targets = Target::from_share(&message, &share);
+            let targets = Target::from_wire_subscribers(&message, &share);
             let mut queued = QueuedMessage::new(ctx.now.mono, message, source, ttl);
             (queued.excluded_workloads, queued.wall_clock_expiry) =
                 (share.all_but.unwrap_or_default(), Some(expires));
             let number = self.queue.insert(queued);
             for target in targets {
                 self.queue.add_target(number, &target, hops);
-                self.queue.set_stage(number, &target, DeliveryStage::Ready);
+                self.queue.set_stage(number, &target, DeliveryStage::ReadyToSend);
             }
         }
     }
@@ -55,8 +55,8 @@ impl Messages {
                 None => expired.extend(self.queue.remove(ctx, number)),
             }
         }
-        self.dropped_count += expired.len() as u64;
-        Self::report_expired(ctx, &expired);
+        self.dropped_message_count += expired.len() as u64;
+        Self::report_expired_messages(ctx, &expired);
     }
 
     /// Checks again whether a message that appears to have expired really has. Returns its remaining
@@ -66,7 +66,7 @@ impl Messages {
         let queued = self.queue.get_mut(number)?;
         let expires = queued.wall_clock_expiry?;
         if !ctx.may_expire_records() {
-            return Some(UNTRUSTED_CLOCK_RETRY);
+            return Some(UNTRUSTED_CLOCK_EXPIRY_RECHECK_DELAY);
         }
         queued.wall_clock_expiry = None;
         let ttl =
@@ -75,7 +75,7 @@ impl Messages {
     }
 
     /// Emits an event for messages that expired undelivered, one per publishing workload.
-    fn report_expired(ctx: &mut Context, expired: &[QueuedMessage]) {
+    fn report_expired_messages(ctx: &mut Context, expired: &[QueuedMessage]) {
         let mut by_workload: BTreeMap<&WorkloadName, Vec<&QueuedMessage>> = BTreeMap::new();
         for queued in expired {
             by_workload.entry(&queued.message.workload).or_default().push(queued);

@@ -18,11 +18,11 @@ use std::time::Duration;
 /// orbital elements or the ground stations may change.
 const CONTACT_CACHE_TTL: Duration = Duration::from_secs(600);
 /// Maximum number of contacts in one contact plan.
-const PLAN_CONTACTS_MAX: usize = 4_096;
+const CONTACTS_PER_PLAN_MAX: usize = 4_096;
 /// Assumed minimum throughput of a terrestrial link, in bytes per second.
 const GROUND_BYTES_PER_SEC: u64 = 1_000_000;
 /// Time for which messages must have been queued without a route before an event reports them.
-const REPORT_QUEUED_AFTER: Duration = Duration::from_secs(10);
+const STALLED_MESSAGES_REPORT_DELAY: Duration = Duration::from_secs(10);
 
 /// The route of the messages for one target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,9 +45,9 @@ pub(super) struct RoutingTable {
     cached_contacts_by_node: BTreeMap<NodeId, CachedContacts>,
     /// Whether contacts were predicted since the last refresh. Prediction is slow with many stations, so it
     /// runs at most once per refresh.
-    has_predicted_contacts: bool,
+    has_predicted_contacts_since_refresh: bool,
     /// Targets whose queued messages have been reported in an event.
-    reported_targets: BTreeSet<Target>,
+    targets_reported_as_stalled: BTreeSet<Target>,
 }
 
 /// The cached upcoming contacts of a node on scheduled links.
@@ -93,45 +93,48 @@ impl RoutingTable {
 impl Messages {
     /// Clears all routes so that they are recomputed, prunes stale state, and checks for new subscribers.
     pub(super) fn refresh_routes(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
-        let is_dark = view.is_on_scheduled_links && view.queries.attached_hosts().is_empty();
+        let is_dark = view.is_on_scheduled_links && view.node_queries.attached_hosts().is_empty();
         self.routing.refresh_at = ctx.now.mono
             + if is_dark { OUT_OF_CONTACT_ROUTE_REFRESH_INTERVAL } else { ROUTE_REFRESH_INTERVAL };
         self.routing.routes.clear();
-        self.routing.has_predicted_contacts = false;
-        self.routing.reported_targets.retain(|target| self.queue.ready_by_target().contains_key(target));
+        self.routing.has_predicted_contacts_since_refresh = false;
+        self.routing
+            .targets_reported_as_stalled
+            .retain(|target| self.queue.ready_messages_by_target().contains_key(target));
         let recent = |peer: &PeerFlowControl| peer.has_recent_contact(ctx.now.mono);
-        self.peers.retain(|node, peer| view.queries.is_linked(*node) || recent(peer));
+        self.flow_control_by_peer.retain(|node, peer| view.node_queries.is_linked(*node) || recent(peer));
         self.routing
             .cached_contacts_by_node
             .retain(|_, plan| plan.computed_at + CONTACT_CACHE_TTL > ctx.now.mono);
-        if !view.is_on_scheduled_links && view.has_learned_members {
-            self.find_subscribers(ctx, view);
+        if !view.is_on_scheduled_links && view.has_discovered_all_members {
+            self.assign_messages_to_new_subscribers(ctx, view);
         }
     }
 
     /// Computes routes for the targets that have ready messages but no route yet.
     pub(super) fn find_routes(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
         let new = |target: &&Target| !self.routing.routes.contains_key(*target);
-        for target in self.queue.ready_by_target().keys().filter(new).cloned().collect::<Vec<_>>() {
+        for target in self.queue.ready_messages_by_target().keys().filter(new).cloned().collect::<Vec<_>>() {
             let route = self.find_route(ctx, view, &target);
             if route == Route::Discard {
                 self.drop_messages_for_target(ctx, &target);
             } else {
-                self.report_stalled(ctx, view, &target, &route);
+                self.report_stalled_messages(ctx, view, &target, &route);
             }
             self.routing.routes.insert(target, route);
         }
     }
 
     /// Assigns messages that had no subscribers to workloads that have subscribed since.
-    fn find_subscribers(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
-        let waiting = self.queue.ready_by_target().get(&Target::OtherSubscribers);
+    fn assign_messages_to_new_subscribers(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
+        let waiting = self.queue.ready_messages_by_target().get(&Target::OtherSubscribers);
         let numbers: Vec<u64> = waiting.into_iter().flatten().map(|(_, number)| *number).collect();
         let mut subscribers: BTreeMap<Topic, Vec<WorkloadName>> = BTreeMap::new();
         for number in numbers {
             let Some(queued) = self.queue.get(number) else { continue };
             let Address::Topic(topic) = queued.message.destination() else { continue };
-            let all = subscribers.entry(topic.clone()).or_insert_with(|| view.queries.subscribers(topic));
+            let all =
+                subscribers.entry(topic.clone()).or_insert_with(|| view.node_queries.subscribers(topic));
             let mut new = all
                 .iter()
                 .filter(|name| !queued.excluded_workloads.contains(name))
@@ -149,7 +152,7 @@ impl Messages {
             // The new targets need not be persisted first: they are resolved again after a crash.
             for target in new.filter(|target| !is_duplicate(target)).collect::<Vec<_>>() {
                 self.queue.add_target(number, &target, hops);
-                self.queue.set_stage(number, &target, DeliveryStage::Ready);
+                self.queue.set_stage(number, &target, DeliveryStage::ReadyToSend);
             }
             self.queue.remove_target(ctx, number, &Target::OtherSubscribers);
         }
@@ -158,7 +161,9 @@ impl Messages {
     fn find_route(&mut self, ctx: &Context, view: &MessagingView<'_>, target: &Target) -> Route {
         match self.route_to_target(ctx, view, target) {
             // A drained node's disk may be removed, so pass its messages to a neighbour.
-            Route::Wait(None) if view.is_drained => forward_or_wait(view.queries.neighbours()),
+            Route::Wait(None) if view.is_drained => {
+                forward_or_wait(view.node_queries.nearest_open_ground_nodes())
+            }
             route => route,
         }
     }
@@ -166,31 +171,34 @@ impl Messages {
     fn route_to_target(&mut self, ctx: &Context, view: &MessagingView<'_>, target: &Target) -> Route {
         let (workload, inbox_node) = match target {
             Target::OtherSubscribers if view.is_on_scheduled_links => {
-                return forward_or_wait(view.queries.attached_hosts());
+                return forward_or_wait(view.node_queries.attached_hosts());
             }
             Target::OtherSubscribers => return Route::Wait(None),
             Target::Workload(workload) => (workload, None),
             Target::Inbox(node, workload) => (workload, Some(*node)),
         };
         if inbox_node.is_none_or(|node| node == ctx.me) {
-            let here = view.queries.local_instances(workload);
+            let here = view.node_queries.local_instances(workload);
             if !here.is_empty() {
                 return Route::Local(here);
             }
         }
-        if inbox_node == Some(ctx.me) || view.queries.workload_status(workload) == WorkloadStatus::Deleted {
+        if inbox_node == Some(ctx.me)
+            || view.node_queries.workload_status(workload) == WorkloadStatus::Deleted
+        {
             return Route::Discard;
         }
         if view.is_on_scheduled_links {
-            return forward_or_wait(view.queries.attached_hosts());
+            return forward_or_wait(view.node_queries.attached_hosts());
         }
-        let holders = inbox_node.map_or_else(|| view.queries.other_holders(workload), |node| vec![node]);
-        let linked = holders.iter().copied().filter(|node| view.queries.is_linked(*node));
-        let nodes: Vec<NodeId> = linked.chain(view.queries.gateways(workload)).collect();
+        let holders = inbox_node
+            .map_or_else(|| view.node_queries.other_nodes_running_workload(workload), |node| vec![node]);
+        let linked = holders.iter().copied().filter(|node| view.node_queries.is_linked(*node));
+        let nodes: Vec<NodeId> = linked.chain(view.node_queries.gateways_to_workload(workload)).collect();
         if !nodes.is_empty() {
             return Route::Forward(nodes);
         }
-        let dark = holders.into_iter().filter(|node| view.queries.is_scheduled(*node));
+        let dark = holders.into_iter().filter(|node| view.node_queries.is_on_scheduled_links(*node));
         let first = dark.filter_map(|node| self.plan_contact_route(ctx, view, node, target)).min();
         match first {
             Some((_, next, node, begins)) if next == node => Route::Wait(Some((node, begins))),
@@ -199,9 +207,11 @@ impl Messages {
         }
     }
 
-    /// Plans how a target's most urgent message reaches `node`, which is on scheduled links and currently out
-    /// of reach. Returns the arrival time, the next hop, `node`, and the start time of the contact with
-    /// `node`.
+    /// Plans the route of a target's most urgent message to `node`, which is on scheduled links and currently
+    /// out of reach.
+    ///
+    /// Returns a tuple of the arrival time, the next hop, `node` itself, and the start time of the contact
+    /// with `node`.
     fn plan_contact_route(
         &mut self,
         ctx: &Context,
@@ -210,26 +220,27 @@ impl Messages {
         target: &Target,
     ) -> Option<(Micros, NodeId, NodeId, Wall)> {
         let now = ctx.wall_time();
-        let (_, number) = self.queue.ready_by_target().get(target)?.first()?;
+        let (_, number) = self.queue.ready_messages_by_target().get(target)?.first()?;
         let queued = self.queue.get(*number)?;
         if !self.routing.cached_contacts_by_node.contains_key(&node)
-            && std::mem::replace(&mut self.routing.has_predicted_contacts, true)
+            && std::mem::replace(&mut self.routing.has_predicted_contacts_since_refresh, true)
         {
             return None;
         }
         let plan = self.routing.cached_contacts_by_node.entry(node).or_insert_with(|| CachedContacts {
             computed_at: ctx.now.mono,
-            contacts: view.queries.predict_contacts(node, now),
+            contacts: view.node_queries.predict_contacts(node, now),
         });
-        let mut upcoming = ContactPlan::bounded(PLAN_CONTACTS_MAX);
+        let mut upcoming = ContactPlan::bounded(CONTACTS_PER_PLAN_MAX);
         for contact in plan.contacts.iter().filter(|contact| contact.window.ends > now) {
             let host = contact.from;
             let seconds = contact.window.ends.0.saturating_sub(contact.window.begins.0) / 1_000;
             // The ground link to each host is added only once; for a later contact of the same host it
             // already exists.
             let _ = upcoming.add(contact.clone(), (self.options.pass_bytes_max / seconds.max(1)).max(1));
-            if host != ctx.me && view.queries.is_linked(host) {
-                let delay = DelayRange::constant(view.queries.round_trip_time(host).as_micros() as u64 / 2);
+            if host != ctx.me && view.node_queries.is_linked(host) {
+                let delay =
+                    DelayRange::constant(view.node_queries.round_trip_time(host).as_micros() as u64 / 2);
                 let _ = upcoming.add(Contact::always(ctx.me, host, delay), GROUND_BYTES_PER_SEC);
             }
         }
@@ -246,11 +257,11 @@ impl Messages {
 
     /// Drops the ready messages of a target that no longer exists.
     fn drop_messages_for_target(&mut self, ctx: &mut Context, target: &Target) {
-        let entries = self.queue.ready_by_target().get(target).cloned().unwrap_or_default();
+        let entries = self.queue.ready_messages_by_target().get(target).cloned().unwrap_or_default();
         for (_, number) in &entries {
             self.queue.remove_target(ctx, *number, target);
         }
-        self.dropped_count += entries.len() as u64;
+        self.dropped_message_count += entries.len() as u64;
         // Dropping a reply whose requester is gone does not warrant an event.
         if let Target::Workload(workload) = target {
             let text = format!("dropped {} messages for {workload}: the workload was deleted", entries.len());
@@ -260,7 +271,7 @@ impl Messages {
 
     /// Emits an event if a target's messages have been waiting for a route for too long. The event is not
     /// repeated until the target has had a route again.
-    fn report_stalled(
+    fn report_stalled_messages(
         &mut self,
         ctx: &mut Context,
         view: &MessagingView<'_>,
@@ -268,16 +279,16 @@ impl Messages {
         route: &Route,
     ) {
         let Route::Wait(contact) = route else {
-            self.routing.reported_targets.remove(target);
+            self.routing.targets_reported_as_stalled.remove(target);
             return;
         };
         let Some(workload) = target.workload() else { return };
-        let entries = self.queue.ready_by_target().get(target);
+        let entries = self.queue.ready_messages_by_target().get(target);
         let oldest = entries.into_iter().flatten().filter_map(|(_, number)| self.queue.get(*number));
-        let is_old = |since: Mono| since + REPORT_QUEUED_AFTER <= ctx.now.mono;
+        let is_old = |since: Mono| since + STALLED_MESSAGES_REPORT_DELAY <= ctx.now.mono;
         let count = entries.map_or(0, BTreeSet::len);
         if !oldest.into_iter().any(|queued| is_old(queued.queued_at))
-            || !self.routing.reported_targets.insert(target.clone())
+            || !self.routing.targets_reported_as_stalled.insert(target.clone())
         {
             return;
         }
@@ -285,7 +296,7 @@ impl Messages {
             Event::new(EventKind::MessagesWait, format!("{count} messages for {workload} are queued"));
         ctx.emit_event(event.of(workload).because(match contact {
             Some((node, begins)) => {
-                format!("{} will be reachable again at {begins} UTC", view.queries.display_name(*node))
+                format!("{} will be reachable again at {begins} UTC", view.node_queries.display_name(*node))
             }
             None => "no replica of the workload is reachable".to_owned(),
         }));

@@ -15,10 +15,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// Maximum number of (message, target) pairs remembered for duplicate detection.
-const SEEN_ENTRIES_MAX: usize = 131_072;
+const DUPLICATE_FILTER_ENTRIES_MAX: usize = 131_072;
 /// Tolerance when comparing the expiry times of two copies of a message. The times differ because each hop
 /// extends a message's lifetime by its transit time.
-const TRANSIT_TOLERANCE: Duration = Duration::from_secs(30);
+const EXPIRY_COMPARISON_TOLERANCE: Duration = Duration::from_secs(30);
 /// Sentinel hop count, above any real one, that marks a message as delivered to an instance.
 pub(super) const DELIVERED_HOP_COUNT: u32 = u32::MAX;
 
@@ -28,44 +28,47 @@ pub(super) fn increment_hops(hops: u32) -> u32 {
 }
 
 /// A truncated hash of a message ID and a target. Finding a collision is computationally infeasible.
-type SeenKey = [u8; 16];
+type DuplicateFilterKey = [u8; 16];
 
 /// The hop count and expiry of a message copy that this node forwarded or delivered.
 #[derive(Debug, Clone, Copy)]
-struct SeenCopy {
+struct HandledMessageCopy {
     hops: u32,
     expires_at: Mono,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct DuplicateFilter {
-    copies: BTreeMap<SeenKey, SeenCopy>,
-    insertion_order: VecDeque<SeenKey>,
+    copies: BTreeMap<DuplicateFilterKey, HandledMessageCopy>,
+    insertion_order: VecDeque<DuplicateFilterKey>,
 }
 
 impl DuplicateFilter {
     /// Records that this node forwarded or delivered a copy of a message, with the given hop count and
     /// expiry, for `target`.
     pub fn record(&mut self, message: MessageId, target: &Target, hops: u32, expires_at: Mono) {
-        let key = seen_key(message, target);
+        let key = duplicate_filter_key(message, target);
         let known = self.copies.entry(key).or_insert_with(|| {
             self.insertion_order.push_back(key);
-            SeenCopy { hops, expires_at }
+            HandledMessageCopy { hops, expires_at }
         });
-        if expires_at > known.expires_at + TRANSIT_TOLERANCE {
-            *known = SeenCopy { hops, expires_at };
-        } else if expires_at + TRANSIT_TOLERANCE >= known.expires_at {
-            *known = SeenCopy { hops: hops.max(known.hops), expires_at: expires_at.max(known.expires_at) };
+        if expires_at > known.expires_at + EXPIRY_COMPARISON_TOLERANCE {
+            *known = HandledMessageCopy { hops, expires_at };
+        } else if expires_at + EXPIRY_COMPARISON_TOLERANCE >= known.expires_at {
+            *known = HandledMessageCopy {
+                hops: hops.max(known.hops),
+                expires_at: expires_at.max(known.expires_at),
+            };
         }
-        if self.insertion_order.len() > SEEN_ENTRIES_MAX
+        if self.insertion_order.len() > DUPLICATE_FILTER_ENTRIES_MAX
             && let Some(oldest) = self.insertion_order.pop_front()
         {
             self.copies.remove(&oldest);
         }
     }
 
-    /// Returns whether a message copy with the given hop count and remaining lifetime duplicates a copy that
-    /// this node has already forwarded or delivered for `target`.
+    /// Returns whether this node has already forwarded or delivered this copy of the message for `target`.
+    /// Copies are compared by hop count and remaining lifetime.
     pub fn is_duplicate(
         &self,
         now: Mono,
@@ -74,22 +77,23 @@ impl DuplicateFilter {
         hops: u32,
         ttl: Duration,
     ) -> bool {
-        let expires_no_later =
-            |seen: &SeenCopy| now + ttl <= seen.expires_at + TRANSIT_TOLERANCE.min(ttl / 4);
+        let expires_no_later = |seen: &HandledMessageCopy| {
+            now + ttl <= seen.expires_at + EXPIRY_COMPARISON_TOLERANCE.min(ttl / 4)
+        };
         // Copies with a saturated hop count cannot be ordered. Accept them, since a duplicate is better than
         // a loss.
         let is_counted = hops < DELIVERED_HOP_COUNT - 1;
-        let is_old = |seen: &SeenCopy| {
+        let is_old = |seen: &HandledMessageCopy| {
             seen.hops == DELIVERED_HOP_COUNT || (is_counted && hops <= seen.hops && expires_no_later(seen))
         };
-        self.copies.get(&seen_key(message, target)).is_some_and(is_old)
+        self.copies.get(&duplicate_filter_key(message, target)).is_some_and(is_old)
     }
 }
 
-fn seen_key(message: MessageId, target: &Target) -> SeenKey {
+fn duplicate_filter_key(message: MessageId, target: &Target) -> DuplicateFilterKey {
     let mut hasher = blake3::Hasher::new();
     hasher.update(message.0.as_bytes()).update(target.to_string().as_bytes());
-    let mut key = SeenKey::default();
+    let mut key = DuplicateFilterKey::default();
     hasher.finalize_xof().fill(&mut key);
     key
 }
@@ -115,7 +119,7 @@ mod tests {
         assert!(!seen.is_duplicate(now, message(0), &Target::Workload("shop".parse().unwrap()), 1, DAY));
         seen.record(message(0), &target, 1, now + DAY);
         assert!(is_duplicate(&seen, 0, 3), "the highest hop count is kept");
-        for n in 1..=SEEN_ENTRIES_MAX as u32 {
+        for n in 1..=DUPLICATE_FILTER_ENTRIES_MAX as u32 {
             seen.record(message(n), &target, DELIVERED_HOP_COUNT, now + DAY);
         }
         assert!(!is_duplicate(&seen, 0, 0), "the oldest entry is evicted");
@@ -133,7 +137,10 @@ mod tests {
             DELIVERED_HOP_COUNT - 1,
             DAY
         ));
-        assert_eq!((seen.copies.len(), seen.insertion_order.len()), (SEEN_ENTRIES_MAX, SEEN_ENTRIES_MAX));
+        assert_eq!(
+            (seen.copies.len(), seen.insertion_order.len()),
+            (DUPLICATE_FILTER_ENTRIES_MAX, DUPLICATE_FILTER_ENTRIES_MAX)
+        );
     }
 
     #[test]

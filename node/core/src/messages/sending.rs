@@ -21,30 +21,31 @@ use std::time::Duration;
 
 /// Initial and maximum size, in bytes, of the send window for one peer. The window grows by the size of each
 /// acknowledged transfer.
-const SEND_WINDOW_BYTES_RANGE: (u64, u64) = (64 << 10, 4 << 20);
+const SEND_WINDOW_INITIAL_AND_MAX_BYTES: (u64, u64) = (64 << 10, 4 << 20);
 /// Maximum number of messages in flight to one peer.
 const MESSAGES_IN_FLIGHT_MAX: usize = 64;
 /// Timeout for a peer's response, in addition to the transmission time over the slowest supported link.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const SLOWEST_LINK_BYTES_PER_SEC: u64 = 32 << 10;
 /// Backoff before sending again to a peer that did not respond.
-const UNRESPONSIVE_BACKOFF: Backoff =
+const UNRESPONSIVE_PEER_BACKOFF: Backoff =
     Backoff { initial: Duration::from_secs(5), max: Duration::from_secs(60) };
 /// Delay before sending again to a peer whose queue is full.
-const PEER_FULL_DELAY: Duration = Duration::from_secs(10);
+const PEER_QUEUE_FULL_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Maximum number of offers sent in one custody message. This many fit into one message even if each lists
 /// the maximum number of subscribers.
-const OFFER_BATCH_MAX: usize = 16;
+const OFFERS_PER_MESSAGE_MAX: usize = 16;
 /// Time to wait after a custody transfer with an unknown outcome before retrying, possibly with another peer.
 /// The delay lets the link to the first peer return.
-const UNCONFIRMED_RETRY_DELAY: Duration = Duration::from_secs(5);
+const UNCONFIRMED_TRANSFER_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Backoff between attempts to transfer a message that a peer rejected.
 const TRANSFER_RETRY_BACKOFF: Backoff =
     Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
 /// Idle time after which the next transfer counts as part of a new contact.
 const CONTACT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A transfer or offer that awaits a peer's response.
+/// A request to a peer that awaits a response: either a transfer of a message's custody, or an offer to
+/// transfer it.
 #[derive(Debug)]
 pub(super) struct PendingTransfer {
     to: NodeId,
@@ -67,12 +68,12 @@ pub(super) struct PeerFlowControl {
     timeout_count: u32,
     paused_until: Mono,
     /// Bytes sent in the current contact, and the time of the last send.
-    contact_usage: (u64, Mono),
+    contact_bytes_and_last_send_time: (u64, Mono),
 }
 
 impl Default for PeerFlowControl {
     fn default() -> Self {
-        let (answers, window, pass) = (false, SEND_WINDOW_BYTES_RANGE.0, (0, Mono(0)));
+        let (answers, window, pass) = (false, SEND_WINDOW_INITIAL_AND_MAX_BYTES.0, (0, Mono(0)));
         Self {
             is_responsive: answers,
             window_bytes: window,
@@ -80,7 +81,7 @@ impl Default for PeerFlowControl {
             messages_in_flight: 0,
             timeout_count: 0,
             paused_until: Mono(0),
-            contact_usage: pass,
+            contact_bytes_and_last_send_time: pass,
         }
     }
 }
@@ -88,7 +89,7 @@ impl Default for PeerFlowControl {
 impl PeerFlowControl {
     /// Returns whether the last contact with the peer is ongoing or ended recently.
     pub fn has_recent_contact(&self, now: Mono) -> bool {
-        self.contact_usage.1 + CONTACT_IDLE_TIMEOUT > now
+        self.contact_bytes_and_last_send_time.1 + CONTACT_IDLE_TIMEOUT > now
     }
 
     /// Returns whether the send window allows another message of this size.
@@ -103,24 +104,27 @@ impl PeerFlowControl {
 
 impl Messages {
     /// Forwards ready messages to their next hops.
-    pub(super) fn forward_ready(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
+    pub(super) fn forward_ready_messages(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
         let mut by_peer: BTreeMap<NodeId, Vec<Target>> = BTreeMap::new();
         for (target, nodes) in self.routing.forwarded_targets() {
             let is_available = |node: &&NodeId| {
-                let is_paused = self.peers.get(node).is_some_and(|peer| peer.paused_until > ctx.now.mono);
-                !is_paused && view.queries.is_linked(**node)
+                let is_paused =
+                    self.flow_control_by_peer.get(node).is_some_and(|peer| peer.paused_until > ctx.now.mono);
+                !is_paused && view.node_queries.is_linked(**node)
             };
-            if let Some(node) =
-                nodes.iter().find(is_available).filter(|_| self.queue.ready_by_target().contains_key(target))
+            if let Some(node) = nodes
+                .iter()
+                .find(is_available)
+                .filter(|_| self.queue.ready_messages_by_target().contains_key(target))
             {
                 by_peer.entry(*node).or_default().push(target.clone());
             }
         }
         for (to, targets) in by_peer {
             let mut offers = Vec::new();
-            while let Some(position) = self.next_sendable(ctx, view, to, &targets) {
-                offers.extend(self.transfer_or_offer(ctx, view, to, &targets, position));
-                if offers.len() == OFFER_BATCH_MAX {
+            while let Some(position) = self.next_sendable_message(ctx, view, to, &targets) {
+                offers.extend(self.transfer_or_offer_custody(ctx, view, to, &targets, position));
+                if offers.len() == OFFERS_PER_MESSAGE_MAX {
                     ctx.send(to, CustodyMessage::Offer(std::mem::take(&mut offers)));
                 }
             }
@@ -132,25 +136,25 @@ impl Messages {
 
     /// Returns the most urgent message for `targets`, if flow control and the contact budget allow sending it
     /// to the peer now.
-    fn next_sendable(
+    fn next_sendable_message(
         &mut self,
         ctx: &Context,
         view: &MessagingView<'_>,
         to: NodeId,
         targets: &[Target],
     ) -> Option<QueuePosition> {
-        let first = |target| self.queue.ready_by_target().get(target)?.first().copied();
+        let first = |target| self.queue.ready_messages_by_target().get(target)?.first().copied();
         let position = targets.iter().filter_map(first).min()?;
         let bytes = self.queue.get(position.1)?.message.len();
-        let peer = self.peers.entry(to).or_default();
+        let peer = self.flow_control_by_peer.entry(to).or_default();
         if !peer.can_send(bytes) {
             return None;
         }
-        if view.is_on_scheduled_links || view.queries.is_scheduled(to) {
+        if view.is_on_scheduled_links || view.node_queries.is_on_scheduled_links(to) {
             if !peer.has_recent_contact(ctx.now.mono) {
-                peer.contact_usage.0 = 0;
+                peer.contact_bytes_and_last_send_time.0 = 0;
             }
-            let spent = peer.contact_usage.0;
+            let spent = peer.contact_bytes_and_last_send_time.0;
             if spent > 0 && spent + bytes > self.options.pass_bytes_max {
                 return None;
             }
@@ -161,7 +165,7 @@ impl Messages {
     /// Transfers custody of one message to the peer, for those of `targets` that still need it. If the peer
     /// must first confirm that it needs the message, sends nothing and returns an offer for the caller to
     /// send.
-    fn transfer_or_offer(
+    fn transfer_or_offer_custody(
         &mut self,
         ctx: &mut Context,
         view: &MessagingView<'_>,
@@ -171,19 +175,19 @@ impl Messages {
     ) -> Option<Offered> {
         let is_ready = |target: &&Target| {
             self.queue
-                .ready_by_target()
+                .ready_messages_by_target()
                 .get(*target)
                 .is_some_and(|places| places.contains(&(urgency, number)))
         };
         let targets: Vec<Target> = targets.iter().filter(is_ready).take(SUBSCRIBERS_MAX).cloned().collect();
-        let (queued, peer) = (self.queue.get(number)?, self.peers.entry(to).or_default());
+        let (queued, peer) = (self.queue.get(number)?, self.flow_control_by_peer.entry(to).or_default());
         let is_unconfirmed =
-            |target| queued.targets.get(target).is_some_and(|leg| leg.unconfirmed_peer == Some(to));
+            |target| queued.targets.get(target).is_some_and(|leg| leg.unconfirmed_custodian == Some(to));
         let is_offer = !peer.is_responsive || targets.iter().any(is_unconfirmed);
         let (message, left_ms) = (&queued.message, queued.remaining_ttl(ctx.now.mono).as_millis() as u64);
         let hops = targets.iter().filter_map(|target| queued.targets.get(target)).map(|leg| leg.hops).max();
         let (ticket, hops) = (ctx.rng.random(), seen::increment_hops(hops.unwrap_or(0)));
-        let share = Target::encode_share(&targets, &queued.excluded_workloads);
+        let share = Target::to_wire_subscribers(&targets, &queued.excluded_workloads);
         let bytes = if is_offer { 0 } else { message.len() };
         let offered = is_offer.then(|| Offered {
             ticket,
@@ -199,12 +203,15 @@ impl Messages {
         }
         peer.bytes_in_flight += bytes;
         peer.messages_in_flight += 1;
-        peer.contact_usage = (peer.contact_usage.0 + bytes, ctx.now.mono);
+        peer.contact_bytes_and_last_send_time =
+            (peer.contact_bytes_and_last_send_time.0 + bytes, ctx.now.mono);
         let transit_time = Duration::from_secs(peer.bytes_in_flight / SLOWEST_LINK_BYTES_PER_SEC)
-            + view.queries.round_trip_time(to) * 4;
+            + view.node_queries.round_trip_time(to) * 4;
         let until = ctx.now.mono + RESPONSE_TIMEOUT + transit_time;
         self.timers.insert((until, Timer::TransferTimeout(ticket)));
-        targets.iter().for_each(|target| self.queue.set_stage(number, target, DeliveryStage::Sent(ticket)));
+        targets
+            .iter()
+            .for_each(|target| self.queue.set_stage(number, target, DeliveryStage::SentToPeer(ticket)));
         if plant::on(Plant::CustodyEndsEarly) && !is_offer {
             targets.iter().for_each(|target| self.queue.remove_target(ctx, number, target));
         }
@@ -234,16 +241,16 @@ impl Messages {
         sent: &PendingTransfer,
         reply: Reply,
     ) {
-        let peer = self.peers.entry(from).or_default();
+        let peer = self.flow_control_by_peer.entry(from).or_default();
         peer.bytes_in_flight = peer.bytes_in_flight.saturating_sub(sent.bytes);
         peer.messages_in_flight = peer.messages_in_flight.saturating_sub(1);
         peer.is_responsive = true;
         match reply {
             Reply::Taken => {
                 peer.timeout_count = 0;
-                peer.window_bytes = (peer.window_bytes + sent.bytes).min(SEND_WINDOW_BYTES_RANGE.1);
+                peer.window_bytes = (peer.window_bytes + sent.bytes).min(SEND_WINDOW_INITIAL_AND_MAX_BYTES.1);
             }
-            Reply::Full => peer.paused_until = ctx.now.mono + PEER_FULL_DELAY,
+            Reply::Full => peer.paused_until = ctx.now.mono + PEER_QUEUE_FULL_RETRY_DELAY,
             Reply::Wanted | Reply::Refused => {}
         }
         for target in &sent.targets {
@@ -252,7 +259,7 @@ impl Messages {
             let Some(leg) = self
                 .queue
                 .target_state_mut(sent.message_number, target)
-                .filter(|leg| leg.stage == DeliveryStage::Sent(ticket))
+                .filter(|leg| leg.stage == DeliveryStage::SentToPeer(ticket))
             else {
                 continue;
             };
@@ -264,15 +271,15 @@ impl Messages {
                     }
                     self.queue.remove_target(ctx, sent.message_number, target);
                 }
-                Reply::Full => self.queue.set_stage(sent.message_number, target, DeliveryStage::Ready),
+                Reply::Full => self.queue.set_stage(sent.message_number, target, DeliveryStage::ReadyToSend),
                 Reply::Wanted if sent.bytes == 0 => {
-                    leg.unconfirmed_peer = None;
-                    self.queue.set_stage(sent.message_number, target, DeliveryStage::Ready);
+                    leg.unconfirmed_custodian = None;
+                    self.queue.set_stage(sent.message_number, target, DeliveryStage::ReadyToSend);
                 }
                 Reply::Wanted | Reply::Refused => {
                     leg.rejection_count = leg.rejection_count.saturating_add(1);
                     let after = TRANSFER_RETRY_BACKOFF.delay_after_failures(leg.rejection_count - 1);
-                    self.schedule_attempt(ctx, sent.message_number, target, after);
+                    self.schedule_delivery_attempt(ctx, sent.message_number, target, after);
                 }
             }
         }
@@ -281,36 +288,42 @@ impl Messages {
     /// Handles a transfer or offer that timed out.
     pub(super) fn on_transfer_timeout(&mut self, ctx: &mut Context, ticket: u64) {
         let Some(sent) = self.pending_transfers.remove(&ticket) else { return };
-        let peer = self.peers.entry(sent.to).or_default();
+        let peer = self.flow_control_by_peer.entry(sent.to).or_default();
         peer.bytes_in_flight = peer.bytes_in_flight.saturating_sub(sent.bytes);
         peer.messages_in_flight = peer.messages_in_flight.saturating_sub(1);
-        peer.window_bytes = (peer.window_bytes / 2).max(SEND_WINDOW_BYTES_RANGE.0);
+        peer.window_bytes = (peer.window_bytes / 2).max(SEND_WINDOW_INITIAL_AND_MAX_BYTES.0);
         peer.is_responsive = false;
         // Concurrent requests that time out together count as one failure.
         if peer.paused_until <= ctx.now.mono {
-            peer.paused_until = ctx.now.mono + UNRESPONSIVE_BACKOFF.delay_after_failures(peer.timeout_count);
+            peer.paused_until =
+                ctx.now.mono + UNRESPONSIVE_PEER_BACKOFF.delay_after_failures(peer.timeout_count);
             peer.timeout_count = peer.timeout_count.saturating_add(1);
         }
-        self.mark_unconfirmed(ctx, ticket, &sent);
+        self.mark_transfer_unconfirmed(ctx, ticket, &sent);
     }
 
     /// Marks a transfer as having an unknown outcome, and schedules a retry.
-    fn mark_unconfirmed(&mut self, ctx: &Context, ticket: u64, sent: &PendingTransfer) {
+    fn mark_transfer_unconfirmed(&mut self, ctx: &Context, ticket: u64, sent: &PendingTransfer) {
         for target in &sent.targets {
             let leg = self
                 .queue
                 .target_state_mut(sent.message_number, target)
-                .filter(|leg| leg.stage == DeliveryStage::Sent(ticket));
+                .filter(|leg| leg.stage == DeliveryStage::SentToPeer(ticket));
             if let Some(leg) = leg {
-                leg.unconfirmed_peer = Some(sent.to);
-                self.schedule_attempt(ctx, sent.message_number, target, UNCONFIRMED_RETRY_DELAY);
+                leg.unconfirmed_custodian = Some(sent.to);
+                self.schedule_delivery_attempt(
+                    ctx,
+                    sent.message_number,
+                    target,
+                    UNCONFIRMED_TRANSFER_RETRY_DELAY,
+                );
             }
         }
     }
 
     /// Resets the backoff of a newly linked peer and invalidates the routes.
     pub fn on_link_up(&mut self, peer: NodeId) {
-        if let Some(peer) = self.peers.get_mut(&peer) {
+        if let Some(peer) = self.flow_control_by_peer.get_mut(&peer) {
             (peer.paused_until, peer.timeout_count) = (Mono(0), 0);
         }
         self.routing.invalidate();
@@ -326,11 +339,14 @@ impl Messages {
             .collect();
         for ticket in lost {
             if let Some(sent) = self.pending_transfers.remove(&ticket) {
-                self.mark_unconfirmed(ctx, ticket, &sent);
+                self.mark_transfer_unconfirmed(ctx, ticket, &sent);
             }
         }
-        if let Some(peer) = self.peers.get_mut(&peer) {
-            *peer = PeerFlowControl { contact_usage: peer.contact_usage, ..PeerFlowControl::default() };
+        if let Some(peer) = self.flow_control_by_peer.get_mut(&peer) {
+            *peer = PeerFlowControl {
+                contact_bytes_and_last_send_time: peer.contact_bytes_and_last_send_time,
+                ..PeerFlowControl::default()
+            };
         }
         self.routing.invalidate();
     }

@@ -10,16 +10,16 @@ use std::fmt;
 pub(super) enum Target {
     /// Any one replica of this workload.
     Workload(WorkloadName),
-    /// An instance of the workload that is waiting for a reply on the given node.
+    /// An instance of the given workload, on the given node, that is waiting for a reply.
     Inbox(NodeId, WorkloadName),
-    /// All subscribing workloads that are not separate targets of the message. They have not been determined
-    /// yet.
+    /// A placeholder for subscribing workloads that have not been determined yet. It excludes the workloads
+    /// that are already separate targets of the message.
     OtherSubscribers,
 }
 
 impl Target {
     /// Converts `share`, the wire form of a set of subscribers, to the targets of `message`.
-    pub fn from_share(message: &Message, share: &Share) -> Vec<Self> {
+    pub fn from_wire_subscribers(message: &Message, share: &Share) -> Vec<Self> {
         let one = |workload: &WorkloadName| match message.destination() {
             Address::Topic(_) => Self::Workload(workload.clone()),
             Address::Inbox { node, .. } => Self::Inbox(*node, workload.clone()),
@@ -34,7 +34,10 @@ impl Target {
 
     /// Converts targets to their wire form, a `Share`. `all_but` lists the workloads that are excluded from
     /// `OtherSubscribers`.
-    pub fn encode_share<'a>(targets: impl IntoIterator<Item = &'a Self>, all_but: &[WorkloadName]) -> Share {
+    pub fn to_wire_subscribers<'a>(
+        targets: impl IntoIterator<Item = &'a Self>,
+        all_but: &[WorkloadName],
+    ) -> Share {
         let mut share = Share::default();
         for target in targets {
             match target {
@@ -56,7 +59,7 @@ impl Target {
     }
 }
 
-/// Distinct targets are formatted as distinct strings.
+/// Formats the target. Distinct targets produce distinct strings.
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 /// The current state of the rest of the node, as needed by messaging.
 pub(crate) struct MessagingView<'a> {
-    /// Whether this node is on scheduled links, and therefore knows only the workloads that concern it.
+    /// Whether this node is on scheduled links (reachable only at planned times, like a satellite). Such a
+    /// node has records of only the workloads that are relevant to it.
     pub is_on_scheduled_links: bool,
     /// Whether this node has had time to learn of all other members.
-    pub has_learned_members: bool,
+    pub has_discovered_all_members: bool,
     /// Whether this node is drained, so that its messages must move to other nodes.
     pub is_drained: bool,
-    pub queries: &'a dyn MessagingQueries,
+    pub node_queries: &'a dyn MessagingQueries,
 }
 
 /// The state of a workload as known to this node.
@@ -27,8 +28,8 @@ pub(crate) enum WorkloadStatus<'a> {
     Deployed(&'a Topics),
 }
 
-/// Queries that messaging makes of the rest of the node. They are computed on demand, only while messages are
-/// queued.
+/// Provides the messaging subsystem with information about workloads, peers and links. The results are
+/// computed on demand, and only while messages are queued.
 pub(crate) trait MessagingQueries {
     fn workload_status(&self, workload: &WorkloadName) -> WorkloadStatus<'_>;
     /// Returns the workloads that subscribe to a topic.
@@ -40,20 +41,22 @@ pub(crate) trait MessagingQueries {
     /// Returns the number of concurrent calls that one replica of a workload accepts.
     fn concurrency_limit(&self, workload: &WorkloadName) -> u32;
     /// Returns the other nodes in this zone that run a workload, nearest first.
-    fn other_holders(&self, workload: &WorkloadName) -> Vec<NodeId>;
+    fn other_nodes_running_workload(&self, workload: &WorkloadName) -> Vec<NodeId>;
     /// Returns the gateways through which a workload in another zone is reached, nearest first.
-    fn gateways(&self, workload: &WorkloadName) -> Vec<NodeId>;
+    fn gateways_to_workload(&self, workload: &WorkloadName) -> Vec<NodeId>;
     /// Returns the linked ground nodes that accept new work, nearest first. Nodes in other zones are returned
     /// only if this zone has none.
-    fn neighbours(&self) -> Vec<NodeId>;
-    /// Returns the hosts that this node is attached to, if it is on scheduled links.
+    fn nearest_open_ground_nodes(&self) -> Vec<NodeId>;
+    /// Returns the members that this node is directly connected to (its hosts), if this node is on scheduled
+    /// links.
     fn attached_hosts(&self) -> Vec<NodeId>;
     fn is_linked(&self, node: NodeId) -> bool;
     /// Returns whether another node is on scheduled links.
-    fn is_scheduled(&self, node: NodeId) -> bool;
+    fn is_on_scheduled_links(&self, node: NodeId) -> bool;
     /// Returns the round-trip time to a linked node.
     fn round_trip_time(&self, node: NodeId) -> Duration;
-    /// Returns the next contacts between a node on scheduled links and its hosts.
+    /// Returns the upcoming contacts of a node on scheduled links: the periods in which it can reach the
+    /// members that it connects to directly.
     fn predict_contacts(&self, node: NodeId, from: Wall) -> Vec<Contact<NodeId>>;
     /// Returns a node's display name.
     fn display_name(&self, node: NodeId) -> String;

@@ -14,12 +14,12 @@ use std::time::Duration;
 
 /// Maximum number of messages queued on one node.
 const QUEUED_MESSAGES_MAX: usize = 16_384;
-/// Divisor that gives the queue quota of one message source: each publishing workload and each peer may use
-/// at most the queue's capacity divided by this number.
+/// Divisor applied to the message queue's capacity to get the quota of one source. Each publishing workload
+/// and each peer is a separate source.
 const SOURCE_QUOTA_DIVISOR: u64 = 4;
 
-/// Bytes of queue quota that a message uses for each target after the first.
-pub(super) const BYTES_PER_TARGET: u64 = 512;
+/// Number of bytes charged to a message's queue quota for each additional delivery target, beyond the first.
+pub(super) const QUOTA_BYTES_PER_EXTRA_TARGET: u64 = 512;
 
 /// Sort key of a queued message: most urgent first, then in order of arrival.
 pub(super) type QueuePosition = (Reverse<Urgency>, u64);
@@ -39,25 +39,25 @@ pub(super) enum DeliveryStage {
     /// The message has not been persisted yet.
     AwaitingPersist,
     /// The message can be delivered or forwarded.
-    Ready,
+    ReadyToSend,
     /// The message is waiting for a retry.
     BackingOff,
     /// The message was transferred or offered to a peer, under this request ID.
-    Sent(u64),
+    SentToPeer(u64),
     /// A local instance is processing the message.
     Delivering(DeliveryId),
 }
 
 /// The delivery state of a message for one target.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct TargetState {
+pub(super) struct TargetDeliveryState {
     pub stage: DeliveryStage,
     /// Number of custody transfers so far.
     pub hops: u32,
     /// Number of consecutive times that an instance or a peer rejected the message.
     pub rejection_count: u32,
     /// A peer that may have taken custody but has not confirmed it.
-    pub unconfirmed_peer: Option<NodeId>,
+    pub unconfirmed_custodian: Option<NodeId>,
 }
 
 /// A message in this node's custody.
@@ -66,8 +66,8 @@ pub(super) struct QueuedMessage {
     pub message: Message,
     pub source: MessageSource,
     /// Bytes charged against the quota, for memory and disk.
-    charged_bytes: u64,
-    pub targets: BTreeMap<Target, TargetState>,
+    quota_bytes: u64,
+    pub targets: BTreeMap<Target, TargetDeliveryState>,
     /// Workloads excluded from [`Target::OtherSubscribers`].
     pub excluded_workloads: Vec<WorkloadName>,
     /// When the message was queued on this node.
@@ -87,12 +87,12 @@ pub(super) struct QueueUsage {
 
 #[derive(Debug, Default)]
 pub(super) struct MessageQueue {
-    messages_by_number: BTreeMap<u64, QueuedMessage>,
-    numbers_by_id: BTreeMap<MessageId, u64>,
+    messages_by_queue_number: BTreeMap<u64, QueuedMessage>,
+    queue_numbers_by_message_id: BTreeMap<MessageId, u64>,
     /// Message numbers ordered by expiry.
     expiries: BTreeSet<(Mono, u64)>,
     /// The messages that can be delivered or forwarded, by target.
-    ready_by_target: BTreeMap<Target, BTreeSet<QueuePosition>>,
+    ready_messages_by_target: BTreeMap<Target, BTreeSet<QueuePosition>>,
     usage_by_source: BTreeMap<MessageSource, QueueUsage>,
     total_usage: QueueUsage,
     last_message_number: u64,
@@ -107,9 +107,9 @@ impl QueueUsage {
         (self.messages, self.bytes) = (self.messages.saturating_sub(1), self.bytes.saturating_sub(bytes));
     }
 
-    fn has_capacity_for(&self, bytes: u64, divisor: u64, bytes_max: u64) -> bool {
-        self.messages < QUEUED_MESSAGES_MAX / divisor as usize
-            && self.bytes.saturating_add(bytes) <= bytes_max / divisor
+    fn has_capacity_for(&self, bytes: u64, quota_divisor: u64, bytes_max: u64) -> bool {
+        self.messages < QUEUED_MESSAGES_MAX / quota_divisor as usize
+            && self.bytes.saturating_add(bytes) <= bytes_max / quota_divisor
     }
 }
 
@@ -145,22 +145,22 @@ impl MessageQueue {
         let bytes = queued.message.len();
         self.usage_by_source.entry(queued.source.clone()).or_default().add(bytes);
         self.total_usage.add(bytes);
-        self.numbers_by_id.insert(queued.message.id, self.last_message_number);
+        self.queue_numbers_by_message_id.insert(queued.message.id, self.last_message_number);
         self.expiries.insert((queued.expires_at, self.last_message_number));
-        self.messages_by_number.insert(self.last_message_number, queued);
+        self.messages_by_queue_number.insert(self.last_message_number, queued);
         self.last_message_number
     }
 
-    pub fn number_of(&self, message: MessageId) -> Option<u64> {
-        self.numbers_by_id.get(&message).copied()
+    pub fn queue_number_of(&self, message: MessageId) -> Option<u64> {
+        self.queue_numbers_by_message_id.get(&message).copied()
     }
 
     pub fn get(&self, number: u64) -> Option<&QueuedMessage> {
-        self.messages_by_number.get(&number)
+        self.messages_by_queue_number.get(&number)
     }
 
     pub fn get_mut(&mut self, number: u64) -> Option<&mut QueuedMessage> {
-        self.messages_by_number.get_mut(&number)
+        self.messages_by_queue_number.get_mut(&number)
     }
 
     /// Returns the earliest expiry and the number of its message.
@@ -170,7 +170,7 @@ impl MessageQueue {
 
     /// Changes the expiry of a message.
     pub fn set_expiry(&mut self, number: u64, at: Mono) {
-        if let Some(queued) = self.messages_by_number.get_mut(&number) {
+        if let Some(queued) = self.messages_by_queue_number.get_mut(&number) {
             self.expiries.remove(&(queued.expires_at, number));
             self.expiries.insert((at, number));
             queued.expires_at = at;
@@ -179,32 +179,34 @@ impl MessageQueue {
 
     /// Returns all messages with their numbers, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = (u64, &QueuedMessage)> {
-        self.messages_by_number.iter().map(|(number, queued)| (*number, queued))
+        self.messages_by_queue_number.iter().map(|(number, queued)| (*number, queued))
     }
 
     /// Returns the messages that can be delivered or forwarded, by target.
-    pub fn ready_by_target(&self) -> &BTreeMap<Target, BTreeSet<QueuePosition>> {
-        &self.ready_by_target
+    pub fn ready_messages_by_target(&self) -> &BTreeMap<Target, BTreeSet<QueuePosition>> {
+        &self.ready_messages_by_target
     }
 
-    pub fn target_state_mut(&mut self, number: u64, target: &Target) -> Option<&mut TargetState> {
-        self.messages_by_number.get_mut(&number)?.targets.get_mut(target)
+    pub fn target_state_mut(&mut self, number: u64, target: &Target) -> Option<&mut TargetDeliveryState> {
+        self.messages_by_queue_number.get_mut(&number)?.targets.get_mut(target)
     }
 
-    /// Adds a target to a message, or raises the hop count of an existing target. The target then waits to be
-    /// persisted, unless an instance is processing the message.
+    /// Adds a delivery target to a queued message, or raises the hop count of an existing target. Delivery to
+    /// that target then waits until the change is persisted, unless an instance is already processing the
+    /// message.
     pub fn add_target(&mut self, number: u64, target: &Target, hops: u32) {
-        let Some(queued) = self.messages_by_number.get_mut(&number) else { return };
+        let Some(queued) = self.messages_by_queue_number.get_mut(&number) else { return };
         if !queued.targets.is_empty() && !queued.targets.contains_key(target) {
-            queued.charged_bytes += BYTES_PER_TARGET;
-            self.total_usage.bytes += BYTES_PER_TARGET;
-            self.usage_by_source.entry(queued.source.clone()).or_default().bytes += BYTES_PER_TARGET;
+            queued.quota_bytes += QUOTA_BYTES_PER_EXTRA_TARGET;
+            self.total_usage.bytes += QUOTA_BYTES_PER_EXTRA_TARGET;
+            self.usage_by_source.entry(queued.source.clone()).or_default().bytes +=
+                QUOTA_BYTES_PER_EXTRA_TARGET;
         }
-        let new = TargetState {
+        let new = TargetDeliveryState {
             stage: DeliveryStage::AwaitingPersist,
             hops,
             rejection_count: 0,
-            unconfirmed_peer: None,
+            unconfirmed_custodian: None,
         };
         let state = queued.targets.entry(target.clone()).or_insert(new);
         state.hops = hops.max(state.hops);
@@ -215,29 +217,29 @@ impl MessageQueue {
 
     /// Sets the delivery stage of a message for one target.
     pub fn set_stage(&mut self, number: u64, target: &Target, stage: DeliveryStage) {
-        let Some(queued) = self.messages_by_number.get_mut(&number) else { return };
+        let Some(queued) = self.messages_by_queue_number.get_mut(&number) else { return };
         let position = (Reverse(queued.message.urgency), number);
         let Some(state) = queued.targets.get_mut(target) else { return };
         state.stage = stage;
-        if stage == DeliveryStage::Ready {
-            self.ready_by_target.entry(target.clone()).or_default().insert(position);
+        if stage == DeliveryStage::ReadyToSend {
+            self.ready_messages_by_target.entry(target.clone()).or_default().insert(position);
         } else {
             self.remove_from_ready(target, position);
         }
     }
 
     fn remove_from_ready(&mut self, target: &Target, position: QueuePosition) {
-        if let Some(positions) = self.ready_by_target.get_mut(target) {
+        if let Some(positions) = self.ready_messages_by_target.get_mut(target) {
             positions.remove(&position);
             if positions.is_empty() {
-                self.ready_by_target.remove(target);
+                self.ready_messages_by_target.remove(target);
             }
         }
     }
 
     /// Removes a target from a message, and removes the message if it was the last target.
     pub fn remove_target(&mut self, ctx: &mut Context, number: u64, target: &Target) {
-        let Some(queued) = self.messages_by_number.get_mut(&number) else { return };
+        let Some(queued) = self.messages_by_queue_number.get_mut(&number) else { return };
         let position = (Reverse(queued.message.urgency), number);
         queued.targets.remove(target);
         let is_last = queued.targets.is_empty();
@@ -251,10 +253,10 @@ impl MessageQueue {
 
     /// Removes a message with all its targets from memory and disk.
     pub fn remove(&mut self, ctx: &mut Context, number: u64) -> Option<QueuedMessage> {
-        let queued = self.messages_by_number.remove(&number)?;
-        let (position, bytes) = ((Reverse(queued.message.urgency), number), queued.charged_bytes);
+        let queued = self.messages_by_queue_number.remove(&number)?;
+        let (position, bytes) = ((Reverse(queued.message.urgency), number), queued.quota_bytes);
         queued.targets.keys().for_each(|target| self.remove_from_ready(target, position));
-        self.numbers_by_id.remove(&queued.message.id);
+        self.queue_numbers_by_message_id.remove(&queued.message.id);
         self.expiries.remove(&(queued.expires_at, number));
         self.total_usage.remove(bytes);
         if let Some(used) = self.usage_by_source.get_mut(&queued.source) {
@@ -263,27 +265,27 @@ impl MessageQueue {
                 self.usage_by_source.remove(&queued.source);
             }
         }
-        ctx.queue_write(Write::DropEntry { key: bundle_key(queued.message.id) });
-        ctx.queue_write(Write::DropEntry { key: custody_key(queued.message.id) });
+        ctx.queue_write(Write::DropEntry { key: bundle_database_key(queued.message.id) });
+        ctx.queue_write(Write::DropEntry { key: custody_database_key(queued.message.id) });
         Some(queued)
     }
 
     /// Persists a new message and its custody entry.
     pub fn persist(&mut self, ctx: &mut Context, number: u64) {
-        let Some(queued) = self.messages_by_number.get(&number) else { return };
+        let Some(queued) = self.messages_by_queue_number.get(&number) else { return };
         let entry = CustodyEntry::Bundle(queued.message.bytes().to_vec().into());
         let value = wire::encode(&Entry::Message(entry));
-        ctx.queue_write(Write::PutEntry { key: bundle_key(queued.message.id), value });
+        ctx.queue_write(Write::PutEntry { key: bundle_database_key(queued.message.id), value });
         self.persist_custody(ctx, number);
     }
 
     /// Persists the custody entry of a message, which lists its remaining targets.
     pub fn persist_custody(&self, ctx: &mut Context, number: u64) {
-        let Some(queued) = self.messages_by_number.get(&number) else { return };
+        let Some(queued) = self.messages_by_queue_number.get(&number) else { return };
         let ttl = queued.remaining_ttl(ctx.now.mono);
         let custody = Custody {
             message: queued.message.id,
-            share: Target::encode_share(queued.targets.keys(), &queued.excluded_workloads),
+            share: Target::to_wire_subscribers(queued.targets.keys(), &queued.excluded_workloads),
             expires: queued.wall_clock_expiry.unwrap_or_else(|| ctx.wall_time() + ttl),
             left_ms: ttl.as_millis() as u64,
             hops: queued.targets.values().map(|state| state.hops).max().unwrap_or(0),
@@ -293,7 +295,7 @@ impl MessageQueue {
             },
         };
         let value = wire::encode(&Entry::Message(CustodyEntry::Custody(custody)));
-        ctx.queue_write(Write::PutEntry { key: custody_key(queued.message.id), value });
+        ctx.queue_write(Write::PutEntry { key: custody_database_key(queued.message.id), value });
     }
 }
 
@@ -304,7 +306,7 @@ impl QueuedMessage {
         Self {
             message,
             source,
-            charged_bytes: room,
+            quota_bytes: room,
             targets: legs,
             excluded_workloads: all_but,
             queued_at: now,
@@ -319,10 +321,10 @@ impl QueuedMessage {
     }
 }
 
-fn bundle_key(message: MessageId) -> Vec<u8> {
+fn bundle_database_key(message: MessageId) -> Vec<u8> {
     format!("message/{message}").into_bytes()
 }
 
-fn custody_key(message: MessageId) -> Vec<u8> {
+fn custody_database_key(message: MessageId) -> Vec<u8> {
     format!("message/{message}/custody").into_bytes()
 }

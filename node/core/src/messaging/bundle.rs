@@ -24,18 +24,19 @@ use std::time::Duration;
 pub(crate) const BUNDLE_BYTES_MAX: usize = BODY_BYTES_MAX + 4 * 1024;
 /// The epoch of bundle timestamps, which count milliseconds from the start of the year 2000.
 const DTN_EPOCH: Wall = Wall(946_684_800_000);
-/// The number that RFC 9171 assigns to a bundle's payload block, as both its block number and its block type.
-const PAYLOAD_BLOCK: u64 = 1;
+/// The block number of a bundle's payload block. RFC 9171 assigns the same value as its block type.
+const PAYLOAD_BLOCK_NUMBER: u64 = 1;
 /// The types of the bundle blocks that forwarding nodes add: previous node, bundle age and hop count (RFC
 /// 9171). `SECURITY_BLOCK_TYPES` lists the integrity and confidentiality blocks (RFC 9172).
 const FORWARDING_BLOCK_TYPES: [u64; 3] = [6, 7, 10];
 const SECURITY_BLOCK_TYPES: [u64; 2] = [11, 12];
 /// The bundle block flag that means "delete the bundle if this block cannot be processed".
 const MUST_BE_PROCESSED_FLAG: u64 = 0x04;
-/// The prefix that marks the service name of a `dtn` endpoint as a group, that is, a topic.
-const GROUP_PREFIX: char = '~';
-/// The phrase by which decoding errors refer to a bundle.
-const ERROR_SUBJECT: &str = "a message";
+/// The prefix that distinguishes topics in `dtn` endpoint IDs. A service name with this prefix denotes a
+/// group endpoint, which represents a topic.
+const GROUP_ENDPOINT_PREFIX: char = '~';
+/// The name for a bundle in decoding error messages.
+const BUNDLE_NAME_IN_ERRORS: &str = "a message";
 
 /// The decoded payload of a bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -85,7 +86,7 @@ impl Message {
             body: &publication.body,
         };
         let destination = match &to {
-            Address::Topic(topic) => dtn_endpoint(&mesh, format!("{GROUP_PREFIX}{topic}")),
+            Address::Topic(topic) => dtn_endpoint(&mesh, format!("{GROUP_ENDPOINT_PREFIX}{topic}")),
             Address::Inbox { node, workload, number } => dtn_endpoint(node, format!("{workload}/{number}")),
         };
         // `None` means that the clock has no usable time.
@@ -102,13 +103,17 @@ impl Message {
     /// Decodes and validates a bundle from a peer or from disk.
     pub fn read(bytes: &[u8]) -> Result<Self, WireError> {
         if bytes.len() > BUNDLE_BYTES_MAX {
-            return Err(WireError::TooLong { what: ERROR_SUBJECT, len: bytes.len(), max: BUNDLE_BYTES_MAX });
+            return Err(WireError::TooLong {
+                what: BUNDLE_NAME_IN_ERRORS,
+                len: bytes.len(),
+                max: BUNDLE_BYTES_MAX,
+            });
         }
         let bytes = &*strip_extension_blocks(bytes).map_err(malformed_bundle_error)?;
         let bundle =
             ParsedBundle::parse_with_keys(bytes, &KeySet::EMPTY).map_err(malformed_bundle_error)?.bundle;
-        let payload = bundle.blocks.get(&PAYLOAD_BLOCK).map_or(0..0, |block| block.payload_range());
-        let content = decode_content(bytes.get(payload.clone()).unwrap_or_default())?;
+        let payload = bundle.blocks.get(&PAYLOAD_BLOCK_NUMBER).map_or(0..0, |block| block.payload_range());
+        let content = decode_payload(bytes.get(payload.clone()).unwrap_or_default())?;
         let has_valid_lengths = content.body.len() <= BODY_BYTES_MAX
             && content.reply_to.is_none_or(|topic| topic.len() <= TOPIC_BYTES_MAX);
         if !has_valid_lengths || bundle.lifetime > LIFETIME_MAX {
@@ -122,7 +127,7 @@ impl Message {
         );
         let (authority, name) = split_endpoint(&bundle.destination)
             .ok_or_else(|| malformed_bundle_error("the destination is not a dtn endpoint"))?;
-        let to = match name.strip_prefix(GROUP_PREFIX) {
+        let to = match name.strip_prefix(GROUP_ENDPOINT_PREFIX) {
             Some(topic) => Address::Topic(topic.parse().map_err(malformed_bundle_error)?),
             None => Address::parse_inbox(&format!("//{authority}/{name}"))
                 .ok_or_else(|| malformed_bundle_error("the destination is not a valid inbox"))?,
@@ -158,25 +163,25 @@ impl Message {
 
     /// Returns the published body.
     pub fn body(&self) -> &[u8] {
-        self.content().map_or(&[], |content| content.body)
+        self.decoded_payload().map_or(&[], |content| content.body)
     }
 
     /// Returns the address for a reply, if any.
     pub fn reply_to(&self) -> Option<&str> {
-        self.content()?.reply_to
+        self.decoded_payload()?.reply_to
     }
 
-    fn content(&self) -> Option<BundlePayload<'_>> {
-        decode_content(self.bytes.get(self.payload_range.clone())?).ok()
+    fn decoded_payload(&self) -> Option<BundlePayload<'_>> {
+        decode_payload(self.bytes.get(self.payload_range.clone())?).ok()
     }
 }
 
-fn decode_content(payload: &[u8]) -> Result<BundlePayload<'_>, WireError> {
-    wire::decode_open(ERROR_SUBJECT, payload, BUNDLE_BYTES_MAX)
+fn decode_payload(payload: &[u8]) -> Result<BundlePayload<'_>, WireError> {
+    wire::decode_open(BUNDLE_NAME_IN_ERRORS, payload, BUNDLE_BYTES_MAX)
 }
 
 fn malformed_bundle_error(why: impl ToString) -> WireError {
-    WireError::Malformed { what: ERROR_SUBJECT, why: why.to_string() }
+    WireError::Malformed { what: BUNDLE_NAME_IN_ERRORS, why: why.to_string() }
 }
 
 fn dtn_endpoint(node: &impl ToString, name: String) -> Eid {
@@ -207,7 +212,7 @@ fn strip_extension_blocks(bytes: &[u8]) -> Result<Cow<'_, [u8]>, minicbor::decod
         let (start, mut block) = (decoder.position(), decoder.probe());
         let (_, kind, _, flags) = (block.array()?, block.u64()?, block.u64()?, block.u64()?);
         decoder.skip()?;
-        if kind == PAYLOAD_BLOCK {
+        if kind == PAYLOAD_BLOCK_NUMBER {
             return match decoder.datatype()? {
                 Type::Break if start == primary => Ok(Cow::Borrowed(bytes)),
                 Type::Break => Ok(Cow::Owned([&bytes[..primary], &bytes[start..]].concat())),

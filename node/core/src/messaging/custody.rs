@@ -9,7 +9,7 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_model::{NodeId, Wall, WorkloadName};
 
-/// Maximum number of workloads listed in one [`Share`].
+/// Maximum number of subscribing workloads that a custody transfer lists by name in its [`Share`].
 pub const SUBSCRIBERS_MAX: usize = 256;
 /// Maximum number of offers or responses in one [`CustodyMessage`].
 pub const OFFERS_MAX: usize = 256;
@@ -21,8 +21,8 @@ pub struct Share {
     /// The subscribing workloads that are included by name.
     #[n(0)]
     pub subscribers: Vec<WorkloadName>,
-    /// If present, the set also includes all other subscribers, except for the listed workloads. This form is
-    /// used until the message reaches a node that has the list of subscribers.
+    /// If present, all subscribers of the topic are included too, except for the workloads in this list. This
+    /// form is used until the message reaches a node that knows the topic's subscribers.
     #[n(1)]
     pub all_but: Option<Vec<WorkloadName>>,
 }
@@ -33,11 +33,12 @@ pub enum CustodyMessage {
     /// Requests that the receiver take custody of a message.
     #[n(0)]
     Transfer(#[n(0)] Transfer),
-    /// Offers messages, so that the receiver can report whether it needs them. Sent instead of a transfer if
-    /// an earlier transfer may have arrived, or if the peer has never responded.
+    /// Offers messages without sending their contents, so that the receiver can report whether it needs them.
+    /// Sent instead of a transfer if an earlier transfer may have arrived, or if the peer has never
+    /// responded.
     #[n(1)]
     Offer(#[n(0)] Vec<Offered>),
-    /// Responses to transfers and offers.
+    /// The receiver's responses to requests that it take custody of messages (transfers and offers).
     #[n(2)]
     Answer(#[n(0)] Vec<Answer>),
 }
@@ -52,7 +53,7 @@ pub struct Transfer {
     /// The message, encoded as an RFC 9171 bundle.
     #[n(1)]
     pub bundle: ByteVec,
-    /// The subscribers for which the receiver takes custody.
+    /// The subscribing workloads to which the receiver becomes responsible for delivering the message.
     #[n(2)]
     pub share: Share,
     /// The message's remaining lifetime in milliseconds. It is a duration rather than a timestamp because the
@@ -74,7 +75,7 @@ pub struct Offered {
     /// The ID of the offered message.
     #[n(1)]
     pub message: MessageId,
-    /// The subscribers for which the receiver would take custody.
+    /// The subscribing workloads to which the receiver would become responsible for delivering the message.
     #[n(2)]
     pub share: Share,
     /// The size of the encoded message, in bytes.
@@ -136,7 +137,7 @@ pub struct Custody {
     /// The message ID.
     #[n(0)]
     pub message: MessageId,
-    /// The subscribers for which this node has custody.
+    /// The subscribing workloads to which this node is responsible for delivering the message.
     #[n(1)]
     pub share: Share,
     /// When the message expires, by this node's clock.

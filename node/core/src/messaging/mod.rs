@@ -35,8 +35,8 @@ impl fmt::Display for MessageId {
     }
 }
 
-/// The priority of a message, which decides the order of sending when not all messages can be sent. The
-/// values are the priority classes of the Bundle Protocol before version 7.
+/// The priority of a message. When not all messages can be sent, those with a higher priority are sent first.
+/// The values match the priority classes of the Bundle Protocol before version 7.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Urgency {
     /// Lowest priority.
@@ -49,7 +49,7 @@ pub enum Urgency {
 }
 
 impl From<u8> for Urgency {
-    /// Maps unknown higher values from newer versions to `Expedited`.
+    /// Converts a numeric priority. Unknown higher values, which newer versions may send, become `Expedited`.
     fn from(number: u8) -> Self {
         match number {
             0 => Self::Bulk,
@@ -146,7 +146,7 @@ pub enum PublishError {
         messages: usize,
         /// Total size of the queued messages that count against the quota.
         bytes: u64,
-        /// The quota that was exceeded: the workload's or the node's.
+        /// The message queue quota that was exceeded: either the workload's or the node's.
         whose: Quota,
     },
     /// The node cannot store the message, for example because its disk is not writable. Contains the reason.

@@ -185,8 +185,8 @@ impl Topics {
         self.subscribes.iter().any(|filter| filter.passes(topic))
     }
 
-    /// Checks the number of topic filters. If there are too many, returns a description of the exceeded limit
-    /// and the limit's value.
+    /// Checks the number of topic filters. If there are too many, returns the limit's description and its
+    /// value.
     pub fn beyond(&self) -> Option<(&'static str, u64)> {
         let longest = self.publishes.len().max(self.subscribes.len());
         (longest > FILTERS_MAX)

@@ -18,7 +18,7 @@ const LEDGER_BYTES_MAX: usize = 512 * 1024;
 #[cbor(map)]
 pub struct Ledger {
     /// The ledger's version number. It is incremented on every change, so that a delayed compare-and-swap
-    /// never matches.
+    /// based on an older ledger always fails.
     #[n(0)]
     pub version: u64,
     /// The current phase of the migration.
@@ -113,8 +113,8 @@ pub struct Report {
     /// The copy progress, according to the ledger that the node read most recently.
     #[n(3)]
     pub progress: Progress,
-    /// The reason why the provider check failed, the ledger is unusable, or the migration was cancelled, if
-    /// any.
+    /// A description of the problem, if any: a failed provider check, an unusable migration ledger, or the
+    /// reason for a cancellation.
     #[n(4)]
     pub why: Option<String>,
     /// The longest time for which the node paused operations, in milliseconds.
@@ -145,7 +145,7 @@ impl Ledger {
         wire::decode_open("the ledger of a migration", bytes, LEDGER_BYTES_MAX)
     }
 
-    pub(super) fn all_ready(&self) -> bool {
+    pub(super) fn are_all_members_ready(&self) -> bool {
         self.members.iter().all(|member| member.is_ready)
     }
 
@@ -163,9 +163,9 @@ impl Ledger {
         nodes.map(|(_, name)| name.clone()).chain(zones.map(|zone| format!("the zone {zone}"))).collect()
     }
 
-    /// Formats the names of the participants that delay the phase: the `absent` ones or, if there are none,
-    /// the members that are not ready.
-    pub(super) fn format_stragglers(&self, mut absent: Vec<String>) -> String {
+    /// Formats the names of the nodes that the migration is waiting for. These are the nodes in `absent` or,
+    /// if that list is empty, the members that are not ready.
+    pub(super) fn format_awaited_nodes(&self, mut absent: Vec<String>) -> String {
         if absent.is_empty() {
             absent.extend(
                 self.members.iter().filter(|member| !member.is_ready).map(|member| member.name.clone()),

@@ -24,17 +24,17 @@ use orbweave_model::{Mono, NodeId, limit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Maximum duration of a freeze, in which store operations are paused while the last writes are copied. The
-/// value ensures that no operation waits a full second.
-const FREEZE_DURATION_MAX: Duration = Duration::from_millis(800);
-/// Maximum number of attempts to pause operations and complete the migration before it is cancelled. The
-/// attempts are `FREEZE_RETRY_DELAY` apart.
-const FREEZE_ATTEMPTS_MAX: u32 = 5;
-const FREEZE_RETRY_DELAY: Duration = Duration::from_secs(2);
-/// Minimum duration of the gathering phase, in which nodes join the migration. The delay lets a former slot
-/// holder, which is not required to join, finish a request that it is still serving.
-const GATHERING_DURATION_MIN: Duration = Duration::from_millis(500);
-/// Time without a change to the ledger after which the migration is cancelled.
+/// Maximum time for which store operations are paused while a migration copies the last writes. The value
+/// ensures that no operation waits a full second.
+const OPERATION_PAUSE_DURATION_MAX: Duration = Duration::from_millis(800);
+/// Maximum number of attempts to pause store operations and complete the migration. If all fail, the
+/// migration is cancelled. The attempts are `OPERATION_PAUSE_RETRY_DELAY` apart.
+const OPERATION_PAUSE_ATTEMPTS_MAX: u32 = 5;
+const OPERATION_PAUSE_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Minimum duration of a migration's first phase, in which nodes join it. A node that recently gave up its
+/// slot need not join, so this delay lets it finish a request in progress.
+const JOIN_PHASE_DURATION_MIN: Duration = Duration::from_millis(500);
+/// Time after which a migration is cancelled if its shared state (the ledger) has not changed.
 const MIGRATION_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval at which the node that copies all keys records its progress in the ledger.
 const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -45,8 +45,8 @@ const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_millis(250);
 pub struct Writers {
     /// The writers in this node's zone, with their names.
     pub nodes: BTreeMap<NodeId, String>,
-    /// The zones that contain writers. The individual writers in a zone are tracked by the migration's
-    /// members in that zone.
+    /// The zones that contain nodes that may write to the stores. In each zone, the nodes that take part in
+    /// the migration track the individual writers.
     pub zones: BTreeSet<String>,
 }
 
@@ -55,16 +55,17 @@ pub struct Writers {
 pub struct Local {
     /// The nodes and zones that may write to the store, all of which must take part in the migration.
     pub writers: Writers,
-    /// Whether this node wrote to the old store before it started tracking the keys that it writes.
+    /// Whether this node wrote to the old store before it started to track its writes for the migration.
     pub wrote_before: bool,
-    /// Whether this node has connected to the new provider and, if it is the node that copies all keys, has
-    /// emptied the new store.
+    /// Whether this node is ready for copying to start: it has connected to the new provider. The node that
+    /// copies all keys must also have emptied the new store.
     pub is_prepared: bool,
     /// The copy progress, if this node is the one that copies all keys.
     pub progress: Progress,
     /// Whether this node is the one that copies all keys, and has finished copying them.
     pub has_copied_all: bool,
-    /// Whether this node has paused new operations, has none in flight, and has copied all tracked keys.
+    /// Whether this node is ready for the switch to the new provider: it has paused new store operations, has
+    /// none in flight, and has copied the keys that it wrote during the migration.
     pub is_drained: bool,
     /// The error that prevents this node from continuing, if any.
     pub failure: Option<String>,
@@ -88,18 +89,18 @@ pub enum Gate {
 /// The migration state machine of one node.
 #[derive(Debug)]
 pub struct Participant {
-    me: Member,
+    local_member: Member,
     /// The phase and freeze count in the most recently read ledger, and when this node first observed those
     /// values.
     observed_phase: Option<((Phase, u32), Mono)>,
     /// The version of the most recently read ledger, and when this node first observed that version.
-    observed_version: Option<(u64, Mono)>,
+    observed_ledger_version: Option<(u64, Mono)>,
 }
 
 impl Participant {
     /// Creates a participant that has not read the ledger yet.
     pub fn new(me: Member) -> Self {
-        Self { me, observed_phase: None, observed_version: None }
+        Self { local_member: me, observed_phase: None, observed_ledger_version: None }
     }
 
     /// Returns whether this node is the copier, the member that copies all keys.
@@ -132,11 +133,11 @@ impl Participant {
     }
 
     fn advance(&mut self, now: Mono, ledger: &mut Ledger, local: &Local) -> Result<(), CancelReason> {
-        if self.observed_version.is_some_and(|(seen, _)| ledger.version < seen) {
+        if self.observed_ledger_version.is_some_and(|(seen, _)| ledger.version < seen) {
             return Err(CancelReason::DataLost);
         }
-        let in_phase = unchanged_for(&mut self.observed_phase, (ledger.phase, ledger.freezes), now);
-        let unchanged = unchanged_for(&mut self.observed_version, ledger.version, now);
+        let in_phase = time_since_last_change(&mut self.observed_phase, (ledger.phase, ledger.freezes), now);
+        let unchanged = time_since_last_change(&mut self.observed_ledger_version, ledger.version, now);
         if let Some(why) = &local.failure {
             return Err(CancelReason::LocalFailure(why.clone()));
         }
@@ -148,11 +149,13 @@ impl Participant {
         }
         match ledger.phase {
             Phase::Gathering => {
-                ledger.members[index].is_ready |= may_be_ready && in_phase >= GATHERING_DURATION_MIN;
-                if ledger.all_ready() {
+                ledger.members[index].is_ready |= may_be_ready && in_phase >= JOIN_PHASE_DURATION_MIN;
+                if ledger.are_all_members_ready() {
                     ledger.enter_phase(Phase::Copying);
                 } else if unchanged >= MIGRATION_STALL_TIMEOUT {
-                    return Err(CancelReason::WritersAbsent { nodes: ledger.format_stragglers(absent) });
+                    return Err(CancelReason::WritersDidNotJoin {
+                        nodes: ledger.format_awaited_nodes(absent),
+                    });
                 }
             }
             Phase::Copying if unchanged >= MIGRATION_STALL_TIMEOUT => {
@@ -161,18 +164,22 @@ impl Participant {
             Phase::Copying
                 if index == 0
                     && local.has_copied_all
-                    && (ledger.freezes == 0 || in_phase >= FREEZE_RETRY_DELAY) =>
+                    && (ledger.freezes == 0 || in_phase >= OPERATION_PAUSE_RETRY_DELAY) =>
             {
                 ledger.freezes = ledger.freezes.saturating_add(1);
                 ledger.enter_phase(Phase::Frozen);
             }
             Phase::Frozen => {
                 ledger.members[index].is_ready |= may_be_ready && local.is_drained;
-                if ledger.all_ready() {
+                if ledger.are_all_members_ready() {
                     ledger.phase = Phase::Moved;
-                } else if in_phase >= FREEZE_DURATION_MAX && ledger.freezes >= FREEZE_ATTEMPTS_MAX {
-                    return Err(CancelReason::FreezeTimedOut { nodes: ledger.format_stragglers(absent) });
-                } else if in_phase >= FREEZE_DURATION_MAX {
+                } else if in_phase >= OPERATION_PAUSE_DURATION_MAX
+                    && ledger.freezes >= OPERATION_PAUSE_ATTEMPTS_MAX
+                {
+                    return Err(CancelReason::FinalCopyTimedOut {
+                        nodes: ledger.format_awaited_nodes(absent),
+                    });
+                } else if in_phase >= OPERATION_PAUSE_DURATION_MAX {
                     ledger.enter_phase(Phase::Copying);
                 }
             }
@@ -182,22 +189,25 @@ impl Participant {
     }
 
     fn join(&self, ledger: &mut Ledger, local: &Local) -> Result<(), CancelReason> {
-        let name = &self.me.name;
-        if ledger.members.iter().any(|member| member.node == self.me.node) {
-            return Err(CancelReason::Restarted { name: name.clone() });
+        let name = &self.local_member.name;
+        if ledger.members.iter().any(|member| member.node == self.local_member.node) {
+            return Err(CancelReason::MemberRestarted { name: name.clone() });
         }
         if local.wrote_before && ledger.phase != Phase::Gathering {
-            return Err(CancelReason::JoinedLate { name: name.clone() });
+            return Err(CancelReason::MemberJoinedLate { name: name.clone() });
         }
         if ledger.members.len() >= limit::MEMBERS_MAX {
             return Err(CancelReason::TooManyMembers);
         }
-        ledger.members.push(self.me.clone());
+        ledger.members.push(self.local_member.clone());
         Ok(())
     }
 
     fn member_index(&self, ledger: &Ledger) -> Option<usize> {
-        ledger.members.iter().position(|member| (member.node, member.life) == (self.me.node, self.me.life))
+        ledger
+            .members
+            .iter()
+            .position(|member| (member.node, member.life) == (self.local_member.node, self.local_member.life))
     }
 }
 
@@ -207,15 +217,15 @@ enum CancelReason {
     #[error("the old provider lost data during the migration")]
     DataLost,
     #[error("{} did not take part in the migration", .nodes)]
-    WritersAbsent { nodes: String },
+    WritersDidNotJoin { nodes: String },
     #[error("{} stopped copying the keys", .node)]
     CopyStalled { node: String },
     #[error("{} did not copy the last writes in time", .nodes)]
-    FreezeTimedOut { nodes: String },
+    FinalCopyTimedOut { nodes: String },
     #[error("{name} was restarted during the migration")]
-    Restarted { name: String },
+    MemberRestarted { name: String },
     #[error("{name} joined the migration after copying had started")]
-    JoinedLate { name: String },
+    MemberJoinedLate { name: String },
     #[error("more than {} nodes run the workload", limit::MEMBERS_MAX)]
     TooManyMembers,
     /// The driver reported a failure on this node.
@@ -224,7 +234,7 @@ enum CancelReason {
 }
 
 /// Records `value` in `seen`, and returns how long it has been unchanged.
-fn unchanged_for<T: PartialEq>(seen: &mut Option<(T, Mono)>, value: T, now: Mono) -> Duration {
+fn time_since_last_change<T: PartialEq>(seen: &mut Option<(T, Mono)>, value: T, now: Mono) -> Duration {
     seen.take_if(|(before, _)| *before != value);
     now.since(seen.get_or_insert((value, now)).1)
 }

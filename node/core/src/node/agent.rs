@@ -1,6 +1,6 @@
 //! Connects the agent to the rest of the node, and applies its decisions.
 
-use crate::agent::view::{AgentView, LocalPlacement, MemberQueries, ZoneQueries};
+use crate::agent::view::{AgentView, LocalPlacementQueries, MemberQueries, ZoneQueries};
 use crate::agent::{Agent, AgentChanges, ComponentFetch, OfferDecision, PendingClaim, SlotAction};
 use crate::catalogue::Catalogue;
 use crate::claim::Claim;
@@ -18,11 +18,12 @@ use orbweave_scheduler::verdict::Verdict;
 use orbweave_state::membership::MemberState;
 
 impl Node {
-    /// Returns the agent's view of the rest of the node.
+    /// Returns a read-only view of the node's state for the agent, the subsystem that runs this node's
+    /// replicas.
     fn agent_view(&self) -> AgentView<'_> {
         AgentView {
             me: self.ctx.me,
-            local_info: &self.local_info,
+            local_node_info: &self.own_node_info,
             is_leaving: self.is_leaving,
             nodes: &self.nodes,
             catalogue: &self.catalogue,
@@ -33,11 +34,12 @@ impl Node {
         }
     }
 
-    /// Calls `act` on the agent, then queues the affected workloads and starts the requested fetches.
+    /// Calls `act` on the agent, the subsystem that runs this node's replicas. Then queues the affected
+    /// workloads for re-evaluation and starts the requested blob fetches.
     pub(super) fn with_agent<T>(&mut self, act: impl FnOnce(&mut Agent, &mut Context, &Catalogue) -> T) -> T {
         let result = act(&mut self.agent, &mut self.ctx, &self.catalogue);
         let AgentChanges { workloads_to_evaluate: touched, fetches } = self.agent.take_changes();
-        self.reconcile_queue.enqueue_each(touched);
+        self.reconcile_queue.enqueue_many(touched);
         for ComponentFetch { hash, size_bytes: size, workload } in fetches {
             let providers = self.component_sources(&workload);
             self.ctx.emit(Output::Fetch { hash, size, providers });
@@ -70,8 +72,8 @@ impl Node {
         }
     }
 
-    /// Confirms an offer to the placer once the claim is durable, unless the slot has been released in the
-    /// meantime.
+    /// Notifies the offering node that its offer of a slot is accepted, unless the slot has since been
+    /// released. Called once the claim on the slot is durable.
     pub(super) fn accept_offer(&mut self, to: NodeId, offer: u64, key: &(WorkloadName, u32)) {
         if self.agent.holds_slot(key) {
             self.respond_to_offer(to, offer, &key.0, Verdict::Fits);
@@ -98,14 +100,15 @@ impl Node {
 
     /// Prepares a workload's component if this node is a standby for it.
     pub(crate) fn prepare_standby(&mut self, name: &WorkloadName) {
-        if let Some(release) = self.agent.release_to_prepare(&self.agent_view(), name) {
+        if let Some(release) = self.agent.release_to_prepare_as_standby(&self.agent_view(), name) {
             self.with_agent(|agent, ctx, _| agent.prepare_as_standby(ctx, name, release));
         }
     }
 
-    /// Fetches, on behalf of other nodes, the components from which a workload's instances currently start.
-    /// Returns whether each is already stored locally, newest first.
-    pub(crate) fn prefetch_for_other_nodes(&mut self, name: &WorkloadName) -> Vec<bool> {
+    /// Fetches the components that a workload's new instances currently use, so that other nodes can get them
+    /// from this node. Returns, for each component from newest to oldest, whether it is already stored
+    /// locally.
+    pub(crate) fn prefetch_components_for_peers(&mut self, name: &WorkloadName) -> Vec<bool> {
         self.with_agent(|agent, _, catalogue| agent.prefetch_for_other_nodes(catalogue, name))
     }
 
@@ -116,14 +119,14 @@ impl Node {
             self.with_zones(|zones, _, view| zones.on_component_fetched(view, hash));
         }
         self.on_job_blob_fetched(hash, outcome);
-        let has_contact = self.has_contact();
+        let has_contact = self.can_reach_other_nodes();
         self.with_agent(|agent, ctx, catalogue| {
             agent.on_component_fetched(ctx, catalogue, hash, outcome, has_contact);
         });
     }
 
     pub(super) fn on_executor_event(&mut self, instance: InstanceId, event: ExecutorEvent) {
-        let has_contact = self.has_contact();
+        let has_contact = self.can_reach_other_nodes();
         self.with_agent(|agent, ctx, catalogue| {
             agent.on_executor_event(ctx, catalogue, instance, event, has_contact);
         });
@@ -131,8 +134,8 @@ impl Node {
 
     /// Returns whether this node can reach other nodes. This is false only for a node on scheduled links that
     /// is between contacts.
-    fn has_contact(&self) -> bool {
-        !self.is_on_scheduled_links() || self.links.is_attached()
+    fn can_reach_other_nodes(&self) -> bool {
+        !self.is_on_scheduled_links() || self.links.is_attached_to_ground_host()
     }
 
     /// Releases slots that have finished draining, and restarts failed instances whose backoff has elapsed.
@@ -147,7 +150,7 @@ impl Node {
 
     /// Signs and stages the claims that are due.
     pub(super) fn publish_claims(&mut self) {
-        for (name, PendingClaim { after_commit: after, is_correction: contradicts, .. }) in
+        for (name, PendingClaim { after_commit_actions: after, is_correction: contradicts, .. }) in
             self.agent.take_due_claims(self.ctx.now.mono)
         {
             let claim = self.agent.build_claim(&name);
@@ -172,9 +175,9 @@ impl Node {
 
     /// Returns this node's current load: its free resources and the number of slots that it holds.
     pub(crate) fn current_load(&self) -> Load {
-        let (jobs, writes) = (self.job_and_store_resources(), self.ctx.disk.is_writable());
+        let (jobs, writes) = (self.resources_used_by_jobs_and_stores(), self.ctx.disk.is_writable());
         Load {
-            free: self.agent.free_capacity(&self.local_info.capacity, jobs, writes),
+            free: self.agent.free_capacity(&self.own_node_info.capacity, jobs, writes),
             slots: self.agent.slots().len() as u32,
             coordinate: Some(self.links.coordinate()),
         }
@@ -191,30 +194,35 @@ impl Node {
     }
 
     /// Returns whether a holder should give up a slot so that the replica moves to another node.
-    pub(crate) fn should_yield(&self, name: &WorkloadName, slot: u32, holder: NodeId) -> bool {
+    pub(crate) fn should_move_replica(&self, name: &WorkloadName, slot: u32, holder: NodeId) -> bool {
         self.agent.should_yield(&self.agent_view(), name, slot, holder)
     }
 
-    /// Splits a holder's slots into ranges that it should yield (`true`) and ranges that it may keep
+    /// Splits a holder's slots into ranges that should move to another node (`true`) and ranges that may stay
     /// (`false`).
-    pub(crate) fn split_by_yield<'a>(
+    pub(crate) fn split_slots_by_must_move<'a>(
         &'a self,
         name: &'a WorkloadName,
         holder: NodeId,
         slots: SlotRange,
     ) -> impl Iterator<Item = (SlotRange, bool)> + 'a {
-        let parts = self.agent_view().yield_groups(name, slots);
-        parts.map(move |part| (part, self.should_yield(name, part.start, holder)))
+        let parts = self.agent_view().split_into_yield_groups(name, slots);
+        parts.map(move |part| (part, self.should_move_replica(name, part.start, holder)))
     }
 
     /// Returns the reason why a holder's replica should move to another node, or `None` if it may stay.
-    pub(crate) fn yield_reason(&self, name: &WorkloadName, slot: u32, holder: NodeId) -> Option<String> {
+    pub(crate) fn replica_move_reason(
+        &self,
+        name: &WorkloadName,
+        slot: u32,
+        holder: NodeId,
+    ) -> Option<String> {
         self.agent.yield_reason(&self.agent_view(), name, slot, holder)
     }
 
     /// Returns the reason why a holder's replica would have to move to another node under `spec`, which may
     /// not be in effect yet.
-    pub(crate) fn yield_reason_for_spec(
+    pub(crate) fn replica_move_reason_for_spec(
         &self,
         name: &WorkloadName,
         slot: u32,
@@ -225,13 +233,13 @@ impl Node {
     }
 
     /// Returns the nodes that have a workload's component ready for a failover.
-    pub(crate) fn standbys(&self, name: &WorkloadName) -> Vec<NodeId> {
+    pub(crate) fn standby_nodes(&self, name: &WorkloadName) -> Vec<NodeId> {
         self.agent_view().standbys(name)
     }
 
     /// Returns the reason why this node rejects the release that a slot would run, or `None` if it accepts
     /// the release.
-    pub(crate) fn release_rejection(&self, name: &WorkloadName, slot: u32) -> Option<&String> {
+    pub(crate) fn release_rejection_reason(&self, name: &WorkloadName, slot: u32) -> Option<&String> {
         self.agent.desired_revision(&self.catalogue, name, slot)?.release.as_ref().err()
     }
 
@@ -251,7 +259,7 @@ impl MemberQueries for Node {
         self.membership.state(node) == MemberState::Alive
     }
 
-    fn is_new(&self, node: NodeId) -> bool {
+    fn has_recently_joined(&self, node: NodeId) -> bool {
         self.partition_detector.is_new_member(node)
     }
 
@@ -259,8 +267,8 @@ impl MemberQueries for Node {
         Node::counts(self, node)
     }
 
-    fn is_serving(&self, name: &WorkloadName, holder: NodeId) -> bool {
-        Node::is_serving(self, name, holder)
+    fn is_holder_serving_workload(&self, name: &WorkloadName, holder: NodeId) -> bool {
+        Node::is_holder_serving_slots(self, name, holder)
     }
 
     fn is_cut_off_too_long_for(&self, name: &WorkloadName) -> bool {
@@ -273,7 +281,7 @@ impl MemberQueries for Node {
 }
 
 impl ZoneQueries for Node {
-    fn assignment(&self, name: &WorkloadName, slot: u32) -> SlotZoneAssignment {
+    fn slot_zone_assignment(&self, name: &WorkloadName, slot: u32) -> SlotZoneAssignment {
         Node::slot_zone_assignment(self, name, slot)
     }
 
@@ -286,7 +294,7 @@ impl ZoneQueries for Node {
         allotted.map(|(leader, allotment)| (leader, &allotment.claim)).collect()
     }
 
-    fn all_local_slots_running(&self, name: &WorkloadName) -> bool {
+    fn are_all_slots_in_zone_running(&self, name: &WorkloadName) -> bool {
         let running = self.claimed_slots(name, |phase| phase == Phase::Running).map(|(_, slots)| slots);
         self.assigned_slots(name, true).next().is_some()
             && self.zones.local_slots_except(&self.catalogue, name, running).next().is_none()
@@ -297,13 +305,13 @@ impl ZoneQueries for Node {
     }
 }
 
-impl LocalPlacement for Node {
+impl LocalPlacementQueries for Node {
     fn evaluate_fit(&self, name: &WorkloadName, slot: u32) -> Verdict {
         self.placer.evaluate_local_node(&self.placer_view(), name, slot)
     }
 
     fn resources_used_by_jobs(&self) -> Resources {
-        self.job_and_store_resources()
+        self.resources_used_by_jobs_and_stores()
     }
 
     fn may_take_load_from(&self, holder: NodeId) -> bool {

@@ -12,65 +12,66 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Interval of the periodic maintenance on a node on scheduled links.
-pub(super) const SCHEDULED_TICK_INTERVAL: Duration = Duration::from_secs(15);
-/// Delay before a node on scheduled links starts a record exchange, after a contact starts or a new record is
-/// written.
-const EXCHANGE_DELAY: Duration = Duration::from_millis(500);
-/// Delay before a failed record exchange is retried with the next host.
-const EXCHANGE_RETRY_DELAY: Duration = Duration::from_secs(10);
+pub(super) const SCHEDULED_LINK_NODE_TICK_INTERVAL: Duration = Duration::from_secs(15);
+/// Delay before a node on scheduled links exchanges records with a directly connected member. The delay
+/// starts when a contact begins or a new record is written.
+const RECORD_EXCHANGE_DELAY: Duration = Duration::from_millis(500);
+/// Delay before a failed record exchange is retried with the next directly connected member.
+const RECORD_EXCHANGE_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Sentinel time meaning that no record exchange is scheduled, because there is nothing to exchange or no
 /// host is attached.
 const NO_EXCHANGE_SCHEDULED: Mono = Mono(u64::MAX);
 
 impl Node {
-    /// Handles a new link to a host. Returns whether this node must send its node record to the host.
-    pub(super) fn on_host_up(&mut self, host: NodeId) -> bool {
+    /// Handles a new link from this node, which is on scheduled links, to the member `host`. Returns whether
+    /// this node must send its node record to that member.
+    pub(super) fn on_attached_host_link_up(&mut self, host: NodeId) -> bool {
         if self.links.attach_to_host(host) {
-            self.schedule_exchange();
+            self.schedule_record_exchange();
             return !self.publish_liveness_if_due();
         }
         true
     }
 
-    /// Handles the loss of the link to a host.
-    pub(super) fn on_host_down(&mut self, host: NodeId) {
+    /// Handles the loss of the link from this node, which is on scheduled links, to the member `host`.
+    pub(super) fn on_attached_host_link_down(&mut self, host: NodeId) {
         self.links.detach_from_host(host);
-        if !self.links.is_attached() {
-            self.sync.set_next_reconciliation(NO_EXCHANGE_SCHEDULED);
+        if !self.links.is_attached_to_ground_host() {
+            self.sync.set_next_reconciliation_at(NO_EXCHANGE_SCHEDULED);
         }
     }
 
-    /// Republishes this node's record if a liveness update is due and a host is attached. Returns whether the
-    /// update was due.
+    /// Republishes this node's record to show that the node is alive, if that is due and a member is directly
+    /// connected. Returns whether the update was due.
     pub(crate) fn publish_liveness_if_due(&mut self) -> bool {
         let is_due = self.links.is_liveness_update_due(self.ctx.wall_time());
-        if is_due && self.links.is_attached() {
+        if is_due && self.links.is_attached_to_ground_host() {
             self.publish_node_record();
         }
         is_due
     }
 
     /// Schedules a record exchange: promptly during a contact, and otherwise at the next contact.
-    pub(crate) fn schedule_exchange(&mut self) {
-        self.links.set_exchange_due(true);
-        if self.links.is_attached() {
-            self.sync.reconcile_no_later_than(self.ctx.now.mono + EXCHANGE_DELAY);
+    pub(crate) fn schedule_record_exchange(&mut self) {
+        self.links.set_record_exchange_due(true);
+        if self.links.is_attached_to_ground_host() {
+            self.sync.reconcile_no_later_than(self.ctx.now.mono + RECORD_EXCHANGE_DELAY);
         }
     }
 
     /// Starts a record exchange if one is due, trying the hosts in rotation until an exchange succeeds.
-    pub(super) fn exchange_if_due(&mut self) {
-        if self.ctx.now.mono < self.sync.next_reconciliation() {
+    pub(super) fn exchange_records_if_due(&mut self) {
+        if self.ctx.now.mono < self.sync.next_reconciliation_at() {
             return;
         }
-        self.sync.set_next_reconciliation(NO_EXCHANGE_SCHEDULED);
-        let Some((host, is_first)) = self.links.next_exchange_host() else { return };
-        self.sync.set_next_reconciliation(self.ctx.now.mono + EXCHANGE_RETRY_DELAY);
+        self.sync.set_next_reconciliation_at(NO_EXCHANGE_SCHEDULED);
+        let Some((host, is_first)) = self.links.next_record_exchange_host() else { return };
+        self.sync.set_next_reconciliation_at(self.ctx.now.mono + RECORD_EXCHANGE_RETRY_DELAY);
         if self.sync.has_outbound_session() {
             return;
         }
         // Records written from now on belong to the next exchange.
-        self.links.set_exchange_due(self.records.has_unpersisted_records());
+        self.links.set_record_exchange_due(self.records.has_unpersisted_records());
         if !is_first {
             // The host may not have received this node's record.
             self.send_node_record(host);
@@ -79,14 +80,14 @@ impl Node {
     }
 
     /// Handles the end of a record exchange that this node started, and schedules a retry if it failed.
-    pub(super) fn on_exchange_finished(&mut self, id: SyncId, succeeded: bool) {
+    pub(super) fn on_record_exchange_finished(&mut self, id: SyncId, succeeded: bool) {
         if !self.is_on_scheduled_links() || !id.ours {
             return;
         }
         if !succeeded {
-            self.links.set_exchange_due(true);
-        } else if !self.links.is_exchange_due() {
-            self.sync.set_next_reconciliation(NO_EXCHANGE_SCHEDULED);
+            self.links.set_record_exchange_due(true);
+        } else if !self.links.is_record_exchange_due() {
+            self.sync.set_next_reconciliation_at(NO_EXCHANGE_SCHEDULED);
         }
     }
 

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 /// Number of nodes in a zone that store a workload's components, whether or not they run the workload.
 const COMPONENT_COPY_COUNT: usize = 3;
-/// Placeholder slot number with which rendezvous hashing ranks the nodes that store a workload's components.
-/// Standbys are ranked with the same number, so those nodes usually have the component already.
-const RANKING_SLOT: u32 = u32::MAX;
+/// Dummy slot number that is passed to rendezvous hashing to choose the nodes that store a workload's
+/// components. Standby nodes are chosen with the same number, so they usually have the component already.
+const COMPONENT_STORAGE_RANKING_SLOT: u32 = u32::MAX;
 
 impl Node {
     /// Returns the hashes of the blobs that this node must keep because a workload, its previous revision or
@@ -23,7 +23,7 @@ impl Node {
         // The agent assumes that components are not deleted once they are fetched.
         let mut live = self.catalogue.components();
         for desired in self.catalogue.workloads().values().filter(|desired| !desired.spec.deleted) {
-            live.extend(self.refused_components(desired).into_iter().map(|(hash, _)| hash));
+            live.extend(self.components_of_invalid_releases(desired).into_iter().map(|(hash, _)| hash));
         }
         live.extend(self.jobs.blob_hashes());
         live.extend(self.worker.blob_hashes_in_use(&self.ctx));
@@ -32,8 +32,8 @@ impl Node {
 
     /// Returns the component hashes and sizes of a workload's expired or revoked releases. These components
     /// are kept because an operator can sign the releases again.
-    fn refused_components(&self, desired: &DesiredWorkload) -> Vec<(Hash, u64)> {
-        let before_stop = desired.release.is_err().then(|| desired.spec.before_stop());
+    fn components_of_invalid_releases(&self, desired: &DesiredWorkload) -> Vec<(Hash, u64)> {
+        let before_stop = desired.release.is_err().then(|| desired.spec.original_before_revocation());
         let current = before_stop.as_ref().map(|spec| &spec.as_ref().unwrap_or(&*desired.spec).release[..]);
         let is_refused = desired.previous.as_ref().is_some_and(|previous| previous.release.is_err());
         let previous = desired.spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
@@ -55,13 +55,20 @@ impl Node {
         let workloads = self.catalogue.workloads().iter().filter(|(name, desired)| {
             let alive = self.membership.alive();
             !desired.spec.deleted
-                && rank::is_placer(me, name.as_str(), RANKING_SLOT, alive, COMPONENT_COPY_COUNT, is_eligible)
+                && rank::is_placer(
+                    me,
+                    name.as_str(),
+                    COMPONENT_STORAGE_RANKING_SLOT,
+                    alive,
+                    COMPONENT_COPY_COUNT,
+                    is_eligible,
+                )
         });
         let mut spares = BTreeMap::new();
         for (_, desired) in workloads {
             let accepted = desired.releases().map(Release::statement);
             spares.extend(accepted.map(|statement| (statement.blake3, statement.size)));
-            spares.extend(self.refused_components(desired));
+            spares.extend(self.components_of_invalid_releases(desired));
         }
         spares
     }
@@ -72,7 +79,8 @@ impl Node {
         self.links.linked_local_peers().filter(|node| self.counts(*node)).collect()
     }
 
-    /// Sets the minimum time for which this node must have held an expired job before it deletes the job.
+    /// Sets the grace period for deleting expired jobs. This node deletes such a job only after it has held
+    /// the job for at least this long.
     #[doc(hidden)]
     pub fn set_job_expiry_grace_period(&mut self, grace: Duration) {
         self.jobs.set_expiry_grace_period(grace);

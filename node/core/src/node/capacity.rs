@@ -12,14 +12,14 @@ use std::collections::BTreeMap;
 impl Node {
     /// Describes the other zones that have capacity for a replica, if there are any.
     pub(crate) fn describe_zones_with_capacity(&self, spec: &WorkloadSpec) -> Option<String> {
-        self.zones.format_zones_with_capacity(&self.local_info.zone, spec)
+        self.zones.format_zones_with_capacity(&self.own_node_info.zone, spec)
     }
 
     /// Estimates how many more replicas fit on the nodes in this zone that are eligible for a slot.
-    pub(crate) fn replica_capacity(&self, name: &WorkloadName, slot: u32) -> u32 {
+    pub(crate) fn estimate_remaining_replica_capacity(&self, name: &WorkloadName, slot: u32) -> u32 {
         let Some(desired) = self.catalogue.workloads().get(name) else { return 0 };
         let nodes = self.placer_view().eligible_nodes(&desired.spec);
-        let mut candidates = self.candidates(&nodes, name, &desired.spec);
+        let mut candidates = self.placement_candidates(&nodes, name, &desired.spec);
         // Claims cover all nodes, whereas this node receives load reports from only a few.
         let places = free_capacity_by_node(&self.catalogue, &self.nodes, self.membership.alive());
         let free: BTreeMap<NodeId, Resources> =
@@ -37,8 +37,8 @@ impl Node {
         }
     }
 
-    /// Returns whether a slot must wait for a contact, because the only nodes that can take it are this
-    /// zone's nodes on scheduled links.
+    /// Returns whether a slot can be placed only on this zone's nodes on scheduled links, and must therefore
+    /// wait until one of them is in contact.
     pub(crate) fn must_wait_for_contact(&self, name: &WorkloadName, slot: u32) -> bool {
         let Some(desired) = self.catalogue.workloads().get(name).filter(|d| !d.spec.requires.is_empty())
         else {
@@ -52,7 +52,7 @@ impl Node {
         {
             return false;
         }
-        let mut candidates = self.candidates(&scheduled, name, spec);
+        let mut candidates = self.placement_candidates(&scheduled, name, spec);
         for candidate in &mut candidates {
             let info = self.nodes.get(&candidate.node);
             let free = info.map(|info| info.capacity.minus(&self.claimed_resources(candidate.node)));

@@ -20,7 +20,7 @@ impl Node {
         act: impl FnOnce(&mut Catalogue, &mut Context, &CatalogueView<'_>) -> T,
     ) -> T {
         let view = CatalogueView {
-            store: self.records.store(),
+            record_store: self.records.store(),
             authority: &self.authority,
             is_multi_zone: self.zones.is_multi_zone(),
             names: &self.certificates,
@@ -34,45 +34,45 @@ impl Node {
     fn apply_catalogue_changes(&mut self, changes: CatalogueChanges) {
         let CatalogueChanges {
             workloads_to_evaluate: touched,
-            workloads_to_reassign: unassigned,
+            workloads_needing_zone_assignment: unassigned,
             changed_workloads: specified,
             removed_workloads: forgotten,
-            cordon_changed_nodes: services,
-            components_changed: components,
-            contracts_changed: contracts,
-            stop_after_changed: stops,
+            nodes_with_changed_cordon: services,
+            may_have_unused_components: components,
+            partition_contracts_changed: contracts,
+            stop_after_setting_changed: stops,
         } = changes;
-        self.reconcile_queue.enqueue_each(touched);
+        self.reconcile_queue.enqueue_many(touched);
         self.zones.mark_assignments_stale(unassigned);
         for name in forgotten {
             self.leases.remove_workload(&name);
-            self.reconcile_queue.forget(&name);
+            self.reconcile_queue.remove_workload(&name);
         }
         if components {
             self.with_agent(|agent, _, catalogue| agent.prune_prefetches(catalogue));
         }
         for name in specified {
-            self.record_creation_time(&name);
+            self.record_exclusive_workload_creation_time(&name);
             self.update_voters(&name);
         }
         for node in services {
             self.enqueue_workloads_claimed_by(node);
             // Slots that could not be placed may fit now.
-            self.reconcile_queue.enqueue_each(self.placer.vacant_workloads().cloned());
+            self.reconcile_queue.enqueue_many(self.placer.workloads_with_vacant_slots().cloned());
             self.reconcile_queue.enqueue_per_node_workloads(&self.catalogue);
         }
         // Lost zones and majority visibility are tracked only while some workload has a contract.
         if contracts && self.zones.is_multi_zone() {
-            self.zones.request_leader_review();
+            self.zones.request_leader_selection();
         }
         if stops {
             self.check_zone_majority();
         }
     }
 
-    /// Records when an exclusive workload was created, so that a state loss on this node before that time is
-    /// known not to affect the workload's data.
-    fn record_creation_time(&mut self, name: &WorkloadName) {
+    /// Records the creation time of an exclusive workload. If this node lost its state before that time, the
+    /// loss cannot have affected the workload's data.
+    fn record_exclusive_workload_creation_time(&mut self, name: &WorkloadName) {
         let Some(desired) = self.catalogue.workloads().get(name) else { return };
         if desired.spec.exclusive.is_some() && desired.spec.generation == 1 {
             self.leases.record_workload_creation(&mut self.ctx, name, desired.hlc.wall);
@@ -81,7 +81,7 @@ impl Node {
 
     /// Returns whether a node is open for work, cordoned or drained.
     pub fn service(&self, node: NodeId) -> Service {
-        self.catalogue.service_state(node)
+        self.catalogue.cordon_state(node)
     }
 
     /// Returns a node's latest cordon record and its timestamp, or `None` if it has never had one.

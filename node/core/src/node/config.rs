@@ -57,8 +57,8 @@ pub struct Restored {
     pub records: Vec<Vec<u8>>,
     /// The node's own persisted state: the value of the last [`Write::PutSelf`](crate::io::Write::PutSelf).
     pub own: Option<Vec<u8>>,
-    /// The persisted release entries: the value of the last
-    /// [`Write::PutRelease`](crate::io::Write::PutRelease) for each key.
+    /// The persisted entries of accepted releases. For each key, this is the value of the last
+    /// [`Write::PutRelease`](crate::io::Write::PutRelease).
     pub releases: Vec<Vec<u8>>,
     /// The persisted entries of jobs, stores and messages: the value of the last
     /// [`Write::PutEntry`](crate::io::Write::PutEntry) for each key.
@@ -97,9 +97,9 @@ pub(crate) struct PersistedNodeState {
     #[n(1)]
     pub hlc: Hlc,
     #[n(2)]
-    pub instances_started: u64,
-    /// The encoded rollback guard. Present only in older databases, which do not store the guard as separate
-    /// entries.
+    pub started_instance_count: u64,
+    /// The encoded rollback guard, which rejects releases older than those already accepted. Present only in
+    /// older databases; newer ones store the guard as separate entries.
     #[n(3)]
     pub legacy_rollback_guard: Option<ByteVec>,
     /// The details of the loss of this node's voter state, if such a loss was detected.
@@ -107,5 +107,5 @@ pub(crate) struct PersistedNodeState {
     pub state_loss: Option<StateLoss>,
     /// The numbers of the node's most recent incarnations.
     #[n(5)]
-    pub incarnations: Option<Vec<u64>>,
+    pub recent_incarnation_numbers: Option<Vec<u64>>,
 }

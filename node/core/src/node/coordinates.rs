@@ -1,7 +1,7 @@
 //! Network coordinates, from which round-trip times between nodes are estimated. Each node reports its
 //! coordinate to its watchers with its load, and to its whole zone in its node record.
 
-use crate::common::saturating_micros;
+use crate::common::rtt_to_saturating_micros;
 use crate::node::Node;
 use orbweave_model::NodeId;
 use orbweave_scheduler::coordinate::Coordinate;
@@ -55,7 +55,7 @@ impl Node {
         if !self.is_on_scheduled_links()
             && let Some(coordinate) = self.coordinate_of(peer)
         {
-            self.links.update_coordinate(&coordinate, saturating_micros(rtt), [self.ctx.me, peer]);
+            self.links.update_coordinate(&coordinate, rtt_to_saturating_micros(rtt), [self.ctx.me, peer]);
         }
     }
 

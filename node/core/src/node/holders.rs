@@ -7,12 +7,13 @@ use orbweave_model::{NodeId, SlotRange, WorkloadName};
 use orbweave_scheduler::rivals::Phase;
 
 impl Node {
-    /// Returns whether a node's claims on slots are taken into account when scheduling. They are if the node
-    /// is this node, or a member that is not down. While nodes disagree on this, a slot may be claimed and
-    /// released repeatedly.
+    /// Returns whether the scheduler honours a node's claims on slots. This is true for the local node and
+    /// for every member that is not down. While nodes disagree about a member's state, a slot may be claimed
+    /// and released repeatedly.
     pub fn counts(&self, node: NodeId) -> bool {
         let alive = || {
-            self.scheduled_node_has_effective_claims(node).unwrap_or_else(|| self.membership.is_alive(node))
+            self.are_scheduled_link_node_claims_effective(node)
+                .unwrap_or_else(|| self.membership.is_alive(node))
         };
         node == self.ctx.me || (self.nodes.contains_key(&node) && alive())
     }
@@ -35,15 +36,15 @@ impl Node {
         }
     }
 
-    /// Returns the claimed slots of a workload whose phase satisfies `matches_phase`, with the holders that
-    /// retain them.
+    /// Returns a workload's claimed slots and their holders, limited to slots whose phase satisfies
+    /// `matches_phase`. Holders that are no longer entitled to their slots are omitted.
     pub(crate) fn claimed_slots<'a>(
         &'a self,
         name: &'a WorkloadName,
         matches_phase: impl Fn(Phase) -> bool + Copy + 'a,
     ) -> impl Iterator<Item = (NodeId, SlotRange)> + 'a {
         let claims = self.catalogue.claims().get(name).into_iter().flatten();
-        let claims = claims.filter(|(holder, _)| self.retains_slots(name, **holder));
+        let claims = claims.filter(|(holder, _)| self.holder_retains_slots(name, **holder));
         claims.flat_map(move |(holder, claim)| {
             let ranges = claim.ranges.iter().filter(move |range| matches_phase(range.phase));
             ranges.map(move |range| (*holder, range.slots))

@@ -6,18 +6,18 @@ use crate::identity::OtherIncarnationStatus;
 use crate::io::Output;
 use crate::node::Node;
 use crate::node::records::encode_datagram;
-use crate::protocol::body::NodeBody;
+use crate::protocol::body::NodeRecordBody;
 use orbweave_model::Wall;
 use orbweave_state::record::Record;
 
 impl Node {
-    /// Notifies a node that it has lost state or has a duplicate. If the stored node record of `received`'s
-    /// author is from a different incarnation with an equal or higher generation, sends the stored record to
-    /// that author.
-    pub(crate) fn report_other_incarnation(&mut self, received: &Record) {
+    /// Notifies the author of the node record `received` that it has lost state or shares its key with
+    /// another process, by sending it the stored node record. Does so only if the stored record is from a
+    /// different incarnation and has an equal or higher generation.
+    pub(crate) fn notify_author_of_conflicting_incarnation(&mut self, received: &Record) {
         let Some(known) = self.records.store().get(received.id()) else { return };
         let (Ok(known_body), Ok(received_body)) =
-            (NodeBody::from_record(known), NodeBody::from_record(received))
+            (NodeRecordBody::from_record(known), NodeRecordBody::from_record(received))
         else {
             return;
         };
@@ -32,28 +32,28 @@ impl Node {
 
     /// Handles a node record signed with this node's key, which may come from another incarnation.
     pub(crate) fn on_own_node_record(&mut self, record: &Record) {
-        let Ok(body) = NodeBody::from_record(record) else { return };
+        let Ok(body) = NodeRecordBody::from_record(record) else { return };
         let (other, incarnation) = (&body.info, body.incarnation);
         if incarnation == self.identity.own_incarnation {
             return;
         }
-        if record.hlc().wall <= self.ctx.max_plausible_time() {
+        if record.hlc().wall <= self.ctx.latest_plausible_timestamp() {
             self.ctx.hlc.observe(record.hlc());
         }
         if self.identity.record_incarnation(incarnation, other.generation) {
             self.on_state_lost();
         }
-        if other.generation < self.local_info.generation {
+        if other.generation < self.own_node_info.generation {
             return;
         }
-        match self.identity.on_conflict(incarnation, record.hlc()) {
+        match self.identity.classify_conflicting_incarnation(incarnation, record.hlc()) {
             OtherIncarnationStatus::PresumedStopped => {}
-            OtherIncarnationStatus::RunningYounger => {
+            OtherIncarnationStatus::RunningAndStartedLater => {
                 let text = "another process is running with this node's key; it started later and will exit by \
                      itself";
                 self.ctx.emit_event(Event::new(EventKind::Twin, text));
             }
-            OtherIncarnationStatus::RunningOlder => {
+            OtherIncarnationStatus::RunningAndStartedEarlier => {
                 let text = "another process is running with this node's key; it started earlier, so this process \
                      exits";
                 return self.ctx.emit_event(Event::new(EventKind::Twin, text));
@@ -61,13 +61,13 @@ impl Node {
         }
         self.membership.outgrow(self.ctx.now.mono, other.generation);
         // Membership emits an event for the new generation, which causes it to be published.
-        self.drain_membership();
-        self.identity.mark_superseded(self.ctx.hlc.last());
+        self.process_membership_outputs();
+        self.identity.mark_other_incarnation_superseded(self.ctx.hlc.last());
     }
 
     /// Returns the start time of an older process that runs with this node's key, if there is one. This
     /// process must then exit.
     pub fn twin(&self) -> Option<Wall> {
-        self.identity.duplicate_started_at()
+        self.identity.duplicate_process_started_at()
     }
 }

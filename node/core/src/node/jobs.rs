@@ -26,8 +26,8 @@ impl Node {
         &mut self,
         act: impl FnOnce(&mut Jobs, &mut Context, &JobsView<'_>) -> T,
     ) -> T {
-        let (jobs, worker, ctx, refs) = self.split_for_jobs();
-        let refs = JobNodeRefs { worker: Some(worker), ..refs };
+        let (jobs, worker, ctx, refs) = self.borrow_job_subsystems();
+        let refs = NodeStateForJobs { worker: Some(worker), ..refs };
         act(jobs, ctx, &refs.view())
     }
 
@@ -36,17 +36,17 @@ impl Node {
         &mut self,
         act: impl FnOnce(&mut Worker, &mut Context, &JobsView<'_>) -> T,
     ) -> T {
-        let (_, worker, ctx, refs) = self.split_for_jobs();
+        let (_, worker, ctx, refs) = self.borrow_job_subsystems();
         act(worker, ctx, &refs.view())
     }
 
-    fn split_for_jobs(&mut self) -> (&mut Jobs, &mut Worker, &mut Context, JobNodeRefs<'_>) {
-        let refs = JobNodeRefs {
+    fn borrow_job_subsystems(&mut self) -> (&mut Jobs, &mut Worker, &mut Context, NodeStateForJobs<'_>) {
+        let refs = NodeStateForJobs {
             now: self.ctx.now.mono,
             is_disk_writable: self.ctx.disk.is_writable(),
             is_leaving: self.is_leaving,
             state_lost_at: self.leases.loss_detected_at(),
-            info: &self.local_info,
+            own_node_info: &self.own_node_info,
             authority: &self.authority,
             nodes: &self.nodes,
             agent: &self.agent,
@@ -67,7 +67,9 @@ impl Node {
                 worker.on_run_request(ctx, view, from, (job, batch), ticket, input);
             }),
             JobMessage::Over(job, batch) => {
-                self.with_worker(|worker, ctx, view| worker.on_batch_concluded(ctx, view, from, job, batch));
+                self.with_worker(|worker, ctx, view| {
+                    worker.on_batch_no_longer_needed(ctx, view, from, job, batch)
+                });
             }
             JobMessage::Ran(job, batch, ran) => {
                 let (is_coordinator, key) = (self.jobs.is_coordinator_of(&job), (job, batch));
@@ -82,12 +84,12 @@ impl Node {
         }
     }
 
-    /// Resends to a peer that lost its database the tickets of the jobs that it coordinates together with
-    /// this node.
+    /// Resends job tickets (signed job specifications) to a peer that lost its database. Covers the jobs that
+    /// both this node and the peer coordinate.
     fn resend_job_tickets(&mut self, from: NodeId) {
         for ticket in self.jobs.tickets_shared_with(from) {
             // Rate-limit peers that repeat the request.
-            if !self.sync.charge_peer(&self.ctx, from, ticket.len()) {
+            if !self.sync.charge_peer_rate_limit(&self.ctx, from, ticket.len()) {
                 return;
             }
             self.ctx.send(from, JobMessage::Held(ticket));
@@ -106,20 +108,20 @@ impl Node {
         self.with_worker(Worker::tick);
     }
 
-    /// Returns reports from this node's persisted state: for the job `name` or, if `None`, for the newest
-    /// jobs that this node coordinates.
+    /// Returns job reports from this node's persisted state. If `name` is given, reports on that job;
+    /// otherwise reports on the newest jobs that this node coordinates.
     pub fn jobs(&self, name: Option<&WorkloadName>) -> Vec<JobReport> {
         self.jobs.job_reports(&self.ctx, name)
     }
 }
 
-struct JobNodeRefs<'a> {
+struct NodeStateForJobs<'a> {
     now: Mono,
     /// Whether the disk accepts writes.
     is_disk_writable: bool,
     is_leaving: bool,
     state_lost_at: Option<Wall>,
-    info: &'a NodeInfo,
+    own_node_info: &'a NodeInfo,
     authority: &'a Authority,
     nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
     agent: &'a Agent,
@@ -132,14 +134,14 @@ struct JobNodeRefs<'a> {
     worker: Option<&'a Worker>,
 }
 
-impl JobNodeRefs<'_> {
+impl NodeStateForJobs<'_> {
     fn view(&self) -> JobsView<'_> {
         JobsView {
             authority: self.authority,
             rollback_guard: self.catalogue.rollback_guard(),
-            labels: &self.info.labels,
+            labels: &self.own_node_info.labels,
             is_leaving: self.is_leaving,
-            store_lost_at: self.state_lost_at,
+            database_loss_detected_at: self.state_lost_at,
             nodes: self.nodes,
             gateways: self.zones.ranked_gateways(),
             is_gateway: self.zones.is_gateway(),
@@ -148,15 +150,19 @@ impl JobNodeRefs<'_> {
     }
 }
 
-impl MeshQueries for JobNodeRefs<'_> {
+impl MeshQueries for NodeStateForJobs<'_> {
     fn member_state(&self, node: NodeId) -> MemberState {
         // A job needs a link to its workers. Treat an unreachable worker as down, so that its batches run
         // elsewhere.
-        if self.membership.is_unreachable(node) { MemberState::Down } else { self.membership.state(node) }
+        if self.membership.is_alive_but_unreachable(node) {
+            MemberState::Down
+        } else {
+            self.membership.state(node)
+        }
     }
 
-    fn service_state(&self, node: NodeId) -> Service {
-        self.catalogue.service_state(node)
+    fn cordon_state(&self, node: NodeId) -> Service {
+        self.catalogue.cordon_state(node)
     }
 
     fn reported_free_capacity(&self, node: NodeId) -> Option<Resources> {
@@ -164,7 +170,7 @@ impl MeshQueries for JobNodeRefs<'_> {
     }
 
     fn local_free_capacity(&self, jobs: &Resources) -> Resources {
-        self.agent.free_capacity(&self.info.capacity, *jobs, self.is_disk_writable)
+        self.agent.free_capacity(&self.own_node_info.capacity, *jobs, self.is_disk_writable)
     }
 
     fn local_output_hashes(&self) -> BTreeSet<Hash> {
@@ -175,16 +181,16 @@ impl MeshQueries for JobNodeRefs<'_> {
         node_display_name(self.certificates, node)
     }
 
-    fn is_remote(&self, node: NodeId) -> bool {
-        self.links.is_remote(node)
+    fn is_in_other_zone(&self, node: NodeId) -> bool {
+        self.links.is_in_other_zone(node)
     }
 
     fn has_remote_capacity(&self, requires: &Selector, need: &Resources) -> bool {
-        !self.zones.zones_with_capacity(&self.info.zone, requires, need).is_empty()
+        !self.zones.zones_with_capacity(&self.own_node_info.zone, requires, need).is_empty()
     }
 
-    fn remote_gateways(&self, requires: &Selector, need: &Resources) -> Vec<NodeId> {
-        let zones = self.zones.zones_with_capacity(&self.info.zone, requires, need);
+    fn remote_gateways_with_capacity(&self, requires: &Selector, need: &Resources) -> Vec<NodeId> {
+        let zones = self.zones.zones_with_capacity(&self.own_node_info.zone, requires, need);
         let is_in_zones = |node: &NodeId| self.zones.zone_of(*node).is_some_and(|zone| zones.contains(zone));
         self.links.linked_remote_peers().filter(is_in_zones).collect()
     }

@@ -25,22 +25,22 @@ impl Node {
         &mut self,
         act: impl FnOnce(&mut Leases, &mut Context, &LeasesView<'_>) -> T,
     ) -> T {
-        let refs = LeaseNodeRefs {
+        let refs = NodeStateForLeases {
             me: self.ctx.me,
             membership: &self.membership,
-            store: self.records.store(),
+            record_store: self.records.store(),
             nodes: &self.nodes,
             catalogue: &self.catalogue,
         };
         let view = LeasesView {
-            node_generation: self.local_info.generation,
+            node_generation: self.own_node_info.generation,
             is_leaving: self.is_leaving,
             liveness_observed_since: self.partition_detector.observing_since(),
             queries: &refs,
         };
         let result = act(&mut self.leases, &mut self.ctx, &view);
-        self.reconcile_queue.enqueue_each(self.leases.take_newly_leased_workloads());
-        self.publish_drafts();
+        self.reconcile_queue.enqueue_many(self.leases.take_newly_leased_workloads());
+        self.publish_draft_records();
         result
     }
 
@@ -61,7 +61,7 @@ impl Node {
                 self.with_agent(|agent, ctx, _| agent.on_lease_expired(ctx, &key, REASON_NO_LEASE));
                 if self.with_leases(|leases, ctx, view| leases.is_lease_unobtainable(ctx, view, &key)) {
                     self.with_agent(|agent, ctx, _| {
-                        agent.release_and_back_off(ctx, &key, REASON_VOTERS_UNREACHABLE.to_owned())
+                        agent.release_slot_and_back_off(ctx, &key, REASON_VOTERS_UNREACHABLE.to_owned())
                     });
                 }
             }
@@ -98,14 +98,14 @@ impl Node {
         self.with_leases(|leases, ctx, view| leases.update_voters(ctx, view, name, specified));
     }
 
-    /// Republishes this node's votes to override a vote record from an earlier incarnation that is missing
-    /// from this node's database.
+    /// Republishes this node's votes, to replace a vote record that peers hold but the local database lacks.
+    /// Such a record comes from an earlier incarnation of this node.
     ///
     /// The old record is never adopted, not even by the next incarnation, because this node may have voted
     /// differently since.
     pub(crate) fn override_stale_votes(&mut self, name: &str) {
         let Ok(name) = name.parse::<WorkloadName>() else { return };
-        if self.agent.try_start_correction(&self.ctx, &name) {
+        if self.agent.try_start_claim_correction(&self.ctx, &name) {
             self.with_leases(|leases, ctx, _| leases.publish_votes(ctx, &name, Vec::<AfterCommit>::new()));
         }
     }
@@ -180,27 +180,31 @@ impl Node {
     }
 
     fn workload_votes(&self, name: &WorkloadName) -> Vec<(NodeId, Votes)> {
-        votes_of(self.records.store(), &self.catalogue, name)
+        published_votes_for_workload(self.records.store(), &self.catalogue, name)
     }
 }
 
-fn votes_of(store: &Store, catalogue: &Catalogue, name: &WorkloadName) -> Vec<(NodeId, Votes)> {
+fn published_votes_for_workload(
+    store: &Store,
+    catalogue: &Catalogue,
+    name: &WorkloadName,
+) -> Vec<(NodeId, Votes)> {
     let is_shared_stores =
         catalogue.workloads().get(name).is_some_and(|desired| desired.spec.exclusive.is_none());
     voter_records(store, name, is_shared_stores).votes
 }
 
-struct LeaseNodeRefs<'a> {
+struct NodeStateForLeases<'a> {
     me: NodeId,
     membership: &'a Membership,
-    store: &'a Store,
+    record_store: &'a Store,
     nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
     catalogue: &'a Catalogue,
 }
 
-impl LeaseQueries for LeaseNodeRefs<'_> {
+impl LeaseQueries for NodeStateForLeases<'_> {
     fn is_alive(&self, node: NodeId) -> bool {
-        self.membership.is_alive(node) && !self.membership.is_unreachable(node)
+        self.membership.is_alive(node) && !self.membership.is_alive_but_unreachable(node)
     }
 
     fn is_isolation_suspected(&self) -> bool {
@@ -208,7 +212,7 @@ impl LeaseQueries for LeaseNodeRefs<'_> {
     }
 
     fn votes_of(&self, name: &WorkloadName) -> Vec<(NodeId, Votes)> {
-        votes_of(self.store, self.catalogue, name)
+        published_votes_for_workload(self.record_store, self.catalogue, name)
     }
 
     fn can_run_elsewhere(&self, name: &WorkloadName) -> bool {
@@ -216,7 +220,7 @@ impl LeaseQueries for LeaseNodeRefs<'_> {
         let is_eligible = |(node, info): (&NodeId, &Arc<NodeInfo>)| {
             *node != self.me
                 && desired.spec.requires.matches(&info.labels)
-                && self.catalogue.service_state(*node) == Service::Open
+                && self.catalogue.cordon_state(*node) == Service::Open
                 && self.membership.is_alive(*node)
         };
         self.nodes.iter().any(is_eligible)

@@ -2,7 +2,7 @@
 
 use crate::catalogue::Catalogue;
 use crate::context::Context;
-use crate::durability::extension::ExtensionMessage;
+use crate::durability::extension::DurabilityMessage;
 use crate::event::{Event, EventKind};
 use crate::io::Output;
 use crate::links::view::{LinkQueries, LinksView};
@@ -10,8 +10,8 @@ use crate::links::{LinkChanges, Links};
 use crate::message::{Load, Message};
 use crate::node::Node;
 use crate::node::records::{RecordSource, encode_datagram};
-use crate::placer::{PLACEMENT_PAUSE, PLACEMENT_PAUSE_AFTER_DECLARED_DOWN};
-use crate::protocol::body::NodeBody;
+use crate::placer::{PLACEMENT_PAUSE_AFTER_DECLARED_DOWN, PLACEMENT_PAUSE_AFTER_FIRST_PEERS};
+use crate::protocol::body::NodeRecordBody;
 use crate::zones::Zones;
 use orbweave_model::{Mono, NodeId, Wall, limit, wire};
 use orbweave_state::membership::{self, DownCause, MemberState, Membership};
@@ -25,7 +25,8 @@ use std::time::Duration;
 /// How long a member's load report is valid. Reports are sent every ten seconds, so this allows for three
 /// intervals.
 const LOAD_REPORT_TTL: Duration = Duration::from_secs(30);
-/// Time after which a linked peer that has not sent its node record is assumed to be in this zone.
+/// Time to wait for a newly linked peer's node record. If none arrives, the peer is assumed to be in this
+/// node's zone.
 const PEER_NODE_RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Node {
@@ -34,12 +35,12 @@ impl Node {
         &mut self,
         act: impl FnOnce(&mut Links, &mut Context, &LinksView<'_>) -> T,
     ) -> T {
-        let refs = LinkNodeRefs {
+        let refs = NodeStateForLinks {
             membership: &self.membership,
             certificates: &self.certificates,
             catalogue: &self.catalogue,
             zones: &self.zones,
-            zone: &self.local_info.zone,
+            zone: &self.own_node_info.zone,
         };
         let view = LinksView {
             nodes: &self.nodes,
@@ -49,7 +50,8 @@ impl Node {
             queries: &refs,
         };
         let result = act(&mut self.links, &mut self.ctx, &view);
-        let LinkChanges { nodes_to_evaluate: touched, standing_changes: lost } = self.links.take_changes();
+        let LinkChanges { nodes_to_evaluate: touched, scheduled_node_health_changes: lost } =
+            self.links.take_changes();
         touched.into_iter().for_each(|node| self.enqueue_workloads_claimed_by(node));
         for (node, is_lost) in lost {
             if is_lost {
@@ -63,7 +65,7 @@ impl Node {
 
     /// Returns whether this node is on scheduled links.
     pub(crate) fn is_on_scheduled_links(&self) -> bool {
-        self.local_info.is_scheduled()
+        self.own_node_info.is_scheduled()
     }
 
     pub(crate) fn on_link_up(&mut self, peer: NodeId, rtt: Duration) {
@@ -75,7 +77,7 @@ impl Node {
             Event::new(EventKind::LinkUp, format!("a link to {} is up", self.name(peer))).about(peer),
         );
         if self.is_on_scheduled_links() {
-            if self.on_host_up(peer) {
+            if self.on_attached_host_link_up(peer) {
                 self.send_node_record(peer);
             }
             return;
@@ -86,12 +88,12 @@ impl Node {
         }
         if self.nodes.contains_key(&peer) {
             self.send_node_record(peer);
-            self.on_local_link_up(peer, is_reconnect);
+            self.on_same_zone_link_up(peer, is_reconnect);
             self.with_jobs(|jobs, ctx, view| jobs.request_lost_jobs(ctx, view, peer));
             self.membership.announce(self.ctx.now.mono, peer);
-        } else if self.links.is_remote(peer) {
+        } else if self.links.is_in_other_zone(peer) {
             self.send_node_record(peer);
-            self.on_remote_link_up(peer, is_reconnect);
+            self.on_cross_zone_link_up(peer, is_reconnect);
         } else {
             // The records to reconcile depend on the peer's zone, which arrives with its node record.
             self.send_node_record(peer);
@@ -100,28 +102,28 @@ impl Node {
     }
 
     /// Treats peers that did not send their node record in time as members of this zone.
-    pub(crate) fn expire_zone_pending_peers(&mut self) {
+    pub(crate) fn assume_local_zone_for_timed_out_peers(&mut self) {
         for (peer, is_reconnect) in
             self.links.take_timed_out_peers_awaiting_zone(self.ctx.now.mono, PEER_NODE_RECORD_TIMEOUT)
         {
-            self.on_local_link_up(peer, is_reconnect);
+            self.on_same_zone_link_up(peer, is_reconnect);
         }
     }
 
     /// Handles a new link to another zone. Mesh-wide records are reconciled immediately.
-    pub(crate) fn on_remote_link_up(&mut self, peer: NodeId, is_reconnect: bool) {
+    pub(crate) fn on_cross_zone_link_up(&mut self, peer: NodeId, is_reconnect: bool) {
         self.delay_voting_for_state_loss_check();
-        self.zones.request_leader_review();
+        self.zones.request_leader_selection();
         self.ctx.emit(Output::RoutesChanged);
-        self.zones.on_link(self.ctx.now.mono, peer);
+        self.zones.on_link_established(self.ctx.now.mono, peer);
         if !is_reconnect || self.ctx.me < peer {
             self.sync_with(peer);
         }
     }
 
     /// Handles a new link within the zone. One of the two sides may start a reconciliation.
-    fn on_local_link_up(&mut self, peer: NodeId, is_reconnect: bool) {
-        if self.sync.on_link(&mut self.ctx, peer, is_reconnect) {
+    fn on_same_zone_link_up(&mut self, peer: NodeId, is_reconnect: bool) {
+        if self.sync.on_in_zone_link_up(&mut self.ctx, peer, is_reconnect) {
             self.sync_with(peer);
         }
     }
@@ -134,25 +136,25 @@ impl Node {
             // A long table of passes can make the record too large for a datagram.
             None => super::voters::extension_message_output(
                 peer,
-                &ExtensionMessage::Record(own.bytes().to_vec().into()),
+                &DurabilityMessage::Record(own.bytes().to_vec().into()),
             ),
         });
     }
 
     pub(crate) fn on_link_down(&mut self, peer: NodeId) {
         if self.links.on_link_down(self.ctx.now.mono, peer) {
-            if self.links.is_remote(peer) {
-                self.zones.request_leader_review();
+            if self.links.is_in_other_zone(peer) {
+                self.zones.request_leader_selection();
             }
             let event = Event::new(EventKind::LinkDown, format!("the link to {} is down", self.name(peer)));
             self.ctx.emit_event(event.about(peer));
         }
         self.messages.on_link_down(&self.ctx, peer);
         for id in self.sync.on_link_down(peer) {
-            self.on_exchange_finished(id, false);
+            self.on_record_exchange_finished(id, false);
         }
         if self.is_on_scheduled_links() {
-            self.on_host_down(peer);
+            self.on_attached_host_link_down(peer);
         } else if self.links.is_scheduled(peer) {
             self.links.remove_peer(peer);
         }
@@ -166,7 +168,7 @@ impl Node {
         }
     }
 
-    pub(crate) fn on_peer_configured(&mut self, peer: NodeId, addresses: Vec<SocketAddr>) {
+    pub(crate) fn on_peer_addresses_configured(&mut self, peer: NodeId, addresses: Vec<SocketAddr>) {
         if self.may_dial(peer) {
             self.with_links(|links, ctx, view| links.on_peer_configured(ctx, view, peer, addresses));
         }
@@ -189,7 +191,7 @@ impl Node {
         self.links.unreachable_peers(&self.ctx, is_missing)
     }
 
-    pub(crate) fn on_node_info(&mut self, node: NodeId, body: &NodeBody, published_at: Wall) {
+    pub(crate) fn on_node_info(&mut self, node: NodeId, body: &NodeRecordBody, published_at: Wall) {
         let info = &body.info;
         let uses_swim = !info.is_scheduled() && !self.is_on_scheduled_links();
         if uses_swim {
@@ -217,7 +219,7 @@ impl Node {
         let (known, labels_changed) = (before.is_some(), before.is_none_or(|old| *old != info.labels));
         if node != self.ctx.me && !self.nodes.keys().any(|other| *other != self.ctx.me) {
             // This is the first record of another node. Its claims may arrive before its heartbeats.
-            self.placer.pause(self.ctx.now.mono, PLACEMENT_PAUSE);
+            self.placer.pause(self.ctx.now.mono, PLACEMENT_PAUSE_AFTER_FIRST_PEERS);
         }
         self.nodes.insert(node, info.clone());
         if is_new_legacy_node {
@@ -226,12 +228,12 @@ impl Node {
         }
         if node == self.ctx.me {
             if labels_changed {
-                self.enqueue_all();
+                self.enqueue_all_workloads();
             }
             return;
         }
         if !known {
-            self.zones.request_leader_review();
+            self.zones.request_leader_selection();
             self.enqueue_workloads_claimed_by(node);
         }
         if labels_changed {
@@ -244,7 +246,7 @@ impl Node {
         if self.links.on_addresses_published(&self.ctx, node, body.addresses.clone()) {
             self.membership.announce(self.ctx.now.mono, node);
             if let Some(is_reconnect) = self.links.remove_peer_awaiting_zone(node) {
-                self.on_local_link_up(node, is_reconnect);
+                self.on_same_zone_link_up(node, is_reconnect);
             }
         }
     }
@@ -254,7 +256,9 @@ impl Node {
         let Ok(message) = Message::decode(bytes) else { return false };
         // The most common case. The link authenticates the sender, and membership rejects evicted nodes.
         if let Message::Membership(bytes) = message {
-            if !self.is_on_scheduled_links() && !self.links.is_scheduled(from) && !self.links.is_remote(from)
+            if !self.is_on_scheduled_links()
+                && !self.links.is_scheduled(from)
+                && !self.links.is_in_other_zone(from)
             {
                 // A malformed datagram harms only its sender.
                 let _ = self.membership.handle_datagram(self.ctx.now.mono, from, bytes);
@@ -274,9 +278,9 @@ impl Node {
         match message {
             Message::Membership(_) | Message::Between(_) | Message::Registers(_) => {}
             // Slots are placed only within a zone.
-            Message::Offer(_) | Message::Answer(_) if self.links.is_remote(from) => {}
+            Message::Offer(_) | Message::Answer(_) if self.links.is_in_other_zone(from) => {}
             // Leases are also granted only within a zone.
-            Message::LeaseRequest(_) | Message::LeaseAnswer(_) if self.links.is_remote(from) => {}
+            Message::LeaseRequest(_) | Message::LeaseAnswer(_) if self.links.is_in_other_zone(from) => {}
             Message::LeaseRequest(request) => {
                 self.with_leases(|leases, ctx, view| leases.on_lease_request(ctx, view, from, request));
             }
@@ -293,7 +297,7 @@ impl Node {
             }
             Message::Ask(bytes) => {
                 if self.with_sync(|sync, ctx, view| sync.on_record_request(ctx, view, from, bytes)) {
-                    self.schedule_exchange();
+                    self.schedule_record_exchange();
                 }
             }
         }
@@ -305,15 +309,15 @@ impl Node {
     pub(super) fn record_source(&self, peer: NodeId) -> RecordSource {
         if self.links.is_scheduled(peer) {
             RecordSource::ScheduledLink
-        } else if self.links.is_remote(peer) {
+        } else if self.links.is_in_other_zone(peer) {
             RecordSource::RemoteZone
         } else {
-            RecordSource::Direct
+            RecordSource::DirectFromPeer
         }
     }
 
     /// Sends membership's pending datagrams and handles its events. Returns whether there were any events.
-    pub(crate) fn drain_membership(&mut self) -> bool {
+    pub(crate) fn process_membership_outputs(&mut self) -> bool {
         let mut had_events = false;
         while let Some(output) = self.membership.poll_output() {
             match output {
@@ -332,7 +336,7 @@ impl Node {
 
     fn on_membership_event(&mut self, event: membership::Event) {
         use membership::Event as E;
-        self.zones.request_leader_review();
+        self.zones.request_leader_selection();
         match &event {
             E::Up { node, came, .. } => {
                 self.partition_detector.clear_member_absence(*node);
@@ -351,7 +355,7 @@ impl Node {
                 self.enqueue_workloads_claimed_by(*node);
                 self.reconcile_queue.enqueue_per_node_workloads(&self.catalogue);
             }
-            E::SelfDoubt { .. } => self.enqueue_all(),
+            E::SelfDoubt { .. } => self.enqueue_all_workloads(),
             // A suspect still counts as alive, and a renewal changes only the other nodes' views.
             E::Suspect { .. } | E::Renewed { .. } => {}
         }
@@ -385,7 +389,7 @@ impl Node {
             }
             E::Renewed { generation } => {
                 // The mesh declared this node down. Catch up before placing any slots.
-                self.local_info.generation = generation;
+                self.own_node_info.generation = generation;
                 self.placer.pause(self.ctx.now.mono, PLACEMENT_PAUSE_AFTER_DECLARED_DOWN);
                 self.publish_node_record();
                 let peer = self.links.linked_local_peers().next();
@@ -418,7 +422,7 @@ impl Node {
     }
 }
 
-struct LinkNodeRefs<'a> {
+struct NodeStateForLinks<'a> {
     membership: &'a Membership,
     certificates: &'a BTreeMap<NodeId, Arc<Certificate>>,
     catalogue: &'a Catalogue,
@@ -426,7 +430,7 @@ struct LinkNodeRefs<'a> {
     zone: &'a str,
 }
 
-impl LinkQueries for LinkNodeRefs<'_> {
+impl LinkQueries for NodeStateForLinks<'_> {
     fn member_state(&self, node: NodeId) -> MemberState {
         self.membership.state(node)
     }
@@ -443,7 +447,7 @@ impl LinkQueries for LinkNodeRefs<'_> {
         node_display_name(self.certificates, node)
     }
 
-    fn links_across_zones(&self) -> bool {
+    fn must_link_to_other_zones(&self) -> bool {
         self.zones.handles_cross_zone_traffic(self.zone)
     }
 

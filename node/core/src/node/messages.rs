@@ -28,9 +28,9 @@ impl Node {
         &mut self,
         act: impl FnOnce(&mut Messages, &mut Context, &MessagingView<'_>) -> T,
     ) -> T {
-        let refs = MessagingNodeRefs {
+        let refs = NodeStateForMessaging {
             me: self.ctx.me,
-            zone: &self.local_info.zone,
+            zone: &self.own_node_info.zone,
             nodes: &self.nodes,
             certificates: &self.certificates,
             membership: &self.membership,
@@ -40,10 +40,10 @@ impl Node {
             zones: &self.zones,
         };
         let view = MessagingView {
-            is_on_scheduled_links: self.local_info.is_scheduled(),
-            has_learned_members: self.placer.is_ready_to_place(),
-            is_drained: self.catalogue.service_state(self.ctx.me) == Service::Drained,
-            queries: &refs,
+            is_on_scheduled_links: self.own_node_info.is_scheduled(),
+            has_discovered_all_members: self.placer.is_ready_to_place(),
+            is_drained: self.catalogue.cordon_state(self.ctx.me) == Service::Drained,
+            node_queries: &refs,
         };
         act(&mut self.messages, &mut self.ctx, &view)
     }
@@ -58,10 +58,10 @@ impl Node {
         self.messages.poll_output()
     }
 
-    /// Returns how many messages this node has discarded since it started: they expired, had no subscribers
-    /// when capacity was needed, or were for a deleted workload.
+    /// Returns the number of messages that this node has discarded since it started. A message is discarded
+    /// if it expires, if its workload is deleted, or if it has no subscribers and its queue space is needed.
     pub fn messages_given_up(&self) -> u64 {
-        self.messages.dropped_count()
+        self.messages.dropped_message_count()
     }
 
     /// Returns a summary of the messages queued on this node, grouped by receiving workload.
@@ -70,7 +70,7 @@ impl Node {
     }
 }
 
-struct MessagingNodeRefs<'a> {
+struct NodeStateForMessaging<'a> {
     me: NodeId,
     zone: &'a str,
     nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
@@ -82,9 +82,9 @@ struct MessagingNodeRefs<'a> {
     zones: &'a Zones,
 }
 
-impl MessagingNodeRefs<'_> {
-    /// Returns whether the claims of another node in this zone are taken into account, which requires that
-    /// the node is known and alive.
+impl NodeStateForMessaging<'_> {
+    /// Returns whether the slot claims of another node in this zone are valid. They are valid if that node is
+    /// known and alive.
     fn has_effective_claims(&self, node: NodeId) -> bool {
         let is_alive = || {
             self.links
@@ -95,7 +95,7 @@ impl MessagingNodeRefs<'_> {
     }
 }
 
-impl MessagingQueries for MessagingNodeRefs<'_> {
+impl MessagingQueries for NodeStateForMessaging<'_> {
     fn workload_status(&self, workload: &WorkloadName) -> WorkloadStatus<'_> {
         match (self.catalogue.workloads().get(workload), self.catalogue.topics_of(workload)) {
             (None, _) => WorkloadStatus::Unknown,
@@ -110,7 +110,7 @@ impl MessagingQueries for MessagingNodeRefs<'_> {
 
     fn local_instances(&self, workload: &WorkloadName) -> Vec<(u32, InstanceId)> {
         self.agent
-            .slots_of(workload)
+            .slots_of_workload(workload)
             .filter_map(|(slot, held)| Some((slot, held.running_instance_id()?)))
             .collect()
     }
@@ -125,7 +125,7 @@ impl MessagingQueries for MessagingNodeRefs<'_> {
         self.catalogue.workloads().get(workload).map_or(0, |desired| desired.spec.concurrency)
     }
 
-    fn other_holders(&self, workload: &WorkloadName) -> Vec<NodeId> {
+    fn other_nodes_running_workload(&self, workload: &WorkloadName) -> Vec<NodeId> {
         let claims = self.catalogue.claims().get(workload).into_iter().flatten();
         let running =
             claims.filter(|(_, claim)| claim.ranges.iter().any(|range| range.phase == Phase::Running));
@@ -137,19 +137,19 @@ impl MessagingQueries for MessagingNodeRefs<'_> {
         others
     }
 
-    fn gateways(&self, workload: &WorkloadName) -> Vec<NodeId> {
+    fn gateways_to_workload(&self, workload: &WorkloadName) -> Vec<NodeId> {
         let gateways = gateways_to_workload(workload, self.me, self.zone, self.zones, self.links);
         gateways.into_iter().map(|(node, _)| node).collect()
     }
 
-    fn neighbours(&self) -> Vec<NodeId> {
+    fn nearest_open_ground_nodes(&self) -> Vec<NodeId> {
         let takes_work = |node: &NodeId| {
-            let is_open = self.catalogue.service_state(*node) == Service::Open;
+            let is_open = self.catalogue.cordon_state(*node) == Service::Open;
             is_open && self.has_effective_claims(*node) && !self.links.is_scheduled(*node)
         };
         let mut nodes: Vec<NodeId> = self.links.linked_local_peers().filter(takes_work).collect();
         if nodes.is_empty() {
-            let is_open = |node: &NodeId| self.catalogue.service_state(*node) == Service::Open;
+            let is_open = |node: &NodeId| self.catalogue.cordon_state(*node) == Service::Open;
             nodes.extend(
                 self.links
                     .linked_remote_peers()
@@ -168,7 +168,7 @@ impl MessagingQueries for MessagingNodeRefs<'_> {
         self.links.is_linked(node)
     }
 
-    fn is_scheduled(&self, node: NodeId) -> bool {
+    fn is_on_scheduled_links(&self, node: NodeId) -> bool {
         self.links.is_scheduled(node)
     }
 
@@ -178,7 +178,7 @@ impl MessagingQueries for MessagingNodeRefs<'_> {
 
     fn predict_contacts(&self, node: NodeId, from: Wall) -> Vec<Contact<NodeId>> {
         // Do not route messages to a drained host, where they would be queued.
-        let is_in_service = |host: &NodeId| self.catalogue.service_state(*host) != Service::Drained;
+        let is_in_service = |host: &NodeId| self.catalogue.cordon_state(*host) != Service::Drained;
         let alive: Vec<NodeId> = self.membership.alive().filter(is_in_service).collect();
         self.links.predict_contacts(node, from, &alive)
     }

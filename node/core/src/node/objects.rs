@@ -5,9 +5,9 @@ use crate::node::Node;
 use orbweave_model::{NodeId, Wall, WorkloadName};
 use std::time::Duration;
 
-/// Extra time, beyond the workload's call timeout, for which a replaced or deleted object stays readable. It
-/// is needed because a guest may request an object at the very end of a call.
-const OBJECT_READ_MARGIN: Duration = Duration::from_secs(5);
+/// Extra time for which a replaced or deleted object stays readable, in addition to the workload's call
+/// timeout. A guest may request an object at the very end of a call.
+const OLD_OBJECT_READ_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// This node's view of an object container stored on the mesh's nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,14 +40,18 @@ impl Node {
     /// Returns this node's view of a container, or `None` if its workload is not known yet.
     pub fn container(&self, workload: &WorkloadName, container: &str) -> Option<ContainerReport> {
         let desired = self.catalogue.workloads().get(workload)?;
-        let since = if desired.drops_stores { None } else { Some(desired.store_voters.as_ref()?.since) };
+        let since = if desired.deletes_stores_with_workload {
+            None
+        } else {
+            Some(desired.store_voters.as_ref()?.since)
+        };
         let voters = self.store_voters(workload).map(|voters| voters.lenders().to_vec());
         Some(ContainerReport {
             since,
             voters: voters.unwrap_or_default(),
             is_kept_here: self.votes_on_stores(workload),
             bytes_max: desired.uses.mesh_container_bytes(container),
-            read_time: longest_call_timeout(desired) + OBJECT_READ_MARGIN,
+            read_time: longest_call_timeout(desired) + OLD_OBJECT_READ_GRACE_PERIOD,
         })
     }
 }

@@ -17,7 +17,7 @@ impl Node {
         PlacerView {
             me: self.ctx.me,
             now: self.ctx.now.mono,
-            own_info: &self.local_info,
+            own_info: &self.own_node_info,
             is_leaving: self.is_leaving,
             nodes: &self.nodes,
             catalogue: &self.catalogue,
@@ -31,7 +31,7 @@ impl Node {
 
     /// Returns this node's view of `nodes` as candidates for a workload's slots. Nodes without a node record
     /// are omitted.
-    pub(crate) fn candidates(
+    pub(crate) fn placement_candidates(
         &self,
         nodes: &[NodeId],
         name: &WorkloadName,
@@ -41,9 +41,9 @@ impl Node {
     }
 
     /// Queues all workloads for re-evaluation.
-    pub(crate) fn enqueue_all(&mut self) {
-        self.reconcile_queue.enqueue_each(self.catalogue.workloads().keys().cloned());
-        self.reconcile_queue.enqueue_each(self.agent.slots().keys().map(|(name, _)| name.clone()));
+    pub(crate) fn enqueue_all_workloads(&mut self) {
+        self.reconcile_queue.enqueue_many(self.catalogue.workloads().keys().cloned());
+        self.reconcile_queue.enqueue_many(self.agent.slots().keys().map(|(name, _)| name.clone()));
     }
 
     /// Queues the workloads claimed by a member, because the validity of its claims may have changed.
@@ -61,8 +61,8 @@ impl Node {
             return;
         }
         self.prepare_standby(name);
-        let review = self.placer.review_vacancies(&self.placer_view(), name);
-        self.placer.apply_vacancy_review(&mut self.ctx, name, review);
+        let review = self.placer.compute_vacancy_changes(&self.placer_view(), name);
+        self.placer.apply_vacancy_changes(&mut self.ctx, name, review);
     }
 
     /// Offers each vacant slot whose placement is due to the best candidate node.
@@ -77,7 +77,8 @@ impl Node {
             self.ctx.rng = rng;
             let best = best.filter(|best| {
                 // A satellite has no links to other zones.
-                let is_cut_off = self.links.is_scheduled(best.node) && self.has_remote_voters(&batch.0);
+                let is_cut_off =
+                    self.links.is_scheduled(best.node) && self.are_all_voters_in_other_zones(&batch.0);
                 !is_cut_off
                     && self.can_reach_voters(&batch.0)
                     && self.can_fetch_component(best.node, &batch.0)
@@ -92,10 +93,10 @@ impl Node {
         }
     }
 
-    /// Returns whether `node` can fetch a workload's component. A node on scheduled links can get it only
-    /// from its host during a short contact, so the host prefetches it first.
+    /// Returns whether `node` can fetch a workload's component. A node on scheduled links has only a short
+    /// contact in which to fetch it, so the member that it connects to prefetches the component first.
     fn can_fetch_component(&mut self, node: NodeId, name: &WorkloadName) -> bool {
-        !self.links.is_scheduled(node) || self.prefetch_for_other_nodes(name).first() == Some(&true)
+        !self.links.is_scheduled(node) || self.prefetch_components_for_peers(name).first() == Some(&true)
     }
 
     /// Handles a candidate's response to an offer.
@@ -112,7 +113,7 @@ impl Node {
     /// Notifies the placer that a member came up.
     pub(super) fn on_member_joined(&mut self, node: NodeId) {
         let now = self.ctx.now.mono;
-        if let Some(times) = self.links.count_join(now, node, MEMBER_FLAP_WINDOW) {
+        if let Some(times) = self.links.record_join_and_count_recent(now, node, MEMBER_FLAP_WINDOW) {
             self.placer.on_member_joined(now, node, times, !self.agent.slots().is_empty());
         }
     }
@@ -175,20 +176,20 @@ impl SlotHolderLookup for Node {
         Box::new(self.claimed_slots(name, is_kept).chain(own.map(|range| (self.ctx.me, range.slots))))
     }
 
-    fn split_by_yielding(
+    fn split_slots_by_must_move(
         &self,
         name: &WorkloadName,
         holder: NodeId,
         slots: SlotRange,
     ) -> Vec<(SlotRange, bool)> {
-        Node::split_by_yield(self, name, holder, slots).collect()
+        Node::split_slots_by_must_move(self, name, holder, slots).collect()
     }
 
     fn standby_nodes(&self, name: &WorkloadName) -> Vec<NodeId> {
-        Node::standbys(self, name)
+        Node::standby_nodes(self, name)
     }
 
-    fn is_cut_off_for_workload(&self, name: &WorkloadName) -> bool {
+    fn must_defer_placement_to_majority(&self, name: &WorkloadName) -> bool {
         Node::is_cut_off_too_long_for(self, name)
     }
 }
@@ -206,7 +207,7 @@ impl LocalSlotLookup for Node {
         self.agent.draining_slot_count(name)
     }
 
-    fn is_backing_off(&self, name: &WorkloadName) -> bool {
+    fn is_refusing_workload_after_failures(&self, name: &WorkloadName) -> bool {
         self.agent.is_backing_off(self.ctx.now.mono, name)
     }
 
@@ -222,7 +223,7 @@ impl LocalSlotLookup for Node {
     }
 
     fn is_release_refused(&self, name: &WorkloadName, slot: u32) -> bool {
-        self.release_rejection(name, slot).is_some()
+        self.release_rejection_reason(name, slot).is_some()
     }
 
     fn is_rolling_out(&self, name: &WorkloadName) -> bool {

@@ -9,15 +9,16 @@ use std::time::Duration;
 
 /// Maximum length of a node address: the longest DNS name, plus a colon and a port.
 const ADDRESS_BYTES_MAX: usize = 253 + 6;
-/// Number of address changes that are published immediately after a quiet period.
+/// Burst size of the rate limit on publishing this node's address changes: the number of changes that may be
+/// published without delay.
 const ADDRESS_CHANGE_BURST: u32 = 3;
 /// Minimum interval between published address changes once the burst is used up. Changes are limited because
 /// each sends the node record to the whole zone.
 const ADDRESS_CHANGE_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum interval between reconciliations while a member is alive but has no usable link to this node. The
-/// interval is short because that member's records arrive only through other members, and a missed claim
-/// causes a duplicate replica.
-const INDIRECT_RECONCILE_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// Maximum interval between reconciliations while a live member has no usable link to this node. That
+/// member's records arrive only through other members. The interval is short because a missed claim causes a
+/// duplicate replica.
+const RECONCILE_INTERVAL_WITH_UNLINKED_MEMBER_MAX: Duration = Duration::from_secs(2);
 
 /// Rate limiter for publishing changes of this node's addresses.
 #[derive(Debug, Default)]
@@ -49,19 +50,19 @@ impl AddressChangeLimiter {
 }
 
 impl Node {
-    /// Reports proof that a peer is alive although there is no usable link to it. For five seconds the peer
-    /// is suspect but is not declared down: its claims count, and no work is routed to it. Drain
+    /// Records evidence that a peer is alive, although this node has no usable link to it. For the next five
+    /// seconds, the peer is suspect but is not declared down: it keeps its slots, but receives no work. Drain
     /// [`Node::poll_output`] afterwards.
     #[doc(hidden)]
     pub fn heard_indirectly(&mut self, now: Now, peer: NodeId) {
         self.advance_clock(now);
         let now = self.ctx.now.mono;
-        self.membership.mark_seen_indirectly(now, peer);
+        self.membership.record_relayed_liveness_proof(now, peer);
         self.zones.mark_seen_indirectly(now, peer);
         self.links.prioritize_dial(peer);
         if self.membership.is_seen_indirectly(peer) {
-            self.sync.reconcile_no_later_than(now + INDIRECT_RECONCILE_INTERVAL_MAX);
-            self.idle_until = self.idle_until.min(self.sync.next_reconciliation());
+            self.sync.reconcile_no_later_than(now + RECONCILE_INTERVAL_WITH_UNLINKED_MEMBER_MAX);
+            self.idle_until = self.idle_until.min(self.sync.next_reconciliation_at());
         }
         self.run_pending_work(self.zones.is_gateway());
     }
@@ -70,7 +71,7 @@ impl Node {
     /// [`Node::heard_indirectly`].
     #[doc(hidden)]
     pub fn is_heard_indirectly(&self, peer: NodeId) -> bool {
-        self.membership.is_seen_indirectly(peer) || self.zones.is_seen_indirectly(peer)
+        self.membership.is_seen_indirectly(peer) || self.zones.is_peer_seen_indirectly(peer)
     }
 
     /// Replaces this node's addresses, each `ip:port` or `dns-name:port`, and publishes them if the set
@@ -79,14 +80,14 @@ impl Node {
     #[doc(hidden)]
     pub fn set_addresses(&mut self, now: Now, addresses: Vec<String>) {
         self.advance_clock(now);
-        self.address_changes.set_addresses(addresses, &self.local_info.addresses);
+        self.address_change_limiter.set_addresses(addresses, &self.own_node_info.addresses);
         let is_published = self.publish_addresses();
         self.run_pending_work(is_published);
     }
 
-    /// Reports a peer that discovery found and that may belong to another mesh. Unlike with
-    /// [`Input::Found`](crate::Input::Found), the peer is dialled only a few times for each new address,
-    /// unless it connects or has a node record. Drain [`Node::poll_output`] afterwards.
+    /// Adds a peer that was found by discovery and may belong to another mesh. Unlike with
+    /// [`Input::Found`](crate::Input::Found), each new address is dialled only a few times, unless the peer
+    /// connects or has a node record. Drain [`Node::poll_output`] afterwards.
     #[doc(hidden)]
     pub fn on_peer_discovered(&mut self, now: Now, peer: NodeId, addresses: Vec<SocketAddr>) {
         self.advance_clock(now);
@@ -98,13 +99,15 @@ impl Node {
 
     /// Publishes pending addresses if the rate limit allows it, and returns whether it did.
     pub(super) fn publish_addresses(&mut self) -> bool {
-        let due =
-            self.address_changes.take_publishable_addresses(self.ctx.now.mono).filter(|_| !self.is_leaving);
+        let due = self
+            .address_change_limiter
+            .take_publishable_addresses(self.ctx.now.mono)
+            .filter(|_| !self.is_leaving);
         let Some(addresses) = due else { return false };
-        self.local_info.addresses = addresses;
+        self.own_node_info.addresses = addresses;
         self.publish_node_record();
         // A gateway compares its summary with `info` during the review.
-        self.zones.request_leader_review();
+        self.zones.request_leader_selection();
         true
     }
 }

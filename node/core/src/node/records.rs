@@ -7,7 +7,7 @@ use crate::context::{AfterCommit, RecordDraft};
 use crate::event::{Event, EventKind};
 use crate::io::Output;
 use crate::message::Message;
-use crate::protocol::body::{self, NodeBody};
+use crate::protocol::body::{self, NodeRecordBody};
 use crate::protocol::support::{has_roster_support, with_roster_support};
 use crate::records::{AuthorisationError, AuthorisationView, MergeOutcome, StagedRecord, processing_order};
 use crate::summary::Summary;
@@ -23,7 +23,7 @@ use orbweave_trust::{Applied, TrustStatement};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RecordSource {
     Gossip,
-    Direct,
+    DirectFromPeer,
     /// Received from a node in another zone.
     RemoteZone,
     /// Received from a node on scheduled links, such as a satellite, which sends records only to the members
@@ -65,7 +65,7 @@ impl Node {
             if is_own {
                 return self.on_own_node_record(&record);
             }
-            self.report_other_incarnation(&record);
+            self.notify_author_of_conflicting_incarnation(&record);
         }
         if kind == RecordKind::ROSTER {
             self.check_roster_incarnation(&record);
@@ -79,7 +79,7 @@ impl Node {
         if let Err(why) = self.authorise_record(&record) {
             return self.on_record_rejected(Some(author), why.to_string());
         }
-        if self.intercept_remote_node_record(&record)
+        if self.note_zone_if_remote_node_record(&record)
             || self.records.hold_back_if_future_dated(&self.ctx, &record)
         {
             return;
@@ -91,7 +91,7 @@ impl Node {
                 return self.override_stale_votes(key);
             }
             if kind == RecordKind::ROSTER {
-                self.adopt_roster(&record);
+                self.adopt_roster_from_earlier_run(&record);
             }
             if kind == RecordKind::CLAIM
                 && let Ok(name) = key.parse::<WorkloadName>()
@@ -105,7 +105,7 @@ impl Node {
                 return;
             }
         }
-        if let Some(MergeOutcome { is_update: is_news, .. }) =
+        if let Some(MergeOutcome { changes_content: is_news, .. }) =
             self.records.accept_from_peer(&mut self.ctx, &record)
         {
             self.index_record(&record);
@@ -138,12 +138,12 @@ impl Node {
 
     /// Returns whether `record` is a node record from another zone. Such a record is not stored, but its
     /// author's zone is noted.
-    fn intercept_remote_node_record(&mut self, record: &Record) -> bool {
+    fn note_zone_if_remote_node_record(&mut self, record: &Record) -> bool {
         if record.id().kind != RecordKind::NODE {
             return false;
         }
-        let Ok(body) = NodeBody::from_record(record) else { return false };
-        if body.info.zone == self.local_info.zone {
+        let Ok(body) = NodeRecordBody::from_record(record) else { return false };
+        if body.info.zone == self.own_node_info.zone {
             return false;
         }
         self.on_remote_node_record(record.id().author.into(), &body.info.zone, &body.info.certificate);
@@ -156,7 +156,7 @@ impl Node {
         let node = NodeId::from(*author);
         match *kind {
             RecordKind::NODE => {
-                if let Ok(body) = NodeBody::from_record(record) {
+                if let Ok(body) = NodeRecordBody::from_record(record) {
                     self.set_roster_support(node, body.supports_rosters);
                     self.on_node_info(node, &body, record.hlc().wall);
                 }
@@ -196,7 +196,7 @@ impl Node {
         match id.kind {
             RecordKind::NODE => {
                 self.nodes.remove(&node);
-                self.legacy_nodes.remove(&node);
+                self.nodes_without_roster_support.remove(&node);
                 self.links.remove_link_plan(node);
                 self.partition_detector.clear_member_absence(node);
                 self.enqueue_workloads_claimed_by(node);
@@ -213,7 +213,7 @@ impl Node {
             RecordKind::SUMMARY => {
                 self.zones.drop_summary(node);
                 if !self.nodes.contains_key(&node) {
-                    self.legacy_nodes.remove(&node);
+                    self.nodes_without_roster_support.remove(&node);
                 }
             }
             RecordKind::ALLOTMENT => {
@@ -227,9 +227,9 @@ impl Node {
 
     fn set_roster_support(&mut self, node: NodeId, has_rosters: bool) {
         if has_rosters {
-            self.legacy_nodes.remove(&node);
+            self.nodes_without_roster_support.remove(&node);
         } else {
-            self.legacy_nodes.insert(node);
+            self.nodes_without_roster_support.insert(node);
         }
     }
 
@@ -239,7 +239,9 @@ impl Node {
         match id.kind {
             RecordKind::WORKLOAD => {
                 if let Ok(name) = id.key.parse::<WorkloadName>() {
-                    self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_workload(ctx, view, &name));
+                    self.with_catalogue(|catalogue, ctx, view| {
+                        catalogue.resolve_effective_spec(ctx, view, &name)
+                    });
                 }
             }
             RecordKind::CORDON => {
@@ -266,15 +268,20 @@ impl Node {
     }
 
     /// Signs a record and stages it for writing to disk. The record takes effect once it is durable.
-    pub(crate) fn publish(&mut self, kind: RecordKind, key: &str, body: Vec<u8>, after: Vec<AfterCommit>) {
+    pub(crate) fn publish_record(
+        &mut self,
+        kind: RecordKind,
+        key: &str,
+        body: Vec<u8>,
+        after: Vec<AfterCommit>,
+    ) {
         if let Some(record) = self.sign_record(kind, key, body) {
             self.stage_record(record, after);
         }
     }
 
-    /// Signs this node's claim on a workload's slots and stages it for writing to disk. `overrides_stale`
-    /// indicates that peers store an outdated claim, so the claim is propagated even if this node published
-    /// it before.
+    /// Signs this node's claim on a workload's slots and stages it for writing to disk. Set `overrides_stale`
+    /// if peers hold an outdated claim; the new claim is then sent to them even if it is unchanged.
     pub(crate) fn stage_claim(
         &mut self,
         name: &WorkloadName,
@@ -283,7 +290,7 @@ impl Node {
         overrides_stale: bool,
     ) {
         if let Some(record) = self.sign_record(RecordKind::CLAIM, name.as_str(), claim.encode()) {
-            self.stage_record_with_override(record, after, overrides_stale);
+            self.stage_record_with_stale_override_flag(record, after, overrides_stale);
         }
     }
 
@@ -301,21 +308,26 @@ impl Node {
     }
 
     /// Signs and stages the draft records produced by the node's subsystems.
-    pub(super) fn publish_drafts(&mut self) {
-        while let Some(RecordDraft { kind, key, body, after_commit: after, is_correction: overrides_stale }) =
-            self.ctx.next_draft()
+    pub(super) fn publish_draft_records(&mut self) {
+        while let Some(RecordDraft {
+            kind,
+            key,
+            body,
+            after_commit_actions: after,
+            is_correction: overrides_stale,
+        }) = self.ctx.next_record_draft()
         {
             if let Some(record) = self.sign_record(kind, &key, body) {
-                self.stage_record_with_override(record, after, overrides_stale);
+                self.stage_record_with_stale_override_flag(record, after, overrides_stale);
             }
         }
     }
 
     pub(super) fn stage_record(&mut self, record: Record, after: Vec<AfterCommit>) {
-        self.stage_record_with_override(record, after, false);
+        self.stage_record_with_stale_override_flag(record, after, false);
     }
 
-    fn stage_record_with_override(
+    fn stage_record_with_stale_override_flag(
         &mut self,
         record: Record,
         mut after: Vec<AfterCommit>,
@@ -324,16 +336,16 @@ impl Node {
         let early =
             if plant::on(Plant::PromiseBeforePersistence) { std::mem::take(&mut after) } else { Vec::new() };
         self.records.stage(&mut self.ctx, record, after, overrides_stale);
-        early.into_iter().for_each(|action| self.run_after_commit(action));
+        early.into_iter().for_each(|action| self.run_post_commit_action(action));
     }
 
     /// Applies a staged record that has become durable, and runs its post-commit actions.
     pub(super) fn apply_durable_record(&mut self, staged: StagedRecord) {
-        if let Some(merged) = self.records.on_durable(&self.ctx, &staged) {
+        if let Some(merged) = self.records.on_record_durable(&self.ctx, &staged) {
             self.on_record_published(&staged.record, merged);
         }
-        for action in staged.after_commit {
-            self.run_after_commit(action);
+        for action in staged.post_commit_actions {
+            self.run_post_commit_action(action);
         }
     }
 
@@ -341,10 +353,11 @@ impl Node {
     fn on_record_published(
         &mut self,
         record: &Record,
-        MergeOutcome { is_update: is_news, is_first_version: is_first }: MergeOutcome,
+        MergeOutcome { changes_content: is_news, is_first_version: is_first }: MergeOutcome,
     ) {
         self.index_record(record);
-        let (horizon, is_own) = (self.ctx.max_plausible_time(), record.id().author == self.ctx.me.into());
+        let (horizon, is_own) =
+            (self.ctx.latest_plausible_timestamp(), record.id().author == self.ctx.me.into());
         if is_own && record.hlc().wall > horizon && self.ctx.hlc.last().wall <= horizon {
             // The clock was corrected while the record was being persisted.
             self.republish_with_current_time(record);
@@ -357,7 +370,7 @@ impl Node {
         }
         if self.is_on_scheduled_links() {
             self.send_claim_to_hosts(record);
-            return self.schedule_exchange();
+            return self.schedule_record_exchange();
         }
         if !is_news {
             return;
@@ -371,8 +384,8 @@ impl Node {
         self.with_sync(|sync, ctx, view| sync.announce_to_remote_zones(ctx, view, record));
     }
 
-    /// Sends a claim to the nodes that would place its slots next, so that they need not wait for gossip or
-    /// reconciliation.
+    /// Sends a claim directly to the nodes that would reassign its slots if they became vacant, so that those
+    /// nodes need not wait for gossip or reconciliation.
     fn push_claim_to_placers(&mut self, record: &Record) {
         if record.id().kind != RecordKind::CLAIM {
             return;
@@ -382,15 +395,15 @@ impl Node {
         let Ok(name) = record.id().key.parse::<WorkloadName>() else { return };
         let placers = self.placer_view().failover_placers(&name, &claim);
         #[cfg(feature = "plants")]
-        let placers = crate::defects::maybe_shuffle(placers);
+        let placers = crate::defects::shuffle_if_defect_injected(placers);
         for to in placers {
             self.ctx.emit(Output::Datagram { to, bytes: bytes.clone() });
         }
     }
 
-    /// Sends a claim of this node, which is on scheduled links, to the members that it contacts directly (its
-    /// hosts), without waiting for the next exchange of records. Until the hosts have the claim, other nodes
-    /// keep offering the slot.
+    /// Sends this node's claim immediately to the directly connected members (its hosts). Used on scheduled
+    /// links, where the claim would otherwise wait for the next record exchange. Other nodes keep offering
+    /// the slot until the hosts have the claim.
     fn send_claim_to_hosts(&mut self, record: &Record) {
         if record.id().kind == RecordKind::CLAIM
             && let Some(bytes) = encode_datagram(record)
@@ -409,7 +422,7 @@ impl Node {
     /// Ingests postponed records that are due, drops expired records, and refreshes this node's record.
     pub(super) fn tick_records(&mut self) {
         for record in self.records.take_due_future_dated(&self.ctx) {
-            self.ingest_record(record, RecordSource::Direct);
+            self.ingest_record(record, RecordSource::DirectFromPeer);
         }
         self.drop_expired_records();
         self.report_clock_status();
@@ -423,16 +436,16 @@ impl Node {
     /// Publishes a new version of this node's record.
     pub(crate) fn publish_node_record(&mut self) {
         self.next_record_refresh_at = self.next_record_refresh();
-        self.ctx.own_entry_dirty = true;
+        self.ctx.is_node_state_entry_dirty = true;
         self.links.on_liveness_published(self.ctx.wall_time());
         if !self.is_on_scheduled_links() && self.wire_version == WireVersion::Current {
-            self.local_info.lives_ms = Some(self.record_ttl_ms());
+            self.own_node_info.lives_ms = Some(self.node_record_ttl_ms());
         }
-        self.local_info.coordinate = Some(self.links.coordinate()).filter(Coordinate::is_sure);
-        let body = self.local_info.encode_with(self.identity.own_incarnation);
+        self.own_node_info.coordinate = Some(self.links.coordinate()).filter(Coordinate::is_sure);
+        let body = self.own_node_info.encode_with(self.identity.own_incarnation);
         let body = if self.supports_rosters() { with_roster_support(&body) } else { body };
         let body = self.with_admission_flag(&body);
-        self.publish(RecordKind::NODE, &self.ctx.me.to_string(), body, Vec::new());
+        self.publish_record(RecordKind::NODE, &self.ctx.me.to_string(), body, Vec::new());
     }
 
     fn on_record_rejected(&mut self, author: Option<PublicKey>, why: String) {

@@ -9,11 +9,11 @@ use orbweave_state::store::NODE_RECORD_LIFE;
 use std::time::Duration;
 
 /// Time to live of the node record of a node that is not on scheduled links.
-pub(crate) const RECORD_TTL: Duration = Duration::from_secs(45 * 60);
+pub(crate) const NODE_RECORD_TTL: Duration = Duration::from_secs(45 * 60);
 /// Refresh interval of a node record: a third of its TTL.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(RECORD_TTL.as_secs() / 3);
-/// Refresh interval while any member's record has no TTL field. Such a member runs a version that ignores the
-/// TTL in other records.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(NODE_RECORD_TTL.as_secs() / 3);
+/// Refresh interval of this node's record while any member runs an older version that ignores record TTLs.
+/// Such a member is recognised by the missing TTL field in its own record.
 const LEGACY_REFRESH_INTERVAL: Duration = Duration::from_secs(NODE_RECORD_LIFE.as_secs() / 3);
 
 impl Node {

@@ -2,7 +2,7 @@
 
 use crate::catalogue::DesiredWorkload;
 use crate::context::Context;
-use crate::durability::extension::SourceState;
+use crate::durability::extension::CopySourceVoterState;
 use crate::durability::{FetchOutcome, StoreEvent};
 use crate::exclusive::{Change, Exclusive};
 use crate::io::{CommandId, Output};
@@ -10,7 +10,7 @@ use crate::letter::Letter;
 use crate::links::Links;
 use crate::node::Node;
 use crate::node::voters::{
-    VoterSources, WorkloadVoterView, datagram_or_stream_output, extension_message_output, sources,
+    VoterSelectionInputs, WorkloadVoterView, datagram_or_stream_output, extension_message_output, sources,
 };
 use crate::register::{STORE_BYTES, StoreRequest};
 use crate::registers::view::{RegistersView, StoreCreation, StoreLimits, StoreLookup, VoterSet};
@@ -27,11 +27,15 @@ impl Node {
         &mut self,
         act: impl FnOnce(&mut Registers, &mut Context, &RegistersView<'_>) -> T,
     ) -> T {
-        let refs = NodeStoreLookup { sources: sources!(self), links: &self.links, voters: &self.voters };
-        let result = act(&mut self.registers, &mut self.ctx, &RegistersView { lookup: &refs });
+        let refs = NodeStateForSharedStores {
+            voter_selection_inputs: sources!(self),
+            links: &self.links,
+            voter_manager: &self.voters,
+        };
+        let result = act(&mut self.registers, &mut self.ctx, &RegistersView { store_lookup: &refs });
         for (name, copied) in self.registers.take_copy_results() {
             match copied {
-                CopyResult::Prepared => self.leases.on_stores_copied(&mut self.ctx, &name, None),
+                CopyResult::NearlyComplete => self.leases.on_stores_copied(&mut self.ctx, &name, None),
                 CopyResult::ReadyToVote(change) => {
                     self.leases.on_stores_copied(&mut self.ctx, &name, Some(change))
                 }
@@ -39,7 +43,7 @@ impl Node {
             }
             self.voters.mark_for_review(&name);
         }
-        for (user, name) in self.registers.take_outdated_peers() {
+        for (user, name) in self.registers.take_peers_with_outdated_voter_set() {
             self.send_roster_to_client(user, &name);
         }
         result
@@ -55,7 +59,7 @@ impl Node {
     ) {
         let has_voters = self.leases.voters(&request.workload).is_some();
         if has_voters && self.remote_voters.record_store_use(self.ctx.now.mono, &request.workload) {
-            self.link_remote_voters();
+            self.maintain_links_to_remote_voters();
         }
         self.with_registers(|registers, ctx, view| {
             registers.start_operation(ctx, view, id, (request, holders))
@@ -64,8 +68,8 @@ impl Node {
 
     /// Flushes writes and updates the timer after an input that affected only shared stores. Other subsystems
     /// do not run.
-    pub(crate) fn flush_registers(&mut self) {
-        if self.ctx.has_writes() {
+    pub(crate) fn flush_shared_store_writes(&mut self) {
+        if self.ctx.has_pending_writes() {
             self.flush_writes();
         }
         if let Some(due) = self.registers.next_due() {
@@ -83,7 +87,7 @@ impl Node {
     }
 
     /// Returns the resources that jobs and stores use on this node.
-    pub(super) fn job_and_store_resources(&self) -> Resources {
+    pub(super) fn resources_used_by_jobs_and_stores(&self) -> Resources {
         let jobs = self.worker.resources_in_use();
         // In whole MiB, so that the reported load does not change with every write.
         let stores = self.registers.memory_bytes() >> 20 << 20;
@@ -132,25 +136,30 @@ impl Node {
     }
 }
 
-struct NodeStoreLookup<'a> {
-    sources: VoterSources<'a>,
+struct NodeStateForSharedStores<'a> {
+    voter_selection_inputs: VoterSelectionInputs<'a>,
     links: &'a Links,
-    voters: &'a crate::voters::VoterManager,
+    voter_manager: &'a crate::voters::VoterManager,
 }
 
-impl StoreLookup for NodeStoreLookup<'_> {
+impl StoreLookup for NodeStateForSharedStores<'_> {
     fn voters(&self, workload: &WorkloadName) -> Option<VoterSet> {
-        let voters = self.sources.leases.voters(workload)?;
-        Some(VoterSet { change: voters.change(), nodes: voters.lenders().to_vec() })
+        let voters = self.voter_selection_inputs.leases.voters(workload)?;
+        Some(VoterSet { id: voters.change(), nodes: voters.lenders().to_vec() })
     }
 
     fn own_voter_set_id(&self, workload: &WorkloadName) -> Option<Change> {
-        self.sources.leases.active_store_voter_set((self.sources.me, self.sources.now), workload)
+        self.voter_selection_inputs.leases.active_store_voter_set(
+            (self.voter_selection_inputs.me, self.voter_selection_inputs.now),
+            workload,
+        )
     }
 
     fn may_access_stores(&self, node: NodeId) -> bool {
         // Any member can claim that it runs the workload, so checking its claim would add no protection.
-        node == self.sources.me || self.sources.nodes.contains_key(&node) || self.links.is_remote(node)
+        node == self.voter_selection_inputs.me
+            || self.voter_selection_inputs.nodes.contains_key(&node)
+            || self.links.is_in_other_zone(node)
     }
 
     fn copy_source_status(
@@ -158,24 +167,24 @@ impl StoreLookup for NodeStoreLookup<'_> {
         workload: &WorkloadName,
         to: NodeId,
         base: Change,
-    ) -> Option<(SourceState, bool)> {
-        WorkloadVoterView::new(self.sources, workload).voter_group()?.copy_source_status(
+    ) -> Option<(CopySourceVoterState, bool)> {
+        WorkloadVoterView::new(self.voter_selection_inputs, workload).voter_group()?.copy_source_status(
             to,
             base,
-            self.voters.discarded_term(workload),
+            self.voter_manager.discarded_voter_set_id(workload),
         )
     }
 
-    fn may_serve_legacy_copy(&self, workload: &WorkloadName, node: NodeId) -> bool {
-        let members = WorkloadVoterView::new(self.sources, workload);
-        members
-            .voter_group()
-            .is_some_and(|group| group.may_send_full_copy_to(node, self.voters.discarded_term(workload)))
+    fn may_serve_copy_to_older_release(&self, workload: &WorkloadName, node: NodeId) -> bool {
+        let members = WorkloadVoterView::new(self.voter_selection_inputs, workload);
+        members.voter_group().is_some_and(|group| {
+            group.may_send_full_copy_to(node, self.voter_manager.discarded_voter_set_id(workload))
+        })
     }
 
     fn store_limits(&self, workload: &WorkloadName, store: &str) -> Option<StoreLimits> {
         let name = store.split('@').next()?;
-        let uses = &self.sources.catalogue.workloads().get(workload)?.uses;
+        let uses = &self.voter_selection_inputs.catalogue.workloads().get(workload)?.uses;
         if let Some(container) = object::container_of(name) {
             let bytes_max = uses.mesh_container_bytes(container)?;
             return Some(StoreLimits { bytes_max, ttl: None });
@@ -191,13 +200,14 @@ impl StoreLookup for NodeStoreLookup<'_> {
 
     fn is_replaced_as_voter(&self, workload: &WorkloadName) -> bool {
         // The voters may have changed since the last review.
-        let is_other = |voters: &Exclusive| !voters.lenders().contains(&self.sources.me);
-        self.voters.is_replaced(workload) && self.sources.leases.voters(workload).is_some_and(is_other)
+        let is_other = |voters: &Exclusive| !voters.lenders().contains(&self.voter_selection_inputs.me);
+        self.voter_manager.is_replaced_as_voter(workload)
+            && self.voter_selection_inputs.leases.voters(workload).is_some_and(is_other)
     }
 
-    fn store_creation(&self, workload: &WorkloadName) -> StoreCreation {
-        match self.sources.catalogue.workloads().get(workload) {
-            Some(desired) if desired.drops_stores => StoreCreation::Deleted,
+    fn store_creation_time(&self, workload: &WorkloadName) -> StoreCreation {
+        match self.voter_selection_inputs.catalogue.workloads().get(workload) {
+            Some(desired) if desired.deletes_stores_with_workload => StoreCreation::Deleted,
             Some(DesiredWorkload { store_voters: Some(stores), .. }) => {
                 StoreCreation::CreatedAt(stores.since)
             }

@@ -20,20 +20,20 @@ use std::sync::Arc;
 /// field.
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct AdmissionFlag {
+struct CanAdmitField {
     #[n(30)]
-    can_admit: Option<bool>,
+    can_admit_nodes: Option<bool>,
 }
 
 impl Node {
     /// Returns the encoded node record `body` with an added flag that specifies whether this node holds a
     /// valid admission key.
     pub(crate) fn with_admission_flag(&self, body: &[u8]) -> Vec<u8> {
-        let admits = (self.wire_version == WireVersion::Current).then(|| self.can_admit());
-        concat_cbor_maps(body, &wire::encode(&AdmissionFlag { can_admit: admits }))
+        let admits = (self.wire_version == WireVersion::Current).then(|| self.can_admit_nodes());
+        concat_cbor_maps(body, &wire::encode(&CanAdmitField { can_admit_nodes: admits }))
     }
 
-    fn can_admit(&self) -> bool {
+    fn can_admit_nodes(&self) -> bool {
         let is_valid =
             |key: &SecretKey| self.authority.may(&key.public(), Roles::ADMIT, self.ctx.wall_time());
         self.admission_key.as_ref().is_some_and(is_valid)
@@ -44,10 +44,12 @@ impl Node {
     #[doc(hidden)]
     pub fn has_admission_key(&self, node: NodeId) -> Option<bool> {
         if node == self.ctx.me {
-            return Some(self.can_admit());
+            return Some(self.can_admit_nodes());
         }
         let body = self.records.own_node_record(node)?.body();
-        wire::decode_open::<AdmissionFlag>("a node record", body, limit::RECORD_BYTES_MAX).ok()?.can_admit
+        wire::decode_open::<CanAdmitField>("a node record", body, limit::RECORD_BYTES_MAX)
+            .ok()?
+            .can_admit_nodes
     }
 
     /// Returns the certificates of this zone's nodes.
@@ -57,7 +59,7 @@ impl Node {
     }
 
     /// Renews the certificates that are due, if this node has a valid admission key.
-    pub(crate) fn tick_renewals(&mut self) {
+    pub(crate) fn renew_due_certificates(&mut self) {
         // A certificate issued with a wrong clock would be valid never or far too long.
         if !self.ctx.may_expire_records() {
             return;
@@ -76,7 +78,9 @@ impl Node {
             .filter(|c| {
                 (c.renew_from() <= now || c.not_before > now) && !self.authority.is_revoked(&c.node.into())
             })
-            .filter(|c| self.newest_renewal(c.node).is_none_or(|newest| newest.renew_from() <= now))
+            .filter(|c| {
+                self.newest_renewed_certificate(c.node).is_none_or(|newest| newest.renew_from() <= now)
+            })
             .cloned()
             .collect();
         for old in due {
@@ -94,7 +98,7 @@ impl Node {
     }
 
     /// Returns the newest valid renewal of a node's certificate from any issuer.
-    fn newest_renewal(&self, node: NodeId) -> Option<Certificate> {
+    fn newest_renewed_certificate(&self, node: NodeId) -> Option<Certificate> {
         self.records
             .store()
             .rivals(RecordKind::CERTIFICATE, &node.to_string())
@@ -132,7 +136,7 @@ impl Node {
         };
         let newer = self.certificates.get(&self.ctx.me).is_none_or(|own| renewed.serial > own.serial);
         if renewed.node == self.ctx.me && newer {
-            self.local_info.certificate = body.to_vec().into();
+            self.own_node_info.certificate = body.to_vec().into();
             self.certificates.insert(self.ctx.me, renewed.into());
             self.ctx.emit(Output::Renewed { certificate: body.to_vec() });
             self.publish_node_record();

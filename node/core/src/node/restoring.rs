@@ -3,7 +3,7 @@
 use crate::catalogue::InitialSync;
 use crate::io::Output;
 use crate::node::Node;
-use crate::protocol::body::NodeBody;
+use crate::protocol::body::NodeRecordBody;
 use crate::records::processing_order;
 use crate::workload::WorkloadSpec;
 use orbweave_model::plant::{self, Plant};
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long a restarted node waits for a peer before it relies on the records on its disk.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+const STARTUP_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Opens the persisted records, applies the trust documents to `authority`, and returns the records with
 /// trust documents first. A corrupt record is skipped; reconciliation fetches it again.
@@ -34,8 +34,8 @@ pub(crate) fn restore_records(
 }
 
 impl Node {
-    /// Loads the persisted records. Each was authorised when it arrived, so it is loaded even if its author's
-    /// permission has since expired, but not if the author's key was revoked.
+    /// Loads the persisted records, except those signed by a revoked key. Each record was authorised when it
+    /// arrived, so it is loaded even if its author's permission has since expired.
     pub(crate) fn load_records(&mut self, records: Vec<Record>) {
         for key in self.authority.revoked().copied().collect::<Vec<_>>() {
             self.records.ban_author(&mut self.ctx, key);
@@ -46,7 +46,9 @@ impl Node {
         let moved: BTreeSet<PublicKey> = others
             .iter()
             .filter(|r| r.id().kind == RecordKind::NODE && r.id().author != self.ctx.me.into())
-            .filter(|r| NodeBody::from_record(r).is_ok_and(|body| body.info.zone != self.local_info.zone))
+            .filter(|r| {
+                NodeRecordBody::from_record(r).is_ok_and(|body| body.info.zone != self.own_node_info.zone)
+            })
             .map(|r| r.id().author)
             .collect();
         // Before other records of the same workloads, so that an older generation never wins in between.
@@ -55,7 +57,7 @@ impl Node {
             workloads.iter().filter(|r| !self.authority.was_entrusted(&r.id().author, Roles::OPERATE))
         {
             if let Ok(name) = record.id().key.parse::<WorkloadName>() {
-                self.catalogue.restore_orphan(name.clone(), record.clone());
+                self.catalogue.restore_orphaned_record(name.clone(), record.clone());
                 orphaned.push(name);
             }
         }
@@ -74,7 +76,7 @@ impl Node {
             }
         }
         for name in orphaned {
-            self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_workload(ctx, view, &name));
+            self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_effective_spec(ctx, view, &name));
         }
         self.catalogue.reset_received_times();
         self.catalogue.set_initial_sync(self.initial_catch_up_state());
@@ -87,7 +89,7 @@ impl Node {
         match (has_peers, is_founder) {
             (false, true) => InitialSync::Done,
             (false, false) if self.catalogue.workloads().is_empty() => InitialSync::Pending,
-            _ => InitialSync::PendingUntil(self.ctx.now.mono + CATCH_UP_TIMEOUT),
+            _ => InitialSync::PendingUntil(self.ctx.now.mono + STARTUP_SYNC_TIMEOUT),
         }
     }
 

@@ -23,10 +23,10 @@ impl Node {
             let dates = store.of_kind(RecordKind::TRUST).filter(revokes).map(|record| record.hlc().wall);
             dates.min().unwrap_or_default()
         };
-        self.catalogue.adopt_orphans(&self.authority, revoked_at);
+        self.catalogue.retain_records_of_revoked_authors(&self.authority, revoked_at);
         for id in self.records.ban_author(&mut self.ctx, key) {
             // The record of an orphaned workload stays on disk.
-            let known = id.key.parse().ok().filter(|name| self.catalogue.is_orphan(name));
+            let known = id.key.parse().ok().filter(|name| self.catalogue.has_orphaned_record(name));
             let orphan = known.and_then(|name| self.catalogue.workloads().get(&name));
             if orphan.is_none_or(|orphan| *orphan.record.id() != id) {
                 self.ctx.drop_record(&id);
@@ -44,7 +44,7 @@ impl Node {
         self.ctx.emit(Output::Evict { peer });
         // Revoking a publisher stops the workloads that run its releases.
         for name in self.catalogue.workloads().keys().cloned().collect::<Vec<_>>() {
-            self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_workload(ctx, view, &name));
+            self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_effective_spec(ctx, view, &name));
         }
         self.with_catalogue(Catalogue::resolve_all_cordons);
         self.with_catalogue(Catalogue::resolve_all_quotas);

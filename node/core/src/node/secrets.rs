@@ -12,7 +12,7 @@ impl Node {
             store: self.records.store(),
             authority: &self.authority,
             catalogue: &self.catalogue,
-            own_info: &self.local_info,
+            own_info: &self.own_node_info,
             nodes: &self.nodes,
         }
     }
@@ -20,6 +20,6 @@ impl Node {
     /// Returns the signed ticket of a job for which this node is a worker. The ticket entitles the node to
     /// the job's secrets.
     pub fn worker_ticket(&self, job: &WorkloadName) -> Option<&[u8]> {
-        self.worker.ticket(job)
+        self.worker.job_ticket(job)
     }
 }

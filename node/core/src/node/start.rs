@@ -15,7 +15,7 @@ use crate::links::Links;
 use crate::messages::Messages;
 use crate::node_info::NodeInfo;
 use crate::partition::PartitionDetector;
-use crate::placer::{PLACEMENT_PAUSE, Placer};
+use crate::placer::{PLACEMENT_PAUSE_AFTER_FIRST_PEERS, Placer};
 use crate::reconcile::ReconcileQueue;
 use crate::records::Records;
 use crate::registers::Registers;
@@ -118,7 +118,7 @@ impl Node {
                 // The record must outlive the longest planned dark period.
                 Some(authority.genesis().partition_max_ms)
             } else {
-                (config.speaks == WireVersion::Current).then_some(refresh::RECORD_TTL.as_millis() as u64)
+                (config.speaks == WireVersion::Current).then_some(refresh::NODE_RECORD_TTL.as_millis() as u64)
             },
             plan: config.plan,
             denies: (!config.denies.is_empty()).then_some(config.denies),
@@ -127,8 +127,11 @@ impl Node {
         };
         let incarnation = (config.speaks == WireVersion::Current)
             .then(|| Life { number: rng.next_u64(), began: clock.corrected_time(now.wall) });
-        let identity =
-            IdentityTracker::new(own.incarnations.clone().unwrap_or_default(), incarnation, generation);
+        let identity = IdentityTracker::new(
+            own.recent_incarnation_numbers.clone().unwrap_or_default(),
+            incarnation,
+            generation,
+        );
         let hlc = HlcClock::after(written.unwrap_or_default().max(own.hlc));
         let mut ctx = Context::new((config.key, mesh), config.check, rng, (now, clock, hlc));
         moved.into_iter().for_each(|write| ctx.queue_write(write));
@@ -136,7 +139,7 @@ impl Node {
         let mut node = Self {
             ctx,
             admission_key: config.admission,
-            local_info: info,
+            own_node_info: info,
             wire_version: config.speaks,
             gossip_enabled: config.gossip,
             authority,
@@ -149,15 +152,15 @@ impl Node {
             registers,
             voters: Default::default(),
             remote_voters: Default::default(),
-            legacy_nodes: Default::default(),
+            nodes_without_roster_support: Default::default(),
             membership,
             links: Links::new(now.mono),
             zones: Zones::new(config.timing),
             next_record_refresh_at: now.mono,
-            address_changes: AddressChangeLimiter::default(),
+            address_change_limiter: AddressChangeLimiter::default(),
             is_leaving: false,
             catalogue: Catalogue::new(guard),
-            agent: Agent::new(now.mono, own.instances_started),
+            agent: Agent::new(now.mono, own.started_instance_count),
             sync: Sync::new(now.mono),
             jobs: Jobs::default(),
             worker: Worker::default(),
@@ -174,7 +177,7 @@ impl Node {
         node.links
             .set_coordinate(node.nodes.get(&me).and_then(|before| before.coordinate).unwrap_or_default());
         if node.nodes.keys().any(|n| *n != me) {
-            node.placer.pause(now.mono, PLACEMENT_PAUSE);
+            node.placer.pause(now.mono, PLACEMENT_PAUSE_AFTER_FIRST_PEERS);
         }
         node.publish_node_record();
         node.with_agent(|agent, ctx, catalogue| agent.restore_slots(ctx, catalogue));

@@ -4,7 +4,7 @@ use crate::context::AfterCommit;
 use crate::io::CommandId;
 use crate::leases::VoterChangeError;
 use crate::node::Node;
-use crate::protocol::body::WorkloadBody;
+use crate::protocol::body::WorkloadRecordBody;
 use crate::records::{AuthorisationError, AuthorisationView};
 use crate::workload::{SpecError, WorkloadSpec};
 use orbweave_model::{IdError, Namespace, WorkloadName, limit};
@@ -21,21 +21,21 @@ pub(crate) enum SubmitError {
     #[error("{newer_record_description} already exists: read the current version and try again")]
     OutdatedRecord { newer_record_description: &'static str },
     #[error("a newer specification of this workload already exists: read the current version and try again")]
-    OldGeneration,
+    OutdatedSpecGeneration,
     #[error(
-        "the name {name} belongs to {holder_description} in namespace {owner_namespace}, and names are unique in a mesh: choose another \
+        "the name {name} belongs to {name_owner_description} in namespace {owner_namespace}, and names are unique in a mesh: choose another \
              name{delete_hint}"
     )]
     NameTaken {
         name: WorkloadName,
-        holder_description: &'static str,
+        name_owner_description: &'static str,
         owner_namespace: Namespace,
         delete_hint: String,
     },
     #[error("the release of the previous revision is not valid: {error}")]
     InvalidPreviousRelease { error: ReleaseError },
     #[error("cannot stop {name}: the request names a release that is not the deployed one; try again")]
-    StoppedWithOtherRelease { name: WorkloadName },
+    StopRequestReleaseMismatch { name: WorkloadName },
     #[error("{name} is {reason}")]
     Revoked { name: WorkloadName, reason: String },
     #[error("{name} is exclusive and must remain so, even after deletion: choose another name")]
@@ -54,11 +54,11 @@ pub(crate) enum SubmitError {
         "{name} has stores in the mesh, which this version of the command does not support: use an \
          `orbweave` of this node's version"
     )]
-    StoresOmitted { name: WorkloadName },
+    SpecOmitsExistingStores { name: WorkloadName },
     #[error(transparent)]
     Record(#[from] RecordError),
     #[error(transparent)]
-    Rights(#[from] AuthorisationError),
+    Unauthorised(#[from] AuthorisationError),
     #[error(transparent)]
     InvalidName(#[from] IdError),
     #[error(transparent)]
@@ -66,7 +66,7 @@ pub(crate) enum SubmitError {
     #[error(transparent)]
     Release(#[from] ReleaseError),
     #[error(transparent)]
-    VoterChange(#[from] VoterChangeError),
+    InvalidVoterChange(#[from] VoterChangeError),
 }
 
 impl Node {
@@ -83,7 +83,7 @@ impl Node {
             return self.with_jobs(|jobs, ctx, view| jobs.submit(ctx, view, id, bytes));
         }
         match self.validate_submission(bytes) {
-            Ok(record) => self.stage_record(record, vec![AfterCommit::Reply(id)]),
+            Ok(record) => self.stage_record(record, vec![AfterCommit::ReplyToCommand(id)]),
             Err(why) => self.ctx.reply(id, Err(why.to_string())),
         }
     }
@@ -97,7 +97,7 @@ impl Node {
         };
         let same = self.records.store().get(record.id()).is_some_and(|held| held.digest() == record.digest());
         if !same && spec.generation <= known.generation {
-            return Err(SubmitError::OldGeneration);
+            return Err(SubmitError::OutdatedSpecGeneration);
         }
         self.validate_exclusivity(&name, spec)
     }
@@ -116,16 +116,17 @@ impl Node {
         };
         Err(SubmitError::NameTaken {
             name: name.clone(),
-            holder_description: what,
+            name_owner_description: what,
             owner_namespace: owner.clone(),
             delete_hint: or_free,
         })
     }
 
-    /// Validates a submitted specification's name and release, and returns the release, or `None` if the
-    /// workload is deleted or stopped.
+    /// Validates a submitted specification's name and release. Returns the release, or `None` if the workload
+    /// is deleted or stopped.
     ///
-    /// A release that is already deployed stays acceptable after it or its publisher's delegation expires.
+    /// An already deployed release is accepted even if the release, or its publisher's delegation, has
+    /// expired.
     pub(crate) fn validate_submitted_release(
         &self,
         name: &WorkloadName,
@@ -136,7 +137,7 @@ impl Node {
         }
         self.validate_name_ownership(name, spec)?;
         let known = self.catalogue.workloads().get(name);
-        let stopped = known.and_then(|known| known.spec.before_stop());
+        let stopped = known.and_then(|known| known.spec.original_before_revocation());
         let is_deployed = |release: &[u8]| {
             known.is_some_and(|known| known.spec.release == release)
                 || stopped.as_ref().is_some_and(|stopped| stopped.release == release)
@@ -153,11 +154,11 @@ impl Node {
             Release::verify(&previous, authority, &RollbackGuard::new(), now, check)
                 .map_err(|error| SubmitError::InvalidPreviousRelease { error })?;
         }
-        if spec.stopping_key().is_some() {
+        if spec.revoked_key_causing_stop().is_some() {
             // The release in a stop marker counts as deployed from then on.
-            return match spec.before_stop() {
+            return match spec.original_before_revocation() {
                 Some(before) if !is_deployed(&before.release) => {
-                    Err(SubmitError::StoppedWithOtherRelease { name: name.clone() })
+                    Err(SubmitError::StopRequestReleaseMismatch { name: name.clone() })
                 }
                 _ => Ok(None),
             };
@@ -203,21 +204,21 @@ impl Node {
     /// Checks that a specification changes the voters of shared stores only by a handover from the current
     /// voters, because any other voters would not have the data.
     fn validate_store_voters(&self, record: &Record, spec: &WorkloadSpec) -> Result<(), SubmitError> {
-        let body = WorkloadBody::from_record(record)?;
+        let body = WorkloadRecordBody::from_record(record)?;
         let name = record.id().key.parse::<WorkloadName>()?;
         // A specification that creates stores would replace any existing stores that this node has not
         // learned of yet.
         if body.store_voters.is_some() && !self.wants(&name) && !self.has_caught_up() {
             return Err(SubmitError::NotCaughtUp { name });
         }
-        let known = self.catalogue.workloads().get(&name).filter(|known| !known.drops_stores);
+        let known = self.catalogue.workloads().get(&name).filter(|known| !known.deletes_stores_with_workload);
         match (known.and_then(|known| known.store_voters.as_ref()), &body.store_voters) {
             (Some(known), Some(after)) if known == after => Ok(()),
             (Some(known), Some(after)) if known.since == after.since => {
                 Ok(self.check_voter_change(&name, &after.voters)?)
             }
             (Some(_), _) if spec.deleted && body.deletes_stores => Ok(()),
-            (Some(_), _) => Err(SubmitError::StoresOmitted { name }),
+            (Some(_), _) => Err(SubmitError::SpecOmitsExistingStores { name }),
             (None, _) => Ok(()),
         }
     }
@@ -230,7 +231,7 @@ impl Node {
         let view = AuthorisationView { authority: &self.authority, nodes: &self.nodes, zones: &self.zones };
         view.authorise_submission(&self.ctx, &record)?;
         if record.id().kind == RecordKind::WORKLOAD {
-            let spec = WorkloadBody::from_record(&record)?.spec.clone();
+            let spec = WorkloadRecordBody::from_record(&record)?.spec.clone();
             self.validate_spec_update(&record, &spec)?;
             self.validate_store_voters(&record, &spec)?;
             let name = record.id().key.parse::<WorkloadName>()?;

@@ -18,17 +18,17 @@ impl Node {
         &mut self,
         act: impl FnOnce(&mut Sync, &mut Context, &SyncView<'_>) -> T,
     ) -> T {
-        let refs = NodePeerLinks {
+        let refs = NodeStateForSync {
             links: &self.links,
             membership: &self.membership,
             zones: &self.zones,
-            zone: &self.local_info.zone,
+            zone: &self.own_node_info.zone,
         };
         let view = SyncView {
             store: self.records.store(),
             wire_version: self.wire_version,
             is_gossip_enabled: self.gossip_enabled,
-            is_scheduled: self.is_on_scheduled_links(),
+            is_on_scheduled_links: self.is_on_scheduled_links(),
             peers: &refs,
         };
         act(&mut self.sync, &mut self.ctx, &view)
@@ -37,7 +37,7 @@ impl Node {
     /// Starts a reconciliation with `peer`.
     pub(crate) fn sync_with(&mut self, peer: NodeId) {
         if self.is_on_scheduled_links() {
-            return self.schedule_exchange();
+            return self.schedule_record_exchange();
         }
         self.with_sync(|sync, ctx, view| sync.start_reconciliation(ctx, view, peer));
     }
@@ -52,7 +52,7 @@ impl Node {
             self.apply_sync_step(id, outcome);
         } else if step.answer_due {
             // Apply the peer's records before responding, so that records which they supersede are not sent.
-            let outcome = self.with_sync(|sync, ctx, view| sync.respond(ctx, view, id));
+            let outcome = self.with_sync(|sync, ctx, view| sync.send_next_response(ctx, view, id));
             self.apply_sync_step(id, outcome);
         }
     }
@@ -62,17 +62,18 @@ impl Node {
         let mut step = match outcome {
             FrameOutcome::Ignored => return None,
             FrameOutcome::Failed => {
-                self.on_exchange_finished(id, false);
+                self.on_record_exchange_finished(id, false);
                 return None;
             }
-            FrameOutcome::Step(step) => step,
+            FrameOutcome::Handled(step) => step,
         };
         if let Some(peer_time) = step.peer_now {
             self.on_peer_time(id.peer, peer_time);
         }
         let received = std::mem::take(&mut step.received);
         #[cfg(feature = "plants")]
-        let checks = crate::defects::maybe_disable_verification(&mut self.ctx.signature_verifier);
+        let checks =
+            crate::defects::disable_verification_if_defect_injected(&mut self.ctx.signature_verifier);
         self.ingest_records(received, self.record_source(id.peer));
         #[cfg(feature = "plants")]
         {
@@ -81,14 +82,14 @@ impl Node {
         self.sync.finish_step(&mut self.ctx, id, &step);
         if step.finished {
             self.on_reconciled(id.peer);
-            self.on_exchange_finished(id, true);
+            self.on_record_exchange_finished(id, true);
         }
         Some(step)
     }
 
     /// Relays a record from another zone into this zone. The highest-ranked gateway publishes the record
-    /// immediately, and each other gateway only if no higher-ranked gateway did. A node that has just started
-    /// relays nothing, because its zone already has the records that are new to that node.
+    /// immediately; the others do so only if no higher-ranked gateway has. A node that has just started
+    /// relays nothing, because the records that it receives are already known in its zone.
     pub(crate) fn relay_remote_record(&mut self, record: &Record) {
         if self.placer.is_ready_to_place() {
             let rank =
@@ -98,30 +99,30 @@ impl Node {
     }
 }
 
-struct NodePeerLinks<'a> {
+struct NodeStateForSync<'a> {
     links: &'a Links,
     membership: &'a Membership,
     zones: &'a Zones,
     zone: &'a str,
 }
 
-impl PeerLinks for NodePeerLinks<'_> {
+impl PeerLinks for NodeStateForSync<'_> {
     fn is_linked(&self, peer: NodeId) -> bool {
         self.links.is_linked(peer)
     }
 
-    fn is_scheduled(&self, peer: NodeId) -> bool {
+    fn is_on_scheduled_links(&self, peer: NodeId) -> bool {
         self.links.is_scheduled(peer)
     }
 
-    fn is_remote(&self, peer: NodeId) -> bool {
-        self.links.is_remote(peer)
+    fn is_in_other_zone(&self, peer: NodeId) -> bool {
+        self.links.is_in_other_zone(peer)
     }
 
     fn linked_local_peers(&self) -> Vec<NodeId> {
         // The link to a peer that is seen only indirectly carries no traffic. While there is such a peer, the
         // few working links are the only source of its records, so dead peers are skipped as well.
-        let is_partial = self.membership.is_any_seen_indirectly();
+        let is_partial = self.membership.is_any_peer_seen_indirectly();
         let works = |peer: &NodeId| {
             !self.membership.is_seen_indirectly(*peer) && self.membership.state(*peer) != MemberState::Down
         };
@@ -129,7 +130,7 @@ impl PeerLinks for NodePeerLinks<'_> {
     }
 
     fn linked_remote_peers(&self) -> Vec<NodeId> {
-        self.links.linked_remote_peers().filter(|peer| !self.zones.is_seen_indirectly(*peer)).collect()
+        self.links.linked_remote_peers().filter(|peer| !self.zones.is_peer_seen_indirectly(*peer)).collect()
     }
 
     fn handles_cross_zone_traffic(&self) -> bool {

@@ -4,8 +4,8 @@ mod api;
 mod members;
 
 use crate::context::Context;
-use crate::durability::VoterOrder;
-use crate::durability::extension::ExtensionMessage;
+use crate::durability::VoterChangeRequest;
+use crate::durability::extension::DurabilityMessage;
 use crate::durability::roster::Roster;
 use crate::exclusive::Exclusive;
 use crate::io::Output;
@@ -20,7 +20,7 @@ use orbweave_state::sync::WireVersion;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-pub(super) use members::{VoterSources, WorkloadVoterView, sources};
+pub(super) use members::{VoterSelectionInputs, WorkloadVoterView, sources};
 
 impl Node {
     /// Returns whether this node supports rosters, the records that coordinate a change of voters. Only such
@@ -30,17 +30,17 @@ impl Node {
     }
 
     /// Advances voter replacement for every workload whose voter group has changed.
-    pub(super) fn review_voters(&mut self) {
+    pub(super) fn advance_changed_voter_groups(&mut self) {
         let touched = self.voters.take_groups_to_review();
         if touched.is_empty() || !self.supports_rosters() {
             return;
         }
         for name in &touched {
             self.send_store_digest(name);
-            self.review_voter_group(name);
+            self.advance_voter_replacement(name);
         }
-        self.publish_drafts();
-        self.link_remote_voters();
+        self.publish_draft_records();
+        self.maintain_links_to_remote_voters();
     }
 
     /// Returns the current voter set of a workload's stores, if this node is an active voter in that set.
@@ -50,34 +50,38 @@ impl Node {
 
     fn send_store_digest(&mut self, name: &WorkloadName) {
         let Some(set) = self.own_voter_set(name) else { return };
-        let digest = self.registers.digest(name);
-        if self.voters.check_drift(self.ctx.now.mono, name, digest) {
-            let supports_digests =
-                |voter: &&NodeId| self.links.is_linked(**voter) && !self.legacy_nodes.contains(voter);
+        let digest = self.registers.replica_digest(name);
+        if self.voters.check_data_drift(self.ctx.now.mono, name, digest) {
+            let supports_digests = |voter: &&NodeId| {
+                self.links.is_linked(**voter) && !self.nodes_without_roster_support.contains(voter)
+            };
             for voter in set.lenders().iter().filter(supports_digests) {
                 send_extension_message(
                     &mut self.ctx,
                     *voter,
-                    &ExtensionMessage::Digest(name.clone(), set.change(), digest.checksum),
+                    &DurabilityMessage::Digest(name.clone(), set.change(), digest.checksum),
                 );
             }
         }
     }
 
-    fn review_voter_group(&mut self, name: &WorkloadName) {
+    fn advance_voter_replacement(&mut self, name: &WorkloadName) {
         let members = WorkloadVoterView::new(sources!(self), name);
         let Some(group) = members.voter_group() else {
             self.registers.set_copy_plan(&self.ctx, name, None);
             return self.voters.clear_group(name);
         };
         let local = |registers: &crate::registers::Registers| LocalVoterState {
-            info: &self.local_info,
+            own_node_info: &self.own_node_info,
             incarnation: self.identity.own_incarnation,
             copy_progress: registers.copy_progress(name),
-            usage: group.stores_created_at.map(|since| registers.usage(name, since)).unwrap_or_default(),
+            store_usage: group
+                .stores_created_at
+                .map(|since| registers.usage_by_store(name, since))
+                .unwrap_or_default(),
             lost_object_count: registers.lost_object_count(name),
         };
-        let was_replaced = self.voters.is_replaced(name);
+        let was_replaced = self.voters.is_replaced_as_voter(name);
         // A new plan resets the progress, so it comes first. The review may make this node a learner.
         self.registers.set_copy_plan(&self.ctx, name, self.voters.copy_plan(self.ctx.now.mono, &group));
         self.voters.review_group(&mut self.ctx, &group, local(&self.registers));
@@ -87,14 +91,14 @@ impl Node {
         for voter in voters.iter().filter(|_| voters.contains(&self.ctx.me) && !group.is_data_deleted) {
             self.links.prioritize_dial(*voter);
         }
-        let is_unneeded = group.is_data_deleted || (self.voters.is_replaced(name) && !was_replaced);
+        let is_unneeded = group.is_data_deleted || (self.voters.is_replaced_as_voter(name) && !was_replaced);
         if is_unneeded && self.registers.has_data(name) {
             self.registers.schedule_cleanup(&self.ctx);
         }
     }
 
     /// Maintains links to the voters in other zones on which this node depends, and probes those voters.
-    pub(super) fn link_remote_voters(&mut self) {
+    pub(super) fn maintain_links_to_remote_voters(&mut self) {
         if !self.zones.is_multi_zone()
             && self.links.linked_remote_peers().next().is_none()
             && !self.links.has_pinned_peers()
@@ -118,7 +122,7 @@ impl Node {
                 let mut places =
                     summary.map(|s| (&s.zone, &s.addresses)).into_iter().chain(published).peekable();
                 if let Some((zone, _)) =
-                    places.peek().copied().filter(|(zone, _)| **zone != self.local_info.zone)
+                    places.peek().copied().filter(|(zone, _)| **zone != self.own_node_info.zone)
                 {
                     let addresses =
                         places.flat_map(|(_, all)| all).filter_map(|address| address.parse().ok());
@@ -127,36 +131,36 @@ impl Node {
                 }
             }
         }
-        self.links.retain_pinned(&wanted);
+        self.links.retain_pinned_peers(&wanted);
         for node in self.remote_voters.take_due_probes(self.ctx.now.mono, &wanted) {
             if self.links.is_linked(node) {
-                send_extension_message(&mut self.ctx, node, &ExtensionMessage::Ping);
+                send_extension_message(&mut self.ctx, node, &DurabilityMessage::Ping);
             }
         }
         self.with_links(crate::links::Links::dial_unlinked_peers);
     }
 
     /// Handles a protocol extension message. Returns whether it affected anything other than shared stores.
-    pub(crate) fn on_extension_message(&mut self, from: NodeId, message: ExtensionMessage) -> bool {
+    pub(crate) fn on_extension_message(&mut self, from: NodeId, message: DurabilityMessage) -> bool {
         if !self.supports_rosters() {
             return false;
         }
         self.remote_voters.on_message_received(self.ctx.now.mono, from);
         match message {
-            ExtensionMessage::Copy(workload, session, message) => {
+            DurabilityMessage::Copy(workload, session, message) => {
                 self.with_registers(|registers, ctx, view| {
                     registers.handle_copy_message(ctx, view, (from, workload, session), message);
                 })
             }
-            ExtensionMessage::Record(bytes) => {
+            DurabilityMessage::Record(bytes) => {
                 self.ingest_records(vec![bytes.into()], self.record_source(from));
                 return true;
             }
-            ExtensionMessage::Ping => send_extension_message(&mut self.ctx, from, &ExtensionMessage::Pong),
-            ExtensionMessage::Pong => {}
-            ExtensionMessage::Digest(name, change, sum) => {
+            DurabilityMessage::Ping => send_extension_message(&mut self.ctx, from, &DurabilityMessage::Pong),
+            DurabilityMessage::Pong => {}
+            DurabilityMessage::Digest(name, change, sum) => {
                 if let Some(set) = self.own_voter_set(&name).filter(|set| set.change() == change) {
-                    let digests = (sum, self.registers.digest(&name));
+                    let digests = (sum, self.registers.replica_digest(&name));
                     self.voters.on_digest(self.ctx.now.mono, &name, (from, set.lenders()), digests);
                 }
             }
@@ -164,8 +168,9 @@ impl Node {
         false
     }
 
-    /// Sends this node's new roster, or the vote record that seals its voter set, directly to the other
-    /// voters, because writes may be paused until they have the record.
+    /// Sends a record about a change of voters directly to the other voters, because writes may be paused
+    /// until they have it. The record is either this node's new roster, or the vote record in which it stops
+    /// voting in its current voter set.
     pub(super) fn push_record_to_voters(&mut self, record: &Record) {
         let RecordId { kind, key, .. } = record.id();
         if ![RecordKind::ROSTER, RecordKind::VOTE].contains(kind) || !self.supports_rosters() {
@@ -183,7 +188,7 @@ impl Node {
             send_extension_message(
                 &mut self.ctx,
                 peer,
-                &ExtensionMessage::Record(record.bytes().to_vec().into()),
+                &DurabilityMessage::Record(record.bytes().to_vec().into()),
             );
         }
     }
@@ -198,7 +203,7 @@ impl Node {
             send_extension_message(
                 &mut self.ctx,
                 client,
-                &ExtensionMessage::Record(record.bytes().to_vec().into()),
+                &DurabilityMessage::Record(record.bytes().to_vec().into()),
             );
         }
     }
@@ -229,13 +234,13 @@ impl Node {
             send_extension_message(
                 &mut self.ctx,
                 author,
-                &ExtensionMessage::Record(known.bytes().to_vec().into()),
+                &DurabilityMessage::Record(known.bytes().to_vec().into()),
             );
         }
     }
 
-    /// Delays voting when the first link to another zone comes up, if no member of this zone is linked. This
-    /// gives remote peers time to report that this node has lost its disk.
+    /// Delays this node's voting, to give peers in other zones time to report that it has lost its disk.
+    /// Applies when the first link to another zone comes up while no member of this zone is linked.
     pub(super) fn delay_voting_for_state_loss_check(&mut self) {
         let me = self.ctx.me;
         let is_remote = |node: &NodeId| *node != me && !self.nodes.contains_key(node);
@@ -243,7 +248,7 @@ impl Node {
         let may_be_voter =
             self.catalogue.workloads().is_empty() || own.any(|voters| voters.all().iter().any(is_remote));
         drop(own);
-        if self.remote_voters.record_remote_link()
+        if self.remote_voters.record_cross_zone_link()
             && may_be_voter
             && self.links.linked_local_peers().next().is_none()
         {
@@ -251,8 +256,8 @@ impl Node {
         }
     }
 
-    /// Adopts a roster of this node that was published before the current process started.
-    pub(super) fn adopt_roster(&mut self, record: &Record) {
+    /// Takes over a roster (voter change record) that this node published before its current process started.
+    pub(super) fn adopt_roster_from_earlier_run(&mut self, record: &Record) {
         if let (Ok(name), Ok(roster)) = (record.id().key.parse(), Roster::decode(record.body())) {
             self.voters.merge_own_roster(&name, roster);
         }
@@ -263,12 +268,12 @@ impl Node {
         let own =
             self.records.store().of_kind(RecordKind::ROSTER).filter(|r| r.id().author == self.ctx.me.into());
         for record in own.cloned().collect::<Vec<_>>() {
-            self.adopt_roster(&record);
+            self.adopt_roster_from_earlier_run(&record);
         }
     }
 }
 
-pub(super) fn extension_message_output(to: NodeId, message: &ExtensionMessage) -> Output {
+pub(super) fn extension_message_output(to: NodeId, message: &DurabilityMessage) -> Output {
     datagram_or_stream_output(to, wire::encode(message))
 }
 
@@ -282,7 +287,7 @@ pub(super) fn datagram_or_stream_output(to: NodeId, payload: Vec<u8>) -> Output 
     }
 }
 
-fn send_extension_message(ctx: &mut Context, to: NodeId, message: &ExtensionMessage) {
+fn send_extension_message(ctx: &mut Context, to: NodeId, message: &DurabilityMessage) {
     ctx.emit(extension_message_output(to, message));
 }
 
@@ -307,7 +312,7 @@ pub(super) fn voter_records(
     let votes = store.rivals(RecordKind::VOTE, name.as_str()).filter_map(read).collect();
     let mut seen = PublishedVoterRecords { rosters, votes };
     for (node, roster) in seen.rosters.iter().filter(|_| is_shared_stores) {
-        let seals = roster.seal.clone().map(|seal| vec![seal]);
+        let seals = roster.sealed_for_successors.clone().map(|seal| vec![seal]);
         if seen.votes.iter().all(|(voter, _)| voter != node) {
             seen.votes
                 .push((*node, Votes { votes: Vec::new(), change: Some(roster.joined_voter_set), seals }));
@@ -317,8 +322,8 @@ pub(super) fn voter_records(
 }
 
 /// Returns the newest request from any operator to change a workload's voters.
-fn latest_voter_order(store: &Store, name: &WorkloadName) -> Option<VoterOrder> {
-    let read = |record: &Record| Some((VoterOrder::decode(record.body()).ok()?, record.hlc()));
+fn latest_operator_voter_request(store: &Store, name: &WorkloadName) -> Option<VoterChangeRequest> {
+    let read = |record: &Record| Some((VoterChangeRequest::decode(record.body()).ok()?, record.hlc()));
     let orders = store.rivals(RecordKind::VOTER_CHANGE_REQUEST, name.as_str()).filter_map(read);
     orders.max_by_key(|(_, hlc)| *hlc).map(|(order, _)| order)
 }

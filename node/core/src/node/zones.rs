@@ -25,10 +25,10 @@ impl Node {
         &mut self,
         act: impl FnOnce(&mut Zones, &mut Context, &LocalNodeView<'_>) -> T,
     ) -> T {
-        let refs = NodeZonePeers { membership: &self.membership, links: &self.links };
+        let refs = NodeStateForZones { membership: &self.membership, links: &self.links };
         let view = LocalNodeView {
-            info: &self.local_info,
-            nodes: &self.nodes,
+            own_node_info: &self.own_node_info,
+            zone_nodes: &self.nodes,
             catalogue: &self.catalogue,
             has_scheduled_links: self.is_on_scheduled_links(),
             may_be_gateway: self.placer.is_ready_to_place() && self.wire_version == WireVersion::Current,
@@ -37,23 +37,23 @@ impl Node {
         let result = act(&mut self.zones, &mut self.ctx, &view);
         let ZoneChanges {
             workloads_to_evaluate: touched,
-            must_evaluate_all: all_touched,
+            must_evaluate_all_workloads: all_touched,
             dial_targets_changed: dials,
         } = self.zones.take_changes();
-        self.reconcile_queue.enqueue_each(touched);
+        self.reconcile_queue.enqueue_many(touched);
         if all_touched {
-            self.enqueue_all();
+            self.enqueue_all_workloads();
         }
         if dials {
             self.links.reschedule_dials(self.ctx.now.mono);
         }
-        self.publish_drafts();
+        self.publish_draft_records();
         result
     }
 
     /// Returns this node's zone.
     pub fn zone(&self) -> &str {
-        &self.local_info.zone
+        &self.own_node_info.zone
     }
 
     /// Handles the node record of a peer in another zone. Only its zone and certificate are kept, because the
@@ -62,10 +62,10 @@ impl Node {
         if !self.links.set_zone(node, Some(zone)) {
             return;
         }
-        self.zones.request_leader_review();
+        self.zones.request_leader_selection();
         self.store_remote_certificate(node, certificate);
         if let Some(is_reconnect) = self.links.remove_peer_awaiting_zone(node) {
-            self.on_remote_link_up(node, is_reconnect);
+            self.on_cross_zone_link_up(node, is_reconnect);
         }
     }
 
@@ -92,24 +92,24 @@ impl Node {
         self.connect_to_gateway(node, &summary);
     }
 
-    /// Arranges a link to the gateway `node` in two cases: this node is a gateway of a different zone, or
-    /// this node is in the same zone but lacks the gateway's node record.
+    /// Connects to the gateway `node` if a link is needed. A link is needed if this node is a gateway of
+    /// another zone, or is in the same zone but lacks the gateway's node record.
     fn connect_to_gateway(&mut self, node: NodeId, summary: &Summary) {
         if node == self.ctx.me {
             return;
         }
         self.zones.update_gateway_membership(node, summary);
-        let is_remote = summary.zone != self.local_info.zone;
+        let is_remote = summary.zone != self.own_node_info.zone;
         let should_dial = if is_remote { self.zones.is_gateway() } else { !self.nodes.contains_key(&node) };
         if !should_dial || summary.office == Office::None {
             return;
         }
         let is_linked = self.links.on_addresses_published(&self.ctx, node, summary.socket_addresses().into());
-        if is_remote && !self.links.is_remote(node) {
+        if is_remote && !self.links.is_in_other_zone(node) {
             self.links.set_zone(node, Some(&summary.zone));
         }
         if is_linked {
-            self.zones.on_link(self.ctx.now.mono, node);
+            self.zones.on_link_established(self.ctx.now.mono, node);
         }
     }
 
@@ -118,7 +118,7 @@ impl Node {
         if self.is_on_scheduled_links() || self.is_leaving {
             return;
         }
-        if self.with_zones(Zones::review_gateway_role) {
+        if self.with_zones(Zones::update_gateway_role) {
             let known = self.zones.summaries().map(|(node, summary)| (node, summary.clone()));
             for (node, summary) in known.collect::<Vec<_>>() {
                 self.connect_to_gateway(node, &summary);
@@ -127,7 +127,7 @@ impl Node {
         if !self.zones.is_gateway() {
             return;
         }
-        if let Some(names) = self.with_zones(Zones::review_leadership) {
+        if let Some(names) = self.with_zones(Zones::start_or_stop_leading) {
             for name in names {
                 let claimed = self.slots_claimed_in_zone(&name);
                 self.with_zones(|zones, _, view| zones.take_over_slots(view, &name, claimed));
@@ -141,7 +141,7 @@ impl Node {
     /// Re-evaluates the zone assignments of changed workloads, if this node leads its zone. A leader whose
     /// disk rejects writes remains leader, but takes no new slots.
     pub(crate) fn advance_zone_assignments(&mut self) {
-        for name in self.zones.take_review_queue(&self.ctx) {
+        for name in self.zones.take_workloads_due_for_review(&self.ctx) {
             self.review_zone_assignment(&name);
         }
     }
@@ -153,13 +153,13 @@ impl Node {
         let known = (self.slots_claimed_in_zone(name), waits);
         let mut review = self.with_zones(|zones, ctx, view| zones.review_slots(ctx, view, name, known));
         if let Some(slot) = review.next_slot_to_take().filter(|_| self.can_reach_voters(name)) {
-            let capacity = self.replica_capacity(name, slot);
+            let capacity = self.estimate_remaining_replica_capacity(name, slot);
             if capacity == 0 {
-                self.zones.on_no_capacity(&self.ctx, name);
+                self.zones.back_off_for_lack_of_capacity(&self.ctx, name);
             }
             // Fetch the component before taking the slot, because the nodes in this zone get it from this
             // node.
-            if capacity > 0 && self.prefetch_for_other_nodes(name).contains(&true) {
+            if capacity > 0 && self.prefetch_components_for_peers(name).contains(&true) {
                 self.with_zones(|zones, ctx, view| {
                     zones.take_vacant_slots(ctx, view, name, &mut review, capacity)
                 });
@@ -171,15 +171,15 @@ impl Node {
         let is_of_this_zone =
             origin.is_some_and(|origin| origin == self.ctx.me || self.nodes.contains_key(&origin));
         // Data that survives the loss of a zone is useless without the component.
-        let has_voter = self.store_voters(name).is_some() && !self.has_remote_voters(name);
-        if is_of_this_zone || has_voter || !review.are_all_running(desired) {
-            self.prefetch_for_other_nodes(name);
+        let has_voter = self.store_voters(name).is_some() && !self.are_all_voters_in_other_zones(name);
+        if is_of_this_zone || has_voter || !review.are_all_held_slots_running(desired) {
+            self.prefetch_components_for_peers(name);
         }
         self.with_zones(|zones, ctx, view| zones.publish_assignment(ctx, view, name, review));
     }
 
     /// Returns whether a workload has voters and none of them is in this zone.
-    pub(super) fn has_remote_voters(&self, name: &WorkloadName) -> bool {
+    pub(super) fn are_all_voters_in_other_zones(&self, name: &WorkloadName) -> bool {
         let voters = self.leases.voters(name);
         voters.is_some_and(|e| !e.all().iter().any(|voter| self.nodes.contains_key(voter)))
     }
@@ -191,23 +191,24 @@ impl Node {
             let has_roster = |node: &NodeId| group.rosters.contains_key(node);
             group.stores_created_at.is_some() && Quorum(group.voters.lenders()).has_majority(has_roster)
         };
-        !self.has_remote_voters(name) || self.with_voter_group(name, serve_all_zones) == Some(true)
+        !self.are_all_voters_in_other_zones(name)
+            || self.with_voter_group(name, serve_all_zones) == Some(true)
     }
 
     /// Returns the slots of a workload that are claimed by nodes in this zone, omitting holders that are no
     /// longer entitled to keep their slots.
     fn slots_claimed_in_zone(&self, name: &WorkloadName) -> Vec<ClaimedSlots> {
         let claims = self.catalogue.claims().get(name).into_iter().flatten();
-        let claims = claims.filter(|(holder, _)| self.retains_slots(name, **holder));
+        let claims = claims.filter(|(holder, _)| self.holder_retains_slots(name, **holder));
         let claimed = claims.flat_map(|(&holder, claim)| {
             let is_absent = !self.counts(holder);
             claim.ranges.iter().flat_map(move |range| {
                 let stage =
                     if is_absent { SlotProgress::UNPLACED } else { SlotProgress::from_claim_range(range) };
                 let (epoch, phase, score) = (range.epoch, stage.phase, range.score);
-                self.split_by_yield(name, holder, range.slots).map(move |(slots, yields)| {
+                self.split_slots_by_must_move(name, holder, range.slots).map(move |(slots, yields)| {
                     let holding = Holding { holder, epoch, phase, score, yields };
-                    ClaimedSlots { slots, holding, stage, is_holder_absent: is_absent }
+                    ClaimedSlots { slots, claim: holding, progress: stage, is_holder_absent: is_absent }
                 })
             })
         });
@@ -222,7 +223,7 @@ impl Node {
     /// Returns the zone assignment of a slot. If there are no other zones, every slot is assigned to this
     /// node's zone.
     pub(crate) fn slot_zone_assignment(&self, name: &WorkloadName, slot: u32) -> SlotZoneAssignment {
-        self.zones.assignment(&self.catalogue, name, slot)
+        self.zones.zone_assignment_of_slot(&self.catalogue, name, slot)
     }
 
     /// Returns the slots of a workload that are assigned to this zone if `in_this_zone` is true, and the
@@ -234,11 +235,10 @@ impl Node {
     ) -> impl Iterator<Item = SlotRange> {
         let select =
             move |(slots, to)| ((to == SlotZoneAssignment::ThisZone) == in_this_zone).then_some(slots);
-        self.zones.assignments(&self.catalogue, name).filter_map(select)
+        self.zones.slot_range_assignments(&self.catalogue, name).filter_map(select)
     }
 
-    /// Returns the winning claim on a slot among the zone leaders' claims, which determines the zone that
-    /// holds the slot.
+    /// Returns the zone leader's claim that wins a slot. That leader's zone holds the slot.
     pub(crate) fn winning_zone_claim(&self, name: &WorkloadName, slot: u32) -> Option<Holding> {
         self.zones.winning_claim(&self.catalogue, name, slot)
     }
@@ -255,8 +255,8 @@ impl Node {
         Some(format!("zone {} holds the slot", self.zones.zone_of(winner.holder)?))
     }
 
-    /// Returns a message that names the other zone in which a slot is running, or `None` if no other zone has
-    /// taken over the slot and runs it.
+    /// Returns a message that names the zone running a slot, or `None` unless another zone has taken over the
+    /// slot and runs it.
     pub(crate) fn describe_zone_running_slot(&self, name: &WorkloadName, slot: u32) -> Option<String> {
         if self.slot_zone_assignment(name, slot) != SlotZoneAssignment::RunningInOtherZone {
             return None;
@@ -273,7 +273,7 @@ impl Node {
             return Vec::new();
         }
         let own = self.zones.ranked_gateways().iter().copied().filter(|node| *node != self.ctx.me);
-        let linked = |node: &NodeId| self.links.is_remote(*node) && self.links.is_linked(*node);
+        let linked = |node: &NodeId| self.links.is_in_other_zone(*node) && self.links.is_linked(*node);
         let leaders = self.zones.remote_assignment_records(name).map(|(leader, _)| leader);
         let others = self.links.linked_remote_peers();
         let mut providers: Vec<NodeId> = Vec::new();
@@ -287,15 +287,15 @@ impl Node {
 
     /// Returns the gateways through which replicas in other zones are reached, with their round-trip times. A
     /// gateway uses the gateways of the target zone; other nodes use those of this zone.
-    pub(crate) fn remote_routes(&self, name: &WorkloadName) -> Vec<(NodeId, Option<Duration>)> {
-        gateways_to_workload(name, self.ctx.me, &self.local_info.zone, &self.zones, &self.links)
+    pub(crate) fn gateways_to_remote_replicas(&self, name: &WorkloadName) -> Vec<(NodeId, Option<Duration>)> {
+        gateways_to_workload(name, self.ctx.me, &self.own_node_info.zone, &self.zones, &self.links)
     }
 
     /// Returns a report for every known zone: this zone first, then the others sorted by name.
     pub fn zones(&self) -> Vec<ZoneReport> {
         let claims = self.catalogue.claims().values().flatten().filter(|(holder, _)| self.counts(**holder));
         let claimed: Vec<_> = claims.flat_map(|(_, claim)| &claim.ranges).collect();
-        self.zones.zone_reports(&self.local_info.zone, self.alive_count(), &claimed)
+        self.zones.zone_reports(&self.own_node_info.zone, self.alive_count(), &claimed)
     }
 
     /// Returns whether this node honours the zone assignments published by `leader`.
@@ -306,22 +306,22 @@ impl Node {
     /// Returns the node that this node recognizes as the leader of its own zone, if the mesh has several
     /// zones.
     pub fn followed_leader(&self) -> Option<NodeId> {
-        self.zones.followed_leader()
+        self.zones.own_zone_leader()
     }
 
-    /// Returns the leaders of other zones whose zone assignments are ignored because those leaders are gone.
-    /// The list is the one last published by the leader of this node's zone.
+    /// Returns the leaders of other zones that are unreachable or were replaced, as last published by this
+    /// zone's leader. Their zone assignments are ignored.
     pub fn gone_leaders(&self) -> &BTreeSet<NodeId> {
-        self.zones.gone_leaders()
+        self.zones.ignored_remote_leaders()
     }
 }
 
-struct NodeZonePeers<'a> {
+struct NodeStateForZones<'a> {
     membership: &'a Membership,
     links: &'a Links,
 }
 
-impl ZonePeers for NodeZonePeers<'_> {
+impl ZonePeers for NodeStateForZones<'_> {
     fn live_members(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
         Box::new(self.membership.alive())
     }
@@ -363,7 +363,8 @@ pub(super) fn gateways_to_workload(
             fits(&summary.zone) && *node != me && summary.office != Office::None
         };
         let gateways = zones.summaries().filter(is_usable);
-        let linked = gateways.filter(|(node, _)| links.is_linked(*node) && !zones.is_seen_indirectly(*node));
+        let linked =
+            gateways.filter(|(node, _)| links.is_linked(*node) && !zones.is_peer_seen_indirectly(*node));
         let mut linked: Vec<_> = linked.map(|(node, _)| (node, links.rtt(node))).collect();
         linked.sort_by_key(|(_, rtt)| rtt.unwrap_or(Duration::MAX));
         linked

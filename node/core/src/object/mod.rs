@@ -25,16 +25,15 @@ pub const OBJECT_BYTES_MAX: u64 = 8 << 30;
 pub const CONTAINER_BYTES: u64 = 1 << 30;
 /// Largest container size limit that a manifest may specify.
 pub const CONTAINER_BYTES_MAX: u64 = 64 << 30;
-/// Multiplier applied to the size of an object's index entry when it is counted against the container's size
-/// limit. Voters keep the index in memory, and the multiplier limits the index to 1/64 of the container's
-/// limit.
-const INDEX_CHARGE_FACTOR: u64 = 64;
-/// Overhead of a register in addition to its name and value.
+/// Weight of an object's index entry in the container's size: each byte of the entry counts as this many
+/// bytes. Voters keep the index in memory, so this caps it at 1/64 of the container's size limit.
+const INDEX_ENTRY_SIZE_MULTIPLIER: u64 = 64;
+/// Fixed number of bytes counted for each register (store entry), in addition to its name and value.
 const REGISTER_OVERHEAD_BYTES: usize = 64;
 /// Time after which an unfinished object upload is aborted. It is longer than any call to a component may
 /// last.
 pub const UPLOAD_TIME_MAX: Duration = Duration::from_secs(4_500);
-/// Maximum number of concurrent uploads of one object. A further upload displaces the oldest.
+/// Maximum number of concurrent uploads of one object. Starting another one aborts the oldest.
 const CONCURRENT_UPLOADS_MAX: usize = 16;
 /// Maximum size of the value in an object's register.
 const OBJECT_ENTRY_BYTES_MAX: usize = 4_096;
@@ -98,7 +97,7 @@ pub enum ObjectChange {
     /// must already have the uploaded bytes.
     #[n(1)]
     Finish(#[n(0)] UploadId, #[n(1)] u64, #[n(2)] Hash),
-    /// Aborts an upload. Has no effect if the upload has already become the object.
+    /// Aborts an upload. Has no effect if the upload is already the object's current version.
     #[n(2)]
     Abandon(#[n(0)] UploadId),
     /// Deletes the object. Uploads in progress continue.
@@ -156,8 +155,8 @@ impl ObjectEntry {
         Ok(())
     }
 
-    /// Returns the status of an upload, assuming that this entry was read from a quorum. [`Verdict::Unnamed`]
-    /// is permanent.
+    /// Returns the status of the upload `id`. This entry must have been read from a quorum of voters. Once an
+    /// upload is [`Verdict::Unnamed`] (neither current nor in progress), its status never changes.
     pub fn verdict(&self, id: UploadId, now: Wall) -> Verdict {
         if self.current.is_some_and(|current| current.upload == id) {
             return Verdict::Current;
@@ -181,7 +180,7 @@ impl Upload {
 pub fn counted(name: &str, value: &[u8]) -> u64 {
     let entry = (name.len() + value.len() + REGISTER_OVERHEAD_BYTES) as u64;
     let current = ObjectEntry::decode(Some(value)).ok().and_then(|entry| entry.current);
-    (entry * INDEX_CHARGE_FACTOR).saturating_add(current.map_or(0, |version| version.size))
+    (entry * INDEX_ENTRY_SIZE_MULTIPLIER).saturating_add(current.map_or(0, |version| version.size))
 }
 
 /// Returns the error message for a container that has reached its size limit.

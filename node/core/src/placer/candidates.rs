@@ -2,7 +2,7 @@
 
 use super::Placer;
 use super::view::PlacerView;
-use crate::common::saturating_micros;
+use crate::common::rtt_to_saturating_micros;
 use crate::cordon::Service;
 use crate::message::{Answer, Load};
 use crate::workload::{WorkloadSpec, resources_per_replica};
@@ -67,8 +67,8 @@ impl Placer {
         self.candidates_with_offers(view, nodes, name, spec, &OfferedSlotCounts::new())
     }
 
-    /// Like `candidates`, but counts the slots in `offered`, which are offered but not yet claimed, as held
-    /// by their candidates.
+    /// Returns `nodes` as placement candidates, like `candidates`. The slots in `offered` are offered but not
+    /// yet claimed, and are counted as if their recipients already held them.
     pub(super) fn candidates_with_offers<'a>(
         &self,
         view: &PlacerView<'a>,
@@ -84,7 +84,8 @@ impl Placer {
         let has_conflicts = view.catalogue.anti_affine_workloads(name, spec).next().is_some();
         let candidate = |&node| {
             let ready = standbys.contains(&node);
-            let mut candidate = Candidate { ready, ..self.base_candidate(view, node, name, offered)? };
+            let mut candidate =
+                Candidate { ready, ..self.policy_independent_candidate(view, node, name, offered)? };
             let near = targets.iter().zip(&coordinates);
             candidate.near_us =
                 near.map(|(near, coordinates)| view.round_trip_to_nearest(node, near, coordinates)).collect();
@@ -98,7 +99,7 @@ impl Placer {
 
     /// Describes `node` as a candidate, filling in only the fields that do not depend on the workload's
     /// placement policy.
-    fn base_candidate<'a>(
+    fn policy_independent_candidate<'a>(
         &self,
         view: &PlacerView<'a>,
         node: NodeId,
@@ -126,9 +127,9 @@ impl Placer {
             held: view.catalogue.claimed_slot_count(name, node).max(held).saturating_add(offered),
             ending: view.catalogue.draining_slot_count(name, node),
             load: load.saturating_add(offered),
-            rtt_us: view.links.rtt(node).map(saturating_micros),
+            rtt_us: view.links.rtt(node).map(rtt_to_saturating_micros),
             denies: info.denies.as_deref().unwrap_or_default(),
-            hindrance: if view.catalogue.service_state(node) != Service::Open {
+            hindrance: if view.catalogue.cordon_state(node) != Service::Open {
                 Some(Verdict::Cordoned)
             } else {
                 (!view.links.is_linked(node) || view.members.is_seen_indirectly(node))
@@ -167,10 +168,10 @@ impl<'a> PlacerView<'a> {
         let Load { free, slots, .. } = self.local_slots.load();
         let hindrance = if self.is_leaving {
             Some(Verdict::Leaving)
-        } else if self.catalogue.service_state(self.me) != Service::Open {
+        } else if self.catalogue.cordon_state(self.me) != Service::Open {
             Some(Verdict::Cordoned)
         } else {
-            self.local_slots.is_backing_off(name).then_some(Verdict::BackingOff)
+            self.local_slots.is_refusing_workload_after_failures(name).then_some(Verdict::BackingOff)
         };
         Candidate {
             held: self.local_slots.held_slot_count(name),
@@ -224,8 +225,8 @@ impl<'a> PlacerView<'a> {
         nodes
     }
 
-    /// Returns the eligible nodes and, if the policy counts replicas on other nodes, also the holders on
-    /// scheduled links that are out of contact.
+    /// Returns the nodes that can be offered a slot. If the placement policy depends on where other replicas
+    /// run, also includes the holders on scheduled links that are out of contact.
     pub(super) fn nodes_to_evaluate(&self, name: &WorkloadName, spec: &WorkloadSpec) -> Vec<NodeId> {
         let mut nodes = self.eligible_nodes(spec);
         if spec.policy().looks_around() && !spec.requires.is_empty() {

@@ -1,7 +1,7 @@
 //! Round-trip times between candidates and the `near` targets of a workload.
 
 use super::view::PlacerView;
-use crate::common::saturating_micros;
+use crate::common::rtt_to_saturating_micros;
 use crate::workload::WorkloadSpec;
 use orbweave_model::NodeId;
 use orbweave_scheduler::candidate::RoundTrip;
@@ -10,9 +10,9 @@ use orbweave_scheduler::policy::Target;
 use orbweave_scheduler::rivals::Phase;
 use std::collections::BTreeSet;
 
-/// Maximum number of network coordinates that are compared to find the nearest node of a `near` placement
-/// target.
-const TARGET_COORDINATES_MAX: usize = 64;
+/// Maximum number of nodes whose network coordinates are compared when estimating the distance to a `near`
+/// placement target.
+const NEAR_TARGET_COORDINATES_MAX: usize = 64;
 
 impl PlacerView<'_> {
     /// Returns the nodes that match each `near` target of a workload.
@@ -34,17 +34,18 @@ impl PlacerView<'_> {
         spec.policy().near.iter().map(|near| matching_nodes(&near.to)).collect()
     }
 
-    /// Returns the round-trip time from `node` to the nearest of `others`. The time is measured for this
-    /// node's own links, and otherwise estimated from `coordinates`, the network coordinates of `others`. In
-    /// a new mesh, most coordinates are missing until node records have been refreshed once. If distances are
-    /// similar, an estimate may select the wrong node.
+    /// Returns the round-trip time from `node` to the nearest of `others`.
+    ///
+    /// The time is measured for this node's own links. Otherwise it is estimated from `coordinates`, the
+    /// network coordinates of `others`. In a new mesh, most coordinates are missing until node records have
+    /// been refreshed once. If distances are similar, an estimate may select the wrong node.
     pub(super) fn round_trip_to_nearest(
         &self,
         node: NodeId,
         others: &BTreeSet<NodeId>,
         coordinates: &[Coordinate],
     ) -> RoundTrip {
-        let measured = |peer: NodeId| self.links.rtt(peer).map(saturating_micros);
+        let measured = |peer: NodeId| self.links.rtt(peer).map(rtt_to_saturating_micros);
         if others.contains(&node) {
             RoundTrip::Measured(0)
         } else if node == self.me {
@@ -66,7 +67,7 @@ impl PlacerView<'_> {
             return Vec::new();
         }
         let coordinates = nodes.iter().filter_map(|node| self.members.coordinate_of(*node));
-        coordinates.filter(Coordinate::is_sure).take(TARGET_COORDINATES_MAX).collect()
+        coordinates.filter(Coordinate::is_sure).take(NEAR_TARGET_COORDINATES_MAX).collect()
     }
 
     /// Estimates the round-trip time from `node` to the nearest of `coordinates`.

@@ -28,7 +28,7 @@ use vacancies::Vacancies;
 
 /// How long a node suspends placement when it first learns of other nodes, because its view of them is still
 /// unreliable.
-pub(crate) const PLACEMENT_PAUSE: Duration = Duration::from_secs(4);
+pub(crate) const PLACEMENT_PAUSE_AFTER_FIRST_PEERS: Duration = Duration::from_secs(4);
 /// How long a node that knows no other node suspends placement.
 const PLACEMENT_PAUSE_WHEN_ALONE: Duration = Duration::from_secs(1);
 /// How long a node suspends placement after its peers declared it down.
@@ -100,13 +100,13 @@ impl Placer {
     /// Returns the placement state of the slot batch (a group of consecutive slots that are placed together)
     /// that contains `slot`, if that batch has vacant slots.
     pub fn vacancy(&self, catalogue: &Catalogue, name: &WorkloadName, slot: u32) -> Option<&Vacancy> {
-        let batch_size = catalogue.workloads().get(name).map(DesiredWorkload::batch_size)?;
+        let batch_size = catalogue.workloads().get(name).map(DesiredWorkload::placement_batch_size)?;
         self.vacancies.get(&(name.clone(), slot - slot % batch_size))
     }
 
     /// Returns the number of slot batches (groups of consecutive slots that are placed together) that have
     /// vacant slots.
-    pub fn vacancy_count(&self) -> usize {
+    pub fn vacant_batch_count(&self) -> usize {
         self.vacancies.len()
     }
 
@@ -117,7 +117,7 @@ impl Placer {
 
     /// Returns the workloads that have vacant slots. A workload appears once for each of its slot batches
     /// with a vacancy.
-    pub fn vacant_workloads(&self) -> impl Iterator<Item = &WorkloadName> {
+    pub fn workloads_with_vacant_slots(&self) -> impl Iterator<Item = &WorkloadName> {
         self.vacancies.iter().map(|((name, _), _)| name)
     }
 

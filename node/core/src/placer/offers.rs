@@ -23,17 +23,18 @@ const OFFER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a candidate is skipped after it refused an offer or did not respond.
 const REFUSAL_COOLDOWN: Duration = Duration::from_secs(5);
-/// How long a candidate is skipped after it has twice refused an offer because either the placer or the
-/// candidate had outdated records.
-const STALE_VIEW_REFUSAL_COOLDOWN: Duration = Duration::from_millis(300);
+/// How long a candidate node is skipped after two refusals that were caused by outdated records, on either
+/// that node or this one.
+const OUTDATED_RECORDS_REFUSAL_COOLDOWN: Duration = Duration::from_millis(300);
 /// Delay before an offer is retried after a refusal caused by outdated information. The delay is short
 /// because the refusal itself brings the placer's information up to date.
-const STALE_VIEW_RETRY_DELAY: Duration = Duration::from_millis(20);
+const OUTDATED_RECORDS_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Delay before an offer is retried if the candidate lacks the workload's specification, which is still
 /// propagating.
 const UNKNOWN_WORKLOAD_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Backoff between placement attempts while no node can take a slot.
-const UNPLACED_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(10) };
+const UNPLACEABLE_SLOT_RETRY_BACKOFF: Backoff =
+    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(10) };
 /// Maximum number of offers that are waiting for a response or a claim.
 const PENDING_OFFERS_MAX: u32 = 64;
 /// Delay before further slots are offered once the limit on pending offers is reached.
@@ -43,7 +44,7 @@ const NEXT_OFFER_ROUND_DELAY: Duration = Duration::from_millis(50);
 /// rounds, so that probes and messages can be handled in between.
 #[derive(Debug)]
 pub(crate) struct OfferRound {
-    due_batches: std::vec::IntoIter<SlotBatch>,
+    slot_batches_to_place: std::vec::IntoIter<SlotBatch>,
     offered_slot_counts: OfferedSlotCounts,
     pending_offer_count: u32,
     /// Workloads with a slot that no node could take. Their other slots are skipped in this round.
@@ -83,29 +84,32 @@ impl Placer {
             }
         }
         Some(OfferRound {
-            due_batches: due.into_iter(),
+            slot_batches_to_place: due.into_iter(),
             offered_slot_counts: offered,
             pending_offer_count: offers,
             unplaceable_workloads: BTreeSet::new(),
         })
     }
 
-    /// Returns the next slot batch of the round that needs a candidate. If a workload's evaluation is
-    /// postponed, its batches are deferred until that evaluation, because their slots may have been claimed
-    /// in the meantime.
+    /// Returns the next slot batch in this round that needs a candidate node. Batches of a workload with a
+    /// postponed evaluation are deferred until that evaluation, because their slots may have been claimed in
+    /// the meantime.
     pub fn next_batch(
         &mut self,
         now: Mono,
         round: &mut OfferRound,
         postponed_until: impl Fn(&WorkloadName) -> Option<Mono>,
     ) -> Option<SlotBatch> {
-        while let Some(batch) = round.due_batches.next() {
+        while let Some(batch) = round.slot_batches_to_place.next() {
             let deferred_until = if let Some(at) = postponed_until(&batch.0) {
                 Some(at)
             } else if round.pending_offer_count >= PENDING_OFFERS_MAX {
                 Some(now + NEXT_OFFER_ROUND_DELAY)
             } else {
-                round.unplaceable_workloads.contains(&batch.0).then_some(now + UNPLACED_BACKOFF.initial)
+                round
+                    .unplaceable_workloads
+                    .contains(&batch.0)
+                    .then_some(now + UNPLACEABLE_SLOT_RETRY_BACKOFF.initial)
             };
             if let Some(at) = deferred_until {
                 self.vacancies.update(&batch, |vacancy| vacancy.next_attempt_at = at);
@@ -118,8 +122,8 @@ impl Placer {
         None
     }
 
-    /// Abandons the pending offer of a slot batch, if any, because the candidate did not respond, or accepted
-    /// but did not claim the slots. Returns whether the batch is still vacant.
+    /// Abandons a slot batch's pending offer, if any. Called when the candidate has not responded, or has
+    /// accepted but not claimed the slots. Returns whether the batch is still vacant.
     fn abandon_offer(&mut self, now: Mono, round: &mut OfferRound, batch: &SlotBatch) -> bool {
         let ended = self.vacancies.update(batch, |vacancy| {
             let unresponsive = vacancy.pending_offer.take().map(|(_, to)| to);
@@ -127,7 +131,8 @@ impl Placer {
                 .refusals_by_node
                 .extend(unresponsive.map(|to| (to, (Verdict::Unknown, now + REFUSAL_COOLDOWN))));
             vacancy.refusals_by_node.retain(|_, (_, until)| *until > now);
-            vacancy.next_attempt_at = now + UNPLACED_BACKOFF.delay_after_failures(vacancy.attempt_count);
+            vacancy.next_attempt_at =
+                now + UNPLACEABLE_SLOT_RETRY_BACKOFF.delay_after_failures(vacancy.attempt_count);
             vacancy.attempt_count += 1;
             (unresponsive, vacancy.slots.len())
         });
@@ -239,14 +244,14 @@ impl Placer {
             return false;
         }
         let (cooldown, retry_after) = match verdict {
-            Verdict::StaleView => (STALE_VIEW_REFUSAL_COOLDOWN, Some(STALE_VIEW_RETRY_DELAY)),
+            Verdict::StaleView => (OUTDATED_RECORDS_REFUSAL_COOLDOWN, Some(OUTDATED_RECORDS_RETRY_DELAY)),
             Verdict::Unknown => (REFUSAL_COOLDOWN, Some(UNKNOWN_WORKLOAD_RETRY_DELAY)),
             _ => (REFUSAL_COOLDOWN, None),
         };
         self.vacancies.update(&batch, |vacancy| {
             (vacancy.pending_offer, vacancy.next_attempt_at) = (None, now);
             if let Some(wait) =
-                retry_after.filter(|_| vacancy.last_stale_candidate.replace(from) != Some(from))
+                retry_after.filter(|_| vacancy.last_refuser_with_outdated_records.replace(from) != Some(from))
             {
                 vacancy.next_attempt_at = now + wait;
             } else {

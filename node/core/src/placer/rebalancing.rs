@@ -28,16 +28,16 @@ use std::time::Duration;
 /// Delay before a new member is offered slots. The delay leaves time for the member's claims from before a
 /// restart to arrive, and for vacant slots to be placed.
 const NEW_MEMBER_OFFER_DELAY: Duration = Duration::from_secs(15);
-/// Maximum interval between two joins of the same member for them to count as flapping. From the third such
-/// join on, the delay before the member is offered slots quadruples each time, up to this value, so that a
-/// node with unstable links does not attract slots repeatedly.
+/// Time window for detecting a flapping member: joins at most this far apart count as consecutive. From the
+/// third consecutive join, the delay before the member is offered slots quadruples each time, up to this
+/// value. This keeps a node with unstable links from attracting slots repeatedly.
 pub(crate) const MEMBER_FLAP_WINDOW: Duration = Duration::from_secs(3_600);
 /// Length of the period in which rebalancing offers slots to a new member.
 const NEW_MEMBER_OFFER_WINDOW: Duration = Duration::from_secs(105);
 /// Interval between rebalancing reviews. In each review, this node hands over at most one slot.
 const REBALANCE_INTERVAL: Duration = Duration::from_secs(3);
-/// Time that this node waits before a hand-over, for each node that is due to hand over a slot before it. The
-/// wait leaves time for the claim that results from the other node's hand-over to arrive.
+/// Delay per rank before this node hands over a slot, where the rank is the number of nodes ahead of it in
+/// the hand-over order. The delay leaves time for the claims from their hand-overs to arrive.
 const HAND_OVER_DELAY_PER_RANK: Duration = Duration::from_millis(250);
 /// Minimum time for which a slot must have been running before it may move.
 const MIN_RUN_TIME_BEFORE_MOVE: Duration = Duration::from_secs(60);
@@ -53,13 +53,13 @@ const HAND_OVER_CANDIDATE_SLOTS_MAX: usize = 64;
 pub(super) struct RebalanceState {
     new_members: BTreeMap<NodeId, NewMember>,
     /// New members that are temporarily offered no slots, each with the time at which offers resume.
-    skipped_until_by_member: BTreeMap<NodeId, Mono>,
+    offers_paused_until_by_member: BTreeMap<NodeId, Mono>,
     /// Pairs of a new member and a slot that it refused. That slot is not offered to that member again.
     refused_offers: BTreeSet<(NodeId, (WorkloadName, u32))>,
-    /// Time of the next rebalancing review, or `None` if there are no newcomers.
+    /// Time of the next rebalancing review, or `None` if there are no new members.
     next_review_at: Option<Mono>,
     /// Whether this node has already waited for the nodes that are due to hand over a slot before it.
-    has_waited_for_higher_ranks: bool,
+    has_waited_for_earlier_hand_overs: bool,
     pending_hand_over: Option<PendingHandOver>,
 }
 
@@ -91,7 +91,7 @@ impl NewMember {
     }
 }
 
-/// A pending offer of a slot to a newcomer.
+/// A pending offer to hand over one of this node's slots to a new member.
 #[derive(Debug)]
 struct PendingHandOver {
     offer_id: u64,
@@ -118,16 +118,16 @@ enum RebalanceAction {
     #[default]
     Nothing,
     /// Wait for this many other nodes to hand over a slot first.
-    Wait(u32),
+    WaitForOtherNodes(u32),
     Offer(SlotTransfer),
 }
 
-/// A slot that this node could hand over to a newcomer.
+/// A slot that this node could hand over to a new member.
 #[derive(Debug)]
 struct SlotTransfer {
     recipient: NodeId,
-    node_name: String,
-    /// Amount by which the newcomer's placement score exceeds this node's.
+    recipient_name: String,
+    /// Amount by which the new member's placement score for the slot exceeds this node's.
     score_gain: i64,
     /// The offer to send. Its ID is assigned when it is sent.
     offer: Offer,
@@ -158,7 +158,7 @@ impl Placer {
     pub fn start_rebalance(&mut self, now: Mono) -> bool {
         let RebalanceState {
             new_members: newcomers,
-            skipped_until_by_member: passed_over,
+            offers_paused_until_by_member: passed_over,
             refused_offers: refused,
             next_review_at: next_review,
             ..
@@ -173,7 +173,8 @@ impl Placer {
         true
     }
 
-    /// Decides which slot, if any, this node should offer to which newcomer.
+    /// Decides whether this node should offer one of its slots to a new member, and if so, chooses the slot
+    /// and the member.
     pub fn decide_rebalance(&self, view: &PlacerView<'_>) -> RebalanceDecision {
         let mut decision = RebalanceDecision::default();
         if self.rebalancing.pending_hand_over.is_none() && !self.holds_more_slots_than_new_member(view) {
@@ -199,11 +200,11 @@ impl Placer {
         if is_inactive {
             return decision;
         }
-        let loads = self.member_loads(view, &decision.members_to_skip);
+        let loads = self.slot_counts_of_members(view, &decision.members_to_skip);
         let Some(Turn { to, rank }) = newcomers::turn(view.me, &loads) else { return decision };
-        if rank > 0 && !self.rebalancing.has_waited_for_higher_ranks {
-            decision.action = RebalanceAction::Wait(rank);
-        } else if let Some(transfer) = self.best_transfer(view, to) {
+        if rank > 0 && !self.rebalancing.has_waited_for_earlier_hand_overs {
+            decision.action = RebalanceAction::WaitForOtherNodes(rank);
+        } else if let Some(transfer) = self.best_slot_transfer(view, to) {
             decision.action = RebalanceAction::Offer(transfer);
         } else {
             decision.members_to_skip.push(to);
@@ -217,16 +218,17 @@ impl Placer {
         if decision.is_hand_over_finished {
             rebalancing.pending_hand_over = None;
         }
-        rebalancing.skipped_until_by_member.extend(
+        rebalancing.offers_paused_until_by_member.extend(
             decision.members_to_skip.into_iter().map(|node| (node, now + HAND_OVER_REFUSAL_COOLDOWN)),
         );
-        rebalancing.has_waited_for_higher_ranks = matches!(decision.action, RebalanceAction::Wait(_));
+        rebalancing.has_waited_for_earlier_hand_overs =
+            matches!(decision.action, RebalanceAction::WaitForOtherNodes(_));
         match decision.action {
             RebalanceAction::Nothing => {}
-            RebalanceAction::Wait(rank) => {
+            RebalanceAction::WaitForOtherNodes(rank) => {
                 rebalancing.next_review_at = Some(now + HAND_OVER_DELAY_PER_RANK.saturating_mul(rank))
             }
-            RebalanceAction::Offer(SlotTransfer { recipient: to, node_name: name, offer, .. }) => {
+            RebalanceAction::Offer(SlotTransfer { recipient: to, recipient_name: name, offer, .. }) => {
                 self.offer_count += 1;
                 let offer = Offer { id: self.offer_count, ..offer };
                 let key = (offer.workload.clone(), offer.slot);
@@ -281,13 +283,13 @@ impl Placer {
         }
         let text = format!("{name} refused {workload}/{slot}");
         ctx.emit_event(event(EventKind::OfferRefused, text).because(response.verdict.to_string()));
-        self.rebalancing.skipped_until_by_member.insert(from, now + HAND_OVER_REFUSAL_COOLDOWN);
+        self.rebalancing.offers_paused_until_by_member.insert(from, now + HAND_OVER_REFUSAL_COOLDOWN);
         self.rebalancing.refused_offers.insert((from, offer.slot_key));
     }
 
     /// Returns the number of slots on each live member. A peer's number is taken from its claims, and this
     /// node's from local state.
-    fn member_loads(&self, view: &PlacerView<'_>, passed_over: &[NodeId]) -> Vec<Load> {
+    fn slot_counts_of_members(&self, view: &PlacerView<'_>, skipped_members: &[NodeId]) -> Vec<Load> {
         let mut slots: BTreeMap<NodeId, u32> = view.members.live_members().map(|node| (node, 0)).collect();
         for (name, claims) in view.catalogue.claims() {
             let wanted = desired_slot_count(view.catalogue, name);
@@ -301,16 +303,16 @@ impl Placer {
         let is_newcomer = |node: NodeId| {
             let newcomer = self.rebalancing.new_members.get(&node);
             newcomer.is_some_and(|newcomer| newcomer.offer_window_start() <= view.now)
-                && !self.rebalancing.skipped_until_by_member.contains_key(&node)
-                && !passed_over.contains(&node)
-                && view.catalogue.service_state(node) == Service::Open
+                && !self.rebalancing.offers_paused_until_by_member.contains_key(&node)
+                && !skipped_members.contains(&node)
+                && view.catalogue.cordon_state(node) == Service::Open
         };
         let load = |(node, slots)| Load { node, slots, is_newcomer: is_newcomer(node) };
         slots.into_iter().map(load).collect()
     }
 
-    /// Returns whether this node holds enough more slots than some new member that it may have one to hand
-    /// over. This quick check saves most nodes from comparing all members.
+    /// Returns whether this node holds so many more slots than a new member that a hand-over may be needed.
+    /// This quick check saves most nodes from comparing all members.
     fn holds_more_slots_than_new_member(&self, view: &PlacerView<'_>) -> bool {
         let Some(load_threshold) = view.active_slot_count().checked_sub(DIFFERENCE) else { return false };
         let newcomers = self.rebalancing.new_members.iter();
@@ -318,8 +320,8 @@ impl Placer {
         open.any(|(node, _)| view.claimed_slot_count(*node) <= load_threshold)
     }
 
-    /// Returns the transfer to newcomer `to` that improves the placement score the most.
-    fn best_transfer(&self, view: &PlacerView<'_>, to: NodeId) -> Option<SlotTransfer> {
+    /// Returns the slot transfer to the new member `to` that improves the placement score the most.
+    fn best_slot_transfer(&self, view: &PlacerView<'_>, to: NodeId) -> Option<SlotTransfer> {
         let labels = &view.nodes.get(&to)?.labels;
         let is_open = |key: &(WorkloadName, u32)| {
             let desired = view.catalogue.workloads().get(&key.0);
@@ -372,7 +374,12 @@ impl Placer {
             score,
             count: None,
         };
-        Some(SlotTransfer { recipient: to, node_name: view.members.node_name(to), score_gain: gain, offer })
+        Some(SlotTransfer {
+            recipient: to,
+            recipient_name: view.members.node_name(to),
+            score_gain: gain,
+            offer,
+        })
     }
 }
 
@@ -391,8 +398,8 @@ impl PlacerView<'_> {
         claims.fold(0, u32::saturating_add)
     }
 
-    /// Returns whether the slot count of `holder` exceeds this node's by enough that rebalancing allows this
-    /// node to take over one of its slots.
+    /// Returns whether rebalancing allows this node to take over a slot from `holder`. That requires `holder`
+    /// to have sufficiently more slots than this node.
     pub fn may_take_over_from(&self, holder: NodeId) -> bool {
         self.claimed_slot_count(holder) >= self.active_slot_count().saturating_add(DIFFERENCE)
     }
@@ -417,7 +424,7 @@ impl PlacerView<'_> {
             && !desired.is_on_each_node()
             // A replica of exclusive work would be missing until its lease expires.
             && desired.spec.exclusive.is_none()
-            && self.zones.assignment(self.catalogue, name, slot) == SlotZoneAssignment::ThisZone
+            && self.zones.zone_assignment_of_slot(self.catalogue, name, slot) == SlotZoneAssignment::ThisZone
     }
 }
 

@@ -19,15 +19,16 @@ use std::time::Duration;
 /// Delay per rank before a node places a vacant slot: the placer of rank r waits r times this long. The delay
 /// leaves time for the claim that results from the previous placer's offer to arrive.
 const PLACEMENT_DELAY_PER_RANK: Duration = Duration::from_millis(400);
-/// Number of a slot batch's highest-ranked placers to which a new claim on the batch is sent directly.
+/// Number of nodes that are sent a new claim directly, for each slot batch. They are the nodes ranked highest
+/// for placing that batch.
 const NOTIFIED_PLACER_COUNT: usize = 3;
-/// Maximum number of slot batches in one claim whose placers are sent the claim directly.
-const NOTIFIED_BATCHES_MAX: usize = 4;
+/// Maximum number of slot batches per claim for which the responsible placer nodes are notified directly.
+const NOTIFIED_BATCHES_PER_CLAIM_MAX: usize = 4;
 
 /// The changes to apply to the vacancies of one workload.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct VacancyReview {
-    /// The change for each slot batch, paired with the batch's first slot. `Close` changes come first.
+pub(crate) struct VacancyChanges {
+    /// The change for each slot batch, paired with the batch's first slot. `Filled` changes come first.
     changes: Vec<(u32, VacancyChange)>,
     /// Whether this node suspects that it is isolated, because it has lost contact with most of its zone. If
     /// so, it waits longer before placing slots.
@@ -38,21 +39,21 @@ pub(crate) struct VacancyReview {
 #[derive(Debug, PartialEq)]
 pub(super) enum VacancyChange {
     /// The batch has no vacant slots left.
-    Close,
+    Filled,
     /// More slots are vacant than were offered. The offer remains valid.
-    Widen(SlotRange),
+    ExtendRange(SlotRange),
     /// The candidate took only some of the offered slots. The rest are offered immediately.
-    OfferRest(SlotRange),
+    OfferRemainingSlots(SlotRange),
     /// The slots are vacant, and the given number of placers rank before this node.
-    Wait(SlotRange, usize),
+    WaitForHigherRankedPlacers(SlotRange, usize),
 }
 
 impl Placer {
     /// Compares a workload's vacant slots with the tracked vacancies, and returns the changes to apply.
     /// Returns no changes while placement is paused.
-    pub fn review_vacancies(&self, view: &PlacerView<'_>, name: &WorkloadName) -> VacancyReview {
+    pub fn compute_vacancy_changes(&self, view: &PlacerView<'_>, name: &WorkloadName) -> VacancyChanges {
         if !self.is_ready_to_place {
-            return VacancyReview::default();
+            return VacancyChanges::default();
         }
         let vacant = view.vacant_ranges(name);
         let is_open = |batch: &u32| {
@@ -61,38 +62,40 @@ impl Placer {
         };
         let closed = self.vacancies.vacant_batches(name).filter(|batch| !is_open(batch));
         let mut steps: Vec<(u32, VacancyChange)> =
-            closed.map(|batch| (batch, VacancyChange::Close)).collect();
+            closed.map(|batch| (batch, VacancyChange::Filled)).collect();
         let nearby = if vacant.is_empty() { BTreeSet::new() } else { view.placers_at_near_target(name) };
         for (batch, slots) in vacant {
-            let wait = || VacancyChange::Wait(slots, view.own_placer_rank(name, batch, &nearby));
+            let wait = || {
+                VacancyChange::WaitForHigherRankedPlacers(slots, view.own_placer_rank(name, batch, &nearby))
+            };
             let step = match self.vacancies.get(&(name.clone(), batch)) {
                 Some(known) if known.slots == slots => continue,
                 Some(known) if known.pending_offer.is_none() => wait(),
-                Some(known) if known.slots.len() <= slots.len() => VacancyChange::Widen(slots),
-                Some(_) => VacancyChange::OfferRest(slots),
+                Some(known) if known.slots.len() <= slots.len() => VacancyChange::ExtendRange(slots),
+                Some(_) => VacancyChange::OfferRemainingSlots(slots),
                 None => wait(),
             };
             steps.push((batch, step));
         }
-        VacancyReview { changes: steps, is_isolation_suspected: view.members.is_isolation_suspected() }
+        VacancyChanges { changes: steps, is_isolation_suspected: view.members.is_isolation_suspected() }
     }
 
-    /// Applies the changes of a vacancy review.
-    pub fn apply_vacancy_review(&mut self, ctx: &mut Context, name: &WorkloadName, review: VacancyReview) {
+    /// Applies the computed changes to a workload's tracked vacancies.
+    pub fn apply_vacancy_changes(&mut self, ctx: &mut Context, name: &WorkloadName, review: VacancyChanges) {
         let now = ctx.now.mono;
         for (batch, step) in review.changes {
             let key = (name.clone(), batch);
             match step {
-                VacancyChange::Close => self.vacancies.remove(&key),
-                VacancyChange::Widen(slots) => {
+                VacancyChange::Filled => self.vacancies.remove(&key),
+                VacancyChange::ExtendRange(slots) => {
                     self.vacancies.update(&key, |vacancy| vacancy.slots = slots);
                 }
-                VacancyChange::OfferRest(slots) => {
+                VacancyChange::OfferRemainingSlots(slots) => {
                     self.vacancies.update(&key, |vacancy| {
                         (vacancy.slots, vacancy.pending_offer, vacancy.next_attempt_at) = (slots, None, now);
                     });
                 }
-                VacancyChange::Wait(slots, rank) => {
+                VacancyChange::WaitForHigherRankedPlacers(slots, rank) => {
                     let next_at = now + placement_delay(ctx, rank, review.is_isolation_suspected);
                     let known = self.vacancies.update(&key, |vacancy| {
                         (vacancy.slots, vacancy.next_attempt_at) = (slots, next_at);
@@ -118,12 +121,13 @@ impl PlacerView<'_> {
     /// slots. A slot is vacant if it is assigned to this zone and has no holder that will keep it.
     fn vacant_ranges(&self, name: &WorkloadName) -> Vec<(u32, SlotRange)> {
         let Some(desired) = self.catalogue.workloads().get(name) else { return Vec::new() };
-        if self.holders.is_cut_off_for_workload(name) {
+        if self.holders.must_defer_placement_to_majority(name) {
             return Vec::new();
         }
-        let batch = desired.batch_size();
+        let batch = desired.placement_batch_size();
         let held = self.holders.held_ranges(name);
-        let held = held.flat_map(|(holder, slots)| self.holders.split_by_yielding(name, holder, slots));
+        let held =
+            held.flat_map(|(holder, slots)| self.holders.split_slots_by_must_move(name, holder, slots));
         let kept = held.filter_map(|(slots, yields)| (!yields).then_some(slots));
         let mut vacant: Vec<(u32, SlotRange)> = self
             .zones
@@ -145,7 +149,7 @@ impl PlacerView<'_> {
                 || (node == self.me && self.local_slots.held_slot_count(name) > 0)
         };
         let is_missing_replica = |node: &NodeId| {
-            self.catalogue.service_state(*node) == Service::Open
+            self.catalogue.cordon_state(*node) == Service::Open
                 && self.nodes.get(node).is_some_and(|info| spec.requires.matches(&info.labels))
                 && !holds(*node)
         };
@@ -154,10 +158,12 @@ impl PlacerView<'_> {
 
     fn is_assigned_to_this_zone(&self, name: &WorkloadName, slot: u32) -> bool {
         let slots = self.catalogue.workloads().get(name).map_or(0, DesiredWorkload::slot_count);
-        slot < slots && self.zones.assignment(self.catalogue, name, slot) == SlotZoneAssignment::ThisZone
+        slot < slots
+            && self.zones.zone_assignment_of_slot(self.catalogue, name, slot) == SlotZoneAssignment::ThisZone
     }
 
-    /// Returns the number of placers that rank before this node for a slot. Nodes in `nearby` rank first.
+    /// Returns this node's rank among the nodes that may place a slot: the number of nodes ahead of it. Nodes
+    /// in `nearby` rank first.
     fn own_placer_rank(&self, name: &WorkloadName, slot: u32, nearby: &BTreeSet<NodeId>) -> usize {
         if nearby.contains(&self.me) {
             return rank::rank_of(self.me, name.as_str(), slot, nearby.iter().copied());
@@ -179,10 +185,10 @@ impl PlacerView<'_> {
 
     /// Returns the first `count` placers of a slot, in order of rank.
     pub fn top_ranked_placers(&self, name: &WorkloadName, slot: u32, count: usize) -> Vec<NodeId> {
-        self.top_ranked_placers_preferring(name, slot, count, &self.placers_at_near_target(name))
+        self.top_ranked_placers_nearby_first(name, slot, count, &self.placers_at_near_target(name))
     }
 
-    fn top_ranked_placers_preferring(
+    fn top_ranked_placers_nearby_first(
         &self,
         name: &WorkloadName,
         slot: u32,
@@ -201,11 +207,12 @@ impl PlacerView<'_> {
 
     /// Returns the nodes that would place the slots of a claim first if its holder failed.
     pub fn failover_placers(&self, name: &WorkloadName, claim: &Claim) -> Vec<NodeId> {
-        let size = self.catalogue.workloads().get(name).map_or(1, DesiredWorkload::batch_size);
-        let batches = claim.ranges.iter().flat_map(|range| range.slots.lots(size)).take(NOTIFIED_BATCHES_MAX);
+        let size = self.catalogue.workloads().get(name).map_or(1, DesiredWorkload::placement_batch_size);
+        let batches =
+            claim.ranges.iter().flat_map(|range| range.slots.lots(size)).take(NOTIFIED_BATCHES_PER_CLAIM_MAX);
         let nearby = self.placers_at_near_target(name);
         let first = |batch: SlotRange| {
-            self.top_ranked_placers_preferring(
+            self.top_ranked_placers_nearby_first(
                 name,
                 batch.start - batch.start % size,
                 NOTIFIED_PLACER_COUNT,

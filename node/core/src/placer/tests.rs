@@ -1,7 +1,7 @@
 //! Unit tests of the placer: when it offers a slot, and to which node.
 
 use super::view::{LocalSlot, LocalSlotLookup, MemberLookup, PlacerView, SlotHolderLookup};
-use super::{PLACEMENT_PAUSE, Placer};
+use super::{PLACEMENT_PAUSE_AFTER_FIRST_PEERS, Placer};
 use crate::catalogue::Catalogue;
 use crate::context::Context;
 use crate::io::Output;
@@ -83,7 +83,12 @@ impl SlotHolderLookup for MockNode {
         Box::new(self.held.iter().copied())
     }
 
-    fn split_by_yielding(&self, _: &WorkloadName, _: NodeId, slots: SlotRange) -> Vec<(SlotRange, bool)> {
+    fn split_slots_by_must_move(
+        &self,
+        _: &WorkloadName,
+        _: NodeId,
+        slots: SlotRange,
+    ) -> Vec<(SlotRange, bool)> {
         vec![(slots, false)]
     }
 
@@ -91,7 +96,7 @@ impl SlotHolderLookup for MockNode {
         Vec::new()
     }
 
-    fn is_cut_off_for_workload(&self, _: &WorkloadName) -> bool {
+    fn must_defer_placement_to_majority(&self, _: &WorkloadName) -> bool {
         false
     }
 }
@@ -109,7 +114,7 @@ impl LocalSlotLookup for MockNode {
         0
     }
 
-    fn is_backing_off(&self, _: &WorkloadName) -> bool {
+    fn is_refusing_workload_after_failures(&self, _: &WorkloadName) -> bool {
         false
     }
 
@@ -216,8 +221,8 @@ impl Fixture {
     }
 
     fn evaluate(&mut self) {
-        let review = self.placer.review_vacancies(&self.view(), &workload());
-        self.placer.apply_vacancy_review(&mut self.ctx, &workload(), review);
+        let review = self.placer.compute_vacancy_changes(&self.view(), &workload());
+        self.placer.apply_vacancy_changes(&mut self.ctx, &workload(), review);
     }
 
     /// Runs a round of offers, and returns the offers sent.
@@ -273,7 +278,7 @@ fn nothing_is_placed_before_the_node_has_settled() {
     let mut fixture = Fixture::new(1, 2);
     fixture.deploy(1);
     fixture.evaluate();
-    assert_eq!((fixture.placer.resume_if_due(&fixture.ctx), fixture.placer.vacancy_count()), (false, 0));
+    assert_eq!((fixture.placer.resume_if_due(&fixture.ctx), fixture.placer.vacant_batch_count()), (false, 0));
     // With only two clocks, it is impossible to determine which one is right.
     fixture.ctx.clock.on_peer_time(node(2), fixture.ctx.now, START_TIME.wall + Duration::from_secs(86_400));
     fixture.advance_ms(1_000);
@@ -283,9 +288,9 @@ fn nothing_is_placed_before_the_node_has_settled() {
     fixture.advance_ms(1_000);
     assert!(fixture.placer.resume_if_due(&fixture.ctx));
     fixture.evaluate();
-    assert_eq!(fixture.placer.vacancy_count(), 1);
-    fixture.placer.pause(fixture.ctx.now.mono, PLACEMENT_PAUSE);
-    assert_eq!((fixture.placer.is_ready_to_place(), fixture.placer.vacancy_count()), (false, 0));
+    assert_eq!(fixture.placer.vacant_batch_count(), 1);
+    fixture.placer.pause(fixture.ctx.now.mono, PLACEMENT_PAUSE_AFTER_FIRST_PEERS);
+    assert_eq!((fixture.placer.is_ready_to_place(), fixture.placer.vacant_batch_count()), (false, 0));
 }
 
 #[test]
@@ -302,11 +307,11 @@ fn nodes_place_a_slot_in_order_of_rank() {
 #[test]
 fn a_slot_that_has_a_holder_is_not_offered() {
     let mut fixture = Fixture::settled(1, 2, 2);
-    assert_eq!(fixture.placer.vacancy_count(), 2);
+    assert_eq!(fixture.placer.vacant_batch_count(), 2);
     fixture.mock.held = vec![(node(2), SlotRange { start: 0, end: 1 })];
     fixture.evaluate();
     let (_, _, offer) = fixture.next_offer();
-    assert_eq!((fixture.placer.vacancy_count(), offer.slot), (1, 1));
+    assert_eq!((fixture.placer.vacant_batch_count(), offer.slot), (1, 1));
 }
 
 #[test]
@@ -384,7 +389,7 @@ fn many_slots_are_offered_in_several_rounds() {
     fixture.mock.held = vec![(node(2), SlotRange { start: 0, end: 64 })];
     fixture.evaluate();
     let (waited, ..) = fixture.next_offer();
-    assert_eq!((waited, fixture.placer.vacancy_count()), (50, 6));
+    assert_eq!((waited, fixture.placer.vacant_batch_count()), (50, 6));
 }
 
 #[test]

@@ -21,9 +21,9 @@ pub(crate) struct Vacancy {
     pub(super) is_offer_accepted: bool,
     /// Candidates to skip, each with the reason and the time until which it is skipped.
     pub(super) refusals_by_node: BTreeMap<NodeId, (Verdict, Mono)>,
-    /// The last candidate that refused an offer because either it or this node had outdated records. If the
-    /// same candidate refuses for that reason again, it is skipped for a while.
-    pub(super) last_stale_candidate: Option<NodeId>,
+    /// The last candidate node whose refusal was caused by outdated records, on either that node or this one.
+    /// After a second such refusal, the candidate is skipped for a while.
+    pub(super) last_refuser_with_outdated_records: Option<NodeId>,
     /// Number of times that this node has searched for a candidate.
     pub(super) attempt_count: u32,
 }
@@ -36,7 +36,7 @@ impl Vacancy {
             pending_offer: None,
             is_offer_accepted: false,
             refusals_by_node: BTreeMap::new(),
-            last_stale_candidate: None,
+            last_refuser_with_outdated_records: None,
             attempt_count: 0,
         }
     }

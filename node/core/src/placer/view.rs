@@ -60,7 +60,7 @@ pub(crate) trait SlotHolderLookup {
     ) -> Box<dyn Iterator<Item = (NodeId, SlotRange)> + 'a>;
     /// Splits a holder's slots into ranges that should move to another node (`true`) and ranges that stay
     /// (`false`).
-    fn split_by_yielding(
+    fn split_slots_by_must_move(
         &self,
         name: &WorkloadName,
         holder: NodeId,
@@ -70,7 +70,7 @@ pub(crate) trait SlotHolderLookup {
     fn standby_nodes(&self, name: &WorkloadName) -> Vec<NodeId>;
     /// Returns whether this node must leave the placement of a workload to nodes that can reach more of the
     /// zone.
-    fn is_cut_off_for_workload(&self, name: &WorkloadName) -> bool;
+    fn must_defer_placement_to_majority(&self, name: &WorkloadName) -> bool;
 }
 
 /// Queries about the slots that this node holds.
@@ -82,7 +82,7 @@ pub(crate) trait LocalSlotLookup {
     /// Returns the number of a workload's slots that are draining on this node.
     fn draining_slot_count(&self, name: &WorkloadName) -> u32;
     /// Returns whether this node temporarily refuses a workload's slots after failures.
-    fn is_backing_off(&self, name: &WorkloadName) -> bool;
+    fn is_refusing_workload_after_failures(&self, name: &WorkloadName) -> bool;
     /// Returns all slots that this node holds.
     fn slots(&self) -> Box<dyn Iterator<Item = LocalSlot<'_>> + '_>;
     /// Returns whether this node rejects the release that a slot would run.

@@ -46,8 +46,8 @@ impl Allotment {
         self.claim.at(slot).is_some() && !self.yields.contains(slot)
     }
 
-    /// Returns the zone's slots as ranges of uniform state. Each item is a slot range, the claim range that
-    /// contains it, and whether the zone is handing those slots over to another zone.
+    /// Splits the zone's slots into ranges in which all slots have the same state. Each item holds a slot
+    /// range, its enclosing claim range, and whether those slots are being handed over to another zone.
     pub(crate) fn split_ranges(&self) -> impl Iterator<Item = (SlotRange, &ClaimRange, bool)> {
         let ranges = self.claim.ranges.iter();
         ranges.flat_map(|range| {

@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 
 /// The decoded body of a node record.
 #[derive(Debug)]
-pub(crate) struct NodeBody {
+pub(crate) struct NodeRecordBody {
     pub info: Arc<NodeInfo>,
     pub incarnation: Option<Life>,
     /// Whether the record's author supports rosters, and so takes part in electing new voters.
@@ -27,7 +27,7 @@ pub(crate) struct NodeBody {
     certificate: OnceLock<Arc<Certificate>>,
 }
 
-impl NodeBody {
+impl NodeRecordBody {
     pub fn from_record(record: &Record) -> Result<Arc<Self>, WireError> {
         record.read(|body| {
             let info = NodeInfo::decode(body)?;
@@ -50,9 +50,9 @@ impl NodeBody {
 
 /// The decoded body of a workload record.
 #[derive(Debug)]
-pub(crate) struct WorkloadBody {
+pub(crate) struct WorkloadRecordBody {
     pub spec: Arc<WorkloadSpec>,
-    pub run_config_hash: Hash,
+    pub instance_settings_hash: Hash,
     pub topics: Arc<Topics>,
     pub external_resources: Arc<Uses>,
     pub store_voters: Option<Arc<StoreVoters>>,
@@ -61,7 +61,7 @@ pub(crate) struct WorkloadBody {
     release: OnceLock<Release>,
 }
 
-impl WorkloadBody {
+impl WorkloadRecordBody {
     pub fn from_record(record: &Record) -> Result<Arc<Self>, SpecError> {
         record.read(|body| {
             let spec = Arc::new(WorkloadSpec::decode(body)?);
@@ -71,7 +71,7 @@ impl WorkloadBody {
             let WorkloadOptions { topics, uses, stores, drops_stores, across_zones } =
                 WorkloadOptions::decode_lenient(body);
             Ok(Self {
-                run_config_hash: spec.run_key(),
+                instance_settings_hash: spec.run_key(),
                 spec,
                 topics: Arc::new(topics.unwrap_or_default()),
                 external_resources: Arc::new(uses.unwrap_or_default()),

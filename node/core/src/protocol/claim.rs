@@ -6,9 +6,9 @@ use orbweave_model::wire::{self, WireError};
 use orbweave_model::{SlotRange, limit};
 use orbweave_scheduler::rivals::Phase;
 
-/// Maximum valid epoch of a claim. An epoch counts how often a slot's holder was replaced, so a value above
-/// this limit can only be forged, in order to win every conflict. A forged epoch just below the limit still
-/// wins, until its author is revoked.
+/// Maximum valid epoch of a claim. An epoch counts how often a slot's holder was replaced, so a higher value
+/// must have been forged to win conflicts. A forged epoch just below the limit still wins, until its author
+/// is revoked.
 pub const EPOCH_MAX: u64 = 1 << 40;
 
 /// A range of claimed slots that are all in the same state.
@@ -59,9 +59,9 @@ impl ClaimRange {
         Self { generation: None, settled: None, ..self }
     }
 
-    /// Returns this range without its revision and startup progress. Of the phase, only whether the slots are
-    /// draining is kept.
-    fn without_progress(self) -> Self {
+    /// Returns this range without its revision and startup progress. Every phase other than `Draining`
+    /// becomes `Preparing`.
+    fn without_startup_progress(self) -> Self {
         let phase = if self.phase == Phase::Draining { Phase::Draining } else { Phase::Preparing };
         Self { phase, ..self.without_revision() }
     }
@@ -78,7 +78,8 @@ impl Claim {
     /// delay.
     pub fn of(ranges: impl Iterator<Item = ClaimRange>) -> Self {
         let mut claim = Self::merge_adjacent(ranges);
-        for coarser in [ClaimRange::without_revision, ClaimRange::without_progress, ClaimRange::without_score]
+        for coarser in
+            [ClaimRange::without_revision, ClaimRange::without_startup_progress, ClaimRange::without_score]
         {
             if claim.ranges.len() > limit::SLOT_RANGES_MAX {
                 claim = Self::merge_adjacent(claim.ranges.into_iter().map(coarser));
@@ -107,7 +108,7 @@ impl Claim {
     /// Returns a claim with the same slots and epochs, but without the replicas' revision and startup
     /// progress.
     pub fn which_slots(&self) -> Self {
-        Self::merge_adjacent(self.ranges.iter().copied().map(ClaimRange::without_progress))
+        Self::merge_adjacent(self.ranges.iter().copied().map(ClaimRange::without_startup_progress))
     }
 
     /// Returns the range that contains `slot`.

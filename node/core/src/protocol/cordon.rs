@@ -40,7 +40,7 @@ pub struct Cordon {
 #[cbor(map)]
 struct CordonExtraFields {
     #[n(2)]
-    keeps_data: Option<bool>,
+    keeps_data_in_place: Option<bool>,
 }
 
 impl Cordon {
@@ -48,14 +48,17 @@ impl Cordon {
     /// of moving them to other nodes.
     #[doc(hidden)]
     pub fn encode_keeping_data(&self) -> Vec<u8> {
-        concat_cbor_maps(&self.encode(), &wire::encode(&CordonExtraFields { keeps_data: Some(true) }))
+        concat_cbor_maps(
+            &self.encode(),
+            &wire::encode(&CordonExtraFields { keeps_data_in_place: Some(true) }),
+        )
     }
 
     /// Returns whether a cordon record's body has the flag that keeps the node's data in place, as set by
     /// [`Cordon::encode_keeping_data`].
     pub(crate) fn has_keep_data_flag(body: &[u8]) -> bool {
         let read = wire::decode_open::<CordonExtraFields>("a cordon record", body, limit::RECORD_BYTES_MAX);
-        read.is_ok_and(|read| read.keeps_data == Some(true))
+        read.is_ok_and(|read| read.keeps_data_in_place == Some(true))
     }
 
     /// Encodes the cordon as a record body.

@@ -31,8 +31,8 @@ pub enum StoreEntry {
     /// The state of one register, that is, one key of a store.
     #[n(0)]
     Register(#[n(0)] RegisterEntry),
-    /// An upper limit on the Paxos ballots that the voter has promised for the workload's stores. Ballots are
-    /// timestamps, so the limit is a time in microseconds.
+    /// An upper limit on the Paxos ballots that this voter has promised for a workload's stores. The limit is
+    /// a time in microseconds, because ballots are timestamps.
     #[n(1)]
     Promised(#[n(0)] WorkloadName, #[n(1)] u64),
 }

@@ -16,9 +16,9 @@ pub const LEASE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_
 /// node's clock drifts more than this. Typical crystal oscillators drift a hundred times less.
 pub const DRIFT_MAX_PPM: u32 = 10_000;
 
-/// Amount by which the sequence number of voter changes jumps when a voter set is replaced without the
-/// previous voters' consent. The jump skips any changes that those voters made unnoticed.
-const VOTER_RESTART_SEQUENCE_GAP: u64 = 1_024;
+/// Amount added to the sequence number of a voter set when new voters are forced, without the previous
+/// voters' consent. The gap skips any changes that the previous voters made unnoticed.
+const FORCED_VOTER_CHANGE_SEQUENCE_GAP: u64 = 1_024;
 
 /// A voter, identified by the ID of its voter set (a [`Change`]) and its node ID.
 pub type Voter = (Change, NodeId);
@@ -53,9 +53,10 @@ pub struct Successors {
     pub voters: Vec<NodeId>,
 }
 
-/// The ID of a change of voters, and of the voter set that it creates. The upper 32 bits are a sequence
-/// number and the lower 32 bits are part of a hash of the voters, so two concurrent changes have the same
-/// sequence number but different IDs. The initial voter set has the ID 0.
+/// The ID of a voter set, which also identifies the change of voters that created the set.
+///
+/// The upper 32 bits are a sequence number. The lower 32 bits come from a hash of the voters, so that two
+/// concurrent changes get different IDs. The initial voter set has the ID 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Change(#[n(0)] u64);
@@ -66,7 +67,7 @@ impl Change {
         self.0 >> 32
     }
 
-    fn successor(self, voters: &[NodeId]) -> Self {
+    fn next_voter_set_id(self, voters: &[NodeId]) -> Self {
         let hash = Hash::of(&wire::encode(&(self.0, voters)));
         let part = hash.as_bytes().iter().take(4).fold(0, |part, byte| part << 8 | u64::from(*byte));
         Self((self.number() + 1).min(u64::from(u32::MAX)) << 32 | part)
@@ -76,19 +77,21 @@ impl Change {
 impl Exclusive {
     /// Returns these settings with `voters` as the next voter set. The lease duration is unchanged.
     pub fn followed_by(&self, voters: Vec<NodeId>) -> Self {
-        let next = Successors { change: self.change().successor(&voters), after: self.change(), voters };
+        let next =
+            Successors { change: self.change().next_voter_set_id(&voters), after: self.change(), voters };
         Self { voters: self.lenders().to_vec(), lease_ms: self.lease_ms, next: Some(next) }
     }
 
-    /// Returns these settings with `voters` as a new voter set, which starts from whatever data its members
-    /// have, without the consent of the previous voters. Used for stores that were deleted, and to recover a
-    /// store from one surviving copy.
+    /// Returns these settings with `voters` forced as the new voter set, without the previous voters'
+    /// consent. The new set starts from whatever data its members have. Used for deleted stores, and to
+    /// recover a store from one surviving copy.
     #[doc(hidden)]
     pub fn with_forced_voters(&self, voters: Vec<NodeId>) -> Self {
         // Skip past any change that the previous voters may have made unnoticed.
-        let after =
-            Change((self.change().number() + VOTER_RESTART_SEQUENCE_GAP).min(u64::from(u32::MAX - 1)) << 32);
-        let next = Successors { change: after.successor(&voters), after, voters: voters.clone() };
+        let after = Change(
+            (self.change().number() + FORCED_VOTER_CHANGE_SEQUENCE_GAP).min(u64::from(u32::MAX - 1)) << 32,
+        );
+        let next = Successors { change: after.next_voter_set_id(&voters), after, voters: voters.clone() };
         Self { voters, lease_ms: self.lease_ms, next: Some(next) }
     }
 
@@ -138,9 +141,10 @@ impl Exclusive {
         self.voter_sets().flat_map(|(_, voters)| voters).copied().collect()
     }
 
-    /// Returns whether `predicate` holds for a quorum of the voter set or for a quorum of its successor. A
-    /// node in both sets counts only for the set in which it acted. Either quorum suffices, because the
-    /// successors do not act until a quorum of the previous set has stopped.
+    /// Returns whether `predicate` holds for a majority of either the current voter set or its successor.
+    ///
+    /// A node in both sets counts only for the set in which it acted. Either majority suffices, because the
+    /// successors do not act until a majority of the previous set has stopped.
     pub fn is_most(&self, predicate: impl Fn(Voter) -> bool) -> bool {
         self.voter_sets()
             .any(|(change, voters)| Quorum(voters).has_majority(|node| predicate((change, *node))))
@@ -152,8 +156,8 @@ impl Exclusive {
         Duration::from_millis(self.lease_ms)
     }
 
-    /// Checks the number of voters, the lease duration and `replicas` against their limits. Returns a
-    /// description and the maximum value of the first limit that is exceeded, if any.
+    /// Checks the number of voters, the lease duration and `replicas` against their limits. If any limit is
+    /// exceeded, returns the description and maximum value of the first such limit.
     pub(crate) fn exceeded_limit(&self, replicas: u32) -> Option<(&'static str, u64)> {
         let (lease_min_ms, lease_max_ms) = (LEASE.0.as_millis() as u64, LEASE.1.as_millis() as u64);
         let has_count = |(_, voters): (Change, &[NodeId])| (1..=VOTERS_MAX).contains(&voters.len());
@@ -177,8 +181,8 @@ impl Exclusive {
     }
 }
 
-/// Returns how long a voter considers a lease valid, by its own clock: the holder's lease duration plus a
-/// margin for the drift of both clocks, so that the lease always expires on the holder first.
+/// Returns how long a voter considers a lease valid, by the voter's clock. This is the holder's lease
+/// duration plus a margin for the drift of both clocks, so that the lease always expires on the holder first.
 pub(crate) fn voter_lease_duration(lease: Duration) -> Duration {
     lease + lease.saturating_mul(3 * DRIFT_MAX_PPM) / 1_000_000
 }

@@ -263,7 +263,7 @@ pub struct RunLot {
     pub retries: u32,
     /// Maximum number of concurrent tasks.
     pub width: u32,
-    /// Maximum size in bytes of each output of a task.
+    /// Maximum size in bytes of a single output that a task produces.
     pub output_bytes_max: u64,
     /// Maximum total size in bytes of the batch's outputs.
     pub outputs_bytes_max: u64,
@@ -278,8 +278,8 @@ pub enum LotInput {
     None,
     /// A blob that contains the submitted [inputs](crate::job::pack::Inputs), one per task.
     Given(Pack),
-    /// Blobs that contain another job's [outputs](crate::job::pack::Outputs). Each task reads the output of
-    /// one task of that job, or a single task reads all of the outputs.
+    /// Blobs that contain the [outputs](crate::job::pack::Outputs) of an upstream job. Either each task reads
+    /// the output of one upstream task, or a single task reads all outputs.
     Written(Vec<Pack>),
 }
 
@@ -313,7 +313,7 @@ pub enum Write {
         value: Vec<u8>,
     },
     /// Stores an accepted release, so that older releases are still rejected after a restart. Each release
-    /// has its own entry, so a node with thousands does not rewrite them all each time.
+    /// has its own entry, so that accepting one does not rewrite all the others.
     PutRelease {
         /// The entry's key, which consists of the release's publisher and name.
         key: Vec<u8>,
@@ -322,14 +322,14 @@ pub enum Write {
     },
     /// Stores local state other than records, such as that of a job or of exclusive work.
     PutEntry {
-        /// Key that identifies the entry's owner and the item within it.
+        /// The entry's database key, which identifies its owner (such as a job) and the item.
         key: Vec<u8>,
         /// The encoded entry, opaque to the driver.
         value: Vec<u8>,
     },
     /// Deletes an entry that was stored with [`Write::PutEntry`].
     DropEntry {
-        /// Key that identifies the entry's owner and the item within it.
+        /// The database key of the entry to delete, which identifies its owner (such as a job) and the item.
         key: Vec<u8>,
     },
 }

@@ -9,8 +9,8 @@ use minicbor::{Decode, Encode};
 use orbweave_model::limit;
 use orbweave_model::wire::{self, WireError};
 
-/// A message between nodes that may be longer than a datagram. A variant that only a newer version knows
-/// fails to decode, without other effects.
+/// A message between nodes that may be longer than a datagram. An unknown variant from a newer version causes
+/// a decoding error and has no other effect.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Letter {
     /// A message about a job.

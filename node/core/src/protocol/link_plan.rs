@@ -29,8 +29,8 @@ pub struct LinkPlan {
     pub passes: Option<Vec<PlannedPass>>,
 }
 
-/// An orbit in a form from which every node can compute positions. A node that does not recognise a variant
-/// rejects the whole node record, and therefore the node.
+/// A satellite's orbit, from which every node can compute its position. A node that does not recognise the
+/// variant rejects the satellite's whole node record, and so does not accept the satellite as a member.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Orbit {
     /// An orbit given as a two-line element set (TLE), which is propagated with the SGP4 model.

@@ -7,14 +7,14 @@ use orbweave_model::{Resources, WorkloadName, limit};
 use orbweave_scheduler::coordinate::Coordinate;
 use orbweave_scheduler::verdict::Verdict;
 
-/// A datagram between nodes. A variant that only a newer version knows fails to decode, without other
-/// effects.
+/// A datagram between nodes. An unknown variant from a newer version causes a decoding error and has no other
+/// effect.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Message<'b> {
     /// An encoded message of the membership protocol, which has its own framing.
     #[n(0)]
     Membership(#[cbor(b(0), with = "minicbor::bytes")] &'b [u8]),
-    /// A placer's offer of a slot.
+    /// An offer of a slot, from the node that is placing it to a candidate node.
     #[n(1)]
     Offer(#[n(0)] Offer),
     /// A candidate's response to an offer.
@@ -113,8 +113,8 @@ pub struct Offer {
     /// The first offered slot.
     #[n(3)]
     pub slot: u32,
-    /// The highest epoch among the claims on the slot that the placer has seen and considers no longer in
-    /// effect.
+    /// The highest epoch of any earlier claim on the slot, as known to the offering node. Only claims that it
+    /// considers no longer in effect are counted.
     #[n(4)]
     pub epoch_seen: u64,
     /// Number of the workload's slots that the candidate holds, as known to the placer.
@@ -123,8 +123,8 @@ pub struct Offer {
     /// The candidate's placement score, computed by the placer and recorded in the claim.
     #[n(6)]
     pub score: i64,
-    /// Number of consecutive slots offered, or `None` for a single slot. A candidate that accepts takes as
-    /// many as it has capacity for, and at least the first. Nodes of the previous version take only the
+    /// Number of consecutive slots offered, or `None` for a single slot. An accepting candidate takes the
+    /// first slot, and as many more as it has capacity for. Nodes of the previous version take only the
     /// first.
     #[n(7)]
     pub count: Option<u32>,

@@ -12,8 +12,8 @@ use std::net::SocketAddr;
 /// Maximum number of entries in a node's list of interfaces that it denies to components.
 pub const DENIES_MAX: usize = 64;
 
-/// An incarnation of a node: one run of its process. In the node record it is a separate field after the
-/// [`NodeInfo`], because nodes of the first Orbweave release do not support incarnations.
+/// An incarnation of a node: one run of its process. The node record stores it separately from the
+/// [`NodeInfo`], because the first Orbweave release does not support incarnations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Life {
@@ -73,7 +73,7 @@ pub struct NodeInfo {
 /// The incarnation field, which a node record contains in addition to its [`NodeInfo`].
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct IncarnationField {
+struct NodeRecordIncarnationField {
     #[n(12)]
     incarnation: Option<Life>,
 }
@@ -81,7 +81,8 @@ struct IncarnationField {
 impl Life {
     /// Decodes the incarnation from the body of a node record, if it has one.
     pub fn decode(body: &[u8]) -> Result<Option<Self>, WireError> {
-        let field: IncarnationField = wire::decode_open("a node record", body, limit::RECORD_BYTES_MAX)?;
+        let field: NodeRecordIncarnationField =
+            wire::decode_open("a node record", body, limit::RECORD_BYTES_MAX)?;
         Ok(field.incarnation)
     }
 }
@@ -94,7 +95,7 @@ impl NodeInfo {
 
     /// Encodes a record body that also contains the node's incarnation.
     pub fn encode_with(&self, incarnation: Option<Life>) -> Vec<u8> {
-        concat_cbor_maps(&self.encode(), &wire::encode(&IncarnationField { incarnation }))
+        concat_cbor_maps(&self.encode(), &wire::encode(&NodeRecordIncarnationField { incarnation }))
     }
 
     /// Decodes a record body and validates its limits.

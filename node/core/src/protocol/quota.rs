@@ -36,7 +36,7 @@ pub struct NamespaceReport {
     pub namespace: Namespace,
     /// Generation of the quota, or 0 if the namespace has never had one.
     pub generation: u64,
-    /// Time at which the quota was set.
+    /// Time at which the namespace's quota was set.
     pub said: Wall,
     /// Limits on the total resources of the namespace's replicas.
     pub bounds: Bounds,

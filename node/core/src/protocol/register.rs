@@ -20,7 +20,7 @@ pub const STORE_BYTES_MAX: u64 = 1 << 30;
 pub const KEYS_AT_ONCE_MAX: usize = 1_000;
 /// Maximum total size of the values in one response, in bytes.
 pub const ANSWER_BYTES_MAX: usize = 16 << 20;
-/// Maximum number of writers for which a register keeps a mark of their last write.
+/// Maximum number of writing nodes whose last write a register (one key of a shared store) remembers.
 pub const WRITERS_MAX: usize = 16;
 
 /// The voters that hold a workload's shared stores.
@@ -62,8 +62,8 @@ pub enum StoreOutcome {
     Values(Vec<Option<Vec<u8>>>),
     /// The write is complete and durable.
     Done,
-    /// A numeric result: the new value after an addition or, when an object upload starts, the maximum size
-    /// of the object in bytes.
+    /// A numeric result. After an addition, it is the new value. After the start of an object upload, it is
+    /// the maximum size of the object in bytes.
     Number(i64),
     /// The result of a compare-and-swap: whether the key had the expected value and was set.
     Swapped(bool),
@@ -90,7 +90,7 @@ pub struct StoreRequest {
 #[cbor(array)]
 pub struct Ballot(#[n(0)] pub u64, #[n(1)] pub u64);
 
-/// The contents of a register (one key of a shared store): its value, its expiry time and marks of recent
+/// The contents of a register (one key of a shared store): its value, its expiry time and the IDs of recent
 /// writes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(array)]
@@ -98,13 +98,13 @@ pub struct Content {
     /// The value, or `None` before the first write and after a deletion.
     #[n(0)]
     pub value: Option<ByteVec>,
-    /// Total number of entries ever added to `marks`. A write adds one mark for each node on whose behalf it
-    /// was made.
+    /// Total number of write IDs ever added to `marks`. A write that combines operations from several nodes
+    /// adds one ID per node.
     #[n(1)]
     pub writes: u64,
-    /// Marks that identify the last write of each recent writer, newest last. Each is a writer ID (chosen
-    /// when the node starts) and a sequence number. A writer that received no response looks for its mark
-    /// here to learn whether its write took effect.
+    /// The ID of each recent writer's last write, newest last. An ID consists of a writer ID (chosen when the
+    /// node starts) and a sequence number. A writer that received no response checks this list to learn
+    /// whether its write took effect.
     #[n(2)]
     pub marks: Vec<(u64, u64)>,
     /// Time at which the value expires.
@@ -171,12 +171,12 @@ pub enum RegisterPiece {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct ForwardedTask {
-    /// The sender's writer ID and a sequence number. Executing the task records this mark in the register, so
-    /// that the sender can determine whether the task took effect.
+    /// The task's write ID: the sender's writer ID and a sequence number. Executing the task records this ID
+    /// in the register, so that the sender can determine whether the task took effect.
     #[n(0)]
     pub mark: (u64, u64),
-    /// Deadline for executing the task, as the highest permitted ballot time in microseconds. After the
-    /// deadline, the sender may execute the task itself.
+    /// Deadline for executing the task, in microseconds. The task may not be executed under a Paxos ballot
+    /// with a later timestamp. After the deadline, the sender may execute the task itself.
     #[n(1)]
     pub until: u64,
     /// The operations, in execution order.
@@ -184,8 +184,8 @@ pub struct ForwardedTask {
     pub acts: Vec<RegisterAct>,
 }
 
-/// A message of the protocol that replicates shared stores, with the ID of the request round that it belongs
-/// to.
+/// A message of the replication protocol for shared stores, tagged with an ID that matches responses to their
+/// request.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct RegisterMessage {
@@ -206,15 +206,15 @@ pub enum RegisterBody {
     /// Requests a promise to reject all ballots below the given one.
     #[n(1)]
     Prepare(#[n(0)] Place, #[n(1)] Ballot),
-    /// Requests that the voter store the contents under the first ballot. If a second ballot is given, the
-    /// voter also promises to reject all ballots below it.
+    /// Requests that the voter store the register's contents under the first ballot (the Paxos accept phase).
+    /// If a second ballot is given, the voter also promises to reject all ballots below that one.
     #[n(2)]
     Accept(#[n(0)] Place, #[n(1)] Ballot, #[n(2)] Content, #[n(3)] Option<Ballot>),
     /// Notifies the voter that all voters have accepted the deletion with this ballot, so the register can be
     /// removed.
     #[n(3)]
     Forget(#[n(0)] Place, #[n(1)] Ballot),
-    /// Requests the keys that follow the given one.
+    /// Requests a page of a store's keys, starting after the key in the given register address.
     #[n(4)]
     List(#[n(0)] Place),
     /// Requests a page of a workload's registers, starting after the given store and key. Sent by a node that
@@ -235,15 +235,15 @@ pub enum RegisterBody {
     /// another proposer. The ballot is zero if the responding node is not currently voting.
     #[n(9)]
     Refused(#[n(0)] Ballot),
-    /// Response to `List`: the keys, each with its ballot and whether it has a value, and whether more keys
-    /// follow.
+    /// Response to `List`. Contains a page of keys, and a flag that is set if more keys follow. Each key
+    /// comes with its ballot and whether it has a value.
     #[n(10)]
     Listed(#[n(0)] Vec<(String, Ballot, bool)>, #[n(1)] bool),
     /// Response to `Copy`: the registers, the highest promised ballot, and whether more registers follow.
     #[n(11)]
     Copied(#[n(0)] Vec<RegisterEntry>, #[n(1)] Ballot, #[n(2)] bool),
-    /// Forwards operations on a register to the voter that coordinates a busy store's writes, for that voter
-    /// to execute.
+    /// Requests that the receiver execute operations on a register on behalf of the sender. The receiver is
+    /// the voter that coordinates writes while a store is busy.
     #[n(12)]
     Forward(#[n(0)] Place, #[n(1)] ForwardedTask),
     /// Response to `Forward`: the result of each operation, or no results if the task was not executed. A

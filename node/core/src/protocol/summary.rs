@@ -8,10 +8,11 @@ use std::net::SocketAddr;
 
 /// Maximum number of node groups ([`Room`]) in a summary.
 pub const ROOMS_MAX: usize = 16;
-/// Maximum number of distinct values that a label may have in a zone and still be used to group nodes in the
-/// zone summary. A label with more values identifies individual nodes rather than kinds of node.
+/// Maximum number of distinct values of a label that is used to group nodes in a zone summary. A label with
+/// more values in the zone identifies individual nodes rather than kinds of node.
 pub const VALUES_MAX: usize = 8;
-/// Maximum length of each of the gateway lists in a zone summary, `Summary::gone` and `Summary::apart`.
+/// Maximum number of zone leaders in each of the lists `Summary::gone` (ignored leaders of other zones) and
+/// `Summary::apart` (other leaders of the same zone).
 pub const NAMED_MAX: usize = 256;
 
 /// A node's role in communication between zones.
@@ -39,7 +40,7 @@ pub struct Room {
     /// Number of nodes in the group.
     #[n(1)]
     pub nodes: u32,
-    /// The largest free resources on any single node of the group.
+    /// The most free resources that any single node in the group has.
     #[n(2)]
     pub most: Resources,
     /// Total free resources of the group.
@@ -117,8 +118,8 @@ impl Summary {
         Ok(summary)
     }
 
-    /// Returns whether `self` and `other` are equal except for their statistics: members, slots and capacity.
-    /// A change in any other field must be published immediately.
+    /// Returns whether two zone summaries are equal apart from their statistics (members, slots and
+    /// capacity). A change in any other field must be published immediately.
     pub fn differs_in_figures_alone(&self, other: &Self) -> bool {
         let Self { members: _, slots: _, rooms: _, zone, office, generation, .. } = self;
         let Self { addresses, certificate, gone, apart, life, .. } = self;

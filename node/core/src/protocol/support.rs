@@ -5,8 +5,9 @@ use crate::common::concat_cbor_maps;
 use minicbor::{Decode, Encode};
 use orbweave_model::{limit, wire};
 
-/// An extra field in node records and zone summaries. It indicates that the author supports rosters, and so
-/// takes part in electing new voters and in copying stores incrementally.
+/// An extra field in node records and zone summaries that declares support for rosters, the records that
+/// coordinate a change of voters. A node with this support takes part in electing new voters and in copying
+/// stores incrementally.
 #[derive(Encode, Decode)]
 #[cbor(map)]
 struct RosterSupportField {

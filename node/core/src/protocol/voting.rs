@@ -30,8 +30,8 @@ pub struct Votes {
     /// ID of the author's voter set, or `None` for the initial set.
     #[n(1)]
     pub change: Option<Change>,
-    /// The most recent successor voter sets in whose favour the author has sealed. Sealing means that the
-    /// author grants no more leases as a member of the preceding set.
+    /// The most recent voter sets to which the author has handed over. For each set, the author has stopped
+    /// granting leases as a member of the preceding set (called sealing).
     #[n(2)]
     pub seals: Option<Vec<Successors>>,
 }

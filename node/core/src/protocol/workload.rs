@@ -132,8 +132,8 @@ pub struct Link {
     pub workload: WorkloadName,
 }
 
-/// A workload's membership in an application: the application's name, and its generation when the workload
-/// last changed. Workloads that changed together are rolled back together.
+/// The application that a workload belongs to, and the application's generation at the workload's last
+/// change. Workloads that changed together are rolled back together.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct PartOf {
@@ -164,8 +164,8 @@ pub struct Growth {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Rollout {
-    /// Maximum number of slots that may be unavailable at the same time, meaning that their instance has not
-    /// yet run for the settle time. At least 1.
+    /// Maximum number of slots that may be unavailable at the same time during the rollout; at least 1. A
+    /// slot counts as unavailable until its instance has run for `settle_ms`.
     #[n(0)]
     pub max_unavailable: u32,
     /// How long a new instance must run, in milliseconds, before the rollout considers it stable (settled).
@@ -180,8 +180,8 @@ pub struct Rollout {
     /// A counter that is incremented when a user retries a revision that was rolled back.
     #[n(4)]
     pub attempt: Option<u64>,
-    /// Whether the revision was already fully rolled out before this generation, which changes only other
-    /// settings. If so, new slots start directly with this revision.
+    /// Whether this revision was fully rolled out by an earlier generation of the specification. If so, new
+    /// slots start directly with this revision.
     #[n(5)]
     pub proven: Option<bool>,
 }
@@ -292,17 +292,19 @@ impl WorkloadSpec {
         self.namespace.clone().unwrap_or_default()
     }
 
-    /// Updates the history of increases in the replica count, which determines the workload's priority in its
-    /// namespace's quota. `before` is the previous specification and the time at which it was submitted.
-    /// Replicas that `before` already requested keep their original request time, and additional replicas are
-    /// dated `now`.
+    /// Updates the history of increases in the replica count. The history determines the workload's priority
+    /// in its namespace's quota.
+    ///
+    /// `before` is the previous specification and its submission time. Replicas that it already requested
+    /// keep their original request time, and additional replicas are dated `now`.
     pub fn grow_from(&mut self, before: Option<(&WorkloadSpec, Wall)>, now: Wall) {
         // Quotas do not limit power, so needing more of it takes nothing from other workloads.
         let need = Resources { power_milliwatt: None, ..self.need };
         let same = |(before, _): &(&WorkloadSpec, Wall)| {
             !before.deleted && before.namespace() == self.namespace() && before.need.fits(&need)
         };
-        let mut steps = before.filter(same).map_or(Vec::new(), |(before, at)| before.growth_steps(at));
+        let mut steps =
+            before.filter(same).map_or(Vec::new(), |(before, at)| before.replica_increase_history(at));
         for step in &mut steps {
             step.replicas = step.replicas.min(self.replicas);
         }
@@ -320,7 +322,7 @@ impl WorkloadSpec {
 
     /// Returns the history of increases in the replica count. If the specification has no history, returns a
     /// single step dated `submitted_at`, the time at which the specification was submitted.
-    pub(crate) fn growth_steps(&self, submitted_at: Wall) -> Vec<Growth> {
+    pub(crate) fn replica_increase_history(&self, submitted_at: Wall) -> Vec<Growth> {
         match &self.growth {
             Some(steps) => steps.clone(),
             None => vec![Growth { since: submitted_at, replicas: self.replicas }],

@@ -9,49 +9,50 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-/// Interval between two chunks of the periodic sweep over all workloads.
-const SWEEP_CHUNK_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between two steps of the periodic re-evaluation of all workloads (the sweep). Each step covers
+/// one chunk of the workloads.
+const REEVALUATION_CHUNK_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of chunks into which the periodic re-evaluation of all workloads (the sweep) is divided.
-const SWEEP_CHUNK_COUNT: usize = 30;
+const REEVALUATION_CHUNK_COUNT: usize = 30;
 /// Minimum interval between two evaluations of a large workload, because many of its claims change together.
 const LARGE_WORKLOAD_EVALUATION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The queue of workloads that need to be evaluated.
 #[derive(Debug)]
 pub(crate) struct ReconcileQueue {
-    queued: BTreeSet<WorkloadName>,
+    queued_workloads: BTreeSet<WorkloadName>,
     /// Time of the last evaluation of each large workload.
     last_evaluated_at: BTreeMap<WorkloadName, Mono>,
     /// Large workloads whose evaluation is postponed, with their due times.
     postponed_until_by_workload: BTreeMap<WorkloadName, Mono>,
     /// The last workload that the periodic sweep enqueued. The next chunk starts after it.
-    sweep_cursor: Option<WorkloadName>,
+    last_swept_workload: Option<WorkloadName>,
     next_sweep_at: Mono,
 }
 
 impl ReconcileQueue {
     pub fn new(now: Mono) -> Self {
         Self {
-            queued: BTreeSet::new(),
+            queued_workloads: BTreeSet::new(),
             last_evaluated_at: BTreeMap::new(),
             postponed_until_by_workload: BTreeMap::new(),
-            sweep_cursor: None,
+            last_swept_workload: None,
             next_sweep_at: now,
         }
     }
 
     pub fn enqueue(&mut self, name: WorkloadName) {
-        self.queued.insert(name);
+        self.queued_workloads.insert(name);
     }
 
-    pub fn enqueue_each(&mut self, names: impl IntoIterator<Item = WorkloadName>) {
-        self.queued.extend(names);
+    pub fn enqueue_many(&mut self, names: impl IntoIterator<Item = WorkloadName>) {
+        self.queued_workloads.extend(names);
     }
 
     /// Enqueues all workloads in which `node` claims slots. Called when the validity of that node's claims
     /// may have changed.
     pub fn enqueue_workloads_claimed_by(&mut self, catalogue: &Catalogue, node: NodeId) {
-        self.queued.extend(catalogue.workloads_claimed_by(node).iter().cloned());
+        self.queued_workloads.extend(catalogue.workloads_claimed_by(node).iter().cloned());
     }
 
     /// Enqueues the workloads that run one replica per node. Called when a node may have become eligible for
@@ -60,12 +61,13 @@ impl ReconcileQueue {
         let is_on_each = |name: &&WorkloadName| {
             catalogue.workloads().get(*name).is_some_and(DesiredWorkload::is_on_each_node)
         };
-        self.queued.extend(catalogue.constrained_workloads().iter().filter(is_on_each).cloned());
+        self.queued_workloads
+            .extend(catalogue.workloads_with_colocation_rules().iter().filter(is_on_each).cloned());
     }
 
     /// Returns whether the queue is empty, ignoring postponed workloads.
     pub fn is_empty(&self) -> bool {
-        self.queued.is_empty()
+        self.queued_workloads.is_empty()
     }
 
     /// Returns the time at which the first postponed workload is due.
@@ -79,7 +81,7 @@ impl ReconcileQueue {
     }
 
     /// Removes the queue's state for a workload whose specification no longer exists.
-    pub fn forget(&mut self, name: &WorkloadName) {
+    pub fn remove_workload(&mut self, name: &WorkloadName) {
         self.last_evaluated_at.remove(name);
     }
 
@@ -87,13 +89,13 @@ impl ReconcileQueue {
     /// recently is postponed.
     pub fn take_due(&mut self, now: Mono, catalogue: &Catalogue) -> Vec<WorkloadName> {
         for (name, _) in self.postponed_until_by_workload.extract_if(.., |_, at| *at <= now) {
-            self.queued.insert(name);
+            self.queued_workloads.insert(name);
         }
         let is_large = |name: &WorkloadName| {
             catalogue.workloads().get(name).is_some_and(|desired| lots::size(desired.spec.replicas) > 1)
         };
         let mut due = Vec::new();
-        for name in std::mem::take(&mut self.queued) {
+        for name in std::mem::take(&mut self.queued_workloads) {
             if is_large(&name) {
                 let next = self
                     .last_evaluated_at
@@ -111,19 +113,19 @@ impl ReconcileQueue {
     }
 
     /// Enqueues the next chunk of the periodic sweep, which re-evaluates all workloads, if that chunk is due.
-    pub fn sweep(&mut self, now: Mono, catalogue: &Catalogue) {
+    pub fn enqueue_periodic_chunk_if_due(&mut self, now: Mono, catalogue: &Catalogue) {
         if now < self.next_sweep_at {
             return;
         }
-        self.next_sweep_at = now + SWEEP_CHUNK_INTERVAL;
-        let chunk_size = catalogue.workloads().len().div_ceil(SWEEP_CHUNK_COUNT);
-        let after = self.sweep_cursor.take();
+        self.next_sweep_at = now + REEVALUATION_CHUNK_INTERVAL;
+        let chunk_size = catalogue.workloads().len().div_ceil(REEVALUATION_CHUNK_COUNT);
+        let after = self.last_swept_workload.take();
         let from = after.as_ref().map_or(Unbounded, Excluded);
         let names = catalogue.workloads().range::<WorkloadName, _>((from, Unbounded)).map(|(name, _)| name);
         let names: Vec<WorkloadName> = names.take(chunk_size).cloned().collect();
         // After the last workload, the cursor resets and the next sweep starts.
-        self.sweep_cursor = names.last().cloned();
-        self.queued.extend(names);
+        self.last_swept_workload = names.last().cloned();
+        self.queued_workloads.extend(names);
     }
 }
 

@@ -24,9 +24,9 @@ fn a_large_workload_is_evaluated_ten_times_a_second_at_most() {
     let catalogue = catalogue(&[(&large, 2_000), (&small, 1)]);
     let mut queue = ReconcileQueue::new(START_TIME.mono);
     let both = || [small.clone(), large.clone(), small.clone()];
-    queue.enqueue_each(both());
+    queue.enqueue_many(both());
     assert_eq!(queue.take_due(START_TIME.mono, &catalogue), [large.clone(), small.clone()]);
-    queue.enqueue_each(both());
+    queue.enqueue_many(both());
     assert_eq!(queue.take_due(START_TIME.mono, &catalogue), std::slice::from_ref(&small));
     let later = START_TIME.mono + Duration::from_millis(100);
     assert_eq!(
@@ -45,7 +45,7 @@ fn every_workload_is_evaluated_within_five_minutes_though_nothing_changed() {
     let mut evaluated = BTreeSet::new();
     for second in 0..300 {
         let now = START_TIME.mono + Duration::from_secs(second);
-        queue.sweep(now, &catalogue);
+        queue.enqueue_periodic_chunk_if_due(now, &catalogue);
         let due = queue.take_due(now, &catalogue);
         assert!(due.len() <= 3, "one chunk at a time");
         evaluated.extend(due);

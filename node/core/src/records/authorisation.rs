@@ -6,10 +6,10 @@
 use crate::allotment::Allotment;
 use crate::context::Context;
 use crate::cordon::Cordon;
-use crate::durability::VoterOrder;
+use crate::durability::VoterChangeRequest;
 use crate::durability::roster::Roster;
 use crate::node_info::NodeInfo;
-use crate::protocol::body::{self, NodeBody, WorkloadBody};
+use crate::protocol::body::{self, NodeRecordBody, WorkloadRecordBody};
 use crate::quota::Quota;
 use crate::secrets::Secret;
 use crate::summary::Summary;
@@ -60,7 +60,7 @@ pub(crate) enum AuthorisationError {
     #[error("the certificate belongs to another node")]
     CertificateNodeMismatch,
     #[error("the certificate does not match the record's node or author")]
-    RenewalMismatch,
+    RenewedCertificateMismatch,
     #[error("the author of the zone assignment is not a known gateway")]
     NotAGateway,
     #[error("the zone assignment is for a zone other than its author's")]
@@ -70,9 +70,9 @@ pub(crate) enum AuthorisationError {
     #[error("job tickets and receipts cannot be published as records")]
     JobRecordNotPublishable,
     #[error("the trust record's key is not the hash of its document")]
-    TrustKeyMismatch,
+    TrustRecordKeyMismatch,
     #[error("the trust record is not signed by a root key")]
-    TrustNotFromRoot,
+    TrustRecordNotSignedByRoot,
     #[error(transparent)]
     InvalidRecordKey(#[from] IdError),
     #[error(transparent)]
@@ -116,18 +116,18 @@ impl AuthorisationView<'_> {
                 if *key != author.to_string() {
                     return Err(AuthorisationError::NodeRecordAuthorMismatch);
                 }
-                let body = NodeBody::from_record(record)?;
+                let body = NodeRecordBody::from_record(record)?;
                 self.check_node_certificate(ctx, node, &body.info.certificate)
             }
             RecordKind::CLAIM => {
-                self.check_member(node)?;
+                self.check_is_known_member(node)?;
                 key.parse::<WorkloadName>()?;
                 body::decode_claim(record).map(drop).map_err(Into::into)
             }
             RecordKind::WORKLOAD => {
                 require_role(Roles::OPERATE, AuthorisationError::MayNotDeploy)?;
                 key.parse::<WorkloadName>()?;
-                WorkloadBody::from_record(record).map(drop).map_err(Into::into)
+                WorkloadRecordBody::from_record(record).map(drop).map_err(Into::into)
             }
             RecordKind::TRUST => self.authorise_trust_record(ctx, record),
             RecordKind::SUMMARY => {
@@ -153,7 +153,7 @@ impl AuthorisationView<'_> {
                 if certificate.node.to_string() == *key && certificate.issuer == *author {
                     Ok(())
                 } else {
-                    Err(AuthorisationError::RenewalMismatch)
+                    Err(AuthorisationError::RenewedCertificateMismatch)
                 }
             }
             RecordKind::CORDON => {
@@ -176,10 +176,10 @@ impl AuthorisationView<'_> {
             RecordKind::VOTER_CHANGE_REQUEST => {
                 require_role(Roles::OPERATE, AuthorisationError::MayNotChooseVoters)?;
                 key.parse::<WorkloadName>()?;
-                VoterOrder::decode(record.body()).map(drop).map_err(Into::into)
+                VoterChangeRequest::decode(record.body()).map(drop).map_err(Into::into)
             }
             RecordKind::VOTE => {
-                self.check_member(node)?;
+                self.check_is_known_member(node)?;
                 key.parse::<WorkloadName>()?;
                 Votes::decode(record.body()).map(drop).map_err(Into::into)
             }
@@ -202,7 +202,7 @@ impl AuthorisationView<'_> {
             RecordKind::JOB | RecordKind::RECEIPT => Err(AuthorisationError::JobRecordNotPublishable),
             // A record kind from a newer version is stored and forwarded for nodes that understand it.
             _ if self.authority.may(author, Roles::OPERATE, signed_at) => Ok(()),
-            _ => self.check_member(node),
+            _ => self.check_is_known_member(node),
         }
     }
 
@@ -212,7 +212,8 @@ impl AuthorisationView<'_> {
     pub fn authorise_submission(&self, ctx: &Context, record: &Record) -> Result<(), AuthorisationError> {
         let RecordId { kind, author, .. } = record.id();
         // Other kinds are signed by a node's key, wrapped by a root key, or from a newer version.
-        let is_exempt = *kind == RecordKind::TRUST || self.check_member(NodeId::from(*author)).is_ok();
+        let is_exempt =
+            *kind == RecordKind::TRUST || self.check_is_known_member(NodeId::from(*author)).is_ok();
         if let Some(role) = required_role(*kind).or((!is_exempt).then_some(Roles::OPERATE))
             && self.authority.was_entrusted(author, role)
             && !self.authority.may(author, role, ctx.wall_time().max(record.hlc().wall))
@@ -227,10 +228,10 @@ impl AuthorisationView<'_> {
     fn authorise_trust_record(&self, ctx: &Context, record: &Record) -> Result<(), AuthorisationError> {
         let genesis = self.authority.genesis();
         if record.id().key != Hash::of(record.body()).to_string() {
-            return Err(AuthorisationError::TrustKeyMismatch);
+            return Err(AuthorisationError::TrustRecordKeyMismatch);
         }
         if !genesis.roots.contains(&record.id().author) {
-            return Err(AuthorisationError::TrustNotFromRoot);
+            return Err(AuthorisationError::TrustRecordNotSignedByRoot);
         }
         match TrustStatement::verify(record.body(), ctx.mesh, genesis, &*ctx.signature_verifier) {
             // A document from a newer version is stored for nodes that understand it.
@@ -261,7 +262,7 @@ impl AuthorisationView<'_> {
         }
     }
 
-    fn check_member(&self, node: NodeId) -> Result<(), AuthorisationError> {
+    fn check_is_known_member(&self, node: NodeId) -> Result<(), AuthorisationError> {
         if self.nodes.contains_key(&node) { Ok(()) } else { Err(AuthorisationError::NotAMember) }
     }
 }

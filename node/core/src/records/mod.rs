@@ -9,7 +9,7 @@ pub(crate) use authorisation::{AuthorisationError, AuthorisationView};
 
 use crate::context::{AfterCommit, Context};
 use crate::io::{BatchId, Write};
-use crate::protocol::body::NodeBody;
+use crate::protocol::body::NodeRecordBody;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Hash, Hlc, NodeId, PublicKey, Wall, limit, wire};
 use orbweave_state::record::{Record, RecordId, RecordKind};
@@ -21,9 +21,9 @@ use std::time::Duration;
 pub(crate) const FUTURE_DATED_RECORDS_MAX: usize = 1_024;
 /// Maximum number of expired node records that are retained on disk.
 pub(crate) const RETAINED_EXPIRED_RECORDS_MAX: usize = limit::MEMBERS_MAX;
-/// Maximum time for which a future-dated record is held back. A record dated further ahead is dropped; its
-/// author will publish it again.
-const RECORD_HOLD_BACK_TIME_MAX: Duration = Duration::from_secs(3_600);
+/// Maximum time for which a future-dated record is held until its timestamp is reached. A record dated
+/// further ahead is dropped; its author will publish it again.
+const FUTURE_DATED_RECORD_HOLD_TIME_MAX: Duration = Duration::from_secs(3_600);
 
 /// The sort key that orders two versions of a record.
 type VersionKey = (Hlc, Hash);
@@ -32,13 +32,13 @@ pub(crate) struct Records {
     /// The records that are in effect.
     store: Store,
     /// Records that are dated in the future.
-    future_dated: BTreeMap<RecordId, Record>,
+    future_dated_records: BTreeMap<RecordId, Record>,
     /// The newest version of each record that is being written to disk.
     versions_being_written: BTreeMap<RecordId, VersionKey>,
     /// Expired node records that are retained on disk.
-    retained_expired: BTreeMap<RecordId, Record>,
+    retained_expired_node_records: BTreeMap<RecordId, Record>,
     /// Records to write to disk with the next batch of writes.
-    staged: Vec<StagedRecord>,
+    staged_for_next_write: Vec<StagedRecord>,
     /// Records that were submitted to the disk but are not durable yet, by write batch.
     unpersisted_by_batch: BTreeMap<BatchId, Vec<StagedRecord>>,
 }
@@ -47,20 +47,20 @@ pub(crate) struct Records {
 #[derive(Debug)]
 pub(crate) struct StagedRecord {
     pub record: Record,
-    pub after_commit: Vec<AfterCommit>,
+    pub post_commit_actions: Vec<AfterCommit>,
     /// Whether peers may hold a different version, so that the record must be propagated as an update even if
     /// its body is unchanged.
-    is_correction: bool,
-    /// The state when the record was staged: the digest of the version that was then stored, and the latest
-    /// timestamp that did not then count as future-dated.
-    digest_and_horizon_at_staging: (Option<Hash>, Wall),
+    overrides_stale_peer_version: bool,
+    /// Two values captured when the record was staged: the digest of the stored version, and the cutoff time
+    /// after which a timestamp counted as future-dated.
+    stored_digest_and_future_cutoff: (Option<Hash>, Wall),
 }
 
 /// Describes how a record that was merged into the store relates to its previous version.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct MergeOutcome {
     /// Whether the record changes the previous version, rather than only refreshing it.
-    pub is_update: bool,
+    pub changes_content: bool,
     /// Whether the store had no previous version of the record.
     pub is_first_version: bool,
 }
@@ -83,10 +83,10 @@ impl Records {
     pub fn new(store: Store) -> Self {
         Self {
             store,
-            future_dated: BTreeMap::new(),
+            future_dated_records: BTreeMap::new(),
             versions_being_written: BTreeMap::new(),
-            retained_expired: BTreeMap::new(),
-            staged: Vec::new(),
+            retained_expired_node_records: BTreeMap::new(),
+            staged_for_next_write: Vec::new(),
             unpersisted_by_batch: BTreeMap::new(),
         }
     }
@@ -98,32 +98,40 @@ impl Records {
 
     /// Returns the number of future-dated records that are held back.
     pub fn future_dated_count(&self) -> usize {
-        self.future_dated.len()
+        self.future_dated_records.len()
     }
 
     /// Returns the number of expired records that are retained on disk.
     pub fn retained_expired_count(&self) -> usize {
-        self.retained_expired.len()
+        self.retained_expired_node_records.len()
     }
 
     /// Returns whether a record is newer than the stored version, the version being written to disk, and any
     /// retained expired version.
     pub fn is_newer_than_known(&self, ctx: &Context, record: &Record) -> bool {
-        let corrects = |held: Hlc| is_corrected(held, record.hlc(), ctx.max_possible_time());
+        let corrects = |held: Hlc| is_corrected(held, record.hlc(), ctx.latest_possible_peer_timestamp());
         let is_newer = |than: &VersionKey| version_key(record) > *than || corrects(than.0);
         self.store.get(record.id()).is_none_or(|held| record.supersedes(held) || corrects(held.hlc()))
             && self.versions_being_written.get(record.id()).is_none_or(is_newer)
-            && self.retained_expired.get(record.id()).map(version_key).is_none_or(|kept| is_newer(&kept))
+            && self
+                .retained_expired_node_records
+                .get(record.id())
+                .map(version_key)
+                .is_none_or(|kept| is_newer(&kept))
     }
 
     /// Returns whether the stored version, the version being written to disk or a retained expired version is
     /// newer than `record`.
     pub fn is_outdated(&self, ctx: &Context, record: &Record) -> bool {
-        let corrects = |held: Hlc| is_corrected(held, record.hlc(), ctx.max_possible_time());
+        let corrects = |held: Hlc| is_corrected(held, record.hlc(), ctx.latest_possible_peer_timestamp());
         let is_older = |than: &VersionKey| version_key(record) < *than && !corrects(than.0);
         self.store.get(record.id()).is_some_and(|held| held.supersedes(record) && !corrects(held.hlc()))
             || self.versions_being_written.get(record.id()).is_some_and(is_older)
-            || self.retained_expired.get(record.id()).map(version_key).is_some_and(|kept| is_older(&kept))
+            || self
+                .retained_expired_node_records
+                .get(record.id())
+                .map(version_key)
+                .is_some_and(|kept| is_older(&kept))
     }
 
     /// Returns whether a record's content differs from the stored version, rather than only refreshing it. A
@@ -132,7 +140,7 @@ impl Records {
         let Some(held) = self.store.get(record.id()) else { return true };
         // A node's coordinates change constantly, so they do not count as a change.
         let is_alike = || {
-            let bodies = (NodeBody::from_record(held), NodeBody::from_record(record));
+            let bodies = (NodeRecordBody::from_record(held), NodeRecordBody::from_record(record));
             matches!(bodies, (Ok(held), Ok(new)) if held.incarnation == new.incarnation && held.info.differs_in_place_alone(&new.info))
         };
         held.body() != record.body() && !(record.id().kind == RecordKind::NODE && is_alike())
@@ -145,19 +153,19 @@ impl Records {
         if ahead <= limit::CLOCK_AHEAD_MAX || plant::on(Plant::HoldBackOff) {
             return false;
         }
-        let has_capacity =
-            self.future_dated.len() < FUTURE_DATED_RECORDS_MAX || self.future_dated.contains_key(record.id());
-        let is_newer = self.future_dated.get(record.id()).is_none_or(|held| record.supersedes(held));
-        if has_capacity && is_newer && ahead <= RECORD_HOLD_BACK_TIME_MAX {
-            self.future_dated.insert(record.id().clone(), record.clone());
+        let has_capacity = self.future_dated_records.len() < FUTURE_DATED_RECORDS_MAX
+            || self.future_dated_records.contains_key(record.id());
+        let is_newer = self.future_dated_records.get(record.id()).is_none_or(|held| record.supersedes(held));
+        if has_capacity && is_newer && ahead <= FUTURE_DATED_RECORD_HOLD_TIME_MAX {
+            self.future_dated_records.insert(record.id().clone(), record.clone());
         }
         true
     }
 
     /// Removes and returns the held-back records whose timestamps are no longer in the future.
     pub fn take_due_future_dated(&mut self, ctx: &Context) -> Vec<Record> {
-        let horizon = ctx.max_plausible_time();
-        let due = self.future_dated.extract_if(.., |_, record| record.hlc().wall <= horizon);
+        let horizon = ctx.latest_plausible_timestamp();
+        let due = self.future_dated_records.extract_if(.., |_, record| record.hlc().wall <= horizon);
         due.map(|(_, record)| record).collect()
     }
 
@@ -168,19 +176,19 @@ impl Records {
         if ctx.may_expire_records() && self.store.expires(record).is_some_and(|end| end <= ctx.wall_time()) {
             return None;
         }
-        let merged = self.merge(ctx.max_possible_time(), record)?;
-        self.retained_expired.remove(record.id());
+        let merged = self.merge(ctx.latest_possible_peer_timestamp(), record)?;
+        self.retained_expired_node_records.remove(record.id());
         ctx.hlc.observe(record.hlc());
         persist_record(ctx, record);
         Some(merged)
     }
 
-    fn merge(&mut self, horizon: Wall, record: &Record) -> Option<MergeOutcome> {
+    fn merge(&mut self, future_cutoff: Wall, record: &Record) -> Option<MergeOutcome> {
         let merged = MergeOutcome {
-            is_update: self.changes_content(record),
+            changes_content: self.changes_content(record),
             is_first_version: self.store.get(record.id()).is_none(),
         };
-        let result = self.store.merge_before(horizon, record.clone());
+        let result = self.store.merge_before(future_cutoff, record.clone());
         matches!(result, Merge::Applied { .. }).then_some(merged)
     }
 
@@ -194,22 +202,22 @@ impl Records {
     pub fn stage(&mut self, ctx: &mut Context, record: Record, after: Vec<AfterCommit>, is_correction: bool) {
         persist_record(ctx, &record);
         self.versions_being_written.insert(record.id().clone(), version_key(&record));
-        let over = (self.store.get(record.id()).map(Record::digest), ctx.max_plausible_time());
-        self.staged.push(StagedRecord {
+        let over = (self.store.get(record.id()).map(Record::digest), ctx.latest_plausible_timestamp());
+        self.staged_for_next_write.push(StagedRecord {
             record,
-            after_commit: after,
-            is_correction,
-            digest_and_horizon_at_staging: over,
+            post_commit_actions: after,
+            overrides_stale_peer_version: is_correction,
+            stored_digest_and_future_cutoff: over,
         });
     }
 
-    pub fn has_staged(&self) -> bool {
-        !self.staged.is_empty()
+    pub fn has_staged_records(&self) -> bool {
+        !self.staged_for_next_write.is_empty()
     }
 
     /// Returns whether any record is waiting to become durable.
     pub fn has_unpersisted_records(&self) -> bool {
-        self.has_staged() || !self.versions_being_written.is_empty()
+        self.has_staged_records() || !self.versions_being_written.is_empty()
     }
 
     /// Returns whether any submitted batch of records is not durable yet.
@@ -219,8 +227,8 @@ impl Records {
 
     /// Assigns all staged records to `batch`.
     pub fn assign_staged_to_batch(&mut self, batch: BatchId) {
-        if self.has_staged() {
-            self.unpersisted_by_batch.insert(batch, std::mem::take(&mut self.staged));
+        if self.has_staged_records() {
+            self.unpersisted_by_batch.insert(batch, std::mem::take(&mut self.staged_for_next_write));
         }
     }
 
@@ -231,11 +239,11 @@ impl Records {
 
     /// Merges a staged record that has become durable into the store. The record takes effect unless a newer
     /// version is stored.
-    pub fn on_durable(&mut self, ctx: &Context, staged: &StagedRecord) -> Option<MergeOutcome> {
+    pub fn on_record_durable(&mut self, ctx: &Context, staged: &StagedRecord) -> Option<MergeOutcome> {
         let StagedRecord {
             record,
-            is_correction: contradicts,
-            digest_and_horizon_at_staging: (over, horizon),
+            overrides_stale_peer_version: contradicts,
+            stored_digest_and_future_cutoff: (over, horizon),
             ..
         } = staged;
         if self.versions_being_written.get(record.id()) == Some(&version_key(record)) {
@@ -244,21 +252,24 @@ impl Records {
         // On disk, the record replaced the version that was stored when it was staged, according to the clock
         // at that time.
         let is_unchanged = self.store.get(record.id()).map(Record::digest) == *over;
-        let horizon =
-            if is_unchanged { ctx.max_plausible_time().min(*horizon) } else { ctx.max_plausible_time() };
+        let horizon = if is_unchanged {
+            ctx.latest_plausible_timestamp().min(*horizon)
+        } else {
+            ctx.latest_plausible_timestamp()
+        };
         let merged = self.merge(horizon, record)?;
-        Some(MergeOutcome { is_update: merged.is_update || *contradicts, ..merged })
+        Some(MergeOutcome { changes_content: merged.changes_content || *contradicts, ..merged })
     }
 
-    /// Drops the records waiting for the disk that a later waiting version supersedes, because they would be
-    /// outdated as soon as they became durable. Called while the disk rejects writes.
+    /// Drops each pending record write that is superseded by a later pending write of the same record. Called
+    /// while the disk rejects writes.
     pub fn drop_superseded_writes(&mut self) {
         let pending = &self.versions_being_written;
         for staged in self.unpersisted_by_batch.values_mut() {
             staged.retain(|staged| {
                 let last = pending.get(staged.record.id());
                 let is_last = last.is_none_or(|last| *last == version_key(&staged.record));
-                is_last || staged.is_correction || !staged.after_commit.is_empty()
+                is_last || staged.overrides_stale_peer_version || !staged.post_commit_actions.is_empty()
             });
         }
         self.unpersisted_by_batch.retain(|_, staged| !staged.is_empty());
@@ -269,15 +280,15 @@ impl Records {
         self.store.expire(ctx.wall_time(), &ctx.me.into(), is_exempt)
     }
 
-    /// Deletes an expired record from disk. A node record is instead retained for `partition_max`, the
-    /// maximum duration of a partition, because after a restart it is the only source of that node's
-    /// addresses.
+    /// Deletes an expired record from disk, unless it is a node record. A node record is kept for
+    /// `partition_max`, the maximum duration of a partition, because after a restart it is the only source of
+    /// that node's addresses.
     pub fn drop_expired(&mut self, ctx: &mut Context, record: &Record, partition_max: Duration) {
         let stays = record.id().kind == RecordKind::NODE
             && record.hlc().wall + partition_max > ctx.wall_time()
-            && self.retained_expired.len() < RETAINED_EXPIRED_RECORDS_MAX;
+            && self.retained_expired_node_records.len() < RETAINED_EXPIRED_RECORDS_MAX;
         if stays {
-            self.retained_expired.insert(record.id().clone(), record.clone());
+            self.retained_expired_node_records.insert(record.id().clone(), record.clone());
         } else {
             ctx.drop_record(record.id());
         }
@@ -288,15 +299,15 @@ impl Records {
         let (store, wall) = (&self.store, ctx.wall_time());
         let is_unexpired = |record: &Record| store.expires(record).is_none_or(|end| end > wall);
         let restored: Vec<Record> = self
-            .retained_expired
+            .retained_expired_node_records
             .extract_if(.., |_, record| is_unexpired(record))
             .map(|(_, record)| record)
             .collect();
         restored.into_iter().filter(|record| self.restore(record)).collect()
     }
 
-    /// Returns the latest timestamp of any record up to `horizon`, including records that are being written
-    /// to disk.
+    /// Returns the latest record timestamp that is not after `horizon`. Records that are being written to
+    /// disk are included.
     pub fn latest_timestamp_before(&self, horizon: Wall) -> Option<Hlc> {
         let all = self
             .store
@@ -309,7 +320,7 @@ impl Records {
     /// Removes all records of a revoked key and rejects further ones. Returns the IDs of the removed records
     /// that were in effect.
     pub fn ban_author(&mut self, ctx: &mut Context, key: PublicKey) -> Vec<RecordId> {
-        for (id, _) in self.retained_expired.extract_if(.., |id, _| id.author == key) {
+        for (id, _) in self.retained_expired_node_records.extract_if(.., |id, _| id.author == key) {
             ctx.drop_record(&id);
         }
         self.store.bar(key)

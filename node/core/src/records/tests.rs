@@ -83,12 +83,12 @@ impl Fixture {
 fn the_newer_version_of_a_record_wins() {
     let mut fixture = Fixture::new();
     let (old, new) = (fixture.spec(1), fixture.spec(2));
-    assert_eq!(fixture.accept(&old), Some(MergeOutcome { is_update: true, is_first_version: true }));
+    assert_eq!(fixture.accept(&old), Some(MergeOutcome { changes_content: true, is_first_version: true }));
     assert!(
         fixture.records.is_newer_than_known(&fixture.ctx, &new)
             && !fixture.records.is_outdated(&fixture.ctx, &new)
     );
-    assert_eq!(fixture.accept(&new), Some(MergeOutcome { is_update: true, is_first_version: false }));
+    assert_eq!(fixture.accept(&new), Some(MergeOutcome { changes_content: true, is_first_version: false }));
     assert!(
         !fixture.records.is_newer_than_known(&fixture.ctx, &old)
             && fixture.records.is_outdated(&fixture.ctx, &old)
@@ -105,7 +105,10 @@ fn a_refresh_is_accepted_but_is_not_an_update() {
         fixture.record(&fixture.credentials.operator, second, RecordKind::WORKLOAD, "shop", body.clone())
     });
     fixture.accept(&first);
-    assert_eq!(fixture.accept(&again), Some(MergeOutcome { is_update: false, is_first_version: false }));
+    assert_eq!(
+        fixture.accept(&again),
+        Some(MergeOutcome { changes_content: false, is_first_version: false })
+    );
 }
 
 #[test]
@@ -121,7 +124,7 @@ fn a_staged_record_blocks_older_versions_and_takes_effect_once_durable() {
     fixture.records.assign_staged_to_batch(batch);
     assert!(fixture.records.has_unpersisted_records());
     for staged in fixture.records.take_persisted_batch(batch).unwrap() {
-        assert!(fixture.records.on_durable(&fixture.ctx, &staged).is_some());
+        assert!(fixture.records.on_record_durable(&fixture.ctx, &staged).is_some());
     }
     assert!(!fixture.records.has_unpersisted_records());
     assert!(fixture.is_stored(&new));

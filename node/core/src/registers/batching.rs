@@ -7,32 +7,33 @@ use orbweave_model::Mono;
 use std::time::Duration;
 
 /// Maximum time for which a Paxos round waits for the previous batch of rounds to finish.
-const BATCH_WAIT_MAX: Duration = Duration::from_millis(10);
+const PREVIOUS_BATCH_WAIT_MAX: Duration = Duration::from_millis(10);
 
-/// The queue of rounds that wait for the next batch. Reads and writes have separate queues, so that reads do
-/// not wait for disk writes.
+/// The Paxos rounds that are waiting to start together in the next batch. Reads and writes have separate
+/// queues, so that reads do not wait for disk writes.
 #[derive(Debug, Default)]
-struct BatchQueue {
+struct PaxosRoundQueue {
     waiting_registers: Vec<RegisterId>,
     /// Time at which the waiting rounds start even if the previous batch has not finished.
-    start_deadline: Mono,
+    next_batch_start_deadline: Mono,
     /// Number of the most recently started batch. `unfinished_round_count` counts its rounds that are still in
     /// progress.
-    batch_number: u64,
+    latest_batch_number: u64,
     unfinished_round_count: usize,
 }
 
-/// Identifies a batch of rounds: whether it consists of reads, and its number.
-pub(super) type RoundBatch = (bool, u64);
+/// Identifies a batch of Paxos rounds: a flag that is `true` for reads and `false` for writes, and the batch
+/// number.
+pub(super) type RoundBatchId = (bool, u64);
 
 #[derive(Debug, Default)]
 pub(super) struct RoundBatcher {
-    reads: BatchQueue,
-    writes: BatchQueue,
+    reads: PaxosRoundQueue,
+    writes: PaxosRoundQueue,
 }
 
 impl RoundBatcher {
-    fn queue_mut(&mut self, is_read: bool) -> &mut BatchQueue {
+    fn queue_mut(&mut self, is_read: bool) -> &mut PaxosRoundQueue {
         if is_read { &mut self.reads } else { &mut self.writes }
     }
 
@@ -40,42 +41,49 @@ impl RoundBatcher {
     pub fn add(&mut self, now: Mono, is_read: bool, register: RegisterId) {
         let queue = self.queue_mut(is_read);
         if queue.waiting_registers.is_empty() {
-            queue.start_deadline = now + BATCH_WAIT_MAX;
+            queue.next_batch_start_deadline = now + PREVIOUS_BATCH_WAIT_MAX;
         }
         queue.waiting_registers.push(register);
     }
 
     /// Returns the next batch that is ready to start, and its registers.
-    pub fn take_ready(&mut self, now: Mono) -> Option<(RoundBatch, Vec<RegisterId>)> {
+    pub fn take_ready_batch(&mut self, now: Mono) -> Option<(RoundBatchId, Vec<RegisterId>)> {
         for reads in [true, false] {
             let queue = self.queue_mut(reads);
             if !queue.waiting_registers.is_empty()
-                && (queue.unfinished_round_count == 0 || queue.start_deadline <= now)
+                && (queue.unfinished_round_count == 0 || queue.next_batch_start_deadline <= now)
             {
-                (queue.batch_number, queue.unfinished_round_count) = (queue.batch_number + 1, 0);
-                return Some(((reads, queue.batch_number), std::mem::take(&mut queue.waiting_registers)));
+                (queue.latest_batch_number, queue.unfinished_round_count) =
+                    (queue.latest_batch_number + 1, 0);
+                return Some((
+                    (reads, queue.latest_batch_number),
+                    std::mem::take(&mut queue.waiting_registers),
+                ));
             }
         }
         None
     }
 
     /// Records that a round of a batch has started.
-    pub fn on_round_started(&mut self, (reads, batch): RoundBatch) {
+    pub fn on_round_started(&mut self, (reads, batch): RoundBatchId) {
         let queue = self.queue_mut(reads);
-        queue.unfinished_round_count += usize::from(queue.batch_number == batch);
+        queue.unfinished_round_count += usize::from(queue.latest_batch_number == batch);
     }
 
     /// Records that a round of a batch has finished.
-    pub fn on_round_finished(&mut self, (reads, batch): RoundBatch) {
+    pub fn on_round_finished(&mut self, (reads, batch): RoundBatchId) {
         let queue = self.queue_mut(reads);
         queue.unfinished_round_count =
-            queue.unfinished_round_count.saturating_sub(usize::from(queue.batch_number == batch));
+            queue.unfinished_round_count.saturating_sub(usize::from(queue.latest_batch_number == batch));
     }
 
     /// Returns the time at which waiting rounds start even if the previous batch has not finished.
     pub fn next_due(&self) -> Option<Mono> {
         let queues = [&self.reads, &self.writes].into_iter();
-        queues.filter(|queue| !queue.waiting_registers.is_empty()).map(|queue| queue.start_deadline).min()
+        queues
+            .filter(|queue| !queue.waiting_registers.is_empty())
+            .map(|queue| queue.next_batch_start_deadline)
+            .min()
     }
 }
 
@@ -91,30 +99,30 @@ mod tests {
             let workload: WorkloadName = "shop".parse().unwrap();
             (workload, (String::new(), key.to_owned()))
         };
-        let (now, later) = (Mono(0), Mono(0) + BATCH_WAIT_MAX);
-        let keys = |ready: Option<(RoundBatch, Vec<RegisterId>)>| {
+        let (now, later) = (Mono(0), Mono(0) + PREVIOUS_BATCH_WAIT_MAX);
+        let keys = |ready: Option<(RoundBatchId, Vec<RegisterId>)>| {
             ready.map(|(_, ready)| ready.into_iter().map(|(_, (_, key))| key).collect::<Vec<_>>())
         };
         batching.add(now, false, register("a"));
-        let (batch, ready) = batching.take_ready(now).unwrap();
+        let (batch, ready) = batching.take_ready_batch(now).unwrap();
         assert_eq!(ready, [register("a")]);
         batching.on_round_started(batch);
         batching.add(now, false, register("b"));
         batching.add(now, false, register("c"));
-        assert_eq!(batching.take_ready(now), None);
+        assert_eq!(batching.take_ready_batch(now), None);
         batching.add(now, true, register("d"));
         assert_eq!(
-            keys(batching.take_ready(now)),
+            keys(batching.take_ready_batch(now)),
             Some(vec!["d".to_owned()]),
             "reads do not wait for writes"
         );
         batching.on_round_finished(batch);
-        assert_eq!(keys(batching.take_ready(now)), Some(vec!["b".to_owned(), "c".to_owned()]));
+        assert_eq!(keys(batching.take_ready_batch(now)), Some(vec!["b".to_owned(), "c".to_owned()]));
         batching.on_round_started((false, 2));
         batching.add(now, false, register("e"));
         batching.on_round_finished(batch);
-        assert_eq!((batching.take_ready(now), batching.next_due()), (None, Some(later)));
-        assert_eq!(keys(batching.take_ready(later)), Some(vec!["e".to_owned()]));
+        assert_eq!((batching.take_ready_batch(now), batching.next_due()), (None, Some(later)));
+        assert_eq!(keys(batching.take_ready_batch(later)), Some(vec!["e".to_owned()]));
         assert_eq!(batching.next_due(), None);
     }
 }

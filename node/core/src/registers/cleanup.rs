@@ -9,36 +9,36 @@ use std::time::Duration;
 
 /// Interval between scans for deleted registers.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a tombstone is retained, so that an earlier writer that received no response can still learn the
-/// outcome of its write.
+/// How long a deleted key's tombstone is retained. During this time, a writer that received no response can
+/// still learn the outcome of its write.
 const TOMBSTONE_RETENTION: Duration = Duration::from_secs(60);
 /// How long a voter retains a tombstone if another voter is primarily responsible for removing it.
 const FALLBACK_TOMBSTONE_RETENTION: Duration = Duration::from_secs(300);
 /// Maximum number of a workload's registers that one cleanup scan removes. If there are more, the next scan
 /// follows after `CLEANUP_CONTINUATION_DELAY`.
-const REMOVALS_PER_SCAN_MAX: usize = 256;
+const TOMBSTONE_REMOVALS_PER_SCAN_MAX: usize = 256;
 const CLEANUP_CONTINUATION_DELAY: Duration = Duration::from_millis(500);
 
 impl Registers {
     /// Schedules an immediate cleanup. Called when this node holds stores that it no longer needs.
     pub fn schedule_cleanup(&mut self, ctx: &Context) {
-        self.next_cleanup_at = ctx.now.mono;
+        self.next_tombstone_cleanup_at = ctx.now.mono;
     }
 
     pub(super) fn run_cleanup(&mut self, ctx: &mut Context, view: &RegistersView<'_>) {
-        if ctx.now.mono < self.next_cleanup_at {
+        if ctx.now.mono < self.next_tombstone_cleanup_at {
             return;
         }
-        self.next_cleanup_at = ctx.now.mono + CLEANUP_INTERVAL;
+        self.next_tombstone_cleanup_at = ctx.now.mono + CLEANUP_INTERVAL;
         self.drop_obsolete_stores(ctx, view);
-        self.copy_sessions.expire(ctx.now.mono);
+        self.served_copy_sessions.expire(ctx.now.mono);
         let (wall, time, may_forget) =
             (ctx.wall_time(), ballot_time_at(ctx.wall_time()), ctx.now.mono >= self.keep_tombstones_until);
         let mut deleted: Vec<RegisterId> = Vec::new();
         for (workload, replica) in &mut self.replicas {
             replica.expire_promises(time.saturating_sub(TOMBSTONE_RETENTION.as_micros() as u64));
-            let Some(voters) = view.lookup.voters(workload) else { continue };
-            if view.lookup.own_voter_set_id(workload).is_none() {
+            let Some(voters) = view.store_lookup.voters(workload) else { continue };
+            if view.store_lookup.own_voter_set_id(workload).is_none() {
                 continue;
             }
             let own_index = voters.nodes.iter().position(|node| *node == ctx.me).unwrap_or(0);
@@ -50,25 +50,26 @@ impl Registers {
                 ballot.saturating_add(retention.as_micros() as u64) < time
             };
             let after = self.cleanup_cursors.remove(workload);
-            let mut old =
-                replica.deleted_or_expired(after.as_ref(), wall).filter(|((_, key), ballot, has_value)| {
+            let mut old = replica.deleted_or_expired_registers(after.as_ref(), wall).filter(
+                |((_, key), ballot, has_value)| {
                     // The responsible voter deletes an expired value even if other voters are unreachable.
                     if *has_value { is_responsible(key) } else { may_forget && is_old(ballot.0, key) }
-                });
-            let found = old.by_ref().take(REMOVALS_PER_SCAN_MAX).map(|(key, ..)| key.clone());
+                },
+            );
+            let found = old.by_ref().take(TOMBSTONE_REMOVALS_PER_SCAN_MAX).map(|(key, ..)| key.clone());
             deleted.extend(found.map(|key| (workload.clone(), key)));
             if old.next().is_some()
                 && let Some((_, last)) = deleted.last()
             {
                 self.cleanup_cursors.insert(workload.clone(), last.clone());
-                self.next_cleanup_at = ctx.now.mono + CLEANUP_CONTINUATION_DELAY;
+                self.next_tombstone_cleanup_at = ctx.now.mono + CLEANUP_CONTINUATION_DELAY;
             }
         }
         for register in deleted {
-            if !self.proposals.has_round_in_progress(&register)
-                && let Some(voters) = view.lookup.voters(&register.0)
+            if !self.proposer_state.has_round_in_progress(&register)
+                && let Some(voters) = view.store_lookup.voters(&register.0)
             {
-                self.open_round(ctx, view, &register, voters, (Vec::new(), None));
+                self.start_round_with_tasks(ctx, view, &register, voters, (Vec::new(), None));
             }
         }
     }

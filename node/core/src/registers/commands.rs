@@ -21,11 +21,11 @@ pub(super) fn outcome_unknown_error() -> StoreError {
     Indeterminate(OUTCOME_UNKNOWN_MESSAGE.to_owned())
 }
 
-/// A unit of work on one register.
+/// Operations to execute on one register (one key of a shared store), together with their requester.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Task {
     pub requester: Requester,
-    pub work: TaskOperations,
+    pub operations: TaskOperations,
 }
 
 /// The requester that is waiting for a task's result.
@@ -37,26 +37,26 @@ pub(super) enum Requester {
     Peer(NodeId, u64),
 }
 
-/// The ID of a forwarded task, and the result of each of its operations.
+/// The ID of a task that another node forwarded, and the result of each operation in the task.
 type ForwardedResult = ((NodeId, u64), Vec<Result<Piece>>);
 
 #[derive(Debug)]
 struct PendingOperation {
-    results: Vec<Option<Piece>>,
+    results_by_task: Vec<Option<Piece>>,
     remaining_task_count: usize,
     response_bytes: usize,
     deadline: Mono,
     /// Whether a write of this operation has been sent to the voters.
-    may_be_written: bool,
+    has_sent_write: bool,
     /// The nodes that have the object's bytes, if the operation commits an object upload.
-    upload_holders: Option<Vec<NodeId>>,
+    nodes_with_uploaded_bytes: Option<Vec<NodeId>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct PendingOperations {
     pending: BTreeMap<CommandId, PendingOperation>,
     deadlines: BTreeSet<(Mono, CommandId)>,
-    responses: Vec<(CommandId, Result<StoreOutcome>)>,
+    unsent_responses: Vec<(CommandId, Result<StoreOutcome>)>,
     pub forwarded_tasks: ForwardedTasks,
     /// Results of finished forwarded tasks. The list of results is empty for a task that was not executed.
     forwarded_results: Vec<ForwardedResult>,
@@ -89,30 +89,30 @@ impl PendingOperations {
         deadline: Mono,
     ) -> Vec<(String, Task)> {
         if self.pending.len() >= PENDING_OPERATIONS_MAX {
-            self.responses.push((command, Err(NotApplied(TOO_MANY_OPERATIONS_MESSAGE.to_owned()))));
+            self.unsent_responses.push((command, Err(NotApplied(TOO_MANY_OPERATIONS_MESSAGE.to_owned()))));
             return Vec::new();
         }
         let (is_get, tasks) = (matches!(operation, StoreOperation::Get(_)), split_by_key(operation));
         if tasks.len() > KEYS_AT_ONCE_MAX {
             let why = format!("an operation can access at most {KEYS_AT_ONCE_MAX} keys");
-            self.responses.push((command, Err(Refused(why))));
+            self.unsent_responses.push((command, Err(Refused(why))));
             return Vec::new();
         }
         if tasks.is_empty() {
             let nothing = if is_get { StoreOutcome::Values(Vec::new()) } else { StoreOutcome::Done };
-            self.responses.push((command, Ok(nothing)));
+            self.unsent_responses.push((command, Ok(nothing)));
             return Vec::new();
         }
         let (remaining_tasks, results) = (tasks.len(), vec![None; tasks.len()]);
         self.insert(
             command,
             PendingOperation {
-                results,
+                results_by_task: results,
                 remaining_task_count: remaining_tasks,
                 response_bytes: 0,
                 deadline,
-                may_be_written: false,
-                upload_holders: holders,
+                has_sent_write: false,
+                nodes_with_uploaded_bytes: holders,
             },
         );
         let task = |(index, (key, act))| {
@@ -120,7 +120,7 @@ impl PendingOperations {
                 key,
                 Task {
                     requester: Requester::LocalOperation(command, index),
-                    work: TaskOperations::Local(act),
+                    operations: TaskOperations::Local(act),
                 },
             )
         };
@@ -130,12 +130,12 @@ impl PendingOperations {
     /// Registers an operation that lists keys.
     pub fn start_key_listing(&mut self, command: CommandId, deadline: Mono) {
         let list = PendingOperation {
-            results: Vec::new(),
+            results_by_task: Vec::new(),
             remaining_task_count: 1,
             response_bytes: 0,
             deadline,
-            may_be_written: false,
-            upload_holders: None,
+            has_sent_write: false,
+            nodes_with_uploaded_bytes: None,
         };
         self.insert(command, list);
     }
@@ -146,7 +146,7 @@ impl PendingOperations {
     }
 
     /// Returns whether the requester of a task is still waiting for its result.
-    pub fn is_awaited(&self, task: &Task) -> bool {
+    pub fn is_task_result_awaited(&self, task: &Task) -> bool {
         match task.requester {
             Requester::LocalOperation(command, _) => self.is_pending(command),
             Requester::Peer(node, round) => self.forwarded_tasks.is_pending((node, round)),
@@ -159,25 +159,25 @@ impl PendingOperations {
     }
 
     /// Returns the nodes that have the object's bytes, if the task commits an upload.
-    pub fn upload_holders(&self, task: &Task) -> Option<&[NodeId]> {
+    pub fn nodes_with_uploaded_bytes(&self, task: &Task) -> Option<&[NodeId]> {
         let Requester::LocalOperation(command, _) = task.requester else { return None };
-        self.pending.get(&command)?.upload_holders.as_deref()
+        self.pending.get(&command)?.nodes_with_uploaded_bytes.as_deref()
     }
 
     /// Records that a task's write is being sent to the voters.
     pub fn mark_write_sent(&mut self, task: &Task) {
         if let Requester::LocalOperation(command, _) = task.requester
-            && task.work != TaskOperations::Local(Act::Get)
+            && task.operations != TaskOperations::Local(Act::Get)
             && let Some(command) = self.pending.get_mut(&command)
         {
-            command.may_be_written = true;
+            command.has_sent_write = true;
         }
     }
 
     pub fn respond(&mut self, command: CommandId, result: Result<StoreOutcome>) {
         if let Some(PendingOperation { deadline, .. }) = self.pending.remove(&command) {
             self.deadlines.remove(&(deadline, command));
-            self.responses.push((command, result));
+            self.unsent_responses.push((command, result));
         }
     }
 
@@ -209,15 +209,15 @@ impl PendingOperations {
                     let why = format!("the requested values exceed {most} MiB in total: request fewer keys");
                     return self.respond(id, Err(Refused(why)));
                 }
-                command.remaining_task_count -= usize::from(command.results[index].is_none());
-                command.results[index] = Some(task_result);
+                command.remaining_task_count -= usize::from(command.results_by_task[index].is_none());
+                command.results_by_task[index] = Some(task_result);
                 if command.remaining_task_count == 0 {
-                    let outcome = combine_results(std::mem::take(&mut command.results));
+                    let outcome = combine_results(std::mem::take(&mut command.results_by_task));
                     self.respond(id, Ok(outcome));
                 }
             }
             // The operation's other keys may still have been written.
-            Err(error @ NotApplied(_)) if command.may_be_written && command.results.len() > 1 => {
+            Err(error @ NotApplied(_)) if command.has_sent_write && command.results_by_task.len() > 1 => {
                 self.respond(id, Err(Indeterminate(error.to_string())));
             }
             Err(error) => self.respond(id, Err(error)),
@@ -230,7 +230,7 @@ impl PendingOperations {
         while let Some((deadline, id)) = self.deadlines.first().copied()
             && deadline <= now
         {
-            let may_be_written = self.pending.get(&id).is_some_and(|command| command.may_be_written);
+            let may_be_written = self.pending.get(&id).is_some_and(|command| command.has_sent_write);
             let error = if may_be_written {
                 outcome_unknown_error()
             } else {
@@ -251,7 +251,7 @@ impl PendingOperations {
     }
 
     pub fn take_responses(&mut self) -> Vec<(CommandId, Result<StoreOutcome>)> {
-        std::mem::take(&mut self.responses)
+        std::mem::take(&mut self.unsent_responses)
     }
 }
 

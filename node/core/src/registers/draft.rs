@@ -26,27 +26,27 @@ pub(super) type Result<T> = std::result::Result<T, StoreError>;
 pub(super) struct RegisterDraft<'a> {
     pub content: Content,
     /// Whether any task has written the register.
-    pub is_changed: bool,
+    pub is_modified: bool,
     key: &'a str,
     limits: StoreLimits,
     /// Size of the store in bytes, before any change to this register.
-    store_bytes: u64,
+    store_size_bytes: u64,
     now: Wall,
     /// The IDs (writer ID and sequence number) of the forwarded tasks that have been applied. They are
     /// recorded in the register as write marks.
-    forwarded_marks: Vec<(u64, u64)>,
+    applied_forwarded_task_ids: Vec<(u64, u64)>,
 }
 
 impl<'a> RegisterDraft<'a> {
     pub fn new(base: &Content, key: &'a str, (limits, bytes): (StoreLimits, u64), wall: Wall) -> Self {
         let mut draft = Self {
             content: base.clone(),
-            is_changed: false,
+            is_modified: false,
             key,
             limits,
-            store_bytes: bytes,
+            store_size_bytes: bytes,
             now: wall,
-            forwarded_marks: Vec::new(),
+            applied_forwarded_task_ids: Vec::new(),
         };
         if base.expires.is_some_and(|expires| expires <= wall) {
             // Write the expiry as a deletion, so that a node whose clock is behind cannot see the value
@@ -57,7 +57,7 @@ impl<'a> RegisterDraft<'a> {
     }
 
     fn set_value(&mut self, value: Option<ByteVec>) {
-        self.is_changed = true;
+        self.is_modified = true;
         self.content.expires = self.limits.ttl.filter(|_| value.is_some()).map(|time| self.now + time);
         self.content.value = value;
     }
@@ -80,42 +80,44 @@ impl<'a> RegisterDraft<'a> {
             .as_ref()
             .map_or(0, |value| value.len() + self.key.len() + ENTRY_OVERHEAD_BYTES);
         let grown = (value.len() + self.key.len() + ENTRY_OVERHEAD_BYTES).saturating_sub(before) as u64;
-        if grown > 0 && self.store_bytes.saturating_add(grown) > self.limits.bytes_max {
+        if grown > 0 && self.store_size_bytes.saturating_add(grown) > self.limits.bytes_max {
             let most = self.limits.bytes_max;
             return Err(Refused(format!("the store is full: the manifest limits it to {most} bytes")));
         }
         Ok(())
     }
 
-    /// Applies a task to the register under `ballot`, and returns the result of each operation. A forwarded
-    /// task is applied atomically, because its write mark can record only that the whole task was applied. It
-    /// is skipped, and no results are returned, if the ballot is past the task's deadline or any of its
-    /// operations fails.
+    /// Applies a task to the register under `ballot`, and returns the result of each operation.
+    ///
+    /// A forwarded task is applied atomically, because the register records only one write ID for the whole
+    /// task. Such a task is skipped, with no results, if its deadline has passed or any of its operations
+    /// fails.
     pub fn apply_task(&mut self, work: &TaskOperations, ballot: Ballot) -> Vec<Result<Piece>> {
         match work {
             TaskOperations::Local(act) => vec![self.apply_operation(act)],
             TaskOperations::Forwarded(forwarded)
-                if ballot.0 > forwarded.until || self.is_mark_outdated(forwarded.mark) =>
+                if ballot.0 > forwarded.until || self.is_write_mark_outdated(forwarded.mark) =>
             {
                 Vec::new()
             }
             TaskOperations::Forwarded(forwarded) => {
-                let before = (self.content.value.clone(), self.content.expires, self.is_changed);
+                let before = (self.content.value.clone(), self.content.expires, self.is_modified);
                 let results: Vec<_> = forwarded.acts.iter().map(|act| self.apply_operation(act)).collect();
                 if results.iter().any(Result::is_err) {
-                    (self.content.value, self.content.expires, self.is_changed) = before;
+                    (self.content.value, self.content.expires, self.is_modified) = before;
                     return Vec::new();
                 }
-                self.forwarded_marks.push(forwarded.mark);
+                self.applied_forwarded_task_ids.push(forwarded.mark);
                 results
             }
         }
     }
 
-    /// Returns whether the register already has this write mark, or a later mark of the same writer. If so,
-    /// the writer is no longer waiting for the task, and applying the task would overwrite the later mark.
-    fn is_mark_outdated(&self, (writer, number): (u64, u64)) -> bool {
-        let mut marks = self.content.marks.iter().chain(&self.forwarded_marks);
+    /// Returns whether the register has already recorded this write ID (mark), or a later one from the same
+    /// writer. If so, the writer is no longer waiting for the task, and applying the task would overwrite the
+    /// later ID.
+    fn is_write_mark_outdated(&self, (writer, number): (u64, u64)) -> bool {
+        let mut marks = self.content.marks.iter().chain(&self.applied_forwarded_task_ids);
         marks.any(|(other, later)| *other == writer && *later >= number)
     }
 
@@ -160,12 +162,14 @@ impl<'a> RegisterDraft<'a> {
     }
 
     /// Returns the new contents, including the write marks by which the writers can recognise their writes.
-    pub fn into_marked_content(mut self, mark: (u64, u64)) -> Content {
-        self.forwarded_marks.push(mark);
+    pub fn into_content_with_write_marks(mut self, mark: (u64, u64)) -> Content {
+        self.applied_forwarded_task_ids.push(mark);
         let mut content = self.content;
-        content.writes = content.writes.saturating_add(self.forwarded_marks.len() as u64);
-        content.marks.retain(|(writer, _)| self.forwarded_marks.iter().all(|(other, _)| other != writer));
-        content.marks.append(&mut self.forwarded_marks);
+        content.writes = content.writes.saturating_add(self.applied_forwarded_task_ids.len() as u64);
+        content
+            .marks
+            .retain(|(writer, _)| self.applied_forwarded_task_ids.iter().all(|(other, _)| other != writer));
+        content.marks.append(&mut self.applied_forwarded_task_ids);
         let surplus = content.marks.len().saturating_sub(WRITERS_MAX);
         content.marks.drain(..surplus);
         content
@@ -192,10 +196,10 @@ mod tests {
             |number, acts| TaskOperations::Forwarded(ForwardedTask { mark: (7, number), until: 9, acts });
         let full = forwarded(1, vec![set(b"small"), set(&[0; 2_000])]);
         assert_eq!(draft.apply_task(&full, Ballot(5, 0)), []);
-        assert!(!draft.is_changed && draft.content.value.is_none());
+        assert!(!draft.is_modified && draft.content.value.is_none());
         let fine = forwarded(2, vec![set(b"fine")]);
         assert_eq!(draft.apply_task(&fine, Ballot(5, 0)), [Ok(Piece::Done)]);
         assert_eq!(draft.apply_task(&forwarded(3, vec![set(b"late")]), Ballot(10, 0)), []);
-        assert_eq!(draft.into_marked_content((8, 1)).marks, [(7, 2), (8, 1)]);
+        assert_eq!(draft.into_content_with_write_marks((8, 1)).marks, [(7, 2), (8, 1)]);
     }
 }

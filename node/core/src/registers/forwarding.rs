@@ -21,8 +21,8 @@ use orbweave_model::{Mono, NodeId, WorkloadName};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Number of writes in one batch from which a store counts as busy, so that its writes are forwarded to a
-/// coordinator for `BUSY_STORE_DURATION`.
+/// Minimum number of writes in one batch that marks a store as busy. Writes to a busy store are forwarded to
+/// a single coordinating voter for `BUSY_STORE_DURATION`.
 const BUSY_STORE_WRITE_THRESHOLD: usize = 4;
 const BUSY_STORE_DURATION: Duration = Duration::from_secs(10);
 /// Timeout for a forwarded task, after which the sender proposes the task itself.
@@ -40,7 +40,7 @@ pub(super) struct ForwardedTasks {
     /// Size in bytes of each pending task, or `None` once the task has finished, by sender and round ID.
     /// Finished tasks are kept until they expire, to reject duplicates.
     task_sizes: BTreeMap<(NodeId, u64), Option<usize>>,
-    expirations: VecDeque<(Mono, (NodeId, u64))>,
+    task_expiry_queue: VecDeque<(Mono, (NodeId, u64))>,
     pending_bytes: usize,
 }
 
@@ -54,7 +54,7 @@ impl ForwardedTasks {
             return false;
         }
         self.task_sizes.insert(id, Some(bytes));
-        self.expirations.push_back((now + 2 * FORWARD_TIMEOUT, id));
+        self.task_expiry_queue.push_back((now + 2 * FORWARD_TIMEOUT, id));
         self.pending_bytes += bytes;
         true
     }
@@ -71,29 +71,33 @@ impl ForwardedTasks {
     }
 
     pub fn expire(&mut self, now: Mono) {
-        while let Some((_, id)) = self.expirations.pop_front_if(|(end, _)| *end <= now) {
+        while let Some((_, id)) = self.task_expiry_queue.pop_front_if(|(end, _)| *end <= now) {
             self.finish(id);
             self.task_sizes.remove(&id);
         }
     }
 }
 
-/// State for choosing the voter to which writes are forwarded (the coordinator): the workloads whose stores
-/// are busy, and the voters that did not respond.
+/// State for choosing the write coordinator, the voter to which writes to a busy store are forwarded. Tracks
+/// the busy workloads and the unresponsive voters.
 #[derive(Debug, Default)]
-pub(super) struct CoordinatorSelector {
+pub(super) struct WriteCoordinatorSelector {
     busy_until_by_workload: BTreeMap<WorkloadName, Mono>,
     avoided_until_by_voter: BTreeMap<NodeId, Mono>,
 }
 
-impl CoordinatorSelector {
+impl WriteCoordinatorSelector {
     /// Marks a workload's stores as busy, so that their writes are forwarded to a coordinator. Called after a
     /// conflict between proposers.
     pub fn mark_busy(&mut self, now: Mono, workload: &WorkloadName) {
         self.busy_until_by_workload.insert(workload.clone(), now + BUSY_STORE_DURATION);
     }
 
-    pub fn record_writes<'r>(&mut self, now: Mono, registers: impl ExactSizeIterator<Item = &'r RegisterId>) {
+    pub fn mark_busy_if_many_writes<'r>(
+        &mut self,
+        now: Mono,
+        registers: impl ExactSizeIterator<Item = &'r RegisterId>,
+    ) {
         if registers.len() >= BUSY_STORE_WRITE_THRESHOLD {
             registers.for_each(|(workload, _)| {
                 if self
@@ -129,22 +133,29 @@ impl CoordinatorSelector {
 impl Registers {
     /// Forwards the tasks of a register's current round to the write coordinator, if that is another node.
     /// Returns whether the tasks were forwarded.
-    pub(super) fn try_forward(&mut self, ctx: &mut Context, register: &RegisterId) -> bool {
-        let round = self.proposals.current_round_mut(register);
+    pub(super) fn try_forward_to_coordinator(&mut self, ctx: &mut Context, register: &RegisterId) -> bool {
+        let round = self.proposer_state.current_round_mut(register);
         // An earlier attempt by this node could still take effect.
-        let Some(round) = round.filter(|round| !round.is_cleanup() && !round.has_write_attempts()) else {
+        let Some(round) = round.filter(|round| !round.is_tombstone_removal() && !round.has_write_attempts())
+        else {
             return false;
         };
-        let acts = round.tasks.iter().map(|task| match &task.work {
+        let acts = round.tasks.iter().map(|task| match &task.operations {
             // Only this node knows which voters have the bytes of its upload.
-            TaskOperations::Local(_) if self.operations.upload_holders(task).is_some() => None,
+            TaskOperations::Local(_) if self.pending_operations.nodes_with_uploaded_bytes(task).is_some() => {
+                None
+            }
             // Never execute a write after reporting that nothing was written.
-            TaskOperations::Local(act) => self.operations.is_awaited(task).then(|| act.clone()),
+            TaskOperations::Local(act) => {
+                self.pending_operations.is_task_result_awaited(task).then(|| act.clone())
+            }
             // A forwarded task is not forwarded again.
             TaskOperations::Forwarded(_) => None,
         });
         let Some(acts) = acts.collect::<Option<Vec<Act>>>() else { return false };
-        let Some(coordinator) = self.coordinators.remote_coordinator(ctx, &register.0, &round.voters) else {
+        let Some(coordinator) =
+            self.write_coordinator_selector.remote_coordinator(ctx, &register.0, &round.voters)
+        else {
             return false;
         };
         self.write_seq += 1;
@@ -152,7 +163,7 @@ impl Registers {
         let forwarded =
             ForwardedTask { mark, until: ballot_time_at(ctx.wall_time() + FORWARD_TIMEOUT), acts };
         if !round.is_read_only() {
-            round.tasks.iter().for_each(|task| self.operations.mark_write_sent(task));
+            round.tasks.iter().for_each(|task| self.pending_operations.mark_write_sent(task));
             // If the response is lost, the mark proves that the write happened, but any return value is
             // unknown.
             let result = |act: &Act| match act {
@@ -161,16 +172,16 @@ impl Registers {
             };
             round.record_attempt(mark, 0, forwarded.acts.iter().map(|act| vec![result(act)]).collect());
         }
-        self.proposals.raise_ballot_floor(&register.0, forwarded.until);
+        self.proposer_state.raise_ballot_floor(&register.0, forwarded.until);
         let Some((number, voters)) =
-            self.proposals.enter_stage(ctx, register, RoundStage::Forwarded(coordinator), until)
+            self.proposer_state.enter_stage(ctx, register, RoundStage::Forwarded(coordinator), until)
         else {
             return false;
         };
         self.outbox.send(
             Some(coordinator),
             number,
-            RegisterBody::Forward(register_address(register, voters.change), forwarded),
+            RegisterBody::Forward(register_address(register, voters.id), forwarded),
         );
         true
     }
@@ -182,7 +193,9 @@ impl Registers {
         register: &RegisterId,
         coordinator: NodeId,
     ) {
-        self.coordinators.avoided_until_by_voter.insert(coordinator, ctx.now.mono + COORDINATOR_COOLDOWN);
+        self.write_coordinator_selector
+            .avoided_until_by_voter
+            .insert(coordinator, ctx.now.mono + COORDINATOR_COOLDOWN);
         self.start_prepare_phase(ctx, register);
     }
 
@@ -196,14 +209,14 @@ impl Registers {
         if results.is_empty() {
             return self.start_prepare_phase(ctx, register);
         }
-        let Some(round) = self.proposals.current_round_mut(register) else { return };
+        let Some(round) = self.proposer_state.current_round_mut(register) else { return };
         let tasks = std::mem::take(&mut round.tasks);
         self.end_round(register);
         // The response contains only the error's text, so treat the outcome as indeterminate.
         let mut results = results.into_iter().map(|result| result.map_err(Indeterminate));
         for task in &tasks {
             let result = results.next().unwrap_or_else(|| Err(outcome_unknown_error()));
-            self.operations.finish_task(task, vec![result]);
+            self.pending_operations.finish_task(task, vec![result]);
         }
         self.start_next_round(ctx, view, register, None);
     }
@@ -228,19 +241,23 @@ impl Registers {
             + key.len()
             + size_of::<ForwardedTask>()
             + forwarded.acts.len() * size_of::<Act>();
-        let is_acceptable = view.lookup.own_voter_set_id(&workload).is_some()
-            && view.lookup.may_access_stores(from)
-            && is_current_store(&store, view.lookup.store_creation(&workload))
+        let is_acceptable = view.store_lookup.own_voter_set_id(&workload).is_some()
+            && view.store_lookup.may_access_stores(from)
+            && is_current_store(&store, view.store_lookup.store_creation_time(&workload))
             && forwarded.acts.len() <= TASKS_PER_ROUND_MAX
             && ctx.disk.is_writable();
-        if !is_acceptable || !self.operations.forwarded_tasks.try_add(ctx.now.mono, (from, round), bytes) {
+        if !is_acceptable
+            || !self.pending_operations.forwarded_tasks.try_add(ctx.now.mono, (from, round), bytes)
+        {
             return self.outbox.send(Some(from), round, RegisterBody::Refused(Ballot::default()));
         }
         let register = (workload, (store, key));
-        self.batching.add(ctx.now.mono, false, register.clone());
-        let task =
-            Task { requester: Requester::Peer(from, round), work: TaskOperations::Forwarded(forwarded) };
-        self.proposals.enqueue_task(register, task);
+        self.round_batcher.add(ctx.now.mono, false, register.clone());
+        let task = Task {
+            requester: Requester::Peer(from, round),
+            operations: TaskOperations::Forwarded(forwarded),
+        };
+        self.proposer_state.enqueue_task(register, task);
     }
 }
 

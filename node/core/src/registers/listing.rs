@@ -18,7 +18,7 @@ type KeyPage = (Vec<(String, Ballot, bool)>, bool);
 #[derive(Debug)]
 pub(super) struct KeyListing {
     operation_id: CommandId,
-    start_address: Place,
+    list_after_address: Place,
     voters: VoterSet,
     pages_by_voter: BTreeMap<NodeId, KeyPage>,
     retry_at: Mono,
@@ -38,16 +38,16 @@ impl Registers {
         command: CommandId,
         (workload, store, after): (WorkloadName, String, String),
     ) {
-        let Some(voters) = view.lookup.voters(&workload) else {
-            return self.operations.respond(command, Err(Refused(NO_VOTERS_MESSAGE.to_owned())));
+        let Some(voters) = view.store_lookup.voters(&workload) else {
+            return self.pending_operations.respond(command, Err(Refused(NO_VOTERS_MESSAGE.to_owned())));
         };
-        let place = Place { workload, change: voters.change, store, key: after };
+        let place = Place { workload, change: voters.id, store, key: after };
         let (number, retry_at) = (ctx.rng.next_u64(), ctx.now.mono);
         self.key_listings_by_round.insert(
             number,
             KeyListing {
                 operation_id: command,
-                start_address: place,
+                list_after_address: place,
                 voters,
                 pages_by_voter: BTreeMap::new(),
                 retry_at,
@@ -58,7 +58,7 @@ impl Registers {
 
     /// Sends list requests that are due to the voters that have not responded.
     pub(super) fn advance_listings(&mut self, ctx: &Context) {
-        let (now, commands) = (ctx.now.mono, &self.operations);
+        let (now, commands) = (ctx.now.mono, &self.pending_operations);
         self.key_listings_by_round.retain(|_, listing| commands.is_pending(listing.operation_id));
         for (number, listing) in
             self.key_listings_by_round.iter_mut().filter(|(_, listing)| listing.retry_at <= now)
@@ -67,7 +67,7 @@ impl Registers {
             for node in listing.voters.nodes.iter().filter(|node| !listing.pages_by_voter.contains_key(node))
             {
                 let to = (*node != ctx.me).then_some(*node);
-                self.outbox.send(to, *number, RegisterBody::List(listing.start_address.clone()));
+                self.outbox.send(to, *number, RegisterBody::List(listing.list_after_address.clone()));
             }
         }
     }
@@ -86,14 +86,14 @@ impl Registers {
                 self.key_listings_by_round.remove(&number)
         {
             let (keys, next) = merge_pages(pages.into_values());
-            self.operations.respond(command, Ok(StoreOutcome::Keys(keys, next)));
+            self.pending_operations.respond(command, Ok(StoreOutcome::Keys(keys, next)));
         }
     }
 }
 
-/// Merges the pages of keys that the voters returned. Returns the keys whose newest version has a value, up
-/// to the last key that all pages cover. If more keys follow, also returns that last key, from which to
-/// continue.
+/// Merges the pages of keys that the voters returned. The result lists the keys that currently have a value,
+/// within the key range covered by all pages. If more keys follow, it also includes the last key of that
+/// range, from which to continue.
 fn merge_pages(pages: impl Iterator<Item = KeyPage>) -> (Vec<String>, Option<String>) {
     let (mut newest, mut end) = (BTreeMap::<String, (Ballot, bool)>::new(), None::<String>);
     for (keys, has_more) in pages {

@@ -34,7 +34,7 @@ pub use voting::STORE_ENTRIES;
 
 use crate::context::Context;
 use crate::durability::StoreEvent;
-use crate::durability::extension::ExtensionMessage;
+use crate::durability::extension::DurabilityMessage;
 use crate::durability::roster::RosterStoreUsage;
 use crate::exclusive::Change;
 use crate::io::{BatchId, CommandId};
@@ -44,9 +44,9 @@ use crate::replica::plan::CopyResult;
 use crate::replica::{self, Replica, ReplicaDigest};
 use batching::RoundBatcher;
 use commands::PendingOperations;
-use copying::{CopySessions, CopyState};
+use copying::{CopySessions, IncomingStoreCopy};
 use draft::{Act, TaskOperations};
-use forwarding::CoordinatorSelector;
+use forwarding::WriteCoordinatorSelector;
 use listing::KeyListing;
 use orbweave_model::{Mono, NodeId, UploadId, Wall, WorkloadName};
 use proposals::ProposerState;
@@ -58,7 +58,7 @@ use view::{RegistersView, StoreCreation};
 /// Delay before a request is resent to voters that have not responded.
 const REQUEST_RESEND_DELAY: Duration = Duration::from_millis(500);
 /// How long the removal of tombstones pauses after a voter failed to acknowledge a deletion.
-const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(60);
+const TOMBSTONE_CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// An output of the shared stores for the driver or simulator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,26 +78,26 @@ pub enum StoreOutput {
 pub(crate) struct Registers {
     /// Time at which this node's process started.
     started_at: Wall,
-    /// Random ID that identifies this process as a writer. Each write leaves a mark in its register, which
-    /// consists of this ID and the value of `write_seq`.
+    /// Random ID that identifies this process as a writer. Each write stores this ID and the value of
+    /// `write_seq` in the register, as a write mark.
     writer_id: u64,
     write_seq: u64,
-    operations: PendingOperations,
-    batching: RoundBatcher,
-    coordinators: CoordinatorSelector,
-    proposals: ProposerState,
+    pending_operations: PendingOperations,
+    round_batcher: RoundBatcher,
+    write_coordinator_selector: WriteCoordinatorSelector,
+    proposer_state: ProposerState,
     key_listings_by_round: BTreeMap<u64, KeyListing>,
     /// This node's replica of each workload's stores.
     replicas: BTreeMap<WorkloadName, Replica>,
-    copies_by_workload: BTreeMap<WorkloadName, CopyState>,
-    copy_results: Vec<(WorkloadName, CopyResult)>,
-    copy_sessions: CopySessions,
-    /// For each workload, the objects whose bytes no voter had when this node last copied the workload's
-    /// stores.
+    incoming_copies_by_workload: BTreeMap<WorkloadName, IncomingStoreCopy>,
+    unreported_copy_results: Vec<(WorkloadName, CopyResult)>,
+    served_copy_sessions: CopySessions,
+    /// For each workload, the objects that were lost: no voter had their bytes when this node last copied the
+    /// workload's stores.
     lost_uploads: BTreeMap<WorkloadName, Vec<(replica::Key, UploadId)>>,
     /// Nodes whose requests were addressed to an outdated voter set, each with the workload concerned.
-    outdated_peers: BTreeSet<(NodeId, WorkloadName)>,
-    next_cleanup_at: Mono,
+    peers_with_outdated_voter_set: BTreeSet<(NodeId, WorkloadName)>,
+    next_tombstone_cleanup_at: Mono,
     /// For each workload, the key after which the next cleanup scan continues.
     cleanup_cursors: BTreeMap<WorkloadName, replica::Key>,
     /// Time before which no tombstones are removed.
@@ -113,18 +113,18 @@ impl Registers {
             started_at: ctx.wall_time(),
             writer_id: ctx.rng.next_u64(),
             write_seq: 0,
-            operations: PendingOperations::default(),
-            batching: RoundBatcher::default(),
-            coordinators: CoordinatorSelector::default(),
-            proposals: ProposerState::default(),
+            pending_operations: PendingOperations::default(),
+            round_batcher: RoundBatcher::default(),
+            write_coordinator_selector: WriteCoordinatorSelector::default(),
+            proposer_state: ProposerState::default(),
             key_listings_by_round: BTreeMap::new(),
             replicas: BTreeMap::new(),
-            copies_by_workload: BTreeMap::new(),
-            copy_results: Vec::new(),
-            copy_sessions: CopySessions::default(),
+            incoming_copies_by_workload: BTreeMap::new(),
+            unreported_copy_results: Vec::new(),
+            served_copy_sessions: CopySessions::default(),
             lost_uploads: BTreeMap::new(),
-            outdated_peers: BTreeSet::new(),
-            next_cleanup_at: Mono(0),
+            peers_with_outdated_voter_set: BTreeSet::new(),
+            next_tombstone_cleanup_at: Mono(0),
             cleanup_cursors: BTreeMap::new(),
             keep_tombstones_until: Mono(0),
             outbox: RegisterOutbox::default(),
@@ -142,23 +142,23 @@ impl Registers {
         (request, holders): (StoreRequest, Option<Vec<NodeId>>),
     ) {
         let StoreRequest { workload, store, operation, within: timeout } = request;
-        let store = store_id(&store, view.lookup.store_creation(&workload));
+        let store = store_id(&store, view.store_lookup.store_creation_time(&workload));
         let deadline = ctx.now.mono + timeout;
         if let StoreOperation::Keys(after) = operation {
-            self.operations.start_key_listing(id, deadline);
+            self.pending_operations.start_key_listing(id, deadline);
             self.start_listing(ctx, view, id, (workload, store, after.unwrap_or_default()));
         } else {
-            for (key, task) in self.operations.start(id, (operation, holders), deadline) {
+            for (key, task) in self.pending_operations.start(id, (operation, holders), deadline) {
                 let register = (workload.clone(), (store.clone(), key));
-                self.batching.add(
+                self.round_batcher.add(
                     ctx.now.mono,
-                    task.work == TaskOperations::Local(Act::Get),
+                    task.operations == TaskOperations::Local(Act::Get),
                     register.clone(),
                 );
-                self.proposals.enqueue_task(register, task);
+                self.proposer_state.enqueue_task(register, task);
             }
         }
-        self.process_pending(ctx, view);
+        self.process_pending_work(ctx, view);
     }
 
     /// Handles register messages from another node.
@@ -172,7 +172,7 @@ impl Registers {
         for message in messages {
             self.handle_message(ctx, view, from, message);
         }
-        self.process_pending(ctx, view);
+        self.process_pending_work(ctx, view);
     }
 
     fn handle_message(
@@ -200,53 +200,53 @@ impl Registers {
             }
             RegisterBody::Listed(keys, is_more) => self.on_list_response(from, round, keys, is_more),
             RegisterBody::Copied(page, highest, is_more) => {
-                self.on_legacy_page(ctx, (from, round), (page, highest, is_more));
+                self.on_copy_page_from_older_release(ctx, (from, round), (page, highest, is_more));
             }
         }
     }
 
     /// Starts the rounds that are ready, delivers this node's messages to itself, and emits the results of
     /// completed operations.
-    fn process_pending(&mut self, ctx: &mut Context, view: &RegistersView<'_>) {
+    fn process_pending_work(&mut self, ctx: &mut Context, view: &RegistersView<'_>) {
         loop {
             if let Some(message) = self.outbox.poll_loopback() {
                 self.handle_message(ctx, view, ctx.me, message);
-            } else if let Some((batch, registers)) = self.batching.take_ready(ctx.now.mono) {
+            } else if let Some((batch, registers)) = self.round_batcher.take_ready_batch(ctx.now.mono) {
                 if !batch.0 {
-                    self.coordinators.record_writes(ctx.now.mono, registers.iter());
+                    self.write_coordinator_selector.mark_busy_if_many_writes(ctx.now.mono, registers.iter());
                 }
                 registers.iter().for_each(|register| self.start_next_round(ctx, view, register, Some(batch)));
             } else {
                 break;
             }
         }
-        for ((node, round), results) in self.operations.take_forwarded_results() {
+        for ((node, round), results) in self.pending_operations.take_forwarded_results() {
             let results = results.into_iter().map(|result| result.map_err(|error| error.to_string()));
             self.outbox.send(Some(node), round, RegisterBody::Answered(results.collect()));
         }
-        let responses = self.operations.take_responses().into_iter();
+        let responses = self.pending_operations.take_responses().into_iter();
         self.pending_events.extend(responses.map(|(id, result)| StoreEvent::Completed { id, result }));
     }
 
     /// Performs the retries, timeouts and cleanup that are due.
     pub fn advance(&mut self, ctx: &mut Context, view: &RegistersView<'_>) {
-        self.operations.expire(ctx.now.mono);
+        self.pending_operations.expire(ctx.now.mono);
         self.advance_rounds(ctx, view);
         self.advance_listings(ctx);
         self.advance_copies(ctx);
         self.run_cleanup(ctx, view);
-        self.process_pending(ctx, view);
+        self.process_pending_work(ctx, view);
     }
 
     /// Returns the time at which the next retry, timeout or cleanup is due.
     pub fn next_due(&self) -> Option<Mono> {
         let listings = self.key_listings_by_round.values().map(KeyListing::next_due).min();
-        let copies = self.copies_by_workload.values().map(CopyState::next_due).min();
-        let cleaning = (!self.replicas.is_empty()).then_some(self.next_cleanup_at);
+        let copies = self.incoming_copies_by_workload.values().map(IncomingStoreCopy::next_due).min();
+        let cleaning = (!self.replicas.is_empty()).then_some(self.next_tombstone_cleanup_at);
         let parts = [
-            self.operations.next_due(),
-            self.batching.next_due(),
-            self.proposals.next_due(),
+            self.pending_operations.next_due(),
+            self.round_batcher.next_due(),
+            self.proposer_state.next_due(),
             listings,
             copies,
             cleaning,
@@ -257,9 +257,9 @@ impl Registers {
     /// Handles a batch of disk writes that has become durable, and sends the responses that were waiting for
     /// it.
     pub fn on_persisted(&mut self, ctx: &mut Context, view: &RegistersView<'_>, batch: BatchId) {
-        self.on_copies_persisted(ctx, batch);
+        self.resume_copies_after_persist(ctx, batch);
         if self.outbox.on_persisted(batch) {
-            self.process_pending(ctx, view);
+            self.process_pending_work(ctx, view);
         }
     }
 
@@ -269,7 +269,7 @@ impl Registers {
     }
 
     /// Returns the next outgoing message of the copy protocol.
-    pub fn poll_copy_message(&mut self) -> Option<(NodeId, ExtensionMessage)> {
+    pub fn poll_copy_message(&mut self) -> Option<(NodeId, DurabilityMessage)> {
         self.outbox.poll_copy_message()
     }
 
@@ -278,30 +278,30 @@ impl Registers {
         self.pending_events.pop_front()
     }
 
-    /// Removes and returns the results of the store copies that have finished or caught up since the last
-    /// call.
+    /// Removes and returns the results that this node's copying of stores from other voters has produced
+    /// since the last call.
     pub fn take_copy_results(&mut self) -> Vec<(WorkloadName, CopyResult)> {
-        std::mem::take(&mut self.copy_results)
+        std::mem::take(&mut self.unreported_copy_results)
     }
 
     /// Removes and returns the nodes that have sent requests to an outdated voter set since the last call,
     /// each with the workload concerned.
-    pub fn take_outdated_peers(&mut self) -> BTreeSet<(NodeId, WorkloadName)> {
-        std::mem::take(&mut self.outdated_peers)
+    pub fn take_peers_with_outdated_voter_set(&mut self) -> BTreeSet<(NodeId, WorkloadName)> {
+        std::mem::take(&mut self.peers_with_outdated_voter_set)
     }
 
     /// Returns the number of keys and bytes that this node holds in each of a workload's stores. `created_at`
     /// is the creation time of the current stores; data of earlier stores is ignored.
-    pub fn usage(&self, workload: &WorkloadName, created_at: Wall) -> Vec<RosterStoreUsage> {
+    pub fn usage_by_store(&self, workload: &WorkloadName, created_at: Wall) -> Vec<RosterStoreUsage> {
         let suffix = store_id("", StoreCreation::CreatedAt(created_at));
-        let stores = self.replicas.get(workload).into_iter().flat_map(Replica::usage);
+        let stores = self.replicas.get(workload).into_iter().flat_map(Replica::usage_by_store);
         let usage = |(store, keys, bytes): (&str, u64, u64)| {
             Some(RosterStoreUsage { store: store.strip_suffix(&suffix)?.to_owned(), key_count: keys, bytes })
         };
         stores.filter_map(usage).collect()
     }
 
-    pub fn digest(&self, workload: &WorkloadName) -> ReplicaDigest {
+    pub fn replica_digest(&self, workload: &WorkloadName) -> ReplicaDigest {
         self.replicas.get(workload).map(Replica::digest).unwrap_or_default()
     }
 
@@ -312,7 +312,7 @@ impl Registers {
 
     /// Returns whether this node holds any data of a workload's stores.
     pub fn has_data(&self, workload: &WorkloadName) -> bool {
-        self.replicas.get(workload).is_some_and(|replica| replica.usage().next().is_some())
+        self.replicas.get(workload).is_some_and(|replica| replica.usage_by_store().next().is_some())
     }
 
     /// Returns the number of keys and bytes that this node stores for a workload.
@@ -322,7 +322,7 @@ impl Registers {
 }
 
 /// Returns the ID by which voters identify a store. The ID includes the store's creation time, because a
-/// voter that was offline may still hold an earlier store with the same name that was since deleted.
+/// voter that was offline may still hold a deleted store with the same name.
 fn store_id(store: &str, since: StoreCreation) -> String {
     if let StoreCreation::CreatedAt(since) = since {
         format!("{store}@{}", since.0)

@@ -14,7 +14,7 @@ use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Maximum number of idle registers whose last write this node caches.
+/// Maximum number of idle registers for which this node caches its last write.
 const CACHED_REGISTERS_MAX: usize = 16_384;
 
 /// A Paxos promise for a future ballot, which a quorum gave when it accepted this node's last write. It lets
@@ -22,9 +22,9 @@ const CACHED_REGISTERS_MAX: usize = 16_384;
 #[derive(Debug)]
 pub(super) struct CachedPromise {
     pub ballot: Ballot,
-    pub voter_set: Change,
+    pub voter_set_id: Change,
     pub content: Content,
-    pub store_bytes: u64,
+    pub store_size_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -32,9 +32,9 @@ pub(super) struct RegisterProposer {
     pub waiting_tasks: VecDeque<Task>,
     /// The round in progress. Boxed because most registers have none.
     pub round: Option<Box<PaxosRound>>,
-    pub promise: Option<CachedPromise>,
+    pub cached_promise: Option<CachedPromise>,
     /// Sequence number under which the register is listed in the LRU list of idle registers.
-    idle_seq: u64,
+    lru_sequence_number: u64,
 }
 
 /// This node's state for choosing ballots for a workload's stores.
@@ -43,14 +43,14 @@ pub(super) struct BallotState {
     /// Lower limit for ballots, as a time in microseconds. The time of the next ballot must exceed it.
     pub ballot_floor_us: u64,
     /// Whether the voters consider this node's clock to be far ahead.
-    pub is_clock_ahead: bool,
+    pub is_local_clock_ahead: bool,
     /// Moving average of the duration of a write.
     pub average_write_time: Duration,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct ProposerState {
-    pub by_register: BTreeMap<RegisterId, RegisterProposer>,
+    pub proposer_by_register: BTreeMap<RegisterId, RegisterProposer>,
     /// The register of each round in progress, by round ID.
     pub register_by_round_id: BTreeMap<u64, RegisterId>,
     /// The timeout and ID of each round in progress.
@@ -60,12 +60,12 @@ pub(super) struct ProposerState {
     pub slow_voters: BTreeSet<NodeId>,
     /// Registers without a round, least recently used first.
     idle_registers: BTreeMap<u64, RegisterId>,
-    last_idle_seq: u64,
+    last_lru_sequence_number: u64,
 }
 
 impl ProposerState {
     pub fn enqueue_task(&mut self, register: RegisterId, task: Task) {
-        self.by_register.entry(register).or_default().waiting_tasks.push_back(task);
+        self.proposer_by_register.entry(register).or_default().waiting_tasks.push_back(task);
     }
 
     pub fn next_due(&self) -> Option<Mono> {
@@ -75,25 +75,24 @@ impl ProposerState {
     /// Returns the round with the given ID, and its register.
     pub fn round_by_id(&mut self, number: u64) -> Option<(&RegisterId, &mut PaxosRound)> {
         let register = self.register_by_round_id.get(&number)?;
-        let round = self.by_register.get_mut(register)?.round.as_mut()?;
+        let round = self.proposer_by_register.get_mut(register)?.round.as_mut()?;
         Some((register, round))
     }
 
     pub fn has_round_in_progress(&self, register: &RegisterId) -> bool {
-        self.by_register.get(register).is_some_and(|proposal| proposal.round.is_some())
+        self.proposer_by_register.get(register).is_some_and(|proposal| proposal.round.is_some())
     }
 
-    /// Returns whether tasks are waiting for a register whose current round is only a cleanup round, which
-    /// removes a tombstone.
-    pub fn cleanup_blocks_tasks(&self, register: &RegisterId) -> bool {
-        self.by_register.get(register).is_some_and(|proposal| {
+    /// Returns whether a register's tasks are waiting behind a round that only removes a tombstone.
+    pub fn are_tasks_blocked_by_tombstone_removal(&self, register: &RegisterId) -> bool {
+        self.proposer_by_register.get(register).is_some_and(|proposal| {
             !proposal.waiting_tasks.is_empty()
-                && proposal.round.as_deref().is_some_and(PaxosRound::is_cleanup)
+                && proposal.round.as_deref().is_some_and(PaxosRound::is_tombstone_removal)
         })
     }
 
     pub fn current_round_mut(&mut self, register: &RegisterId) -> Option<&mut PaxosRound> {
-        self.by_register.get_mut(register)?.round.as_deref_mut()
+        self.proposer_by_register.get_mut(register)?.round.as_deref_mut()
     }
 
     /// Ensures that the next ballot for a workload's registers is above `time`.
@@ -111,7 +110,7 @@ impl ProposerState {
         stage: RoundStage,
         due: Mono,
     ) -> Option<(u64, VoterSet)> {
-        let round = self.by_register.get_mut(register)?.round.as_mut()?;
+        let round = self.proposer_by_register.get_mut(register)?.round.as_mut()?;
         self.register_by_round_id.remove(&round.id);
         round.id = ctx.rng.next_u64();
         self.register_by_round_id.insert(round.id, register.clone());
@@ -121,7 +120,7 @@ impl ProposerState {
     }
 
     pub fn next_ballot(&self, ctx: &mut Context, workload: &WorkloadName) -> Ballot {
-        let BallotState { ballot_floor_us: above, is_clock_ahead: is_ahead, .. } =
+        let BallotState { ballot_floor_us: above, is_local_clock_ahead: is_ahead, .. } =
             self.ballot_state_by_workload.get(workload).copied().unwrap_or_default();
         let next = above.saturating_add(1);
         let time = if is_ahead { next } else { ballot_time_at(ctx.wall_time()).max(next) };
@@ -129,11 +128,12 @@ impl ProposerState {
     }
 
     /// Marks a register as idle, and evicts the least recently used one if the cache is full.
-    pub fn mark_idle(&mut self, register: RegisterId) {
-        let Some(proposal) = self.by_register.get_mut(&register) else { return };
-        self.last_idle_seq += 1;
-        self.idle_registers.remove(&std::mem::replace(&mut proposal.idle_seq, self.last_idle_seq));
-        self.idle_registers.insert(self.last_idle_seq, register);
+    pub fn mark_register_idle(&mut self, register: RegisterId) {
+        let Some(proposal) = self.proposer_by_register.get_mut(&register) else { return };
+        self.last_lru_sequence_number += 1;
+        self.idle_registers
+            .remove(&std::mem::replace(&mut proposal.lru_sequence_number, self.last_lru_sequence_number));
+        self.idle_registers.insert(self.last_lru_sequence_number, register);
         if self.idle_registers.len() <= CACHED_REGISTERS_MAX {
             return;
         }
@@ -141,8 +141,8 @@ impl ProposerState {
         // Tasks may be queued even though no round has started yet.
         let is_unused =
             |proposal: &RegisterProposer| proposal.round.is_none() && proposal.waiting_tasks.is_empty();
-        if self.by_register.get(&oldest).is_some_and(is_unused) {
-            self.by_register.remove(&oldest);
+        if self.proposer_by_register.get(&oldest).is_some_and(is_unused) {
+            self.proposer_by_register.remove(&oldest);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 mod retrying;
 
-use super::batching::RoundBatch;
+use super::batching::RoundBatchId;
 use super::commands::Task;
 use super::draft::{Piece, RegisterDraft, Result};
 use super::proposals::CachedPromise;
@@ -31,9 +31,9 @@ const REMAINING_VOTERS_TIMEOUT: Duration = Duration::from_millis(20);
 pub(super) const TASKS_PER_ROUND_MAX: usize = 1_024;
 /// Maximum size of a value that this node caches after writing it.
 const CACHED_VALUE_BYTES_MAX: usize = 1_024;
-/// Maximum time, in microseconds, by which a ballot that only one voter reports may be ahead of this node's
-/// clock. A ballot further ahead is ignored.
-const BALLOT_AHEAD_MAX_US: u64 = 40_000_000;
+/// Maximum time, in microseconds, by which a ballot may be ahead of this node's clock if only one voter
+/// reports it. A ballot further ahead is ignored.
+const UNCONFIRMED_BALLOT_AHEAD_MAX_US: u64 = 40_000_000;
 
 const VOTERS_CHANGED_MESSAGE: &str =
     "the voters changed during the upload, and too few of them have the object";
@@ -59,54 +59,54 @@ impl Registers {
         ctx: &mut Context,
         view: &RegistersView<'_>,
         register: &RegisterId,
-        batch: Option<RoundBatch>,
+        batch: Option<RoundBatchId>,
     ) {
-        if self.proposals.cleanup_blocks_tasks(register) {
+        if self.proposer_state.are_tasks_blocked_by_tombstone_removal(register) {
             self.end_round(register);
         }
-        let Some(proposal) = self.proposals.by_register.get_mut(register) else { return };
+        let Some(proposal) = self.proposer_state.proposer_by_register.get_mut(register) else { return };
         if proposal.round.is_some() {
             return;
         }
-        let commands = &self.operations;
-        proposal.waiting_tasks.retain(|task| commands.is_awaited(task));
+        let commands = &self.pending_operations;
+        proposal.waiting_tasks.retain(|task| commands.is_task_result_awaited(task));
         let count = proposal.waiting_tasks.len().min(TASKS_PER_ROUND_MAX);
         let tasks: Vec<Task> = proposal.waiting_tasks.drain(..count).collect();
         if tasks.is_empty() {
-            if proposal.promise.is_none() {
-                self.proposals.by_register.remove(register);
+            if proposal.cached_promise.is_none() {
+                self.proposer_state.proposer_by_register.remove(register);
             }
             return;
         }
-        let Some(voters) = view.lookup.voters(&register.0) else {
+        let Some(voters) = view.store_lookup.voters(&register.0) else {
             tasks.iter().for_each(|task| {
-                self.operations.finish_task(task, vec![Err(Refused(NO_VOTERS_MESSAGE.to_owned()))])
+                self.pending_operations.finish_task(task, vec![Err(Refused(NO_VOTERS_MESSAGE.to_owned()))])
             });
             return;
         };
-        batch.into_iter().for_each(|batch| self.batching.on_round_started(batch));
-        self.open_round(ctx, view, register, voters, (tasks, batch));
+        batch.into_iter().for_each(|batch| self.round_batcher.on_round_started(batch));
+        self.start_round_with_tasks(ctx, view, register, voters, (tasks, batch));
     }
 
     /// Starts a round that executes `tasks`. A round without tasks removes the register's tombstone.
-    pub(super) fn open_round(
+    pub(super) fn start_round_with_tasks(
         &mut self,
         ctx: &mut Context,
         view: &RegistersView<'_>,
         register: &RegisterId,
         voters: VoterSet,
-        (tasks, batch): (Vec<Task>, Option<RoundBatch>),
+        (tasks, batch): (Vec<Task>, Option<RoundBatchId>),
     ) {
-        let (now, change) = (ctx.now.mono, voters.change);
-        let proposal = self.proposals.by_register.entry(register.clone()).or_default();
+        let (now, change) = (ctx.now.mono, voters.id);
+        let proposal = self.proposer_state.proposer_by_register.entry(register.clone()).or_default();
         let round =
             proposal.round.insert(Box::new(PaxosRound::new(ctx.rng.next_u64(), voters, (tasks, batch), now)));
         if round.is_read_only() {
             let stage = RoundStage::Reading(BTreeMap::new());
-            let entered = self.proposals.enter_stage(ctx, register, stage, now + INITIAL_READ_TIMEOUT);
+            let entered = self.proposer_state.enter_stage(ctx, register, stage, now + INITIAL_READ_TIMEOUT);
             let Some((round_id, mut voters)) = entered else { return };
-            let quorum_size = Quorum(&voters.nodes).size();
-            let slow = &self.proposals.slow_voters;
+            let quorum_size = Quorum(&voters.nodes).majority_size();
+            let slow = &self.proposer_state.slow_voters;
             voters.nodes.sort_by_key(|node| (*node != ctx.me, slow.contains(node), ctx.rng.next_u32()));
             voters.nodes.truncate(quorum_size);
             return self.send_request(
@@ -116,16 +116,18 @@ impl Registers {
                 &RegisterBody::Read(register_address(register, change)),
             );
         }
-        if self.try_forward(ctx, register) {
+        if self.try_forward_to_coordinator(ctx, register) {
             return;
         }
-        let promise = self.proposals.by_register.get_mut(register).and_then(|proposal| {
-            let needs_prepare =
-                proposal.round.as_ref().is_some_and(|round| round.is_cleanup() || round.needs_store_size());
-            proposal.promise.take().filter(|promise| promise.voter_set == change && !needs_prepare)
+        let promise = self.proposer_state.proposer_by_register.get_mut(register).and_then(|proposal| {
+            let needs_prepare = proposal
+                .round
+                .as_ref()
+                .is_some_and(|round| round.is_tombstone_removal() || round.needs_store_size());
+            proposal.cached_promise.take().filter(|promise| promise.voter_set_id == change && !needs_prepare)
         });
         match promise {
-            Some(CachedPromise { ballot, content, store_bytes: bytes, .. }) => {
+            Some(CachedPromise { ballot, content, store_size_bytes: bytes, .. }) => {
                 self.start_accept_phase(ctx, view, register, (ballot, content, bytes), None);
             }
             None => self.start_prepare_phase(ctx, register),
@@ -134,32 +136,34 @@ impl Registers {
 
     /// Starts the write phase of a round, either by forwarding it or by proposing locally.
     fn start_write(&mut self, ctx: &mut Context, register: &RegisterId) {
-        if !self.try_forward(ctx, register) {
+        if !self.try_forward_to_coordinator(ctx, register) {
             self.start_prepare_phase(ctx, register);
         }
     }
 
     pub(super) fn end_round(&mut self, register: &RegisterId) {
-        let Some(proposal) = self.proposals.by_register.get_mut(register) else { return };
+        let Some(proposal) = self.proposer_state.proposer_by_register.get_mut(register) else { return };
         let Some(round) = proposal.round.take() else { return };
-        round.batch.into_iter().for_each(|batch| self.batching.on_round_finished(batch));
-        self.proposals.register_by_round_id.remove(&round.id);
+        round.batch.into_iter().for_each(|batch| self.round_batcher.on_round_finished(batch));
+        self.proposer_state.register_by_round_id.remove(&round.id);
         let is_idle = proposal.waiting_tasks.is_empty();
-        if is_idle && proposal.promise.is_none() {
-            self.proposals.by_register.remove(register);
+        if is_idle && proposal.cached_promise.is_none() {
+            self.proposer_state.proposer_by_register.remove(register);
         } else if is_idle {
-            self.proposals.mark_idle(register.clone());
+            self.proposer_state.mark_register_idle(register.clone());
         }
     }
 
     pub(super) fn start_prepare_phase(&mut self, ctx: &mut Context, register: &RegisterId) {
-        let ballot = self.proposals.next_ballot(ctx, &register.0);
-        let round = self.proposals.by_register.get_mut(register).and_then(|p| p.round.as_mut());
+        let ballot = self.proposer_state.next_ballot(ctx, &register.0);
+        let round = self.proposer_state.proposer_by_register.get_mut(register).and_then(|p| p.round.as_mut());
         round.into_iter().for_each(|round| round.prepare_started_at = Some(ctx.now.mono));
         let (stage, due) =
             (RoundStage::Preparing(ballot, BTreeMap::new()), ctx.now.mono + REQUEST_RESEND_DELAY);
-        let Some((round_id, voters)) = self.proposals.enter_stage(ctx, register, stage, due) else { return };
-        let body = RegisterBody::Prepare(register_address(register, voters.change), ballot);
+        let Some((round_id, voters)) = self.proposer_state.enter_stage(ctx, register, stage, due) else {
+            return;
+        };
+        let body = RegisterBody::Prepare(register_address(register, voters.id), ballot);
         self.send_request(ctx, voters.nodes, round_id, &body);
     }
 
@@ -174,18 +178,20 @@ impl Registers {
         (ballot, base, bytes): (Ballot, Content, u64),
         results: Option<Vec<Vec<Result<Piece>>>>,
     ) {
-        let terms = view.lookup.store_limits(&register.0, &register.1.0);
+        let terms = view.store_lookup.store_limits(&register.0, &register.1.0);
         let terms = terms.unwrap_or(StoreLimits { bytes_max: 0, ttl: None });
-        let Some(round) = self.proposals.by_register.get_mut(register).and_then(|p| p.round.as_mut()) else {
+        let Some(round) =
+            self.proposer_state.proposer_by_register.get_mut(register).and_then(|p| p.round.as_mut())
+        else {
             return;
         };
         let (content, results) = match results {
             Some(results) => (base, results),
             None => {
-                if !round.has_write_attempts() && !round.is_cleanup() {
+                if !round.has_write_attempts() && !round.is_tombstone_removal() {
                     // Never execute a write after reporting that nothing was written.
-                    let commands = &self.operations;
-                    round.tasks.retain(|task| commands.is_awaited(task));
+                    let commands = &self.pending_operations;
+                    round.tasks.retain(|task| commands.is_task_result_awaited(task));
                     if round.tasks.is_empty() {
                         self.end_round(register);
                         return self.start_next_round(ctx, view, register, None);
@@ -196,26 +202,31 @@ impl Registers {
                     let is_quorum = |holders: &[NodeId]| {
                         Quorum(&round.voters.nodes).has_majority(|n| holders.contains(n))
                     };
-                    self.operations.upload_holders(task).is_some_and(|holders| !is_quorum(holders))
+                    self.pending_operations
+                        .nodes_with_uploaded_bytes(task)
+                        .is_some_and(|holders| !is_quorum(holders))
                 };
                 let apply = |task: &Task| match lacks_bytes(task) {
                     true => vec![Err(NotApplied(VOTERS_CHANGED_MESSAGE.to_owned()))],
-                    false => draft.apply_task(&task.work, ballot),
+                    false => draft.apply_task(&task.operations, ballot),
                 };
                 let results: Vec<_> = round.tasks.iter().map(apply).collect();
-                if draft.is_changed {
+                if draft.is_modified {
                     self.write_seq += 1;
                     let mark = (self.writer_id, self.write_seq);
-                    let content = draft.into_marked_content(mark);
+                    let content = draft.into_content_with_write_marks(mark);
                     round.record_attempt(mark, content.writes, results.clone());
-                    round.tasks.iter().for_each(|task| self.operations.mark_write_sent(task));
+                    round.tasks.iter().for_each(|task| self.pending_operations.mark_write_sent(task));
                     (content, results)
-                } else if round.quorum_has_newest() && !round.is_cleanup() && !round.has_write_attempts() {
+                } else if round.quorum_has_newest_content()
+                    && !round.is_tombstone_removal()
+                    && !round.has_write_attempts()
+                {
                     // Nothing is to be written, and no earlier attempt has to be superseded.
                     let tasks = std::mem::take(&mut round.tasks);
                     self.end_round(register);
                     for (task, result) in tasks.iter().zip(results) {
-                        self.operations.finish_task(task, result);
+                        self.pending_operations.finish_task(task, result);
                     }
                     return self.start_next_round(ctx, view, register, None);
                 } else {
@@ -223,29 +234,28 @@ impl Registers {
                 }
             }
         };
-        if round.is_cleanup() && content.value.is_some() {
+        if round.is_tombstone_removal() && content.value.is_some() {
             // The register was written in the meantime.
             return self.end_round(register);
         }
         // Request a promise for the next ballot, so that this node's next write can skip the prepare phase
         // unless another node writes first.
-        let next = (!round.is_cleanup()).then(|| Ballot(ballot.0.saturating_add(1), ctx.rng.next_u64()));
-        let body = RegisterBody::Accept(
-            register_address(register, round.voters.change),
-            ballot,
-            content.clone(),
-            next,
-        );
+        let next =
+            (!round.is_tombstone_removal()).then(|| Ballot(ballot.0.saturating_add(1), ctx.rng.next_u64()));
+        let body =
+            RegisterBody::Accept(register_address(register, round.voters.id), ballot, content.clone(), next);
         let accepting = AcceptPhase {
             ballot,
             next_ballot: next,
             content,
-            store_bytes: bytes,
+            store_size_bytes: bytes,
             accepted_by: BTreeSet::new(),
             results,
         };
         let (stage, due) = (RoundStage::Accepting(Box::new(accepting)), ctx.now.mono + REQUEST_RESEND_DELAY);
-        let Some((round_id, voters)) = self.proposals.enter_stage(ctx, register, stage, due) else { return };
+        let Some((round_id, voters)) = self.proposer_state.enter_stage(ctx, register, stage, due) else {
+            return;
+        };
         self.send_request(ctx, voters.nodes, round_id, &body);
     }
 
@@ -259,9 +269,9 @@ impl Registers {
         body: RegisterBody,
     ) {
         if !matches!(body, RegisterBody::Refused(_)) {
-            self.proposals.slow_voters.remove(&from);
+            self.proposer_state.slow_voters.remove(&from);
         }
-        let Some((register, round)) = self.proposals.round_by_id(round_id) else { return };
+        let Some((register, round)) = self.proposer_state.round_by_id(round_id) else { return };
         if !round.voters.nodes.contains(&from) {
             return;
         }
@@ -273,7 +283,7 @@ impl Registers {
             }
             (RegisterBody::Promised(ballot, content, bytes), RoundStage::Preparing(_, promised)) => {
                 promised.insert(from, (ballot, content, bytes));
-                let Some((ballot, content, bytes)) = round.prepare_result() else { return };
+                let Some((ballot, content, bytes)) = round.prepare_phase_result() else { return };
                 let results = match round.earlier_attempt_outcome(&content) {
                     AttemptOutcome::NotApplied => None,
                     AttemptOutcome::Applied(results) => Some(results),
@@ -282,7 +292,7 @@ impl Registers {
             }
             (RegisterBody::Accepted, RoundStage::Accepting(accepting)) => {
                 accepting.accepted_by.insert(from);
-                if round.is_accepted() {
+                if round.is_write_accepted() {
                     self.finish_write(ctx, view, &register);
                 }
             }
@@ -303,8 +313,8 @@ impl Registers {
                     self.schedule_retry(ctx, &register);
                 } else if has_unqueried_voters {
                     // The node is not currently voting, and will not be at the next read either.
-                    self.proposals.slow_voters.insert(from);
-                    self.read_remaining_voters(ctx, &register);
+                    self.proposer_state.slow_voters.insert(from);
+                    self.read_from_remaining_voters(ctx, &register);
                 }
             }
             _ => {}
@@ -312,7 +322,9 @@ impl Registers {
     }
 
     fn try_finish_read(&mut self, ctx: &mut Context, view: &RegistersView<'_>, register: &RegisterId) {
-        let Some(round) = self.proposals.by_register.get_mut(register).and_then(|p| p.round.as_mut()) else {
+        let Some(round) =
+            self.proposer_state.proposer_by_register.get_mut(register).and_then(|p| p.round.as_mut())
+        else {
             return;
         };
         let agreed = match (&round.stage, plant::on(Plant::ReadFromOne)) {
@@ -326,20 +338,22 @@ impl Registers {
             let value = content.value.clone();
             let tasks = std::mem::take(&mut round.tasks);
             self.end_round(register);
-            tasks
-                .iter()
-                .for_each(|task| self.operations.finish_task(task, vec![Ok(Piece::Value(value.clone()))]));
+            tasks.iter().for_each(|task| {
+                self.pending_operations.finish_task(task, vec![Ok(Piece::Value(value.clone()))])
+            });
             self.start_next_round(ctx, view, register, None);
         } else if agreed.is_some() || round.is_read_agreement_impossible() {
             self.start_write(ctx, register);
         } else if round.has_read_quorum() && !round.has_queried_all_voters {
-            self.read_remaining_voters(ctx, register);
+            self.read_from_remaining_voters(ctx, register);
         }
     }
 
     /// Sends a read request to the voters that have not responded, including those not yet queried.
-    fn read_remaining_voters(&mut self, ctx: &mut Context, register: &RegisterId) {
-        let Some(round) = self.proposals.by_register.get_mut(register).and_then(|p| p.round.as_mut()) else {
+    fn read_from_remaining_voters(&mut self, ctx: &mut Context, register: &RegisterId) {
+        let Some(round) =
+            self.proposer_state.proposer_by_register.get_mut(register).and_then(|p| p.round.as_mut())
+        else {
             return;
         };
         let (has_quorum, unresponsive, round_id) =
@@ -348,20 +362,20 @@ impl Registers {
         // Some voters may be unreachable.
         round.stage_deadline =
             ctx.now.mono + if has_quorum { REMAINING_VOTERS_TIMEOUT } else { REQUEST_RESEND_DELAY };
-        self.proposals.round_timeouts.insert((round.stage_deadline, round_id));
-        let body = RegisterBody::Read(register_address(register, round.voters.change));
+        self.proposer_state.round_timeouts.insert((round.stage_deadline, round_id));
+        let body = RegisterBody::Read(register_address(register, round.voters.id));
         if !has_quorum {
-            self.proposals.slow_voters.extend(unresponsive.iter().copied());
+            self.proposer_state.slow_voters.extend(unresponsive.iter().copied());
         }
         self.send_request(ctx, unresponsive, round_id, &body);
     }
 
     fn finish_write(&mut self, ctx: &mut Context, view: &RegistersView<'_>, register: &RegisterId) {
-        let Some(proposal) = self.proposals.by_register.get_mut(register) else { return };
+        let Some(proposal) = self.proposer_state.proposer_by_register.get_mut(register) else { return };
         let Some(round) = &mut proposal.round else { return };
-        let (is_cleanup, change, round_id) = (round.is_cleanup(), round.voters.change, round.id);
+        let (is_cleanup, change, round_id) = (round.is_tombstone_removal(), round.voters.id, round.id);
         if let Some(started_at) = round.prepare_started_at.take() {
-            let ballots = self.proposals.ballot_state_by_workload.entry(register.0.clone()).or_default();
+            let ballots = self.proposer_state.ballot_state_by_workload.entry(register.0.clone()).or_default();
             ballots.average_write_time =
                 (ballots.average_write_time * 7 + ctx.now.mono.since(started_at)) / 8;
         }
@@ -370,13 +384,14 @@ impl Registers {
         else {
             return;
         };
-        let AcceptPhase { ballot, next_ballot: next, content, store_bytes: bytes, results, .. } = *accepting;
+        let AcceptPhase { ballot, next_ballot: next, content, store_size_bytes: bytes, results, .. } =
+            *accepting;
         let is_small = content.value.as_ref().is_none_or(|value| value.len() <= CACHED_VALUE_BYTES_MAX);
-        proposal.promise = next.filter(|_| is_small).map(|ballot| CachedPromise {
+        proposal.cached_promise = next.filter(|_| is_small).map(|ballot| CachedPromise {
             ballot,
-            voter_set: change,
+            voter_set_id: change,
             content,
-            store_bytes: bytes,
+            store_size_bytes: bytes,
         });
         self.end_round(register);
         if is_cleanup {
@@ -388,7 +403,7 @@ impl Registers {
             );
         }
         for (task, result) in tasks.iter().zip(results) {
-            self.operations.finish_task(task, result);
+            self.pending_operations.finish_task(task, result);
         }
         self.start_next_round(ctx, view, register, None);
     }

@@ -7,7 +7,7 @@
 //! conflict with another proposer, the next attempt either finds the previous attempt's mark or can conclude
 //! that it had no effect.
 
-use super::batching::RoundBatch;
+use super::batching::RoundBatchId;
 use super::commands::{Task, outcome_unknown_error};
 use super::draft::{Act, Piece, Result, TaskOperations};
 use super::view::VoterSet;
@@ -31,12 +31,12 @@ pub(super) enum RoundStage {
 #[derive(Debug)]
 pub(super) struct AcceptPhase {
     pub ballot: Ballot,
-    /// The ballot that the voters are requested to promise when they accept this write, so that this node's
-    /// next write can skip the prepare phase.
+    /// The ballot for this node's next write. Voters promise it when they accept the current write, so that
+    /// the next write can skip the prepare phase.
     pub next_ballot: Option<Ballot>,
     pub content: Content,
     /// Size of the store in bytes.
-    pub store_bytes: u64,
+    pub store_size_bytes: u64,
     pub accepted_by: BTreeSet<NodeId>,
     /// The result of each operation of each task.
     pub results: Vec<Vec<Result<Piece>>>,
@@ -60,8 +60,8 @@ pub(super) struct PaxosRound {
     /// The tasks to execute. Empty if the round removes a tombstone.
     pub tasks: Vec<Task>,
     /// The batch in which the round was started.
-    pub batch: Option<RoundBatch>,
-    attempts: Vec<WriteAttempt>,
+    pub batch: Option<RoundBatchId>,
+    write_attempts: Vec<WriteAttempt>,
     refusals: BTreeMap<NodeId, Ballot>,
     /// Whether all voters were queried, rather than only a quorum.
     pub has_queried_all_voters: bool,
@@ -85,7 +85,7 @@ impl PaxosRound {
     pub fn new(
         number: u64,
         voters: VoterSet,
-        (tasks, batch): (Vec<Task>, Option<RoundBatch>),
+        (tasks, batch): (Vec<Task>, Option<RoundBatchId>),
         now: Mono,
     ) -> Self {
         let (attempts, refused) = (Vec::new(), BTreeMap::new());
@@ -95,7 +95,7 @@ impl PaxosRound {
             stage: RoundStage::BackingOff,
             tasks,
             batch,
-            attempts,
+            write_attempts: attempts,
             refusals: refused,
             has_queried_all_voters: false,
             prepare_started_at: None,
@@ -105,11 +105,12 @@ impl PaxosRound {
     }
 
     pub fn is_read_only(&self) -> bool {
-        !self.tasks.is_empty() && self.tasks.iter().all(|task| task.work == TaskOperations::Local(Act::Get))
+        !self.tasks.is_empty()
+            && self.tasks.iter().all(|task| task.operations == TaskOperations::Local(Act::Get))
     }
 
     /// Returns whether the round removes a tombstone, which requires all voters to accept the deletion.
-    pub fn is_cleanup(&self) -> bool {
+    pub fn is_tombstone_removal(&self) -> bool {
         self.tasks.is_empty()
     }
 
@@ -117,7 +118,7 @@ impl PaxosRound {
     /// if it changes an object, because a single object can fill a container.
     pub fn needs_store_size(&self) -> bool {
         let is_change = |act: &Act| matches!(act, Act::Change(_));
-        self.tasks.iter().any(|task| match &task.work {
+        self.tasks.iter().any(|task| match &task.operations {
             TaskOperations::Local(act) => is_change(act),
             TaskOperations::Forwarded(forwarded) => forwarded.acts.iter().any(is_change),
         })
@@ -143,8 +144,8 @@ impl PaxosRound {
         self.voters.nodes.iter().copied().filter(|node| !has_responded(node)).collect()
     }
 
-    /// Returns the contents that a quorum reported under the same ballot, or `None` if there is no such
-    /// quorum yet.
+    /// Returns the register contents on which a quorum of voters agrees (by reporting the same ballot), or
+    /// `None` if no quorum agrees yet.
     pub fn agreed_content(&self) -> Option<&Content> {
         let RoundStage::Reading(held) = &self.stage else { return None };
         let has_quorum = |ballot: Ballot| {
@@ -167,12 +168,12 @@ impl PaxosRound {
         let missing = self.pending_voters().len();
         let count = |ballot: Ballot| held.values().filter(|(reported, _)| *reported == ballot).count();
         let largest_group = held.values().map(|(ballot, _)| count(*ballot)).max().unwrap_or(0);
-        largest_group + missing < Quorum(&self.voters.nodes).size()
+        largest_group + missing < Quorum(&self.voters.nodes).majority_size()
     }
 
     /// Returns the round's ballot, the newest reported contents and the store's size, once a quorum has
     /// promised.
-    pub fn prepare_result(&self) -> Option<(Ballot, Content, u64)> {
+    pub fn prepare_phase_result(&self) -> Option<(Ballot, Content, u64)> {
         let RoundStage::Preparing(ballot, promised) = &self.stage else { return None };
         if !Quorum(&self.voters.nodes).has_majority(|node| promised.contains_key(node)) {
             return None;
@@ -184,7 +185,7 @@ impl PaxosRound {
     }
 
     /// Returns whether a quorum of voters reported the newest contents in the prepare phase.
-    pub fn quorum_has_newest(&self) -> bool {
+    pub fn quorum_has_newest_content(&self) -> bool {
         let RoundStage::Preparing(_, promised) = &self.stage else { return false };
         let newest = promised.values().map(|(ballot, ..)| *ballot).max();
         let holds = |node: &NodeId| promised.get(node).map(|(ballot, ..)| *ballot) == newest;
@@ -194,7 +195,7 @@ impl PaxosRound {
     /// Determines whether an earlier write attempt of this round took effect, by looking for its write mark
     /// in the register's current contents.
     pub fn earlier_attempt_outcome(&self, content: &Content) -> AttemptOutcome {
-        let done = self.attempts.iter().find(|attempt| content.marks.contains(&attempt.write_mark));
+        let done = self.write_attempts.iter().find(|attempt| content.marks.contains(&attempt.write_mark));
         if let Some(attempt) = done {
             return AttemptOutcome::Applied(attempt.results.clone());
         }
@@ -203,7 +204,7 @@ impl PaxosRound {
             let since = content.writes.saturating_sub(attempt.write_count);
             content.marks.len() == WRITERS_MAX && since >= WRITERS_MAX as u64
         };
-        if self.attempts.iter().any(may_be_evicted) {
+        if self.write_attempts.iter().any(may_be_evicted) {
             return AttemptOutcome::Applied(vec![vec![Err(outcome_unknown_error())]; self.tasks.len()]);
         }
         AttemptOutcome::NotApplied
@@ -211,19 +212,19 @@ impl PaxosRound {
 
     /// Returns whether this round has sent an earlier write attempt, which may have taken effect.
     pub fn has_write_attempts(&self) -> bool {
-        !self.attempts.is_empty()
+        !self.write_attempts.is_empty()
     }
 
     /// Records a write attempt, which may take effect from this point on.
     pub fn record_attempt(&mut self, mark: (u64, u64), write_count: u64, results: Vec<Vec<Result<Piece>>>) {
-        self.attempts.push(WriteAttempt { write_mark: mark, write_count, results });
+        self.write_attempts.push(WriteAttempt { write_mark: mark, write_count, results });
     }
 
     /// Returns whether enough voters have accepted the write: a quorum, or all of them for a cleanup.
-    pub fn is_accepted(&self) -> bool {
+    pub fn is_write_accepted(&self) -> bool {
         let RoundStage::Accepting(accepting) = &self.stage else { return false };
         let holds = |node: &NodeId| accepting.accepted_by.contains(node);
-        if self.is_cleanup() {
+        if self.is_tombstone_removal() {
             self.voters.nodes.iter().all(holds)
         } else {
             Quorum(&self.voters.nodes).has_majority(holds)
@@ -234,7 +235,7 @@ impl PaxosRound {
     pub fn record_refusal(&mut self, node: NodeId, ballot: Ballot) -> bool {
         self.refusals.insert(node, ballot);
         let remaining = self.voters.nodes.len().saturating_sub(self.refusals.len());
-        self.is_cleanup() || remaining < Quorum(&self.voters.nodes).size()
+        self.is_tombstone_removal() || remaining < Quorum(&self.voters.nodes).majority_size()
     }
 
     /// Returns whether any voter has refused.
@@ -248,7 +249,8 @@ impl PaxosRound {
         let refused = |node: &NodeId| self.refusals.get(node).copied().unwrap_or_default();
         let mut refused: Vec<Ballot> = self.voters.nodes.iter().map(refused).collect();
         refused.sort_unstable();
-        let quorum_ballot = refused.get(Quorum(&self.voters.nodes).size() - 1).copied().unwrap_or_default();
+        let quorum_ballot =
+            refused.get(Quorum(&self.voters.nodes).majority_size() - 1).copied().unwrap_or_default();
         refused
             .into_iter()
             .filter(|ballot| ballot.0 <= max_credible_us)

@@ -1,20 +1,20 @@
 //! The read-only view of the rest of the node that the shared stores use.
 
-use crate::durability::extension::SourceState;
+use crate::durability::extension::CopySourceVoterState;
 use crate::exclusive::Change;
 use orbweave_model::{NodeId, Wall, WorkloadName};
 use std::time::Duration;
 
 /// A read-only snapshot of the node state that the registers need.
 pub(crate) struct RegistersView<'a> {
-    pub lookup: &'a dyn StoreLookup,
+    pub store_lookup: &'a dyn StoreLookup,
 }
 
 /// The voters of a workload's stores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct VoterSet {
     /// ID of this voter set.
-    pub change: Change,
+    pub id: Change,
     pub nodes: Vec<NodeId>,
 }
 
@@ -35,22 +35,22 @@ pub(crate) trait StoreLookup {
     fn own_voter_set_id(&self, workload: &WorkloadName) -> Option<Change>;
     /// Returns whether a node may read and write shared stores.
     fn may_access_stores(&self, node: NodeId) -> bool;
-    /// Returns this node's voter status for serving a copy of the voter set `base` to the node `to`, and
-    /// whether this node has data of that set. Returns `None` if this node must not serve the copy.
+    /// Returns the status with which this node serves the data of voter set `base` to the node `to`: its
+    /// voter status, and whether it has that data. Returns `None` if this node must not serve the copy.
     fn copy_source_status(
         &self,
         workload: &WorkloadName,
         to: NodeId,
         base: Change,
-    ) -> Option<(SourceState, bool)>;
+    ) -> Option<(CopySourceVoterState, bool)>;
     /// Returns whether `node`, which runs an older release, may copy all of this node's store data for a
     /// workload.
-    fn may_serve_legacy_copy(&self, workload: &WorkloadName, node: NodeId) -> bool;
+    fn may_serve_copy_to_older_release(&self, workload: &WorkloadName, node: NodeId) -> bool;
     /// Returns the limits of a store, or `None` if the workload's manifest does not declare it.
     fn store_limits(&self, workload: &WorkloadName, store: &str) -> Option<StoreLimits>;
     /// Returns whether other voters have replaced this node for a workload's stores and have all the data.
     fn is_replaced_as_voter(&self, workload: &WorkloadName) -> bool;
-    fn store_creation(&self, workload: &WorkloadName) -> StoreCreation;
+    fn store_creation_time(&self, workload: &WorkloadName) -> StoreCreation;
 }
 
 /// The creation time of a workload's stores, if they exist.

@@ -39,14 +39,14 @@ impl Registers {
             _ => return,
         };
         let Place { workload, change, store, key } = place;
-        let is_known = is_current_store(&store, view.lookup.store_creation(&workload));
+        let is_known = is_current_store(&store, view.store_lookup.store_creation_time(&workload));
         if !is_known
-            || view.lookup.own_voter_set_id(&workload) != Some(change)
-            || !view.lookup.may_access_stores(from)
+            || view.store_lookup.own_voter_set_id(&workload) != Some(change)
+            || !view.store_lookup.may_access_stores(from)
         {
-            let is_outdated = view.lookup.voters(&workload).is_some_and(|voters| voters.change > change);
-            if is_outdated && to.is_some() && view.lookup.may_access_stores(from) {
-                self.outdated_peers.insert((from, workload));
+            let is_outdated = view.store_lookup.voters(&workload).is_some_and(|voters| voters.id > change);
+            if is_outdated && to.is_some() && view.store_lookup.may_access_stores(from) {
+                self.peers_with_outdated_voter_set.insert((from, workload));
             }
             // Refuse explicitly so that the proposer need not wait. This node may not have learned of the
             // store or the proposer yet.
@@ -56,12 +56,12 @@ impl Registers {
         let is_disk_writable = ctx.disk.is_writable();
         let started = self.started_at;
         let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
-        let terms = view.lookup.store_limits(&workload, &key.0);
+        let terms = view.store_lookup.store_limits(&workload, &key.0);
         let is_index = object::container_of(&key.0).is_some();
         let overshoot = if is_index { CONTAINER_OVERSHOOT_BYTES_MAX } else { STORE_OVERSHOOT_BYTES_MAX };
         let bytes_max = terms.map_or(0, |terms| terms.bytes_max).saturating_add(overshoot);
         let is_within_limits = key.1.len() <= KEY_BYTES_MAX
-            && replica.store_bytes(&key.0) <= bytes_max
+            && replica.store_size_bytes(&key.0) <= bytes_max
             && (terms.is_some() || replica.accepts_undeclared_store(&key.0));
         let response = match body {
             RegisterBody::Read(_) => replica.read(&key),
@@ -73,10 +73,10 @@ impl Registers {
             RegisterBody::Accept(_, _, ref content, _) if !is_valid_content(content) => return,
             RegisterBody::Prepare(_, ballot) => match replica.prepare(key, ballot, wall) {
                 (body @ RegisterBody::Promised(..), held_in) => {
-                    if let Some(reserved) = replica.reserve_promise_limit(ballot, (wall, batch)) {
-                        ctx.queue_write(promise_disk_write(&workload, reserved));
+                    if let Some(reserved) = replica.raise_persisted_promise_limit(ballot, (wall, batch)) {
+                        ctx.queue_write(promise_limit_disk_write(&workload, reserved));
                     }
-                    (body, held_in.max(replica.promise_limit_batch(ballot, wall)))
+                    (body, held_in.max(replica.batch_required_for_promise(ballot, wall)))
                 }
                 refused => refused,
             },
@@ -84,7 +84,7 @@ impl Registers {
                 match replica.accept(&key, (ballot, next), &content, (wall, batch)) {
                     Ok(()) => {
                         ctx.queue_write(register_disk_write(&workload, &key, ballot, content));
-                        self.copy_sessions.record_write(&workload, &key);
+                        self.served_copy_sessions.mark_key_written(&workload, &key);
                         (RegisterBody::Accepted, batch)
                     }
                     Err(promised) => (RegisterBody::Refused(promised), BatchId(0)),
@@ -92,8 +92,8 @@ impl Registers {
             }
             RegisterBody::Forget(_, ballot) => {
                 // A copy in progress could miss the deletion, or bring the value back.
-                let is_copying = self.copy_sessions.is_serving(&workload)
-                    || self.copies_by_workload.contains_key(&workload);
+                let is_copying = self.served_copy_sessions.is_serving_copy(&workload)
+                    || self.incoming_copies_by_workload.contains_key(&workload);
                 if !is_copying && replica.remove_tombstone(&key, ballot) {
                     ctx.queue_write(Write::DropEntry { key: register_disk_key(&workload, &key) });
                 }
@@ -121,15 +121,17 @@ impl Registers {
     /// Removes the stores that were permanently deleted or have moved to other voters.
     pub(super) fn drop_obsolete_stores(&mut self, ctx: &mut Context, view: &RegistersView<'_>) {
         for (workload, replica) in &mut self.replicas {
-            let (since, is_replaced) =
-                (view.lookup.store_creation(workload), view.lookup.is_replaced_as_voter(workload));
+            let (since, is_replaced) = (
+                view.store_lookup.store_creation_time(workload),
+                view.store_lookup.is_replaced_as_voter(workload),
+            );
             let is_gone = |store: &str| {
                 is_replaced || since == StoreCreation::Deleted || !is_current_store(store, since)
             };
             let removed = replica.remove_stores(is_gone);
             if !removed.is_empty() {
                 // Copies in progress may have listed these keys.
-                self.copy_sessions.close_all(workload);
+                self.served_copy_sessions.close_all(workload);
                 self.lost_uploads.remove(workload);
             }
             for key in removed {
@@ -139,15 +141,15 @@ impl Registers {
     }
 }
 
-pub(super) fn promise_disk_write(workload: &WorkloadName, ballot: u64) -> Write {
+pub(super) fn promise_limit_disk_write(workload: &WorkloadName, ballot: u64) -> Write {
     let value = wire::encode(&Entry::Store(StoreEntry::Promised(workload.clone(), ballot)));
-    Write::PutEntry { key: promise_disk_key(workload), value }
+    Write::PutEntry { key: promise_limit_disk_key(workload), value }
 }
 
 /// Key prefix of all database entries of shared stores.
 pub const STORE_ENTRIES: &str = "store ";
 
-fn promise_disk_key(workload: &WorkloadName) -> Vec<u8> {
+fn promise_limit_disk_key(workload: &WorkloadName) -> Vec<u8> {
     format!("{STORE_ENTRIES}{workload}").into_bytes()
 }
 
@@ -161,14 +163,14 @@ pub(super) fn register_disk_write(
     ballot: Ballot,
     content: Content,
 ) -> Write {
-    let entry = register_entry(workload, key, ballot, &content);
+    let entry = build_register_entry(workload, key, ballot, &content);
     Write::PutEntry {
         key: register_disk_key(workload, key),
         value: wire::encode(&Entry::Store(StoreEntry::Register(entry))),
     }
 }
 
-pub(super) fn register_entry(
+pub(super) fn build_register_entry(
     workload: &WorkloadName,
     key: &Key,
     ballot: Ballot,

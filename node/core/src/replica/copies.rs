@@ -17,12 +17,17 @@ impl Replica {
         self.registers.get(key).map_or(Ballot::default(), |register| register.accepted_ballot)
     }
 
-    pub fn written_register(&self, key: &Key) -> Option<RegisterRef<'_>> {
-        let Register { accepted_ballot: ballot, content, write_batch: written_in, .. } =
+    pub fn get_register_if_written(&self, key: &Key) -> Option<RegisterRef<'_>> {
+        let Register { accepted_ballot: ballot, content, disk_write_batch: written_in, .. } =
             self.registers.get(key)?;
         let (bytes, wire_bytes) = (register_size(key, content), estimate_wire_bytes(key, content));
-        let held =
-            RegisterRef { ballot: *ballot, content, write_batch: *written_in, size_bytes: bytes, wire_bytes };
+        let held = RegisterRef {
+            ballot: *ballot,
+            content,
+            disk_write_batch: *written_in,
+            size_bytes: bytes,
+            encoded_bytes_max: wire_bytes,
+        };
         (*ballot != Ballot::default()).then_some(held)
     }
 
@@ -38,12 +43,12 @@ impl Replica {
 
     /// Returns the highest ballot that this replica may have promised.
     pub fn highest_possible_promise(&self) -> Ballot {
-        self.highest_promised.max(self.startup_ballot_floor)
+        self.highest_promised_ballot.max(self.startup_ballot_floor)
     }
 
     /// Returns the total size of all stores and containers, in bytes.
     pub fn total_bytes(&self) -> u64 {
-        self.store_stats.values().fold(0, |total, size| total.saturating_add(size.accounted_bytes))
+        self.store_stats.values().fold(0, |total, size| total.saturating_add(size.bytes_counted_toward_limit))
     }
 
     /// Stores a register that was copied from another voter.
@@ -55,29 +60,31 @@ impl Replica {
 
     /// Records that a source of the current copy listed the register `key` under `ballot`. `source` is that
     /// source's bit in the bitmasks.
-    pub fn mark_listed(&mut self, key: &Key, source: u16, ballot: Ballot) {
+    pub fn mark_listed_by_source(&mut self, key: &Key, source: u16, ballot: Ballot) {
         if let Some(register) = self.registers.get_mut(key).filter(|_| ballot != Ballot::default()) {
-            register.listed_by_mask |= source;
-            register.confirmed_by_mask |= if register.accepted_ballot == ballot { source } else { 0 };
+            register.listed_by_sources_mask |= source;
+            register.ballot_confirmed_by_sources_mask |=
+                if register.accepted_ballot == ballot { source } else { 0 };
         }
     }
 
     /// Returns whether any source of the current copy has listed a key.
-    pub fn is_listed(&self, key: &Key) -> bool {
-        self.registers.get(key).is_some_and(|register| register.listed_by_mask != 0)
+    pub fn is_listed_by_any_source(&self, key: &Key) -> bool {
+        self.registers.get(key).is_some_and(|register| register.listed_by_sources_mask != 0)
     }
 
-    pub fn clear_listed_marks(&mut self, sources: u16) {
+    pub fn clear_source_listing_bits(&mut self, source_mask: u16) {
         for register in self.registers.values_mut() {
-            register.listed_by_mask &= !sources;
-            register.confirmed_by_mask &= !sources;
+            register.listed_by_sources_mask &= !source_mask;
+            register.ballot_confirmed_by_sources_mask &= !source_mask;
         }
     }
 
     /// Removes the registers that no source in the bitmask `sources` listed, and returns their keys. Such
     /// registers were deleted, and the sources have already removed their tombstones.
-    pub fn remove_unlisted(&mut self, sources: u16) -> Vec<Key> {
-        let unlisted = self.registers.extract_if(.., |_, register| register.listed_by_mask & sources == 0);
+    pub fn remove_registers_unlisted_by_sources(&mut self, sources: u16) -> Vec<Key> {
+        let unlisted =
+            self.registers.extract_if(.., |_, register| register.listed_by_sources_mask & sources == 0);
         let removed: Vec<(Key, Register)> = unlisted.collect();
         removed.iter().for_each(|(key, register)| self.subtract_from_stats(key, register));
         removed.into_iter().map(|(key, _)| key).collect()
@@ -85,9 +92,14 @@ impl Replica {
 
     /// Returns the registers whose ballot was listed by fewer than `quorum` of the sources in the bitmask
     /// `sources`.
-    pub fn unconfirmed_registers(&self, sources: u16, quorum: usize) -> Vec<(Key, (Ballot, Content))> {
-        let is_unconfirmed =
-            |register: &Register| ((register.confirmed_by_mask & sources).count_ones() as usize) < quorum;
+    pub fn registers_without_source_quorum(
+        &self,
+        sources: u16,
+        quorum: usize,
+    ) -> Vec<(Key, (Ballot, Content))> {
+        let is_unconfirmed = |register: &Register| {
+            ((register.ballot_confirmed_by_sources_mask & sources).count_ones() as usize) < quorum
+        };
         let unconfirmed = self.registers.iter().filter(|(_, register)| is_unconfirmed(register));
         unconfirmed
             .map(|(key, register)| (key.clone(), (register.accepted_ballot, register.content.clone())))
@@ -95,8 +107,10 @@ impl Replica {
     }
 
     /// Makes the replica reject all ballots up to `highest`, and returns the new lower limit as a ballot
-    /// time. A node that lost its state passes the current time as `lost_at`, which adds a margin, because it
-    /// may have promised higher ballots than its sources report.
+    /// timestamp.
+    ///
+    /// A node that lost its state passes the current time as `lost_at`. This adds a safety margin, because
+    /// the node's lost promises may exceed those that the other voters report.
     pub fn raise_ballot_floor_above(&mut self, highest: Ballot, lost_at: Option<Wall>) -> u64 {
         let by_clock =
             lost_at.map_or(0, |wall| ballot_time_at(wall).saturating_add(LOST_STATE_BALLOT_MARGIN_US));

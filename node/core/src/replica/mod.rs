@@ -4,7 +4,7 @@
 //! Promises are kept only in memory, so that a write waits for one disk flush rather than two. This is safe
 //! because ballots are timestamps: after a restart, a voter rejects every ballot that its clock would have
 //! allowed it to promise earlier. The few promises for ballots further ahead of the clock are persisted
-//! ([`Replica::reserve_promise_limit`]).
+//! ([`Replica::raise_persisted_promise_limit`]).
 
 mod copies;
 pub(crate) mod objects;
@@ -23,8 +23,8 @@ use std::ops::Bound::{self, Excluded, Unbounded};
 
 /// How far ahead of its clock a voter may promise a ballot without persisting the promise, in microseconds.
 const UNPERSISTED_PROMISE_AHEAD_MAX_US: u64 = 5_000_000;
-/// Margin in microseconds for a voter that lost its state: it rejects all ballots up to this far ahead of its
-/// clock, because it may have promised higher ballots than the voters that it copied from report.
+/// Safety margin, in microseconds, for a voter that lost its state. The voter rejects all ballots up to this
+/// far ahead of its clock, because its lost promises may exceed those that other voters report.
 const LOST_STATE_BALLOT_MARGIN_US: u64 = 30_000_000;
 /// Maximum time, in microseconds, by which a requested ballot may be ahead of both the voter's clock and its
 /// previous promises. A ballot further ahead is refused, because no honest node would choose it.
@@ -32,8 +32,8 @@ const PROMISE_AHEAD_MAX_US: u64 = 2 * LOST_STATE_BALLOT_MARGIN_US;
 /// Margin in microseconds that is added to a persisted promise, so that one disk write also covers the
 /// following ballots.
 const PERSISTED_PROMISE_MARGIN_US: u64 = 1_000_000;
-/// Maximum distance between an accepted ballot and the next ballot that is promised along with it, in
-/// microseconds.
+/// Maximum gap, in microseconds, between the ballot of an accepted write and the ballot promised for the
+/// writer's next write.
 const NEXT_BALLOT_AHEAD_MAX_US: u64 = 1_000;
 /// Fixed number of bytes that each entry counts towards a store's size, in addition to its key and value.
 pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 64;
@@ -63,11 +63,11 @@ struct Register {
     accepted_ballot: Ballot,
     content: Content,
     /// The batch of disk writes that makes the register's contents durable.
-    write_batch: BatchId,
-    /// During a store copy, the bitmask of the source nodes that listed this register's key.
-    /// `confirmed_by_mask` is the subset that listed the same ballot.
-    listed_by_mask: u16,
-    confirmed_by_mask: u16,
+    disk_write_batch: BatchId,
+    /// Bitmask of the source nodes that listed this register's key during a store copy.
+    /// `ballot_confirmed_by_sources_mask` is the subset that also listed the same ballot.
+    listed_by_sources_mask: u16,
+    ballot_confirmed_by_sources_mask: u16,
 }
 
 /// A borrowed view of a register that has been written, used when serving a copy of the store to another
@@ -75,10 +75,10 @@ struct Register {
 pub(crate) struct RegisterRef<'a> {
     pub ballot: Ballot,
     pub content: &'a Content,
-    pub write_batch: BatchId,
+    pub disk_write_batch: BatchId,
     pub size_bytes: u64,
     /// Upper limit on the register's encoded size in a message.
-    pub wire_bytes: u64,
+    pub encoded_bytes_max: u64,
 }
 
 /// Size statistics of one store.
@@ -89,7 +89,7 @@ struct StoreStats {
     value_count: u64,
     memory_bytes: u64,
     /// Bytes that count towards the size limit in the manifest.
-    accounted_bytes: u64,
+    bytes_counted_toward_limit: u64,
     /// The store's contribution to the checksum in the replica's [`ReplicaDigest`].
     checksum: u64,
 }
@@ -97,8 +97,8 @@ struct StoreStats {
 /// A checksum and key count of a replica, which voters compare to detect differences in their data.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ReplicaDigest {
-    /// Checksum of the values' ballots, which are partly random. It is equal on voters that have the same
-    /// data.
+    /// Checksum over the ballots of all stored values. Ballots are partly random, so they identify the
+    /// writes. Voters with the same data have the same checksum.
     pub checksum: u64,
     pub key_count: usize,
 }
@@ -113,9 +113,9 @@ pub(crate) struct Replica {
     /// turns out to have been far ahead.
     startup_ballot_floor: Ballot,
     /// The highest ballot ever promised.
-    highest_promised: Ballot,
-    /// The ballot time up to which promises are persisted, and the batch of disk writes that persists this
-    /// limit.
+    highest_promised_ballot: Ballot,
+    /// The persisted upper limit on promised ballots, as a ballot timestamp, and the batch of disk writes
+    /// that contains the limit.
     persisted_promise_limit: (u64, BatchId),
     store_stats: BTreeMap<String, StoreStats>,
 }
@@ -133,7 +133,7 @@ impl Replica {
                 ballot_time_at(started).saturating_add(UNPERSISTED_PROMISE_AHEAD_MAX_US),
                 0,
             ),
-            highest_promised: Ballot::default(),
+            highest_promised_ballot: Ballot::default(),
             persisted_promise_limit: (0, BatchId(0)),
             store_stats: BTreeMap::new(),
         }
@@ -154,28 +154,28 @@ impl Replica {
 
     fn raise_ballot_floor(&mut self, floor: Ballot) {
         self.ballot_floor = self.ballot_floor.max(floor);
-        self.highest_promised = self.highest_promised.max(floor);
+        self.highest_promised_ballot = self.highest_promised_ballot.max(floor);
     }
 
     fn put(&mut self, key: Key, ballot: Ballot, promised: Ballot, content: Content, written_in: BatchId) {
-        let new = accounted_bytes(&key, &content);
+        let new = bytes_counted_toward_limit(&key, &content);
         let size = self.store_stats.entry(key.0.clone()).or_default();
-        (size.register_count, size.accounted_bytes) =
-            (size.register_count + 1, size.accounted_bytes.saturating_add(new));
-        self.highest_promised = self.highest_promised.max(promised);
+        (size.register_count, size.bytes_counted_toward_limit) =
+            (size.register_count + 1, size.bytes_counted_toward_limit.saturating_add(new));
+        self.highest_promised_ballot = self.highest_promised_ballot.max(promised);
         size.value_count += u64::from(content.value.is_some());
         size.memory_bytes += estimate_memory_bytes(&key, &content);
         size.checksum = size.checksum.wrapping_add(digest_contribution(ballot, &content));
         match self.registers.get_mut(&key) {
             Some(register) => {
-                let listed = register.listed_by_mask;
+                let listed = register.listed_by_sources_mask;
                 let new = Register {
                     promised_ballot: promised,
                     accepted_ballot: ballot,
                     content,
-                    write_batch: written_in,
-                    listed_by_mask: listed,
-                    confirmed_by_mask: 0,
+                    disk_write_batch: written_in,
+                    listed_by_sources_mask: listed,
+                    ballot_confirmed_by_sources_mask: 0,
                 };
                 let old = std::mem::replace(register, new);
                 self.subtract_from_stats(&key, &old);
@@ -187,9 +187,9 @@ impl Replica {
                         promised_ballot: promised,
                         accepted_ballot: ballot,
                         content,
-                        write_batch: written_in,
-                        listed_by_mask: 0,
-                        confirmed_by_mask: 0,
+                        disk_write_batch: written_in,
+                        listed_by_sources_mask: 0,
+                        ballot_confirmed_by_sources_mask: 0,
                     },
                 );
             }
@@ -203,7 +203,8 @@ impl Replica {
     ) {
         if let Some(size) = self.store_stats.get_mut(&key.0) {
             size.checksum = size.checksum.wrapping_sub(digest_contribution(*ballot, content));
-            size.accounted_bytes = size.accounted_bytes.saturating_sub(accounted_bytes(key, content));
+            size.bytes_counted_toward_limit =
+                size.bytes_counted_toward_limit.saturating_sub(bytes_counted_toward_limit(key, content));
             size.value_count -= u64::from(content.value.is_some());
             size.memory_bytes -= estimate_memory_bytes(key, content);
             size.register_count -= 1;
@@ -226,9 +227,10 @@ impl Replica {
 
     pub fn read(&self, key: &Key) -> DeferredResponse {
         match self.registers.get(key) {
-            Some(register) => {
-                (RegisterBody::Held(register.accepted_ballot, register.content.clone()), register.write_batch)
-            }
+            Some(register) => (
+                RegisterBody::Held(register.accepted_ballot, register.content.clone()),
+                register.disk_write_batch,
+            ),
             None => (RegisterBody::Held(Ballot::default(), Content::default()), BatchId(0)),
         }
     }
@@ -238,11 +240,11 @@ impl Replica {
         if ballot <= promised || is_ballot_too_far_ahead(ballot, promised, wall) {
             return (RegisterBody::Refused(promised), BatchId(0));
         }
-        let bytes = self.store_bytes(&key.0);
+        let bytes = self.store_size_bytes(&key.0);
         if let Some(register) = self.registers.get_mut(&key) {
             register.promised_ballot = ballot;
-            self.highest_promised = self.highest_promised.max(ballot);
-            let (content, batch) = (register.content.clone(), register.write_batch);
+            self.highest_promised_ballot = self.highest_promised_ballot.max(ballot);
+            let (content, batch) = (register.content.clone(), register.disk_write_batch);
             return (RegisterBody::Promised(register.accepted_ballot, content, bytes), batch);
         }
         self.put(key, Ballot::default(), ballot, Content::default(), BatchId(0));
@@ -251,7 +253,11 @@ impl Replica {
 
     /// Raises the persisted limit on promised ballots to cover `ballot`, if necessary. Returns the new limit,
     /// which must be written in `batch` before `ballot` is promised, or `None` if no write is needed.
-    pub fn reserve_promise_limit(&mut self, ballot: Ballot, (wall, batch): (Wall, BatchId)) -> Option<u64> {
+    pub fn raise_persisted_promise_limit(
+        &mut self,
+        ballot: Ballot,
+        (wall, batch): (Wall, BatchId),
+    ) -> Option<u64> {
         if ballot.0
             <= ballot_time_at(wall)
                 .saturating_add(UNPERSISTED_PROMISE_AHEAD_MAX_US)
@@ -264,7 +270,7 @@ impl Replica {
     }
 
     /// Returns the batch of disk writes that must be durable before a promise for `ballot` is sent.
-    pub fn promise_limit_batch(&self, ballot: Ballot, wall: Wall) -> BatchId {
+    pub fn batch_required_for_promise(&self, ballot: Ballot, wall: Wall) -> BatchId {
         let is_unwritten = ballot.0 <= ballot_time_at(wall).saturating_add(UNPERSISTED_PROMISE_AHEAD_MAX_US);
         if is_unwritten { BatchId(0) } else { self.persisted_promise_limit.1 }
     }
@@ -333,7 +339,7 @@ impl Replica {
     }
 
     /// Returns a page of the registers that follow `after`, for another voter to copy.
-    pub fn copy_page(
+    pub fn registers_page_for_copy(
         &self,
         after: Option<&Key>,
         entry: impl Fn(&Key, Ballot, &Content) -> RegisterEntry,
@@ -347,13 +353,13 @@ impl Replica {
             && let Some((key, register)) = rest.next()
         {
             bytes += estimate_wire_bytes(key, &register.content);
-            batch = batch.max(register.write_batch);
+            batch = batch.max(register.disk_write_batch);
             page.push(entry(key, register.accepted_ballot, &register.content));
         }
         (
             RegisterBody::Copied(
                 page,
-                self.highest_promised.max(self.startup_ballot_floor),
+                self.highest_promised_ballot.max(self.startup_ballot_floor),
                 rest.peek().is_some(),
             ),
             batch,
@@ -377,7 +383,7 @@ impl Replica {
 
     /// Returns the deleted or expired registers whose keys follow `after`, each with its highest ballot and
     /// whether it has a value.
-    pub fn deleted_or_expired(
+    pub fn deleted_or_expired_registers(
         &self,
         after: Option<&Key>,
         wall: Wall,
@@ -410,13 +416,15 @@ impl Replica {
     }
 
     /// Returns the size of one store, in bytes.
-    pub fn store_bytes(&self, store: &str) -> u64 {
-        self.store_stats.get(store).map_or(0, |size| size.accounted_bytes)
+    pub fn store_size_bytes(&self, store: &str) -> u64 {
+        self.store_stats.get(store).map_or(0, |size| size.bytes_counted_toward_limit)
     }
 
     /// Returns the name, number of values and size in bytes of each store.
-    pub fn usage(&self) -> impl Iterator<Item = (&str, u64, u64)> {
-        self.store_stats.iter().map(|(store, size)| (store.as_str(), size.value_count, size.accounted_bytes))
+    pub fn usage_by_store(&self) -> impl Iterator<Item = (&str, u64, u64)> {
+        self.store_stats
+            .iter()
+            .map(|(store, size)| (store.as_str(), size.value_count, size.bytes_counted_toward_limit))
     }
 
     pub fn digest(&self) -> ReplicaDigest {
@@ -432,7 +440,7 @@ impl Replica {
     pub fn key_and_byte_counts(&self) -> (usize, u64) {
         let stores = self.store_stats.iter().filter(|(store, _)| object::container_of(store).is_none());
         stores.fold((0, 0), |(keys, bytes), (_, size)| {
-            (keys + size.register_count, bytes + size.accounted_bytes)
+            (keys + size.register_count, bytes + size.bytes_counted_toward_limit)
         })
     }
 }
@@ -449,7 +457,7 @@ fn digest_contribution(ballot: Ballot, content: &Content) -> u64 {
 }
 
 /// Returns the number of bytes that a register counts towards its store's size limit.
-fn accounted_bytes(key: &Key, content: &Content) -> u64 {
+fn bytes_counted_toward_limit(key: &Key, content: &Content) -> u64 {
     match &content.value {
         Some(value) if object::container_of(&key.0).is_some() => object::counted(&key.1, value),
         _ => register_size(key, content),

@@ -1,7 +1,7 @@
 //! Fetches the bytes of objects while a workload's stores are copied to this node. The work is done in
 //! passes, each of which fetches every missing object that the container indexes list when the pass starts.
 
-use super::plan::{CopyPlan, RegisterStash};
+use super::plan::{CopyPlan, UnmergedRegisters};
 use crate::common::{Backoff, Quorum};
 use crate::context::Context;
 use crate::durability::{FetchOutcome, ObjectFetch};
@@ -17,39 +17,40 @@ const OBJECT_FETCH_BACKOFF: Backoff =
     Backoff { initial: Duration::from_millis(200), max: Duration::from_secs(5) };
 /// Number of consecutive attempts in which all voters must report an object absent before it is considered
 /// lost.
-const ABSENT_ATTEMPTS_UNTIL_LOST: u32 = 6;
-/// Pass duration below which an object copy counts as ready, because a short pass indicates that the final
-/// pass will be short too. After `PASSES_UNTIL_READY_MAX` passes, the copy counts as ready regardless.
-const READY_PASS_DURATION_MAX: Duration = Duration::from_millis(500);
-const PASSES_UNTIL_READY_MAX: u32 = 4;
+const NOT_FOUND_ATTEMPTS_BEFORE_OBJECT_LOST: u32 = 6;
+/// Threshold for considering the copying of objects nearly complete. If a pass over the objects takes less
+/// time than this, the final pass will be short too. After `PASSES_UNTIL_NEARLY_COMPLETE_MAX` passes, the
+/// copy counts as nearly complete regardless.
+const NEARLY_COMPLETE_PASS_DURATION_MAX: Duration = Duration::from_millis(500);
+const PASSES_UNTIL_NEARLY_COMPLETE_MAX: u32 = 4;
 /// Pause between two passes over the objects to copy, as a fixed duration and a duration per object. The
 /// pause grows with the number of objects because listing them blocks the node's thread.
 const PAUSE_BETWEEN_PASSES: (Duration, Duration) = (Duration::from_millis(200), Duration::from_micros(50));
 
 /// The local replica, and the newer registers that are waiting to be merged into it.
-type LocalData<'a> = (&'a Replica, &'a RegisterStash);
+type ReplicaAndUnmergedRegisters<'a> = (&'a Replica, &'a UnmergedRegisters);
 
 #[derive(Debug, Default)]
 pub(crate) struct ObjectCopy {
     /// Uploads that need no further fetch, because they are on this node's disk or lost.
-    resolved_uploads: BTreeSet<UploadId>,
+    fetched_or_lost_uploads: BTreeSet<UploadId>,
     lost_uploads: Vec<(Key, UploadId)>,
     copied_bytes: u64,
     /// Objects to fetch, ordered by the time of the next attempt.
     fetch_queue: BTreeMap<(Mono, Key), FetchAttempts>,
-    in_flight: BTreeMap<u64, (Key, Version, FetchAttempts)>,
+    fetches_in_flight: BTreeMap<u64, (Key, Version, FetchAttempts)>,
     /// Start time of the pass in progress.
     pass_started_at: Option<Mono>,
     completed_pass_count: u32,
     next_pass_at: Mono,
-    last_pass: FinalPassState,
-    is_ready: bool,
+    final_pass: FinalPassState,
+    is_nearly_complete: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 struct FetchAttempts {
     failure_count: u32,
-    consecutive_absent_count: u32,
+    consecutive_not_found_count: u32,
 }
 
 /// The state of the final pass of an object copy, which starts once the container indexes have been
@@ -65,16 +66,16 @@ enum FinalPassState {
 
 impl ObjectCopy {
     /// Schedules the final pass over the objects to fetch. Called once all keys have been copied.
-    pub fn schedule_last_pass(&mut self) {
-        self.last_pass = FinalPassState::Due;
+    pub fn schedule_final_pass(&mut self) {
+        self.final_pass = FinalPassState::Due;
     }
 
-    pub fn is_ready(&self) -> bool {
-        self.is_ready
+    pub fn is_nearly_complete(&self) -> bool {
+        self.is_nearly_complete
     }
 
     pub fn is_complete(&self) -> bool {
-        self.last_pass == FinalPassState::Done
+        self.final_pass == FinalPassState::Done
     }
 
     pub fn copied_bytes(&self) -> u64 {
@@ -90,23 +91,23 @@ impl ObjectCopy {
         &mut self,
         ctx: &mut Context,
         (workload, plan): (&WorkloadName, &CopyPlan),
-        local: LocalData<'_>,
+        local: ReplicaAndUnmergedRegisters<'_>,
     ) -> Vec<ObjectFetch> {
         let now = ctx.now.mono;
-        let is_due = self.last_pass == FinalPassState::NotScheduled
+        let is_due = self.final_pass == FinalPassState::NotScheduled
             && self.pass_started_at.is_none()
             && now >= self.next_pass_at;
-        if is_due || self.last_pass == FinalPassState::Due {
+        if is_due || self.final_pass == FinalPassState::Due {
             self.start_pass(now, local);
         }
         let mut fetches = Vec::new();
-        while self.in_flight.len() < CONCURRENT_OBJECT_FETCHES_MAX
+        while self.fetches_in_flight.len() < CONCURRENT_OBJECT_FETCHES_MAX
             && let Some(next) = self.fetch_queue.first_entry().filter(|next| next.key().0 <= now)
         {
             let ((_, key), attempts) = next.remove_entry();
             // The object may have been replaced or deleted since the pass started.
             let version = newest_version(local, &key)
-                .filter(|version| !self.resolved_uploads.contains(&version.upload));
+                .filter(|version| !self.fetched_or_lost_uploads.contains(&version.upload));
             let Some((version, container)) = version.zip(container_name(&key.0)) else { continue };
             let id = ctx.rng.next_u64();
             fetches.push(ObjectFetch {
@@ -116,65 +117,65 @@ impl ObjectCopy {
                 stores_created_at: plan.stores_created_at,
                 name: key.1.clone(),
                 version,
-                sources: plan.object_holders.clone(),
+                source_nodes: plan.object_holders.clone(),
             });
-            self.in_flight.insert(id, (key, version, attempts));
+            self.fetches_in_flight.insert(id, (key, version, attempts));
         }
         if self.fetch_queue.is_empty()
-            && self.in_flight.is_empty()
+            && self.fetches_in_flight.is_empty()
             && let Some(started_at) = self.pass_started_at.take()
         {
             self.completed_pass_count += 1;
-            self.is_ready |= now.since(started_at) < READY_PASS_DURATION_MAX
-                || self.completed_pass_count >= PASSES_UNTIL_READY_MAX;
+            self.is_nearly_complete |= now.since(started_at) < NEARLY_COMPLETE_PASS_DURATION_MAX
+                || self.completed_pass_count >= PASSES_UNTIL_NEARLY_COMPLETE_MAX;
             self.next_pass_at = now
                 + PAUSE_BETWEEN_PASSES.0
-                + PAUSE_BETWEEN_PASSES.1.saturating_mul(self.resolved_uploads.len() as u32);
-            if self.last_pass == FinalPassState::Running {
-                self.last_pass = FinalPassState::Done;
+                + PAUSE_BETWEEN_PASSES.1.saturating_mul(self.fetched_or_lost_uploads.len() as u32);
+            if self.final_pass == FinalPassState::Running {
+                self.final_pass = FinalPassState::Done;
             }
         }
         fetches
     }
 
-    fn start_pass(&mut self, now: Mono, local @ (replica, stash): LocalData<'_>) {
+    fn start_pass(&mut self, now: Mono, local @ (replica, stash): ReplicaAndUnmergedRegisters<'_>) {
         let stashed = stash.keys().filter(|(store, _)| object::container_of(store).is_some());
         let is_missing = |key: &&Key| {
             newest_version(local, key).is_some_and(|version| {
                 let is_in_flight =
-                    self.in_flight.values().any(|(_, other, _)| other.upload == version.upload);
-                !self.resolved_uploads.contains(&version.upload) && !is_in_flight
+                    self.fetches_in_flight.values().any(|(_, other, _)| other.upload == version.upload);
+                !self.fetched_or_lost_uploads.contains(&version.upload) && !is_in_flight
             })
         };
         let missing = replica.container_index_keys().chain(stashed).filter(is_missing);
         self.fetch_queue = missing.map(|key| ((now, key.clone()), FetchAttempts::default())).collect();
         self.pass_started_at = Some(now);
-        if self.last_pass == FinalPassState::Due {
-            self.last_pass = FinalPassState::Running;
+        if self.final_pass == FinalPassState::Due {
+            self.final_pass = FinalPassState::Running;
         }
     }
 
     /// Handles the outcome of a fetch. Returns whether the fetch belongs to this copy.
     pub fn on_fetched(&mut self, ctx: &Context, plan: &CopyPlan, id: u64, outcome: &FetchOutcome) -> bool {
-        let Some((key, version, attempts)) = self.in_flight.remove(&id) else { return false };
-        let FetchOutcome::Failed { absent_on } = outcome else {
+        let Some((key, version, attempts)) = self.fetches_in_flight.remove(&id) else { return false };
+        let FetchOutcome::Failed { nodes_without_object: absent_on } = outcome else {
             self.copied_bytes = self.copied_bytes.saturating_add(version.size);
-            self.resolved_uploads.insert(version.upload);
+            self.fetched_or_lost_uploads.insert(version.upload);
             return true;
         };
         // A majority stored the object, so it is lost only if a majority lacks it.
-        let is_absent = Quorum(&plan.base_voter_set.1)
+        let is_absent = Quorum(&plan.source_voter_set.1)
             .has_majority(|voter| *voter == ctx.me || absent_on.contains(voter))
             && plan.object_holders.iter().all(|holder| absent_on.contains(holder));
-        let absent = if is_absent { attempts.consecutive_absent_count + 1 } else { 0 };
-        if absent >= ABSENT_ATTEMPTS_UNTIL_LOST {
-            self.resolved_uploads.insert(version.upload);
+        let absent = if is_absent { attempts.consecutive_not_found_count + 1 } else { 0 };
+        if absent >= NOT_FOUND_ATTEMPTS_BEFORE_OBJECT_LOST {
+            self.fetched_or_lost_uploads.insert(version.upload);
             self.lost_uploads.push((key, version.upload));
         } else {
             let failed = attempts.failure_count.saturating_add(1);
             self.fetch_queue.insert(
                 (ctx.now.mono + OBJECT_FETCH_BACKOFF.delay_after_failures(failed), key),
-                FetchAttempts { failure_count: failed, consecutive_absent_count: absent },
+                FetchAttempts { failure_count: failed, consecutive_not_found_count: absent },
             );
         }
         true
@@ -191,10 +192,11 @@ pub(crate) fn count_remaining_lost_objects(lost: &[(Key, UploadId)], replica: &R
 }
 
 /// Returns the newest locally known version of an object.
-fn newest_version((replica, stash): LocalData<'_>, key: &Key) -> Option<Version> {
+fn newest_version((replica, stash): ReplicaAndUnmergedRegisters<'_>, key: &Key) -> Option<Version> {
     let stashed = stash.get(key).filter(|(ballot, ..)| *ballot > replica.ballot(key));
-    let content =
-        stashed.map(|(_, content, _)| content).or_else(|| Some(replica.written_register(key)?.content))?;
+    let content = stashed
+        .map(|(_, content, _)| content)
+        .or_else(|| Some(replica.get_register_if_written(key)?.content))?;
     ObjectEntry::decode(content.value.as_ref().map(|value| value.as_slice())).ok()?.current
 }
 

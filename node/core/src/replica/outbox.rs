@@ -1,7 +1,7 @@
 //! The outbox for register messages to other nodes and to this node itself. Messages to the same node are
 //! coalesced. A response that reports durable state waits for the disk.
 
-use crate::durability::extension::{CopyMessage, ExtensionMessage};
+use crate::durability::extension::{CopyMessage, DurabilityMessage};
 use crate::io::BatchId;
 use crate::register::{Content, RegisterAct, RegisterBody, RegisterMessage, RegisterPiece};
 use crate::replica::DeferredResponse;
@@ -18,14 +18,14 @@ const SHORT_RESPONSE_BYTES: usize = 32;
 
 #[derive(Debug, Default)]
 pub(crate) struct RegisterOutbox {
-    by_peer: BTreeMap<NodeId, VecDeque<RegisterMessage>>,
+    queued_messages_by_peer: BTreeMap<NodeId, VecDeque<RegisterMessage>>,
     loopback: VecDeque<RegisterMessage>,
     /// Responses that wait for the disk, by the batch of writes that must be durable before they are sent.
-    deferred_by_batch: BTreeMap<BatchId, Vec<(Option<NodeId>, RegisterMessage)>>,
+    responses_awaiting_disk_batch: BTreeMap<BatchId, Vec<(Option<NodeId>, RegisterMessage)>>,
     last_durable_batch: BatchId,
     /// Messages of the copy protocol, each with the batch of disk writes that must be durable before it is
     /// sent, and its recipient.
-    copy_messages: VecDeque<(BatchId, NodeId, ExtensionMessage)>,
+    copy_messages: VecDeque<(BatchId, NodeId, DurabilityMessage)>,
 }
 
 /// Estimates the encoded size of a message.
@@ -70,7 +70,7 @@ impl RegisterOutbox {
     pub fn send(&mut self, to: Option<NodeId>, round: u64, body: RegisterBody) {
         let message = RegisterMessage { round, body };
         match to {
-            Some(node) => self.by_peer.entry(node).or_default().push_back(message),
+            Some(node) => self.queued_messages_by_peer.entry(node).or_default().push_back(message),
             None => self.loopback.push_back(message),
         }
     }
@@ -80,7 +80,10 @@ impl RegisterOutbox {
         if batch <= self.last_durable_batch {
             return self.send(to, round, body);
         }
-        self.deferred_by_batch.entry(batch).or_default().push((to, RegisterMessage { round, body }));
+        self.responses_awaiting_disk_batch
+            .entry(batch)
+            .or_default()
+            .push((to, RegisterMessage { round, body }));
     }
 
     /// Queues a message of the copy protocol, to be sent once the batch `after` is durable. It replaces any
@@ -92,16 +95,16 @@ impl RegisterOutbox {
         after: Option<BatchId>,
     ) {
         self.copy_messages.retain(|(_, node, unsent)| {
-            *node != to || !matches!(unsent, ExtensionMessage::Copy(_, other, _) if *other == session)
+            *node != to || !matches!(unsent, DurabilityMessage::Copy(_, other, _) if *other == session)
         });
         self.copy_messages.push_back((
             after.unwrap_or(BatchId(0)),
             to,
-            ExtensionMessage::Copy(workload, session, message),
+            DurabilityMessage::Copy(workload, session, message),
         ));
     }
 
-    pub fn poll_copy_message(&mut self) -> Option<(NodeId, ExtensionMessage)> {
+    pub fn poll_copy_message(&mut self) -> Option<(NodeId, DurabilityMessage)> {
         let ready = self.copy_messages.iter().position(|(after, ..)| *after <= self.last_durable_batch)?;
         self.copy_messages.remove(ready).map(|(_, to, message)| (to, message))
     }
@@ -109,8 +112,8 @@ impl RegisterOutbox {
     /// Releases the responses that were waiting for `batch`. Returns whether there were any.
     pub fn on_persisted(&mut self, batch: BatchId) -> bool {
         self.last_durable_batch = self.last_durable_batch.max(batch);
-        let later = self.deferred_by_batch.split_off(&BatchId(batch.0.saturating_add(1)));
-        let ready = std::mem::replace(&mut self.deferred_by_batch, later);
+        let later = self.responses_awaiting_disk_batch.split_off(&BatchId(batch.0.saturating_add(1)));
+        let ready = std::mem::replace(&mut self.responses_awaiting_disk_batch, later);
         let had_any = !ready.is_empty();
         for (to, RegisterMessage { round, body }) in ready.into_values().flatten() {
             self.send(to, round, body);
@@ -123,7 +126,7 @@ impl RegisterOutbox {
     }
 
     pub fn poll_messages(&mut self) -> Option<(NodeId, Vec<RegisterMessage>)> {
-        let mut entry = self.by_peer.first_entry()?;
+        let mut entry = self.queued_messages_by_peer.first_entry()?;
         let node = *entry.key();
         let (mut messages, mut sum) = (Vec::new(), 0);
         while let Some(message) = entry.get().front() {

@@ -3,7 +3,7 @@
 use super::is_valid_content;
 use super::plan::{CopyGoal, CopyPlan};
 use crate::context::Context;
-use crate::durability::extension::{CopyMessage, KeyListingPage, SourceState};
+use crate::durability::extension::{CopyMessage, CopySourceVoterState, KeyListingPage};
 use crate::object;
 use crate::register::{Ballot, KEY_BYTES_MAX, RegisterBody, RegisterEntry};
 use crate::replica::outbox::RegisterOutbox;
@@ -30,53 +30,55 @@ pub(crate) struct CopySource {
     pub mask_bit: u16,
     pub session_id: u64,
     /// The voter status of the source, if it runs an older release that cannot report this status itself.
-    pub legacy_status: Option<SourceState>,
+    pub assumed_legacy_voter_status: Option<CopySourceVoterState>,
     pub total_bytes: u64,
     pub copied_bytes: u64,
-    nonce: u64,
+    session_nonce: u64,
     next_page_number: u64,
     /// The last key that the source listed. A source that runs an older release continues after this key.
-    last_key: Option<Key>,
+    last_listed_key: Option<Key>,
     /// The keys of the last page that have not been copied yet, with their ballots and sizes.
-    needed_keys: BTreeMap<Key, (Ballot, u64)>,
+    keys_to_fetch: BTreeMap<Key, (Ballot, u64)>,
     requested_keys: Vec<Key>,
-    /// The voter status that the source reported in its last page, if that page completed the listing.
-    /// `synced_status` is the most recent such status for which all listed keys have been copied.
-    listed_status: Option<SourceState>,
-    synced_status: Option<SourceState>,
+    /// The voter status that the source reported with the final page of its key listing.
+    /// `voter_status_when_fully_copied` is the most recent such status for which all listed keys have been
+    /// copied.
+    voter_status_at_listing_end: Option<CopySourceVoterState>,
+    voter_status_when_fully_copied: Option<CopySourceVoterState>,
     /// Time at which the request in flight was sent.
-    sent_at: Option<Mono>,
+    request_sent_at: Option<Mono>,
     /// Time at which the last response arrived.
-    received_at: Mono,
-    timeout: Duration,
+    last_response_at: Mono,
+    request_timeout: Duration,
     next_request_at: Mono,
 }
 
 impl CopySource {
-    pub fn new(ctx: &mut Context, bit: u16, legacy: Option<SourceState>) -> Self {
+    pub fn new(ctx: &mut Context, bit: u16, legacy: Option<CopySourceVoterState>) -> Self {
         Self {
             mask_bit: bit,
             session_id: ctx.rng.next_u64(),
-            legacy_status: legacy,
+            assumed_legacy_voter_status: legacy,
             total_bytes: 0,
             copied_bytes: 0,
-            nonce: 0,
+            session_nonce: 0,
             next_page_number: 0,
-            last_key: None,
-            needed_keys: BTreeMap::new(),
+            last_listed_key: None,
+            keys_to_fetch: BTreeMap::new(),
             requested_keys: Vec::new(),
-            listed_status: None,
-            synced_status: None,
-            sent_at: None,
-            received_at: Mono(0),
-            timeout: REQUEST_TIMEOUT_RANGE.initial,
+            voter_status_at_listing_end: None,
+            voter_status_when_fully_copied: None,
+            request_sent_at: None,
+            last_response_at: Mono(0),
+            request_timeout: REQUEST_TIMEOUT_RANGE.initial,
             next_request_at: ctx.now.mono,
         }
     }
 
-    /// Returns the source's voter status at the last point at which this node had all of its registers.
-    pub fn synced_status(&self) -> Option<SourceState> {
-        self.synced_status
+    /// Returns the source's voter status as of the last time that this node had copied all of the source's
+    /// registers.
+    pub fn voter_status_when_fully_copied(&self) -> Option<CopySourceVoterState> {
+        self.voter_status_when_fully_copied
     }
 
     pub fn next_due(&self) -> Mono {
@@ -84,48 +86,49 @@ impl CopySource {
     }
 
     /// Makes the next request due immediately, unless one is in flight. Called when writes are paused.
-    pub fn expedite(&mut self, now: Mono) {
-        if self.sent_at.is_none() {
+    pub fn expedite_next_request(&mut self, now: Mono) {
+        if self.request_sent_at.is_none() {
             self.next_request_at = now;
         }
     }
 
     /// Returns the keys that were requested from this source and have not timed out.
     pub fn keys_in_flight(&self, now: Mono) -> &[Key] {
-        if self.sent_at.is_some() && now < self.next_request_at { &self.requested_keys } else { &[] }
+        if self.request_sent_at.is_some() && now < self.next_request_at { &self.requested_keys } else { &[] }
     }
 
     pub fn needs_entry(&self, entry: &RegisterEntry) -> bool {
         is_valid_content(&entry.content)
-            && self.needed_keys.contains_key(&(entry.store.clone(), entry.key.clone()))
+            && self.keys_to_fetch.contains_key(&(entry.store.clone(), entry.key.clone()))
     }
 
     /// Handles a page of keys. Returns whether it is the page that was requested.
     pub fn on_page(&mut self, now: Mono, page: KeyListingPage) -> bool {
-        if page.number != self.next_page_number || !self.needed_keys.is_empty() {
+        if page.page_number != self.next_page_number || !self.keys_to_fetch.is_empty() {
             return false;
         }
         let keys = page
             .keys
             .into_iter()
             .filter(|(_, key, ballot, _)| key.len() <= KEY_BYTES_MAX && *ballot != Ballot::default());
-        self.needed_keys = keys.map(|(store, key, ballot, bytes)| ((store, key), (ballot, bytes))).collect();
-        self.last_key =
-            self.needed_keys.last_key_value().map(|(key, _)| key.clone()).or(self.last_key.take());
-        (self.nonce, self.next_page_number) = (page.nonce, page.number + 1);
-        (self.listed_status, self.total_bytes) = (page.final_source_state, page.total_bytes);
+        self.keys_to_fetch =
+            keys.map(|(store, key, ballot, bytes)| ((store, key), (ballot, bytes))).collect();
+        self.last_listed_key =
+            self.keys_to_fetch.last_key_value().map(|(key, _)| key.clone()).or(self.last_listed_key.take());
+        (self.session_nonce, self.next_page_number) = (page.nonce, page.page_number + 1);
+        (self.voter_status_at_listing_end, self.total_bytes) = (page.final_source_state, page.total_bytes);
         self.on_response(now);
         true
     }
 
     /// Records the response to the request in flight, and adapts the timeout.
     pub fn on_response(&mut self, now: Mono) {
-        if let Some(sent) = self.sent_at.take() {
-            self.timeout = (4 * now.since(sent))
-                .max(self.timeout / 2)
+        if let Some(sent) = self.request_sent_at.take() {
+            self.request_timeout = (4 * now.since(sent))
+                .max(self.request_timeout / 2)
                 .clamp(REQUEST_TIMEOUT_RANGE.initial, REQUEST_TIMEOUT_RANGE.max);
         }
-        (self.next_request_at, self.received_at) = (now, now);
+        (self.next_request_at, self.last_response_at) = (now, now);
     }
 
     /// Converts the response of a source that runs an older release to a page of keys. Returns `None` if the
@@ -136,14 +139,16 @@ impl CopySource {
         has_more: bool,
     ) -> Option<KeyListingPage> {
         let key = |entry: &RegisterEntry| (entry.store.clone(), entry.key.clone());
-        let is_duplicate = entries.first().is_some_and(|first| Some(key(first)) <= self.last_key);
-        let standing = self.legacy_status.filter(|_| !is_duplicate && self.listed_status.is_none())?;
+        let is_duplicate = entries.first().is_some_and(|first| Some(key(first)) <= self.last_listed_key);
+        let standing = self
+            .assumed_legacy_voter_status
+            .filter(|_| !is_duplicate && self.voter_status_at_listing_end.is_none())?;
         let listed = |entry: &RegisterEntry| {
             (entry.store.clone(), entry.key.clone(), entry.ballot, register_size(&key(entry), &entry.content))
         };
         let (keys, end) = (entries.iter().map(listed).collect(), (!has_more).then_some(standing));
         Some(KeyListingPage {
-            number: self.next_page_number,
+            page_number: self.next_page_number,
             keys,
             final_source_state: end,
             ..KeyListingPage::default()
@@ -153,7 +158,7 @@ impl CopySource {
     /// Removes the keys for which `is_copied` returns `true` from the needed keys.
     pub fn remove_copied_keys(&mut self, mut is_copied: impl FnMut(&Key, Ballot) -> bool) {
         let mut copied = 0_u64;
-        self.needed_keys.retain(|key, (ballot, bytes)| {
+        self.keys_to_fetch.retain(|key, (ballot, bytes)| {
             let is_copied = is_copied(key, *ballot);
             if is_copied && object::container_of(&key.0).is_none() {
                 copied = copied.saturating_add(*bytes);
@@ -161,8 +166,9 @@ impl CopySource {
             !is_copied
         });
         self.copied_bytes = self.copied_bytes.saturating_add(copied);
-        if self.needed_keys.is_empty() {
-            self.synced_status = self.listed_status.or(self.synced_status);
+        if self.keys_to_fetch.is_empty() {
+            self.voter_status_when_fully_copied =
+                self.voter_status_at_listing_end.or(self.voter_status_when_fully_copied);
         }
     }
 
@@ -175,38 +181,39 @@ impl CopySource {
         requested: &mut BTreeSet<Key>,
         outbox: &mut RegisterOutbox,
     ) {
-        if self.sent_at.is_some() && now < self.next_request_at {
+        if self.request_sent_at.is_some() && now < self.next_request_at {
             return;
         }
-        if self.sent_at.take().is_some() {
-            self.timeout = REQUEST_TIMEOUT_RANGE.next_delay(self.timeout);
+        if self.request_sent_at.take().is_some() {
+            self.request_timeout = REQUEST_TIMEOUT_RANGE.next_delay(self.request_timeout);
         }
-        let pause = if matches!(plan.goal, CopyGoal::Join(_)) { FAST_POLL_INTERVAL } else { POLL_INTERVAL };
-        let is_idle = self.needed_keys.is_empty() && self.listed_status.is_some();
+        let pause =
+            if matches!(plan.goal, CopyGoal::JoinVoterSet(_)) { FAST_POLL_INTERVAL } else { POLL_INTERVAL };
+        let is_idle = self.keys_to_fetch.is_empty() && self.voter_status_at_listing_end.is_some();
         self.requested_keys.clear();
         self.next_request_at = now + POLL_INTERVAL;
-        if self.legacy_status.is_some() {
-            if self.listed_status.is_some() {
+        if self.assumed_legacy_voter_status.is_some() {
+            if self.voter_status_at_listing_end.is_some() {
                 return;
             }
             outbox.send(
                 Some(node),
                 self.session_id,
-                RegisterBody::Copy(workload.clone(), self.last_key.clone()),
+                RegisterBody::Copy(workload.clone(), self.last_listed_key.clone()),
             );
-        } else if is_idle && now < self.received_at + pause {
-            self.next_request_at = self.received_at + pause;
+        } else if is_idle && now < self.last_response_at + pause {
+            self.next_request_at = self.last_response_at + pause;
             return;
-        } else if self.needed_keys.is_empty() {
-            let scan = CopyMessage::Scan {
-                source_voter_set: plan.base_voter_set.0,
-                nonce: self.nonce,
+        } else if self.keys_to_fetch.is_empty() {
+            let scan = CopyMessage::RequestKeyPage {
+                source_voter_set: plan.source_voter_set.0,
+                nonce: self.session_nonce,
                 page_number: self.next_page_number,
             };
             outbox.send_copy_message((node, workload.clone(), self.session_id), scan, None);
         } else {
             let mut bytes = 0_u64;
-            for (key, (_, size)) in self.needed_keys.iter().filter(|(key, _)| !requested.contains(*key)) {
+            for (key, (_, size)) in self.keys_to_fetch.iter().filter(|(key, _)| !requested.contains(*key)) {
                 bytes = bytes.saturating_add(*size);
                 if bytes > FETCH_BYTES_MAX && !self.requested_keys.is_empty() {
                     break;
@@ -217,9 +224,9 @@ impl CopySource {
                 return;
             }
             requested.extend(self.requested_keys.iter().cloned());
-            let fetch = CopyMessage::Fetch(self.requested_keys.clone());
+            let fetch = CopyMessage::FetchRegisters(self.requested_keys.clone());
             outbox.send_copy_message((node, workload.clone(), self.session_id), fetch, None);
         }
-        (self.sent_at, self.next_request_at) = (Some(now), now + self.timeout);
+        (self.request_sent_at, self.next_request_at) = (Some(now), now + self.request_timeout);
     }
 }

@@ -14,9 +14,9 @@ use minicbor::{Decode, Encode};
 use orbweave_model::{Hash, NodeId};
 use std::collections::BTreeSet;
 
-/// Maximum number of a zone's best-ranked nodes that are queried for their copies of secrets. The same limit
-/// applies separately to the nodes on which secrets were set, which are queried too.
-const CENSUS_QUERIED_NODES_MAX: usize = 16;
+/// Maximum number of nodes in a zone that are queried for their copies of secrets. The limit applies
+/// separately to two groups: the best-ranked holders, and the nodes on which secrets were set.
+const NODES_QUERIED_FOR_COPIES_MAX: usize = 16;
 
 /// A message about the replication of secrets, sent on a secret stream in place of a
 /// [`Request`](super::Request). Older nodes close the stream when they receive such a message.
@@ -77,37 +77,37 @@ pub struct SecretInventory {
     pub zone: String,
     /// Hashes of the secret values on the node's disk.
     #[n(3)]
-    pub saved_hashes: BTreeSet<Hash>,
-    /// Hashes of the secret values that the node keeps regardless of the number of copies, because they were
-    /// set on it or a workload needs them.
+    pub value_hashes_on_disk: BTreeSet<Hash>,
+    /// Hashes of the secret values that the node always keeps, even if enough copies exist elsewhere. These
+    /// values were set on the node or are needed by a workload.
     #[n(4)]
-    pub needed_hashes: BTreeSet<Hash>,
+    pub required_value_hashes: BTreeSet<Hash>,
     /// Whether the node can store copies of further secrets.
     #[n(5)]
-    pub accepts_copies: bool,
+    pub accepts_secret_copies: bool,
     /// Whether this inventory is assumed rather than reported, because the node's version is too old to
     /// report one. Such a node is assumed to have the values of the secrets that were set on it.
     #[n(6)]
-    pub is_assumed: bool,
+    pub is_assumed_for_legacy_node: bool,
 }
 
 /// A survey of which nodes store which secret values, built from the inventories of the nodes that responded.
 #[derive(Debug, Clone, Default)]
-pub struct CopyCensus(Vec<CensusEntry>);
+pub struct CopyCensus(Vec<NodeSecretHoldings>);
 
 #[derive(Debug, Clone)]
-struct CensusEntry {
+struct NodeSecretHoldings {
     inventory: SecretInventory,
-    /// Whether the node is drained, other than for short maintenance. If so, its copies do not count towards
-    /// a secret's number of copies.
-    is_leaving: bool,
+    /// Whether the node is drained permanently, rather than for short maintenance. If so, its copies of
+    /// secrets do not count towards their replication target.
+    is_permanently_drained: bool,
     /// Whether the local node has verified the certificate of the node in this entry. Secret values are sent
     /// only to verified nodes.
-    is_verified: bool,
+    is_certificate_verified: bool,
     holder_rank: Hash,
 }
 
-/// The shortage of copies that one secret would have if a given node were stopped.
+/// Describes how a secret would be under-replicated if a given node were stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SecretCopyShortfall {
     /// Number of copies of the secret that would remain on other nodes.
@@ -116,19 +116,21 @@ pub struct SecretCopyShortfall {
     pub is_another_copy_expected: bool,
 }
 
-impl CensusEntry {
-    fn has_counted_copy(&self, value: &Hash) -> bool {
-        !self.is_leaving && self.inventory.saved_hashes.contains(value)
+impl NodeSecretHoldings {
+    fn has_copy_counting_toward_target(&self, value: &Hash) -> bool {
+        !self.is_permanently_drained && self.inventory.value_hashes_on_disk.contains(value)
     }
 
     fn can_receive_copy(&self, value: &Hash) -> bool {
-        !self.is_leaving && self.inventory.accepts_copies && !self.inventory.saved_hashes.contains(value)
+        !self.is_permanently_drained
+            && self.inventory.accepts_secret_copies
+            && !self.inventory.value_hashes_on_disk.contains(value)
     }
 
     /// Returns the key by which holders of a secret value are ranked. Nodes that need the value anyway rank
     /// first, so that it is stored on as few other nodes as possible.
     fn sort_key(&self, value: &Hash) -> (bool, bool, Hash) {
-        (self.is_leaving, !self.inventory.needed_hashes.contains(value), self.holder_rank)
+        (self.is_permanently_drained, !self.inventory.required_value_hashes.contains(value), self.holder_rank)
     }
 }
 
@@ -139,42 +141,43 @@ impl CopyCensus {
         self.0
             .iter()
             .map(|entry| &entry.inventory)
-            .filter(move |inventory| inventory.saved_hashes.contains(&value))
+            .filter(move |inventory| inventory.value_hashes_on_disk.contains(&value))
     }
 
     /// Returns the number of copies of a secret value that the mesh can keep with its current nodes.
     pub fn target_copy_count(&self, value: Hash) -> usize {
         self.0
             .iter()
-            .filter(|entry| entry.has_counted_copy(&value) || entry.can_receive_copy(&value))
+            .filter(|entry| entry.has_copy_counting_toward_target(&value) || entry.can_receive_copy(&value))
             .count()
             .clamp(1, TARGET_COPY_COUNT)
     }
 
     /// Returns whether a secret value has its target number of copies, not counting those on drained nodes.
     pub fn is_fully_replicated(&self, value: Hash) -> bool {
-        let copies = self.0.iter().filter(|entry| entry.has_counted_copy(&value)).count();
+        let copies = self.0.iter().filter(|entry| entry.has_copy_counting_toward_target(&value)).count();
         copies >= TARGET_COPY_COUNT || !self.0.iter().any(|entry| entry.can_receive_copy(&value))
     }
 
     /// Returns the nodes that should receive a copy of a secret value. Nodes in `home`, the zone where the
     /// secret was set, are preferred as long as that zone has enough candidates.
     pub fn copy_recipients(&self, value: Hash, home: &str) -> Vec<NodeId> {
-        let mut chosen: Vec<&CensusEntry> =
-            self.0.iter().filter(|entry| entry.has_counted_copy(&value)).collect();
+        let mut chosen: Vec<&NodeSecretHoldings> =
+            self.0.iter().filter(|entry| entry.has_copy_counting_toward_target(&value)).collect();
         let present = chosen.len();
         while chosen.len() < TARGET_COPY_COUNT {
-            let is_new =
-                |entry: &&CensusEntry| chosen.iter().all(|other| other.holder_rank != entry.holder_rank);
-            let preference = |entry: &&CensusEntry| {
-                let SecretInventory { zone, needed_hashes: needed, .. } = &entry.inventory;
+            let is_new = |entry: &&NodeSecretHoldings| {
+                chosen.iter().all(|other| other.holder_rank != entry.holder_rank)
+            };
+            let preference = |entry: &&NodeSecretHoldings| {
+                let SecretInventory { zone, required_value_hashes: needed, .. } = &entry.inventory;
                 let in_zone = chosen.iter().filter(|other| other.inventory.zone == *zone).count();
                 (!needed.contains(&value), zone != home, in_zone, entry.holder_rank)
             };
             let candidates = self
                 .0
                 .iter()
-                .filter(|entry| entry.is_verified && entry.can_receive_copy(&value))
+                .filter(|entry| entry.is_certificate_verified && entry.can_receive_copy(&value))
                 .filter(is_new);
             let Some(best) = candidates.min_by_key(preference) else { break };
             chosen.push(best);
@@ -185,17 +188,19 @@ impl CopyCensus {
     /// Returns whether `node` can delete its copy of a secret value, because it does not need the value and
     /// enough higher-ranked nodes have it.
     pub fn is_surplus_copy(&self, value: Hash, node: NodeId) -> bool {
-        let Some(own) = self.entry_for(node).filter(|own| !own.inventory.needed_hashes.contains(&value))
+        let Some(own) =
+            self.entry_for(node).filter(|own| !own.inventory.required_value_hashes.contains(&value))
         else {
             return false;
         };
-        let confirmed =
-            self.0.iter().filter(|entry| entry.has_counted_copy(&value) && !entry.inventory.is_assumed);
+        let confirmed = self.0.iter().filter(|entry| {
+            entry.has_copy_counting_toward_target(&value) && !entry.inventory.is_assumed_for_legacy_node
+        });
         confirmed.filter(|entry| entry.sort_key(&value) < own.sort_key(&value)).count() >= TARGET_COPY_COUNT
     }
 
-    /// Returns the shortage of copies that a secret value would have if `node` were stopped. Returns `None`
-    /// if at least one copy would remain and the other nodes already have as many copies as they can keep.
+    /// Returns how a secret value would be under-replicated if `node` were stopped. Returns `None` if the
+    /// other nodes already store as many copies as they can, and at least one.
     pub fn shortfall_if_stopped(
         &self,
         value: Hash,
@@ -203,12 +208,12 @@ impl CopyCensus {
         node: NodeId,
     ) -> Option<SecretCopyShortfall> {
         let own = self.entry_for(node);
-        if !own.map_or(node == origin, |own| own.inventory.saved_hashes.contains(&value)) {
+        if !own.map_or(node == origin, |own| own.inventory.value_hashes_on_disk.contains(&value)) {
             return None;
         }
         let others = || self.0.iter().filter(|entry| entry.inventory.node != node);
-        let other_copies = others().filter(|entry| entry.has_counted_copy(&value)).count();
-        let has_source = self.holders(value).any(|holder| !holder.is_assumed);
+        let other_copies = others().filter(|entry| entry.has_copy_counting_toward_target(&value)).count();
+        let has_source = self.holders(value).any(|holder| !holder.is_assumed_for_legacy_node);
         let waiting_helps = other_copies < TARGET_COPY_COUNT
             && has_source
             && others().any(|entry| entry.can_receive_copy(&value));
@@ -218,7 +223,7 @@ impl CopyCensus {
         })
     }
 
-    fn entry_for(&self, node: NodeId) -> Option<&CensusEntry> {
+    fn entry_for(&self, node: NodeId) -> Option<&NodeSecretHoldings> {
         self.0.iter().find(|entry| entry.inventory.node == node)
     }
 }
@@ -242,14 +247,14 @@ impl Secrets<'_> {
         };
         let mut ranked: Vec<NodeId> = self.nodes.keys().copied().filter(is_usable).collect();
         ranked.sort_by_cached_key(|node| {
-            (self.catalogue.service_state(*node) == Service::Drained, self.holder_rank(*node))
+            (self.catalogue.cordon_state(*node) == Service::Drained, self.holder_rank(*node))
         });
         let origins = self.stored_secrets().map(|stored| stored.secret.origin).filter(is_usable);
-        let origins = origins.collect::<BTreeSet<_>>().into_iter().take(CENSUS_QUERIED_NODES_MAX);
+        let origins = origins.collect::<BTreeSet<_>>().into_iter().take(NODES_QUERIED_FOR_COPIES_MAX);
         let gateways = zones.iter().filter(|zone| zone.own).flat_map(|zone| &zone.gateways).copied();
         ranked
             .into_iter()
-            .take(CENSUS_QUERIED_NODES_MAX)
+            .take(NODES_QUERIED_FOR_COPIES_MAX)
             .chain(origins)
             .chain(gateways.filter(is_usable))
             .collect()
@@ -263,10 +268,10 @@ impl Secrets<'_> {
             node: self.ctx.me,
             node_name: name,
             zone: self.own_info.zone.clone(),
-            saved_hashes: saved,
-            needed_hashes: needed.filter_map(|stored| stored.secret.hash).collect(),
-            accepts_copies: self.ctx.disk.is_writable() && !self.own_info.is_scheduled(),
-            is_assumed: false,
+            value_hashes_on_disk: saved,
+            required_value_hashes: needed.filter_map(|stored| stored.secret.hash).collect(),
+            accepts_secret_copies: self.ctx.disk.is_writable() && !self.own_info.is_scheduled(),
+            is_assumed_for_legacy_node: false,
         }
     }
 
@@ -280,10 +285,10 @@ impl Secrets<'_> {
             node,
             node_name: name,
             zone,
-            needed_hashes: saved.clone(),
-            saved_hashes: saved,
-            accepts_copies: false,
-            is_assumed: true,
+            required_value_hashes: saved.clone(),
+            value_hashes_on_disk: saved,
+            accepts_secret_copies: false,
+            is_assumed_for_legacy_node: true,
         }
     }
 
@@ -296,12 +301,17 @@ impl Secrets<'_> {
             if self.authority.is_revoked(&node.into()) || !seen.insert(node) {
                 return None;
             }
-            let is_drained = self.catalogue.service_state(node) == Service::Drained;
+            let is_drained = self.catalogue.cordon_state(node) == Service::Drained;
             let is_verified =
                 self.nodes.contains_key(&node) || zones.iter().any(|zone| zone.gateways.contains(&node));
-            inventory.accepts_copies &= !is_drained;
-            let is_leaving = is_drained && !self.catalogue.keeps_data(node);
-            Some(CensusEntry { inventory, is_leaving, is_verified, holder_rank: self.holder_rank(node) })
+            inventory.accepts_secret_copies &= !is_drained;
+            let is_leaving = is_drained && !self.catalogue.is_drained_keeping_data(node);
+            Some(NodeSecretHoldings {
+                inventory,
+                is_permanently_drained: is_leaving,
+                is_certificate_verified: is_verified,
+                holder_rank: self.holder_rank(node),
+            })
         };
         CopyCensus(inventories.into_iter().filter_map(entry).collect())
     }
@@ -322,15 +332,15 @@ mod tests {
                 node: node(number),
                 node_name: String::new(),
                 zone: (*zone).to_owned(),
-                saved_hashes: set('h'),
-                needed_hashes: set('n'),
-                accepts_copies: !flags.contains('a'),
-                is_assumed: flags.contains('a'),
+                value_hashes_on_disk: set('h'),
+                required_value_hashes: set('n'),
+                accepts_secret_copies: !flags.contains('a'),
+                is_assumed_for_legacy_node: flags.contains('a'),
             };
-            CensusEntry {
+            NodeSecretHoldings {
                 inventory,
-                is_leaving: flags.contains('l'),
-                is_verified: true,
+                is_permanently_drained: flags.contains('l'),
+                is_certificate_verified: true,
                 holder_rank: Hash([number; 32]),
             }
         };

@@ -52,15 +52,15 @@ pub struct Secret {
 pub enum Keep {
     /// The node stores the value, and fetches it if necessary.
     Yes,
-    /// The node does not need the value, but keeps a copy that is already on its disk, because the node on
-    /// which the secret was set may be lost, and this copy may then be the last.
+    /// The node does not need the value, but keeps it if it is already on disk. That copy may be the last if
+    /// the node on which the secret was set is lost.
     IfSaved,
     /// The node discards the value.
     No,
 }
 
-/// The extra fields of a secret's record that mark its value as withheld from workloads, because the key that
-/// set it was revoked. Older nodes interpret such a record as a deletion.
+/// Extra fields in a secret's record that mark the value as withheld from workloads. A value is withheld if
+/// it was set with a key that has since been revoked. Older nodes interpret such a record as a deletion.
 #[derive(Encode, Decode)]
 #[cbor(map)]
 struct WithheldSecretFields {
@@ -72,7 +72,7 @@ struct WithheldSecretFields {
 
 impl Secret {
     /// Encodes a record body that marks the secret as withheld: nodes keep the value but provide it to no
-    /// workload, because `revoked`, the key that set it, was revoked.
+    /// workload. `revoked` is the revoked key with which the secret was set.
     #[doc(hidden)]
     pub fn encode_withheld(&self, revoked: PublicKey) -> Vec<u8> {
         let Some(hash) = self.hash else { return self.encode() };

@@ -9,8 +9,8 @@ use orbweave_model::{Hash, NodeId};
 use orbweave_state::record::RecordKind;
 use std::collections::BTreeSet;
 
-/// Maximum number of hops of a request for a secret. The limit allows for a satellite, its ground station,
-/// two gateways and two likely holders.
+/// Maximum number of hops of a request for a secret. The limit allows a path through a satellite, its ground
+/// station, two gateways and two nodes that may have the value.
 pub const HOPS_MAX: usize = 6;
 
 /// A request for the value of a secret.
@@ -83,7 +83,7 @@ impl Secrets<'_> {
             let qualifies = |peer: &NodeId| {
                 self.nodes
                     .get(peer)
-                    .is_some_and(|info| self.may_run_workload_using(&request.name, &info.labels))
+                    .is_some_and(|info| self.may_run_workload_using_secret(&request.name, &info.labels))
             };
             // Only the origin has a new value, but its link may stay up for a while after it has failed.
             let first = pick_peer(&|peer| Some(*peer) == origin && request.attempt.is_multiple_of(2));

@@ -54,12 +54,12 @@ impl Fixture {
             store.merge(Record::open(&record, papers.mesh, &AcceptAllSignatures).unwrap());
         }
         let view = CatalogueView {
-            store: &store,
+            record_store: &store,
             authority: &papers.authority,
             is_multi_zone: false,
             names: &ShortIdNames,
         };
-        catalogue.resolve_workload(&mut ctx, &view, &"shop".parse().unwrap());
+        catalogue.resolve_effective_spec(&mut ctx, &view, &"shop".parse().unwrap());
         Self {
             credentials: papers,
             ctx,
@@ -218,10 +218,10 @@ fn copies_and_withheld_values_keep_their_encoding() {
         node,
         node_name: name,
         zone,
-        saved_hashes: saved,
-        needed_hashes: needed,
-        accepts_copies: true,
-        is_assumed: false,
+        value_hashes_on_disk: saved,
+        required_value_hashes: needed,
+        accepts_secret_copies: true,
+        is_assumed_for_legacy_node: false,
     };
     pinned!("secret-inventory", &wire::encode(&inventory));
 

@@ -5,7 +5,7 @@ use crate::catalogue::Catalogue;
 use crate::context::Context;
 use crate::job::ticket::{JobOptions, JobSpec};
 use crate::node_info::NodeInfo;
-use crate::protocol::body::NodeBody;
+use crate::protocol::body::NodeRecordBody;
 use orbweave_model::{Labels, NodeId, PublicKey, Selector, Wall, WorkloadName};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_state::store::Store;
@@ -35,8 +35,8 @@ pub struct StoredSecret<'a> {
     pub secret: Secret,
     /// Time at which the record was signed.
     pub signed_at: Wall,
-    /// Whether this node should store the secret's value. A spare copy has [`Keep::IfSaved`], and is kept
-    /// until enough other nodes are found to have the value.
+    /// Whether this node should store the secret's value. [`Keep::IfSaved`] marks a spare copy, which is kept
+    /// until enough other nodes are known to have the value.
     pub retention: Keep,
     /// The revoked key that set the secret, if the value is withheld from workloads because of that
     /// revocation.
@@ -112,7 +112,7 @@ impl<'a> Secrets<'a> {
         workloads.flat_map(|(_, desired)| desired.uses.secret_names()).map(String::as_str).collect()
     }
 
-    pub(super) fn may_run_workload_using(self, name: &str, labels: &Labels) -> bool {
+    pub(super) fn may_run_workload_using_secret(self, name: &str, labels: &Labels) -> bool {
         self.users(name).any(|(_, requires)| requires.matches(labels))
     }
 
@@ -122,7 +122,7 @@ impl<'a> Secrets<'a> {
         let (secret, _) = self.get(&request.name).filter(|(secret, _)| secret.hash == Some(request.hash))?;
         let presented = self.verify_record(&request.node, RecordKind::NODE)?;
         let node = NodeId::from(presented.id().author);
-        let info = &NodeBody::from_record(&presented).ok()?.info;
+        let info = &NodeRecordBody::from_record(&presented).ok()?.info;
         let certificate = Certificate::verify(
             &info.certificate,
             self.authority,
@@ -132,15 +132,17 @@ impl<'a> Secrets<'a> {
         .ok()?;
         // Prefer the local record, because another member may present an older record of that node.
         let labels = &self.nodes.get(&node).unwrap_or(info).labels;
-        let may_run_job = || self.job_selector(request).is_some_and(|requires| requires.matches(labels));
-        let is_authorised =
-            node == secret.origin || self.may_run_workload_using(&request.name, labels) || may_run_job();
+        let may_run_job =
+            || self.node_selector_of_requesting_job(request).is_some_and(|requires| requires.matches(labels));
+        let is_authorised = node == secret.origin
+            || self.may_run_workload_using_secret(&request.name, labels)
+            || may_run_job();
         (certificate.node == node && is_authorised).then_some(node)
     }
 
     /// Returns the node selector of the job named in a request's ticket, if the job may still run and uses
     /// the requested secret.
-    fn job_selector(self, request: &Request) -> Option<Selector> {
+    fn node_selector_of_requesting_job(self, request: &Request) -> Option<Selector> {
         let ticket = self.verify_record(request.ticket.as_ref()?, RecordKind::JOB)?;
         let (spec, uses) = (JobSpec::of(&ticket).ok()?, JobOptions::of(&ticket).ok()?.uses?);
         let is_valid = self.authority.was_entrusted(&ticket.id().author, Roles::OPERATE)

@@ -17,7 +17,7 @@ use rand::RngExt;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Number of peers that receive an announcement in each round.
+/// Number of peers to which the digests of new records are announced in each gossip round.
 const GOSSIP_FANOUT: usize = 3;
 /// Number of rounds in which a record is announced.
 const ANNOUNCE_ROUND_COUNT: u8 = 2;
@@ -31,14 +31,15 @@ const DIGESTS_PER_DATAGRAM_MAX: usize = 32;
 /// Maximum number of records that are being announced at a time. Further records spread by reconciliation.
 const QUEUED_RECORDS_MAX: usize = 128;
 /// Minimum and maximum delay before the reconciliation that follows an overflow of the announcement queue.
-const OVERFLOW_SYNC_DELAY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(1_500));
+const SYNC_DELAY_AFTER_QUEUE_OVERFLOW: (Duration, Duration) =
+    (Duration::from_millis(500), Duration::from_millis(1_500));
 /// Minimum interval between two requests for the same record.
 const REQUEST_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Maximum number of outstanding requests for announced records. A malicious member that announces invented
 /// digests can exhaust this limit; reconciliation then delivers the missed records.
 const PENDING_RECORD_REQUESTS_MAX: usize = 1_024;
-/// Time that a gateway waits, per higher-ranked gateway, before it publishes a record from another zone in
-/// its own zone.
+/// Delay per rank before a gateway republishes a record from another zone in its own zone. A gateway's rank
+/// is the number of gateways ahead of it.
 const RELAY_DELAY_PER_RANK: Duration = Duration::from_millis(150);
 /// Fixed cost that is charged to a peer's rate limit for each requested record, in addition to the record's
 /// size.
@@ -48,16 +49,16 @@ const RECORD_REQUEST_COST_BYTES: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct DigestGossip {
     /// Records to announce within the zone.
-    local_queue: AnnouncementQueue,
+    in_zone_announcements: AnnouncementQueue,
     /// Records to announce to other zones.
-    remote_queue: AnnouncementQueue,
-    /// Records from other zones, each with the time at which this node publishes it in its own zone unless
-    /// another gateway does so first.
-    relay_due_by_record: BTreeMap<Key, Mono>,
+    cross_zone_announcements: AnnouncementQueue,
+    /// Records from other zones that are waiting to be republished in this zone, each with its due time. A
+    /// record is not republished if another gateway publishes it first.
+    relay_due_at_by_record: BTreeMap<Key, Mono>,
     requested_at_by_digest: BTreeMap<(Wall, Vec<u8>), Mono>,
 }
 
-/// The records to announce to either local or remote peers.
+/// A queue of records whose digests must be announced, either within this zone or to other zones.
 #[derive(Debug, Default)]
 struct AnnouncementQueue {
     pending: BTreeMap<Key, Announcement>,
@@ -77,8 +78,11 @@ impl DigestGossip {
         let due = |queue: &AnnouncementQueue| {
             queue.pending.values().map(|announcement| announcement.next_round_at).min()
         };
-        let relay = self.relay_due_by_record.values().copied().min();
-        [due(&self.local_queue), due(&self.remote_queue), relay].into_iter().flatten().min()
+        let relay = self.relay_due_at_by_record.values().copied().min();
+        [due(&self.in_zone_announcements), due(&self.cross_zone_announcements), relay]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 
@@ -127,8 +131,9 @@ impl Sync {
         if view.is_gossip_enabled || view.wire_version != WireVersion::Current {
             return;
         }
-        if !self.digest_gossip.local_queue.try_push(record_key(record), ctx.now.mono) {
-            let soon = ctx.now.mono + ctx.jitter(OVERFLOW_SYNC_DELAY.0, OVERFLOW_SYNC_DELAY.1);
+        if !self.digest_gossip.in_zone_announcements.try_push(record_key(record), ctx.now.mono) {
+            let soon = ctx.now.mono
+                + ctx.jitter(SYNC_DELAY_AFTER_QUEUE_OVERFLOW.0, SYNC_DELAY_AFTER_QUEUE_OVERFLOW.1);
             self.reconcile_no_later_than(soon);
         }
     }
@@ -149,9 +154,10 @@ impl Sync {
         {
             return;
         }
-        if !self.digest_gossip.remote_queue.try_push(record_key(record), ctx.now.mono) {
-            let soon = ctx.now.mono + ctx.jitter(OVERFLOW_SYNC_DELAY.0, OVERFLOW_SYNC_DELAY.1);
-            self.next_remote_sync_at = self.next_remote_sync_at.min(soon);
+        if !self.digest_gossip.cross_zone_announcements.try_push(record_key(record), ctx.now.mono) {
+            let soon = ctx.now.mono
+                + ctx.jitter(SYNC_DELAY_AFTER_QUEUE_OVERFLOW.0, SYNC_DELAY_AFTER_QUEUE_OVERFLOW.1);
+            self.next_cross_zone_sync_at = self.next_cross_zone_sync_at.min(soon);
         }
     }
 
@@ -159,19 +165,19 @@ impl Sync {
     /// Other gateways wait according to their rank, and publish only if no other gateway has.
     pub(crate) fn relay_remote_record(&mut self, ctx: &mut Context, record: &Record, rank: usize) {
         let wait = RELAY_DELAY_PER_RANK.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX));
-        if wait.is_zero() || self.digest_gossip.relay_due_by_record.len() >= QUEUED_RECORDS_MAX {
+        if wait.is_zero() || self.digest_gossip.relay_due_at_by_record.len() >= QUEUED_RECORDS_MAX {
             ctx.emit(Output::Publish { bytes: record.bytes().to_vec() });
         } else {
-            self.digest_gossip.relay_due_by_record.insert(record_key(record), ctx.now.mono + wait);
+            self.digest_gossip.relay_due_at_by_record.insert(record_key(record), ctx.now.mono + wait);
         }
     }
 
     /// Cancels the pending relay of a record that arrived by libp2p gossip, because another node has already
     /// published it.
     pub(crate) fn cancel_relay(&mut self, bytes: &[u8]) {
-        if !self.digest_gossip.relay_due_by_record.is_empty() {
+        if !self.digest_gossip.relay_due_at_by_record.is_empty() {
             let digest = Hash::of(bytes);
-            self.digest_gossip.relay_due_by_record.retain(|key, _| key.digest != digest);
+            self.digest_gossip.relay_due_at_by_record.retain(|key, _| key.digest != digest);
         }
     }
 
@@ -182,7 +188,7 @@ impl Sync {
         if self.digest_gossip.next_due().is_none_or(|due| due > now) {
             return;
         }
-        for (key, _) in self.digest_gossip.relay_due_by_record.extract_if(.., |_, due| *due <= now) {
+        for (key, _) in self.digest_gossip.relay_due_at_by_record.extract_if(.., |_, due| *due <= now) {
             // Skip records that have been superseded in the meantime.
             if let Some(entry) = view.store.entry(&key) {
                 ctx.emit(Output::Publish { bytes: entry.record.bytes().to_vec() });
@@ -190,8 +196,8 @@ impl Sync {
         }
         let again = now + ctx.jitter(ANNOUNCE_ROUND_DELAY.0, ANNOUNCE_ROUND_DELAY.1);
         let (here, remote) = (
-            self.digest_gossip.local_queue.take_due(now, again),
-            self.digest_gossip.remote_queue.take_due(now, again),
+            self.digest_gossip.in_zone_announcements.take_due(now, again),
+            self.digest_gossip.cross_zone_announcements.take_due(now, again),
         );
         self.send_digests(ctx, view, &here, view.peers.linked_local_peers());
         self.send_digests(ctx, view, &remote, view.peers.linked_remote_peers());
@@ -243,9 +249,9 @@ impl Sync {
         }
     }
 
-    /// Sends a peer the announced records that it requested. Returns `true` if this node is on scheduled
-    /// links and a record is too large for a datagram, in which case the caller must start an exchange of
-    /// records.
+    /// Sends a peer the announced records that it requested. Returns `true` if the caller must start a record
+    /// exchange instead. That happens if this node is on scheduled links and a record is too large for a
+    /// datagram.
     pub(crate) fn on_record_request(
         &mut self,
         ctx: &mut Context,
@@ -255,11 +261,11 @@ impl Sync {
     ) -> bool {
         let Ok(offers) = sync::read_offer(bytes, DIGESTS_PER_DATAGRAM_MAX) else { return false };
         let mut is_large = false;
-        let scope = if view.peers.is_remote(from) { Scope::Mesh } else { Scope::Zone };
+        let scope = if view.peers.is_in_other_zone(from) { Scope::Mesh } else { Scope::Zone };
         for offer in offers {
             let Some(entry) = view.store.find_in(scope, offer.wall, &offer.prefix) else { continue };
             let bytes = Message::Record(entry.record.bytes()).encode();
-            if !self.charge_peer(ctx, from, bytes.len() + RECORD_REQUEST_COST_BYTES) {
+            if !self.charge_peer_rate_limit(ctx, from, bytes.len() + RECORD_REQUEST_COST_BYTES) {
                 break;
             }
             if bytes.len() <= limit::DATAGRAM_BYTES_MAX {
@@ -268,12 +274,12 @@ impl Sync {
                 // The record is too large for a datagram, so a reconciliation stream carries it along with
                 // any other new records.
                 is_large = true;
-                if !view.is_scheduled {
+                if !view.is_on_scheduled_links {
                     self.start_reconciliation(ctx, view, from);
                 }
             }
         }
-        is_large && view.is_scheduled
+        is_large && view.is_on_scheduled_links
     }
 }
 

@@ -20,16 +20,16 @@ pub(crate) struct Sync {
     /// Reconciliations in progress, each with its deadline.
     sessions: BTreeMap<SyncId, (Session, Mono)>,
     started_session_count: u64,
-    /// Time of the next reconciliation within the zone. `next_remote_sync_at` is the time of the next
+    /// Time of the next reconciliation within the zone. `next_cross_zone_sync_at` is the time of the next
     /// reconciliation with another zone.
-    next_local_sync_at: Mono,
-    next_remote_sync_at: Mono,
+    next_in_zone_sync_at: Mono,
+    next_cross_zone_sync_at: Mono,
     /// Number of new links that will still trigger an immediate reconciliation. Only the first few links
     /// after startup do.
-    initial_syncs_left: u32,
+    remaining_startup_sync_count: u32,
     /// Peers whose link was re-established since the last reconciliation.
     reconnected_peers: BTreeSet<NodeId>,
-    cursors: Cursors,
+    peer_sync_cursors: Cursors,
     rate_limit_by_peer: BTreeMap<NodeId, TokenBucket>,
     digest_gossip: DigestGossip,
 }
@@ -39,28 +39,28 @@ impl Sync {
         Self {
             sessions: BTreeMap::new(),
             started_session_count: 0,
-            next_local_sync_at: now + Duration::from_secs(5),
-            next_remote_sync_at: now,
-            initial_syncs_left: INITIAL_SYNC_COUNT,
+            next_in_zone_sync_at: now + Duration::from_secs(5),
+            next_cross_zone_sync_at: now,
+            remaining_startup_sync_count: INITIAL_SYNC_COUNT,
             reconnected_peers: BTreeSet::new(),
-            cursors: Cursors::default(),
+            peer_sync_cursors: Cursors::default(),
             rate_limit_by_peer: BTreeMap::new(),
             digest_gossip: DigestGossip::default(),
         }
     }
 
     /// Returns the time of the next reconciliation within the zone.
-    pub fn next_reconciliation(&self) -> Mono {
-        self.next_local_sync_at
+    pub fn next_reconciliation_at(&self) -> Mono {
+        self.next_in_zone_sync_at
     }
 
-    pub fn set_next_reconciliation(&mut self, at: Mono) {
-        self.next_local_sync_at = at;
+    pub fn set_next_reconciliation_at(&mut self, at: Mono) {
+        self.next_in_zone_sync_at = at;
     }
 
     /// Ensures that the next reconciliation within the zone starts no later than `at`.
     pub fn reconcile_no_later_than(&mut self, at: Mono) {
-        self.next_local_sync_at = self.next_local_sync_at.min(at);
+        self.next_in_zone_sync_at = self.next_in_zone_sync_at.min(at);
     }
 
     /// Returns the next time at which digests must be gossiped or a record from another zone must be

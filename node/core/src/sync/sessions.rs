@@ -69,7 +69,7 @@ pub(crate) enum FrameOutcome {
     Failed,
     /// The frame was handled and its responses were sent. The caller must process the rest of the step, such
     /// as the received records.
-    Step(Step),
+    Handled(Step),
 }
 
 impl Sync {
@@ -80,7 +80,7 @@ impl Sync {
         if own.clone().count() >= OUTBOUND_SESSIONS_MAX || own.any(|id| id.peer == peer) {
             return;
         }
-        if view.peers.is_scheduled(peer) {
+        if view.peers.is_on_scheduled_links(peer) {
             let (session, frame) = Session::call(ctx.clock.time_for_peers(ctx.now.wall));
             return self.start_session(ctx, peer, session, frame);
         }
@@ -117,24 +117,24 @@ impl Sync {
     }
 
     fn session_params(&mut self, ctx: &mut Context, view: &SyncView<'_>, peer: NodeId) -> Opening {
-        let begins = if view.is_scheduled {
+        let begins = if view.is_on_scheduled_links {
             Begins::Called
-        } else if view.peers.is_scheduled(peer) {
+        } else if view.peers.is_on_scheduled_links(peer) {
             Begins::Listed
         } else {
             Begins::Whole
         };
         Opening {
-            seen: self.cursors.get(&peer),
+            seen: self.peer_sync_cursors.get(&peer),
             salt: ctx.rng.next_u64(),
             speaks: view.wire_version,
             begins,
-            scope: if view.peers.is_remote(peer) { Scope::Mesh } else { Scope::Zone },
+            scope: if view.peers.is_in_other_zone(peer) { Scope::Mesh } else { Scope::Zone },
         }
     }
 
     /// Charges `bytes` to the rate limit of `peer`. Returns `false` if the limit is exhausted.
-    pub(crate) fn charge_peer(&mut self, ctx: &Context, peer: NodeId, bytes: usize) -> bool {
+    pub(crate) fn charge_peer_rate_limit(&mut self, ctx: &Context, peer: NodeId, bytes: usize) -> bool {
         if self.rate_limit_by_peer.len() >= limit::MEMBERS_MAX && !self.rate_limit_by_peer.contains_key(&peer)
         {
             self.rate_limit_by_peer.pop_first();
@@ -148,10 +148,10 @@ impl Sync {
     /// coordinated, so after a partition, pairs of nodes that reconcile simultaneously each transfer the
     /// whole difference.
     pub(crate) fn reconcile_in_zone_if_due(&mut self, ctx: &mut Context, view: &SyncView<'_>) {
-        if ctx.now.mono < self.next_local_sync_at {
+        if ctx.now.mono < self.next_in_zone_sync_at {
             return;
         }
-        self.next_local_sync_at = ctx.now.mono + ctx.jitter(SYNC_INTERVAL.0, SYNC_INTERVAL.1);
+        self.next_in_zone_sync_at = ctx.now.mono + ctx.jitter(SYNC_INTERVAL.0, SYNC_INTERVAL.1);
         // Prefer reconnected peers, which are the most likely to have new records. Otherwise use any linked
         // peer.
         let mut peers: Vec<NodeId> = std::mem::take(&mut self.reconnected_peers).into_iter().collect();
@@ -167,12 +167,12 @@ impl Sync {
 
     /// Starts a reconciliation with a linked node of another zone, if one is due.
     pub(crate) fn reconcile_across_zones_if_due(&mut self, ctx: &mut Context, view: &SyncView<'_>) {
-        if ctx.now.mono < self.next_remote_sync_at {
+        if ctx.now.mono < self.next_cross_zone_sync_at {
             return;
         }
         // A non-gateway that has a link to another zone reconciles less often, as a fallback.
         let interval_factor = if view.peers.handles_cross_zone_traffic() { 1 } else { 10 };
-        self.next_remote_sync_at =
+        self.next_cross_zone_sync_at =
             ctx.now.mono + ctx.jitter(SYNC_INTERVAL.0 * interval_factor, SYNC_INTERVAL.1 * interval_factor);
         let peers: Vec<NodeId> = view.peers.linked_remote_peers();
         if !peers.is_empty() {
@@ -186,9 +186,9 @@ impl Sync {
     ///
     /// Only the first few links start a reconciliation, because a node that links to a whole zone would
     /// otherwise receive the same records from every peer.
-    pub(crate) fn on_link(&mut self, ctx: &mut Context, peer: NodeId, is_reconnect: bool) -> bool {
-        if !is_reconnect && self.initial_syncs_left > 0 {
-            self.initial_syncs_left -= 1;
+    pub(crate) fn on_in_zone_link_up(&mut self, ctx: &mut Context, peer: NodeId, is_reconnect: bool) -> bool {
+        if !is_reconnect && self.remaining_startup_sync_count > 0 {
+            self.remaining_startup_sync_count -= 1;
             return true;
         }
         if is_reconnect && ctx.me < peer {
@@ -236,7 +236,7 @@ impl Sync {
             let peer_sessions = inbound.clone().filter(|other| other.peer == id.peer).count();
             let has_capacity =
                 inbound.count() < INBOUND_SESSIONS_MAX && peer_sessions < SESSIONS_PER_PEER_MAX;
-            if !has_capacity || !self.charge_peer(ctx, id.peer, RATE_LIMIT_CHARGE_MIN_BYTES) {
+            if !has_capacity || !self.charge_peer_rate_limit(ctx, id.peer, RATE_LIMIT_CHARGE_MIN_BYTES) {
                 ctx.emit(Output::SyncClose { id });
                 return FrameOutcome::Ignored;
             }
@@ -245,14 +245,14 @@ impl Sync {
             self.sessions.insert(id, (session, ctx.now.mono + SESSION_TIMEOUT));
         }
         // Parsing costs work too, so received bytes are charged like sent bytes.
-        if !self.charge_peer(ctx, id.peer, bytes.len()) {
+        if !self.charge_peer_rate_limit(ctx, id.peer, bytes.len()) {
             self.close_session(ctx, id);
             return FrameOutcome::Ignored;
         }
         let wall = ctx.wall_time();
         let Some((session, _)) = self.sessions.get_mut(&id) else { return FrameOutcome::Ignored };
         let step = session.handle(view.store, wall, bytes);
-        self.send_step(ctx, id, step)
+        self.send_step_responses(ctx, id, step)
     }
 
     /// Sends the records with the given keys to a peer on scheduled links.
@@ -266,34 +266,48 @@ impl Sync {
         let wall = ctx.wall_time();
         let Some((session, _)) = self.sessions.get_mut(&id) else { return FrameOutcome::Ignored };
         let step = session.give(view.store, wall, relevant_keys);
-        self.send_step(ctx, id, step)
+        self.send_step_responses(ctx, id, step)
     }
 
     /// Sends the next response in the reconciliation session `id`. Call this after merging the records that
     /// the peer sent.
-    pub(crate) fn respond(&mut self, ctx: &mut Context, view: &SyncView<'_>, id: SyncId) -> FrameOutcome {
+    pub(crate) fn send_next_response(
+        &mut self,
+        ctx: &mut Context,
+        view: &SyncView<'_>,
+        id: SyncId,
+    ) -> FrameOutcome {
         let Some((session, _)) = self.sessions.get_mut(&id) else { return FrameOutcome::Ignored };
         let step = session.answer(view.store);
-        self.send_step(ctx, id, step)
+        self.send_step_responses(ctx, id, step)
     }
 
     /// Completes a reconciliation step whose records have been merged. Advances the peer's cursor, so that
     /// the next reconciliation starts after those records, and closes the session if it has finished.
     pub(crate) fn finish_step(&mut self, ctx: &mut Context, id: SyncId, step: &Step) {
         if let Some(mark) = step.seen {
-            self.cursors.advance(id.peer, mark);
+            self.peer_sync_cursors.advance(id.peer, mark);
         }
         if step.finished {
             self.close_session(ctx, id);
         }
     }
 
-    fn send_step(&mut self, ctx: &mut Context, id: SyncId, step: Result<Step, SyncError>) -> FrameOutcome {
+    fn send_step_responses(
+        &mut self,
+        ctx: &mut Context,
+        id: SyncId,
+        step: Result<Step, SyncError>,
+    ) -> FrameOutcome {
         let sent_bytes = step.as_ref().map_or(0, |step| step.send.iter().map(Vec::len).sum());
         let mut step = match step {
             Ok(step)
                 if sent_bytes == 0
-                    || self.charge_peer(ctx, id.peer, sent_bytes.max(RATE_LIMIT_CHARGE_MIN_BYTES)) =>
+                    || self.charge_peer_rate_limit(
+                        ctx,
+                        id.peer,
+                        sent_bytes.max(RATE_LIMIT_CHARGE_MIN_BYTES),
+                    ) =>
             {
                 step
             }
@@ -305,7 +319,7 @@ impl Sync {
         for bytes in step.send.drain(..) {
             ctx.emit(Output::Sync { id, bytes });
         }
-        FrameOutcome::Step(step)
+        FrameOutcome::Handled(step)
     }
 
     fn close_session(&mut self, ctx: &mut Context, id: SyncId) {

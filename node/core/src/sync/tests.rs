@@ -27,11 +27,11 @@ impl PeerLinks for Links {
         true
     }
 
-    fn is_scheduled(&self, _: NodeId) -> bool {
+    fn is_on_scheduled_links(&self, _: NodeId) -> bool {
         false
     }
 
-    fn is_remote(&self, _: NodeId) -> bool {
+    fn is_in_other_zone(&self, _: NodeId) -> bool {
         false
     }
 
@@ -83,7 +83,7 @@ impl Fixture {
             store,
             wire_version: WireVersion::Current,
             is_gossip_enabled: false,
-            is_scheduled: false,
+            is_on_scheduled_links: false,
             peers: &links,
         };
         act(sync, ctx, &view)
@@ -131,12 +131,12 @@ impl Fixture {
 
     /// Processes the outcome of a frame in the same way as `Node`.
     fn apply_outcome(&mut self, i: usize, id: SyncId, outcome: FrameOutcome) {
-        let FrameOutcome::Step(step) = outcome else { return };
+        let FrameOutcome::Handled(step) = outcome else { return };
         step.received.iter().for_each(|bytes| self.merge(i, bytes));
         let TestNode { sync, ctx, .. } = &mut self.members[i];
         sync.finish_step(ctx, id, &step);
         if step.answer_due {
-            let outcome = self.with_sync(i, |sync, ctx, view| sync.respond(ctx, view, id));
+            let outcome = self.with_sync(i, |sync, ctx, view| sync.send_next_response(ctx, view, id));
             self.apply_outcome(i, id, outcome);
         }
     }
@@ -200,8 +200,8 @@ fn peer_cannot_exceed_its_rate_limit() {
     let mut fixture = Fixture::new(2);
     let (peer, other) = (fixture.id(1), NodeId([9; 32]));
     let TestNode { sync, ctx, .. } = &mut fixture.members[0];
-    assert!(sync.charge_peer(ctx, peer, usize::MAX), "the last charge may exceed the balance");
-    assert!(!sync.charge_peer(ctx, peer, 1) && sync.charge_peer(ctx, other, 1));
+    assert!(sync.charge_peer_rate_limit(ctx, peer, usize::MAX), "the last charge may exceed the balance");
+    assert!(!sync.charge_peer_rate_limit(ctx, peer, 1) && sync.charge_peer_rate_limit(ctx, other, 1));
     ctx.now.mono = ctx.now.mono + Duration::from_secs(1);
-    assert!(sync.charge_peer(ctx, peer, 1));
+    assert!(sync.charge_peer_rate_limit(ctx, peer, 1));
 }

@@ -12,7 +12,7 @@ pub(crate) struct SyncView<'a> {
     /// Whether new records are broadcast by gossip.
     pub is_gossip_enabled: bool,
     /// Whether this node is on scheduled links.
-    pub is_scheduled: bool,
+    pub is_on_scheduled_links: bool,
     pub peers: &'a dyn PeerLinks,
 }
 
@@ -20,9 +20,9 @@ pub(crate) struct SyncView<'a> {
 pub(crate) trait PeerLinks {
     fn is_linked(&self, peer: NodeId) -> bool;
     /// Returns whether `peer` is on scheduled links.
-    fn is_scheduled(&self, peer: NodeId) -> bool;
+    fn is_on_scheduled_links(&self, peer: NodeId) -> bool;
     /// Returns whether `peer` is in another zone.
-    fn is_remote(&self, peer: NodeId) -> bool;
+    fn is_in_other_zone(&self, peer: NodeId) -> bool;
     /// Returns the linked peers in this zone.
     fn linked_local_peers(&self) -> Vec<NodeId>;
     /// Returns the linked peers in other zones.

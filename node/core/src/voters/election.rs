@@ -7,7 +7,7 @@ use super::view::VoterGroup;
 use crate::common::Quorum;
 use crate::context::Context;
 use crate::durability::TARGET_COPY_COUNT;
-use crate::durability::roster::{AcceptedProposal, Election, ElectionBallot};
+use crate::durability::roster::{AcceptedProposal, ElectionBallot, VoterElectionState};
 use orbweave_model::{Mono, NodeId};
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use std::time::Duration;
 const ELECTION_ROUND_TIMEOUT: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(6));
 /// Maximum amount by which another voter's election round number may exceed this node's. Round numbers
 /// increase by one, so a larger jump indicates a faulty voter.
-const ROUNDS_AHEAD_MAX: u64 = 1 << 20;
+const ELECTION_ROUNDS_AHEAD_MAX: u64 = 1 << 20;
 
 /// This node's state as a Paxos proposer in the election of the next voters.
 #[derive(Debug, Default)]
@@ -32,9 +32,9 @@ impl ElectionProposer {
         &mut self,
         ctx: &mut Context,
         group: &VoterGroup<'_>,
-        own: Option<Election>,
+        own: Option<VoterElectionState>,
         target: Option<&[NodeId]>,
-    ) -> Option<Election> {
+    ) -> Option<VoterElectionState> {
         let (after, voters) = (group.voters.change(), group.voters.lenders());
         // Keep the state for a later voter set, because this node's view of the voters may be outdated.
         let own = own.filter(|own| {
@@ -49,12 +49,13 @@ impl ElectionProposer {
             self.round = None;
             return own;
         };
-        let mut own = own.unwrap_or(Election { replaced_voter_set: after, ..Election::default() });
-        let limit = own.promised_ballot.0.saturating_add(ROUNDS_AHEAD_MAX);
+        let mut own =
+            own.unwrap_or(VoterElectionState { replaced_voter_set: after, ..VoterElectionState::default() });
+        let limit = own.promised_ballot.0.saturating_add(ELECTION_ROUNDS_AHEAD_MAX);
         let elections = voters.iter().filter_map(|voter| group.rosters.get(voter)?.election.as_ref());
-        let seen: Vec<&Election> =
+        let seen: Vec<&VoterElectionState> =
             elections.filter(|e| e.replaced_voter_set == after && e.promised_ballot.0 <= limit).collect();
-        let accepted = |election: &&'_ Election| {
+        let accepted = |election: &&'_ VoterElectionState| {
             let vote = election.accepted_proposal.clone()?;
             (vote.ballot <= election.promised_ballot && is_acceptable_successor_set(group, &vote.voters))
                 .then_some(vote)
@@ -76,9 +77,9 @@ impl ElectionProposer {
                 ));
             }
             (Some(target), Some((round, _))) => {
-                let promised: Vec<&Election> =
+                let promised: Vec<&VoterElectionState> =
                     seen.into_iter().filter(|e| e.promised_ballot == round).collect();
-                if promised.len() >= Quorum(voters).size() {
+                if promised.len() >= Quorum(voters).majority_size() {
                     let earlier = promised
                         .iter()
                         .filter_map(|e| e.accepted_proposal.as_ref())
@@ -95,7 +96,7 @@ impl ElectionProposer {
 fn accept_proposal(
     ctx: &Context,
     group: &VoterGroup<'_>,
-    own: &mut Election,
+    own: &mut VoterElectionState,
     round: ElectionBallot,
     voters: Vec<NodeId>,
 ) {
@@ -107,15 +108,16 @@ fn accept_proposal(
     }
 }
 
-/// Returns whether `next` may succeed the current voters. Unless an operator requested the change, a full
-/// voter set changes by only one voter at a time, so that a faulty voter cannot gain a majority.
+/// Returns whether `next` may replace the current voters. A voter set at full size may change by only one
+/// voter at a time, unless an operator requested the change. This prevents a faulty voter from gaining a
+/// majority.
 fn is_acceptable_successor_set(group: &VoterGroup<'_>, next: &[NodeId]) -> bool {
     let current = group.voters.lenders();
     let new = next.iter().filter(|node| !current.contains(node)).count();
     current.len() < TARGET_COPY_COUNT
         || (next.len() == current.len() && new == 1)
         || group
-            .operator_order
+            .operator_voter_request
             .as_ref()
             .is_some_and(|order| order.replaced_voter_set == group.voters.change())
 }

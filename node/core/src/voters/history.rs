@@ -8,9 +8,9 @@
 use super::view::PublishedVoterRecords;
 use crate::common::Quorum;
 use crate::context::Context;
-use crate::durability::roster::{EARLIER_DECISIONS_MAX, ElectionBallot, VoterChangeDecision};
+use crate::durability::roster::{ElectionBallot, VOTER_CHANGES_BEFORE_SPEC_MAX, VoterChangeDecision};
 use crate::exclusive::{Change, Exclusive};
-use crate::leases::sealed_successors;
+use crate::leases::successors_sealed_by_majority;
 use orbweave_model::{NodeId, Signature, WorkloadName, wire};
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub(super) struct VoterHistory {
     /// Sequence number of the voter set in the workload's specification, at which the history starts.
-    first_set_number: u64,
+    first_voter_set_number: u64,
     /// The decided voter changes, each with the voter set that signed it.
     decisions: Vec<(Vec<NodeId>, VoterChangeDecision)>,
 }
@@ -47,11 +47,11 @@ impl VoterHistory {
     ) -> Exclusive {
         // After two concurrent changes, the specification may name the one that was not sealed.
         if let Some(next) = &mut voters.next
-            && let Some(sealed) = sealed_successors(&voters.voters, next.after, &seen.votes)
+            && let Some(sealed) = successors_sealed_by_majority(&voters.voters, next.after, &seen.votes)
         {
             *next = sealed;
         }
-        self.first_set_number = voters.change().number();
+        self.first_voter_set_number = voters.change().number();
         let known = std::mem::take(&mut self.decisions);
         loop {
             let is_next = |(signers, decision): &&(Vec<NodeId>, VoterChangeDecision)| {
@@ -60,9 +60,14 @@ impl VoterHistory {
             let decision = known.iter().find(is_next).map(|(_, decision)| decision.clone());
             let decision = decision.or_else(|| find_decision(ctx, name, seen, &voters));
             let decided = decision.as_ref().map(|decision| voters.followed_by(decision.voters.clone()));
-            let sealed = sealed_successors(voters.lenders(), voters.change(), &seen.votes).map(|next| {
-                Exclusive { voters: voters.lenders().to_vec(), lease_ms: voters.lease_ms, next: Some(next) }
-            });
+            let sealed =
+                successors_sealed_by_majority(voters.lenders(), voters.change(), &seen.votes).map(|next| {
+                    Exclusive {
+                        voters: voters.lenders().to_vec(),
+                        lease_ms: voters.lease_ms,
+                        next: Some(next),
+                    }
+                });
             let Some(next) =
                 sealed.or(decided.clone()).filter(|next| next.change().number() > voters.change().number())
             else {
@@ -77,9 +82,10 @@ impl VoterHistory {
 
     /// Returns the voter changes to publish in this node's roster: the verified ones, plus those in
     /// `published` that other nodes may still need.
-    pub fn merged_with(&self, published: &[VoterChangeDecision]) -> Vec<VoterChangeDecision> {
+    pub fn decisions_to_publish(&self, published: &[VoterChangeDecision]) -> Vec<VoterChangeDecision> {
         let is_needed = |decision: &&VoterChangeDecision| {
-            decision.replaced_voter_set.number() + EARLIER_DECISIONS_MAX as u64 >= self.first_set_number
+            decision.replaced_voter_set.number() + VOTER_CHANGES_BEFORE_SPEC_MAX as u64
+                >= self.first_voter_set_number
         };
         let all =
             self.decisions.iter().map(|(_, decision)| decision).chain(published.iter().filter(is_needed));
@@ -91,8 +97,8 @@ impl VoterHistory {
     }
 }
 
-/// Finds a validly signed decision on the successors of `voters`, either in the history of any roster or in
-/// the election that these voters are holding.
+/// Finds a validly signed decision on the voter set that replaces `voters`. Searches the history in every
+/// roster, and the current election among these voters.
 fn find_decision(
     ctx: &Context,
     name: &WorkloadName,
@@ -103,7 +109,7 @@ fn find_decision(
     let published = seen
         .rosters
         .values()
-        .filter_map(|roster| roster.history.iter().find(|d| d.replaced_voter_set == after));
+        .filter_map(|roster| roster.voter_change_history.iter().find(|d| d.replaced_voter_set == after));
     let mut accepted = BTreeMap::<(ElectionBallot, &[NodeId]), Vec<(u8, Signature)>>::new();
     for (position, voter) in (0..).zip(voters.lenders()) {
         let election = seen.rosters.get(voter).and_then(|roster| roster.election.as_ref());
@@ -130,7 +136,7 @@ fn verify_decision(
     voters: &Exclusive,
     mut decision: VoterChangeDecision,
 ) -> Option<VoterChangeDecision> {
-    let quorum = Quorum(voters.lenders()).size();
+    let quorum = Quorum(voters.lenders()).majority_size();
     decision.signatures.sort_by_key(|(position, _)| *position);
     decision.signatures.dedup_by_key(|(position, _)| *position);
     if decision.signatures.len() < quorum {

@@ -28,15 +28,16 @@ pub(crate) use remote::RemoteVoterTracker;
 
 use crate::context::Context;
 use crate::durability::roster::{
-    CopyProgress, EARLIER_DECISIONS_MAX, Roster, RosterStoreUsage, USAGE_ENTRIES_MAX, VOTER_HISTORY_MAX,
+    CopyProgress, Roster, RosterStoreUsage, STORE_USAGE_ENTRIES_MAX, VOTER_CHANGES_BEFORE_SPEC_MAX,
+    VOTER_HISTORY_MAX,
 };
 use crate::durability::{
-    DEFAULT_VOTER_REPLACEMENT_DELAY, MAINTENANCE_REPLACEMENT_DELAY, VoterChangeObstacle, VoterOrder,
+    DEFAULT_VOTER_REPLACEMENT_DELAY, MAINTENANCE_REPLACEMENT_DELAY, VoterChangeObstacle, VoterChangeRequest,
 };
 use crate::exclusive::{Change, Exclusive};
 use crate::replica::ReplicaDigest;
 use crate::replica::plan::CopyPlan;
-use drift::DriftDetector;
+use drift::DataDriftDetector;
 use history::VoterHistory;
 use orbweave_model::{Mono, NodeId, WorkloadName, wire};
 use orbweave_state::record::RecordKind;
@@ -44,15 +45,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use view::{LocalVoterState, Reachability, VoterGroup};
 
-/// Time that a voter waits per higher-ranked live voter before it invites new voters itself.
+/// Delay per rank before a voter invites new voters. A voter's rank is the number of live voters ahead of it.
 const INVITE_DELAY_PER_RANK: Duration = Duration::from_secs(5);
-/// Time after which a node that was invited to become a voter and has not responded is replaced by another.
-/// `COPY_STALL_TIMEOUT` applies instead once the node has started to copy the data.
+/// Time to wait for a response from a node that was invited to become a voter, before another node is
+/// invited. `COPY_STALL_TIMEOUT` applies instead once the node has started to copy the data.
 const INVITE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const COPY_STALL_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long a node is the last choice as a new voter after it was invited and then stalled or became
-/// unreachable.
-const FAILED_INVITEE_AVOID_DURATION: Duration = Duration::from_secs(600);
+/// How long a failed invitee is ranked last when new voters are chosen. An invitee fails if its copy stalls
+/// or it becomes unreachable.
+const FAILED_INVITEE_PENALTY_DURATION: Duration = Duration::from_secs(600);
 /// Delay before a voter checks for writes that it missed, after any voter was unreachable. A voter also makes
 /// this check every `CATCH_UP_INTERVAL`, even if the voters' [digests](drift) are equal.
 const CATCH_UP_DELAY: Duration = Duration::from_secs(2);
@@ -61,8 +62,8 @@ const CATCH_UP_INTERVAL: (Duration, Duration) = (Duration::from_secs(3_000), Dur
 /// `USAGE_PUBLISH_INTERVAL` is the equivalent for rosters that differ only in store sizes.
 const PROGRESS_PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 const USAGE_PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
-/// Divisor that defines a small change in a store's size: at most the previous size divided by this value. A
-/// small change is published only after `SMALL_USAGE_CHANGE_PUBLISH_INTERVAL`.
+/// Divisor that defines a small change in a store's size. A change is small if it is at most the previous
+/// size divided by this value. A small change is published only after `SMALL_USAGE_CHANGE_PUBLISH_INTERVAL`.
 const SMALL_USAGE_CHANGE_DIVISOR: u64 = 8;
 const SMALL_USAGE_CHANGE_PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -74,10 +75,10 @@ pub(crate) struct VoterManager {
     groups_to_review: BTreeSet<WorkloadName>,
     /// The time at which each unreachable voter became unreachable.
     unreachable_since: BTreeMap<NodeId, Mono>,
-    /// Nodes that were invited to become voters and failed, each with the time until which it is the last
-    /// choice.
-    avoided_until: BTreeMap<NodeId, Mono>,
-    replacement_delay: Duration,
+    /// Nodes that were invited to become voters but failed. Each is ranked last among the candidates until
+    /// the given time.
+    failed_invitee_penalty_until: BTreeMap<NodeId, Mono>,
+    unreachable_voter_replacement_delay: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -88,22 +89,22 @@ struct VoterGroupState {
     roster_published_at: Mono,
     usage_published_at: Mono,
     /// The time at which this node first saw that the voters need to change.
-    change_needed_since: Option<Mono>,
+    voter_change_needed_since: Option<Mono>,
     /// The last reported copy progress of each invited node, and the time at which that progress last
     /// changed.
     copy_progress_by_node: BTreeMap<NodeId, (Option<CopyProgress>, Mono)>,
     /// The proposed voters that have stopped making progress in copying the data.
-    stalled_nodes: BTreeSet<NodeId>,
-    campaign: election::ElectionProposer,
+    nodes_with_stalled_copy: BTreeSet<NodeId>,
+    election_proposer: election::ElectionProposer,
     /// Time at which this voter next checks for writes that it missed. The first check is due immediately
     /// after startup.
     next_catch_up_at: Mono,
-    drift: DriftDetector,
+    data_drift_detector: DataDriftDetector,
     /// The nodes that this node communicates with in this voter group. Empty unless this node is a current,
     /// previous or future voter.
     peers: BTreeSet<NodeId>,
-    holds_data: bool,
-    is_replaced: bool,
+    must_hold_data: bool,
+    is_replaced_as_voter: bool,
 }
 
 impl Default for VoterManager {
@@ -112,15 +113,15 @@ impl Default for VoterManager {
             groups: BTreeMap::new(),
             groups_to_review: BTreeSet::new(),
             unreachable_since: BTreeMap::new(),
-            avoided_until: BTreeMap::new(),
-            replacement_delay: DEFAULT_VOTER_REPLACEMENT_DELAY,
+            failed_invitee_penalty_until: BTreeMap::new(),
+            unreachable_voter_replacement_delay: DEFAULT_VOTER_REPLACEMENT_DELAY,
         }
     }
 }
 
 impl VoterManager {
     pub fn set_replacement_delay(&mut self, delay: Duration) {
-        self.replacement_delay = delay;
+        self.unreachable_voter_replacement_delay = delay;
     }
 
     pub fn mark_for_review(&mut self, name: &WorkloadName) {
@@ -129,9 +130,10 @@ impl VoterManager {
 
     /// Marks the groups that this node participates in for review, and removes expired entries.
     pub fn tick(&mut self, now: Mono) {
-        let involved = self.groups.iter().filter(|(_, state)| !state.peers.is_empty() || !state.is_replaced);
+        let involved =
+            self.groups.iter().filter(|(_, state)| !state.peers.is_empty() || !state.is_replaced_as_voter);
         self.groups_to_review.extend(involved.map(|(name, _)| name.clone()));
-        self.avoided_until.retain(|_, until| now < *until);
+        self.failed_invitee_penalty_until.retain(|_, until| now < *until);
         let groups = &self.groups;
         self.unreachable_since.retain(|node, _| groups.values().any(|state| state.peers.contains(node)));
     }
@@ -162,41 +164,41 @@ impl VoterManager {
 
     /// Returns whether this node must hold a workload's data, because it is a current voter, a future voter,
     /// or a previous voter whose copy is still needed.
-    pub fn holds_data(&self, name: &WorkloadName) -> bool {
-        self.groups.get(name).is_some_and(|state| state.holds_data)
+    pub fn must_hold_data(&self, name: &WorkloadName) -> bool {
+        self.groups.get(name).is_some_and(|state| state.must_hold_data)
     }
 
     /// Returns whether other nodes have all of a workload's data, so that this node may delete its copy.
-    pub fn is_replaced(&self, name: &WorkloadName) -> bool {
-        self.groups.get(name).is_some_and(|state| state.is_replaced)
+    pub fn is_replaced_as_voter(&self, name: &WorkloadName) -> bool {
+        self.groups.get(name).is_some_and(|state| state.is_replaced_as_voter)
     }
 
     /// Returns the ID of the voter set whose data this node has discarded for a workload, if any.
-    pub fn discarded_term(&self, name: &WorkloadName) -> Option<Change> {
-        self.groups.get(name)?.own_roster.as_ref()?.discarded_voter_set
+    pub fn discarded_voter_set_id(&self, name: &WorkloadName) -> Option<Change> {
+        self.groups.get(name)?.own_roster.as_ref()?.voter_set_with_discarded_data
     }
 
     /// Returns the plan for the data that this node needs to copy, if any.
     pub fn copy_plan(&self, now: Mono, group: &VoterGroup<'_>) -> Option<CopyPlan> {
         let is_behind = self.groups.get(group.name).is_some_and(|state| state.next_catch_up_at <= now);
-        group.copy_plan(self.discarded_term(group.name), is_behind)
+        group.copy_plan(self.discarded_voter_set_id(group.name), is_behind)
     }
 
     pub fn on_caught_up(&mut self, ctx: &mut Context, name: &WorkloadName) {
         if let Some(state) = self.groups.get_mut(name) {
-            state.drift.on_caught_up(ctx.now.mono, state.next_catch_up_at);
+            state.data_drift_detector.on_caught_up(ctx.now.mono, state.next_catch_up_at);
             state.next_catch_up_at = ctx.now.mono + ctx.jitter(CATCH_UP_INTERVAL.0, CATCH_UP_INTERVAL.1);
         }
     }
 
     /// Schedules a check for missed writes if this voter's store digest has differed from those of the other
     /// voters. Returns whether to send the digest `own` to them now.
-    pub fn check_drift(&mut self, now: Mono, name: &WorkloadName, own: ReplicaDigest) -> bool {
+    pub fn check_data_drift(&mut self, now: Mono, name: &WorkloadName, own: ReplicaDigest) -> bool {
         let Some(state) = self.groups.get_mut(name) else { return false };
-        if state.drift.needs_catch_up(now, own.key_count) {
+        if state.data_drift_detector.needs_catch_up(now, own.key_count) {
             state.next_catch_up_at = state.next_catch_up_at.min(now);
         }
-        state.drift.should_send_digest(now, own.checksum)
+        state.data_drift_detector.should_send_digest(now, own.checksum)
     }
 
     /// Handles a digest received from one of the current `voters`.
@@ -208,7 +210,7 @@ impl VoterManager {
         (theirs, own): (u64, ReplicaDigest),
     ) {
         if let Some(state) = self.groups.get_mut(name) {
-            state.drift.on_digest(now, (from, voters), theirs, own.checksum);
+            state.data_drift_detector.on_digest(now, (from, voters), theirs, own.checksum);
         }
     }
 
@@ -230,7 +232,8 @@ impl VoterManager {
             if rank(&own) > rank(&roster) {
                 roster.election = own.election;
             }
-            roster.discarded_voter_set = roster.discarded_voter_set.max(own.discarded_voter_set);
+            roster.voter_set_with_discarded_data =
+                roster.voter_set_with_discarded_data.max(own.voter_set_with_discarded_data);
             // Make it differ from the next roster, which forces that one to be published.
             roster.zone.clear();
         }
@@ -251,10 +254,10 @@ impl VoterManager {
             peers.extend(group.voters.lenders().iter().chain(group.previous_voters()).copied());
             peers.extend(group.invited_nodes());
         }
-        let missing = if is_voter { self.track_unreachable(now, group) } else { Vec::new() };
+        let missing = if is_voter { self.track_unreachable_voters(now, group) } else { Vec::new() };
         let invitation = self.propose_voters(ctx, group);
         let state = self.groups.entry(group.name.clone()).or_default();
-        (state.peers, state.holds_data, state.is_replaced) = (peers, is_involved, is_replaced);
+        (state.peers, state.must_hold_data, state.is_replaced_as_voter) = (peers, is_involved, is_replaced);
         let is_missed = |voter: &NodeId| {
             group.is_alive(*voter)
                 && group.rosters.get(voter).is_some_and(|roster| roster.unreachable_voters.contains(&ctx.me))
@@ -270,28 +273,31 @@ impl VoterManager {
         }
         let mut roster = state.own_roster.clone().unwrap_or_default();
         if is_involved {
-            roster.incarnation = local.incarnation.map(|life| (life, local.info.generation));
-            roster.certificate = local.info.certificate.to_vec();
-            (roster.zone, roster.addresses) = (local.info.zone.clone(), local.info.addresses.clone());
+            roster.incarnation = local.incarnation.map(|life| (life, local.own_node_info.generation));
+            roster.certificate = local.own_node_info.certificate.to_vec();
+            (roster.zone, roster.addresses) =
+                (local.own_node_info.zone.clone(), local.own_node_info.addresses.clone());
         }
-        roster.history = state.history.merged_with(&roster.history);
-        if !is_involved && group.any_voter_has_history(&roster.history) {
-            roster.history.clear();
+        roster.voter_change_history = state.history.decisions_to_publish(&roster.voter_change_history);
+        if !is_involved && group.any_voter_has_latest_decision(&roster.voter_change_history) {
+            roster.voter_change_history.clear();
         }
         if let Some(votes) = group.votes.get(&ctx.me) {
             roster.joined_voter_set = votes.change.unwrap_or_default();
-            roster.seal =
+            roster.sealed_for_successors =
                 votes.seals.iter().flatten().last().filter(|_| group.stores_created_at.is_some()).cloned();
         }
         if !is_voter && (is_learner || is_replaced) {
-            roster.discarded_voter_set = Some(group.own_status.joined_voter_set);
+            roster.voter_set_with_discarded_data = Some(group.own_status.joined_voter_set);
         }
-        roster.has_data = is_involved
+        roster.has_data_of_joined_voter_set = is_involved
             && !group.own_status.has_lost_state
-            && roster.discarded_voter_set != Some(roster.joined_voter_set);
-        let is_ready = |order: &&VoterOrder| group.are_ready_for_switch(&order.voters, &state.stalled_nodes);
+            && roster.voter_set_with_discarded_data != Some(roster.joined_voter_set);
+        let is_ready = |order: &&VoterChangeRequest| {
+            group.are_ready_for_switch(&order.voters, &state.nodes_with_stalled_copy)
+        };
         let target = invitation.as_ref().filter(is_ready).map(|order| &*order.voters);
-        roster.election = state.campaign.step(ctx, group, roster.election.take(), target);
+        roster.election = state.election_proposer.step(ctx, group, roster.election.take(), target);
         (roster.proposed_voters, roster.unreachable_voters) = (invitation, missing);
         roster.lost_object_count = if is_voter { local.lost_object_count } else { 0 };
         // The data of exclusive work is small, and moves with the switch.
@@ -299,13 +305,14 @@ impl VoterManager {
             CopyProgress { source_voter_set: group.voters.change(), percent: 100, is_nearly_complete: true };
         let copy =
             if group.stores_created_at.is_some() { local.copy_progress } else { is_learner.then_some(ready) };
-        let mut usage = if is_voter && group.own_status.is_active_voter { local.usage } else { Vec::new() };
-        usage.truncate(USAGE_ENTRIES_MAX);
+        let mut usage =
+            if is_voter && group.own_status.is_active_voter { local.store_usage } else { Vec::new() };
+        usage.truncate(STORE_USAGE_ENTRIES_MAX);
         state.publish_roster(ctx, group.name, roster, (copy, usage));
     }
 
     /// Records when each voter of a group became unreachable, and returns the unreachable voters.
-    fn track_unreachable(&mut self, now: Mono, group: &VoterGroup<'_>) -> Vec<NodeId> {
+    fn track_unreachable_voters(&mut self, now: Mono, group: &VoterGroup<'_>) -> Vec<NodeId> {
         let mut missing = Vec::new();
         for voter in group.voters.lenders() {
             if group.nodes.node_status(*voter).reachability == Reachability::Alive {
@@ -321,36 +328,36 @@ impl VoterManager {
     /// Returns whether a voter has been unreachable long enough to be replaced.
     fn is_due_for_replacement(&self, now: Mono, node: NodeId, keeps_data: bool) -> bool {
         let delay = if keeps_data {
-            self.replacement_delay.max(MAINTENANCE_REPLACEMENT_DELAY)
+            self.unreachable_voter_replacement_delay.max(MAINTENANCE_REPLACEMENT_DELAY)
         } else {
-            self.replacement_delay
+            self.unreachable_voter_replacement_delay
         };
         self.unreachable_since.get(&node).is_some_and(|since| now.since(*since) >= delay)
     }
 
     /// Returns the voters that this node proposes, or `None` if no change is needed or a higher-ranked voter
     /// should propose it.
-    fn propose_voters(&mut self, ctx: &Context, group: &VoterGroup<'_>) -> Option<VoterOrder> {
+    fn propose_voters(&mut self, ctx: &Context, group: &VoterGroup<'_>) -> Option<VoterChangeRequest> {
         let (now, after) = (ctx.now.mono, group.voters.change());
         let may_propose =
             group.own_status.is_active_voter && !group.own_status.has_lost_state && group.has_quorum_joined();
         let wanted = if may_propose { self.plan_next_voters(now, group).ok().flatten() } else { None };
         let state = self.groups.entry(group.name.clone()).or_default();
         let Some(voters) = wanted else {
-            state.change_needed_since = None;
+            state.voter_change_needed_since = None;
             state.copy_progress_by_node.clear();
             return None;
         };
-        let since = *state.change_needed_since.get_or_insert(now);
+        let since = *state.voter_change_needed_since.get_or_insert(now);
         let earlier = group.voters.lenders().iter().take_while(|voter| **voter != ctx.me);
         let earlier: Vec<NodeId> =
             earlier.copied().filter(|voter| group.can_vote_in_election(*voter)).collect();
-        let is_proposed = earlier.iter().any(|voter| group.invitation_of(*voter).is_some());
+        let is_proposed = earlier.iter().any(|voter| group.voter_set_proposed_by(*voter).is_some());
         if is_proposed || now < since + INVITE_DELAY_PER_RANK * earlier.len() as u32 {
             return None;
         }
         state.copy_progress_by_node.retain(|node, _| voters.contains(node));
-        state.stalled_nodes.clear();
+        state.nodes_with_stalled_copy.clear();
         for node in &voters {
             let copy = group.copy_progress_of(*node);
             let (last, at) = state.copy_progress_by_node.entry(*node).or_insert((copy, now));
@@ -359,12 +366,12 @@ impl VoterManager {
             }
             let within = if copy.is_some() { COPY_STALL_TIMEOUT } else { INVITE_RESPONSE_TIMEOUT };
             let is_stalled = now.since(*at) >= within && !copy.is_some_and(|copy| copy.is_nearly_complete);
-            state.stalled_nodes.extend(is_stalled.then_some(*node));
+            state.nodes_with_stalled_copy.extend(is_stalled.then_some(*node));
             if (is_stalled || !group.is_alive(*node)) && !group.voters.lenders().contains(node) {
-                self.avoided_until.insert(*node, now + FAILED_INVITEE_AVOID_DURATION);
+                self.failed_invitee_penalty_until.insert(*node, now + FAILED_INVITEE_PENALTY_DURATION);
             }
         }
-        Some(VoterOrder { replaced_voter_set: after, voters })
+        Some(VoterChangeRequest { replaced_voter_set: after, voters })
     }
 
     /// Returns the next voters, `None` if no change is needed, or the reason why the current voters cannot be
@@ -375,11 +382,16 @@ impl VoterManager {
         group: &VoterGroup<'_>,
     ) -> Result<Option<Vec<NodeId>>, VoterChangeObstacle> {
         let is_overdue = |node, keeps_data| self.is_due_for_replacement(now, node, keeps_data);
-        let wanted =
-            planning::choose_next_voters(group, is_overdue, |node| self.avoided_until.contains_key(&node));
+        let wanted = planning::choose_next_voters(group, is_overdue, |node| {
+            self.failed_invitee_penalty_until.contains_key(&node)
+        });
         let is_full =
             self.groups.get(group.name).is_some_and(|state| state.history.len() >= VOTER_HISTORY_MAX);
-        if is_full && matches!(wanted, Ok(Some(_))) { Err(VoterChangeObstacle::HistoryFull) } else { wanted }
+        if is_full && matches!(wanted, Ok(Some(_))) {
+            Err(VoterChangeObstacle::VoterHistoryFull)
+        } else {
+            wanted
+        }
     }
 
     /// Returns a workload's current voters, derived from the voters in its specification (`first`) and the
@@ -425,9 +437,12 @@ impl VoterGroupState {
             self.usage_published_at = now;
         }
         (roster.copy_progress, roster.store_usage) = (copy, usage);
-        roster
-            .history
-            .drain(..roster.history.len().saturating_sub(VOTER_HISTORY_MAX + EARLIER_DECISIONS_MAX));
+        roster.voter_change_history.drain(
+            ..roster
+                .voter_change_history
+                .len()
+                .saturating_sub(VOTER_HISTORY_MAX + VOTER_CHANGES_BEFORE_SPEC_MAX),
+        );
         ctx.publish_record(RecordKind::ROSTER, name.as_str(), wire::encode(&roster), Vec::new());
         (self.own_roster, self.roster_published_at) = (Some(roster), now);
     }

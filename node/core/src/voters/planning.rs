@@ -2,7 +2,7 @@
 
 use super::view::{Reachability, VoterGroup, VoterNodeLookup};
 use crate::common::Quorum;
-use crate::durability::{TARGET_COPY_COUNT, VoterChangeObstacle, VoterOrder};
+use crate::durability::{TARGET_COPY_COUNT, VoterChangeObstacle, VoterChangeRequest};
 use orbweave_model::{Labels, NodeId, WorkloadName};
 use orbweave_scheduler::rank;
 use std::cmp::Reverse;
@@ -17,7 +17,7 @@ pub(crate) fn choose_initial_voters(
 ) -> Vec<NodeId> {
     let is_here = |node: &&NodeId| nodes.node_status(**node).zone == Some(zone);
     let is_large = candidates.iter().filter(is_here).count() >= TARGET_COPY_COUNT;
-    let spreads = across_zones || !nodes.has_zone_for_all_copies();
+    let spreads = across_zones || !nodes.any_zone_fits_all_store_copies();
     let count = if candidates.len() < TARGET_COPY_COUNT { 1 } else { TARGET_COPY_COUNT };
     let home = (spreads || is_large || count == 1).then_some(zone);
     let choice = VoterSelector {
@@ -27,7 +27,7 @@ pub(crate) fn choose_initial_voters(
         home_zone: home,
         required_memory_bytes: 0,
         invited_nodes: BTreeSet::new(),
-        is_avoided: &|_| false,
+        is_recently_failed_invitee: &|_| false,
     };
     choice.add_best_candidates(Vec::new(), candidates, count)
 }
@@ -51,10 +51,11 @@ pub(super) fn choose_next_voters(
     let current = group.voters.lenders();
     let is_same =
         |next: &Vec<NodeId>| next.len() == current.len() && next.iter().all(|n| current.contains(n));
-    let is_open =
-        |order: &VoterOrder| order.replaced_voter_set == group.voters.change() && !is_same(&order.voters);
-    let wanted = match &group.operator_order {
-        Some(order) if is_open(order) && is_voter_order_feasible(group, &order.voters) => {
+    let is_open = |order: &VoterChangeRequest| {
+        order.replaced_voter_set == group.voters.change() && !is_same(&order.voters)
+    };
+    let wanted = match &group.operator_voter_request {
+        Some(order) if is_open(order) && is_operator_voter_request_feasible(group, &order.voters) => {
             Some(order.voters.clone())
         }
         _ => plan_repair(group, is_overdue, &is_avoided)
@@ -79,7 +80,7 @@ fn check_quorum(group: &VoterGroup<'_>) -> Result<(), VoterChangeObstacle> {
 
 /// Returns whether an operator's request to switch to `voters` can be carried out. A request whose new voters
 /// are unavailable is skipped, so that it does not block repairs.
-fn is_voter_order_feasible(group: &VoterGroup<'_>, voters: &[NodeId]) -> bool {
+fn is_operator_voter_request_feasible(group: &VoterGroup<'_>, voters: &[NodeId]) -> bool {
     let is_fine = |node: &NodeId| {
         group.voters.lenders().contains(node)
             || (group.is_alive(*node) && !group.nodes.node_status(*node).is_drained)
@@ -99,20 +100,21 @@ fn plan_repair(
     let urgency = |node: &NodeId| {
         let member = nodes.node_status(*node);
         let is_leaving = member.reachability == Reachability::Revoked
-            || (member.is_drained && !member.keeps_data)
-            || (member.reachability == Reachability::Unreachable && is_overdue(*node, member.keeps_data));
+            || (member.is_drained && !member.is_drained_keeping_data)
+            || (member.reachability == Reachability::Unreachable
+                && is_overdue(*node, member.is_drained_keeping_data));
         is_leaving.then_some(member.reachability != Reachability::Alive)
     };
     let leaving = current.iter().filter(|node| urgency(node).is_some()).max_by_key(|node| urgency(node));
     let wait_reason =
         current.iter().map(|node| nodes.node_status(*node)).find_map(|member| match member.reachability {
-            _ if member.keeps_data => Some(VoterChangeObstacle::Maintenance),
+            _ if member.is_drained_keeping_data => Some(VoterChangeObstacle::VoterInMaintenance),
             Reachability::Alive => None,
             _ => Some(VoterChangeObstacle::WaitingForVoter),
         });
     // The current voters were chosen explicitly by an operator.
     let is_pinned =
-        group.operator_order.as_ref().zip(group.voters.next.as_ref()).is_some_and(|(order, next)| {
+        group.operator_voter_request.as_ref().zip(group.voters.next.as_ref()).is_some_and(|(order, next)| {
             order.replaced_voter_set == next.after && order.voters == next.voters
         });
     let grows = current.len() < TARGET_COPY_COUNT && !is_pinned;
@@ -123,7 +125,10 @@ fn plan_repair(
     // Voters that span zones stay spread, even if a zone temporarily has three nodes while one is being
     // replaced.
     let spans = current.iter().filter_map(zone_of).collect::<BTreeSet<_>>().len() > 1;
-    let spreads = || is_stores && (group.spans_zones_by_request || spans || !nodes.has_zone_for_all_copies());
+    let spreads = || {
+        is_stores
+            && (group.manifest_requests_cross_zone_voters || spans || !nodes.any_zone_fits_all_store_copies())
+    };
     let crowded = crowded.filter(|_| !is_pinned && wait_reason.is_none() && spreads());
     if leaving.is_none() && !grows && crowded.is_none() {
         return wait_reason.map_or(Ok(None), Err);
@@ -141,7 +146,7 @@ fn plan_repair(
         home_zone: home,
         required_memory_bytes: bytes,
         invited_nodes: invited,
-        is_avoided,
+        is_recently_failed_invitee: is_avoided,
     };
     let without = |gone: &NodeId| current.iter().copied().filter(|node| node != gone).collect::<Vec<_>>();
     let staying: Vec<NodeId> = current.iter().copied().filter(|node| urgency(node).is_none()).collect();
@@ -182,7 +187,7 @@ struct VoterSelector<'a> {
     required_memory_bytes: u64,
     /// Nodes that were already invited to become voters, and have started to copy the data.
     invited_nodes: BTreeSet<NodeId>,
-    is_avoided: &'a dyn Fn(NodeId) -> bool,
+    is_recently_failed_invitee: &'a dyn Fn(NodeId) -> bool,
 }
 
 impl VoterSelector<'_> {
@@ -219,7 +224,8 @@ impl VoterSelector<'_> {
                 let differs = others
                     .map(|other| member.labels.map_or(0, |own| count_differing_labels(own, other)))
                     .min();
-                let is_last_choice = ((self.is_avoided)(*node), member.is_legacy, lacks_memory);
+                let is_last_choice =
+                    ((self.is_recently_failed_invitee)(*node), member.runs_older_release, lacks_memory);
                 (is_last_choice, zone_cost, !is_invited, Reverse(differs))
             };
             let Some(best) = (0..ranked.len()).min_by_key(|i| cost(&ranked[*i])) else { break };

@@ -5,27 +5,27 @@ use orbweave_model::{Mono, NodeId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-const PING_INTERVAL: Duration = Duration::from_secs(2);
+const REMOTE_VOTER_PING_INTERVAL: Duration = Duration::from_secs(2);
 /// Time without a response to probes after which a voter in another zone is considered unreachable.
 const PROBE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(7);
 /// Time for which this node stays linked to a store's voters after its last operation on the store.
-const STORE_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
-/// Minimum interval at which this node sends its roster to a node whose requests are addressed to an outdated
-/// voter set.
-const ROSTER_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
+const IDLE_STORE_LINK_TIMEOUT: Duration = Duration::from_secs(600);
+/// Minimum interval between two rosters that this node sends to the same peer, to correct that peer's
+/// outdated list of voters.
+const ROSTER_RESEND_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(crate) struct RemoteVoterTracker {
     /// The time at which this node last sent its roster to each node that addressed an outdated voter set.
     roster_sent_at: BTreeMap<(NodeId, WorkloadName), Mono>,
-    probes: BTreeMap<NodeId, Probe>,
+    probes: BTreeMap<NodeId, RemoteVoterProbe>,
     has_linked_to_remote_zone: bool,
     /// The time at which this node last used each workload's stores.
-    last_used_by_workload: BTreeMap<WorkloadName, Mono>,
+    stores_last_used_at_by_workload: BTreeMap<WorkloadName, Mono>,
 }
 
 #[derive(Debug)]
-struct Probe {
+struct RemoteVoterProbe {
     started_at: Mono,
     last_seen: Option<Mono>,
     next_ping_at: Mono,
@@ -34,39 +34,39 @@ struct Probe {
 impl RemoteVoterTracker {
     /// Records that this node used a workload's stores. Returns `true` if they were not already in use.
     pub fn record_store_use(&mut self, now: Mono, name: &WorkloadName) -> bool {
-        let known = self.last_used_by_workload.get_mut(name).map(|last| *last = now);
-        known.is_none() && self.last_used_by_workload.insert(name.clone(), now).is_none()
+        let known = self.stores_last_used_at_by_workload.get_mut(name).map(|last| *last = now);
+        known.is_none() && self.stores_last_used_at_by_workload.insert(name.clone(), now).is_none()
     }
 
     /// Returns whether a roster may be sent to `user` now, and if so records it as sent.
     pub fn may_send_roster(&mut self, now: Mono, user: NodeId, name: &WorkloadName) -> bool {
-        self.roster_sent_at.retain(|_, at| now < *at + ROSTER_UPDATE_INTERVAL);
+        self.roster_sent_at.retain(|_, at| now < *at + ROSTER_RESEND_INTERVAL_MIN);
         let key = (user, name.clone());
         !self.roster_sent_at.contains_key(&key) && self.roster_sent_at.insert(key, now).is_none()
     }
 
     /// Records a link to another zone. Returns `true` if it is the first since this node started.
-    pub fn record_remote_link(&mut self) -> bool {
+    pub fn record_cross_zone_link(&mut self) -> bool {
         !std::mem::replace(&mut self.has_linked_to_remote_zone, true)
     }
 
     pub fn is_store_in_use(&self, name: &WorkloadName) -> bool {
-        self.last_used_by_workload.contains_key(name)
+        self.stores_last_used_at_by_workload.contains_key(name)
     }
 
     /// Sets the remote voters to probe, and returns those that are due for a ping.
     pub fn take_due_probes(&mut self, now: Mono, nodes: &BTreeSet<NodeId>) -> Vec<NodeId> {
-        self.last_used_by_workload.retain(|_, last| now < *last + STORE_IDLE_TIMEOUT);
+        self.stores_last_used_at_by_workload.retain(|_, last| now < *last + IDLE_STORE_LINK_TIMEOUT);
         self.probes.retain(|node, _| nodes.contains(node));
         let mut due = Vec::new();
         for node in nodes {
-            let probe = self.probes.entry(*node).or_insert(Probe {
+            let probe = self.probes.entry(*node).or_insert(RemoteVoterProbe {
                 started_at: now,
                 last_seen: None,
                 next_ping_at: now,
             });
             if probe.next_ping_at <= now {
-                probe.next_ping_at = now + PING_INTERVAL;
+                probe.next_ping_at = now + REMOTE_VOTER_PING_INTERVAL;
                 due.push(*node);
             }
         }

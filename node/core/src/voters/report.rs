@@ -5,7 +5,7 @@ use super::view::{Reachability, VoterGroup};
 use crate::common::Quorum;
 use crate::durability::roster::RosterStoreUsage;
 use crate::durability::{
-    GroupHealth, GroupKind, GroupReport, NodeStopRisk, RiskKind, StoreUsage, TARGET_COPY_COUNT,
+    GroupHealth, GroupKind, GroupReport, NodeStopRisk, NodeStopRiskKind, StoreUsage, TARGET_COPY_COUNT,
     VoterChangeObstacle, VoterChangeReport, VoterReport, VoterState,
 };
 use orbweave_model::{Mono, Namespace, NodeId};
@@ -22,7 +22,7 @@ impl VoterGroup<'_> {
             && self.voters.next.as_ref().is_some_and(|next| next.after == self.joined_voter_set(node));
         let stays = stays
             && self.previous_voters().contains(&node)
-            && self.rosters.get(&node).is_none_or(|r| r.has_data);
+            && self.rosters.get(&node).is_none_or(|r| r.has_data_of_joined_voter_set);
         let is_lost = node == self.me && self.own_status.has_lost_state;
         let state = match member.reachability {
             Reachability::Revoked => VoterState::Revoked,
@@ -38,7 +38,7 @@ impl VoterGroup<'_> {
             zone: member.zone.map(str::to_owned),
             state,
             is_drained: member.is_drained,
-            runs_outdated_release: member.is_legacy,
+            runs_outdated_release: member.runs_older_release,
         }
     }
 
@@ -56,7 +56,7 @@ impl VoterGroup<'_> {
 
     /// Returns whether a decided change of voters is in progress and can finish, meaning that the nodes to
     /// copy from and a majority of the new voters are alive.
-    fn is_voter_change_completing(&self) -> bool {
+    fn can_voter_change_finish(&self) -> bool {
         let (voters, is_alive) = (self.voters.lenders(), |node: &NodeId| self.is_alive(*node));
         let has_source = Quorum(&self.voters.voters).has_majority(is_alive)
             || voters.iter().any(|voter| is_alive(voter) && self.has_joined(*voter));
@@ -66,7 +66,7 @@ impl VoterGroup<'_> {
 
 impl VoterManager {
     /// Returns the voter change in progress, or the obstacle that prevents one.
-    fn change_report(
+    fn voter_change_report(
         &self,
         now: Mono,
         group: &VoterGroup<'_>,
@@ -76,16 +76,16 @@ impl VoterManager {
             let to = to.iter().map(|node| group.voter_report(*node, is_decided)).collect();
             VoterChangeReport { previous_voters: from.to_vec(), new_voters: to, is_decided }
         };
-        if !group.has_quorum_joined() && !group.is_voter_change_completing() {
+        if !group.has_quorum_joined() && !group.can_voter_change_finish() {
             return Err(VoterChangeObstacle::NoQuorum);
         }
         if !group.previous_voters().is_empty() {
             return Ok(Some(report(group.previous_voters(), voters, true)));
         }
         let planned = self.plan_next_voters(now, group);
-        let invited = voters.iter().find_map(|voter| group.invitation_of(*voter));
+        let invited = voters.iter().find_map(|voter| group.voter_set_proposed_by(*voter));
         let is_ordered = group
-            .operator_order
+            .operator_voter_request
             .as_ref()
             .is_some_and(|order| order.replaced_voter_set == group.voters.change());
         let next = match (planned, invited) {
@@ -108,14 +108,14 @@ impl VoterManager {
         let voters: Vec<VoterReport> = nodes.iter().map(|node| group.voter_report(*node, true)).collect();
         let copies = voters.iter().filter(|voter| voter.state == VoterState::Ready).count();
         let health = match copies {
-            _ if copies < Quorum(nodes).size() && !group.is_voter_change_completing() => {
+            _ if copies < Quorum(nodes).majority_size() && !group.can_voter_change_finish() => {
                 GroupHealth::Unavailable
             }
             _ if copies < nodes.len() => GroupHealth::Degraded,
             ..TARGET_COPY_COUNT => GroupHealth::Unreplicated,
             _ => GroupHealth::Healthy,
         };
-        let change = self.change_report(now, group);
+        let change = self.voter_change_report(now, group);
         let obstacle = change.as_ref().err().copied();
         let lost =
             nodes.iter().filter_map(|node| group.rosters.get(node)).map(|roster| roster.lost_object_count);
@@ -144,7 +144,7 @@ impl VoterManager {
     pub fn risk_of_stopping(&self, now: Mono, group: &VoterGroup<'_>, node: NodeId) -> Option<NodeStopRisk> {
         let voters = group.voters.lenders();
         let risk = |kind, obstacle| Some(NodeStopRisk { workload: group.name.clone(), kind, obstacle });
-        let change = self.change_report(now, group);
+        let change = self.voter_change_report(now, group);
         if !voters.contains(&node) {
             // While cut off from the voters, this node cannot know whether they have elected `node`.
             let (own, other) = (group.nodes.node_status(group.me), group.nodes.node_status(node));
@@ -154,11 +154,11 @@ impl VoterManager {
                 && !is_state_known
                 && !group.previous_voters().contains(&node)
             {
-                return risk(RiskKind::Unknown, Some(VoterChangeObstacle::NoQuorum));
+                return risk(NodeStopRiskKind::Unknown, Some(VoterChangeObstacle::NoQuorum));
             }
             // An invited node may be elected at any moment, until the voters have seen that it is drained.
             let is_needed = group.previous_voters().contains(&node) || group.is_learner(node);
-            return risk(RiskKind::CopyBeingMoved, change.err()).filter(|_| is_needed);
+            return risk(NodeStopRiskKind::CopyBeingMoved, change.err()).filter(|_| is_needed);
         }
         let others = || voters.iter().copied().filter(|voter| *voter != node && group.is_alive(*voter));
         let ready = others().filter(|voter| group.has_joined(*voter)).count();
@@ -170,10 +170,10 @@ impl VoterManager {
             .filter(|_| others().count() == ready || !group.has_quorum_joined());
         let member = group.nodes.node_status(node);
         match change {
-            _ if ready == 0 => risk(RiskKind::OnlyCopy, obstacle),
-            _ if ready < Quorum(voters).size() => risk(RiskKind::QuorumLost, obstacle),
-            Ok(Some(_)) => risk(RiskKind::CopyBeingMoved, None),
-            Err(obstacle) if member.is_drained => risk(RiskKind::CopyBeingMoved, Some(obstacle)),
+            _ if ready == 0 => risk(NodeStopRiskKind::OnlyCopy, obstacle),
+            _ if ready < Quorum(voters).majority_size() => risk(NodeStopRiskKind::QuorumLost, obstacle),
+            Ok(Some(_)) => risk(NodeStopRiskKind::CopyBeingMoved, None),
+            Err(obstacle) if member.is_drained => risk(NodeStopRiskKind::CopyBeingMoved, Some(obstacle)),
             _ => None,
         }
     }

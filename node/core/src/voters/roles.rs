@@ -2,22 +2,22 @@
 
 use super::view::VoterGroup;
 use crate::common::Quorum;
-use crate::durability::extension::SourceState;
+use crate::durability::extension::CopySourceVoterState;
 use crate::exclusive::Change;
 use crate::replica::plan::{CopyGoal, CopyPlan};
 use orbweave_model::NodeId;
 
 impl VoterGroup<'_> {
-    fn source_state_of(&self, node: NodeId) -> SourceState {
+    fn voter_status_as_copy_source(&self, node: NodeId) -> CopySourceVoterState {
         let seal = self.votes.get(&node).and_then(|votes| votes.seals.as_ref()?.last());
-        SourceState {
+        CopySourceVoterState {
             joined_voter_set: self.joined_voter_set(node),
-            sealed_for: seal.map(|seal| seal.change),
+            sealed_for_voter_set: seal.map(|seal| seal.change),
         }
     }
 
     /// Returns whether this node holds the complete data of the voter set that it last joined.
-    fn has_own_data(&self, discarded: Option<Change>) -> bool {
+    fn has_complete_local_data(&self, discarded: Option<Change>) -> bool {
         let term = self.own_status.joined_voter_set;
         self.voters.has((term, self.me)) && discarded != Some(term) && !self.own_status.has_lost_state
     }
@@ -47,28 +47,29 @@ impl VoterGroup<'_> {
             !is_joining || voters.iter().any(|v| *v != me && self.joined_voter_set(*v) == current);
         let (base, goal) = match &self.voters.next {
             _ if voters.contains(&me) && tenure.has_lost_state && may_have_voted => {
-                ((current, voters), CopyGoal::Repair)
+                ((current, voters), CopyGoal::RestoreLostState)
             }
-            Some(next) if is_joining => ((next.after, &*self.voters.voters), CopyGoal::Join(current)),
+            Some(next) if is_joining => ((next.after, &*self.voters.voters), CopyGoal::JoinVoterSet(current)),
             _ if voters.contains(&me)
                 && tenure.is_active_voter
                 && self.invited_nodes().any(|node| node == me) =>
             {
-                ((current, voters), CopyGoal::Prepare)
+                ((current, voters), CopyGoal::PrepareForVoterChange)
             }
             _ if self.is_learner(me) && discarded == Some(tenure.joined_voter_set) => {
-                ((current, voters), CopyGoal::Prepare)
+                ((current, voters), CopyGoal::PrepareForVoterChange)
             }
             _ if is_behind && tenure.is_active_voter && self.can_catch_up() => {
                 ((current, voters), CopyGoal::CatchUp)
             }
             _ => return None,
         };
-        let keeps_own = tenure.joined_voter_set == base.0 && self.has_own_data(discarded);
+        let keeps_own = tenure.joined_voter_set == base.0 && self.has_complete_local_data(discarded);
         // A voter that never joined the base set has accepted nothing in it.
         let is_complete =
             keeps_own || (tenure.joined_voter_set.number() < base.0.number() && !tenure.has_lost_state);
-        let has_sealed = goal != CopyGoal::Repair && self.source_state_of(me).sealed_for == Some(current);
+        let has_sealed = goal != CopyGoal::RestoreLostState
+            && self.voter_status_as_copy_source(me).sealed_for_voter_set == Some(current);
         let is_source = |node: &&NodeId| {
             **node != me
                 && self.is_alive(**node)
@@ -78,21 +79,22 @@ impl VoterGroup<'_> {
         holders.sort_unstable();
         holders.dedup();
         let source = |node: &NodeId| {
-            if !self.nodes.node_status(*node).is_legacy {
+            if !self.nodes.node_status(*node).runs_older_release {
                 return Some((*node, None));
             }
             // A node on an older release sends its data only once, so the data must be final.
-            let standing = self.source_state_of(*node);
-            let is_final = standing.joined_voter_set == current || standing.sealed_for == Some(current);
-            (!matches!(goal, CopyGoal::Prepare | CopyGoal::CatchUp) && is_final)
+            let standing = self.voter_status_as_copy_source(*node);
+            let is_final =
+                standing.joined_voter_set == current || standing.sealed_for_voter_set == Some(current);
+            (!matches!(goal, CopyGoal::PrepareForVoterChange | CopyGoal::CatchUp) && is_final)
                 .then_some((*node, Some(standing)))
         };
         Some(CopyPlan {
             stores_created_at: since,
-            base_voter_set: (base.0, base.1.to_vec()),
+            source_voter_set: (base.0, base.1.to_vec()),
             goal,
             keeps_local_replica: keeps_own,
-            counts_own_replica: matches!(goal, CopyGoal::Join(_))
+            own_replica_counts_toward_majority: matches!(goal, CopyGoal::JoinVoterSet(_))
                 && base.1.contains(&me)
                 && has_sealed
                 && is_complete,
@@ -102,25 +104,25 @@ impl VoterGroup<'_> {
         })
     }
 
-    /// Returns this node's voter status for serving a copy of the voter set `base` to the node `to`, and
-    /// whether this node has the data of that set. Returns `None` if this node must not serve the copy.
+    /// Returns the status with which this node serves the data of voter set `base` to the node `to`: its
+    /// voter status, and whether it has that data. Returns `None` if this node must not serve the copy.
     pub fn copy_source_status(
         &self,
         to: NodeId,
         base: Change,
         discarded: Option<Change>,
-    ) -> Option<(SourceState, bool)> {
+    ) -> Option<(CopySourceVoterState, bool)> {
         if !self.own_status.has_intact_state || !(self.voters.names(&to) || self.is_learner(to)) {
             return None;
         }
-        let (term, standing) = (self.own_status.joined_voter_set, self.source_state_of(self.me));
+        let (term, standing) = (self.own_status.joined_voter_set, self.voter_status_as_copy_source(self.me));
         let follows_base =
             self.voters.next.as_ref().is_some_and(|next| next.after == base && next.change == term);
         if term == base || follows_base {
-            self.has_own_data(discarded).then_some((standing, true))
+            self.has_complete_local_data(discarded).then_some((standing, true))
         } else {
             // This node never joined that set, and having sealed, it never will.
-            let has_sealed = standing.sealed_for.is_some_and(|next| next.number() > base.number());
+            let has_sealed = standing.sealed_for_voter_set.is_some_and(|next| next.number() > base.number());
             (term.number() < base.number() && has_sealed).then_some((standing, false))
         }
     }

@@ -5,8 +5,8 @@ use super::history::VoterHistory;
 use super::planning::{choose_initial_voters, choose_next_voters};
 use super::view::{PublishedVoterRecords, Reachability, VoterGroup, VoterNodeLookup, VoterNodeStatus};
 use crate::context::Context;
-use crate::durability::roster::{Election, Roster};
-use crate::durability::{VoterChangeObstacle, VoterOrder};
+use crate::durability::roster::{Roster, VoterElectionState};
+use crate::durability::{VoterChangeObstacle, VoterChangeRequest};
 use crate::exclusive::Exclusive;
 use crate::leases::VoterStatus;
 use crate::testing::TestMesh;
@@ -66,11 +66,11 @@ impl Fleet {
             voters,
             stores_created_at: Some(Wall(1)),
             is_data_deleted: false,
-            spans_zones_by_request: false,
-            is_known_to_legacy_nodes: true,
+            manifest_requests_cross_zone_voters: false,
+            are_voters_known_to_legacy_nodes: true,
             rosters: BTreeMap::new(),
             votes: BTreeMap::new(),
-            operator_order: None,
+            operator_voter_request: None,
             me: voters.lenders()[0],
             own_status: VoterStatus {
                 is_active_voter: true,
@@ -117,9 +117,9 @@ impl VoterNodeLookup for Fleet {
             zone: Some(self.zones[number]),
             labels: Some(&self.labels[number]),
             free_memory_bytes: None,
-            is_legacy: self.legacy.contains(&number),
+            runs_older_release: self.legacy.contains(&number),
             is_drained: self.drained.contains(&number),
-            keeps_data: false,
+            is_drained_keeping_data: false,
         }
     }
 
@@ -129,7 +129,7 @@ impl VoterNodeLookup for Fleet {
         self.ids(&(0..self.zones.len()).filter(is_open).collect::<Vec<_>>())
     }
 
-    fn has_zone_for_all_copies(&self) -> bool {
+    fn any_zone_fits_all_store_copies(&self) -> bool {
         self.zones.iter().any(|zone| self.zones.iter().filter(|other| *other == zone).count() >= 3)
     }
 
@@ -198,31 +198,38 @@ fn no_site_gets_two_of_three_voters() {
 fn an_order_for_one_voter_is_not_undone_by_growth() {
     let fleet = Fleet::new(&["a"; 3]);
     let three = fleet.voters(&[0, 1, 2]);
-    let order = Some(VoterOrder { replaced_voter_set: three.change(), voters: fleet.ids(&[2]) });
+    let order = Some(VoterChangeRequest { replaced_voter_set: three.change(), voters: fleet.ids(&[2]) });
     assert_eq!(
-        fleet.plan(&VoterGroup { operator_order: order.clone(), ..fleet.group(&three) }, false),
+        fleet.plan(&VoterGroup { operator_voter_request: order.clone(), ..fleet.group(&three) }, false),
         Ok(Some(vec![2]))
     );
     let small = fleet.voters(&[2]);
-    let unchanged = VoterGroup { operator_order: order.clone(), ..fleet.group(&small) };
+    let unchanged = VoterGroup { operator_voter_request: order.clone(), ..fleet.group(&small) };
     assert_eq!(
         fleet.plan(&unchanged, false),
         Ok(Some(vec![0, 1, 2])),
         "an order that changes nothing is ignored"
     );
     let one = three.followed_by(fleet.ids(&[2]));
-    assert_eq!(fleet.plan(&VoterGroup { operator_order: order, ..fleet.group(&one) }, false), Ok(None));
+    assert_eq!(
+        fleet.plan(&VoterGroup { operator_voter_request: order, ..fleet.group(&one) }, false),
+        Ok(None)
+    );
 }
 
 /// Simulates an election among three voters, each with its own target and its own outdated view of the other
 /// rosters. Returns every state that a voter published.
-fn run_election(fleet: &Fleet, seed: u64, targets: [Option<[usize; 3]>; 3]) -> Vec<(NodeId, Election)> {
+fn run_election(
+    fleet: &Fleet,
+    seed: u64,
+    targets: [Option<[usize; 3]>; 3],
+) -> Vec<(NodeId, VoterElectionState)> {
     let (papers, voters) = (TestMesh::new(), fleet.voters(&[0, 1, 2]));
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mut contexts = [1, 2, 3].map(|number| papers.context(number));
     let mut campaigns = [(); 3].map(|()| ElectionProposer::default());
     let mut views = [(); 3].map(|()| BTreeMap::new());
-    let mut states: [Option<Election>; 3] = Default::default();
+    let mut states: [Option<VoterElectionState>; 3] = Default::default();
     let mut published = Vec::new();
     for _ in 0..120 {
         let (i, other) = (rng.random_range(0..3), rng.random_range(0..3));
@@ -240,7 +247,7 @@ fn run_election(fleet: &Fleet, seed: u64, targets: [Option<[usize; 3]>; 3]) -> V
 }
 
 /// Returns the distinct voter sets that a node resolves as each state is published.
-fn outcomes(fleet: &Fleet, published: Vec<(NodeId, Election)>) -> BTreeSet<Vec<NodeId>> {
+fn outcomes(fleet: &Fleet, published: Vec<(NodeId, VoterElectionState)>) -> BTreeSet<Vec<NodeId>> {
     let mut seen = PublishedVoterRecords::default();
     let outcome = |(node, election)| {
         seen.rosters.insert(node, Arc::new(Roster { election: Some(election), ..Roster::default() }));
@@ -287,9 +294,9 @@ fn a_history_proves_the_voters_without_its_signers_and_cannot_be_altered() {
     };
     let mut history = VoterHistory::default();
     history.resolve_current_voters(ctx, &fleet.name, &seen, first.clone());
-    let decision = history.merged_with(&[]).remove(0);
+    let decision = history.decisions_to_publish(&[]).remove(0);
     let found = |name: &str, decision| {
-        let roster = Arc::new(Roster { history: vec![decision], ..Roster::default() });
+        let roster = Arc::new(Roster { voter_change_history: vec![decision], ..Roster::default() });
         let seen = PublishedVoterRecords {
             rosters: BTreeMap::from([(fleet.contexts[4].me, roster)]),
             votes: Vec::new(),

@@ -1,7 +1,7 @@
 //! The inputs to voter selection.
 
 use crate::common::Quorum;
-use crate::durability::VoterOrder;
+use crate::durability::VoterChangeRequest;
 use crate::durability::roster::{CopyProgress, Roster, RosterStoreUsage, VoterChangeDecision};
 use crate::exclusive::{Change, Exclusive};
 use crate::leases::VoterStatus;
@@ -26,14 +26,14 @@ pub(crate) struct VoterGroup<'a> {
     pub stores_created_at: Option<Wall>,
     /// Whether the workload's data has been deleted.
     pub is_data_deleted: bool,
-    pub spans_zones_by_request: bool,
-    /// Whether nodes on an older release, which do not read rosters, can derive the current voters from the
-    /// specification and the seals.
-    pub is_known_to_legacy_nodes: bool,
+    pub manifest_requests_cross_zone_voters: bool,
+    /// Whether nodes on an older release can determine the current voters. Such nodes do not read rosters, so
+    /// they rely on the specification and on the handovers in vote records.
+    pub are_voters_known_to_legacy_nodes: bool,
     pub rosters: BTreeMap<NodeId, Arc<Roster>>,
     pub votes: BTreeMap<NodeId, Votes>,
     /// The most recent voter change requested by an operator.
-    pub operator_order: Option<VoterOrder>,
+    pub operator_voter_request: Option<VoterChangeRequest>,
     pub me: NodeId,
     pub own_status: VoterStatus,
     pub nodes: &'a dyn VoterNodeLookup,
@@ -41,10 +41,10 @@ pub(crate) struct VoterGroup<'a> {
 
 /// This node's identity, and the state of its copy of a voter group's data.
 pub(crate) struct LocalVoterState<'a> {
-    pub info: &'a NodeInfo,
+    pub own_node_info: &'a NodeInfo,
     pub incarnation: Option<Life>,
     pub copy_progress: Option<CopyProgress>,
-    pub usage: Vec<RosterStoreUsage>,
+    pub store_usage: Vec<RosterStoreUsage>,
     pub lost_object_count: u64,
 }
 
@@ -53,7 +53,7 @@ pub(crate) trait VoterNodeLookup {
     /// Returns the nodes that can become voters: members of this zone, and gateways of other zones.
     fn candidates(&self) -> Vec<NodeId>;
     /// Returns whether any zone has enough nodes to hold all three copies of a store.
-    fn has_zone_for_all_copies(&self) -> bool;
+    fn any_zone_fits_all_store_copies(&self) -> bool;
     fn node_name(&self, node: NodeId) -> String;
 }
 
@@ -65,10 +65,10 @@ pub(crate) struct VoterNodeStatus<'a> {
     pub labels: Option<&'a Labels>,
     pub free_memory_bytes: Option<u64>,
     /// Whether the node runs an older release that does not support rosters.
-    pub is_legacy: bool,
+    pub runs_older_release: bool,
     pub is_drained: bool,
     /// Whether the node is drained with its data kept in place.
-    pub keeps_data: bool,
+    pub is_drained_keeping_data: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,11 +93,11 @@ impl VoterGroup<'_> {
 
     /// Returns whether `node` has joined the current voter set and has its data.
     pub(super) fn has_joined(&self, node: NodeId) -> bool {
-        let has_data = self
-            .rosters
-            .get(&node)
-            .is_none_or(|roster| roster.has_data || roster.joined_voter_set < self.joined_voter_set(node));
-        let sees_its_set = self.is_known_to_legacy_nodes || !self.nodes.node_status(node).is_legacy;
+        let has_data = self.rosters.get(&node).is_none_or(|roster| {
+            roster.has_data_of_joined_voter_set || roster.joined_voter_set < self.joined_voter_set(node)
+        });
+        let sees_its_set =
+            self.are_voters_known_to_legacy_nodes || !self.nodes.node_status(node).runs_older_release;
         self.joined_voter_set(node) == self.voters.change() && has_data && sees_its_set
     }
 
@@ -123,11 +123,11 @@ impl VoterGroup<'_> {
     /// Returns whether a voter can currently take part in an election.
     pub(super) fn can_vote_in_election(&self, node: NodeId) -> bool {
         let member = self.nodes.node_status(node);
-        member.reachability == Reachability::Alive && !member.is_legacy && self.has_joined(node)
+        member.reachability == Reachability::Alive && !member.runs_older_release && self.has_joined(node)
     }
 
     /// Returns the nodes that `voter` proposes as the next voter set, if it has made a proposal and is alive.
-    pub(super) fn invitation_of(&self, voter: NodeId) -> Option<&[NodeId]> {
+    pub(super) fn voter_set_proposed_by(&self, voter: NodeId) -> Option<&[NodeId]> {
         let invitation = self.rosters.get(&voter)?.proposed_voters.as_ref()?;
         (invitation.replaced_voter_set == self.voters.change() && self.is_alive(voter))
             .then_some(&invitation.voters)
@@ -135,7 +135,7 @@ impl VoterGroup<'_> {
 
     /// Returns the nodes that any current voter proposes for the next voter set.
     pub fn invited_nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.voters.lenders().iter().filter_map(|voter| self.invitation_of(*voter)).flatten().copied()
+        self.voters.lenders().iter().filter_map(|voter| self.voter_set_proposed_by(*voter)).flatten().copied()
     }
 
     /// Returns whether `node` is a learner: it is invited to the next voter set, but is not yet a voter.
@@ -148,14 +148,14 @@ impl VoterGroup<'_> {
         self.rosters.get(&node)?.copy_progress.filter(|copy| copy.source_voter_set == self.voters.change())
     }
 
-    /// Returns whether a switch to `voters` would be quick, because the new voters have copied the data, and
-    /// the live voters that stay have fetched the writes that they missed. Voters that stay but are in
-    /// `stalled` are not waited for.
+    /// Returns whether a switch to `voters` would be quick. That requires the new voters to have copied the
+    /// data, and the remaining live voters to have fetched any missed writes. Remaining voters that are in
+    /// `stalled` are ignored.
     pub(super) fn are_ready_for_switch(&self, voters: &[NodeId], stalled: &BTreeSet<NodeId>) -> bool {
         let stays = |node: &NodeId| self.voters.lenders().contains(node);
         let is_ready = |node: &NodeId| {
             // A node on an older release starts copying only after the seal.
-            let copies_ahead = !self.nodes.node_status(*node).is_legacy
+            let copies_ahead = !self.nodes.node_status(*node).runs_older_release
                 && (!stays(node) || (self.stores_created_at.is_some() && self.can_vote_in_election(*node)));
             !copies_ahead || self.copy_progress_of(*node).is_some_and(|copy| copy.is_nearly_complete)
         };
@@ -171,9 +171,9 @@ impl VoterGroup<'_> {
     }
 
     /// Returns whether a current voter's roster contains the newest decision in `history`.
-    pub(super) fn any_voter_has_history(&self, history: &[VoterChangeDecision]) -> bool {
+    pub(super) fn any_voter_has_latest_decision(&self, history: &[VoterChangeDecision]) -> bool {
         let has = |voter: &NodeId| {
-            let theirs = self.rosters.get(voter).map_or(&[][..], |roster| &roster.history);
+            let theirs = self.rosters.get(voter).map_or(&[][..], |roster| &roster.voter_change_history);
             history.last().is_some_and(|last| {
                 theirs.iter().any(|decision| decision.replaced_voter_set == last.replaced_voter_set)
             })

@@ -39,8 +39,8 @@ pub(crate) struct ForwardedBatch {
     missing_blobs: BTreeSet<Hash>,
     /// The output that the worker reported.
     output: Option<LotOutput>,
-    requested_at: Mono,
-    last_seen: Mono,
+    last_request_sent_at: Mono,
+    worker_last_seen_at: Mono,
 }
 
 /// Nodes that rejected a batch, each with the time until which it is skipped.
@@ -53,7 +53,7 @@ impl Worker {
         let (Some(batch), Some(known)) = (self.batches.get(key), self.known_jobs.get(&key.0)) else {
             return;
         };
-        let forwarded = self.batches.values().filter(|batch| batch.forwarded.is_some()).count();
+        let forwarded = self.batches.values().filter(|batch| batch.forwarding_state.is_some()).count();
         if !view.is_gateway || forwarded >= FORWARDED_BATCHES_MAX {
             return;
         }
@@ -64,7 +64,7 @@ impl Worker {
         } else if spec.stewards.contains(&asked_by)
             && view.local_nodes_with_capacity(ctx, &spec, true).is_empty()
         {
-            view.mesh.remote_gateways(&spec.requires, &spec.need)
+            view.mesh.remote_gateways_with_capacity(&spec.requires, &spec.need)
         } else {
             // A forwarded batch is not forwarded again, and the coordinator itself dispatches to local nodes
             // that have capacity.
@@ -79,12 +79,12 @@ impl Worker {
         let Some(needs) = self.required_blobs(ctx, view, key) else { return };
         let Some(batch) = self.batches.get_mut(key) else { return };
         let missing = needs.iter().map(|pack| pack.hash).collect();
-        batch.forwarded = Some(ForwardedBatch {
+        batch.forwarding_state = Some(ForwardedBatch {
             worker: to,
             missing_blobs: missing,
             output: None,
-            requested_at: now,
-            last_seen: now,
+            last_request_sent_at: now,
+            worker_last_seen_at: now,
         });
         let mut providers = vec![asked_by];
         providers.extend(spec.stewards.iter().chain(spec.source.iter().flat_map(|source| &source.stewards)));
@@ -116,23 +116,24 @@ impl Worker {
         is_fetched: bool,
     ) {
         let now = ctx.now.mono;
-        let waits =
-            |batch: &&super::Batch| batch.forwarded.as_ref().is_some_and(|e| e.missing_blobs.contains(&hash));
+        let waits = |batch: &&super::Batch| {
+            batch.forwarding_state.as_ref().is_some_and(|e| e.missing_blobs.contains(&hash))
+        };
         let waiting = self.batches.iter().filter(|(_, batch)| waits(batch));
         for key in waiting.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             let Some(batch) = self.batches.get_mut(&key) else { continue };
-            let Some(forwarded) = &mut batch.forwarded else { continue };
+            let Some(forwarded) = &mut batch.forwarding_state else { continue };
             if !is_fetched {
-                batch.forwarded = None;
+                batch.forwarding_state = None;
                 continue;
             }
             forwarded.missing_blobs.remove(&hash);
             if !forwarded.missing_blobs.is_empty() {
                 continue;
             }
-            forwarded.last_seen = now;
+            forwarded.worker_last_seen_at = now;
             match forwarded.output {
-                Some(output) => self.complete_forwarded(ctx, &key, output),
+                Some(output) => self.complete_forwarded_batch(ctx, &key, output),
                 None => self.send_forwarded_run_request(ctx, view, &key),
             }
         }
@@ -149,8 +150,8 @@ impl Worker {
         let ticket = Some(known.ticket.clone());
         let Some(batch) = self.batches.get_mut(key) else { return };
         let written = (!batch.upstream_outputs.is_empty()).then(|| batch.upstream_outputs.clone());
-        let Some(forwarded) = &mut batch.forwarded else { return };
-        forwarded.requested_at = now;
+        let Some(forwarded) = &mut batch.forwarding_state else { return };
+        forwarded.last_request_sent_at = now;
         let to = forwarded.worker;
         ctx.send(to, JobMessage::Run(key.0.clone(), key.1, ticket, written));
     }
@@ -166,7 +167,7 @@ impl Worker {
         ran: &Ran,
         is_coordinator: bool,
     ) -> bool {
-        if self.on_forwarded_response(ctx, view, from, key, ran).is_some() {
+        if self.on_forwarded_batch_response(ctx, view, from, key, ran).is_some() {
             return true;
         }
         let known = self.known_jobs.get(&key.0);
@@ -181,7 +182,7 @@ impl Worker {
 
     /// Handles a worker's response about a forwarded batch. Returns `None` if this node did not forward the
     /// batch to `from`.
-    pub fn on_forwarded_response(
+    pub fn on_forwarded_batch_response(
         &mut self,
         ctx: &mut Context,
         view: &JobsView<'_>,
@@ -190,23 +191,27 @@ impl Worker {
         ran: &Ran,
     ) -> Option<()> {
         let now = ctx.now.mono;
-        let forwarded =
-            self.batches.get_mut(key)?.forwarded.as_mut().filter(|forwarded| forwarded.worker == from)?;
-        forwarded.last_seen = now;
+        let forwarded = self
+            .batches
+            .get_mut(key)?
+            .forwarding_state
+            .as_mut()
+            .filter(|forwarded| forwarded.worker == from)?;
+        forwarded.worker_last_seen_at = now;
         match ran {
             Ran::Working => {}
             Ran::Unknown => self.send_forwarded_run_request(ctx, view, key),
             Ran::Busy | Ran::Unable(_) => {
                 self.busy_until_by_node.retain(|_, until| *until > now);
                 self.busy_until_by_node.insert(from, now + BUSY_NODE_COOLDOWN);
-                self.batches.get_mut(key)?.forwarded = None;
+                self.batches.get_mut(key)?.forwarding_state = None;
             }
-            Ran::Receipt(bytes) => self.on_forwarded_receipt(ctx, from, key, bytes)?,
+            Ran::Receipt(bytes) => self.on_forwarded_batch_receipt(ctx, from, key, bytes)?,
         }
         Some(())
     }
 
-    fn on_forwarded_receipt(
+    fn on_forwarded_batch_receipt(
         &mut self,
         ctx: &mut Context,
         from: NodeId,
@@ -215,8 +220,8 @@ impl Worker {
     ) -> Option<()> {
         let known = self.known_jobs.get(&key.0)?;
         let (worker, receipt) = Receipt::open(bytes, ctx.mesh, &key.0, &*ctx.signature_verifier).ok()?;
-        let is_for = known.spec.is_valid_receipt(&receipt, known.identity, key.1);
-        let forwarded = self.batches.get_mut(key)?.forwarded.as_mut()?;
+        let is_for = known.spec.is_valid_receipt(&receipt, known.identity_hash, key.1);
+        let forwarded = self.batches.get_mut(key)?.forwarding_state.as_mut()?;
         if worker == from && is_for && forwarded.output.is_none() {
             forwarded.output = Some(LotOutput { output: receipt.output, failed: receipt.failed });
             forwarded.missing_blobs.insert(receipt.output.hash);
@@ -227,30 +232,30 @@ impl Worker {
     }
 
     /// Completes a forwarded batch whose output has been fetched, as if this node had run it.
-    fn complete_forwarded(&mut self, ctx: &mut Context, key: &BatchKey, output: LotOutput) {
-        let forwarded = self.batches.get_mut(key).and_then(|batch| batch.forwarded.take());
+    fn complete_forwarded_batch(&mut self, ctx: &mut Context, key: &BatchKey, output: LotOutput) {
+        let forwarded = self.batches.get_mut(key).and_then(|batch| batch.forwarding_state.take());
         if let Some(forwarded) = forwarded {
             ctx.send(forwarded.worker, JobMessage::Over(key.0.clone(), key.1));
         }
-        self.end_batch(ctx, key.0.clone(), key.1, Ok(output));
+        self.record_batch_outcome(ctx, key.0.clone(), key.1, Ok(output));
     }
 
     /// Polls the workers of forwarded batches, and requeues the batches whose worker has timed out.
-    pub fn tick_forwarded(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
+    pub fn tick_forwarded_batches(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
         let now = ctx.now.mono;
         let (mut retries, mut lost) = (Vec::new(), Vec::new());
         for (key, batch) in &mut self.batches {
             // Skip batches that are waiting for blobs: `on_blob_fetch_finished` handles the result of each
             // fetch.
             let Some(forwarded) =
-                batch.forwarded.as_ref().filter(|forwarded| forwarded.missing_blobs.is_empty())
+                batch.forwarding_state.as_ref().filter(|forwarded| forwarded.missing_blobs.is_empty())
             else {
                 continue;
             };
-            if now >= forwarded.last_seen + WORKER_TIMEOUT {
+            if now >= forwarded.worker_last_seen_at + WORKER_TIMEOUT {
                 lost.push((forwarded.worker, JobMessage::Over(key.0.clone(), key.1)));
-                batch.forwarded = None;
-            } else if now >= forwarded.requested_at + WORKER_POLL_INTERVAL {
+                batch.forwarding_state = None;
+            } else if now >= forwarded.last_request_sent_at + WORKER_POLL_INTERVAL {
                 retries.push(key.clone());
             }
         }

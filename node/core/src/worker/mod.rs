@@ -34,8 +34,9 @@ const BATCH_QUEUE_TIMEOUT: Duration = Duration::from_secs(3);
 const RECEIPT_RESEND_DELAY: Duration = Duration::from_secs(5);
 /// Maximum time for which an unacknowledged receipt is kept, from the start of its batch.
 const RECEIPT_TTL: Duration = Duration::from_secs(3_600);
-/// Number of cached jobs at which a worker evicts those that have no batches.
-const KNOWN_JOBS_MAX: usize = 1_024;
+/// Size limit of a worker's job cache. When it is reached, jobs that have no batches on this worker are
+/// evicted.
+const CACHED_JOBS_MAX: usize = 1_024;
 
 /// This node's state as a job worker.
 #[derive(Debug, Default)]
@@ -48,7 +49,7 @@ pub(crate) struct Worker {
 /// A job whose ticket this worker has verified.
 #[derive(Debug)]
 pub(crate) struct KnownJob {
-    pub identity: Hash,
+    pub identity_hash: Hash,
     pub author: PublicKey,
     pub spec: Arc<JobSpec>,
     options: JobOptions,
@@ -65,22 +66,22 @@ pub(crate) struct Batch {
     /// The time at which the batch started, or was queued if it has not started.
     started_at: Mono,
     receipt: Option<ByteVec>,
-    receipt_sent_at: Mono,
+    receipt_last_sent_at: Mono,
     /// Outputs of another job's tasks that are the input of this batch.
     pub upstream_outputs: Vec<Pack>,
     /// The forwarding state, while the batch is forwarded to another node.
-    pub forwarded: Option<ForwardedBatch>,
+    pub forwarding_state: Option<ForwardedBatch>,
 }
 
 impl Batch {
     /// Returns whether the batch is waiting to start.
     fn is_queued(&self) -> bool {
-        self.concurrency == 0 && self.receipt.is_none() && self.forwarded.is_none()
+        self.concurrency == 0 && self.receipt.is_none() && self.forwarding_state.is_none()
     }
 }
 
 impl Worker {
-    pub fn ticket(&self, job: &WorkloadName) -> Option<&[u8]> {
+    pub fn job_ticket(&self, job: &WorkloadName) -> Option<&[u8]> {
         self.known_jobs.get(job).map(|known| known.ticket.as_slice())
     }
 
@@ -115,7 +116,7 @@ impl Worker {
         upstream_outputs: Vec<Pack>,
     ) -> Result<(), Ran> {
         if let Some(ticket) = ticket {
-            self.register_ticket(ctx, view, &key.0, &ticket).map_err(Ran::Unable)?;
+            self.verify_and_cache_job_ticket(ctx, view, &key.0, &ticket).map_err(Ran::Unable)?;
         }
         if upstream_outputs.len() > LOTS_MAX as usize || exceeds_input_limit(&upstream_outputs) {
             return Err(Ran::Unable(
@@ -134,7 +135,7 @@ impl Worker {
             }
             return match batch.receipt.clone() {
                 Some(receipt) => {
-                    batch.receipt_sent_at = now;
+                    batch.receipt_last_sent_at = now;
                     Err(Ran::Receipt(receipt))
                 }
                 None => Ok(()),
@@ -152,15 +153,15 @@ impl Worker {
             concurrency: 0,
             started_at: now,
             receipt: None,
-            receipt_sent_at: now,
+            receipt_last_sent_at: now,
             upstream_outputs,
-            forwarded: None,
+            forwarding_state: None,
         };
         self.batches.insert(key.clone(), batch);
         Ok(())
     }
 
-    fn register_ticket(
+    fn verify_and_cache_job_ticket(
         &mut self,
         ctx: &Context,
         view: &JobsView<'_>,
@@ -171,19 +172,20 @@ impl Worker {
         if signed_name != *name {
             return Err("the ticket belongs to another job".to_owned());
         }
-        if self.known_jobs.len() >= KNOWN_JOBS_MAX {
+        if self.known_jobs.len() >= CACHED_JOBS_MAX {
             let batches = &self.batches;
             self.known_jobs.retain(|name, _| batches.keys().any(|(job, _)| job == name));
         }
         let author = ticket.id().author;
         let identity = spec.identity(&author);
-        let other = self.known_jobs.get(name).filter(|known| known.identity != identity);
+        let other = self.known_jobs.get(name).filter(|known| known.identity_hash != identity);
         if other.is_some() && self.batches.keys().any(|(job, _)| job == name) {
             return Err("another job with this name is running on this node".to_owned());
         }
         let options = JobOptions::of(&ticket).map_err(|e| e.to_string())?;
         let ticket = bytes.to_vec().into();
-        self.known_jobs.insert(name.clone(), KnownJob { identity, author, spec, options, ticket });
+        self.known_jobs
+            .insert(name.clone(), KnownJob { identity_hash: identity, author, spec, options, ticket });
         Ok(())
     }
 
@@ -192,11 +194,12 @@ impl Worker {
         let waiting = self.batches.iter().filter(|(_, batch)| batch.is_queued());
         for key in waiting.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             let Some(known) = self.known_jobs.get(&key.0) else { continue };
-            let (spec, options, identity) = (Arc::clone(&known.spec), known.options.clone(), known.identity);
+            let (spec, options, identity) =
+                (Arc::clone(&known.spec), known.options.clone(), known.identity_hash);
             let release = match view.verify_job_release(ctx, known) {
                 Ok(release) => release,
                 Err(why) => {
-                    self.end_batch(ctx, key.0, key.1, Err(why));
+                    self.record_batch_outcome(ctx, key.0, key.1, Err(why));
                     continue;
                 }
             };
@@ -273,7 +276,7 @@ impl Worker {
     }
 
     /// Handles the executor's result for a batch, and starts queued batches with the freed capacity.
-    pub fn on_batch_ended(
+    pub fn on_batch_execution_finished(
         &mut self,
         ctx: &mut Context,
         view: &JobsView<'_>,
@@ -281,11 +284,11 @@ impl Worker {
         batch: u32,
         outcome: Result<LotOutput, String>,
     ) {
-        self.end_batch(ctx, name, batch, outcome);
+        self.record_batch_outcome(ctx, name, batch, outcome);
         self.start_batches(ctx, view);
     }
 
-    pub fn end_batch(
+    pub fn record_batch_outcome(
         &mut self,
         ctx: &mut Context,
         name: WorkloadName,
@@ -300,12 +303,12 @@ impl Worker {
         let ran = match outcome {
             Ok(LotOutput { output, failed }) => {
                 let took_ms = now.since(running.started_at).as_millis() as u64;
-                let receipt = Receipt { job: known.identity, lot: batch, output, failed, took_ms };
+                let receipt = Receipt { job: known.identity_hash, lot: batch, output, failed, took_ms };
                 let bytes = ctx.sign_record(RecordKind::RECEIPT, key.0.as_str(), receipt.encode());
                 let bytes = ByteVec::from(bytes);
                 ctx.set_blob_shared(output.hash, true);
                 if let Some(running) = self.batches.get_mut(&key) {
-                    (running.receipt, running.receipt_sent_at) = (Some(bytes.clone()), now);
+                    (running.receipt, running.receipt_last_sent_at) = (Some(bytes.clone()), now);
                 }
                 Ran::Receipt(bytes)
             }
@@ -322,7 +325,7 @@ impl Worker {
 
     /// Handles a notification that a batch needs no further work: stops the batch if it is running, and drops
     /// its receipt.
-    pub fn on_batch_concluded(
+    pub fn on_batch_no_longer_needed(
         &mut self,
         ctx: &mut Context,
         view: &JobsView<'_>,
@@ -337,7 +340,7 @@ impl Worker {
             return;
         }
         let Some(ended) = self.batches.remove(&key) else { return };
-        if let Some(forwarded) = &ended.forwarded {
+        if let Some(forwarded) = &ended.forwarding_state {
             ctx.send(forwarded.worker, JobMessage::Over(key.0.clone(), batch));
         }
         if ended.receipt.is_none() && ended.concurrency > 0 {
@@ -346,13 +349,16 @@ impl Worker {
         self.start_batches(ctx, view);
     }
 
-    /// Resends unacknowledged receipts to the job coordinators in rotation, forwards or returns batches that
-    /// have been queued too long, and stops batches whose component or author was revoked.
+    /// Runs the worker's periodic tasks:
+    ///
+    /// - Resends unacknowledged receipts, to each job coordinator in turn.
+    /// - Forwards or returns batches that have been queued too long.
+    /// - Stops batches whose component or author was revoked.
     pub fn tick(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
         let now = ctx.now.mono;
         let mut outgoing = Vec::new();
         self.start_batches(ctx, view);
-        self.tick_forwarded(ctx, view);
+        self.tick_forwarded_batches(ctx, view);
         let stuck = self
             .batches
             .iter()
@@ -378,7 +384,7 @@ impl Worker {
             self.batches.iter().filter(|((job, _), batch)| is_running(batch) && revoked.contains(job));
         for (job, batch) in ended.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             ctx.emit(Output::StopLot { job: job.clone(), lot: batch });
-            self.end_batch(
+            self.record_batch_outcome(
                 ctx,
                 job,
                 batch,
@@ -387,7 +393,7 @@ impl Worker {
         }
         for ((name, number), batch) in &mut self.batches {
             let Some(receipt) =
-                batch.receipt.as_ref().filter(|_| now >= batch.receipt_sent_at + RECEIPT_RESEND_DELAY)
+                batch.receipt.as_ref().filter(|_| now >= batch.receipt_last_sent_at + RECEIPT_RESEND_DELAY)
             else {
                 continue;
             };
@@ -396,7 +402,7 @@ impl Worker {
             if let Some(at) = stewards.iter().position(|coordinator| *coordinator == batch.requester) {
                 batch.requester = stewards[(at + 1) % stewards.len()];
             }
-            batch.receipt_sent_at = now;
+            batch.receipt_last_sent_at = now;
             outgoing.push((
                 batch.requester,
                 JobMessage::Ran(name.clone(), *number, Ran::Receipt(receipt.clone())),

@@ -36,7 +36,7 @@ impl Zones {
     ) {
         let slots = record.claim.len();
         let previous = self.assignment_records.entry(name.clone()).or_default().insert(leader, record);
-        self.update_slot_count(leader, previous.as_deref(), slots);
+        self.update_leader_slot_count(leader, previous.as_deref(), slots);
         self.invalidate_assignments(ctx, name);
     }
 
@@ -47,13 +47,13 @@ impl Zones {
             if leaders.is_empty() {
                 self.assignment_records.remove(name);
             }
-            self.update_slot_count(leader, previous.as_deref(), 0);
+            self.update_leader_slot_count(leader, previous.as_deref(), 0);
         }
         self.invalidate_assignments(ctx, name);
     }
 
     /// Updates a leader's slot count when an assignment of `slots` slots replaces `previous`.
-    fn update_slot_count(&mut self, leader: NodeId, previous: Option<&Allotment>, slots: u32) {
+    fn update_leader_slot_count(&mut self, leader: NodeId, previous: Option<&Allotment>, slots: u32) {
         let load = self.slot_count_by_leader.remove(&leader).unwrap_or(0);
         let load =
             load.saturating_sub(previous.map_or(0, |previous| previous.claim.len())).saturating_add(slots);
@@ -67,8 +67,8 @@ impl Zones {
         self.assignment_records.get(name)?.get(&leader)
     }
 
-    /// Returns the zones that hold slots of a workload, including lost zones that held slots at the time when
-    /// they were lost.
+    /// Returns the zones that hold slots of a workload. An unreachable (lost) zone is included if it held
+    /// slots when it was lost.
     pub fn zones_holding(&self, name: &WorkloadName) -> BTreeSet<&str> {
         let is_led = |zone: &str| {
             self.summaries().any(|(node, summary)| summary.zone == zone && self.is_recognized_leader(node))
@@ -79,8 +79,8 @@ impl Zones {
         all.map(|(_, record)| record.zone.as_str()).collect()
     }
 
-    /// Returns a workload's zone assignments from recognized leaders.
-    fn recognized_assignment_records<'a>(
+    /// Returns a workload's zone assignments that are in effect, each with the zone leader that published it.
+    fn effective_assignment_records<'a>(
         &'a self,
         name: &WorkloadName,
     ) -> impl Iterator<Item = (NodeId, &'a Arc<Allotment>)> {
@@ -88,14 +88,14 @@ impl Zones {
         all.map(|(leader, record)| (*leader, record)).filter(|(leader, _)| self.is_recognized_leader(*leader))
     }
 
-    /// Returns a workload's zone assignments from the recognized leaders of other zones, and of other parts
-    /// of this zone if it is split.
+    /// Returns a workload's zone assignments that are in effect and were published by the leaders of other
+    /// zones. If this zone is partitioned, the leaders of its other parts are included.
     pub fn remote_assignment_records<'a>(
         &'a self,
         name: &WorkloadName,
     ) -> impl Iterator<Item = (NodeId, &'a Arc<Allotment>)> {
-        let followed = self.followed_leader;
-        self.recognized_assignment_records(name).filter(move |(leader, _)| Some(*leader) != followed)
+        let followed = self.own_zone_leader;
+        self.effective_assignment_records(name).filter(move |(leader, _)| Some(*leader) != followed)
     }
 
     /// Returns the winning claim on a slot among the claims of all zones. The holder in the returned claim is
@@ -107,7 +107,7 @@ impl Zones {
             let (epoch, phase, score) = (range.epoch, range.phase, range.score);
             Some(Holding { holder, epoch, phase, score, yields: record.yields.contains(slot) })
         };
-        let holdings: Vec<Holding> = self.recognized_assignment_records(name).filter_map(holding).collect();
+        let holdings: Vec<Holding> = self.effective_assignment_records(name).filter_map(holding).collect();
         rivals::keeper(rule, &holdings).copied()
     }
 
@@ -115,27 +115,27 @@ impl Zones {
     pub fn invalidate_assignments(&mut self, ctx: &mut Context, name: &WorkloadName) {
         self.pending_changes.workloads_to_evaluate.insert(name.clone());
         ctx.emit(Output::RoutesChanged);
-        self.stale_assignments.insert(name.clone());
+        self.workloads_needing_reassignment.insert(name.clone());
     }
 
     /// Marks the assignments of several workloads for recomputation. The caller must re-evaluate the
     /// workloads.
     pub fn mark_assignments_stale(&mut self, names: BTreeSet<WorkloadName>) {
-        self.stale_assignments.extend(names);
+        self.workloads_needing_reassignment.extend(names);
     }
 
-    /// Recomputes the assignment of a workload's slots to zones if it is stale. One recomputation covers all
-    /// assignment records received since the previous one, because it is expensive for a large workload in
-    /// many zones.
+    /// Recomputes the assignment of a workload's slots to zones, if that assignment is stale. The computation
+    /// is expensive for a large workload in many zones, so it runs once for all assignment records received
+    /// since the previous run.
     pub fn update_assignments(&mut self, now: Mono, catalogue: &Catalogue, name: &WorkloadName) {
-        if !self.stale_assignments.remove(name) {
+        if !self.workloads_needing_reassignment.remove(name) {
             return;
         }
         let desired =
             catalogue.workloads().get(name).filter(|_| self.is_divided_among_zones(catalogue, name));
         let Some(desired) = desired else { return drop(self.assignments.remove(name)) };
-        let (rule, followed) = (desired.conflict_policy(), self.followed_leader);
-        let holdings = self.recognized_assignment_records(name).flat_map(|(holder, record)| {
+        let (rule, followed) = (desired.conflict_policy(), self.own_zone_leader);
+        let holdings = self.effective_assignment_records(name).flat_map(|(holder, record)| {
             record.split_ranges().map(move |(slots, range, yields)| {
                 let (epoch, phase, score) = (range.epoch, range.phase, range.score);
                 (slots, Some(Holding { holder, epoch, phase, score, yields }))
@@ -171,7 +171,7 @@ impl Zones {
 
     /// Returns a workload's slot ranges, each with the zone to which it is assigned. In a single-zone mesh,
     /// all slots are assigned to this zone; otherwise they are vacant until a leader takes them.
-    pub fn assignments(
+    pub fn slot_range_assignments(
         &self,
         catalogue: &Catalogue,
         name: &WorkloadName,
@@ -192,7 +192,7 @@ impl Zones {
         excluded: impl Iterator<Item = SlotRange>,
     ) -> impl Iterator<Item = SlotRange> {
         let slots = catalogue.workloads().get(name).map_or(0, DesiredWorkload::slot_count);
-        let assignments = self.assignments(catalogue, name);
+        let assignments = self.slot_range_assignments(catalogue, name);
         let elsewhere =
             assignments.filter_map(|(slots, to)| (to != SlotZoneAssignment::ThisZone).then_some(slots));
         let taken = excluded.chain(elsewhere).map(|range| (range, ()));
@@ -202,7 +202,12 @@ impl Zones {
 
     /// Returns the zone to which a slot is assigned. In a single-zone mesh, every slot is assigned to this
     /// node's zone.
-    pub fn assignment(&self, catalogue: &Catalogue, name: &WorkloadName, slot: u32) -> SlotZoneAssignment {
+    pub fn zone_assignment_of_slot(
+        &self,
+        catalogue: &Catalogue,
+        name: &WorkloadName,
+        slot: u32,
+    ) -> SlotZoneAssignment {
         if !self.is_divided_among_zones(catalogue, name) {
             return SlotZoneAssignment::ThisZone;
         }
@@ -213,7 +218,7 @@ impl Zones {
 
     /// Returns the time at which each lost zone was lost.
     pub fn zone_loss_times(&self) -> impl Iterator<Item = Mono> {
-        self.lost_at_by_leader.values().copied()
+        self.zone_lost_at_by_leader.values().copied()
     }
 
     /// Returns whether a workload is waiting for the return of the lost zone whose last leader was `leader`.
@@ -224,7 +229,7 @@ impl Zones {
         name: &WorkloadName,
         leader: NodeId,
     ) -> bool {
-        let absence = self.lost_at_by_leader.get(&leader).map(|since| Absence::Lost(now.since(*since)));
+        let absence = self.zone_lost_at_by_leader.get(&leader).map(|since| Absence::Lost(now.since(*since)));
         catalogue
             .partition_contracts()
             .get(name)
@@ -233,7 +238,7 @@ impl Zones {
     }
 
     /// Returns the lost zone whose return a slot is waiting for, and the time at which that zone was lost.
-    pub fn awaited_zone(
+    pub fn lost_zone_awaited_by_slot(
         &self,
         now: Mono,
         catalogue: &Catalogue,
@@ -241,7 +246,7 @@ impl Zones {
         slot: u32,
     ) -> Option<(&str, Mono)> {
         let mut lost = self
-            .lost_at_by_leader
+            .zone_lost_at_by_leader
             .iter()
             .filter(|(leader, _)| self.waits_for_lost_zone(now, catalogue, name, **leader));
         let allotments = self.assignment_records.get(name)?;

@@ -49,9 +49,9 @@ impl Zones {
 }
 
 /// Groups this zone's nodes by their labels, and returns the free capacity of each group.
-pub(super) fn capacity_by_labels(view: &LocalNodeView<'_>) -> Vec<Room> {
+pub(super) fn free_capacity_by_label_set(view: &LocalNodeView<'_>) -> Vec<Room> {
     let mut values: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    let places = free_capacity_by_node(view.catalogue, view.nodes, view.peers.live_members());
+    let places = free_capacity_by_node(view.catalogue, view.zone_nodes, view.peers.live_members());
     for (key, value) in places.iter().flat_map(|(_, labels, _)| labels.iter()) {
         let values = values.entry(key).or_default();
         if values.len() <= VALUES_MAX {
@@ -95,7 +95,7 @@ pub(crate) fn free_capacity_by_node<'a>(
         }
     }
     let place = |node: NodeId| {
-        let info = nodes.get(&node).filter(|_| catalogue.service_state(node) == Service::Open)?;
+        let info = nodes.get(&node).filter(|_| catalogue.cordon_state(node) == Service::Open)?;
         let used = used.get(&node).copied().unwrap_or_default();
         Some((node, &info.labels, info.capacity.minus(&used)))
     };

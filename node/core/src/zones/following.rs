@@ -33,9 +33,10 @@ impl Zones {
         let has_new_certificate =
             previous.is_none_or(|previous| previous.summary.certificate != summary.certificate);
         // With many zones, updates arrive constantly. Only gateways act on them immediately.
-        let can_defer = self.is_multi_zone && self.own_gateway.is_none() && summary.zone != view.info.zone;
-        self.is_review_due |= has_changed && !can_defer;
-        self.is_review_deferred |= has_changed && can_defer;
+        let can_defer =
+            self.is_multi_zone && self.own_gateway.is_none() && summary.zone != view.own_node_info.zone;
+        self.is_leader_selection_due |= has_changed && !can_defer;
+        self.is_leader_selection_deferred |= has_changed && can_defer;
         self.gateways.insert(node, Gateway { summary, first_seen: since, leader_since: leads_since });
         has_new_certificate
     }
@@ -43,22 +44,30 @@ impl Zones {
     /// Removes the summary of a gateway after it expired or the gateway's key was revoked.
     pub fn drop_summary(&mut self, node: NodeId) {
         self.gateways.remove(&node);
-        self.is_review_due = true;
+        self.is_leader_selection_due = true;
         if let Some(gate) = &mut self.own_gateway {
             gate.membership.forget(node);
         }
     }
 
-    /// Selects the zone leaders again if an input has changed, and returns whether it did. Changes in other
-    /// zones are deferred until `is_deciding` indicates that a decision depends on them.
-    pub fn review_leaders(&mut self, ctx: &mut Context, view: &LocalNodeView<'_>, is_deciding: bool) -> bool {
-        if !(self.is_review_due || is_deciding && self.is_review_deferred) {
+    /// Selects the zone leaders again if the information that the selection depends on has changed. Returns
+    /// whether the selection ran.
+    ///
+    /// Changes in other zones are deferred until `is_deciding` is set, which means that the caller is about
+    /// to make a decision based on the leaders.
+    pub fn reselect_leaders_if_needed(
+        &mut self,
+        ctx: &mut Context,
+        view: &LocalNodeView<'_>,
+        is_deciding: bool,
+    ) -> bool {
+        if !(self.is_leader_selection_due || is_deciding && self.is_leader_selection_deferred) {
             return false;
         }
-        (self.is_review_due, self.is_review_deferred) = (false, false);
+        (self.is_leader_selection_due, self.is_leader_selection_deferred) = (false, false);
         // This node's responsibility for dialling other zones may have changed.
         self.pending_changes.dial_targets_changed = true;
-        let own_zone = view.info.zone.as_str();
+        let own_zone = view.own_node_info.zone.as_str();
         let many = view.peers.has_link_to_other_zone()
             || self.gateways.values().any(|gateway| gateway.summary.zone != own_zone);
         if !many && !self.is_multi_zone {
@@ -78,20 +87,20 @@ impl Zones {
         let followed = self.choose_leader(view);
         match followed.and_then(|leader| self.gateways.get(&leader)) {
             Some(gateway) if gateway.is_leader() => {
-                self.gone_leaders = gateway.summary.gone.iter().copied().collect();
+                self.ignored_remote_leaders = gateway.summary.gone.iter().copied().collect();
             }
             // The leader restarted and is not leading. Its last summary stays in effect until another node
             // leads.
             Some(_) => {}
-            None => self.gone_leaders.clear(),
+            None => self.ignored_remote_leaders.clear(),
         }
         let counted = self.choose_recognized_leaders(own_zone, followed);
         if many && !self.is_multi_zone {
             self.multi_zone_since = ctx.now.mono;
         }
-        let differs = (self.is_multi_zone, self.followed_leader, &self.recognized_leaders)
+        let differs = (self.is_multi_zone, self.own_zone_leader, &self.recognized_leaders)
             != (many, followed, &counted);
-        (self.is_multi_zone, self.followed_leader, self.recognized_leaders) = (many, followed, counted);
+        (self.is_multi_zone, self.own_zone_leader, self.recognized_leaders) = (many, followed, counted);
         self.update_lost_zones(ctx, view);
         self.update_zone_states(ctx, own_zone);
         if differs {
@@ -99,7 +108,7 @@ impl Zones {
             for name in names.collect::<BTreeSet<_>>() {
                 self.invalidate_assignments(ctx, &name);
             }
-            self.pending_changes.must_evaluate_all = true;
+            self.pending_changes.must_evaluate_all_workloads = true;
         }
         true
     }
@@ -116,9 +125,10 @@ impl Zones {
             return;
         }
         // Nodes of the previous version do not support zones.
-        let supports_zones = |node: &NodeId| view.nodes.get(node).is_some_and(|info| info.lives_ms.is_some());
+        let supports_zones =
+            |node: &NodeId| view.zone_nodes.get(node).is_some_and(|info| info.lives_ms.is_some());
         let members = view.peers.live_members().filter(supports_zones);
-        let mut ranks = rank::placers(&view.info.zone, 0, members, GATEWAYS);
+        let mut ranks = rank::placers(&view.own_node_info.zone, 0, members, GATEWAYS);
         if let Some(leader) = ranks.iter().position(|node| self.leads_own_zone(view, *node)) {
             ranks[..=leader].rotate_right(1);
         }
@@ -132,26 +142,28 @@ impl Zones {
         self.gateways.get(&node).is_some_and(|gateway| {
             let published_in = gateway.summary.life;
             gateway.is_leader()
-                && gateway.summary.zone == view.info.zone
+                && gateway.summary.zone == view.own_node_info.zone
                 && published_in
                     .zip(incarnation)
                     .is_none_or(|(published_in, incarnation)| published_in >= incarnation)
         })
     }
 
-    /// Chooses the node that this node treats as its zone's leader: the top-ranked gateway once that gateway
-    /// leads, and until then the previous leader. A dead leader is skipped if another node has led since.
+    /// Chooses the node that this node treats as its zone's leader. The choice is the top-ranked gateway once
+    /// that gateway has started leading, and the previous leader until then. A dead leader is skipped if
+    /// another node has led since.
     ///
     /// A leader's summary and zone assignments stay in effect after it restarts, until it publishes new ones
     /// or another node leads. As a result, no slot moves because a leader restarts or is suspected of having
     /// failed.
     fn choose_leader(&self, view: &LocalNodeView<'_>) -> Option<NodeId> {
         let leads = |node: &NodeId| {
-            let leads = |gateway: &Gateway| gateway.is_leader() && gateway.summary.zone == view.info.zone;
-            view.nodes.contains_key(node) && self.gateways.get(node).is_some_and(leads)
+            let leads =
+                |gateway: &Gateway| gateway.is_leader() && gateway.summary.zone == view.own_node_info.zone;
+            view.zone_nodes.contains_key(node) && self.gateways.get(node).is_some_and(leads)
         };
         let first = self.ranked_gateways.first().copied().filter(leads);
-        let before = || self.followed_leader.filter(leads);
+        let before = || self.own_zone_leader.filter(leads);
         let last = || {
             let is_last = |node: &NodeId, gateway: &Gateway| {
                 let generation = gateway.summary.generation;
@@ -166,13 +178,15 @@ impl Zones {
             leaders.max_by_key(order).map(|(node, _)| *node)
         };
         // The last summary stays in effect until another node leads.
-        let silent = || self.followed_leader.filter(|node| view.nodes.contains_key(node));
+        let silent = || self.own_zone_leader.filter(|node| view.zone_nodes.contains_key(node));
         first.or_else(before).or_else(last).or_else(silent)
     }
 
-    /// Returns the leaders whose zone assignments are in effect. In this zone, these are the leader
-    /// `followed` and, if the zone is partitioned, the leaders of its other parts. In other zones, they are
-    /// all leaders that `followed` does not report as gone.
+    /// Returns the leaders whose zone assignments are in effect. `followed` is the node that this node treats
+    /// as its zone's leader.
+    ///
+    /// The result contains `followed`, the leaders of this zone's other parts if the zone is partitioned, and
+    /// the leaders of other zones unless `followed` reports them as gone.
     fn choose_recognized_leaders(&self, own_zone: &str, followed: Option<NodeId>) -> BTreeSet<NodeId> {
         let summary = followed.and_then(|leader| self.gateways.get(&leader)).map(|gateway| &gateway.summary);
         let counts = |(node, gateway): (&NodeId, &Gateway)| {
@@ -182,16 +196,17 @@ impl Zones {
                     && if gateway.summary.zone == own_zone {
                         is_apart() || plant::on(Plant::AllotmentsAddedTwice)
                     } else {
-                        !self.gone_leaders.contains(node) && !self.is_hidden_by_defect(*node)
+                        !self.ignored_remote_leaders.contains(node)
+                            && !self.is_leader_hidden_by_injected_defect(*node)
                     };
             counts.then_some(*node)
         };
         self.gateways.iter().filter_map(counts).collect()
     }
 
-    /// Returns whether the injected defect `SplitZoneCountedOnce` hides `leader` in favour of another leader
-    /// of its zone.
-    fn is_hidden_by_defect(&self, leader: NodeId) -> bool {
+    /// Returns whether `leader` is ignored because the simulator has injected the defect
+    /// `SplitZoneCountedOnce`. With that defect, only one leader of a partitioned zone is counted.
+    fn is_leader_hidden_by_injected_defect(&self, leader: NodeId) -> bool {
         plant::on(Plant::SplitZoneCountedOnce)
             && self.gateways.iter().any(|(other, gateway)| {
                 *other < leader
@@ -203,10 +218,11 @@ impl Zones {
     /// Records the last leader of each lost zone, because workloads may wait for those zones.
     fn update_lost_zones(&mut self, ctx: &Context, view: &LocalNodeView<'_>) {
         if view.catalogue.partition_contracts().is_empty() {
-            return self.lost_at_by_leader.clear();
+            return self.zone_lost_at_by_leader.clear();
         }
         let mut last: BTreeMap<&str, Option<(u64, NodeId)>> = BTreeMap::new();
-        let is_remote = |gateway: &Gateway| gateway.is_leader() && gateway.summary.zone != view.info.zone;
+        let is_remote =
+            |gateway: &Gateway| gateway.is_leader() && gateway.summary.zone != view.own_node_info.zone;
         for (node, gateway) in self.gateways.iter().filter(|(_, gateway)| is_remote(gateway)) {
             let leader = last.entry(&gateway.summary.zone).or_insert(Some((0, *node)));
             if self.is_recognized_leader(*node) {
@@ -215,8 +231,8 @@ impl Zones {
                 *leader = (*leader).max((gateway.summary.generation, *node));
             }
         }
-        let since = |node: NodeId| self.lost_at_by_leader.get(&node).copied().unwrap_or(ctx.now.mono);
+        let since = |node: NodeId| self.zone_lost_at_by_leader.get(&node).copied().unwrap_or(ctx.now.mono);
         let lost = last.into_values().flatten().map(|(_, node)| (node, since(node))).collect();
-        self.lost_at_by_leader = lost;
+        self.zone_lost_at_by_leader = lost;
     }
 }

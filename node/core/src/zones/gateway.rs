@@ -27,17 +27,19 @@ pub const ZONE_GRACE: Duration = Duration::from_secs(10);
 /// Time allowed for all nodes to learn of a zone's new leader. After this time, the previous leader's zone
 /// assignments are ignored.
 const LEADER_HANDOVER_DELAY: Duration = Duration::from_secs(5);
-/// Increase in a gateway's generation above which the node is assumed to have become a gateway again.
-/// Refuting a false report of its failure adds only one to the generation, whereas becoming a gateway again
-/// adds the elapsed milliseconds.
+/// Threshold for detecting that a node has become a gateway again: its gateway generation has grown by more
+/// than this amount.
+///
+/// Becoming a gateway again adds the elapsed milliseconds to the generation, whereas refuting a false failure
+/// report adds only one.
 const GATEWAY_RESTART_GENERATION_GAP: u64 = 100;
 /// Time after which a gateway that has never been seen is considered down.
-const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(30);
+const UNSEEN_GATEWAY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time within which a new leader is expected to have contacted the gateways of other zones.
 const GATEWAY_DISCOVERY_TIME: Duration = Duration::from_secs(30);
 /// Minimum time for which a node must be a gateway before it may lead its zone, so that other nodes receive
 /// its summary before its zone assignments.
-const LEADERSHIP_DELAY: Duration = Duration::from_secs(1);
+const GATEWAY_AGE_TO_LEAD_MIN: Duration = Duration::from_secs(1);
 
 /// This node's state while it is a gateway.
 pub(super) struct GatewayState {
@@ -51,11 +53,11 @@ pub(super) struct GatewayState {
     /// Whether peers may hold a conflicting summary signed with this node's key.
     has_conflicting_summary: bool,
     /// Workloads for which peers may hold a conflicting zone assignment signed with this node's key.
-    pub conflicting_workloads: BTreeSet<WorkloadName>,
+    pub workloads_with_conflicting_assignment: BTreeSet<WorkloadName>,
     /// The time at which the zone's free capacity was last computed.
     capacity_checked_at: Mono,
     /// The gateways that are down, each with the time at which it went down.
-    down_since: BTreeMap<NodeId, Mono>,
+    gateway_down_since: BTreeMap<NodeId, Mono>,
     /// Gateways of zones that were already lost when this node became a gateway. Each counts as lost until
     /// this node has contact with it.
     initially_lost_gateways: BTreeSet<NodeId>,
@@ -63,26 +65,26 @@ pub(super) struct GatewayState {
     /// since which it has been missing.
     leaders_missing_since: BTreeMap<NodeId, Mono>,
     /// Leaders of other zones whose zone assignments are to be ignored.
-    gone_leaders: BTreeSet<NodeId>,
+    ignored_remote_leaders: BTreeSet<NodeId>,
     /// Leaders of the other parts of this zone, if the zone is partitioned.
-    pub split_leaders: BTreeSet<NodeId>,
+    pub other_partition_leaders: BTreeSet<NodeId>,
     /// The slots that this zone holds. Maintained only while this node is the leader.
     pub held_slots: BTreeMap<WorkloadName, Vec<(SlotRange, HeldSlots)>>,
     /// Slots that no zone holds.
     pub vacant_slots: BTreeMap<WorkloadName, Vec<(SlotRange, VacantSlots)>>,
-    /// Workloads that recently could not be placed in this zone, each with the time until which the zone
-    /// takes no more of that workload's slots.
-    pub backoff_until: BTreeMap<WorkloadName, Mono>,
+    /// The time until which this zone takes no more slots of each workload. A workload is listed after it
+    /// could not be placed in this zone.
+    pub placement_backoff_until: BTreeMap<WorkloadName, Mono>,
     /// The time at which each workload's last zone assignment was published.
     pub assignment_published_at: BTreeMap<WorkloadName, Mono>,
-    /// Workloads whose zone assignments are to be reviewed at `next_review_at`.
-    pub review_queue: BTreeSet<WorkloadName>,
-    pub next_review_at: Mono,
+    /// Workloads whose zone assignments are to be reviewed at `next_assignment_review_at`.
+    pub assignment_review_queue: BTreeSet<WorkloadName>,
+    pub next_assignment_review_at: Mono,
 }
 
 impl GatewayState {
     /// Returns the last published summary, if this node published it as the leader.
-    pub fn leader_summary(&self) -> Option<&Summary> {
+    pub fn last_summary_as_leader(&self) -> Option<&Summary> {
         self.last_summary
             .as_ref()
             .map(|(summary, _)| summary)
@@ -95,7 +97,8 @@ impl Zones {
     /// gateway.
     pub fn next_timeout(&self) -> Option<Mono> {
         let gate = self.own_gateway.as_ref()?;
-        let review_at = (gate.is_leader && !gate.review_queue.is_empty()).then_some(gate.next_review_at);
+        let review_at = (gate.is_leader && !gate.assignment_review_queue.is_empty())
+            .then_some(gate.next_assignment_review_at);
         [gate.membership.next_timeout(), review_at].into_iter().flatten().min()
     }
 
@@ -106,7 +109,7 @@ impl Zones {
     }
 
     /// Makes this node a gateway, or ends that role, as required. Returns `true` if it became a gateway.
-    pub fn review_gateway_role(&mut self, ctx: &mut Context, view: &LocalNodeView<'_>) -> bool {
+    pub fn update_gateway_role(&mut self, ctx: &mut Context, view: &LocalNodeView<'_>) -> bool {
         let wanted = self.is_multi_zone
             && view.may_be_gateway
             && (self.ranked_gateways.contains(&ctx.me) || self.is_interim_gateway(ctx, view));
@@ -123,18 +126,18 @@ impl Zones {
         }
     }
 
-    /// Returns whether this node should be a temporary gateway. That is the case if it discovered another
-    /// zone before its own zone's gateways did, until those gateways have had time to connect.
+    /// Returns whether this node should be a temporary gateway. A node takes this role if it discovers
+    /// another zone before the regular gateways do, and keeps it until they have had time to connect.
     fn is_interim_gateway(&self, ctx: &Context, view: &LocalNodeView<'_>) -> bool {
         let now = ctx.now.mono;
-        let own = |gateway: &&Gateway| gateway.summary.zone == view.info.zone;
+        let own = |gateway: &&Gateway| gateway.summary.zone == view.own_node_info.zone;
         let mut leaders = self.gateways.values().filter(own).filter_map(|g| g.leader_since);
         if leaders.any(|since| since + GATEWAY_DISCOVERY_TIME <= now) || !view.peers.has_link_to_other_zone()
         {
             return false;
         }
         let others = self.gateways.iter().filter(|(node, g)| **node != ctx.me && own(g));
-        let others = others.filter(|(_, gateway)| gateway.is_active()).count();
+        let others = others.filter(|(_, gateway)| gateway.has_gateway_role()).count();
         // Stagger by node id, so that only a few of the nodes that discover a zone simultaneously become
         // gateways.
         let delay = Duration::from_millis(u64::from(ctx.me.as_bytes()[0]) * 10);
@@ -156,19 +159,19 @@ impl Zones {
             is_leader: false,
             last_summary: None,
             has_conflicting_summary: false,
-            conflicting_workloads: BTreeSet::new(),
+            workloads_with_conflicting_assignment: BTreeSet::new(),
             capacity_checked_at: now,
-            down_since: BTreeMap::new(),
-            initially_lost_gateways: self.gateways_of_lost_zones(&view.info.zone),
+            gateway_down_since: BTreeMap::new(),
+            initially_lost_gateways: self.gateways_of_lost_zones(&view.own_node_info.zone),
             leaders_missing_since: BTreeMap::new(),
-            gone_leaders: BTreeSet::new(),
-            split_leaders: BTreeSet::new(),
+            ignored_remote_leaders: BTreeSet::new(),
+            other_partition_leaders: BTreeSet::new(),
             held_slots: BTreeMap::new(),
             vacant_slots: BTreeMap::new(),
-            backoff_until: BTreeMap::new(),
+            placement_backoff_until: BTreeMap::new(),
             assignment_published_at: BTreeMap::new(),
-            review_queue: BTreeSet::new(),
-            next_review_at: now,
+            assignment_review_queue: BTreeSet::new(),
+            next_assignment_review_at: now,
         });
     }
 
@@ -190,7 +193,7 @@ impl Zones {
     pub fn leave_gateway_membership(&mut self, ctx: &mut Context) -> Option<u64> {
         let mut gate = self.own_gateway.take()?;
         gate.membership.leave(ctx.now.mono);
-        flush_gateway_membership(ctx, &mut gate.membership);
+        send_gateway_membership_datagrams(ctx, &mut gate.membership);
         Some(gate.generation)
     }
 
@@ -217,8 +220,8 @@ impl Zones {
             RecordKind::SUMMARY if gate.last_summary.is_some() => gate.has_conflicting_summary = true,
             RecordKind::ALLOTMENT if gate.is_leader => {
                 let Ok(name) = key.parse::<WorkloadName>() else { return false };
-                gate.review_queue.insert(name.clone());
-                gate.conflicting_workloads.insert(name);
+                gate.assignment_review_queue.insert(name.clone());
+                gate.workloads_with_conflicting_assignment.insert(name);
             }
             _ => return false,
         }
@@ -226,17 +229,17 @@ impl Zones {
     }
 
     /// Handles a new link, and announces this node to the peer if both are gateways.
-    pub fn on_link(&mut self, now: Mono, peer: NodeId) {
+    pub fn on_link_established(&mut self, now: Mono, peer: NodeId) {
         if let (Some(gate), true) = (&mut self.own_gateway, self.gateways.contains_key(&peer)) {
             gate.membership.announce(now, peer);
         }
     }
 
-    /// Records evidence that a peer is alive although there is no usable link to it, so that the gateway
-    /// membership protocol does not declare it down.
+    /// Records indirect evidence that a peer is alive, although this node has no usable link to the peer. The
+    /// gateway membership protocol then does not declare the peer down.
     pub fn mark_seen_indirectly(&mut self, now: Mono, peer: NodeId) {
         if let Some(gate) = &mut self.own_gateway {
-            gate.membership.mark_seen_indirectly(now, peer);
+            gate.membership.record_relayed_liveness_proof(now, peer);
         }
     }
 
@@ -244,10 +247,10 @@ impl Zones {
     /// that is down.
     pub fn may_be_alive(&self, zone: &str, node: NodeId) -> bool {
         self.state_by_zone.get(zone).is_some_and(|state| *state != ZoneState::Lost)
-            && !self.own_gateway.as_ref().is_some_and(|gate| gate.down_since.contains_key(&node))
+            && !self.own_gateway.as_ref().is_some_and(|gate| gate.gateway_down_since.contains_key(&node))
     }
 
-    pub fn is_seen_indirectly(&self, peer: NodeId) -> bool {
+    pub fn is_peer_seen_indirectly(&self, peer: NodeId) -> bool {
         self.own_gateway.as_ref().is_some_and(|gate| gate.membership.is_seen_indirectly(peer))
     }
 
@@ -267,9 +270,9 @@ impl Zones {
     }
 
     /// Processes the pending outputs of the gateway membership protocol.
-    pub fn drain_gateway_membership(&mut self, ctx: &mut Context) {
+    pub fn process_gateway_membership_outputs(&mut self, ctx: &mut Context) {
         if let Some(gate) = &mut self.own_gateway
-            && let Some(generation) = flush_gateway_membership(ctx, &mut gate.membership)
+            && let Some(generation) = send_gateway_membership_datagrams(ctx, &mut gate.membership)
         {
             let wall = ctx.wall_time().0;
             // A clone of this node's disk was a gateway more recently. Overtaking its generation one
@@ -279,64 +282,68 @@ impl Zones {
                 && generation < wall
             {
                 gate.membership.outgrow(ctx.now.mono, wall - 1);
-                flush_gateway_membership(ctx, &mut gate.membership);
+                send_gateway_membership_datagrams(ctx, &mut gate.membership);
             }
             gate.generation = gate.membership.generation();
-            self.is_review_due = true;
+            self.is_leader_selection_due = true;
         }
     }
 
-    /// Determines which gateways are down, and which leaders are gone or lead a split-off part of this zone.
+    /// Determines which gateways are down, which zone leaders are gone, and which leaders lead another part
+    /// of this zone during a partition.
     ///
-    /// Until the gateways in one part of a split zone declare those in the other part down, each part uses
-    /// its own view, and both may run the same slots.
+    /// Until the gateways in one part of a partitioned zone declare those in the other part down, each part
+    /// uses its own view, and both may run the same slots.
     fn update_gateway_liveness(&mut self, ctx: &Context, view: &LocalNodeView<'_>) {
         let now = ctx.now.mono;
         let Some(mut gate) = self.own_gateway.take() else { return };
         let mut down = BTreeMap::new();
         for (&node, gateway) in &self.gateways {
             let is_down = match gate.membership.state(node) {
-                _ if node == ctx.me || !gateway.is_active() => false,
+                _ if node == ctx.me || !gateway.has_gateway_role() => false,
                 MemberState::Down | MemberState::Left => true,
                 MemberState::Unknown => {
                     gate.initially_lost_gateways.contains(&node)
-                        || gateway.first_seen.max(gate.started_at) + FIRST_CONTACT_TIMEOUT <= now
+                        || gateway.first_seen.max(gate.started_at) + UNSEEN_GATEWAY_TIMEOUT <= now
                 }
                 _ => false,
             };
             if is_down {
-                down.insert(node, gate.down_since.get(&node).copied().unwrap_or(now));
+                down.insert(node, gate.gateway_down_since.get(&node).copied().unwrap_or(now));
             } else {
                 gate.initially_lost_gateways.remove(&node);
             }
         }
-        gate.down_since = down;
+        gate.gateway_down_since = down;
         let missing = self.gateways.iter().filter(|(node, gateway)| {
-            let own = gateway.is_leader() && gateway.summary.zone == view.info.zone;
+            let own = gateway.is_leader() && gateway.summary.zone == view.own_node_info.zone;
             own && **node != ctx.me && !view.peers.is_alive(**node)
         });
         gate.leaders_missing_since = missing
             .map(|(node, _)| (*node, gate.leaders_missing_since.get(node).copied().unwrap_or(now)))
             .collect();
         let is_gone = |(node, gateway): (&NodeId, &Gateway)| {
-            let since = gate.down_since.get(node)?;
+            let since = gate.gateway_down_since.get(node)?;
             let zone = &gateway.summary.zone;
             let others = || {
                 let is_zone_peer = |(other, gateway): &(&NodeId, &Gateway)| {
-                    *other != node && gateway.summary.zone == *zone && gateway.is_active()
+                    *other != node && gateway.summary.zone == *zone && gateway.has_gateway_role()
                 };
                 self.gateways.iter().filter(is_zone_peer)
             };
             let is_successor = |(other, gateway): (&NodeId, &Gateway)| {
-                !gate.down_since.contains_key(other)
+                !gate.gateway_down_since.contains_key(other)
                     && gateway.leader_since.is_some_and(|at| at + LEADER_HANDOVER_DELAY <= now)
             };
             // The leader is gone if all gateways of its zone are down, or if another node leads the zone.
-            let all_down = others().all(|(other, _)| gate.down_since.contains_key(other));
-            let last = others().filter_map(|(other, _)| gate.down_since.get(other)).max().max(Some(since))?;
+            let all_down = others().all(|(other, _)| gate.gateway_down_since.contains_key(other));
+            let last = others()
+                .filter_map(|(other, _)| gate.gateway_down_since.get(other))
+                .max()
+                .max(Some(since))?;
             let is_lost = gate.initially_lost_gateways.contains(node) || *last + ZONE_GRACE <= now;
             let is_gone = others().any(is_successor) || (all_down && is_lost);
-            (gateway.is_leader() && *zone != view.info.zone && is_gone).then_some(*node)
+            (gateway.is_leader() && *zone != view.own_node_info.zone && is_gone).then_some(*node)
         };
         // A leader of this zone that is down locally but alive for other zones leads a split-off part. If
         // this gateway has never seen it, the other zones' summaries decide: they would have reported it as
@@ -344,7 +351,8 @@ impl Zones {
         let led_long = self.gateways.get(&ctx.me).and_then(|own| own.leader_since);
         let led_long = led_long.is_some_and(|since| since + LEADER_HANDOVER_DELAY * 3 <= now);
         let is_split_off = |(node, gateway): (&NodeId, &Gateway)| {
-            let remote = self.gateways.values().filter(|g| g.is_leader() && g.summary.zone != view.info.zone);
+            let remote =
+                self.gateways.values().filter(|g| g.is_leader() && g.summary.zone != view.own_node_info.zone);
             let mut remote = remote.peekable();
             let is_alive_remotely = || match gate.membership.state(*node) {
                 MemberState::Unknown => {
@@ -365,14 +373,16 @@ impl Zones {
                 && { is_alive_remotely }();
             apart.then_some(*node)
         };
-        gate.gone_leaders = self.gateways.iter().filter_map(is_gone).take(NAMED_MAX).collect();
-        gate.split_leaders = self.gateways.iter().filter_map(is_split_off).take(NAMED_MAX).collect();
+        gate.ignored_remote_leaders = self.gateways.iter().filter_map(is_gone).take(NAMED_MAX).collect();
+        gate.other_partition_leaders =
+            self.gateways.iter().filter_map(is_split_off).take(NAMED_MAX).collect();
         self.own_gateway = Some(gate);
     }
 
-    /// Returns the time within which other zones detect the failure of one of this zone's gateways. If a
-    /// gateway is missing in its own zone but other zones consider it alive for longer than this, it has not
-    /// failed, but is partitioned from its zone.
+    /// Returns the time that other zones need to detect the failure of one of this zone's gateways.
+    ///
+    /// A gateway may be missing in its own zone while other zones still consider it alive. If this lasts
+    /// longer than the returned time, the gateway is partitioned from its zone and has not failed.
     fn split_detection_delay(&self) -> Duration {
         let Timing { wan, gossip_period, .. } = &self.membership_timing;
         wan.patience + wan.timeout_min.saturating_mul(wan.attempts.into()) + gossip_period.saturating_mul(2)
@@ -380,9 +390,9 @@ impl Zones {
 
     /// Returns whether it is still unknown if the previous leader has failed or leads another part of a
     /// partitioned zone. The previous leader's zone assignments stay in effect until this is known.
-    fn is_previous_leader_uncertain(&self, now: Mono, gate: &GatewayState) -> bool {
+    fn is_previous_leader_status_unknown(&self, now: Mono, gate: &GatewayState) -> bool {
         let missing =
-            self.followed_leader.and_then(|leader| Some((leader, *gate.leaders_missing_since.get(&leader)?)));
+            self.own_zone_leader.and_then(|leader| Some((leader, *gate.leaders_missing_since.get(&leader)?)));
         missing.is_some_and(|(leader, since)| {
             gate.membership.is_alive(leader) && now < since + self.split_detection_delay()
         })
@@ -392,7 +402,7 @@ impl Zones {
     /// summary has had time to spread, and continues until its successor has taken over.
     ///
     /// If this node starts leading, returns the workloads whose slots it must [take over](Self::take_over_slots).
-    pub fn review_leadership(
+    pub fn start_or_stop_leading(
         &mut self,
         ctx: &mut Context,
         view: &LocalNodeView<'_>,
@@ -401,9 +411,9 @@ impl Zones {
         let now = ctx.now.mono;
         let first = self.ranked_gateways.first().copied();
         let gate = self.own_gateway.as_ref()?;
-        let is_introduced = gate.last_summary.is_some() && gate.started_at + LEADERSHIP_DELAY <= now;
+        let is_introduced = gate.last_summary.is_some() && gate.started_at + GATEWAY_AGE_TO_LEAD_MIN <= now;
         if first == Some(ctx.me) {
-            if !gate.is_leader && is_introduced && !self.is_previous_leader_uncertain(now, gate) {
+            if !gate.is_leader && is_introduced && !self.is_previous_leader_status_unknown(now, gate) {
                 return Some(self.start_leading(ctx, view));
             }
         } else if gate.is_leader && first.is_some_and(|first| self.is_handover_complete(ctx, view, first)) {
@@ -415,7 +425,7 @@ impl Zones {
 
 /// Sends the pending datagrams of the gateway membership protocol. Returns this node's new generation if
 /// other gateways had declared this node down.
-fn flush_gateway_membership(ctx: &mut Context, gateways: &mut Membership) -> Option<u64> {
+fn send_gateway_membership_datagrams(ctx: &mut Context, gateways: &mut Membership) -> Option<u64> {
     let mut renewed = None;
     while let Some(output) = gateways.poll_output() {
         match output {

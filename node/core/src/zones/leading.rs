@@ -26,12 +26,13 @@ use orbweave_state::record::RecordKind;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Delay per rank before a zone takes a vacant slot: the zone at rank n waits n times this. It gives the
-/// preceding zone time to fetch the component and publish its assignment.
+/// Delay per rank before a zone takes a vacant slot. Zones are ranked for each slot, and the zone at rank n
+/// waits n times this delay. The delay gives the preceding zone time to fetch the component and publish its
+/// assignment.
 const CLAIM_DELAY_PER_ZONE_RANK: Duration = Duration::from_secs(3);
 /// Additional delay before a zone takes a slot that some zone has held before. The delay lets a newer zone
 /// assignment for the slot arrive, in case one is in transit.
-const TAKEOVER_DELAY: Duration = Duration::from_secs(2);
+const SLOT_TAKEOVER_DELAY: Duration = Duration::from_secs(2);
 /// Time after which the zone releases a slot that it could not place on any node.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time for which a zone takes no slots of a workload after releasing some.
@@ -40,15 +41,15 @@ const SLOT_RELEASE_BACKOFF: Duration = Duration::from_secs(60);
 const NO_CAPACITY_BACKOFF: Duration = Duration::from_secs(3);
 /// Minimum interval between reviews of zone assignments. Changes within it are processed together.
 const ASSIGNMENT_REVIEW_INTERVAL: Duration = Duration::from_millis(250);
-/// Lower and upper limits of the interval at which a leader publishes progress-only updates to a workload's
-/// zone assignment. The interval grows with the number of zones, so that no node receives more than twenty
-/// updates per second. It is capped because a malicious member can invent zones.
+/// Minimum and maximum interval between zone assignment updates that report only progress and change no
+/// slots. The interval grows with the number of zones, so that no node receives more than twenty updates per
+/// second. It is capped because a malicious member can invent zones.
 const PROGRESS_PUBLISH_INTERVAL_RANGE: (Duration, Duration) =
     (Duration::from_secs(1), Duration::from_secs(10));
 const PROGRESS_PUBLISH_INTERVAL_PER_ZONE: Duration = Duration::from_millis(50);
 /// Maximum time for which an outgoing zone leader stays in its role while waiting for its successor to take
 /// over the zone's slots.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+const LEADER_HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of a leader's review of one workload: the slots that this zone holds, and the vacant slots that
 /// it may take.
@@ -59,7 +60,7 @@ pub(crate) struct SlotReview {
     takeable_slots: Vec<(SlotRange, u64)>,
     /// Total number of vacant slots.
     vacant_count: u32,
-    /// The first slot that this zone can take now, or is first in line for.
+    /// The first vacant slot that this zone can take now, or for which this zone is ranked first.
     next_slot_to_take: Option<u32>,
 }
 
@@ -68,12 +69,12 @@ impl SlotReview {
         self.next_slot_to_take
     }
 
-    /// Returns whether all slots that this zone holds are running the current specification.
+    /// Returns whether all slots that this zone holds are running the workload's current specification.
     ///
-    /// Until they are, the zone's nodes may request the component from the leader, because a rollout may
-    /// introduce a new component, nodes claim per-node replicas themselves, and the leader may have just
-    /// replaced another leader.
-    pub fn are_all_running(&self, desired: Option<&DesiredWorkload>) -> bool {
+    /// Until they are, the zone's nodes may request the component from the leader. This can happen if a
+    /// rollout introduces a new component, if nodes claim per-node replicas themselves, or if the leader has
+    /// just replaced another leader.
+    pub fn are_all_held_slots_running(&self, desired: Option<&DesiredWorkload>) -> bool {
         let wanted = desired.map(|desired| desired.spec.generation);
         let is_current =
             |stage: &SlotProgress| stage.phase == Phase::Running && stage.spec_generation == wanted;
@@ -88,8 +89,8 @@ impl Zones {
         let Some(gate) = &mut self.own_gateway else { return Vec::new() };
         gate.is_leader = true;
         gate.held_slots.clear();
-        gate.review_queue.extend(view.catalogue.workloads().keys().cloned());
-        gate.next_review_at = ctx.now.mono;
+        gate.assignment_review_queue.extend(view.catalogue.workloads().keys().cloned());
+        gate.next_assignment_review_at = ctx.now.mono;
         let Some((_, previous)) = self.last_leader else { return Vec::new() };
         let names = view.catalogue.workloads().keys();
         names.filter(|name| self.assignment_record(name, previous).is_some()).cloned().collect()
@@ -110,7 +111,7 @@ impl Zones {
         let Some((_, previous)) = self.last_leader else { return };
         let record = self.assignment_records.get(name).and_then(|all| all.get(&previous));
         let (Some(record), Some(gate)) = (record, &mut self.own_gateway) else { return };
-        let is_split_off = gate.split_leaders.contains(&previous);
+        let is_split_off = gate.other_partition_leaders.contains(&previous);
         let desired = view.catalogue.workloads().get(name);
         let rule = desired.map(DesiredWorkload::conflict_policy).unwrap_or_default();
         let held = record.split_ranges().map(|(slots, range, given_back)| {
@@ -158,7 +159,7 @@ impl Zones {
                 wanted.is_empty() || record.is_some_and(|a| a.claim.covers(wanted))
             })
         };
-        since + HANDOVER_TIMEOUT <= ctx.now.mono || gate.held_slots.iter().all(holds)
+        since + LEADER_HANDOVER_TIMEOUT <= ctx.now.mono || gate.held_slots.iter().all(holds)
     }
 
     pub(super) fn stop_leading(&mut self) {
@@ -166,15 +167,15 @@ impl Zones {
             gate.is_leader = false;
             gate.held_slots.clear();
             gate.vacant_slots.clear();
-            gate.review_queue.clear();
-            gate.conflicting_workloads.clear();
+            gate.assignment_review_queue.clear();
+            gate.workloads_with_conflicting_assignment.clear();
         }
     }
 
     /// Queues a changed workload for review, if this node is the leader.
-    pub fn enqueue_review(&mut self, name: &WorkloadName) {
+    pub fn enqueue_assignment_review(&mut self, name: &WorkloadName) {
         if let Some(gate) = self.own_gateway.as_mut().filter(|gate| gate.is_leader) {
-            gate.review_queue.insert(name.clone());
+            gate.assignment_review_queue.insert(name.clone());
         }
     }
 
@@ -185,7 +186,7 @@ impl Zones {
         let needs = |name: &&WorkloadName| {
             view.catalogue.workloads().get(*name).is_some_and(|desired| desired.uses_component(component))
         };
-        gate.review_queue.extend(gate.vacant_slots.keys().filter(needs).cloned());
+        gate.assignment_review_queue.extend(gate.vacant_slots.keys().filter(needs).cloned());
     }
 
     /// Expires backoffs and queues the workloads that have vacant or unplaced slots. Called once per second;
@@ -194,23 +195,25 @@ impl Zones {
         let now = ctx.now.mono;
         let publish_interval = self.progress_publish_interval();
         let Some(gate) = self.own_gateway.as_mut().filter(|gate| gate.is_leader) else { return };
-        gate.backoff_until.retain(|_, until| *until > now);
+        gate.placement_backoff_until.retain(|_, until| *until > now);
         gate.assignment_published_at.retain(|_, at| *at + publish_interval > now);
-        gate.review_queue.extend(gate.vacant_slots.keys().cloned());
+        gate.assignment_review_queue.extend(gate.vacant_slots.keys().cloned());
         let unplaced = |(_, taken): &(SlotRange, HeldSlots)| taken.unplaced_since.is_some();
         let waiting = gate.held_slots.iter().filter(|(_, taken)| taken.iter().any(unplaced));
-        gate.review_queue.extend(waiting.map(|(name, _)| name.clone()));
+        gate.assignment_review_queue.extend(waiting.map(|(name, _)| name.clone()));
     }
 
     /// Removes and returns the queued workloads, if a review is due.
-    pub fn take_review_queue(&mut self, ctx: &Context) -> BTreeSet<WorkloadName> {
+    pub fn take_workloads_due_for_review(&mut self, ctx: &Context) -> BTreeSet<WorkloadName> {
         let now = ctx.now.mono;
         let is_due = |gate: &&mut GatewayState| {
-            gate.is_leader && now >= gate.next_review_at && !gate.review_queue.is_empty()
+            gate.is_leader
+                && now >= gate.next_assignment_review_at
+                && !gate.assignment_review_queue.is_empty()
         };
         let Some(gate) = self.own_gateway.as_mut().filter(is_due) else { return BTreeSet::new() };
-        gate.next_review_at = now + ASSIGNMENT_REVIEW_INTERVAL;
-        std::mem::take(&mut gate.review_queue)
+        gate.next_assignment_review_at = now + ASSIGNMENT_REVIEW_INTERVAL;
+        std::mem::take(&mut gate.assignment_review_queue)
     }
 
     /// Returns a slot of a workload that this zone holds but has not placed on any node.
@@ -262,10 +265,10 @@ impl Zones {
         let Some(desired) = view.catalogue.workloads().get(name) else { return Vec::new() };
         let taken = gate.held_slots.get(name).into_iter().flatten();
         let vacant = gate.vacant_slots.get(name).into_iter().flatten();
-        let assignments = self.assignments(view.catalogue, name);
+        let assignments = self.slot_range_assignments(view.catalogue, name);
         let leaders = self.assignment_records.get(name).filter(|_| !desired.is_on_each_node());
         let allotted = leaders.into_iter().flatten().flat_map(|(leader, record)| {
-            let elsewhere = self.is_recognized_leader(*leader) && self.followed_leader != Some(*leader);
+            let elsewhere = self.is_recognized_leader(*leader) && self.own_zone_leader != Some(*leader);
             let parts = record.split_ranges();
             parts.map(move |(slots, range, back)| {
                 (slots, SlotFact::InAssignmentRecord(range.epoch, elsewhere && !back))
@@ -273,7 +276,7 @@ impl Zones {
         });
         let facts = taken
             .map(|(slots, taken)| (*slots, SlotFact::Held(*taken)))
-            .chain(vacant.map(|(slots, vacant)| (*slots, SlotFact::Vacant(vacant.since))))
+            .chain(vacant.map(|(slots, vacant)| (*slots, SlotFact::Vacant(vacant.vacant_since))))
             .chain(assignments.map(|(slots, assignment)| (slots, SlotFact::Assigned(assignment))))
             .chain(allotted)
             .chain(claimed.into_iter().map(claim_to_slot_fact));
@@ -296,7 +299,7 @@ impl Zones {
             verdict
         });
         if placement_failed && !desired.is_on_each_node() {
-            gate.backoff_until.insert(name.clone(), now + SLOT_RELEASE_BACKOFF);
+            gate.placement_backoff_until.insert(name.clone(), now + SLOT_RELEASE_BACKOFF);
         }
         verdicts
     }
@@ -313,33 +316,33 @@ impl Zones {
     ) {
         let now = ctx.now.mono;
         let all: Vec<SlotRange> = vacant.iter().map(|(slots, _)| *slots).collect();
-        let ranks = self.zone_ranks(view, gate, name, &all);
+        let ranks = self.own_zone_rank_by_slot_range(view, gate, name, &all);
         let is_due = |(slots, rank): &(SlotRange, usize)| {
             let at = vacant.partition_point(|(range, _)| range.end <= slots.start);
             let vacant = vacant.get(at).map(|(_, vacant)| *vacant)?;
-            let guard = if vacant.highest_epoch > 0 { TAKEOVER_DELAY } else { Duration::ZERO };
+            let guard = if vacant.highest_epoch > 0 { SLOT_TAKEOVER_DELAY } else { Duration::ZERO };
             let rank = CLAIM_DELAY_PER_ZONE_RANK.saturating_mul(u32::try_from(*rank).unwrap_or(u32::MAX));
-            (vacant.since + guard + rank <= now).then_some((*slots, vacant.highest_epoch))
+            (vacant.vacant_since + guard + rank <= now).then_some((*slots, vacant.highest_epoch))
         };
         review.takeable_slots = ranks.iter().filter_map(is_due).collect();
         review.vacant_count = count_slots(&all);
         let next = review.takeable_slots.first().map(|(slots, _)| *slots);
         let next = next.or_else(|| ranks.iter().find(|(_, rank)| *rank == 0).map(|(slots, _)| *slots));
         review.next_slot_to_take =
-            next.filter(|_| !gate.backoff_until.contains_key(name)).map(|slots| slots.start);
+            next.filter(|_| !gate.placement_backoff_until.contains_key(name)).map(|slots| slots.start);
     }
 
     /// Starts a backoff for a workload because this zone has no capacity for its slots.
-    pub fn on_no_capacity(&mut self, ctx: &Context, name: &WorkloadName) {
+    pub fn back_off_for_lack_of_capacity(&mut self, ctx: &Context, name: &WorkloadName) {
         if let Some(gate) = &mut self.own_gateway {
-            gate.backoff_until.insert(name.clone(), ctx.now.mono + NO_CAPACITY_BACKOFF);
+            gate.placement_backoff_until.insert(name.clone(), ctx.now.mono + NO_CAPACITY_BACKOFF);
         }
     }
 
     /// Assigns to this zone up to `capacity` of the vacant slots that `review` lists as takeable.
     ///
-    /// If the slots belonged to an out-of-contact satellite whose own zone runs no surrogate for them, they
-    /// stay in this zone when the satellite returns.
+    /// A slot may be vacant because its holder is an out-of-contact satellite, and the satellite's zone runs
+    /// no temporary replica (surrogate) for it. Such a slot stays in this zone when the satellite returns.
     pub fn take_vacant_slots(
         &self,
         ctx: &mut Context,
@@ -357,7 +360,7 @@ impl Zones {
         mine.retain(|(slots, _)| !slots.is_empty());
         if !mine.is_empty() {
             let count = mine.iter().map(|(slots, _)| slots.len()).sum::<u32>();
-            let (zone, of) = (&view.info.zone, review.vacant_count);
+            let (zone, of) = (&view.own_node_info.zone, review.vacant_count);
             let text = format!("zone {zone} takes {count} of {of} vacant slots of {name}");
             ctx.emit_event(Event::new(EventKind::Allotted, text).of(name));
         }
@@ -377,8 +380,8 @@ impl Zones {
         review.held_slots.sort_unstable_by_key(|(slots, ..)| slots.start);
     }
 
-    /// Returns the minimum interval between progress-only updates to a workload's zone assignment, that is,
-    /// updates that leave its set of slots unchanged.
+    /// Returns the minimum interval between zone assignment updates that report only progress and change no
+    /// slots.
     pub(super) fn progress_publish_interval(&self) -> Duration {
         let zones = u32::try_from(self.zone_count()).unwrap_or(u32::MAX);
         PROGRESS_PUBLISH_INTERVAL_PER_ZONE
@@ -395,7 +398,7 @@ impl Zones {
         review: SlotReview,
     ) {
         let Some(mut gate) = self.own_gateway.take() else { return };
-        self.publish_if_changed(ctx, view, &mut gate, name, &review.held_slots);
+        self.publish_assignment_if_changed(ctx, view, &mut gate, name, &review.held_slots);
         if review.held_slots.is_empty() {
             // Keep no empty entry: any node can publish claims for workloads that do not exist.
             gate.held_slots.remove(name);
@@ -406,7 +409,7 @@ impl Zones {
         self.own_gateway = Some(gate);
     }
 
-    fn publish_if_changed(
+    fn publish_assignment_if_changed(
         &self,
         ctx: &mut Context,
         view: &LocalNodeView<'_>,
@@ -429,8 +432,8 @@ impl Zones {
         let given_back = held.iter().filter(|(_, taken, _)| taken.is_releasing);
         // Ranges that do not fit into the record are published after these have moved.
         let yields: Slots = given_back.map(|(slots, ..)| *slots).take(limit::SLOT_RANGES_MAX).collect();
-        let record = Allotment { zone: view.info.zone.clone(), claim, yields };
-        let is_contradicted = gate.conflicting_workloads.contains(name);
+        let record = Allotment { zone: view.own_node_info.zone.clone(), claim, yields };
+        let is_contradicted = gate.workloads_with_conflicting_assignment.contains(name);
         if !is_contradicted && previous.map_or(record.claim.is_empty(), |previous| **previous == record) {
             return;
         }
@@ -445,12 +448,12 @@ impl Zones {
                 .get(name)
                 .is_some_and(|at| *at + self.progress_publish_interval() > now)
         {
-            gate.review_queue.insert(name.clone());
+            gate.assignment_review_queue.insert(name.clone());
             return;
         }
         gate.assignment_published_at.insert(name.clone(), now);
-        if gate.conflicting_workloads.remove(name) {
-            ctx.publish_correction(RecordKind::ALLOTMENT, name.as_str(), record.encode());
+        if gate.workloads_with_conflicting_assignment.remove(name) {
+            ctx.publish_correcting_record(RecordKind::ALLOTMENT, name.as_str(), record.encode());
         } else {
             ctx.publish_record(RecordKind::ALLOTMENT, name.as_str(), record.encode(), Vec::new());
         }
@@ -458,7 +461,7 @@ impl Zones {
 }
 
 fn claim_to_slot_fact(claimed: ClaimedSlots) -> (SlotRange, SlotFact) {
-    (claimed.slots, SlotFact::Claimed(claimed.holding, claimed.stage))
+    (claimed.slots, SlotFact::Claimed(claimed.claim, claimed.progress))
 }
 
 fn count_slots(slots: &[SlotRange]) -> u32 {

@@ -41,32 +41,32 @@ pub(crate) struct Zones {
     /// The zone to which each slot range is assigned, by workload.
     assignments: BTreeMap<WorkloadName, Vec<(SlotRange, SlotZoneAssignment)>>,
     /// Workloads for which the assignment of slots to zones must be recomputed.
-    stale_assignments: BTreeSet<WorkloadName>,
+    workloads_needing_reassignment: BTreeSet<WorkloadName>,
     /// The nodes that should be this zone's gateways, leader first.
     ranked_gateways: Vec<NodeId>,
     /// This node's gateway state, if it is a gateway.
     own_gateway: Option<GatewayState>,
     membership_timing: Timing,
     /// The last leader of each lost zone, with the time at which the zone was lost.
-    lost_at_by_leader: BTreeMap<NodeId, Mono>,
+    zone_lost_at_by_leader: BTreeMap<NodeId, Mono>,
     /// Whether leader selection must run again, because one of its inputs has changed.
-    is_review_due: bool,
-    /// Whether an input to leader selection has changed in a way that is not urgent, so that selection need
-    /// not run again until a decision depends on it.
-    is_review_deferred: bool,
+    is_leader_selection_due: bool,
+    /// Whether leader selection is outdated because of a non-urgent change. Selection is then repeated only
+    /// when a decision depends on it.
+    is_leader_selection_deferred: bool,
     is_multi_zone: bool,
     /// The time at which this node first detected another zone.
     multi_zone_since: Mono,
     /// The node that this node recognizes as the leader of its own zone.
-    followed_leader: Option<NodeId>,
+    own_zone_leader: Option<NodeId>,
     /// The most recent gateway to lead this zone, with its generation (a timestamp from its own clock). The
     /// next leader takes over that gateway's zone assignments.
     last_leader: Option<(u64, NodeId)>,
     /// Leaders whose zone assignments are in effect.
     recognized_leaders: BTreeSet<NodeId>,
-    /// Leaders of other zones that this zone's leader last reported as gone. Their zone assignments are
-    /// ignored.
-    gone_leaders: BTreeSet<NodeId>,
+    /// Leaders of other zones that are unreachable or were replaced, as last reported by this zone's leader.
+    /// Their zone assignments are ignored.
+    ignored_remote_leaders: BTreeSet<NodeId>,
     state_by_zone: BTreeMap<String, ZoneState>,
     pending_changes: ZoneChanges,
 }
@@ -86,7 +86,7 @@ impl Gateway {
         self.summary.office == Office::Leader
     }
 
-    fn is_active(&self) -> bool {
+    fn has_gateway_role(&self) -> bool {
         self.summary.office != Office::None
     }
 }
@@ -97,7 +97,7 @@ pub(crate) struct ZoneChanges {
     /// Workloads to re-evaluate.
     pub workloads_to_evaluate: BTreeSet<WorkloadName>,
     /// Whether all workloads must be re-evaluated.
-    pub must_evaluate_all: bool,
+    pub must_evaluate_all_workloads: bool,
     /// Whether the set of peers to dial may have changed.
     pub dial_targets_changed: bool,
 }
@@ -113,8 +113,8 @@ impl Zones {
     }
 
     /// Requests that zone leaders be selected again, because an input to the selection has changed.
-    pub fn request_leader_review(&mut self) {
-        self.is_review_due = true;
+    pub fn request_leader_selection(&mut self) {
+        self.is_leader_selection_due = true;
     }
 
     /// Returns whether the mesh has more than one zone.
@@ -128,13 +128,14 @@ impl Zones {
     }
 
     /// Returns the node that this node recognizes as the leader of its own zone.
-    pub fn followed_leader(&self) -> Option<NodeId> {
-        self.followed_leader
+    pub fn own_zone_leader(&self) -> Option<NodeId> {
+        self.own_zone_leader
     }
 
-    /// Returns the leaders of other zones that this zone's leader last reported as gone.
-    pub fn gone_leaders(&self) -> &BTreeSet<NodeId> {
-        &self.gone_leaders
+    /// Returns the leaders of other zones that are unreachable or were replaced, as last reported by this
+    /// zone's leader.
+    pub fn ignored_remote_leaders(&self) -> &BTreeSet<NodeId> {
+        &self.ignored_remote_leaders
     }
 
     /// Returns whether the zone assignments of `leader` are in effect.

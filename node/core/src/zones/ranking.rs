@@ -18,7 +18,7 @@ impl Zones {
     ///
     /// The rank depends only on zone summaries and zone assignments, so all leaders compute the same order.
     /// The capacity of this zone's nodes is checked later, once this zone may take the slots.
-    pub(super) fn zone_ranks(
+    pub(super) fn own_zone_rank_by_slot_range(
         &self,
         view: &LocalNodeView<'_>,
         gate: &GatewayState,
@@ -26,7 +26,9 @@ impl Zones {
         vacant: &[SlotRange],
     ) -> Vec<(SlotRange, usize)> {
         let desired = view.catalogue.workloads().get(name);
-        let (Some(desired), Some(own), Some(first)) = (desired, gate.leader_summary(), vacant.first()) else {
+        let (Some(desired), Some(own), Some(first)) =
+            (desired, gate.last_summary_as_leader(), vacant.first())
+        else {
             return Vec::new();
         };
         // Constraints between replicas are enforced within each zone.
@@ -34,7 +36,7 @@ impl Zones {
         let need = Need { policy: &policy, ..desired.placement_requirements(name, first.start) };
         let leaders = self.gateways.iter().filter(|(leader, gateway)| {
             gateway.is_leader()
-                && gateway.summary.zone != view.info.zone
+                && gateway.summary.zone != view.own_node_info.zone
                 && self.is_recognized_leader(**leader)
         });
         // A replaced leader is recognized along with its successor until all nodes know that it is gone. Use
@@ -62,7 +64,7 @@ impl Zones {
         leader: Option<NodeId>,
         summary: &'a Summary,
     ) -> Zone<'a> {
-        let leader = leader.or(self.followed_leader);
+        let leader = leader.or(self.own_zone_leader);
         let record = leader.and_then(|leader| self.assignment_record(name, leader));
         let held = record.map_or(0, |record| record.claim.len());
         let need = resources_per_replica(&desired.spec.need);

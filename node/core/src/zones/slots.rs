@@ -21,20 +21,20 @@ pub(super) struct HeldSlots {
 /// The state of slots that no zone holds.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct VacantSlots {
-    pub since: Mono,
+    pub vacant_since: Mono,
     /// The highest claim epoch at which any zone held the slots.
     pub highest_epoch: u64,
 }
 
-/// One piece of information about a range of a workload's slots.
+/// One input to a zone leader's decision about a range of a workload's slots.
 pub(super) enum SlotFact {
     /// This zone holds the slots.
     Held(HeldSlots),
     /// A node of this zone claims the slots, and has made the given progress in running them.
     Claimed(Holding, SlotProgress),
     Assigned(SlotZoneAssignment),
-    /// The slots are listed in a leader's zone assignment. The fields are the slots' epoch, and whether the
-    /// assignment belongs to another zone that is not releasing them.
+    /// The slots are listed in a leader's zone assignment. The first field is the slots' epoch. The second is
+    /// `true` if the assignment belongs to another zone and that zone is keeping the slots.
     InAssignmentRecord(u64, bool),
     /// The slots were vacant at the last review, and have been since the given time.
     Vacant(Mono),
@@ -43,8 +43,8 @@ pub(super) enum SlotFact {
 /// Slots that a node of this zone claims.
 pub(crate) struct ClaimedSlots {
     pub slots: SlotRange,
-    pub holding: Holding,
-    pub stage: SlotProgress,
+    pub claim: Holding,
+    pub progress: SlotProgress,
     /// Whether the claiming node is absent and the workload is waiting for that node to return.
     pub is_holder_absent: bool,
 }
@@ -85,8 +85,9 @@ pub(super) enum SlotDecision {
     HeldByOtherZone,
 }
 
-/// Decides what happens to the slots that `facts` describe. Unplaced slots are released after
-/// `placement_timeout`, and are retried in this zone after `retry_after` if no other zone holds them.
+/// Decides whether this zone holds or releases a range of slots, based on `facts`. Unplaced slots are
+/// released after `placement_timeout`. If no other zone holds them, this zone tries to place them again after
+/// `retry_after`.
 pub(super) fn decide_slots(
     now: Mono,
     rule: Reconcile,
@@ -130,7 +131,7 @@ pub(super) fn decide_slots(
                 )
             }
             _ if assignment == SlotZoneAssignment::Vacant => SlotDecision::Vacant(VacantSlots {
-                since: vacant_since.unwrap_or(now),
+                vacant_since: vacant_since.unwrap_or(now),
                 highest_epoch: epoch_seen,
             }),
             _ => SlotDecision::HeldByOtherZone,
@@ -166,8 +167,8 @@ pub(super) fn winning_local_claim(rule: Reconcile, facts: &[SlotFact]) -> Option
     (holding.phase != Phase::Draining).then_some((*holding, *stage))
 }
 
-/// Returns the epoch at which a zone takes slots that were held at epoch `seen`. It saturates, because a
-/// malicious member may have claimed the maximum epoch.
+/// Returns the epoch for a new claim on slots whose highest known epoch is `seen`. The increment saturates,
+/// because a malicious member may have claimed the maximum epoch.
 pub(super) fn next_epoch(seen: u64) -> u64 {
     seen.saturating_add(1).min(EPOCH_MAX)
 }

@@ -77,8 +77,8 @@ impl Fixture {
 
     fn with_zones<T>(&mut self, act: impl FnOnce(&mut Zones, &mut Context, &LocalNodeView<'_>) -> T) -> T {
         let view = LocalNodeView {
-            info: &self.info,
-            nodes: &self.nodes,
+            own_node_info: &self.info,
+            zone_nodes: &self.nodes,
             catalogue: &self.catalogue,
             has_scheduled_links: false,
             may_be_gateway: true,
@@ -113,8 +113,8 @@ impl Fixture {
     }
 
     fn review(&mut self) {
-        self.zones.request_leader_review();
-        self.with_zones(|zones, ctx, view| zones.review_leaders(ctx, view, true));
+        self.zones.request_leader_selection();
+        self.with_zones(|zones, ctx, view| zones.reselect_leaders_if_needed(ctx, view, true));
     }
 
     /// Delivers a zone assignment in which the zone of `leader` runs `slots`.
@@ -127,7 +127,7 @@ impl Fixture {
     fn assignments(&mut self, name: &WorkloadName) -> Vec<SlotZoneAssignment> {
         self.zones.update_assignments(self.ctx.now.mono, &self.catalogue, name);
         let slots = self.catalogue.workloads()[name].slot_count();
-        (0..slots).map(|slot| self.zones.assignment(&self.catalogue, name, slot)).collect()
+        (0..slots).map(|slot| self.zones.zone_assignment_of_slot(&self.catalogue, name, slot)).collect()
     }
 
     fn advance(&mut self, seconds: u64) {
@@ -139,10 +139,10 @@ impl Fixture {
     /// Runs a gateway's once-per-second work. A newly published summary is fed back to the node and returned.
     fn tick(&mut self) -> Option<Summary> {
         self.review();
-        self.with_zones(Zones::review_gateway_role);
-        self.with_zones(Zones::review_leadership);
+        self.with_zones(Zones::update_gateway_role);
+        self.with_zones(Zones::start_or_stop_leading);
         self.with_zones(Zones::publish_summary);
-        let draft = self.ctx.next_draft()?;
+        let draft = self.ctx.next_record_draft()?;
         let (me, summary) = (self.ctx.me, Summary::decode(&draft.body).unwrap());
         self.with_zones(|zones, ctx, view| zones.on_summary(ctx, view, me, Arc::new(summary.clone())));
         self.review();
@@ -155,7 +155,7 @@ impl Fixture {
         assert_eq!(self.tick().map(|summary| summary.office), Some(Office::Gateway));
         self.advance(1);
         assert_eq!(self.tick().map(|summary| summary.office), Some(Office::Leader));
-        assert_eq!(self.zones.followed_leader(), Some(self.ctx.me));
+        assert_eq!(self.zones.own_zone_leader(), Some(self.ctx.me));
     }
 }
 
@@ -167,16 +167,16 @@ fn workload() -> WorkloadName {
 fn a_zone_follows_a_dead_leader_until_another_one_leads() {
     let (one, other) = (NodeId([7; 32]), NodeId([8; 32]));
     let mut fixture = Fixture::new(&[one, other]);
-    assert_eq!((fixture.zones.is_multi_zone(), fixture.zones.followed_leader()), (false, None));
+    assert_eq!((fixture.zones.is_multi_zone(), fixture.zones.own_zone_leader()), (false, None));
     fixture.announce_leader(REMOTE, "there", 1, &[]);
-    assert_eq!((fixture.zones.is_multi_zone(), fixture.zones.followed_leader()), (true, None));
+    assert_eq!((fixture.zones.is_multi_zone(), fixture.zones.own_zone_leader()), (true, None));
     fixture.announce_leader(one, "here", 1, &[]);
-    assert_eq!(fixture.zones.followed_leader(), Some(one));
+    assert_eq!(fixture.zones.own_zone_leader(), Some(one));
     fixture.members.0.remove(&one);
     fixture.review();
-    assert_eq!(fixture.zones.followed_leader(), Some(one));
+    assert_eq!(fixture.zones.own_zone_leader(), Some(one));
     fixture.announce_leader(other, "here", 2, &[]);
-    assert_eq!(fixture.zones.followed_leader(), Some(other));
+    assert_eq!(fixture.zones.own_zone_leader(), Some(other));
     assert_eq!(
         (fixture.zones.is_recognized_leader(one), fixture.zones.is_recognized_leader(REMOTE)),
         (false, true)
@@ -220,7 +220,8 @@ fn the_slots_of_a_lost_zone_are_vacant_unless_their_workload_waits_for_it() {
     fixture.announce_leader(leader, "here", 1, &[REMOTE]);
     assert_eq!(fixture.assignments(&other), [SlotZoneAssignment::Vacant]);
     assert_eq!(fixture.assignments(&patient), [SlotZoneAssignment::PreparingInOtherZone]);
-    let awaited = fixture.zones.awaited_zone(fixture.ctx.now.mono, &fixture.catalogue, &patient, 0);
+    let awaited =
+        fixture.zones.lost_zone_awaited_by_slot(fixture.ctx.now.mono, &fixture.catalogue, &patient, 0);
     assert_eq!(awaited, Some(("there", fixture.ctx.now.mono)));
 }
 
@@ -230,14 +231,14 @@ fn a_leader_takes_vacant_slots_up_to_its_capacity() {
     let mut fixture = Fixture::new(&[]);
     fixture.submit_workload(&name, 4, None);
     fixture.become_leader();
-    assert_eq!(fixture.zones.take_review_queue(&fixture.ctx), BTreeSet::from([name.clone()]));
+    assert_eq!(fixture.zones.take_workloads_due_for_review(&fixture.ctx), BTreeSet::from([name.clone()]));
     fixture.zones.update_assignments(fixture.ctx.now.mono, &fixture.catalogue, &name);
     let mut review =
         fixture.with_zones(|zones, ctx, view| zones.review_slots(ctx, view, &name, (Vec::new(), false)));
     assert_eq!(review.next_slot_to_take(), Some(0));
     fixture.with_zones(|zones, ctx, view| zones.take_vacant_slots(ctx, view, &name, &mut review, 3));
     fixture.with_zones(|zones, ctx, view| zones.publish_assignment(ctx, view, &name, review));
-    let draft = fixture.ctx.next_draft().unwrap();
+    let draft = fixture.ctx.next_record_draft().unwrap();
     let allotment = Allotment::decode(&draft.body).unwrap();
     assert_eq!((draft.kind, &*allotment.zone, allotment.claim.len()), (RecordKind::ALLOTMENT, "here", 3));
     assert_eq!(fixture.zones.first_unplaced_slot(&name), Some(0), "no node claims them yet");
@@ -255,15 +256,15 @@ fn a_leader_overrides_records_published_by_its_clone() {
         "a node accepts the record until it leads"
     );
     fixture.become_leader();
-    while fixture.ctx.next_draft().is_some() {}
+    while fixture.ctx.next_record_draft().is_some() {}
     assert!(is_contradicted(&mut fixture, RecordKind::ALLOTMENT));
     assert!(is_contradicted(&mut fixture, RecordKind::SUMMARY));
-    assert!(fixture.zones.take_review_queue(&fixture.ctx).contains(&name));
+    assert!(fixture.zones.take_workloads_due_for_review(&fixture.ctx).contains(&name));
     let publish = |fixture: &mut Fixture| {
         let review =
             fixture.with_zones(|zones, ctx, view| zones.review_slots(ctx, view, &name, (Vec::new(), false)));
         fixture.with_zones(|zones, ctx, view| zones.publish_assignment(ctx, view, &name, review));
-        fixture.ctx.next_draft()
+        fixture.ctx.next_record_draft()
     };
     let draft = publish(&mut fixture).unwrap();
     let allotment = Allotment::decode(&draft.body).unwrap();
@@ -271,7 +272,7 @@ fn a_leader_overrides_records_published_by_its_clone() {
     assert!(publish(&mut fixture).is_none(), "the override is published only once");
     fixture.advance(1);
     fixture.with_zones(Zones::publish_summary);
-    assert!(fixture.ctx.next_draft().unwrap().is_correction);
+    assert!(fixture.ctx.next_record_draft().unwrap().is_correction);
 }
 
 #[test]
@@ -340,18 +341,18 @@ fn a_new_leader_takes_over_the_previous_leaders_slots() {
     // At first, the dead leader cannot be distinguished from one that leads another part of the zone.
     fixture.advance(60);
     fixture.review();
-    let names = fixture.with_zones(Zones::review_leadership);
+    let names = fixture.with_zones(Zones::start_or_stop_leading);
     assert_eq!(names, Some(vec![name.clone()]));
     let slots = SlotRange { start: 1, end: 3 };
     let holding =
         Holding { holder: fixture.ctx.me, epoch: 5, phase: Phase::Running, score: 0, yields: false };
     let stage = SlotProgress { phase: Phase::Running, ..SlotProgress::UNPLACED };
-    let claimed = || vec![ClaimedSlots { slots, holding, stage, is_holder_absent: false }];
+    let claimed = || vec![ClaimedSlots { slots, claim: holding, progress: stage, is_holder_absent: false }];
     fixture.with_zones(|zones, _, view| zones.take_over_slots(view, &name, claimed()));
     let review =
         fixture.with_zones(|zones, ctx, view| zones.review_slots(ctx, view, &name, (claimed(), false)));
     fixture.with_zones(|zones, ctx, view| zones.publish_assignment(ctx, view, &name, review));
-    let allotment = Allotment::decode(&fixture.ctx.next_draft().unwrap().body).unwrap();
+    let allotment = Allotment::decode(&fixture.ctx.next_record_draft().unwrap().body).unwrap();
     assert_eq!(allotment.claim.ranges.iter().map(|r| (r.slots, r.epoch)).collect::<Vec<_>>(), [(slots, 5)]);
 }
 
@@ -365,8 +366,8 @@ fn a_gateway_with_a_newer_clone_uses_the_current_time_as_its_generation() {
     let config = MembershipConfig { me: REMOTE, generation: 1, seed: [1; 32], timing };
     let mut other = Membership::new(config, now);
     other.set_known_generation(me, before + 30_000);
-    fixture.zones.on_link(now, REMOTE);
-    fixture.zones.drain_gateway_membership(&mut fixture.ctx);
+    fixture.zones.on_link_established(now, REMOTE);
+    fixture.zones.process_gateway_membership_outputs(&mut fixture.ctx);
     while let Some(output) = fixture.ctx.poll_output() {
         if let Output::Datagram { bytes, .. } = output
             && let Ok(Message::Between(bytes)) = Message::decode(&bytes)
@@ -379,6 +380,6 @@ fn a_gateway_with_a_newer_clone_uses_the_current_time_as_its_generation() {
             fixture.zones.on_gateway_datagram(now, REMOTE, &bytes);
         }
     }
-    fixture.zones.drain_gateway_membership(&mut fixture.ctx);
+    fixture.zones.process_gateway_membership_outputs(&mut fixture.ctx);
     assert_eq!(fixture.tick().unwrap().generation, fixture.ctx.wall_time().0);
 }

@@ -9,9 +9,9 @@ use std::sync::Arc;
 /// A read-only view of the node's current state.
 pub(crate) struct LocalNodeView<'a> {
     /// This node's description, including the name of its zone.
-    pub info: &'a NodeInfo,
+    pub own_node_info: &'a NodeInfo,
     /// All nodes of this zone.
-    pub nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
+    pub zone_nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
     pub catalogue: &'a Catalogue,
     /// Whether this node is on scheduled links.
     pub has_scheduled_links: bool,

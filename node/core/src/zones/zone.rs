@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of regular gateways per zone. A gateway is a member that connects its zone to other zones.
 pub const GATEWAYS: usize = 3;
 
-/// The state of a zone as seen by this node. If a zone has several leaders that imply different states, the
-/// greatest state in declaration order applies.
+/// The state of a zone as seen by this node. If a zone has several leaders, each implies a state, and the
+/// variant that is declared last takes precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ZoneState {
     /// The zone has been unreachable for so long that other zones take over its slots.
@@ -51,7 +51,7 @@ impl Zones {
         for (node, gateway) in &self.gateways {
             let state = states.entry(gateway.summary.zone.as_str()).or_default();
             if gateway.is_leader() {
-                *state = (*state).max(Some(self.state_from_leader(own, *node, gateway)));
+                *state = (*state).max(Some(self.zone_state_implied_by_leader(own, *node, gateway)));
             }
         }
         states.into_iter().map(|(zone, state)| (zone, state.unwrap_or(ZoneState::Alive))).collect()
@@ -59,7 +59,7 @@ impl Zones {
 
     /// Returns the state of a zone as implied by one of its leaders. If the zone has several leaders, the
     /// caller uses the greatest of their states.
-    fn state_from_leader(&self, own: &str, leader: NodeId, gateway: &Gateway) -> ZoneState {
+    fn zone_state_implied_by_leader(&self, own: &str, leader: NodeId, gateway: &Gateway) -> ZoneState {
         if !self.is_recognized_leader(leader) && gateway.summary.zone != own {
             ZoneState::Lost
         } else if self.is_recognized_leader(leader) && !gateway.summary.apart.is_empty() {
@@ -127,7 +127,7 @@ impl Zones {
 
     fn build_zone_report(&self, name: &str, state: ZoneState, claimed: &[&ClaimRange]) -> ZoneReport {
         let zone_gateways = || self.gateways.iter().filter(|(_, gateway)| gateway.summary.zone == name);
-        let gateways = zone_gateways().filter(|(_, gateway)| gateway.is_active());
+        let gateways = zone_gateways().filter(|(_, gateway)| gateway.has_gateway_role());
         // A lost zone is reported from its last summaries.
         let is_reported = |node: &NodeId| state == ZoneState::Lost || self.is_recognized_leader(*node);
         let leaders = zone_gateways().filter(|(node, gateway)| gateway.is_leader() && is_reported(node));

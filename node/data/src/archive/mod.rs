@@ -7,7 +7,7 @@ mod tests;
 mod write;
 
 pub use read::Reader;
-pub use summary::{BackupSection, Summary, entry_quota_bytes, object_quota_bytes};
+pub use summary::{BackupSection, Summary, entry_quota_usage_bytes, object_quota_usage_bytes};
 pub use write::Writer;
 
 /// Magic bytes at the start of a backup file, followed by the format version.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// A reader for backup files, positioned between two records. A clone reads independently from the same
 /// position.
 pub struct Reader {
-    input: BufReader<FileCursor>,
+    file_reader: BufReader<FileCursor>,
     /// Byte offset of the next record.
     offset: u64,
     previous_checksum: Checksum,
@@ -33,8 +33,12 @@ impl Read for FileCursor {
 
 impl Clone for Reader {
     fn clone(&self) -> Self {
-        let cursor = FileCursor { file: Arc::clone(&self.input.get_ref().file), offset: self.offset };
-        Self { input: BufReader::new(cursor), offset: self.offset, previous_checksum: self.previous_checksum }
+        let cursor = FileCursor { file: Arc::clone(&self.file_reader.get_ref().file), offset: self.offset };
+        Self {
+            file_reader: BufReader::new(cursor),
+            offset: self.offset,
+            previous_checksum: self.previous_checksum,
+        }
     }
 }
 
@@ -45,9 +49,11 @@ impl Reader {
         let (expected, mut found) = (file_preamble(), Vec::new());
         input.by_ref().take(expected.len() as u64).read_to_end(&mut found)?;
         match found.strip_prefix(MAGIC).and_then(|version| version.try_into().ok()).map(u32::from_be_bytes) {
-            Some(BACKUP_FORMAT_VERSION) => {
-                Ok(Self { input, offset: found.len() as u64, previous_checksum: blake3::hash(&found).into() })
-            }
+            Some(BACKUP_FORMAT_VERSION) => Ok(Self {
+                file_reader: input,
+                offset: found.len() as u64,
+                previous_checksum: blake3::hash(&found).into(),
+            }),
             Some(version) => Err(ArchiveError::UnsupportedVersion(version)),
             None if expected.starts_with(&found) => Err(ArchiveError::Truncated(0)),
             None => Err(ArchiveError::NotABackup),
@@ -79,7 +85,7 @@ impl Reader {
         self.offset += (head.len() + length + stored_checksum.len()) as u64;
         self.previous_checksum = stored_checksum;
         let record = parse_record(tag, payload).ok_or(damaged("the record is malformed"))?;
-        if record == Record::End && self.input.read(&mut [0])? > 0 {
+        if record == Record::End && self.file_reader.read(&mut [0])? > 0 {
             return Err(ArchiveError::Damaged {
                 offset: self.offset,
                 reason: "unexpected bytes after the last record",
@@ -89,7 +95,7 @@ impl Reader {
     }
 
     fn read_exact(&mut self, buffer: &mut [u8]) -> Result<(), ArchiveError> {
-        self.input.read_exact(buffer).map_err(|error| match error.kind() {
+        self.file_reader.read_exact(buffer).map_err(|error| match error.kind() {
             ErrorKind::UnexpectedEof => ArchiveError::Truncated(self.offset),
             _ => error.into(),
         })

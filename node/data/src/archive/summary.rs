@@ -9,7 +9,7 @@ use orbweave_model::{Hash, UploadId, Wall};
 const SECTIONS_MAX: usize = 1_024;
 /// Maximum length of the name of a store, container or source workload.
 const NAME_BYTES_MAX: usize = 256;
-/// Number of bytes that each key-value entry counts towards a store's size limit in addition to its key and
+/// Overhead in bytes that is charged against a store's size limit for each entry, in addition to the key and
 /// value.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
@@ -34,20 +34,20 @@ pub struct BackupSection {
     /// Total size of the values or objects, in bytes.
     pub data_bytes: u64,
     /// Bytes that count towards the size limit, including overhead.
-    pub quota_bytes: u64,
+    pub quota_usage_bytes: u64,
     /// A reader positioned at the section's first key.
-    pub start_reader: Reader,
+    pub reader_at_first_key: Reader,
     /// Byte offset just past the section's last record.
     pub end_offset: u64,
 }
 
 /// Returns the number of bytes that an entry counts towards a store's size limit.
-pub fn entry_quota_bytes(key: &str, value: &[u8]) -> u64 {
+pub fn entry_quota_usage_bytes(key: &str, value: &[u8]) -> u64 {
     (key.len() + value.len() + ENTRY_OVERHEAD_BYTES) as u64
 }
 
 /// Returns the number of bytes that an object counts towards a container's size limit.
-pub fn object_quota_bytes(name: &str, size: u64) -> u64 {
+pub fn object_quota_usage_bytes(name: &str, size: u64) -> u64 {
     let version = Version { upload: UploadId([0; 16]), size, hash: Hash([0; 32]), written: Wall(u64::MAX) };
     let entry = ObjectEntry { current: Some(version), uploads: Vec::new() };
     object::counted(name, &entry.encode().unwrap_or_default())
@@ -80,8 +80,8 @@ impl Summary {
         }
     }
 
-    /// Adds the record that `reader` has just read. `last` holds the section's previous key and the size of
-    /// its value or object so far.
+    /// Adds the backup record that `reader` has just read to this summary. `last` holds the previous key in
+    /// the current store or container, and the number of bytes read so far for that key.
     fn add_record(
         &mut self,
         record: Record,
@@ -104,8 +104,8 @@ impl Summary {
                 is_container,
                 key_count: 0,
                 data_bytes: 0,
-                quota_bytes: 0,
-                start_reader: start,
+                quota_usage_bytes: 0,
+                reader_at_first_key: start,
                 end_offset: end,
             });
             *last = None;
@@ -117,14 +117,16 @@ impl Summary {
             (Record::Entry(_, value), false) if value.len() > VALUE_BYTES_MAX => {
                 return Err("a value is too large");
             }
-            (Record::Entry(key, value), false) => (entry_quota_bytes(&key, &value), key, value.len() as u64),
-            (Record::Object(name), true) => (object_quota_bytes(&name, 0), name, 0),
+            (Record::Entry(key, value), false) => {
+                (entry_quota_usage_bytes(&key, &value), key, value.len() as u64)
+            }
+            (Record::Object(name), true) => (object_quota_usage_bytes(&name, 0), name, 0),
             (Record::Data(bytes), true) => {
                 let (name, size) = last.as_mut().ok_or(MISPLACED_RECORD_ERROR)?;
-                let before = object_quota_bytes(name, *size);
+                let before = object_quota_usage_bytes(name, *size);
                 *size += bytes.len() as u64;
                 section.data_bytes += bytes.len() as u64;
-                section.quota_bytes += object_quota_bytes(name, *size) - before;
+                section.quota_usage_bytes += object_quota_usage_bytes(name, *size) - before;
                 return if *size > OBJECT_BYTES_MAX { Err("an object is too large") } else { Ok(()) };
             }
             _ => return Err(MISPLACED_RECORD_ERROR),
@@ -137,7 +139,7 @@ impl Summary {
         }
         section.key_count += 1;
         section.data_bytes += size;
-        section.quota_bytes += cost;
+        section.quota_usage_bytes += cost;
         *last = Some((key, size));
         Ok(())
     }

@@ -34,11 +34,14 @@ fn sample() -> Vec<Record> {
 fn records_round_trip() {
     let summary = verify(&encode(&sample())).unwrap();
     assert_eq!((summary.created_ms, &*summary.source), (7, "shop"));
-    let sizes: Vec<_> =
-        summary.sections.iter().map(|s| (s.is_container, s.key_count, s.data_bytes, s.quota_bytes)).collect();
-    let objects = object_quota_bytes("empty", 0) + object_quota_bytes("o", 6);
+    let sizes: Vec<_> = summary
+        .sections
+        .iter()
+        .map(|s| (s.is_container, s.key_count, s.data_bytes, s.quota_usage_bytes))
+        .collect();
+    let objects = object_quota_usage_bytes("empty", 0) + object_quota_usage_bytes("o", 6);
     assert_eq!(sizes, [(false, 2, 10, 139), (true, 2, 6, objects)]);
-    let mut reader = summary.sections[0].start_reader.clone();
+    let mut reader = summary.sections[0].reader_at_first_key.clone();
     sample()[1..].iter().for_each(|record| assert_eq!(reader.read_record().unwrap(), *record));
     assert_eq!(reader.offset(), summary.sections[1].end_offset);
 }

@@ -25,8 +25,8 @@ const CONCURRENT_UPLOADS_MAX: usize = 64;
 const COMMIT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Timeout for checking whether a new voter has an upload.
 const UPLOAD_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum number of times that an upload is sent to new voters because the container's voters changed before
-/// the commit.
+/// Maximum number of voter changes that one upload tolerates before it is committed. After each change, the
+/// upload is sent to the new voters.
 const VOTER_CHANGES_PER_UPLOAD_MAX: usize = 4;
 
 static UPLOAD_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_UPLOADS_MAX);
@@ -54,7 +54,7 @@ impl MeshContainer {
         Self { driver: driver.clone(), workload, name, index }
     }
 
-    async fn locate(&self) -> Result<ContainerLocation, StoreError> {
+    async fn current_location(&self) -> Result<ContainerLocation, StoreError> {
         let (workload, container) = (self.workload.clone(), self.name.clone());
         let locate = move |node: &Node| {
             let (report, quorum) = (node.container(&workload, &container)?, node.upload_quorum(&workload)?);
@@ -75,7 +75,8 @@ impl MeshContainer {
         // start.
         let mut chunk = parts.next().await.map_err(NotApplied)?;
         let _permit = UPLOAD_PERMITS.acquire().await.map_err(|e| NotApplied(e.to_string()))?;
-        let ContainerLocation { place, quorum, container_bytes_max: bytes_max } = self.locate().await?;
+        let ContainerLocation { place, quorum, container_bytes_max: bytes_max } =
+            self.current_location().await?;
         let bytes_max =
             bytes_max.ok_or_else(|| Refused("this container has been removed from the manifest".into()))?;
         let id = self.driver.host().new_upload_id().map_err(|e| NotApplied(e.to_string()))?;
@@ -127,7 +128,7 @@ impl MeshContainer {
                 Err(error @ NotApplied(_)) => error,
                 result => return result,
             };
-            let quorum = self.locate().await?.quorum;
+            let quorum = self.current_location().await?.quorum;
             if !quorum.is_met_by(&holders) && changes < VOTER_CHANGES_PER_UPLOAD_MAX {
                 match self.replicate_upload(object, (quorum, holders.clone()), bytes_max).await {
                     Ok(more) => {
@@ -158,7 +159,7 @@ impl MeshContainer {
             quorum.voters.iter().copied().filter(|node| !holders.contains(node)).collect();
         let checks = unknown.into_iter().map(|node| async move {
             let has_upload = if node == driver.node_id() {
-                driver.files().claim_upload(place, version.upload)
+                driver.files().protect_upload_if_present(place, version.upload)
             } else {
                 let check = tokio::time::timeout(
                     UPLOAD_CHECK_TIMEOUT,
@@ -185,7 +186,7 @@ impl MeshContainer {
         let Some(version) = self.index.get_entry(name).await?.current else { return Ok(None) };
         let range = range.start.min(version.size)..range.end.min(version.size);
         let size_bytes = range.end.saturating_sub(range.start);
-        let ContainerLocation { place, quorum, .. } = self.locate().await?;
+        let ContainerLocation { place, quorum, .. } = self.current_location().await?;
         let sources: Vec<NodeId> = quorum.targets().collect();
         let chunks = Download::new(&self.driver, (place, version), &sources, range).into_stream().await?;
         Ok(Some(Object { size_bytes, chunks }))
@@ -210,8 +211,8 @@ impl MeshContainer {
     }
 }
 
-/// Guard for an upload that is registered in the index. Abandons the upload if dropped before it is
-/// committed.
+/// A guard for an upload that is registered in a container's index. Dropping the guard before the commit
+/// abandons the upload.
 struct PendingUpload {
     index: Index,
     /// The object's name, or `None` once the upload is committed.

@@ -2,7 +2,8 @@
 //! midway, the download resumes from the next node.
 
 use super::wire::{
-    ObjectResponse, RESPONSE_BYTES_MAX, Request, RequestKind, STALL_TIMEOUT, UPLOAD_NOT_FOUND, send_request,
+    ObjectResponse, RESPONSE_BYTES_MAX, Request, RequestKind, TRANSFER_STALL_TIMEOUT,
+    UPLOAD_NOT_FOUND_MESSAGE, send_request,
 };
 use crate::StoreDriver;
 use crate::files::{Place, Reading, chunk_hashes_len, chunk_length, chunk_matches_hash};
@@ -21,7 +22,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Time to wait for a node to confirm that it has an object, after which the download tries the next node.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const SOURCE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of other peers to try if the container's voters lack the object, for example after a change
 /// of voters.
 const FALLBACK_PEERS_MAX: usize = 32;
@@ -30,7 +31,7 @@ const FALLBACK_PEERS_MAX: usize = 32;
 #[derive(Debug, thiserror::Error)]
 enum DownloadSourceError {
     /// The node does not have the upload.
-    #[error("{UPLOAD_NOT_FOUND}")]
+    #[error("{UPLOAD_NOT_FOUND_MESSAGE}")]
     UploadNotFound,
     /// The node's copy of the object does not have the expected hash.
     #[error("the node's copy of the object has the wrong hash")]
@@ -46,8 +47,8 @@ pub struct Download {
     place: Place,
     version: Version,
     remaining_range: Range<u64>,
-    /// The nodes from which the download has not yet tried to read, in the order in which to try them.
-    candidate_nodes: VecDeque<NodeId>,
+    /// The nodes that the download has not tried yet, in order of preference.
+    untried_source_nodes: VecDeque<NodeId>,
     source: Option<DownloadSource>,
     failure_reasons: Vec<String>,
     /// Remote nodes that responded but have no valid copy of the object.
@@ -80,7 +81,7 @@ impl Download {
         near.sort_by_key(|node| net.rtt(*node).unwrap_or(Duration::MAX));
         let others = net.peers().into_iter().filter(|node| !sources.contains(node)).take(FALLBACK_PEERS_MAX);
         Self {
-            candidate_nodes: [me].into_iter().chain(near).chain(others).collect(),
+            untried_source_nodes: [me].into_iter().chain(near).chain(others).collect(),
             driver: driver.clone(),
             place,
             version,
@@ -134,7 +135,7 @@ impl Download {
     /// Opens the object at the next node that has it, starting at `chunk_index`.
     async fn open_next_source(&mut self, chunk_index: u64) -> Result<DownloadSource, String> {
         let end = self.remaining_range.end.div_ceil(PIECE_BYTES as u64);
-        while let Some(node) = self.candidate_nodes.pop_front() {
+        while let Some(node) = self.untried_source_nodes.pop_front() {
             match self.open_source(node, chunk_index..end).await {
                 Ok(source) => return Ok(source),
                 Err(reason) => {
@@ -178,12 +179,12 @@ impl Download {
                     frame::read_head("an object response", &mut recv, RESPONSE_BYTES_MAX).await?;
                 std::io::Result::Ok((response, recv))
             };
-            let result = timeout(RESPONSE_TIMEOUT, exchange).await.map_err(|_| {
+            let result = timeout(SOURCE_RESPONSE_TIMEOUT, exchange).await.map_err(|_| {
                 DownloadSourceError::RequestFailed("timed out waiting for a response".to_owned())
             })?;
             let (response, recv) = result.map_err(|e| DownloadSourceError::RequestFailed(e.to_string()))?;
             if let Some(reason) = response.error_message {
-                return Err(if reason == UPLOAD_NOT_FOUND {
+                return Err(if reason == UPLOAD_NOT_FOUND_MESSAGE {
                     DownloadSourceError::UploadNotFound
                 } else {
                     DownloadSourceError::RequestFailed(reason)
@@ -209,7 +210,7 @@ impl DownloadSource {
         let mut chunk = vec![0; chunk_length(size, chunk_index)];
         let mut filled = 0;
         while filled < chunk.len() {
-            let read = timeout(STALL_TIMEOUT, recv.read(&mut chunk[filled..]))
+            let read = timeout(TRANSFER_STALL_TIMEOUT, recv.read(&mut chunk[filled..]))
                 .await
                 .map_err(|_| "the object transfer stalled")?;
             filled += read

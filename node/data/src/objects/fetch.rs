@@ -16,9 +16,17 @@ static FETCH_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_FETCHES_MAX);
 impl StoreDriver {
     /// Ensures that an object is stored durably on this node, downloading it if there is no valid local copy.
     pub async fn fetch_object(&self, fetch: ObjectFetch) -> FetchOutcome {
-        let ObjectFetch { workload, container, stores_created_at: since, name, version, sources, .. } = fetch;
+        let ObjectFetch {
+            workload,
+            container,
+            stores_created_at: since,
+            name,
+            version,
+            source_nodes: sources,
+            ..
+        } = fetch;
         let place = Place { workload, container, since };
-        if self.files().claim_upload(&place, version.upload)
+        if self.files().protect_upload_if_present(&place, version.upload)
             && let Ok(Some(reader)) = self.files().read(place.clone(), version.upload).await
             && reader.hash() == version.hash
         {
@@ -50,7 +58,7 @@ impl StoreDriver {
             Ok(_) => FetchOutcome::Stored,
             Err(reason) => {
                 tracing::debug!("cannot copy an object of {}: {reason}", place.workload);
-                FetchOutcome::Failed { absent_on: download.nodes_without_copy }
+                FetchOutcome::Failed { nodes_without_object: download.nodes_without_copy }
             }
         }
     }

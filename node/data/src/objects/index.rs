@@ -1,7 +1,7 @@
 //! The index of a container: a shared store with one register for each object.
 
 use crate::StoreDriver;
-use crate::keyvalue::{SharedStore, expect_done, unexpected_outcome_error};
+use crate::keyvalue::{SharedStore, expect_done_outcome, unexpected_outcome_error};
 use orbweave_core::durability::StoreError;
 use orbweave_core::object::{self, ObjectChange, ObjectEntry};
 use orbweave_core::register::{KEYS_AT_ONCE_MAX, StoreOperation, StoreOutcome};
@@ -41,13 +41,13 @@ impl Index {
         holders: Vec<NodeId>,
     ) -> Result<(), StoreError> {
         let finish = StoreOperation::Change(vec![(name, ObjectChange::Finish(upload, size, hash))]);
-        expect_done(self.0.execute(finish, Some(holders), INDEX_TIMEOUT).await?)
+        expect_done_outcome(self.0.execute(finish, Some(holders), INDEX_TIMEOUT).await?)
     }
 
     /// Applies changes to objects, each independently.
     pub async fn apply_changes(&self, changes: Vec<(String, ObjectChange)>) -> Result<(), StoreError> {
         for changes in changes.chunks(KEYS_AT_ONCE_MAX) {
-            expect_done(
+            expect_done_outcome(
                 self.0.execute(StoreOperation::Change(changes.to_vec()), None, INDEX_TIMEOUT).await?,
             )?;
         }

@@ -1,8 +1,8 @@
 //! Serves other nodes' requests for the objects on this node.
 
 use super::wire::{
-    ObjectResponse, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, Request, RequestKind, STALL_TIMEOUT,
-    UPLOAD_NOT_FOUND, write_header,
+    ObjectResponse, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, Request, RequestKind, TRANSFER_STALL_TIMEOUT,
+    UPLOAD_NOT_FOUND_MESSAGE, write_header,
 };
 use crate::StoreDriver;
 use crate::files::Place;
@@ -48,7 +48,7 @@ async fn handle_request(
 ) -> io::Result<()> {
     let read_request = frame::read_head("a request for an object", &mut recv, REQUEST_BYTES_MAX);
     let Request { container: place, upload_id: upload, kind } =
-        timeout(STALL_TIMEOUT, read_request).await??;
+        timeout(TRANSFER_STALL_TIMEOUT, read_request).await??;
     let (Ok(_global_permit), Ok(_peer_permit)) =
         (REQUEST_PERMITS.try_acquire(), peer_permits.try_acquire_owned())
     else {
@@ -61,7 +61,8 @@ async fn handle_request(
     let files = driver.files();
     match kind {
         RequestKind::Exists => {
-            let missing = (!files.has(&place, upload)).then(|| ObjectResponse::failure(UPLOAD_NOT_FOUND));
+            let missing =
+                (!files.has(&place, upload)).then(|| ObjectResponse::failure(UPLOAD_NOT_FOUND_MESSAGE));
             send_final_response(send, &missing.unwrap_or_default()).await
         }
         RequestKind::Put(name) => {
@@ -77,7 +78,8 @@ async fn handle_request(
             let reader = match files.read(place, upload).await {
                 Ok(Some(reader)) => reader,
                 Ok(None) => {
-                    return send_final_response(send, &ObjectResponse::failure(UPLOAD_NOT_FOUND)).await;
+                    return send_final_response(send, &ObjectResponse::failure(UPLOAD_NOT_FOUND_MESSAGE))
+                        .await;
                 }
                 Err(reason) => return send_final_response(send, &ObjectResponse::failure(reason)).await,
             };

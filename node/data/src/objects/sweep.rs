@@ -20,15 +20,15 @@ use tokio::task::JoinHandle;
 /// Interval between checks for containers that are due for a sweep, which copies missing objects and deletes
 /// unneeded ones.
 const SWEEP_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Minimum delay between two sweeps of a container. The delay is also at least `SWEEP_DELAY_FACTOR` times the
-/// duration of the previous sweep.
+/// Minimum delay between two cleanup sweeps of a container. The delay is also at least
+/// `SWEEP_DELAY_TO_DURATION_RATIO` times the duration of the previous sweep.
 const SWEEP_INTERVAL_MIN: Duration = Duration::from_secs(60);
-const SWEEP_DELAY_FACTOR: u32 = 100;
+const SWEEP_DELAY_TO_DURATION_RATIO: u32 = 100;
 /// Delay before retrying an incomplete sweep.
 const SWEEP_RETRY_DELAY: Duration = Duration::from_secs(10);
-/// Delay between sweeps of a container on a node that has been replaced as a voter but still has objects, as
-/// a multiple of the previous sweep's duration.
-const REPLACED_VOTER_DELAY_FACTOR: u32 = 10;
+/// Factor for the delay between cleanup sweeps on a former voter that still has objects of the container. The
+/// delay is this factor times the duration of the previous sweep.
+const REPLACED_VOTER_SWEEP_DELAY_FACTOR: u32 = 10;
 /// Maximum number of containers swept concurrently.
 const CONCURRENT_SWEEPS_MAX: usize = 4;
 /// Maximum number of objects checked concurrently per container.
@@ -76,9 +76,9 @@ fn container_state(node: &Node, place: &Place, wall: Wall) -> Option<ContainerSt
     })
 }
 
-/// Returns the containers with data for which this node is a voter, including those that have been removed
-/// from their manifest.
-fn stored_containers(node: &Node) -> Vec<(WorkloadName, String)> {
+/// Returns the containers whose objects this node stores as a voter. Containers that were removed from their
+/// manifest but still have data are included.
+fn containers_stored_as_voter(node: &Node) -> Vec<(WorkloadName, String)> {
     let groups = node.voter_group_reports().into_iter().filter(|group| node.holds_objects(&group.workload));
     let containers = groups.flat_map(|group| {
         let containers = group.stores.into_iter().filter(|store| store.is_container);
@@ -106,7 +106,7 @@ impl StoreDriver {
         loop {
             tokio::time::sleep(SWEEP_POLL_INTERVAL).await;
             if Instant::now() >= refresh {
-                stored = self.query_node(stored_containers).await.unwrap_or_default();
+                stored = self.query_node(containers_stored_as_voter).await.unwrap_or_default();
                 refresh = Instant::now() + SWEEP_INTERVAL_MIN;
             }
             let Some(roles) = self.container_roles(stored.clone()).await else { break };
@@ -114,7 +114,7 @@ impl StoreDriver {
                 last_sweeps.extend(task.await.ok().map(|ended| (place, ended)));
             }
             last_sweeps.retain(|place, _| roles.contains_key(place));
-            let is_over_limit = self.files().is_over_limit.swap(false, Relaxed);
+            let is_over_limit = self.files().is_any_container_over_limit.swap(false, Relaxed);
             let is_due = |place: &Place, role: ContainerRole| {
                 last_sweeps.get(place).is_none_or(|last| {
                     let delay = if is_over_limit {
@@ -135,7 +135,7 @@ impl StoreDriver {
                     } else {
                         permits.acquire().await.ok()
                     };
-                    driver.sweep_and_schedule_next(&place, role).await
+                    driver.sweep_container_and_schedule_next(&place, role).await
                 };
                 running.insert(key, tokio::spawn(sweep));
             }
@@ -143,11 +143,13 @@ impl StoreDriver {
         running.values().for_each(JoinHandle::abort);
     }
 
-    async fn sweep_and_schedule_next(&self, place: &Place, role: ContainerRole) -> LastSweep {
+    async fn sweep_container_and_schedule_next(&self, place: &Place, role: ContainerRole) -> LastSweep {
         let started = Instant::now();
         let delay = match self.sweep_container(place).await {
-            Ok(()) if role == ContainerRole::ReplacedVoter => started.elapsed() * REPLACED_VOTER_DELAY_FACTOR,
-            Ok(()) => SWEEP_INTERVAL_MIN.max(started.elapsed() * SWEEP_DELAY_FACTOR),
+            Ok(()) if role == ContainerRole::ReplacedVoter => {
+                started.elapsed() * REPLACED_VOTER_SWEEP_DELAY_FACTOR
+            }
+            Ok(()) => SWEEP_INTERVAL_MIN.max(started.elapsed() * SWEEP_DELAY_TO_DURATION_RATIO),
             Err(reason) => {
                 tracing::debug!("cannot check the objects of {}: {reason}", place.workload);
                 SWEEP_RETRY_DELAY
@@ -223,7 +225,7 @@ impl ContainerSweep<'_> {
                 let Some(version) = version else { continue };
                 current.insert(version.upload);
                 if !self.driver.files().has(self.place, version.upload)
-                    && let FetchOutcome::Failed { absent_on } =
+                    && let FetchOutcome::Failed { nodes_without_object: absent_on } =
                         self.driver.download_to_disk(self.place, (name, version), voters).await
                 {
                     let may_have =
@@ -256,7 +258,11 @@ impl ContainerSweep<'_> {
             }
             Verdict::Unnamed => files.unnamed_for(&place, upload) < self.state.report.read_time,
         };
-        if is_needed { Ok(()) } else { files.remove_unclaimed(place, upload, self.started_at).await }
+        if is_needed {
+            Ok(())
+        } else {
+            files.remove_upload_unless_protected(place, upload, self.started_at).await
+        }
     }
 
     /// Returns whether a quorum of the current voters confirms having an upload.

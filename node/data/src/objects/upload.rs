@@ -1,7 +1,9 @@
 //! Uploads an object to the nodes of an [`UploadQuorum`], paced by the fastest quorum. A node that falls
 //! behind is dropped from the upload and copies the object later.
 
-use super::wire::{ObjectResponse, RESPONSE_BYTES_MAX, Request, RequestKind, STALL_TIMEOUT, send_request};
+use super::wire::{
+    ObjectResponse, RESPONSE_BYTES_MAX, Request, RequestKind, TRANSFER_STALL_TIMEOUT, send_request,
+};
 use crate::StoreDriver;
 use crate::files::Place;
 use bytes::Bytes;
@@ -18,11 +20,11 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 /// Maximum number of chunks queued for one voter.
-const VOTER_QUEUE_CHUNKS: usize = 4;
+const QUEUED_CHUNKS_PER_VOTER_MAX: usize = 4;
 /// Maximum number of chunks queued for one learner (a future voter). This queue is longer than a voter's,
 /// because an upload never waits for a learner.
-const LEARNER_QUEUE_CHUNKS: usize = 16;
-/// Maximum total time that an upload waits for voters that are slower than the quorum.
+const QUEUED_CHUNKS_PER_LEARNER_MAX: usize = 16;
+/// Maximum total time that an upload waits for slow voters after a quorum has kept up.
 const SLOW_VOTER_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Timeout for a receiving node to write a finished upload durably to disk.
 const PERSIST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,7 +35,7 @@ const ERROR_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Upload {
     quorum: UploadQuorum,
     /// The nodes on which the upload is durable.
-    holders: Vec<NodeId>,
+    nodes_with_durable_copy: Vec<NodeId>,
     voters: Vec<UploadTarget>,
     learners: Vec<UploadTarget>,
     remaining_slow_voter_wait: Duration,
@@ -76,11 +78,11 @@ impl Upload {
         let targets = |nodes: &[NodeId], queue_len| {
             nodes.iter().filter(|node| !holders.contains(node)).map(|node| target(*node, queue_len)).collect()
         };
-        let voters = targets(&quorum.voters, VOTER_QUEUE_CHUNKS);
-        let learners = targets(&quorum.learners, LEARNER_QUEUE_CHUNKS);
+        let voters = targets(&quorum.voters, QUEUED_CHUNKS_PER_VOTER_MAX);
+        let learners = targets(&quorum.learners, QUEUED_CHUNKS_PER_LEARNER_MAX);
         Self {
             quorum,
-            holders,
+            nodes_with_durable_copy: holders,
             voters,
             learners,
             remaining_slow_voter_wait: SLOW_VOTER_WAIT_MAX,
@@ -92,7 +94,7 @@ impl Upload {
     /// together form a quorum.
     fn has_quorum(&self) -> bool {
         let voters = self.voters.iter().map(|target| target.node);
-        self.quorum.is_met_by(&voters.chain(self.holders.iter().copied()).collect::<Vec<_>>())
+        self.quorum.is_met_by(&voters.chain(self.nodes_with_durable_copy.iter().copied()).collect::<Vec<_>>())
     }
 
     /// Sends the next chunk of the upload to all receiving nodes.
@@ -103,7 +105,7 @@ impl Upload {
         loop {
             let (has_quorum, started) = (self.has_quorum(), Instant::now());
             match timeout(
-                if has_quorum { self.remaining_slow_voter_wait } else { STALL_TIMEOUT },
+                if has_quorum { self.remaining_slow_voter_wait } else { TRANSFER_STALL_TIMEOUT },
                 sending.next(),
             )
             .await
@@ -131,10 +133,10 @@ impl Upload {
         let end = |target: UploadTarget| tokio::spawn(target.finish());
         let learners: Vec<_> = std::mem::take(&mut self.learners).into_iter().map(end).collect();
         let mut ending: FuturesUnordered<_> = std::mem::take(&mut self.voters).into_iter().map(end).collect();
-        while !self.quorum.is_met_by(&self.holders) {
+        while !self.quorum.is_met_by(&self.nodes_with_durable_copy) {
             match timeout(PERSIST_TIMEOUT, ending.next()).await {
                 Ok(Some(ended)) => match ended.map_err(|e| e.to_string()).flatten() {
-                    Ok((node, remote_hash)) if remote_hash == hash => self.holders.push(node),
+                    Ok((node, remote_hash)) if remote_hash == hash => self.nodes_with_durable_copy.push(node),
                     Ok(_) => self.record_failure("a voter stored data with the wrong hash"),
                     Err(reason) => self.record_failure(reason),
                 },
@@ -146,8 +148,9 @@ impl Upload {
             }
         }
         let others = ending.into_iter().chain(learners).filter_map(|task| task.now_or_never()?.ok()?.ok());
-        self.holders.extend(others.filter(|(_, remote_hash)| *remote_hash == hash).map(|(node, _)| node));
-        Ok(self.holders)
+        self.nodes_with_durable_copy
+            .extend(others.filter(|(_, remote_hash)| *remote_hash == hash).map(|(node, _)| node));
+        Ok(self.nodes_with_durable_copy)
     }
 
     fn record_failure(&mut self, reason: impl Into<String>) {
@@ -206,7 +209,7 @@ async fn send_to_node(
             }
         };
         let Some(chunk) = chunk else { break };
-        let sent = timeout(STALL_TIMEOUT, frame::write_chunk(&mut send, &chunk)).await;
+        let sent = timeout(TRANSFER_STALL_TIMEOUT, frame::write_chunk(&mut send, &chunk)).await;
         if let Err(error) = sent.map_err(std::io::Error::from).flatten() {
             send.reset(0);
             let response = timeout(ERROR_RESPONSE_TIMEOUT, read_upload_response(&mut recv)).await;

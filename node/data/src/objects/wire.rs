@@ -17,9 +17,9 @@ pub const REQUEST_BYTES_MAX: usize = 4 * 1024;
 /// Maximum size of an encoded response, which may contain the chunk hashes of a whole object.
 pub const RESPONSE_BYTES_MAX: usize = chunk_hashes_len(OBJECT_BYTES_MAX) as usize + 1024;
 /// Time after which a transfer is aborted if the peer makes no progress.
-pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub const TRANSFER_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Error message with which a node reports that it lacks an upload. Released versions send this exact text.
-pub const UPLOAD_NOT_FOUND: &str = "it is not here";
+pub const UPLOAD_NOT_FOUND_MESSAGE: &str = "it is not here";
 /// Stream priority of object transfers. It is lower than the priority of calls on the same link.
 const OBJECT_STREAM_PRIORITY: i32 = -1;
 
@@ -98,13 +98,16 @@ pub async fn node_has_upload(net: &Net, node: NodeId, place: &Place, upload: Upl
         .await?;
         frame::read_sole_head::<ObjectResponse, _>("an object response", &mut recv, RESPONSE_BYTES_MAX).await
     };
-    matches!(timeout(STALL_TIMEOUT, exchange).await, Ok(Ok(ObjectResponse { error_message: None, .. })))
+    matches!(
+        timeout(TRANSFER_STALL_TIMEOUT, exchange).await,
+        Ok(Ok(ObjectResponse { error_message: None, .. }))
+    )
 }
 
 /// Writes the header of a request or response.
 pub async fn write_header<T: Encode<()>>(send: &mut SendStream, head: &T, max: usize) -> io::Result<()> {
     let bytes = frame::head_bytes(head, max).ok_or_else(|| io::Error::other("the header is too long"))?;
-    timeout(STALL_TIMEOUT, send.write_all(&bytes)).await?
+    timeout(TRANSFER_STALL_TIMEOUT, send.write_all(&bytes)).await?
 }
 
 #[cfg(test)]

@@ -17,21 +17,21 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// Maximum time to wait for a replica to have a request in flight.
-const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(5);
+const BUSY_REPLICA_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between checks for a request in flight. It is much shorter than a request, so that the checks do
 /// not miss requests.
-const IN_FLIGHT_POLL_INTERVAL: Duration = Duration::from_millis(2);
+const BUSY_REPLICA_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Time for which the number of replicas must stay correct before the mesh counts as settled.
 const REPLICA_COUNT_STABLE_PERIOD: Duration = Duration::from_secs(3);
 /// Timeout of a query to a node's admin API.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+const ADMIN_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Injects faults into the mesh under load, and tracks the holder of each slot.
 pub struct FaultInjector<'s> {
     pub fleet: &'s mut Fleet,
     pub timeline: &'s Timeline,
     pub journal: &'s EventJournal,
-    pub load: &'s Load,
+    pub load_generator: &'s Load,
     pub holder_by_slot: BTreeMap<u32, NodeId>,
     /// Slots whose replica has already been replaced.
     pub replaced_slots: BTreeSet<u32>,
@@ -51,8 +51,8 @@ pub struct InjectedFault {
 }
 
 impl FaultInjector<'_> {
-    /// Kills the node of a replica that has a request in flight with SIGKILL, and waits for the replacement
-    /// replica.
+    /// Waits for a replica to have a request in flight, kills its node with SIGKILL, and waits for the
+    /// replacement replica.
     pub async fn kill_busy_replica(&mut self) -> Result<InjectedFault, DemoError> {
         let (slot, victim, in_flight) = self.wait_for_busy_replica().await?;
         let Some(index) = self.fleet.index_of(victim) else { return Err(unknown_node_error(victim)) };
@@ -70,8 +70,8 @@ impl FaultInjector<'_> {
     /// Freezes a replica's node with SIGSTOP for at least `duration` and until the replica is replaced, then
     /// resumes the node.
     pub async fn freeze_replica(&mut self, duration: Duration) -> Result<InjectedFault, DemoError> {
-        let healthy: BTreeSet<NodeId> = self.fleet.healthy_nodes().map(|(_, n)| n.id).collect();
-        let entry = self.fleet.nodes.get(self.ingress_node_index).map(|n| n.id);
+        let healthy: BTreeSet<NodeId> = self.fleet.healthy_nodes().map(|(_, n)| n.node_id).collect();
+        let entry = self.fleet.nodes.get(self.ingress_node_index).map(|n| n.node_id);
         let others = self.holder_by_slot.iter().filter(|(_, id)| healthy.contains(id) && Some(**id) != entry);
         // Prefer a replica that has held its slot from the start.
         let Some((&slot, &victim)) = others.min_by_key(|(slot, _)| self.replaced_slots.contains(*slot))
@@ -80,18 +80,18 @@ impl FaultInjector<'_> {
         };
         let Some(index) = self.fleet.index_of(victim) else { return Err(unknown_node_error(victim)) };
         let (at_ms, thaw_at) = (now_ms(), Instant::now() + duration);
-        self.fleet.freeze(index)?;
+        self.fleet.freeze_node(index)?;
         let name = self.timeline.node_name(victim);
         self.timeline.print_line(&format!("freeze (SIGSTOP) {name}, which holds slot {slot}"));
         let failover_ms = self.wait_for_replacement(slot, victim, at_ms).await;
         sleep_until(thaw_at).await;
-        self.fleet.thaw(index)?;
+        self.fleet.resume_frozen_node(index)?;
         self.timeline.print_line(&format!("thaw (SIGCONT) {name}"));
         Ok(InjectedFault { victim, injected_at_ms: at_ms, failover_ms })
     }
 
-    /// Waits until the number of running replicas is correct, agreed by all nodes and stable, and returns it.
-    /// The number is the sum of the replicas that each node runs locally. On timeout, returns the last count.
+    /// Waits until all nodes agree on the expected number of running replicas and that number is stable.
+    /// Returns the sum of the replicas that each node runs locally. On timeout, returns the last sum.
     pub async fn wait_for_stable_replica_count(&self) -> u32 {
         let deadline = Instant::now() + RECOVERY_TIME_MAX;
         let mut steady_since: Option<Instant> = None;
@@ -124,7 +124,7 @@ impl FaultInjector<'_> {
         let Some(entry) = self.fleet.nodes.get(self.ingress_node_index) else {
             return Err(unknown_node_error(NodeId([0; 32])));
         };
-        let deadline = Instant::now() + IN_FLIGHT_TIMEOUT;
+        let deadline = Instant::now() + BUSY_REPLICA_WAIT_TIMEOUT;
         while Instant::now() < deadline {
             let status: Status = entry.client.get("/v1/status").await.map_err(DemoError::api(entry.name))?;
             let in_flight = |id: &NodeId| status.counters.get(&in_flight_key(*id)).copied().unwrap_or(0);
@@ -132,10 +132,10 @@ impl FaultInjector<'_> {
             if let Some((count, slot, id)) = busiest.filter(|(count, ..)| *count > 0) {
                 return Ok((slot, id, count));
             }
-            sleep(IN_FLIGHT_POLL_INTERVAL).await;
+            sleep(BUSY_REPLICA_POLL_INTERVAL).await;
         }
         let what = "a request in flight at a replica".to_owned();
-        Err(DemoError::TooLate { what, within: IN_FLIGHT_TIMEOUT })
+        Err(DemoError::TooLate { what, within: BUSY_REPLICA_WAIT_TIMEOUT })
     }
 
     /// Waits for the first response from the slot's replacement replica. Returns the milliseconds since
@@ -143,14 +143,18 @@ impl FaultInjector<'_> {
     async fn wait_for_replacement(&mut self, slot: u32, victim: NodeId, since_ms: u64) -> Option<u64> {
         let deadline = Instant::now() + RECOVERY_TIME_MAX;
         while Instant::now() < deadline {
-            let first =
-                first_replacement_response(&self.load.completed_requests(), slot, &victim.short(), since_ms);
+            let first = first_replacement_response(
+                &self.load_generator.completed_requests(),
+                slot,
+                &victim.short(),
+                since_ms,
+            );
             if let Some((at_ms, node)) = first {
                 let took_ms = at_ms - since_ms;
-                let new = self.fleet.nodes.iter().map(|n| n.id).find(|id| id.short() == node);
+                let new = self.fleet.nodes.iter().map(|n| n.node_id).find(|id| id.short() == node);
                 self.holder_by_slot.extend(new.map(|id| (slot, id)));
                 self.replaced_slots.insert(slot);
-                self.print_detection_times(victim, since_ms);
+                self.print_failure_detection_times(victim, since_ms);
                 let name = new.map_or(node, |id| self.timeline.node_name(id));
                 let text = format!(
                     "the replacement of slot {slot} on {name} responded {took_ms} ms after the fault"
@@ -165,7 +169,7 @@ impl FaultInjector<'_> {
         None
     }
 
-    fn print_detection_times(&self, victim: NodeId, since_ms: u64) {
+    fn print_failure_detection_times(&self, victim: NodeId, since_ms: u64) {
         let first_event = |kind| {
             self.journal.find_earliest(|e| e.kind == kind && e.about == Some(victim) && e.at_ms >= since_ms)
         };
@@ -182,15 +186,15 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Redirects requests to a node without a replica, if there is one and the replacement was placed on the
-    /// current ingress node.
+    /// Redirects the load generator's requests if the current ingress node has received the replacement
+    /// replica. The requests then go to a node without a replica, if there is one.
     fn redirect_load_to_node_without_replica(&mut self) {
         let holders: BTreeSet<NodeId> = self.holder_by_slot.values().copied().collect();
-        if self.fleet.nodes.get(self.ingress_node_index).is_some_and(|n| !holders.contains(&n.id)) {
+        if self.fleet.nodes.get(self.ingress_node_index).is_some_and(|n| !holders.contains(&n.node_id)) {
             return;
         }
-        if let Some((index, node)) = self.fleet.healthy_nodes().find(|(_, n)| !holders.contains(&n.id)) {
-            self.load.set_ingress_port(node.first_port);
+        if let Some((index, node)) = self.fleet.healthy_nodes().find(|(_, n)| !holders.contains(&n.node_id)) {
+            self.load_generator.set_ingress_port(node.first_port);
             self.timeline
                 .print_line(&format!("requests now go through {}, which holds no replica", node.name));
             self.ingress_node_index = index;
@@ -203,7 +207,7 @@ impl FaultInjector<'_> {
         let (mut running, mut agreed) = (0, true);
         for (_, node) in self.fleet.healthy_nodes() {
             let request = node.client.get::<Vec<InstanceView>>("/v1/instances");
-            let Ok(Ok(instances)) = timeout(QUERY_TIMEOUT, request).await else {
+            let Ok(Ok(instances)) = timeout(ADMIN_QUERY_TIMEOUT, request).await else {
                 agreed = false;
                 continue;
             };
@@ -212,7 +216,7 @@ impl FaultInjector<'_> {
             agreed &= live == REPLICA_COUNT as usize && ours().all(|i| i.phase == Phase::Running);
             // An instance that still runs on this node counts even if another node holds its slot.
             let runs_here = |i: &&InstanceView| {
-                i.instance.is_some() || (i.node == Some(node.id) && i.phase == Phase::Running)
+                i.instance.is_some() || (i.node == Some(node.node_id) && i.phase == Phase::Running)
             };
             let own = ours().filter(runs_here).count();
             running += u32::try_from(own).unwrap_or(u32::MAX);

@@ -32,7 +32,7 @@ pub struct RequestRecord {
     pub outcome: Result<ReplicaResponse, String>,
 }
 
-/// A replica's complete response with status 200, including the number of targets that it found in the image.
+/// A successful (status 200) response from a replica of the demo's image processing service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaResponse {
     /// The short ID of the node that responded.
@@ -41,11 +41,11 @@ pub struct ReplicaResponse {
     pub slot: u32,
     /// The number of the ingress attempt that succeeded, starting at 1.
     pub attempt_number: u32,
-    /// Number of targets found in the image.
-    pub target_count: usize,
+    /// Number of targets (bright objects on water) found in the satellite image.
+    pub detected_target_count: usize,
 }
 
-/// A load generator that sends requests until it is stopped, and at least [`REQUEST_COUNT_MIN`] of them.
+/// A load generator. It sends requests until it is stopped, but never fewer than [`REQUEST_COUNT_MIN`].
 pub struct Load {
     image: Bytes,
     ingress_port: AtomicU16,
@@ -68,7 +68,7 @@ impl Load {
 
     /// Measures the request latency and returns a request interval that this machine can sustain. A higher
     /// fixed rate would only overload the machine.
-    pub async fn calibrate_interval(&self) -> Duration {
+    pub async fn calibrate_request_interval(&self) -> Duration {
         let mut latencies = Vec::new();
         for _ in 0..CALIBRATION_REQUEST_COUNT {
             let exchange = self.send_request().await;
@@ -150,12 +150,12 @@ async fn post_image(port: u16, image: Bytes) -> Result<ReplicaResponse, String> 
         short_node_id: node.to_owned(),
         slot: slot.parse().map_err(|_| "the slot in the response is not a number".to_owned())?,
         attempt_number: header(ATTEMPTS_HEADER).parse().unwrap_or(1),
-        target_count: count_targets(&body)?,
+        detected_target_count: count_geojson_features(&body)?,
     })
 }
 
 /// Returns the number of features in a GeoJSON collection.
-fn count_targets(body: &[u8]) -> Result<usize, String> {
+fn count_geojson_features(body: &[u8]) -> Result<usize, String> {
     let json: serde_json::Value =
         serde_json::from_slice(body).map_err(|e| format!("the response is not valid JSON: {e}"))?;
     let features = json.get("features").and_then(|f| f.as_array());

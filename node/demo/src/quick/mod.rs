@@ -32,12 +32,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// from each.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time from the start of the load until a node is killed.
-const KILL_DELAY: Duration = Duration::from_secs(6);
+const DELAY_BEFORE_NODE_KILL: Duration = Duration::from_secs(6);
 /// Time from the start of the load until a node is frozen with SIGSTOP. The freeze happens later if the mesh
 /// has not yet recovered from the earlier kill.
-const FREEZE_DELAY: Duration = Duration::from_secs(14);
+const DELAY_BEFORE_NODE_FREEZE: Duration = Duration::from_secs(14);
 /// Minimum time for which the demo keeps a node frozen with SIGSTOP.
-const FREEZE_DURATION: Duration = Duration::from_secs(8);
+const NODE_FREEZE_DURATION_MIN: Duration = Duration::from_secs(8);
 
 /// The name and `tier` label of each node of the short demo.
 const NODE_NAMES_AND_TIERS: [(&str, &str); 5] =
@@ -55,7 +55,7 @@ pub async fn run(args: DemoArgs) -> Result<(), DemoError> {
     timeline.finish();
     if args.keep && result.is_ok() {
         print_access_instructions(&fleet, &timeline);
-        fleet.detach();
+        fleet.leave_nodes_running();
     } else {
         fleet.stop().await;
     }
@@ -70,7 +70,7 @@ pub async fn run(args: DemoArgs) -> Result<(), DemoError> {
 }
 
 async fn run_script(fleet: &mut Fleet, timeline: &Arc<Timeline>) -> Result<Outcome, DemoError> {
-    timeline.print_plain(
+    timeline.print_without_timestamp(
         "Five real node processes on this machine, labelled cloud, edge, edge, ground and orbit.\nAll \
          traffic uses loopback: link delay, loss and contacts are not emulated.\n",
     );
@@ -87,16 +87,16 @@ async fn run_script(fleet: &mut Fleet, timeline: &Arc<Timeline>) -> Result<Outco
     timeline.print_line("orbweave deploy -f sea-watch.yaml --wait   (three replicas)");
     let output = fleet.run_command(0, &["deploy", "-f", &manifest, "--wait", "--timeout", "60s"]).await?;
     output.lines().for_each(|line| timeline.print_line(line));
-    let holders = wait_until_placed(fleet).await?;
+    let holders = wait_until_replicas_running(fleet).await?;
     let names: Vec<_> =
         holders.iter().map(|(slot, id)| format!("slot {slot} on {}", timeline.node_name(*id))).collect();
     timeline.print_line(&format!("running: {}", names.join(", ")));
 
     let entry = select_ingress_node(fleet, &holders.values().copied().collect(), timeline)?;
     let load = Load::new(Bytes::from_static(SATELLITE_IMAGE), entry.1);
-    let targets = warm_up(&load, &holders, timeline).await?;
+    let targets = warm_up_replicas(&load, &holders, timeline).await?;
 
-    let interval = load.calibrate_interval().await;
+    let interval = load.calibrate_request_interval().await;
     let rate = 1_000 / interval.as_millis().max(1);
     timeline.print_line(&format!(
         "sending {rate} requests per second, each with a satellite image of {} bytes",
@@ -109,16 +109,16 @@ async fn run_script(fleet: &mut Fleet, timeline: &Arc<Timeline>) -> Result<Outco
         fleet,
         timeline,
         journal: &journal,
-        load: &load,
+        load_generator: &load,
         holder_by_slot: holders,
         replaced_slots: replaced,
         ingress_node_index: entry.0,
     };
 
-    sleep_until(started + KILL_DELAY).await;
+    sleep_until(started + DELAY_BEFORE_NODE_KILL).await;
     let kill = injector.kill_busy_replica().await?;
-    sleep_until(started + FREEZE_DELAY).await;
-    let freeze = injector.freeze_replica(FREEZE_DURATION).await?;
+    sleep_until(started + DELAY_BEFORE_NODE_FREEZE).await;
+    let freeze = injector.freeze_replica(NODE_FREEZE_DURATION_MIN).await?;
     let faulted = BTreeSet::from([kill.victim, freeze.victim]);
     let after_thaw_replicas = injector.wait_for_stable_replica_count().await;
     load.request_stop();
@@ -155,8 +155,8 @@ async fn run_script(fleet: &mut Fleet, timeline: &Arc<Timeline>) -> Result<Outco
         failover_stop_ms: freeze.failover_ms,
         after_thaw_replicas,
         healthy_restarts: journal.count_restarts(files::WORKLOAD_NAME, &faulted),
-        tampered_refused: refusals.tampered_rejected,
-        unsigned_refused: refusals.unsigned_rejected,
+        tampered_refused: refusals.all_nodes_rejected_tampered,
+        unsigned_refused: refusals.all_nodes_rejected_unsigned,
         targets,
     };
     print_summary(&outcome, &exchanges, timeline);
@@ -164,7 +164,7 @@ async fn run_script(fleet: &mut Fleet, timeline: &Arc<Timeline>) -> Result<Outco
 }
 
 /// Waits until the first node reports all three slots as running, and returns the holder of each slot.
-async fn wait_until_placed(fleet: &mut Fleet) -> Result<BTreeMap<u32, NodeId>, DemoError> {
+async fn wait_until_replicas_running(fleet: &mut Fleet) -> Result<BTreeMap<u32, NodeId>, DemoError> {
     let deadline = Instant::now() + SETUP_TIMEOUT;
     loop {
         let Some(node) = fleet.nodes.first_mut() else { return Ok(BTreeMap::new()) };
@@ -193,7 +193,7 @@ fn select_ingress_node(
     holders: &BTreeSet<NodeId>,
     timeline: &Timeline,
 ) -> Result<(usize, u16), DemoError> {
-    let mut free = fleet.healthy_nodes().filter(|(_, n)| !holders.contains(&n.id));
+    let mut free = fleet.healthy_nodes().filter(|(_, n)| !holders.contains(&n.node_id));
     let Some((index, node)) = free.next() else {
         let what = "a node without a replica, to send requests through".to_owned();
         return Err(DemoError::TooLate { what, within: Duration::ZERO });
@@ -204,7 +204,7 @@ fn select_ingress_node(
 
 /// Sends requests until every replica has responded once. Returns the number of targets (bright objects on
 /// water) that the service found in the satellite image.
-async fn warm_up(
+async fn warm_up_replicas(
     load: &Load,
     holders: &BTreeMap<u32, NodeId>,
     timeline: &Timeline,
@@ -216,10 +216,13 @@ async fn warm_up(
         let exchange = load.send_request().await;
         match exchange.outcome {
             Ok(response) => {
-                targets = response.target_count;
+                targets = response.detected_target_count;
                 if pending_slots.remove(&response.slot) {
                     let took = exchange.completed_at_ms - exchange.sent_at_ms;
-                    let text = format!("slot {} responded in {took} ms: {targets} targets", response.slot);
+                    let text = format!(
+                        "slot {} responded in {took} ms: {targets} targets found in the image",
+                        response.slot
+                    );
                     timeline.print_line(&text);
                 }
             }
@@ -236,7 +239,7 @@ async fn warm_up(
 fn print_summary(outcome: &Outcome, exchanges: &[load::RequestRecord], timeline: &Timeline) {
     let ms = |ms: Option<u64>| ms.map_or("never".to_owned(), |ms| format!("{ms} ms"));
     let refused = |yes: bool| if yes { "refused" } else { "NOT REFUSED" };
-    timeline.print_plain(&format!(
+    timeline.print_without_timestamp(&format!(
         "\nResults on loopback, with five processes on one machine:\n  requests                 {} sent, {} \
          failed, {} retried on another replica\n  response times           {} ms at the median, {} ms at the \
          99th percentile\n  kill -9                  detected after {}, replacement responded after {}\n  \
@@ -260,20 +263,22 @@ fn print_summary(outcome: &Outcome, exchanges: &[load::RequestRecord], timeline:
 
 fn print_access_instructions(fleet: &Fleet, timeline: &Timeline) {
     let root = fleet.root_dir().display();
-    timeline.print_plain(&format!("\nThe nodes keep running, with their files in {root}. To reach them:"));
+    timeline.print_without_timestamp(&format!(
+        "\nThe nodes keep running, with their files in {root}. To reach them:"
+    ));
     for (_, node) in fleet.healthy_nodes() {
-        let dir = node.dir.path().display();
-        timeline.print_plain(&format!(
+        let dir = node.state_dir.path().display();
+        timeline.print_without_timestamp(&format!(
             "  {}  http://127.0.0.1:{}  orbweave --dir {dir} ps",
             node.name, node.first_port
         ));
     }
     if let Some((_, node)) = fleet.healthy_nodes().next() {
-        timeline.print_plain(&format!(
+        timeline.print_without_timestamp(&format!(
             "  curl -H 'Host: {}' --data-binary @{root}/RGB.byte.tif http://127.0.0.1:{}/",
             files::INGRESS_HOST_NAME,
             node.first_port
         ));
     }
-    timeline.print_plain("To stop them: orbweave --dir DIR down, for each directory above.");
+    timeline.print_without_timestamp("To stop them: orbweave --dir DIR down, for each directory above.");
 }

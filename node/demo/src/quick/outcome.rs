@@ -14,7 +14,7 @@ pub struct Outcome {
     pub nodes: usize,
     /// Desired number of replicas.
     pub replicas: u32,
-    /// Number of requests sent, capped at the demo's minimum request count.
+    /// Number of requests sent, capped at the demo's planned total of 600.
     pub requests: usize,
     /// Number of requests without a correct response.
     pub failed: usize,
@@ -73,24 +73,27 @@ impl Outcome {
     }
 }
 
-/// Returns the send time and error of each request that failed or reported a number of targets other than
-/// `targets`.
+/// Returns the send time and error of each failed request. A request also counts as failed if the number of
+/// objects detected in the image differs from `targets`.
 pub fn find_failed_requests(exchanges: &[RequestRecord], targets: usize) -> Vec<(u64, String)> {
     exchanges
         .iter()
         .filter_map(|e| match &e.outcome {
-            Ok(response) if response.target_count == targets => None,
+            Ok(response) if response.detected_target_count == targets => None,
             Ok(response) => Some((
                 e.sent_at_ms,
-                format!("the response reported {} targets instead of {targets}", response.target_count),
+                format!(
+                    "the response reported {} targets instead of {targets}",
+                    response.detected_target_count
+                ),
             )),
             Err(why) => Some((e.sent_at_ms, why.clone())),
         })
         .collect()
 }
 
-/// Returns the time and node of the first response since `since_ms` from the replacement replica in `slot`,
-/// that is, from a node other than `old_node`.
+/// Finds the first response from the replica that replaced the one on `old_node` in `slot`. Only responses
+/// since `since_ms` count. Returns the response's time and node.
 pub fn first_replacement_response(
     exchanges: &[RequestRecord],
     slot: u32,
@@ -123,8 +126,12 @@ mod tests {
     use super::*;
 
     fn exchange(answered_ms: u64, node: &str, slot: u32) -> RequestRecord {
-        let response =
-            ReplicaResponse { short_node_id: node.to_owned(), slot, attempt_number: 1, target_count: 4 };
+        let response = ReplicaResponse {
+            short_node_id: node.to_owned(),
+            slot,
+            attempt_number: 1,
+            detected_target_count: 4,
+        };
         RequestRecord { sent_at_ms: answered_ms - 50, completed_at_ms: answered_ms, outcome: Ok(response) }
     }
 

@@ -12,9 +12,9 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The name of the service that receives the alerts.
-pub const ALERT_SERVICE: &str = "alert-desk";
+pub const ALERT_SERVICE_NAME: &str = "alert-desk";
 /// Delay before a broken log stream is reopened.
-const RECONNECT_DELAY: Duration = Duration::from_millis(500);
+const LOG_STREAM_RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// Follows the alert service's log on a node and counts the alerts that arrive there, until the returned
 /// handle is dropped.
@@ -22,7 +22,7 @@ pub fn follow_alerts(board: Arc<StatusBoard>, client: Client) -> AbortOnDropHand
     AbortOnDropHandle::new(tokio::spawn(async move {
         loop {
             if let Ok(mut lines) =
-                client.lines(&format!("/v1/logs?workload={ALERT_SERVICE}&follow=true")).await
+                client.lines(&format!("/v1/logs?workload={ALERT_SERVICE_NAME}&follow=true")).await
             {
                 while let Ok(Some(item)) = lines.next::<LogLine>().await {
                     if let Item::Value(line) = item {
@@ -30,16 +30,16 @@ pub fn follow_alerts(board: Arc<StatusBoard>, client: Client) -> AbortOnDropHand
                     }
                 }
             }
-            sleep(RECONNECT_DELAY).await;
+            sleep(LOG_STREAM_RECONNECT_DELAY).await;
         }
     }))
 }
 
 fn record_alert_arrival(board: &StatusBoard, line: &LogLine) {
     let Some((route, number)) = parse_alert_line(&line.text) else { return };
-    let at = board.sky.elapsed_ms(Wall(line.at_ms));
-    let contact = |satellite| board.sky.last_pass(satellite, at).map_or(0, |pass| pass.start_ms);
-    board.with_tally(|tally| tally.on_alert(route, number, at, contact));
+    let at = board.orbit_simulation.elapsed_ms(Wall(line.at_ms));
+    let contact = |satellite| board.orbit_simulation.last_pass(satellite, at).map_or(0, |pass| pass.start_ms);
+    board.with_photo_delivery_log(|tally| tally.on_alert_arrived(route, number, at, contact));
 }
 
 /// Parses a log line of the `print-message` component, which consists of a message's ID, topic and text.
@@ -48,7 +48,7 @@ fn parse_alert_line(line: &str) -> Option<(DetectionRoute, u32)> {
     let mut words = line.splitn(3, ' ').skip(1);
     let route = match words.next()? {
         "alerts.on-board" => DetectionRoute::OnBoard,
-        "alerts.on-land" => DetectionRoute::BentPipe,
+        "alerts.on-land" => DetectionRoute::OnGround,
         _ => return None,
     };
     let alert: Alert = serde_json::from_str(words.next()?).ok()?;
@@ -68,7 +68,7 @@ mod tests {
         );
         assert_eq!(
             parse_alert_line(&format!("ab12 alerts.on-land {text}")),
-            Some((DetectionRoute::BentPipe, 17))
+            Some((DetectionRoute::OnGround, 17))
         );
         assert_eq!(parse_alert_line("ab12 alerts.on-land no alert"), None);
         assert_eq!(parse_alert_line("a host says something"), None);

@@ -2,8 +2,8 @@
 
 use super::files;
 use super::members::{self, MEMBERS};
-use super::orbits::{SIMULATION_SPEEDUP, SimulatedSky};
-use super::tally::{DetectionRoute, PhotoTally};
+use super::orbits::{OrbitSimulation, SIMULATION_SPEEDUP};
+use super::tally::{DetectionRoute, PhotoDeliveryLog};
 use crate::journal::EventJournal;
 use crate::timeline::{Timeline, now_ms};
 use orbweave_model::{NodeId, Wall};
@@ -18,9 +18,9 @@ use tokio::sync::mpsc;
 const DEMO_DURATION: Duration = Duration::from_secs(130);
 /// Maximum number of recent log lines sent to the page.
 const LOG_LINES_MAX: usize = 100;
-/// Time after the web page's last request for which the page still counts as open. An open page polls twice
-/// per second.
-const VIEWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time without requests from the demo's web page after which the page counts as closed. An open page polls
+/// twice per second.
+const WEB_PAGE_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of a demo node, as shown on the page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -40,36 +40,36 @@ pub enum NodeState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultAction {
     /// A ground station loses its power.
-    LoseStation,
+    CutStationPower,
     /// A satellite fails while it processes a photo.
     KillSatellite,
     /// A cloud node loses its network connection.
-    CutOffCloud,
+    DisconnectCloudNode,
     /// A forged release is submitted to every node.
-    OfferForgery,
+    SubmitForgedRelease,
 }
 
 impl FaultAction {
     /// All actions, in the order of the script.
     pub const ALL: [Self; 4] =
-        [Self::LoseStation, Self::KillSatellite, Self::CutOffCloud, Self::OfferForgery];
+        [Self::CutStationPower, Self::KillSatellite, Self::DisconnectCloudNode, Self::SubmitForgedRelease];
 
     /// Returns the action's identifier in URLs.
     pub fn id(self) -> &'static str {
         match self {
-            Self::LoseStation => "lose-station",
+            Self::CutStationPower => "lose-station",
             Self::KillSatellite => "kill-satellite",
-            Self::CutOffCloud => "cut-off-cloud",
-            Self::OfferForgery => "offer-forgery",
+            Self::DisconnectCloudNode => "cut-off-cloud",
+            Self::SubmitForgedRelease => "offer-forgery",
         }
     }
 
     fn label(self) -> &'static str {
         match self {
-            Self::LoseStation => "Lose a ground station",
+            Self::CutStationPower => "Lose a ground station",
             Self::KillSatellite => "Kill a satellite",
-            Self::CutOffCloud => "Cut off a cloud",
-            Self::OfferForgery => "Offer a forged release",
+            Self::DisconnectCloudNode => "Cut off a cloud",
+            Self::SubmitForgedRelease => "Offer a forged release",
         }
     }
 }
@@ -93,7 +93,7 @@ pub struct GuaranteeCounters {
 /// The demo's shared progress state, which the page and the terminal display.
 pub struct StatusBoard {
     /// The simulated orbits and passes.
-    pub sky: SimulatedSky,
+    pub orbit_simulation: OrbitSimulation,
     /// The IDs of all nodes, in the order of `MEMBERS`.
     pub node_ids: Vec<NodeId>,
     timeline: Arc<Timeline>,
@@ -103,45 +103,49 @@ pub struct StatusBoard {
 
 struct Inner {
     phase: &'static str,
-    headline: String,
-    detail: String,
+    phase_headline: String,
+    phase_detail: String,
     node_states: [NodeState; MEMBERS.len()],
-    photo_tally: PhotoTally,
-    guarantees: GuaranteeCounters,
+    photo_delivery_log: PhotoDeliveryLog,
+    guarantee_counters: GuaranteeCounters,
     log_lines: Vec<(u64, String)>,
     /// Whether viewers of the web page may trigger faults. Set once all services are running.
-    actions_enabled: bool,
-    running_action: Option<FaultAction>,
-    completed_actions: Vec<FaultAction>,
+    fault_actions_enabled: bool,
+    running_fault_action: Option<FaultAction>,
+    completed_fault_actions: Vec<FaultAction>,
     /// Nodes into which a fault was injected.
     faulted_nodes: BTreeSet<NodeId>,
-    last_viewed_at: Option<Instant>,
+    web_page_last_polled_at: Option<Instant>,
 }
 
 impl StatusBoard {
     /// Creates the status board, and the receiver for the fault actions that viewers request on the web page.
     pub fn new(
-        sky: SimulatedSky,
+        sky: OrbitSimulation,
         ids: Vec<NodeId>,
         timeline: Arc<Timeline>,
     ) -> (Arc<Self>, mpsc::Receiver<FaultAction>) {
         let (clicks, clicked) = mpsc::channel(1);
         let inner = Mutex::new(Inner {
             phase: "starting",
-            headline: "The mesh is starting".to_owned(),
-            detail: "Clouds, ground stations, edge sites and satellites: each is a process on this machine."
-                .to_owned(),
+            phase_headline: "The mesh is starting".to_owned(),
+            phase_detail:
+                "Clouds, ground stations, edge sites and satellites: each is a process on this machine."
+                    .to_owned(),
             node_states: [NodeState::Starting; MEMBERS.len()],
-            photo_tally: PhotoTally::default(),
-            guarantees: GuaranteeCounters::default(),
+            photo_delivery_log: PhotoDeliveryLog::default(),
+            guarantee_counters: GuaranteeCounters::default(),
             log_lines: Vec::new(),
-            actions_enabled: false,
-            running_action: None,
-            completed_actions: Vec::new(),
+            fault_actions_enabled: false,
+            running_fault_action: None,
+            completed_fault_actions: Vec::new(),
             faulted_nodes: BTreeSet::new(),
-            last_viewed_at: None,
+            web_page_last_polled_at: None,
         });
-        (Arc::new(Self { sky, node_ids: ids, timeline, action_sender: clicks, inner }), clicked)
+        (
+            Arc::new(Self { orbit_simulation: sky, node_ids: ids, timeline, action_sender: clicks, inner }),
+            clicked,
+        )
     }
 
     fn lock_inner(&self) -> MutexGuard<'_, Inner> {
@@ -150,7 +154,7 @@ impl StatusBoard {
 
     /// Returns the real time since the demo started, in milliseconds.
     pub fn elapsed_ms(&self) -> u64 {
-        self.sky.elapsed_ms(Wall(now_ms()))
+        self.orbit_simulation.elapsed_ms(Wall(now_ms()))
     }
 
     /// Sets the current phase with its headline and detail text, and logs the headline.
@@ -163,7 +167,7 @@ impl StatusBoard {
         let (headline, detail) = (headline.into(), detail.into());
         self.log_line(&headline);
         let mut inner = self.lock_inner();
-        (inner.phase, inner.headline, inner.detail) = (phase, headline, detail);
+        (inner.phase, inner.phase_headline, inner.phase_detail) = (phase, headline, detail);
     }
 
     /// Logs a line to the terminal and the page.
@@ -194,7 +198,7 @@ impl StatusBoard {
     pub fn update_restart_count(&self, journal: &EventJournal) {
         let faulted = self.lock_inner().faulted_nodes.clone();
         let restarts = files::service_names().map(|service| journal.count_restarts(service, &faulted)).sum();
-        self.lock_inner().guarantees.healthy_restarted = restarts;
+        self.lock_inner().guarantee_counters.healthy_restarted = restarts;
     }
 
     /// Returns whether a node is running and reachable.
@@ -203,49 +207,51 @@ impl StatusBoard {
     }
 
     /// Calls `f` with exclusive access to the photo statistics.
-    pub fn with_tally<T>(&self, f: impl FnOnce(&mut PhotoTally) -> T) -> T {
-        f(&mut self.lock_inner().photo_tally)
+    pub fn with_photo_delivery_log<T>(&self, f: impl FnOnce(&mut PhotoDeliveryLog) -> T) -> T {
+        f(&mut self.lock_inner().photo_delivery_log)
     }
 
     /// Calls `f` with exclusive access to the guarantee counters.
-    pub fn with_guarantees<T>(&self, f: impl FnOnce(&mut GuaranteeCounters) -> T) -> T {
-        f(&mut self.lock_inner().guarantees)
+    pub fn with_guarantee_counters<T>(&self, f: impl FnOnce(&mut GuaranteeCounters) -> T) -> T {
+        f(&mut self.lock_inner().guarantee_counters)
     }
 
     /// Allows viewers of the web page to trigger fault actions.
-    pub fn enable_actions(&self) {
-        self.lock_inner().actions_enabled = true;
+    pub fn enable_fault_actions(&self) {
+        self.lock_inner().fault_actions_enabled = true;
     }
 
     /// Sets the fault action that is in progress, and marks the previous action as done.
-    pub fn set_running_action(&self, action: Option<FaultAction>) {
+    pub fn set_running_fault_action(&self, action: Option<FaultAction>) {
         let mut inner = self.lock_inner();
-        let before = std::mem::replace(&mut inner.running_action, action);
-        inner.completed_actions.extend(before);
+        let before = std::mem::replace(&mut inner.running_fault_action, action);
+        inner.completed_fault_actions.extend(before);
     }
 
-    /// Marks all actions as not done, so that they can be triggered again.
-    pub fn reset_actions(&self) {
-        self.lock_inner().completed_actions.clear();
+    /// Marks all fault actions as not yet run, so that viewers of the web page can trigger them again.
+    pub fn reset_fault_actions(&self) {
+        self.lock_inner().completed_fault_actions.clear();
     }
 
     /// Queues a fault action that a viewer requested on the web page. Returns whether the action was
     /// accepted.
-    pub fn request_action(&self, action: FaultAction) -> bool {
+    pub fn request_fault_action(&self, action: FaultAction) -> bool {
         let inner = self.lock_inner();
-        inner.actions_enabled && inner.running_action.is_none() && self.action_sender.try_send(action).is_ok()
+        inner.fault_actions_enabled
+            && inner.running_fault_action.is_none()
+            && self.action_sender.try_send(action).is_ok()
     }
 
-    /// Returns whether the page was polled recently.
-    pub fn has_viewer(&self) -> bool {
-        self.lock_inner().last_viewed_at.is_some_and(|at| at.elapsed() < VIEWER_TIMEOUT)
+    /// Returns whether the demo's web page is open in a browser, judging by when it last polled the server.
+    pub fn is_web_page_open(&self) -> bool {
+        self.lock_inner().web_page_last_polled_at.is_some_and(|at| at.elapsed() < WEB_PAGE_IDLE_TIMEOUT)
     }
 
     /// Returns the whole state as JSON for the page, and records that the page is open.
-    pub fn poll_state_json(&self) -> Value {
+    pub fn state_json_for_web_page(&self) -> Value {
         let now = Wall(now_ms());
         let mut inner = self.lock_inner();
-        inner.last_viewed_at = Some(Instant::now());
+        inner.web_page_last_polled_at = Some(Instant::now());
         let inner = &*inner;
         let nodes: Vec<Value> = MEMBERS
             .iter()
@@ -264,17 +270,17 @@ impl StatusBoard {
         json!({
             "version": 1,
             "phase": inner.phase,
-            "headline": inner.headline,
-            "detail": inner.detail,
+            "headline": inner.phase_headline,
+            "detail": inner.phase_detail,
             "clock": {
-                "skyMs": self.sky.simulated_date(now).0, "speed": SIMULATION_SPEEDUP, "elapsedMs": self.sky.elapsed_ms(now),
+                "skyMs": self.orbit_simulation.simulated_date(now).0, "speed": SIMULATION_SPEEDUP, "elapsedMs": self.orbit_simulation.elapsed_ms(now),
                 "lengthMs": DEMO_DURATION.as_millis() as u64,
             },
             "nodes": nodes,
             "ways": {
-                "onBoard": inner.photo_tally.route_stats(DetectionRoute::OnBoard), "bentPipe": inner.photo_tally.route_stats(DetectionRoute::BentPipe),
+                "onBoard": inner.photo_delivery_log.route_stats(DetectionRoute::OnBoard), "bentPipe": inner.photo_delivery_log.route_stats(DetectionRoute::OnGround),
             },
-            "promises": inner.guarantees,
+            "promises": inner.guarantee_counters,
             "latest": inner.latest_photo(),
             "log": log,
             "actions": actions,
@@ -284,18 +290,18 @@ impl StatusBoard {
 
 impl Inner {
     fn action_state(&self, action: FaultAction) -> &'static str {
-        match self.running_action {
+        match self.running_fault_action {
             Some(running) if running == action => "running",
-            _ if self.completed_actions.contains(&action) => "done",
-            None if self.actions_enabled => "ready",
+            _ if self.completed_fault_actions.contains(&action) => "done",
+            None if self.fault_actions_enabled => "ready",
             _ => "unavailable",
         }
     }
 
     fn latest_photo(&self) -> Option<Value> {
-        let (number, photo) = self.photo_tally.latest_processed_photo()?;
-        let (alert, _) = photo.detection.as_ref()?;
-        let state = match photo.has_arrived(DetectionRoute::OnBoard) {
+        let (number, photo) = self.photo_delivery_log.latest_processed_photo()?;
+        let (alert, _) = photo.on_board_detection.as_ref()?;
+        let state = match photo.has_alert_arrived(DetectionRoute::OnBoard) {
             true => "arrived",
             false if alert.count > 0 => "waiting",
             false => "found",

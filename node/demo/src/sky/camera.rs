@@ -89,20 +89,22 @@ impl Camera {
         let scene = (k + self.satellite_index) % self.photos.len().max(1);
         let Some(photo) = self.photos.get(scene) else { return };
         let taken_ms = self.board.elapsed_ms();
-        let number = self.board.with_tally(|tally| tally.add_photo(self.satellite_index, scene, taken_ms));
+        let number = self
+            .board
+            .with_photo_delivery_log(|tally| tally.add_photo(self.satellite_index, scene, taken_ms));
         let (response, took_ms) =
             self.post_with_retry("ships-on-board.mesh", &format!("/{number}"), photo).await;
         match serde_json::from_slice::<Alert>(&response) {
             Ok(alert) => {
                 let bytes = response.len() as u64;
-                self.board.with_tally(|tally| tally.on_detection(number, alert, took_ms, bytes));
+                self.board.with_photo_delivery_log(|tally| tally.on_detection(number, alert, took_ms, bytes));
             }
             Err(error) => {
                 self.board.log_line(&format!("photo {number}: the response is not a valid alert: {error}"))
             }
         }
         self.post_with_retry("bent-pipe.mesh", &format!("/photos.{number}"), photo).await;
-        self.board.with_tally(|tally| tally.on_photo_sent(number, photo.len() as u64));
+        self.board.with_photo_delivery_log(|tally| tally.on_photo_sent(number, photo.len() as u64));
     }
 
     /// Posts a photo to a service, retrying until it succeeds, even across a reboot. Returns the response

@@ -1,6 +1,6 @@
 //! The components and manifests that the demo deploys, written as a user would write them.
 
-use super::alert_sink::ALERT_SERVICE;
+use super::alert_sink::ALERT_SERVICE_NAME;
 use crate::error::DemoError;
 use std::path::{Path, PathBuf};
 
@@ -44,7 +44,7 @@ const SERVICES: [(&str, &str, &str); 4] = [
   messages: { publish: [alerts.on-land], subscribe: [photos.*] }",
     ),
     (
-        ALERT_SERVICE,
+        ALERT_SERVICE_NAME,
         "print-message.wasm",
         "replicas: 2
   placement: { requires: [tier=cloud], spread: [{ over: node }] }

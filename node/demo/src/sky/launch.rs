@@ -3,7 +3,7 @@
 
 use super::board::{NodeState, StatusBoard};
 use super::files;
-use super::members::{MEMBERS, SATELLITE_TIER, tier_indices};
+use super::members::{MEMBERS, SATELLITE_TIER, member_indices_in_tier};
 use crate::error::DemoError;
 use crate::fleet::{Fleet, POLL_INTERVAL};
 use crate::timeline::Timeline;
@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Minimum length of the launch countdown, which starts when the satellites are restarted with their contact
-/// plans. The other nodes must receive the satellites' passes within this time.
-const COUNTDOWN_MIN_MS: u64 = 6_000;
+/// Minimum time between restarting the satellite nodes with their contact plans and the simulated launch. The
+/// other nodes must receive the satellites' passes within this time.
+const LAUNCH_COUNTDOWN_MIN_MS: u64 = 6_000;
 /// Timeout for each condition that the launch waits for, such as all services running.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
+const LAUNCH_STEP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The startup phase of the demo, which starts the mesh and launches its satellites.
 pub struct Launcher<'a> {
@@ -53,7 +53,7 @@ impl Launcher<'_> {
         }
         self.fleet.wait_until_connected().await?;
         // Scale the countdown on a slow machine.
-        let countdown = COUNTDOWN_MIN_MS.max(self.board.elapsed_ms() * 3 / 2);
+        let countdown = LAUNCH_COUNTDOWN_MIN_MS.max(self.board.elapsed_ms() * 3 / 2);
         self.board.announce_phase(
             "starting",
             "All nodes are connected",
@@ -62,7 +62,7 @@ impl Launcher<'_> {
         for manifest in files::write_demo_files(&root)? {
             self.fleet.run_command(0, &["deploy", "-f", &manifest.display().to_string()]).await?;
         }
-        self.wait_until_placed().await?;
+        self.wait_until_replicas_running().await?;
         self.launch_satellites(&root, countdown).await
     }
 
@@ -75,7 +75,7 @@ impl Launcher<'_> {
             "From now on, each satellite is reachable only while it passes over a ground station.",
         );
         let launch = self.board.elapsed_ms() + countdown;
-        for satellite in tier_indices(SATELLITE_TIER) {
+        for satellite in member_indices_in_tier(SATELLITE_TIER) {
             self.board.set_node_state(satellite, NodeState::Starting);
             let contacts = write_contacts_file(root, self.board, satellite, Some(launch))?;
             if let Some(node) = self.fleet.nodes.get_mut(satellite) {
@@ -84,7 +84,7 @@ impl Launcher<'_> {
             self.fleet.kill_and_wait(satellite).await?;
             self.fleet.start_member(satellite)?;
         }
-        for satellite in tier_indices(SATELLITE_TIER) {
+        for satellite in member_indices_in_tier(SATELLITE_TIER) {
             self.fleet.wait_until_ready(satellite, self.timeline).await?;
         }
         self.wait_for_pass_schedules().await?;
@@ -93,14 +93,14 @@ impl Launcher<'_> {
         while self.board.elapsed_ms() < launch {
             sleep(POLL_INTERVAL).await;
         }
-        tier_indices(SATELLITE_TIER)
+        member_indices_in_tier(SATELLITE_TIER)
             .for_each(|satellite| self.board.set_node_state(satellite, NodeState::Up));
         Ok(launch)
     }
 
     /// Waits until all replicas of all services are running.
-    async fn wait_until_placed(&self) -> Result<(), DemoError> {
-        let wanted = 2 * tier_indices(SATELLITE_TIER).count() + 4;
+    async fn wait_until_replicas_running(&self) -> Result<(), DemoError> {
+        let wanted = 2 * member_indices_in_tier(SATELLITE_TIER).count() + 4;
         self.wait_for("the services to run", async |fleet| {
             let node = fleet.nodes.first()?;
             let instances: Vec<InstanceView> = node.client.get("/v1/instances").await.ok()?;
@@ -112,7 +112,8 @@ impl Launcher<'_> {
 
     /// Waits until every ground node lists all satellites as being on scheduled links.
     async fn wait_for_pass_schedules(&self) -> Result<(), DemoError> {
-        let satellites: BTreeSet<_> = tier_indices(SATELLITE_TIER).map(|i| self.board.node_ids[i]).collect();
+        let satellites: BTreeSet<_> =
+            member_indices_in_tier(SATELLITE_TIER).map(|i| self.board.node_ids[i]).collect();
         self.wait_for("the ground nodes to receive the satellites' passes", async |fleet| {
             for node in fleet.nodes.iter().filter(|node| node.tier != SATELLITE_TIER) {
                 let nodes: Vec<NodeView> = node.client.get("/v1/nodes").await.ok()?;
@@ -131,10 +132,10 @@ impl Launcher<'_> {
         what: &str,
         condition: impl AsyncFn(&Fleet) -> Option<()>,
     ) -> Result<(), DemoError> {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
+        let deadline = Instant::now() + LAUNCH_STEP_TIMEOUT;
         while condition(self.fleet).await.is_none() {
             if Instant::now() > deadline {
-                return Err(DemoError::TooLate { what: what.to_owned(), within: WAIT_TIMEOUT });
+                return Err(DemoError::TooLate { what: what.to_owned(), within: LAUNCH_STEP_TIMEOUT });
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -149,7 +150,8 @@ pub fn write_contacts_file(
     satellite: usize,
     launch: Option<u64>,
 ) -> Result<PathBuf, DemoError> {
-    let text = board.sky.format_contacts_file(satellite, board.elapsed_ms(), launch, &board.node_ids);
+    let text =
+        board.orbit_simulation.format_contacts_file(satellite, board.elapsed_ms(), launch, &board.node_ids);
     files::write_atomically(root, &format!("{}.contacts.yaml", MEMBERS[satellite].name), text.as_bytes())
 }
 
@@ -160,5 +162,9 @@ pub fn write_links_file(
     launch: Option<u64>,
     cut_off: &[&str],
 ) -> Result<PathBuf, DemoError> {
-    files::write_atomically(root, "links.yaml", board.sky.format_links_file(launch, cut_off).as_bytes())
+    files::write_atomically(
+        root,
+        "links.yaml",
+        board.orbit_simulation.format_links_file(launch, cut_off).as_bytes(),
+    )
 }

@@ -79,6 +79,6 @@ pub const MEMBERS: [Member; 13] = [
 ];
 
 /// Returns the indices in [`MEMBERS`] of the nodes of a tier.
-pub fn tier_indices(tier: &str) -> impl Iterator<Item = usize> {
+pub fn member_indices_in_tier(tier: &str) -> impl Iterator<Item = usize> {
     MEMBERS.iter().enumerate().filter(move |(_, member)| member.tier == tier).map(|(i, _)| i)
 }

@@ -29,15 +29,15 @@ use crate::signals::wait_for_interrupt;
 use board::StatusBoard;
 use camera::Camera;
 use launch::Launcher;
-use members::{CLOUD_TIER, MEMBERS, SATELLITE_TIER, tier_indices};
-use orbits::SimulatedSky;
+use members::{CLOUD_TIER, MEMBERS, SATELLITE_TIER, member_indices_in_tier};
+use orbits::OrbitSimulation;
 use orbweave_api::Client;
 use orbweave_dir::KeyFile;
 use orbweave_host::api::page::PageServer;
 use orbweave_input::browser;
 use orbweave_model::Wall;
 use outcome::Outcome;
-use script::ScriptRunner;
+use script::FaultScriptRunner;
 use server::ServerState;
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -48,10 +48,12 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Time after the end of the scripted faults within which every alert must reach the ground; an alert that
-/// takes longer counts as lost. The value is enough because a satellite passes a ground station at least once
-/// in three quarters of an orbit.
-const LAST_ALERTS_TIMEOUT: Duration = Duration::from_secs(75);
+/// Maximum time for the remaining ship alerts to reach the ground after the scripted faults have ended. Later
+/// alerts count as lost.
+///
+/// This is long enough because a satellite passes a ground station at least once in three quarters of an
+/// orbit.
+const REMAINING_ALERTS_TIMEOUT: Duration = Duration::from_secs(75);
 /// Interval between checks for alerts that have not reached the ground yet.
 const ALERT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -70,7 +72,7 @@ pub async fn run(args: DemoArgs) -> Result<(), DemoError> {
     timeline.finish();
     if args.keep && result.is_ok() {
         print_access_instructions(&fleet, &timeline);
-        fleet.detach();
+        fleet.leave_nodes_running();
     } else {
         fleet.stop().await;
     }
@@ -86,13 +88,17 @@ pub async fn run(args: DemoArgs) -> Result<(), DemoError> {
 }
 
 fn print_access_instructions(fleet: &Fleet, timeline: &Timeline) {
-    timeline.print_plain(
+    timeline.print_without_timestamp(
         "\nThe nodes keep running; the satellites have passes for a few more minutes. To reach them:",
     );
     for (_, node) in fleet.healthy_nodes() {
-        timeline.print_plain(&format!("  {}  orbweave --dir {} ps", node.name, node.dir.path().display()));
+        timeline.print_without_timestamp(&format!(
+            "  {}  orbweave --dir {} ps",
+            node.name,
+            node.state_dir.path().display()
+        ));
     }
-    timeline.print_plain("To stop them: orbweave --dir DIR down, for each directory above.");
+    timeline.print_without_timestamp("To stop them: orbweave --dir DIR down, for each directory above.");
 }
 
 async fn run_script(
@@ -101,15 +107,15 @@ async fn run_script(
     args: &DemoArgs,
     outcome: &OnceLock<Outcome>,
 ) -> Result<(), DemoError> {
-    timeline.print_plain(
+    timeline.print_without_timestamp(
         "Thirteen real nodes on this machine: three clouds, three ground stations, two edge sites and \
          five\nsatellites on real orbits, which run 60 times faster than real time.\n",
     );
-    let sky = SimulatedSky::starting_at(Wall(now_ms()))?;
+    let sky = OrbitSimulation::starting_at(Wall(now_ms()))?;
     // Create the keys before the nodes start, so that the page can show every node from the beginning.
     let id = |node: &super::fleet::NodeProcess| {
-        node.dir.create()?;
-        Ok::<_, DemoError>(node.dir.key_or_new(KeyFile::Node)?.node_id())
+        node.state_dir.create()?;
+        Ok::<_, DemoError>(node.state_dir.key_or_new(KeyFile::Node)?.node_id())
     };
     let ids = fleet.nodes.iter().map(id).collect::<Result<Vec<_>, _>>()?;
     let (board, mut clicks) = StatusBoard::new(sky, ids, timeline.clone());
@@ -120,7 +126,7 @@ async fn run_script(
         false => {
             let state =
                 ServerState { board: board.clone(), photos: photos.clone(), node_client: node.clone() };
-            Some(open_page(state, timeline).await?)
+            Some(serve_and_open_web_page(state, timeline).await?)
         }
     };
 
@@ -129,11 +135,11 @@ async fn run_script(
     let journal = Arc::new(EventJournal::default());
     let _following: Vec<_> =
         fleet.nodes.iter().map(|n| journal.follow_node_events(n.client.clone(), None)).collect();
-    let _alert_watchers: Vec<_> = tier_indices(CLOUD_TIER)
+    let _alert_watchers: Vec<_> = member_indices_in_tier(CLOUD_TIER)
         .filter_map(|cloud| fleet.nodes.get(cloud))
         .map(|cloud| alert_sink::follow_alerts(board.clone(), cloud.client.clone()))
         .collect();
-    let cameras: Vec<Arc<Camera>> = tier_indices(SATELLITE_TIER)
+    let cameras: Vec<Arc<Camera>> = member_indices_in_tier(SATELLITE_TIER)
         .filter_map(|i| Some((i, fleet.nodes.get(i)?.first_port)))
         .map(|(i, port)| Camera::new(board.clone(), i, port, photos.clone()))
         .collect();
@@ -145,10 +151,11 @@ async fn run_script(
         "Each satellite detects ships on board and sends a few bytes. For comparison, the whole photo is \
          also sent down.",
     );
-    board.enable_actions();
-    let _progress = progress::spawn_reporter(board.clone(), journal.clone(), timeline.clone());
+    board.enable_fault_actions();
+    let _progress = progress::spawn_progress_reporter(board.clone(), journal.clone(), timeline.clone());
 
-    let mut story = ScriptRunner { fleet, board: &board, timeline, cameras: &cameras, launch_ms: launch };
+    let mut story =
+        FaultScriptRunner { fleet, board: &board, timeline, cameras: &cameras, launch_ms: launch };
     story.run_script(&mut clicks).await?;
     board.announce_phase(
         "well",
@@ -156,22 +163,22 @@ async fn run_script(
         "The last alerts are waiting for their satellites to pass a station.",
     );
     cameras.iter().for_each(|camera| camera.set_paused(true));
-    wait_for_last_alerts(&board, &cameras).await;
+    wait_for_remaining_alerts(&board, &cameras).await;
     board.update_restart_count(&journal);
     // Alerts that a satellite acknowledged but that never arrived.
-    let lost = board.with_tally(|tally| tally.route_stats(DetectionRoute::OnBoard).waiting);
-    let guarantees = board.with_guarantees(|guarantees| {
+    let lost = board.with_photo_delivery_log(|tally| tally.route_stats(DetectionRoute::OnBoard).waiting);
+    let guarantees = board.with_guarantee_counters(|guarantees| {
         guarantees.alerts_lost = lost;
         *guarantees
     });
     let results = Outcome {
         nodes: MEMBERS.len(),
         took_ms: board.elapsed_ms(),
-        on_board: board.with_tally(|tally| tally.route_stats(DetectionRoute::OnBoard)),
-        bent_pipe: board.with_tally(|tally| tally.route_stats(DetectionRoute::BentPipe)),
+        on_board: board.with_photo_delivery_log(|tally| tally.route_stats(DetectionRoute::OnBoard)),
+        bent_pipe: board.with_photo_delivery_log(|tally| tally.route_stats(DetectionRoute::OnGround)),
         promises: guarantees,
     };
-    timeline.print_plain(&results.format_summary());
+    timeline.print_without_timestamp(&results.format_summary());
     let _ = outcome.set(results);
     board.announce_phase(
         "over",
@@ -180,20 +187,25 @@ async fn run_script(
     );
     if !args.headless {
         cameras.iter().for_each(|camera| camera.set_paused(false));
-        timeline.print_plain("\nThe demo keeps running while its page is open; press Ctrl-C to stop it.");
-        story.run_interactive(&mut clicks).await?;
+        timeline.print_without_timestamp(
+            "\nThe demo keeps running while its page is open; press Ctrl-C to stop it.",
+        );
+        story.run_viewer_requested_faults(&mut clicks).await?;
     }
     Ok(())
 }
 
 /// Serves the demo page, prints its address, and opens it in a browser if there is a desktop.
-async fn open_page(state: ServerState, timeline: &Timeline) -> Result<PageServerGuard, DemoError> {
+async fn serve_and_open_web_page(
+    state: ServerState,
+    timeline: &Timeline,
+) -> Result<PageServerGuard, DemoError> {
     let server = PageServer::bind().await.map_err(DemoError::io("open a port on loopback"))?;
     let (url, one_time_url) =
         (server.url(), server.url_once().map_err(DemoError::io("generate a login code"))?);
     let stop = CancellationToken::new();
     let serving = AbortOnDropHandle::new(tokio::spawn(server::serve(server, state, stop.clone())));
-    timeline.print_plain(&format!("Watch it in a browser:\n\n  {url}\n"));
+    timeline.print_without_timestamp(&format!("Watch it in a browser:\n\n  {url}\n"));
     browser::open_on_desktop(&one_time_url);
     Ok(PageServerGuard { _server_task: serving, _stop_guard: stop.drop_guard() })
 }
@@ -207,17 +219,18 @@ struct PageServerGuard {
 /// Returns a client for the first node that uses the read-only token.
 fn read_only_client(fleet: &Fleet) -> Option<Client> {
     let founder = fleet.nodes.first()?;
-    let token = founder.dir.read(&founder.dir.read_token()).ok()?;
+    let token = founder.state_dir.read(&founder.state_dir.read_token()).ok()?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, founder.first_port + 2));
     Some(Client::over_tcp(address, String::from_utf8_lossy(&token).trim().to_owned()))
 }
 
 /// Waits until every alert that a satellite acknowledged has reached the ground, or the timeout expires.
-async fn wait_for_last_alerts(board: &StatusBoard, cameras: &[Arc<Camera>]) {
-    let deadline = Instant::now() + LAST_ALERTS_TIMEOUT;
+async fn wait_for_remaining_alerts(board: &StatusBoard, cameras: &[Arc<Camera>]) {
+    let deadline = Instant::now() + REMAINING_ALERTS_TIMEOUT;
     let are_idle = || cameras.iter().all(|camera| camera.is_idle());
     while Instant::now() < deadline
-        && !(are_idle() && board.with_tally(|tally| tally.route_stats(DetectionRoute::OnBoard).waiting) == 0)
+        && !(are_idle()
+            && board.with_photo_delivery_log(|tally| tally.route_stats(DetectionRoute::OnBoard).waiting) == 0)
     {
         sleep(ALERT_POLL_INTERVAL).await;
     }

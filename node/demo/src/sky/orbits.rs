@@ -16,16 +16,15 @@ pub const SIMULATION_SPEEDUP: u64 = 60;
 const SIMULATED_START_DATE: Wall = Wall(1_650_744_000_000);
 /// Maximum duration of the demo, in real time.
 pub const DEMO_DURATION_MAX: Duration = Duration::from_secs(30 * 60);
-/// Length of the period for which satellite passes are computed, in real time. It exceeds the maximum
+/// Time span, in real time, for which satellite passes are computed in advance. It exceeds the maximum
 /// duration of the demo.
-const PASS_HORIZON: Duration = Duration::from_secs(40 * 60);
+const PASS_PREDICTION_PERIOD: Duration = Duration::from_secs(40 * 60);
 /// Minimum elevation above the horizon at which a station reaches a satellite.
 const ELEVATION_MIN_DEG: f64 = 5.0;
 /// Minimum duration of a usable pass, in real time: four minutes of simulated time.
 const PASS_DURATION_MIN_MS: u64 = 4_000;
-/// Maximum number of passes in a satellite's contact file. With more passes, the record in which the
-/// satellite publishes them would not fit in a datagram, and no node would receive the passes before the
-/// first contact.
+/// Maximum number of passes in a satellite's contact file. The satellite publishes its passes in one record,
+/// which must fit in a datagram. Otherwise no node would receive the passes before the first contact.
 const CONTACT_FILE_PASSES_MAX: usize = 8;
 /// Maximum time that a satellite needs to restart.
 const SATELLITE_RESTART_MAX_MS: u64 = 5_000;
@@ -37,10 +36,10 @@ const DOWNLINK_BITS_PER_SECOND: u64 = 4_000_000;
 /// One-way latency from a satellite to the ground station's computers.
 const DOWNLINK_DELAY_MS: u64 = 8;
 /// Simulated time between two points of an orbit's track.
-const TRACK_STEP: Duration = Duration::from_secs(60);
-/// Simulated time by which a satellite's plotted track extends past one full orbit, so that the web page can
-/// keep drawing from an older response.
-const TRACK_MARGIN: Duration = Duration::from_secs(30 * 60);
+const ORBIT_TRACK_STEP: Duration = Duration::from_secs(60);
+/// Extra simulated time that a satellite's plotted track covers beyond one full orbit. It lets the web page
+/// keep drawing the satellite from an older response.
+const ORBIT_TRACK_EXTRA_DURATION: Duration = Duration::from_secs(30 * 60);
 
 /// A pass of a satellite over a station. Times are milliseconds of real time since the demo started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,13 +56,13 @@ pub struct Pass {
 
 /// The simulated orbits and passes of one demo run.
 #[derive(Debug)]
-pub struct SimulatedSky {
+pub struct OrbitSimulation {
     started_at: Wall,
     satellites: Vec<(usize, Satellite)>,
     passes: Vec<Pass>,
 }
 
-impl SimulatedSky {
+impl OrbitSimulation {
     /// Computes all orbits and passes of a demo that starts at `now`.
     pub fn starting_at(now: Wall) -> Result<Self, DemoError> {
         let invalid = |e: &dyn std::fmt::Display| DemoError::Built(e.to_string());
@@ -87,7 +86,7 @@ impl SimulatedSky {
             |all: &[(usize, Satellite)]| all.iter().map(|(_, one)| one.clone()).collect::<Vec<_>>();
         let search = Search::new(
             SIMULATED_START_DATE,
-            PASS_HORIZON * SIMULATION_SPEEDUP as u32,
+            PASS_PREDICTION_PERIOD * SIMULATION_SPEEDUP as u32,
             Duration::from_secs(60),
         )
         .map_err(|e| invalid(&e))?;
@@ -102,7 +101,7 @@ impl SimulatedSky {
         });
         // Link files specify contacts in whole milliseconds from a start time in whole seconds.
         let began = Wall(now.0 / 1_000 * 1_000);
-        Ok(Self { started_at: began, passes: remove_overlaps(passes.collect()), satellites })
+        Ok(Self { started_at: began, passes: remove_overlapping_passes(passes.collect()), satellites })
     }
 
     /// Returns the real time from the start of the demo to `now`, in milliseconds.
@@ -140,9 +139,11 @@ impl SimulatedSky {
         json!({ "passes": passes }).to_string()
     }
 
-    /// Returns whether a satellite whose contact file was written at `written_at` needs a new file and can be
-    /// restarted to load it. The satellite must be out of contact for long enough to restart, and its old
-    /// file must include the next contact, during which other nodes receive the new passes.
+    /// Returns whether a satellite should be restarted now to load a new contact file. Its current file was
+    /// written at `written_at`.
+    ///
+    /// The satellite must stay out of contact for long enough to restart. The current file must also include
+    /// the next contact, because other nodes receive the new passes during that contact.
     pub fn needs_new_contacts_file(&self, satellite: usize, written_at: u64, now: u64) -> bool {
         let scheduled: Vec<Pass> =
             self.passes_after(satellite, written_at).take(CONTACT_FILE_PASSES_MAX).collect();
@@ -204,13 +205,14 @@ impl SimulatedSky {
             .collect();
         let date = self.simulated_date(now);
         let orbit = |(i, satellite): &(usize, Satellite)| {
-            let steps = ((satellite.period() + TRACK_MARGIN).as_secs() / TRACK_STEP.as_secs()) as u32;
-            let point = |k: u32| satellite.whereabouts(&Moment::at(date + TRACK_STEP * k));
+            let steps = ((satellite.period() + ORBIT_TRACK_EXTRA_DURATION).as_secs()
+                / ORBIT_TRACK_STEP.as_secs()) as u32;
+            let point = |k: u32| satellite.whereabouts(&Moment::at(date + ORBIT_TRACK_STEP * k));
             let points: Vec<[i32; 3]> =
                 (0..=steps).map_while(point).map(|p| [p.x, p.y, p.z].map(|km| km.round() as i32)).collect();
             json!({
                 "node": id(*i), "periodMs": satellite.period().as_millis() as u64 / SIMULATION_SPEEDUP, "beginsMs": now.0,
-                "stepMs": TRACK_STEP.as_millis() as u64 / SIMULATION_SPEEDUP, "points": points,
+                "stepMs": ORBIT_TRACK_STEP.as_millis() as u64 / SIMULATION_SPEEDUP, "points": points,
             })
         };
         let at = self.elapsed_ms(now);
@@ -247,7 +249,7 @@ fn is_pass_long_enough(pass: &Pass) -> bool {
 
 /// Removes overlaps between the passes of each satellite. A satellite has only one antenna, so it stays with
 /// the first station until that pass ends. Returns the passes in chronological order.
-fn remove_overlaps(mut passes: Vec<Pass>) -> Vec<Pass> {
+fn remove_overlapping_passes(mut passes: Vec<Pass>) -> Vec<Pass> {
     passes.sort_unstable();
     let mut free_at = [0; MEMBERS.len()];
     passes.retain_mut(|pass| {
@@ -265,14 +267,14 @@ fn remove_overlaps(mut passes: Vec<Pass>) -> Vec<Pass> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sky::members::{SATELLITE_TIER, tier_indices};
+    use crate::sky::members::{SATELLITE_TIER, member_indices_in_tier};
 
     const NOW: Wall = Wall(1_798_000_000_000);
 
     #[test]
     fn each_satellite_has_regular_passes_that_do_not_overlap() {
-        let sky = SimulatedSky::starting_at(NOW).unwrap();
-        for satellite in tier_indices(SATELLITE_TIER) {
+        let sky = OrbitSimulation::starting_at(NOW).unwrap();
+        for satellite in member_indices_in_tier(SATELLITE_TIER) {
             let passes: Vec<Pass> = sky.passes_after(satellite, 0).collect();
             assert!(passes.windows(2).all(|pair| pair[0].end_ms <= pair[1].start_ms), "{passes:?}");
             // The duration of the script and of the wait for its last alerts.
@@ -286,12 +288,12 @@ mod tests {
     fn the_earlier_of_two_overlapping_passes_wins() {
         let pass = |begins, ends, station| Pass { start_ms: begins, end_ms: ends, satellite: 8, station };
         let passes = vec![pass(5_000, 20_000, 4), pass(0, 10_000, 3), pass(12_000, 21_000, 5)];
-        assert_eq!(remove_overlaps(passes), [pass(0, 10_000, 3), pass(10_000, 20_000, 4)]);
+        assert_eq!(remove_overlapping_passes(passes), [pass(0, 10_000, 3), pass(10_000, 20_000, 4)]);
     }
 
     #[test]
     fn nodes_can_read_the_files_and_their_links_open_when_their_passes_begin() {
-        let sky = SimulatedSky::starting_at(NOW).unwrap();
+        let sky = OrbitSimulation::starting_at(NOW).unwrap();
         let ids: Vec<NodeId> = (0..MEMBERS.len() as u8).map(|i| NodeId([i; 32])).collect();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file.yaml");
@@ -310,7 +312,7 @@ mod tests {
 
     #[test]
     fn new_passes_are_loaded_between_contacts_before_the_old_ones_run_out() {
-        let sky = SimulatedSky::starting_at(NOW).unwrap();
+        let sky = OrbitSimulation::starting_at(NOW).unwrap();
         let scheduled: Vec<Pass> = sky.passes_after(8, 20_000).take(CONTACT_FILE_PASSES_MAX).collect();
         let due = (20_000..scheduled[CONTACT_FILE_PASSES_MAX - 1].end_ms)
             .step_by(500)
@@ -326,7 +328,7 @@ mod tests {
 
     #[test]
     fn an_orbit_of_the_view_is_a_minute_and_a_half_long() {
-        let sky = SimulatedSky::starting_at(NOW).unwrap();
+        let sky = OrbitSimulation::starting_at(NOW).unwrap();
         let view = sky.to_api_json(NOW, &[NodeId([0; 32]); MEMBERS.len()]);
         let orbit = &view["orbits"][0];
         let period = orbit["periodMs"].as_u64().unwrap();

@@ -1,7 +1,7 @@
 //! The measurements of the full demo, and the checks of its guarantees.
 
 use super::board::GuaranteeCounters;
-use super::tally::RouteStats;
+use super::tally::DetectionRouteStats;
 use serde::Serialize;
 
 /// The measurements of one run, as printed in the last line of `--headless`.
@@ -13,10 +13,9 @@ pub struct Outcome {
     /// Real time from the start of the demo to the end of the scripted faults, in milliseconds.
     pub took_ms: u64,
     /// Statistics of ship detection on the satellites.
-    pub on_board: RouteStats,
-    /// Statistics of the bent-pipe route, on which satellites send whole photos down and ships are detected
-    /// on the ground.
-    pub bent_pipe: RouteStats,
+    pub on_board: DetectionRouteStats,
+    /// Statistics of ship detection on the ground, for which satellites send down whole photos ("bent pipe").
+    pub bent_pipe: DetectionRouteStats,
     /// The counters that show whether the mesh's guarantees held.
     pub promises: GuaranteeCounters,
 }
@@ -61,7 +60,7 @@ impl Outcome {
             |ms: Option<u64>| ms.map_or("-".to_owned(), |ms| format!("{} min", ms.div_ceil(60_000)));
         let real = |ms: Option<u64>| ms.map_or("-".to_owned(), |ms| format!("{ms} ms"));
         let mut text = format!("\n{:<36}{:>14}{:>14}\n", "", "on board", "bent pipe");
-        let mut row = |name: &str, format_cell: &dyn Fn(&RouteStats) -> String| {
+        let mut row = |name: &str, format_cell: &dyn Fn(&DetectionRouteStats) -> String| {
             text.push_str(&format!(
                 "{name:<36}{:>14}{:>14}\n",
                 format_cell(&self.on_board),
@@ -96,7 +95,7 @@ mod tests {
 
     #[test]
     fn every_violated_guarantee_is_reported() {
-        let stats = RouteStats { alerts: 1, ..RouteStats::default() };
+        let stats = DetectionRouteStats { alerts: 1, ..DetectionRouteStats::default() };
         let promises = GuaranteeCounters {
             forgeries_offered: 26,
             forgeries_refused: 26,
@@ -111,7 +110,7 @@ mod tests {
             forgeries_refused: 25,
             forgeries_offered: 26,
         };
-        let none = RouteStats::default();
+        let none = DetectionRouteStats::default();
         assert_eq!(Outcome { on_board: none, bent_pipe: none, promises, ..outcome }.failed_checks().len(), 6);
     }
 }

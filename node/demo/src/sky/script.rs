@@ -1,11 +1,11 @@
 //! Injects faults into the mesh at the times that the demo's script specifies, or earlier when a viewer
 //! requests them on the web page.
 
-use super::alert_sink::ALERT_SERVICE;
+use super::alert_sink::ALERT_SERVICE_NAME;
 use super::board::{FaultAction, NodeState, StatusBoard};
 use super::camera::Camera;
 use super::launch::{write_contacts_file, write_links_file};
-use super::members::{CLOUD_TIER, MEMBERS, SATELLITE_TIER, tier_indices};
+use super::members::{CLOUD_TIER, MEMBERS, SATELLITE_TIER, member_indices_in_tier};
 use super::orbits::DEMO_DURATION_MAX;
 use crate::attack;
 use crate::error::DemoError;
@@ -22,24 +22,24 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 const VIEWER_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The scripted fault actions, each with the real time after the satellites' launch at which it runs.
 const FAULT_SCRIPT: [(Duration, FaultAction); 4] = [
-    (Duration::from_secs(16), FaultAction::LoseStation),
+    (Duration::from_secs(16), FaultAction::CutStationPower),
     (Duration::from_secs(42), FaultAction::KillSatellite),
-    (Duration::from_secs(60), FaultAction::CutOffCloud),
-    (Duration::from_secs(82), FaultAction::OfferForgery),
+    (Duration::from_secs(60), FaultAction::DisconnectCloudNode),
+    (Duration::from_secs(82), FaultAction::SubmitForgedRelease),
 ];
 /// Index in `MEMBERS` of the ground station that loses power in the demo. That station has the most passes.
 const FAILING_STATION_INDEX: usize = 3;
 /// Duration of the station's power outage: twenty minutes of simulated time.
 const POWER_OUTAGE_DURATION: Duration = Duration::from_secs(20);
 /// Time for which a killed satellite stays down.
-const REBOOT_DURATION: Duration = Duration::from_secs(8);
+const SATELLITE_REBOOT_DURATION: Duration = Duration::from_secs(8);
 /// Duration of the cloud's network outage.
 const NETWORK_OUTAGE_DURATION: Duration = Duration::from_secs(14);
 /// Maximum time to wait for any satellite to be processing a photo, so that it can be killed in mid-work.
-const BUSY_SATELLITE_TIMEOUT: Duration = Duration::from_secs(12);
+const BUSY_SATELLITE_WAIT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Runs the demo's fault actions against the mesh.
-pub struct ScriptRunner<'a> {
+pub struct FaultScriptRunner<'a> {
     pub fleet: &'a mut Fleet,
     pub board: &'a StatusBoard,
     pub timeline: &'a Timeline,
@@ -48,7 +48,7 @@ pub struct ScriptRunner<'a> {
     pub launch_ms: u64,
 }
 
-impl ScriptRunner<'_> {
+impl FaultScriptRunner<'_> {
     /// Runs the scripted fault actions. An action that a viewer triggered before its scheduled time is not
     /// repeated.
     pub async fn run_script(&mut self, clicks: &mut mpsc::Receiver<FaultAction>) -> Result<(), DemoError> {
@@ -61,7 +61,7 @@ impl ScriptRunner<'_> {
                     Some(clicked) = clicks.recv() => clicked,
                     () = sleep_until(started + at) => planned,
                 };
-                self.run_action(next).await?;
+                self.run_fault_action(next).await?;
                 completed.insert(next);
             }
         }
@@ -69,20 +69,25 @@ impl ScriptRunner<'_> {
     }
 
     /// Runs the fault actions that viewers request, for as long as the web page is open.
-    pub async fn run_interactive(
+    pub async fn run_viewer_requested_faults(
         &mut self,
         clicks: &mut mpsc::Receiver<FaultAction>,
     ) -> Result<(), DemoError> {
-        self.board.reset_actions();
+        self.board.reset_fault_actions();
         let mut passes_written_at = [self.launch_ms; MEMBERS.len()];
-        while self.board.has_viewer() && self.board.elapsed_ms() < DEMO_DURATION_MAX.as_millis() as u64 {
+        while self.board.is_web_page_open() && self.board.elapsed_ms() < DEMO_DURATION_MAX.as_millis() as u64
+        {
             tokio::select! {
-                Some(clicked) = clicks.recv() => self.run_action(clicked).await?,
+                Some(clicked) = clicks.recv() => self.run_fault_action(clicked).await?,
                 () = sleep(VIEWER_POLL_INTERVAL) => {}
             }
-            for satellite in tier_indices(SATELLITE_TIER) {
+            for satellite in member_indices_in_tier(SATELLITE_TIER) {
                 let now = self.board.elapsed_ms();
-                if self.board.sky.needs_new_contacts_file(satellite, passes_written_at[satellite], now) {
+                if self.board.orbit_simulation.needs_new_contacts_file(
+                    satellite,
+                    passes_written_at[satellite],
+                    now,
+                ) {
                     write_contacts_file(self.fleet.root_dir(), self.board, satellite, None)?;
                     self.board.mark_faulted(satellite);
                     self.fleet.kill_and_wait(satellite).await?;
@@ -94,16 +99,16 @@ impl ScriptRunner<'_> {
         Ok(())
     }
 
-    /// Runs one action to completion.
-    pub async fn run_action(&mut self, action: FaultAction) -> Result<(), DemoError> {
-        self.board.set_running_action(Some(action));
+    /// Injects one fault into the mesh, and returns once the fault action has finished.
+    pub async fn run_fault_action(&mut self, action: FaultAction) -> Result<(), DemoError> {
+        self.board.set_running_fault_action(Some(action));
         let result = match action {
-            FaultAction::LoseStation => self.cut_station_power().await,
+            FaultAction::CutStationPower => self.cut_station_power().await,
             FaultAction::KillSatellite => self.kill_satellite().await,
-            FaultAction::CutOffCloud => self.cut_off_cloud().await,
-            FaultAction::OfferForgery => self.submit_forged_releases().await,
+            FaultAction::DisconnectCloudNode => self.disconnect_cloud_node().await,
+            FaultAction::SubmitForgedRelease => self.submit_forged_releases().await,
         };
-        self.board.set_running_action(None);
+        self.board.set_running_fault_action(None);
         result
     }
 
@@ -135,7 +140,7 @@ impl ScriptRunner<'_> {
             }
         };
         let any = self.cameras.first().map_or(0, |camera| camera.satellite_index());
-        let satellite = timeout(BUSY_SATELLITE_TIMEOUT, busy).await.unwrap_or(any);
+        let satellite = timeout(BUSY_SATELLITE_WAIT_TIMEOUT, busy).await.unwrap_or(any);
         let name = MEMBERS[satellite].name;
         self.kill_node(satellite).await?;
         self.board.announce_phase(
@@ -143,7 +148,7 @@ impl ScriptRunner<'_> {
             format!("{name} failed while processing a photo"),
             "The satellite's earlier alerts are on its disk. The photo is still in the camera.",
         );
-        sleep(REBOOT_DURATION).await;
+        sleep(SATELLITE_REBOOT_DURATION).await;
         self.restart_node(satellite).await?;
         self.board.announce_phase(
             "satellite-dead",
@@ -153,8 +158,8 @@ impl ScriptRunner<'_> {
         Ok(())
     }
 
-    async fn cut_off_cloud(&mut self) -> Result<(), DemoError> {
-        let cloud = self.select_cloud().await;
+    async fn disconnect_cloud_node(&mut self) -> Result<(), DemoError> {
+        let cloud = self.select_cloud_node_to_disconnect().await;
         let (name, root) = (MEMBERS[cloud].name, self.fleet.root_dir().to_owned());
         self.board.mark_faulted(cloud);
         write_links_file(&root, self.board, Some(self.launch_ms), &[name])?;
@@ -183,10 +188,10 @@ impl ScriptRunner<'_> {
              operator key.",
         );
         let refusals = attack::submit_forgeries(self.fleet, None).await?;
-        self.board.with_guarantees(|guarantees| {
+        self.board.with_guarantee_counters(|guarantees| {
             guarantees.forgeries_offered += refusals.submitted_count;
             guarantees.forgeries_refused += refusals.rejected_count;
-            guarantees.unverified_run += refusals.placed_count;
+            guarantees.unverified_run += refusals.forged_replica_count;
         });
         self.board.announce_phase(
             "forged",
@@ -214,7 +219,7 @@ impl ScriptRunner<'_> {
 
     /// Returns the index of the cloud node to disconnect. Never selects the node that created the mesh, and
     /// prefers a node that runs the alert service.
-    async fn select_cloud(&self) -> usize {
+    async fn select_cloud_node_to_disconnect(&self) -> usize {
         let others = || {
             MEMBERS.iter().enumerate().skip(1).filter(|(_, member)| member.tier == CLOUD_TIER).map(|(i, _)| i)
         };
@@ -226,7 +231,7 @@ impl ScriptRunner<'_> {
             let id = self.board.node_ids.get(*cloud).copied();
             instances
                 .iter()
-                .any(|instance| instance.workload.as_str() == ALERT_SERVICE && instance.node == id)
+                .any(|instance| instance.workload.as_str() == ALERT_SERVICE_NAME && instance.node == id)
         };
         others().find(runs_alert_service).or_else(|| others().next()).unwrap_or_default()
     }

@@ -35,8 +35,8 @@ pub struct ServerState {
     pub board: Arc<StatusBoard>,
     /// The photos that the satellites take.
     pub photos: Arc<Vec<Bytes>>,
-    /// A read-only client for the node that serves the web page's queries about the mesh. Set once that node
-    /// is running.
+    /// A read-only admin API client, to which the web page's queries about the mesh are forwarded. Set once
+    /// the client's node is running.
     pub node_client: Arc<OnceLock<Client>>,
 }
 
@@ -45,10 +45,10 @@ pub async fn serve(server: PageServer, state: ServerState, stop: CancellationTok
     let rest = Router::new()
         .route(
             "/demo/state",
-            get(async |State(state): State<ServerState>| Json(state.board.poll_state_json())),
+            get(async |State(state): State<ServerState>| Json(state.board.state_json_for_web_page())),
         )
         .route("/demo/images/{id}", get(serve_photo))
-        .route("/demo/actions/{id}", post(trigger_action))
+        .route("/demo/actions/{id}", post(trigger_fault_action))
         .route("/v1/sky", get(serve_orbits_and_passes))
         .route("/v1/{*path}", get(proxy_to_node))
         .with_state(state);
@@ -71,19 +71,20 @@ async fn serve_asset(request: Request) -> Response {
 }
 
 async fn serve_photo(State(state): State<ServerState>, Path(id): Path<u32>) -> Result<Response, ApiError> {
-    let scene = state.board.with_tally(|tally| tally.photo(id).map(|photo| photo.scene_index));
+    let scene =
+        state.board.with_photo_delivery_log(|tally| tally.photo(id).map(|photo| photo.image_crop_index));
     let photo = scene.and_then(|scene| state.photos.get(scene)).cloned();
     let photo = photo.ok_or_else(|| ApiError::not_found(format!("there is no photo {id}")))?;
     Ok(([(CONTENT_TYPE, scenes::PHOTO_MEDIA_TYPE)], photo).into_response())
 }
 
-async fn trigger_action(
+async fn trigger_fault_action(
     State(state): State<ServerState>,
     Path(id): Path<String>,
 ) -> Result<StatusCode, ApiError> {
     let action = FaultAction::ALL.into_iter().find(|action| action.id() == id);
     let action = action.ok_or_else(|| ApiError::not_found(format!("the demo has no action {id}")))?;
-    if state.board.request_action(action) {
+    if state.board.request_fault_action(action) {
         return Ok(StatusCode::ACCEPTED);
     }
     let why = "the demo is still starting, or another action is in progress";
@@ -91,7 +92,7 @@ async fn trigger_action(
 }
 
 async fn serve_orbits_and_passes(State(state): State<ServerState>) -> Json<Value> {
-    Json(state.board.sky.to_api_json(Wall(now_ms()), &state.board.node_ids))
+    Json(state.board.orbit_simulation.to_api_json(Wall(now_ms()), &state.board.node_ids))
 }
 
 /// Proxies a request to a node, using the read-only token.

@@ -30,14 +30,14 @@ pub enum DetectionRoute {
     /// The satellite detects the ships and sends only the result.
     OnBoard,
     /// The satellite sends the whole photo, and the ships are detected on the ground.
-    BentPipe,
+    OnGround,
 }
 
 /// The progress of one photo on one route. Times are in milliseconds of real time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct PhotoDelivery {
-    /// Size of the message in bytes. Set once the satellite's node has acknowledged the message, after which
-    /// the message must not be lost.
+    /// Size of the published message in bytes, or `None` until the satellite's node has acknowledged the
+    /// message. An acknowledged message must not be lost.
     sent_bytes: Option<u64>,
     /// The alert's latency, once it has arrived.
     arrival_latency: Option<AlertLatency>,
@@ -46,48 +46,50 @@ struct PhotoDelivery {
 /// The latency of an alert, split into waiting and processing. Both are in real time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AlertLatency {
-    /// Time from taking the photo until the start of the contact in which the photo or its alert was sent to
-    /// the ground.
-    pub wait_ms: u64,
+    /// Time that the photo or its alert waited for a ground station, from when the photo was taken until the
+    /// contact started.
+    pub station_wait_ms: u64,
     /// Time spent on detection and transmission.
     pub processing_ms: u64,
 }
 
 impl AlertLatency {
-    /// Computes the latency of a photo that was taken at `taken_at_ms` and processed on board for `on_board_ms`.
-    /// Its alert arrived at `arrived_ms`, during or soon after a contact that started at `contact_start_ms`.
+    /// Computes an alert's latency. The photo was taken at `taken_ms` and processed on the satellite for
+    /// `on_board_ms`. The alert arrived at `arrived_ms`, through the ground station contact that started at
+    /// `contact_start_ms`.
     pub fn new(taken_ms: u64, on_board_ms: u64, contact_start_ms: u64, arrived_ms: u64) -> Self {
         let ready_ms = taken_ms + on_board_ms;
         let work_ms = on_board_ms + arrived_ms.saturating_sub(contact_start_ms.max(ready_ms));
-        Self { wait_ms: contact_start_ms.saturating_sub(taken_ms), processing_ms: work_ms }
+        Self { station_wait_ms: contact_start_ms.saturating_sub(taken_ms), processing_ms: work_ms }
     }
 }
 
-/// A photo and its progress on both routes.
+/// A satellite photo and the delivery state of its alerts, both for detection on the satellite and for
+/// detection on the ground.
 #[derive(Debug, Clone)]
 pub struct Photo {
     /// Index in `MEMBERS` of the satellite that took the photo.
     pub satellite_index: usize,
     /// Index of the image crop that the photo shows.
-    pub scene_index: usize,
+    pub image_crop_index: usize,
     /// Time at which the photo was taken, in milliseconds since the demo started.
     pub taken_at_ms: u64,
     /// The result of on-board detection and its duration in milliseconds, once it has run.
-    pub detection: Option<(Alert, u64)>,
-    on_board_delivery: PhotoDelivery,
-    bent_pipe_delivery: PhotoDelivery,
+    pub on_board_detection: Option<(Alert, u64)>,
+    on_board_detection_delivery: PhotoDelivery,
+    ground_detection_delivery: PhotoDelivery,
 }
 
 /// A record of all photos that the satellites have taken and of their delivery, keyed by photo number.
 #[derive(Debug, Default)]
-pub struct PhotoTally {
+pub struct PhotoDeliveryLog {
     photos_by_number: BTreeMap<u32, Photo>,
 }
 
-/// The statistics of one detection route.
+/// Delivery statistics for one way of detecting ships: on the satellite, or on the ground.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct RouteStats {
+pub struct DetectionRouteStats {
     /// Number of photos that took this route.
     pub images: u64,
     /// Number of alerts that reached the ground.
@@ -106,7 +108,7 @@ pub struct RouteStats {
     pub bytes: u64,
 }
 
-impl PhotoTally {
+impl PhotoDeliveryLog {
     /// Records that a satellite took a photo, and returns the photo's number.
     pub fn add_photo(&mut self, satellite: usize, scene: usize, taken_ms: u64) -> u32 {
         let number = self.photos_by_number.last_key_value().map_or(1, |(last, _)| last + 1);
@@ -115,11 +117,11 @@ impl PhotoTally {
             number,
             Photo {
                 satellite_index: satellite,
-                scene_index: scene,
+                image_crop_index: scene,
                 taken_at_ms: taken_ms,
-                detection: None,
-                on_board_delivery: on_board,
-                bent_pipe_delivery: bent_pipe,
+                on_board_detection: None,
+                on_board_detection_delivery: on_board,
+                ground_detection_delivery: bent_pipe,
             },
         );
         number
@@ -134,7 +136,7 @@ impl PhotoTally {
     pub fn latest_processed_photo(&self) -> Option<(u32, &Photo)> {
         self.photos_by_number
             .iter()
-            .rfind(|(_, photo)| photo.detection.is_some())
+            .rfind(|(_, photo)| photo.on_board_detection.is_some())
             .map(|(number, photo)| (*number, photo))
     }
 
@@ -143,21 +145,21 @@ impl PhotoTally {
     pub fn on_detection(&mut self, number: u32, alert: Alert, took_ms: u64, bytes: u64) {
         let Some(photo) = self.photos_by_number.get_mut(&number) else { return };
         if alert.count > 0 {
-            photo.on_board_delivery.sent_bytes = Some(bytes);
+            photo.on_board_detection_delivery.sent_bytes = Some(bytes);
         }
-        photo.detection = Some((alert, took_ms));
+        photo.on_board_detection = Some((alert, took_ms));
     }
 
     /// Records that a satellite's node accepted a whole photo for sending to the ground.
     pub fn on_photo_sent(&mut self, number: u32, bytes: u64) {
         if let Some(photo) = self.photos_by_number.get_mut(&number) {
-            photo.bent_pipe_delivery.sent_bytes = Some(bytes);
+            photo.ground_detection_delivery.sent_bytes = Some(bytes);
         }
     }
 
     /// Records that an alert reached the ground. Duplicates count once. `contact_start` returns the start of
     /// a satellite's last pass.
-    pub fn on_alert(
+    pub fn on_alert_arrived(
         &mut self,
         route: DetectionRoute,
         number: u32,
@@ -165,7 +167,7 @@ impl PhotoTally {
         contact_start: impl Fn(usize) -> u64,
     ) {
         let Some(photo) = self.photos_by_number.get_mut(&number) else { return };
-        let on_board_ms = match (route, &photo.detection) {
+        let on_board_ms = match (route, &photo.on_board_detection) {
             (DetectionRoute::OnBoard, Some((_, took_ms))) => *took_ms,
             _ => 0,
         };
@@ -175,7 +177,7 @@ impl PhotoTally {
     }
 
     /// Computes the statistics of one route.
-    pub fn route_stats(&self, route: DetectionRoute) -> RouteStats {
+    pub fn route_stats(&self, route: DetectionRoute) -> DetectionRouteStats {
         let tracks: Vec<PhotoDelivery> =
             self.photos_by_number.values().map(|photo| photo.delivery(route)).collect();
         let arrived: Vec<AlertLatency> = tracks.iter().filter_map(|track| track.arrival_latency).collect();
@@ -184,14 +186,14 @@ impl PhotoTally {
             all.sort_unstable();
             all
         };
-        let (waits, works) = (times(|t| t.wait_ms * SIMULATION_SPEEDUP), times(|t| t.processing_ms));
+        let (waits, works) = (times(|t| t.station_wait_ms * SIMULATION_SPEEDUP), times(|t| t.processing_ms));
         let images = match route {
             DetectionRoute::OnBoard => {
-                self.photos_by_number.values().filter(|photo| photo.detection.is_some()).count()
+                self.photos_by_number.values().filter(|photo| photo.on_board_detection.is_some()).count()
             }
-            DetectionRoute::BentPipe => tracks.iter().filter(|track| track.sent_bytes.is_some()).count(),
+            DetectionRoute::OnGround => tracks.iter().filter(|track| track.sent_bytes.is_some()).count(),
         };
-        RouteStats {
+        DetectionRouteStats {
             images: images as u64,
             alerts: arrived.len() as u64,
             waiting: tracks.iter().filter(|track| track.is_in_transit()).count() as u64,
@@ -206,21 +208,21 @@ impl PhotoTally {
 
 impl Photo {
     /// Returns whether the photo's alert on this route has reached the ground.
-    pub fn has_arrived(&self, route: DetectionRoute) -> bool {
+    pub fn has_alert_arrived(&self, route: DetectionRoute) -> bool {
         self.delivery(route).arrival_latency.is_some()
     }
 
     fn delivery(&self, route: DetectionRoute) -> PhotoDelivery {
         match route {
-            DetectionRoute::OnBoard => self.on_board_delivery,
-            DetectionRoute::BentPipe => self.bent_pipe_delivery,
+            DetectionRoute::OnBoard => self.on_board_detection_delivery,
+            DetectionRoute::OnGround => self.ground_detection_delivery,
         }
     }
 
     fn delivery_mut(&mut self, route: DetectionRoute) -> &mut PhotoDelivery {
         match route {
-            DetectionRoute::OnBoard => &mut self.on_board_delivery,
-            DetectionRoute::BentPipe => &mut self.bent_pipe_delivery,
+            DetectionRoute::OnBoard => &mut self.on_board_detection_delivery,
+            DetectionRoute::OnGround => &mut self.ground_detection_delivery,
         }
     }
 }
@@ -256,34 +258,34 @@ mod tests {
         // Detection took 200 ms between contacts, the next contact started at 30 s, and sending took 400 ms.
         assert_eq!(
             AlertLatency::new(10_000, 200, 30_000, 30_400),
-            AlertLatency { wait_ms: 20_000, processing_ms: 600 }
+            AlertLatency { station_wait_ms: 20_000, processing_ms: 600 }
         );
         // During a contact, all time counts as processing.
         assert_eq!(
             AlertLatency::new(10_000, 200, 9_000, 10_500),
-            AlertLatency { wait_ms: 0, processing_ms: 500 }
+            AlertLatency { station_wait_ms: 0, processing_ms: 500 }
         );
         // The contact started during detection.
         assert_eq!(
             AlertLatency::new(10_000, 200, 10_100, 10_500),
-            AlertLatency { wait_ms: 100, processing_ms: 500 }
+            AlertLatency { station_wait_ms: 100, processing_ms: 500 }
         );
     }
 
     #[test]
     fn a_duplicate_alert_counts_once_and_an_undelivered_one_is_waiting() {
-        let mut tally = PhotoTally::default();
+        let mut tally = PhotoDeliveryLog::default();
         let (first, second) = (tally.add_photo(8, 0, 10_000), tally.add_photo(8, 1, 20_000));
         tally.on_detection(first, alert(2), 200, 300);
         tally.on_detection(second, alert(0), 200, 300);
         tally.on_photo_sent(first, 90_000);
         assert_eq!(tally.route_stats(DetectionRoute::OnBoard).waiting, 1, "no ship, no alert");
-        tally.on_alert(DetectionRoute::OnBoard, first, 30_400, |_| 30_000);
-        tally.on_alert(DetectionRoute::OnBoard, first, 90_000, |_| 80_000);
+        tally.on_alert_arrived(DetectionRoute::OnBoard, first, 30_400, |_| 30_000);
+        tally.on_alert_arrived(DetectionRoute::OnBoard, first, 90_000, |_| 80_000);
         let stats = tally.route_stats(DetectionRoute::OnBoard);
         assert_eq!((stats.images, stats.alerts, stats.waiting, stats.bytes), (2, 1, 0, 300));
         assert_eq!((stats.wait_p50_ms, stats.work_p95_ms), (Some(1_200_000), Some(600)));
-        let pipe = tally.route_stats(DetectionRoute::BentPipe);
+        let pipe = tally.route_stats(DetectionRoute::OnGround);
         assert_eq!((pipe.images, pipe.waiting, pipe.bytes, pipe.wait_p50_ms), (1, 1, 0, None));
     }
 }

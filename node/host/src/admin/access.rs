@@ -48,30 +48,30 @@ pub enum AccessLevel {
 /// The two bearer tokens of a node's admin API: one for read-only access and one for full access.
 #[derive(Debug, Clone)]
 pub struct AdminTokens {
-    read_only: String,
-    full_access: String,
+    read_only_token: String,
+    full_access_token: String,
 }
 
 impl AdminTokens {
     /// Loads the tokens from a state directory, generating any that are missing.
     pub fn load_or_create(dir: &StateDir) -> Result<Self, BindError> {
         Ok(Self {
-            read_only: load_or_create_token(dir, &dir.read_token())?,
-            full_access: load_or_create_token(dir, &dir.token())?,
+            read_only_token: load_or_create_token(dir, &dir.read_token())?,
+            full_access_token: load_or_create_token(dir, &dir.token())?,
         })
     }
 
     /// Generates a single in-memory token for both access levels.
     pub fn ephemeral() -> io::Result<Self> {
         let token = data_encoding::HEXLOWER.encode(&random_bytes::<32>()?);
-        Ok(Self { read_only: token.clone(), full_access: token })
+        Ok(Self { read_only_token: token.clone(), full_access_token: token })
     }
 
     /// Returns the token for an access level.
     pub fn token_for(&self, access: AccessLevel) -> &str {
         match access {
-            AccessLevel::ReadOnly => &self.read_only,
-            AccessLevel::Full => &self.full_access,
+            AccessLevel::ReadOnly => &self.read_only_token,
+            AccessLevel::Full => &self.full_access_token,
         }
     }
 
@@ -106,7 +106,7 @@ pub async fn authenticate(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let mut response = match check_request(&tokens, &request) {
+    let mut response = match check_host_and_token(&tokens, &request) {
         Ok(access) => {
             if let Some(access) = access {
                 request.extensions_mut().insert(access);
@@ -121,7 +121,7 @@ pub async fn authenticate(
     response
 }
 
-fn check_request(tokens: &AdminTokens, request: &Request) -> Result<Option<AccessLevel>, ApiError> {
+fn check_host_and_token(tokens: &AdminTokens, request: &Request) -> Result<Option<AccessLevel>, ApiError> {
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
     if !host.is_some_and(is_loopback_host) {
         return Err(ApiError::new(

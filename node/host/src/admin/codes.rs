@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// Maximum number of unredeemed one-time codes for the dashboard. The oldest code is evicted first.
 const UNREDEEMED_CODES_MAX: usize = 8;
 /// Time for which a one-time code for the dashboard is valid. It is long enough for a browser to start.
-const CODE_TTL: Duration = Duration::from_secs(60);
+const ONE_TIME_CODE_TTL: Duration = Duration::from_secs(60);
 
 /// The one-time dashboard codes that have been issued but not redeemed, each with its access level and expiry
 /// time.
@@ -26,7 +26,7 @@ impl OneTimeCodes {
         if codes.len() == UNREDEEMED_CODES_MAX {
             codes.pop_front();
         }
-        codes.push_back((code.clone(), access, now + CODE_TTL));
+        codes.push_back((code.clone(), access, now + ONE_TIME_CODE_TTL));
         Ok(code)
     }
 
@@ -51,7 +51,7 @@ mod tests {
         assert_eq!(codes.redeem(&code, now), Some(AccessLevel::ReadOnly));
         assert_eq!(codes.redeem(&code, now), None);
         let late = codes.issue(AccessLevel::Full, now).unwrap();
-        assert_eq!(codes.redeem(&late, now + CODE_TTL), None);
+        assert_eq!(codes.redeem(&late, now + ONE_TIME_CODE_TTL), None);
         let first = codes.issue(AccessLevel::ReadOnly, now).unwrap();
         (0..UNREDEEMED_CODES_MAX).for_each(|_| drop(codes.issue(AccessLevel::ReadOnly, now).unwrap()));
         assert_eq!(codes.redeem(&first, now), None, "the oldest code was evicted");

@@ -77,7 +77,8 @@ pub(super) async fn open_dashboard<B: Backend>(
     let preferred = SocketAddr::new(ip, http.port().saturating_add(2));
     let LoopbackEndpoint { address, tokens } = door.open_listener(preferred).await?;
     let access = if request.may_change { AccessLevel::Full } else { AccessLevel::ReadOnly };
-    let code = door.codes.issue(access, Instant::now()).map_err(|e| ApiError::internal(e.to_string()))?;
+    let code =
+        door.one_time_codes.issue(access, Instant::now()).map_err(|e| ApiError::internal(e.to_string()))?;
     Ok(Json(DashboardResponse::new(address, tokens.token_for(access).to_owned(), code)))
 }
 
@@ -87,7 +88,7 @@ pub(super) async fn redeem_code(
     request: Result<Json<CodeRequest>, JsonRejection>,
 ) -> Result<Json<TokenResponse>, ApiError> {
     let Json(CodeRequest { code }) = request.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let access = door.codes.redeem(&code, Instant::now()).ok_or_else(|| {
+    let access = door.one_time_codes.redeem(&code, Instant::now()).ok_or_else(|| {
         ApiError::new(StatusCode::UNAUTHORIZED, "this one-time link has already been used or has expired")
             .fix("run `orbweave ui` again")
     })?;
@@ -98,8 +99,8 @@ pub(super) async fn redeem_code(
 
 /// A handle for opening the loopback listener on demand, and for issuing one-time codes.
 pub(super) struct LoopbackListenerHandle {
-    requests: mpsc::Sender<ListenRequest>,
-    codes: OneTimeCodes,
+    listen_request_sender: mpsc::Sender<ListenRequest>,
+    one_time_codes: OneTimeCodes,
 }
 
 struct ListenRequest {
@@ -118,13 +119,16 @@ impl LoopbackListenerHandle {
     /// Creates the handle, and the receiver to pass to [`serve_on_loopback`].
     pub(super) fn new() -> (Self, ListenRequests) {
         let (sender, requests) = mpsc::channel(1);
-        (Self { requests: sender, codes: OneTimeCodes::default() }, ListenRequests(requests))
+        (
+            Self { listen_request_sender: sender, one_time_codes: OneTimeCodes::default() },
+            ListenRequests(requests),
+        )
     }
 
     async fn open_listener(&self, preferred: SocketAddr) -> Result<LoopbackEndpoint, ApiError> {
         let stopping = || ApiError::unavailable("the node is stopping");
         let (reply, response) = oneshot::channel();
-        self.requests
+        self.listen_request_sender
             .send(ListenRequest { preferred_address: preferred, reply })
             .await
             .map_err(|_| stopping())?;

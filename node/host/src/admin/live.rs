@@ -36,17 +36,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Maximum number of concurrent readers of the live stream, which are typically browser tabs.
+/// Maximum number of concurrent clients of `GET /v1/live`, the stream of node state and events. They are
+/// typically browser tabs.
 const LIVE_READERS_MAX: usize = 32;
-/// Maximum number of replicas in a snapshot of the live stream. Beyond this limit, running replicas are
-/// omitted first.
+/// Maximum number of replicas in one state snapshot sent by `GET /v1/live`. Beyond this limit, running
+/// replicas are omitted first.
 const SNAPSHOT_REPLICAS_MAX: usize = 5_000;
-/// Maximum number of past events sent to a new reader.
+/// Maximum number of past events sent to a new client of `GET /v1/live`.
 const INITIAL_EVENTS_MAX: usize = 500;
 /// Interval between snapshots while no events occur.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(500);
 /// Minimum pause after a snapshot, as a multiple of the time that the snapshot took.
-const SNAPSHOT_PAUSE_FACTOR: u32 = 5;
+const SNAPSHOT_PAUSE_TO_DURATION_RATIO: u32 = 5;
 
 /// JSON fields that change constantly, and are therefore ignored when comparing snapshots.
 const VOLATILE_FIELDS: [&str; 5] = ["lastHeardMs", "sinceMs", "uptimeMs", "memoryBytes", "counters"];
@@ -54,14 +55,14 @@ const VOLATILE_FIELDS: [&str; 5] = ["lastHeardMs", "sinceMs", "uptimeMs", "memor
 /// so that only significant changes are sent.
 const RTT_FIELD: &str = "rttUs";
 
-/// State shared by all readers of the live stream.
-pub struct LiveStream {
+/// State shared by all clients of `GET /v1/live`, the stream of node state and events.
+pub struct LiveStateStream {
     reader_permits: Arc<Semaphore>,
     /// The channel that distributes snapshots. It is dropped while there are no readers.
     snapshot_sender: Mutex<Weak<watch::Sender<Arc<Snapshot>>>>,
 }
 
-impl Default for LiveStream {
+impl Default for LiveStateStream {
     fn default() -> Self {
         Self { reader_permits: Arc::new(Semaphore::new(LIVE_READERS_MAX)), snapshot_sender: Mutex::default() }
     }
@@ -82,7 +83,7 @@ struct SnapshotEntry {
     fingerprint: Hash,
 }
 
-impl LiveStream {
+impl LiveStateStream {
     /// Subscribes to snapshots of the node, and starts the polling task if it is not running.
     fn subscribe<B: Backend>(&self, backend: &B, stop: &CancellationToken) -> watch::Receiver<Arc<Snapshot>> {
         let mut snapshots = self.snapshot_sender.lock().unwrap_or_else(PoisonError::into_inner);
@@ -112,7 +113,7 @@ async fn poll_snapshots<B: Backend>(
     loop {
         let started = Instant::now();
         snapshots.send_replace(Arc::new(take_snapshot(&backend).await));
-        let pause = started.elapsed() * SNAPSHOT_PAUSE_FACTOR;
+        let pause = started.elapsed() * SNAPSHOT_PAUSE_TO_DURATION_RATIO;
         // An event may indicate any change, so it ends the wait early.
         let wait = async {
             sleep(pause).await;
@@ -140,11 +141,11 @@ async fn take_snapshot<B: Backend>(backend: &B) -> Snapshot {
         backend.beyond(),
         backend.paths(),
         backend.voter_groups(),
-        backend.stop_reasons(),
+        backend.revocation_stop_reasons(),
     );
     let mut things = BTreeMap::new();
     let mut add = |kind: &'static str, id: String, value: Value| {
-        let mark = Hash::of(significant_fields(value.clone()).to_string().as_bytes());
+        let mark = Hash::of(normalize_for_change_detection(value.clone()).to_string().as_bytes());
         let line = to_json_line(&json!({ "kind": kind, "id": id, "value": value }));
         things.insert((kind, id), SnapshotEntry { json_line: line, fingerprint: mark });
     };
@@ -185,7 +186,7 @@ async fn take_snapshot<B: Backend>(backend: &B) -> Snapshot {
 
 /// Removes the volatile fields from `value` and quantizes its round-trip time, so that only significant
 /// changes affect its hash.
-fn significant_fields(mut value: Value) -> Value {
+fn normalize_for_change_detection(mut value: Value) -> Value {
     if let Some(fields) = value.as_object_mut() {
         VOLATILE_FIELDS.iter().for_each(|name| drop(fields.remove(*name)));
         if let Some(us) = fields.get(RTT_FIELD).and_then(Value::as_u64) {
@@ -216,7 +217,7 @@ struct LiveStreamReader {
 /// Handles `GET /v1/live`: streams the node's state and events as one JSON object per line.
 pub async fn stream_live_state<B: Backend>(
     State(api): AdminStateExtractor<B>,
-    Extension(live): Extension<Arc<LiveStream>>,
+    Extension(live): Extension<Arc<LiveStateStream>>,
     access: Option<Extension<AccessLevel>>,
 ) -> Result<Response, ApiError> {
     let permit = live.reader_permits.clone().try_acquire_owned().map_err(|_| {

@@ -27,15 +27,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Maximum number of workloads that get their own labelled series.
+/// Maximum number of workloads for which per-workload metrics are exported.
 const WORKLOAD_SERIES_MAX: usize = 1_000;
-/// Maximum number of links that get their own labelled series.
+/// Maximum number of peer links for which per-link metrics are exported.
 const LINK_SERIES_MAX: usize = 300;
 
 /// The definition of a counter that accumulates from the node's start.
 struct CounterDefinition {
     /// The counter's key in `Status::counters`.
-    status_key: &'static str,
+    status_counter_key: &'static str,
     metric_name: &'static str,
     /// The value of the `transport` label, for byte counters.
     transport: Option<&'static str>,
@@ -47,7 +47,7 @@ const fn define_counter(
     name: &'static str,
     help: &'static str,
 ) -> CounterDefinition {
-    CounterDefinition { status_key, metric_name: name, transport: None, help }
+    CounterDefinition { status_counter_key: status_key, metric_name: name, transport: None, help }
 }
 
 const fn define_byte_counter(
@@ -56,7 +56,7 @@ const fn define_byte_counter(
     transport: &'static str,
     help: &'static str,
 ) -> CounterDefinition {
-    CounterDefinition { status_key, metric_name: name, transport: Some(transport), help }
+    CounterDefinition { status_counter_key: status_key, metric_name: name, transport: Some(transport), help }
 }
 
 /// The counters that `/metrics` exports. Entries with the same metric name must be adjacent.
@@ -384,7 +384,7 @@ impl MetricsSnapshot {
             let Some(CounterDefinition { metric_name: name, help, .. }) = family.first() else { continue };
             let sample = |counter: &CounterDefinition| {
                 let labels = counter.transport.map(|transport| ("transport", transport.to_owned()));
-                let count = self.status.counters.get(counter.status_key).copied().unwrap_or_default();
+                let count = self.status.counters.get(counter.status_counter_key).copied().unwrap_or_default();
                 (labels.into_iter().collect::<Labels>(), count)
             };
             out.write_counter(name, help, family.iter().map(sample))?;

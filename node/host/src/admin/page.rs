@@ -23,7 +23,7 @@ pub struct PageServer {
     listener: TcpListener,
     address: SocketAddr,
     tokens: Arc<AdminTokens>,
-    codes: Arc<OneTimeCodes>,
+    one_time_codes: Arc<OneTimeCodes>,
 }
 
 impl PageServer {
@@ -31,7 +31,12 @@ impl PageServer {
     pub async fn bind() -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
-        Ok(Self { listener, address, tokens: Arc::new(AdminTokens::ephemeral()?), codes: Arc::default() })
+        Ok(Self {
+            listener,
+            address,
+            tokens: Arc::new(AdminTokens::ephemeral()?),
+            one_time_codes: Arc::default(),
+        })
     }
 
     /// Returns the page's URL. The token is in the fragment, which browsers do not send to servers.
@@ -45,7 +50,7 @@ impl PageServer {
         Ok(format!(
             "http://{}/#code={}",
             self.address,
-            self.codes.issue(AccessLevel::ReadOnly, Instant::now())?
+            self.one_time_codes.issue(AccessLevel::ReadOnly, Instant::now())?
         ))
     }
 
@@ -54,7 +59,7 @@ impl PageServer {
     pub async fn serve(self, assets: Router, rest: Router, stop: CancellationToken) -> io::Result<()> {
         let codes = Router::new()
             .route("/v1/dashboard/token", post(redeem_code))
-            .with_state((self.codes, self.tokens.clone()));
+            .with_state((self.one_time_codes, self.tokens.clone()));
         let routes = rest
             .route_layer(middleware::from_fn(access::require_read_access))
             .merge(assets)

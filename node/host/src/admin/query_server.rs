@@ -28,7 +28,8 @@ const CONCURRENT_QUERIES_MAX: usize = 32;
 
 static QUERY_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_QUERIES_MAX);
 
-/// The server for other members' queries. It holds a handle to each subsystem that provides responses.
+/// The server that responds to queries from other mesh members. It holds a handle to each subsystem that can
+/// be queried.
 pub struct QueryServer {
     pub logs: Arc<GuestLogBuffer>,
     pub events: EventLog,
@@ -69,16 +70,17 @@ async fn handle_request(
     }
     if let (11, Some(drained)) = (what, node) {
         let _permit = timeout(QUERY_STEP_TIMEOUT, QUERY_PERMITS.acquire()).await?;
-        let report = drain::build_stop_report(&handle.drain, drained)
+        let report = drain::build_drain_report(&handle.drain, drained)
             .await
             .ok_or_else(|| io::Error::other("this node is stopping"))?;
-        return send_header_response(send, report, drain::STOP_REPORT_BYTES_MAX).await;
+        return send_header_response(send, report, drain::DRAIN_REPORT_BYTES_MAX).await;
     }
     let Ok(_permit) = QUERY_PERMITS.try_acquire() else { return frame::close_body(send, false).await };
     match what {
         1 => {
             let (history, live) = handle.logs.subscribe(Some(&workload));
-            let notice = |guest_entry: &LogEntry, text| Some(journal::host_notice(&guest_entry.line, text));
+            let notice =
+                |guest_entry: &LogEntry, text| Some(journal::create_host_log_entry(&guest_entry.line, text));
             stream_entries(send, history, live, follow, |entry| entry.line.workload == workload, notice).await
         }
         2 => {
@@ -108,7 +110,7 @@ async fn handle_request(
         7 | 8 => {
             send_header_response(
                 send,
-                zones::build_response(&handle.zones, what == 8).await,
+                zones::build_zone_query_response(&handle.zones, what == 8).await,
                 zones::RESPONSE_BYTES_MAX,
             )
             .await

@@ -3,7 +3,7 @@
 
 use super::access::{self, AccessLevel, AdminTokens};
 use super::dashboard::{self, LoopbackListenerHandle};
-use super::live::{self, LiveStream};
+use super::live::{self, LiveStateStream};
 use super::metrics;
 use super::shared::{AdminState, AdminStateExtractor};
 use super::streams;
@@ -95,7 +95,8 @@ impl AdminServer {
             stop: stop.clone(),
             upload_permits: Semaphore::new(CONCURRENT_UPLOADS_MAX),
         });
-        let (live, loopback) = (Extension(Arc::new(LiveStream::default())), Extension(Arc::new(loopback)));
+        let (live, loopback) =
+            (Extension(Arc::new(LiveStateStream::default())), Extension(Arc::new(loopback)));
         let routes = |guarded| build_router(shared.clone(), guarded).layer((live.clone(), loopback.clone()));
         let unix = axum::serve(self.unix_listener, routes(false))
             .with_graceful_shutdown(stop.clone().cancelled_owned());
@@ -216,16 +217,16 @@ async fn list_workloads<B: Backend>(State(api): AdminStateExtractor<B>) -> Respo
 
 /// The query parameter that selects whether other nodes are queried too.
 #[derive(Deserialize)]
-struct EverywhereQuery {
+struct QueryAllNodesParam {
     #[serde(default)]
     everywhere: bool,
 }
 
 async fn list_instances<B: Backend>(
     State(api): AdminStateExtractor<B>,
-    query: Result<Query<EverywhereQuery>, QueryRejection>,
+    query: Result<Query<QueryAllNodesParam>, QueryRejection>,
 ) -> Result<Response, ApiError> {
-    let Query(EverywhereQuery { everywhere }) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
+    let Query(QueryAllNodesParam { everywhere }) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
     Ok(Json(match everywhere {
         true => api.backend.instances_everywhere().await,
         false => api.backend.instances().await,
@@ -255,10 +256,10 @@ async fn describe_workload<B: Backend>(
     State(api): AdminStateExtractor<B>,
     access: Option<Extension<AccessLevel>>,
     name: Result<Path<WorkloadName>, PathRejection>,
-    query: Result<Query<EverywhereQuery>, QueryRejection>,
+    query: Result<Query<QueryAllNodesParam>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let Query(EverywhereQuery { everywhere }) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
+    let Query(QueryAllNodesParam { everywhere }) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let all = match everywhere {
         true => api.backend.describe_everywhere(&name).await,
         false => api.backend.describe(&name).await,
@@ -295,14 +296,14 @@ async fn explain_placement<B: Backend>(
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct AcrossZonesQuery {
+struct AcrossZonesParam {
     across_zones: Option<bool>,
 }
 
 async fn get_store_voters<B: Backend>(
     State(api): AdminStateExtractor<B>,
     name: Result<Path<WorkloadName>, PathRejection>,
-    query: Result<Query<AcrossZonesQuery>, QueryRejection>,
+    query: Result<Query<AcrossZonesParam>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let voters = match query.map_err(|e| ApiError::bad_request(e.body_text()))?.across_zones {

@@ -38,7 +38,7 @@ impl StreamQuery {
     }
 
     /// Returns the workload to query other nodes about, or `None` if only this node is queried.
-    fn remote_workload(&self) -> Result<Option<&WorkloadName>, ApiError> {
+    fn workload_for_remote_query(&self) -> Result<Option<&WorkloadName>, ApiError> {
         match (&self.workload, self.everywhere) {
             (None, true) => Err(ApiError::bad_request("querying other nodes requires a workload name")),
             (workload, true) => Ok(workload.as_ref()),
@@ -52,15 +52,15 @@ impl StreamQuery {
         backend: &B,
         source: Source,
     ) -> Result<Option<Elsewhere>, ApiError> {
-        let Some(workload) = self.remote_workload()? else { return Ok(None) };
+        let Some(workload) = self.workload_for_remote_query()? else { return Ok(None) };
         let mut elsewhere = backend.elsewhere(source, workload, self.follow).await;
         elsewhere.lines.sort_by_key(|(at, _)| *at);
-        keep_newest(&mut elsewhere.lines, self.last);
+        truncate_to_newest_lines(&mut elsewhere.lines, self.last);
         Ok(Some(elsewhere))
     }
 }
 
-fn keep_newest<T>(lines: &mut Vec<T>, max_lines: Option<usize>) {
+fn truncate_to_newest_lines<T>(lines: &mut Vec<T>, max_lines: Option<usize>) {
     lines.drain(..lines.len().saturating_sub(max_lines.unwrap_or(usize::MAX)));
 }
 
@@ -70,7 +70,7 @@ pub(super) async fn stream_logs<B: Backend>(
 ) -> Result<Response, ApiError> {
     let Query(params) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let (mut last, receiver) = api.backend.log_entries(params.workload.as_ref());
-    keep_newest(&mut last, params.last);
+    truncate_to_newest_lines(&mut last, params.last);
     let elsewhere = params.fetch_remote_lines(&api.backend, Source::Logs).await?;
     let (follow, stop) = (params.subscription(receiver), api.stop.clone());
     let keep =
@@ -95,7 +95,7 @@ pub(super) async fn stream_events<B: Backend>(
     let keep =
         move |event: &Event| params.workload.as_ref().is_none_or(|n| event.workload.as_ref() == Some(n));
     last.retain(&keep);
-    keep_newest(&mut last, max_lines);
+    truncate_to_newest_lines(&mut last, max_lines);
     Ok(match elsewhere {
         None => line::stream(last, follow, keep, stop),
         Some(elsewhere) => {

@@ -18,7 +18,7 @@ pub async fn check_submission(actor: &ActorHandle, net: &Net, record: &[u8]) -> 
     let lookup = actor.query_node(move |node| {
         let submission = node.submission(&bytes)?;
         let conflict =
-            submission.as_ref().and_then(|s| view::route_conflict(node, &s.name, s.route.clone()?));
+            submission.as_ref().and_then(|s| view::find_route_conflict(node, &s.name, s.route.clone()?));
         let is_deployed = submission.as_ref().is_some_and(|s| is_deployed_with_same_component(node, s));
         Ok::<_, String>((submission, conflict, is_deployed))
     });
@@ -64,7 +64,7 @@ pub async fn check_submission(actor: &ActorHandle, net: &Net, record: &[u8]) -> 
 /// at that time and need not be on this node.
 fn is_deployed_with_same_component(node: &Node, submission: &Submission) -> bool {
     let Some(known) = node.workload(&submission.name).map(|known| known.spec) else { return false };
-    let known = known.before_stop().unwrap_or(known);
+    let known = known.original_before_revocation().unwrap_or(known);
     let new = submission.release.statement();
     known.route.is_some() >= submission.route.is_some()
         && Release::read(&known.release, &Strict)

@@ -22,8 +22,7 @@ use tokio::time::{sleep, timeout};
 
 /// Maximum encoded size of a [`LinkList`]. Each node ID in the list takes 34 bytes.
 pub const LINK_LIST_BYTES_MAX: usize = 34 * MEMBERS_MAX + 1_024;
-/// Maximum number of peers that are queried for their links when searching for pairs of nodes that cannot
-/// reach each other.
+/// Maximum number of peers whose link lists are fetched to find pairs of nodes that cannot reach each other.
 const SURVEYED_PEERS_MAX: usize = 32;
 const LINK_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay before checking again that two nodes have no path to each other. The pair is reported only if both
@@ -96,29 +95,32 @@ pub async fn build_link_list(handle: &NetworkHandle) -> LinkList {
 /// other.
 pub async fn find_unreachable_pairs(handle: &NetworkHandle) -> Vec<Finding> {
     let (me, names) =
-        (handle.actor.id(), handle.actor.query_node(linkable_members).await.unwrap_or_default());
+        (handle.actor.id(), handle.actor.query_node(members_expected_to_be_linked).await.unwrap_or_default());
     if !names.contains_key(&me) || names.len() < 3 {
         return Vec::new();
     }
     let name = |node: NodeId| names.get(&node).cloned().unwrap_or_else(|| node.short());
-    let first = survey_links(handle, &names).await;
+    let first = collect_peer_link_lists(handle, &names).await;
     let suspected = first.unreachable_pairs();
-    if suspected.is_empty() && first.older_peers_finding(me, name).is_none() {
+    if suspected.is_empty() && first.older_version_peers_finding(me, name).is_none() {
         return Vec::new();
     }
     sleep(UNREACHABLE_PAIR_RECHECK_DELAY).await;
-    let (second, view) = tokio::join!(survey_links(handle, &names), network::report_paths(handle));
+    let (second, view) = tokio::join!(collect_peer_link_lists(handle, &names), network::report_paths(handle));
     let mut confirmed = second.unreachable_pairs();
     // `findings` reports this node's own pairs where a relay refused.
     let is_refused = |peer: NodeId| view.path_to(peer).is_some_and(|path| path.refused_by.is_some());
     confirmed.retain(|&(a, b), _| {
         suspected.contains_key(&(a, b)) && !(a == me && is_refused(b)) && !(b == me && is_refused(a))
     });
-    pairs::findings(&confirmed, me, name).into_iter().chain(second.older_peers_finding(me, name)).collect()
+    pairs::findings(&confirmed, me, name)
+        .into_iter()
+        .chain(second.older_version_peers_finding(me, name))
+        .collect()
 }
 
 /// Returns the names of the members that should all be linked to each other.
-fn linkable_members(node: &Node) -> BTreeMap<NodeId, String> {
+fn members_expected_to_be_linked(node: &Node) -> BTreeMap<NodeId, String> {
     let members = node.members();
     let zone = members.iter().find(|member| member.node == node.id()).map(|own| own.info.zone.clone());
     let linkable = members.into_iter().filter(|member| {
@@ -129,7 +131,7 @@ fn linkable_members(node: &Node) -> BTreeMap<NodeId, String> {
     linkable.map(|member| (member.node, member.name)).collect()
 }
 
-async fn survey_links(handle: &NetworkHandle, members: &BTreeMap<NodeId, String>) -> LinkSurvey {
+async fn collect_peer_link_lists(handle: &NetworkHandle, members: &BTreeMap<NodeId, String>) -> LinkSurvey {
     let own = build_link_list(handle).await;
     let peers =
         own.linked_peers.iter().copied().filter(|peer| members.contains_key(peer)).take(SURVEYED_PEERS_MAX);

@@ -23,9 +23,9 @@ pub struct ExpiringCredentials {
     pub overdue_certificates: Vec<(String, Wall)>,
     /// Delegations that expire soon, and that no other delegation extends.
     pub delegations: Vec<ExpiringDelegation>,
-    /// `Some` if no live node holds a valid admission key. Contains the names of the known holders, all of
-    /// which are down.
-    pub unavailable_admission_holders: Option<Vec<String>>,
+    /// The names of the known holders of a valid admission key, if none of them is alive. `None` if a live
+    /// node holds such a key.
+    pub down_admission_key_holders: Option<Vec<String>>,
 }
 
 /// A delegation that expires soon: the key, the roles that the key will lose, and the expiry time.
@@ -45,7 +45,7 @@ pub fn collect_expiring_credentials(node: &Node, now: Wall) -> ExpiringCredentia
             .map(|certificate| (certificate.name.clone(), certificate.expires))
             .collect(),
         delegations: expiring_delegations(node, now),
-        unavailable_admission_holders: unavailable_admission_holders(node),
+        down_admission_key_holders: down_admission_key_holders(node),
     }
 }
 
@@ -76,7 +76,7 @@ fn expiring_delegations(node: &Node, now: Wall) -> Vec<ExpiringDelegation> {
     expiring
 }
 
-fn unavailable_admission_holders(node: &Node) -> Option<Vec<String>> {
+fn down_admission_key_holders(node: &Node) -> Option<Vec<String>> {
     // A node whose version is too old to report this may hold an admission key.
     let may_admit = |member| node.sees_alive(member) && node.has_admission_key(member) != Some(false);
     if !node.has_caught_up() || node.is_scheduled(node.id()) || node.known().any(may_admit) {

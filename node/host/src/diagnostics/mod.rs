@@ -11,7 +11,7 @@ use crate::doctor::links::{Sight, Sought};
 use crate::doctor::{clock, disk, identity, links, mesh, paths, providers, sorted, stores};
 use crate::inbox::ActorHandle;
 use crate::ingress::SharedRouteTable;
-use crate::journal::{EventLog, Fault};
+use crate::journal::{EventLog, FaultCell};
 use crate::peers::network::{self, NetworkHandle, OTHER_MESH_REFUSAL_PREFIX};
 use crate::peers::query;
 use crate::queries::{ProviderQueries, outages};
@@ -20,7 +20,7 @@ use crate::view;
 use expiry::ExpiringCredentials;
 use futures::future::join_all;
 use minicbor::{Decode, Encode};
-use orbweave_api::backend::StopReasons;
+use orbweave_api::backend::RevocationStopReasons;
 use orbweave_api::event::{Event, EventKind};
 use orbweave_api::finding::Finding;
 use orbweave_api::types::{NodeSettings, RouteConflict};
@@ -44,13 +44,12 @@ use tokio::time::timeout;
 
 /// Interval at which the node checks for new problems to report as events.
 const PROBLEM_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum number of peers from which one `doctor` run requests a test of whether they can connect to this
-/// node.
+/// Maximum number of peers that one `doctor` run uses to test whether this node is reachable.
 const PROBE_PEERS_MAX: usize = 8;
-/// Time after which the checks ignore that a peer refused this node's connection, because the peer may since
-/// have started to accept this node. Peers are redialled more often than this, so a refusal that persists is
-/// still reported.
-const REFUSAL_TTL: Duration = Duration::from_secs(300);
+/// Time for which the health checks report a connection that a peer refused. Older refusals are ignored,
+/// because the peer may accept this node by then. A persistent refusal is still reported, because peers are
+/// redialled more often than this.
+const CONNECTION_REFUSAL_TTL: Duration = Duration::from_secs(300);
 /// Timeout for a peer's response to a reachability probe. It allows for the peer trying to connect to this
 /// node for three seconds.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
@@ -69,10 +68,10 @@ pub struct Diagnostics {
     /// The state directory.
     pub state_dir: PathBuf,
     pub settings: NodeSettings,
-    /// The fault that is reported while the node's database rejects writes.
-    pub disk_fault: Fault,
-    /// The fault that is reported while the link emulation file is invalid.
-    pub links_fault: Fault,
+    /// The shared cell that holds the error message while the node's database rejects writes.
+    pub disk_fault: FaultCell,
+    /// The shared cell that holds the error message while the link emulation file is invalid.
+    pub link_emulation_fault: FaultCell,
 }
 
 /// A peer's response to a reachability probe: whether it can open a new connection to this node, and its
@@ -102,13 +101,13 @@ struct HealthFacts {
     down_members: Vec<(NodeId, Vec<SocketAddr>)>,
     /// Members that should be reachable at any time, and their addresses.
     always_connected_members: BTreeMap<NodeId, Vec<SocketAddr>>,
-    /// Names of all satellites if no ground station is known, and otherwise empty.
+    /// The names of all satellites, if no ground station is known. Empty if any ground station is known.
     satellites_without_station: Vec<String>,
     /// The message queues on this node.
     message_queues: Vec<Queue>,
     has_scheduled_links: bool,
     voter_groups: Vec<GroupView>,
-    stop_reasons: StopReasons,
+    workload_stop_reasons: RevocationStopReasons,
     expiring_credentials: ExpiringCredentials,
 }
 
@@ -134,7 +133,7 @@ impl HealthFacts {
             message_queues: node.message_queues(),
             has_scheduled_links: is_scheduled,
             expiring_credentials: expiry::collect_expiring_credentials(node, now),
-            stop_reasons: view::stop_reasons(node),
+            workload_stop_reasons: view::revocation_stop_reasons(node),
             voter_groups: view::groups::monitored_voter_groups(node),
             down_members: down.map(|m| (m.node, m.info.socket_addresses())).collect(),
             problems: node.troubles(),
@@ -160,8 +159,8 @@ impl HealthFacts {
 }
 
 /// Returns the peers that recently refused this node's connections, with their reasons.
-fn recent_refusals(handle: &Diagnostics) -> BTreeMap<NodeId, String> {
-    let since = wall_now() - REFUSAL_TTL;
+fn recent_connection_refusals(handle: &Diagnostics) -> BTreeMap<NodeId, String> {
+    let since = wall_now() - CONNECTION_REFUSAL_TTL;
     let refusals = handle.events.matching_events(|e| e.kind == EventKind::PeerRefused && e.at_ms >= since.0);
     let by_peer = |event: Event| Some((event.about?, event.cause?.strip_prefix(REFUSED_BY_PEER)?.to_owned()));
     // A node of another mesh refuses this one regardless of its key.
@@ -175,7 +174,7 @@ fn recent_refusals(handle: &Diagnostics) -> BTreeMap<NodeId, String> {
 /// Runs the health checks that need no queries to peers, and returns their findings. Cheap enough to run for
 /// each `orbweave status`.
 pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
-    let now = handle.clock.corrected_wall();
+    let now = handle.clock.corrected_wall_time();
     let Some(facts) = handle.actor.query_node(move |node| HealthFacts::collect(node, now)).await else {
         return Vec::new();
     };
@@ -191,10 +190,10 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     let mut blocked = handle.net.tcp_only();
     blocked.retain(|peer| {
         let is_member =
-            facts.member_names.contains_key(&peer.node) || handle.network.state.is_configured(peer.node);
+            facts.member_names.contains_key(&peer.node) || handle.network.state.is_configured_peer(peer.node);
         is_member && !handle.net.is_up(peer.node)
     });
-    let mut turned_away = recent_refusals(handle);
+    let mut turned_away = recent_connection_refusals(handle);
     handle.net.peers().iter().for_each(|linked| drop(turned_away.remove(linked)));
     for trouble in &facts.problems {
         match trouble {
@@ -212,7 +211,7 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
             _ => {}
         }
     }
-    let linked = network::working_peers(&handle.network).len();
+    let linked = network::peers_with_working_path(&handle.network).len();
     if linked == 0 {
         // The remaining links have no path. The node dials these peers only after the links time out.
         let lost = facts.always_connected_members.iter().filter(|(node, _)| handle.net.is_up(**node));
@@ -225,8 +224,11 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
             && !refused.contains(node)
     });
     let named: BTreeSet<NodeId> = sought.keys().copied().collect();
-    let unreached =
-        links::unreached_with_proxy(&facts.describe_peers(sought), linked, view.network.proxy.as_deref());
+    let unreached = links::unreachable_members_finding(
+        &facts.describe_peers(sought),
+        linked,
+        view.network.proxy.as_deref(),
+    );
     let is_cut_off = linked == 0 && unreached.is_some();
     let blocked = blocked.into_iter().map(|PeerAddress { node, addresses }| (node, addresses));
     found.extend(links::udp_blocked(&facts.describe_peers(blocked)));
@@ -236,13 +238,13 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     if let (Some(emulated), Some(file)) = (handle.net.emulated(), &handle.settings.links) {
         let members: Vec<&str> = facts.member_names.values().map(String::as_str).collect();
         found.extend(links::unmet(&emulated.unmet(), &members, file));
-        found.extend(handle.links_fault.get().map(|why| links::unread(&why, file)));
+        found.extend(handle.link_emulation_fault.get().map(|why| links::unread(&why, file)));
     }
     found.extend(trust::expiry_findings(&facts.expiring_credentials));
     if !facts.has_scheduled_links {
-        found.extend(trust::secret_findings(&secrets::cached_copies(&handle.secrets)));
+        found.extend(trust::secret_findings(&secrets::list_cached_secret_copies(&handle.secrets)));
     }
-    found.extend(mesh::stopped_workloads(&facts.stop_reasons));
+    found.extend(mesh::revocation_stopped_workloads_finding(&facts.workload_stop_reasons));
     found.extend(stores::findings(&facts.voter_groups));
     found.extend(providers::findings(outages::local_outages(&handle.providers, None).await));
     found.extend(links::stationless(&facts.satellites_without_station));
@@ -267,22 +269,22 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
 
 /// Runs all health checks, both the local checks and those that query peers, and returns their findings.
 pub async fn run_all_checks(handle: &Diagnostics) -> Vec<Finding> {
-    let probes = network::working_peers(&handle.network)
+    let probes = network::peers_with_working_path(&handle.network)
         .into_iter()
         .take(PROBE_PEERS_MAX)
         .map(|peer| request_probe(handle, peer));
     let (outcomes, pairs, (), copies, mut failing) = tokio::join!(
         join_all(probes),
         diagnosis::find_unreachable_pairs(&handle.network),
-        handle.network.state.await_first_lookups(),
-        secrets::list_copies(&handle.secrets),
+        handle.network.state.wait_for_first_lookup_grace_period(),
+        secrets::list_secret_copies(&handle.secrets),
         outages::query_remote_outages(&handle.providers, None)
     );
     // After the queries, because a path may be found lost while they wait.
     let (mut found, view) = tokio::join!(findings(handle), network::report_paths(&handle.network));
     found.extend(pairs);
     failing.extend(outages::local_outages(&handle.providers, None).await);
-    found.retain(|finding| finding.code != providers::PROVIDER_FAILING_CODE);
+    found.retain(|finding| finding.code != providers::PROVIDER_FAILING_FINDING_CODE);
     found.extend(providers::findings(failing));
     if handle.actor.query_node(|node| node.is_scheduled(node.id())).await == Some(false) {
         found.extend(trust::secret_findings(&copies));
@@ -292,7 +294,7 @@ pub async fn run_all_checks(handle: &Diagnostics) -> Vec<Finding> {
         let (name, ahead_ms, probed) = match probed {
             ProbeOutcome::Responded(name, ahead_ms, probed) => (name, ahead_ms, probed),
             ProbeOutcome::TimedOut(peer, name) => {
-                silent.extend(paths::may_lose_udp(view.path_to(peer)).then_some(name));
+                silent.extend(paths::is_subject_to_udp_loss(view.path_to(peer)).then_some(name));
                 continue;
             }
         };
@@ -316,7 +318,7 @@ pub async fn run_all_checks(handle: &Diagnostics) -> Vec<Finding> {
         handle.network.state.own_addresses().advertised.into_iter().flat_map(|name| name.addresses).collect();
     found.extend(paths::extract_nat_failures(&mut attempts, nat, &own, &advertised));
     found.extend(links::reached(&attempts));
-    let linked = network::working_peers(&handle.network).len();
+    let linked = network::peers_with_working_path(&handle.network).len();
     if linked > 0 || found.iter().all(|finding| finding.code != "unreached") {
         found.push(Finding::ok("links", format!("linked members: {linked}")));
     }
@@ -358,7 +360,7 @@ pub async fn handle_probe(net: &Net, clock: &MeshClock, peer: NodeId) -> ProbeRe
     };
     // Read the time last, because the receiver compares it with the time of arrival.
     ProbeResponse {
-        wall_time: clock.corrected_wall(),
+        wall_time: clock.corrected_wall_time(),
         probed_address: address,
         is_udp_reachable: udp,
         is_tcp_reachable: tcp,
@@ -375,8 +377,10 @@ pub async fn monitor_problems(handle: Diagnostics) {
         }
         let mut problems = findings(&handle).await;
         // Findings about stored data and providers have their own events, each with its workload.
-        let has_own_event =
-            |code: &str| code.starts_with(stores::CODE_PREFIX) || code == providers::PROVIDER_FAILING_CODE;
+        let has_own_event = |code: &str| {
+            code.starts_with(stores::STORE_FINDING_CODE_PREFIX)
+                || code == providers::PROVIDER_FAILING_FINDING_CODE
+        };
         problems.retain(|finding| finding.is_wrong() && !has_own_event(&finding.code));
         problems
             .iter()

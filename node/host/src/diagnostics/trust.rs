@@ -18,17 +18,17 @@ pub fn expiry_findings(expiry: &ExpiringCredentials) -> Vec<Finding> {
             "certificate renewal is overdue for {}; the first expires on {first} UTC",
             format_names(&names)
         );
-        found.push(Finding::warning("certificate-renewal", what, restore_admission_fix(&[])));
+        found.push(Finding::warning("certificate-renewal", what, advice_to_restore_admission_key(&[])));
     }
-    if let Some(dead) = &expiry.unavailable_admission_holders {
+    if let Some(dead) = &expiry.down_admission_key_holders {
         let what =
             "no live node holds a valid admission key: no node can join, and no certificate is renewed";
-        found.push(Finding::warning("admission-key", what, restore_admission_fix(dead)));
+        found.push(Finding::warning("admission-key", what, advice_to_restore_admission_key(dead)));
     }
     found
 }
 
-fn restore_admission_fix(dead_holders: &[String]) -> String {
+fn advice_to_restore_admission_key(dead_holders: &[String]) -> String {
     let holder = match dead_holders {
         [] => "the node that holds admission.key".to_owned(),
         names => format_names(names),

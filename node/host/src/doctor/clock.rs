@@ -8,10 +8,10 @@ use std::path::Path;
 
 /// Maximum offset between this machine's clock and a peer's that `doctor` does not report. The core tolerates
 /// the same offset.
-const CLOCK_OFFSET_TOLERANCE_MS: u64 = 5_000;
-/// Maximum amount by which a file's modification time may be ahead of this machine's clock before the clock
-/// is reported as wrong.
-const FILE_TIME_TOLERANCE_MS: u64 = 60_000;
+const PEER_CLOCK_OFFSET_TOLERANCE_MS: u64 = 5_000;
+/// Tolerance for file modification times that lie in the future. Beyond it, `doctor` reports this machine's
+/// clock as wrong.
+const FUTURE_FILE_TIME_TOLERANCE_MS: u64 = 60_000;
 
 fn format_offset(ahead_ms: i64, reference: &str) -> String {
     format!("this machine's clock is {} {reference}", span_in_words(ahead_ms))
@@ -52,7 +52,7 @@ pub fn disputed(peer: &str, ahead_ms: i64) -> Finding {
 /// Compares this machine's clock with those of peers. Each entry is a peer's name and the number of
 /// milliseconds by which this machine is ahead of that peer.
 pub fn among(peers: &[(String, i64)]) -> Option<Finding> {
-    let differs = |(_, ahead): &&(String, i64)| ahead.unsigned_abs() > CLOCK_OFFSET_TOLERANCE_MS;
+    let differs = |(_, ahead): &&(String, i64)| ahead.unsigned_abs() > PEER_CLOCK_OFFSET_TOLERANCE_MS;
     if peers.is_empty() {
         return None;
     }
@@ -70,7 +70,7 @@ pub fn among(peers: &[(String, i64)]) -> Option<Finding> {
             format!("the clock agrees with that of {}", format_names(&peer_names(peers))),
         ),
         [(name, ahead)] if peers.len() == 1 => disputed(name, *ahead),
-        [..] if median.unsigned_abs() > CLOCK_OFFSET_TOLERANCE_MS => off(median),
+        [..] if median.unsigned_abs() > PEER_CLOCK_OFFSET_TOLERANCE_MS => off(median),
         [(name, ahead), ..] => {
             let what = format!("the clock of {name} is {} the others'", span_in_words(-*ahead));
             Finding::warning("clock-of-peer", what, format!("on {name}: {}", way_to_set()))
@@ -85,7 +85,7 @@ fn peer_names(peers: &[(String, i64)]) -> Vec<String> {
 /// Reports an error if the clock is behind `newest`, the modification time of the most recently written file.
 pub fn behind_files(now: Wall, newest: Wall, file: &Path) -> Option<Finding> {
     let behind = newest.0.saturating_sub(now.0);
-    (behind > FILE_TIME_TOLERANCE_MS).then(|| {
+    (behind > FUTURE_FILE_TIME_TOLERANCE_MS).then(|| {
         let what = format!(
             "this machine's clock is {} behind the modification time of {}",
             span(behind),

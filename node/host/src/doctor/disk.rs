@@ -13,7 +13,7 @@ pub use crate::disk::{Disk, read};
 /// batch.
 const DISK_FULL_THRESHOLD_BYTES: u64 = 4 << 20;
 
-fn free_space_fix(dir: &Path) -> String {
+fn advice_to_free_disk_space(dir: &Path) -> String {
     format!("free up space: du -xh {} | sort -h | tail", dir.display())
 }
 
@@ -28,15 +28,19 @@ pub fn judge(dir: &Path, disk: Disk) -> Finding {
         Finding::error(
             "disk",
             format!("the disk with {at} cannot hold more files (no inodes)"),
-            free_space_fix(dir),
+            advice_to_free_disk_space(dir),
         )
     } else if disk.free < DISK_FULL_THRESHOLD_BYTES {
-        Finding::error("disk", format!("the disk with {at} is full: {free} left"), free_space_fix(dir))
+        Finding::error(
+            "disk",
+            format!("the disk with {at} is full: {free} left"),
+            advice_to_free_disk_space(dir),
+        )
     } else if disk.free < DISK_LEFT_BYTES_MIN {
         let minimum = words::bytes(DISK_LEFT_BYTES_MIN);
         let what =
             format!("the disk with {at} has {free} left: below {minimum}, the node rejects large files");
-        Finding::warning("disk", what, free_space_fix(dir))
+        Finding::warning("disk", what, advice_to_free_disk_space(dir))
     } else {
         Finding::ok("disk", format!("the disk with {at} has {free} left"))
     }
@@ -65,7 +69,7 @@ pub fn writable(dir: &Path) -> Option<Finding> {
     let error = try_write().err()?;
     let fix = match error.kind() {
         io::ErrorKind::PermissionDenied => format!("sudo chown -R \"$(id -un)\" {}", dir.display()),
-        _ => free_space_fix(dir),
+        _ => advice_to_free_disk_space(dir),
     };
     Some(Finding::error("disk", format!("{} cannot be written to: {error}", dir.display()), fix))
 }

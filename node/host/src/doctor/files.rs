@@ -24,7 +24,7 @@ pub const FRESH_STORE: &str = "start once with `orbweave up -d --fresh-store`, w
 
 /// Runs the file checks that apply whether or not the node is running.
 pub fn always(dir: &StateDir) -> Vec<Finding> {
-    let mut found = check_secret_permissions(dir);
+    let mut found = check_secret_file_permissions(dir);
     found.extend(check_ownership(dir));
     found.extend(disk::writable(dir.path()));
     found
@@ -79,7 +79,7 @@ pub fn is_held(dir: &StateDir) -> bool {
 }
 
 /// Reports key and token files that users other than the owner can access.
-fn check_secret_permissions(dir: &StateDir) -> Vec<Finding> {
+fn check_secret_file_permissions(dir: &StateDir) -> Vec<Finding> {
     let files = CHECKED_KEY_FILES.map(|key| dir.key(key)).into_iter().chain([dir.token()]);
     let exposed = files.filter_map(|file| {
         let mode = fs::metadata(&file).ok()?.mode() & 0o777;

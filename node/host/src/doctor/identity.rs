@@ -4,9 +4,9 @@ use orbweave_api::finding::Finding;
 use orbweave_model::{NodeId, Wall};
 use orbweave_trust::{Certificate, CertificateError};
 
-const REJOIN_FIX: &str = "create a ticket with `orbweave ticket create` on a member, then here, with the node's previous name: \
+const REJOIN_ADVICE: &str = "create a ticket with `orbweave ticket create` on a member, then here, with the node's previous name: \
      orbweave join TICKET --name NAME -d";
-const RENEWAL_FIX: &str = "start the node that holds admission.key (`orbweave up -d` there): this node then gets a new \
+const CERTIFICATE_RENEWAL_ADVICE: &str = "start the node that holds admission.key (`orbweave up -d` there): this node then gets a new \
      certificate automatically";
 
 /// Reports a duplicate identity: another process, which started earlier, uses this node's key. Only a running
@@ -33,18 +33,18 @@ pub fn certificate(node: NodeId, verified: &Result<Certificate, CertificateError
                 own.node.short(),
                 node.short()
             );
-            Finding::error("certificate", what, REJOIN_FIX)
+            Finding::error("certificate", what, REJOIN_ADVICE)
         }
         Ok(own) => check_renewal(own, now),
         Err(CertificateError::Expired { certificate }) => {
             let what =
                 format!("the certificate of {} expired on {} UTC", certificate.name, certificate.expires);
-            Finding::error("certificate", what, RENEWAL_FIX)
+            Finding::error("certificate", what, CERTIFICATE_RENEWAL_ADVICE)
         }
         Err(error @ CertificateError::NotYetValid { .. }) => {
             Finding::error("certificate", error.to_string(), super::clock::way_to_set())
         }
-        Err(error) => Finding::error("certificate", error.to_string(), REJOIN_FIX),
+        Err(error) => Finding::error("certificate", error.to_string(), REJOIN_ADVICE),
     }
 }
 
@@ -65,15 +65,15 @@ fn check_renewal(own: &Certificate, now: Wall) -> Finding {
         "the certificate of {} expires on {until} UTC, and has been due for renewal since {from}",
         own.name
     );
-    Finding::warning("certificate", what, RENEWAL_FIX)
+    Finding::warning("certificate", what, CERTIFICATE_RENEWAL_ADVICE)
 }
 
-/// Reports a state directory that has never joined a mesh or, if `has_key` is set, has lost the membership
-/// files in `missing`.
+/// Reports that a state directory has no mesh membership. If `has_key` is set, the node was a member but has
+/// lost the files listed in `missing`. Otherwise it never joined a mesh.
 pub fn no_member(dir: &str, missing: &[&str], has_key: bool) -> Finding {
     if has_key {
         let what = format!("{dir} lacks {}: the node has lost its mesh membership", missing.join(" and "));
-        return Finding::error("member", what, REJOIN_FIX);
+        return Finding::error("member", what, REJOIN_ADVICE);
     }
     let fix = "create a mesh with `orbweave init NAME`, or join one: orbweave join TICKET -d";
     Finding::error("member", format!("{dir} belongs to no mesh"), fix)

@@ -34,9 +34,9 @@ pub struct Sight {
 /// Maximum number of addresses of one node that a finding shows.
 const ADDRESSES_SHOWN_MAX: usize = 3;
 
-/// Maximum number of `--peer` flags in the command that a finding suggests. It equals the maximum number of
-/// nodes that the finding names.
-const PEER_FLAGS_MAX: usize = 3;
+/// Maximum number of `--peer` flags in a command that `doctor` suggests. It matches the maximum number of
+/// nodes named in the finding.
+const SUGGESTED_PEER_FLAGS_MAX: usize = 3;
 
 /// Sorts a peer's addresses for display, public addresses first. Keeps loopback addresses only if there are
 /// no others, because every node that listens on all interfaces publishes loopback addresses.
@@ -63,13 +63,17 @@ fn format_members(sought: &[Sought]) -> String {
 /// Reports members that do not respond at their known addresses. If `linked`, the number of linked members,
 /// is 0, this node is isolated and the finding is an error.
 pub fn unreached(sought: &[Sought], linked: usize) -> Option<Finding> {
-    unreached_with_proxy(sought, linked, None)
+    unreachable_members_finding(sought, linked, None)
 }
 
 /// Reports unreachable members like [`unreached`], for a node that may use an HTTP proxy.
-pub(crate) fn unreached_with_proxy(sought: &[Sought], linked: usize, proxy: Option<&str>) -> Option<Finding> {
+pub(crate) fn unreachable_members_finding(
+    sought: &[Sought],
+    linked: usize,
+    proxy: Option<&str>,
+) -> Option<Finding> {
     let (first, more) = sought.split_first()?;
-    let others = more.iter().take(PEER_FLAGS_MAX - 1);
+    let others = more.iter().take(SUGGESTED_PEER_FLAGS_MAX - 1);
     let peers = others.fold(format!("--peer {}@IP:PORT", first.node), |peers, other| {
         format!("{peers} --peer {}@IP:PORT", other.node)
     });
@@ -120,12 +124,12 @@ pub fn udp_blocked(blocked: &[Sought]) -> Option<Finding> {
         format!("the network allows TCP but blocks UDP: {} responds only over TCP", format_members(blocked));
     let fix = format!(
         "allow UDP to port {port} on both machines, for example with {}",
-        open_port_command(port, "udp")
+        open_firewall_port_command(port, "udp")
     );
     Some(Finding::error("udp-blocked", what, fix))
 }
 
-fn open_port_command(port: u16, transport: &str) -> String {
+fn open_firewall_port_command(port: u16, transport: &str) -> String {
     format!("sudo ufw allow {port}/{transport}")
 }
 
@@ -155,7 +159,7 @@ pub fn reached(attempts: &[Sight]) -> Vec<Finding> {
             what,
             format!(
                 "allow incoming connections on this machine, for example with {}",
-                open_port_command(port, transport)
+                open_firewall_port_command(port, transport)
             ),
         )
     };
@@ -205,7 +209,7 @@ pub fn stationless(satellites: &[String]) -> Option<Finding> {
     satellites.first()?;
     let verb = if satellites.len() == 1 { "has an orbit" } else { "have orbits" };
     let what = format!(
-        "{} {verb}, but no node has a site, so contacts cannot be predicted",
+        "{} {verb}, but no node has declared a ground station site, so contacts cannot be predicted",
         format_names(satellites)
     );
     let fix = format!("on a ground station: {}, where FILE has its site", restart_command("--contacts FILE"));
@@ -259,7 +263,7 @@ mod tests {
     #[test]
     fn the_fix_for_unreached_members_names_the_proxy_or_suggests_one() {
         let fix = |proxy| {
-            unreached_with_proxy(&[member_at("a", &["192.0.2.1:443"])], 0, proxy).unwrap().fix.unwrap()
+            unreachable_members_finding(&[member_at("a", &["192.0.2.1:443"])], 0, proxy).unwrap().fix.unwrap()
         };
         assert!(fix(Some("http://proxy:3128")).starts_with("check that the proxy http://proxy:3128 "));
         assert!(fix(None).contains("HTTPS_PROXY at each start") && fix(None).contains("--fallback-port"));

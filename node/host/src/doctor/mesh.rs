@@ -2,7 +2,7 @@
 //! backlogs.
 
 use super::format_names;
-use orbweave_api::backend::StopReasons;
+use orbweave_api::backend::RevocationStopReasons;
 use orbweave_api::finding::Finding;
 use orbweave_api::types::RouteConflict;
 use orbweave_core::messages::{MessageOptions, Queue};
@@ -42,7 +42,7 @@ pub fn conflict(conflict: &RouteConflict) -> Finding {
 }
 
 /// Reports workloads that were stopped by a key revocation.
-pub(crate) fn stopped_workloads(reasons: &StopReasons) -> Option<Finding> {
+pub(crate) fn revocation_stopped_workloads_finding(reasons: &RevocationStopReasons) -> Option<Finding> {
     let names: Vec<String> = reasons.keys().map(ToString::to_string).collect();
     let first = names.first()?;
     let what = format!("the revocation of a key stopped {}", format_names(&names));
@@ -53,8 +53,8 @@ pub(crate) fn stopped_workloads(reasons: &StopReasons) -> Option<Finding> {
     Some(Finding::warning("stopped", what, fix))
 }
 
-/// Reports a message queue that is nearly full: it uses more than three quarters of the queue space that this
-/// node allows one publisher or peer.
+/// Reports a nearly full message queue. A queue is nearly full above three quarters of this node's limit per
+/// publisher or peer.
 pub fn crowded(queues: &[Queue], is_scheduled: bool) -> Option<Finding> {
     let share = MessageOptions::default().waiting_bytes_max / 4;
     let queue = queues.iter().filter(|queue| queue.bytes > share / 4 * 3).max_by_key(|queue| queue.bytes)?;

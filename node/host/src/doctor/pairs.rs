@@ -21,7 +21,7 @@ pub struct LinkList {
     pub linked_peers: BTreeSet<NodeId>,
 }
 
-/// The links of this node and of the peers that it queried.
+/// The link lists collected from this node and its peers, used to find members that cannot reach each other.
 #[derive(Debug, Clone, Default)]
 pub struct LinkSurvey {
     /// The members that should all be linked to each other: the members of this zone that are not on
@@ -68,9 +68,13 @@ impl LinkSurvey {
         pairs
     }
 
-    /// Warns if some members are unreachable and the node `me` has peers of an older version. Those peers may
-    /// be able to reach the members, but can neither report their links nor relay.
-    pub fn older_peers_finding(&self, me: NodeId, name: impl Fn(NodeId) -> String) -> Option<Finding> {
+    /// Warns if the node `me` cannot reach some members and also has peers that run an older version. Those
+    /// peers might reach the members, but they can neither report their links nor relay traffic.
+    pub fn older_version_peers_finding(
+        &self,
+        me: NodeId,
+        name: impl Fn(NodeId) -> String,
+    ) -> Option<Finding> {
         let is_linked =
             |node: &NodeId| self.links_by_node.values().any(|list| list.linked_peers.contains(node));
         let missing = self.members.iter().filter(|node| **node != me && !is_linked(node));
@@ -110,7 +114,7 @@ pub fn findings(
         let (why, fix) = match cause {
             UnreachableCause::RelayDisabled(third) => (
                 format!("{} reaches both but runs with --no-relay", name(third)),
-                enable_relay_fix((third != me).then(|| name(third)).as_deref()),
+                advice_to_enable_relay((third != me).then(|| name(third)).as_deref()),
             ),
             UnreachableCause::OlderVersion(node) => (
                 format!("{} runs an older version that cannot use a relay", name(node)),
@@ -129,7 +133,7 @@ pub fn findings(
 }
 
 /// Returns the fix that enables relaying on `member`, or on this node if `member` is `None`.
-pub(super) fn enable_relay_fix(member: Option<&str>) -> String {
+pub(super) fn advice_to_enable_relay(member: Option<&str>) -> String {
     let restart = restart_command("--forget no-relay");
     member.map_or_else(|| restart.clone(), |member| format!("on {member}: {restart}"))
 }
@@ -166,7 +170,10 @@ mod tests {
             []
         );
         let dead = survey(&[('a', true, "b"), ('b', false, "a")], "");
-        assert_eq!((findings_for(&dead, 'b'), dead.older_peers_finding(id('b'), name)), (Vec::new(), None));
+        assert_eq!(
+            (findings_for(&dead, 'b'), dead.older_version_peers_finding(id('b'), name)),
+            (Vec::new(), None)
+        );
     }
 
     #[test]
@@ -188,8 +195,8 @@ mod tests {
         assert!(
             findings_for(&at_end, 'b')[0].what.ends_with("c runs an older version that cannot use a relay")
         );
-        assert_eq!(at_end.older_peers_finding(id('b'), name), None);
-        let in_middle = survey(&[('a', true, "b")], "b").older_peers_finding(id('a'), name).unwrap();
+        assert_eq!(at_end.older_version_peers_finding(id('b'), name), None);
+        let in_middle = survey(&[('a', true, "b")], "b").older_version_peers_finding(id('a'), name).unwrap();
         assert_eq!(in_middle.what, "there is no path to c, and b cannot relay because of an older version");
     }
 

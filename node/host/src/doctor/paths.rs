@@ -20,8 +20,8 @@ pub fn nat_finding(network: &NetworkView) -> Option<Finding> {
     Some(Finding::ok("nat", format!("this node is behind NAT ({}); {consequence}", network.describe_nat())))
 }
 
-/// Removes from `attempts` the failed connection attempts that this node's NAT explains, because opening a
-/// port on this machine would not help. Returns an informational finding about them.
+/// Removes from `attempts` the incoming connection attempts that failed because of this node's NAT, and
+/// returns an informational finding about them. Opening a port on this machine would not fix those failures.
 ///
 /// Failed attempts on an address from `--advertise` are kept, because such an address is expected to work.
 /// `own` contains this node's published addresses.
@@ -96,7 +96,7 @@ pub fn indirect_path_findings(peers: &[PeerPathView]) -> Vec<Finding> {
         found.push(Finding::warning(
             "unreachable-pair",
             what,
-            super::pairs::enable_relay_fix(Some(relay.as_str())),
+            super::pairs::advice_to_enable_relay(Some(relay.as_str())),
         ));
     }
     found
@@ -136,9 +136,9 @@ pub fn unresolved_but_linked_finding(name: &str) -> Finding {
     )
 }
 
-/// Reports that peers observe this node at a public IP address that differs from its advertised address of
-/// the same IP family. The finding is only informational, because a load balancer or a separate gateway for
-/// outgoing traffic has the same effect.
+/// Reports that peers see this node at a different public IP address than the one it advertises for that IP
+/// family. The finding is only informational, because a load balancer or a separate gateway for outgoing
+/// traffic has the same effect.
 pub fn advertised_ip_mismatch_finding(advertised: &[SocketAddr], observed: &[SocketAddr]) -> Option<Finding> {
     let public = |addresses: &[SocketAddr], is_ipv4: bool| -> Vec<IpAddr> {
         let ips = addresses.iter().map(|address| address.ip().to_canonical());
@@ -155,9 +155,9 @@ pub fn advertised_ip_mismatch_finding(advertised: &[SocketAddr], observed: &[Soc
     })
 }
 
-/// Returns whether loss of UDP packets can explain a missing response on this path, which holds for direct
-/// and relayed paths. Other findings cover the other kinds of path.
-pub fn may_lose_udp(path: Option<&PathView>) -> bool {
+/// Returns whether lost UDP packets could explain a missing response on this path. This is true for direct
+/// and relayed paths; separate findings cover the other kinds.
+pub fn is_subject_to_udp_loss(path: Option<&PathView>) -> bool {
     path.is_some_and(|path| matches!(path.kind, PathKind::Direct | PathKind::Relayed))
 }
 
@@ -250,7 +250,10 @@ mod tests {
     #[test]
     fn packet_loss_is_suspected_only_on_a_working_udp_path() {
         let kinds = [PathKind::Direct, PathKind::Relayed, PathKind::Tcp, PathKind::None];
-        assert_eq!(kinds.map(|kind| may_lose_udp(Some(&peer("a", kind).path))), [true, true, false, false]);
+        assert_eq!(
+            kinds.map(|kind| is_subject_to_udp_loss(Some(&peer("a", kind).path))),
+            [true, true, false, false]
+        );
     }
 
     #[test]

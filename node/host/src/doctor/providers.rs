@@ -8,7 +8,7 @@ use orbweave_model::WorkloadName;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub const PROVIDER_FAILING_CODE: &str = "provider-failing";
+pub const PROVIDER_FAILING_FINDING_CODE: &str = "provider-failing";
 /// Minimum interval between reports of a provider that fails repeatedly.
 const OUTAGE_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -38,7 +38,7 @@ pub fn findings(mut outages: Vec<OutageView>) -> Vec<Finding> {
              {}=ADDRESS --secret NAME",
             first.workload, first.name
         );
-        Some(Finding::error(PROVIDER_FAILING_CODE, format_outage(&first), fix))
+        Some(Finding::error(PROVIDER_FAILING_FINDING_CODE, format_outage(&first), fix))
     };
     outages.chunk_by(|one, other| provider_key(one) == provider_key(other)).filter_map(finding).collect()
 }
@@ -52,8 +52,8 @@ pub enum Change {
 /// A tracker that compares successive lists of provider outages, to detect when each outage starts and ends.
 #[derive(Debug, Default)]
 pub struct OutageTracker {
-    /// For each provider, the node's uptime when the start of an outage was last reported, and the outage
-    /// itself if its end has not been reported yet.
+    /// The last reported outage of each provider. Each value holds the node's uptime at the report, and the
+    /// outage itself until its end has been reported.
     reported_outages: BTreeMap<ProviderKey, (Duration, Option<OutageView>)>,
 }
 

@@ -5,7 +5,7 @@
 //! return.
 
 use super::format_names;
-use super::stores::{self, describe_data};
+use super::stores::{self, format_data_subject};
 use orbweave_api::event::{Event, EventKind};
 use orbweave_api::finding::Finding;
 use orbweave_api::voters::advice::matching_voter_names;
@@ -18,9 +18,9 @@ use std::time::Duration;
 /// until they are first seen.
 const STARTUP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// Minimum time for which a voter group's health state must last before it is reported.
-const HEALTH_STABLE_PERIOD: Duration = Duration::from_secs(2);
-/// Fill level, in percent, below which a nearly full store must drop before it can be reported as nearly full
-/// again.
+const HEALTH_REPORT_DEBOUNCE_PERIOD: Duration = Duration::from_secs(2);
+/// Fill level, in percent, that re-arms the "nearly full" warning. After one warning, a store must drop below
+/// this level before another is reported.
 const NEARLY_FULL_RESET_PERCENT: u64 = NEARLY_FULL_PERCENT - 5;
 
 /// A tracker of the last reported state of each voter group, used to emit an event when the state changes.
@@ -53,7 +53,7 @@ fn voter_ids(voters: &[VoterView]) -> BTreeSet<NodeId> {
     voters.iter().map(|voter| voter.id).collect()
 }
 
-fn trouble_event(finding: Finding) -> EventParts {
+fn finding_to_event(finding: Finding) -> EventParts {
     (EventKind::Trouble, finding.what, finding.fix)
 }
 
@@ -65,13 +65,17 @@ impl StoreEventTracker {
         for group in groups {
             let mut reported =
                 previous.remove(&group.workload).unwrap_or_else(|| ReportedGroupState::new(group, uptime));
-            let changes =
-                reported.update_voters(group).into_iter().chain(reported.update_health(group, uptime));
-            events.extend(changes.chain(reported.update_contents(group)).map(|(kind, text, cause)| Event {
-                workload: Some(group.workload.clone()),
-                cause,
-                ..Event::new(at_ms, node, kind, text)
-            }));
+            let changes = reported
+                .detect_voter_change(group)
+                .into_iter()
+                .chain(reported.detect_health_change(group, uptime));
+            events.extend(changes.chain(reported.detect_new_store_problems(group)).map(
+                |(kind, text, cause)| Event {
+                    workload: Some(group.workload.clone()),
+                    cause,
+                    ..Event::new(at_ms, node, kind, text)
+                },
+            ));
             self.state_by_workload.insert(group.workload.clone(), reported);
         }
         events
@@ -92,22 +96,22 @@ impl ReportedGroupState {
         }
     }
 
-    fn update_voters(&mut self, group: &GroupView) -> Option<EventParts> {
+    fn detect_voter_change(&mut self, group: &GroupView) -> Option<EventParts> {
         let format_voters = |voters: &[VoterView]| format_names(&matching_voter_names(voters, |_| true));
         let text = if let Some(change) = &group.change {
             let target = voter_ids(&change.to);
             if self.target_voters.replace(target.clone()) == Some(target) {
                 return None;
             }
-            format!("{} is moving to {}", describe_data(group), format_voters(&change.to))
+            format!("{} is moving to {}", format_data_subject(group), format_voters(&change.to))
         } else {
             // A small store can move between two reports.
             let (was_moving, voters) = (self.target_voters.take().is_some(), voter_ids(&group.voters));
             if voters != self.voters {
                 (self.voters, self.have_voters_changed) = (voters, true);
-                format!("{} has moved to {}", describe_data(group), format_voters(&group.voters))
+                format!("{} has moved to {}", format_data_subject(group), format_voters(&group.voters))
             } else if was_moving {
-                format!("{} stays on {}", describe_data(group), format_voters(&group.voters))
+                format!("{} stays on {}", format_data_subject(group), format_voters(&group.voters))
             } else {
                 return None;
             }
@@ -115,11 +119,11 @@ impl ReportedGroupState {
         Some((EventKind::HandedOver, text, None))
     }
 
-    fn update_health(&mut self, group: &GroupView, uptime: Duration) -> Option<EventParts> {
+    fn detect_health_change(&mut self, group: &GroupView, uptime: Duration) -> Option<EventParts> {
         if self.observed_health.0 != group.health {
             self.observed_health = (group.health, uptime);
         }
-        if uptime < STARTUP_GRACE_PERIOD || uptime < self.observed_health.1 + HEALTH_STABLE_PERIOD {
+        if uptime < STARTUP_GRACE_PERIOD || uptime < self.observed_health.1 + HEALTH_REPORT_DEBOUNCE_PERIOD {
             return None;
         }
         let has_moved = std::mem::take(&mut self.have_voters_changed);
@@ -127,13 +131,13 @@ impl ReportedGroupState {
             return None;
         }
         if group.health != Health::Healthy {
-            return stores::check_copies(group).map(trouble_event);
+            return stores::check_copies(group).map(finding_to_event);
         }
         let kind = if has_moved { EventKind::HandedOver } else { EventKind::MemberUp };
-        Some((kind, format!("{} has all {} copies", describe_data(group), group.copies), None))
+        Some((kind, format!("{} has all {} copies", format_data_subject(group), group.copies), None))
     }
 
-    fn update_contents(&mut self, group: &GroupView) -> Vec<EventParts> {
+    fn detect_new_store_problems(&mut self, group: &GroupView) -> Vec<EventParts> {
         let mut found = Vec::new();
         if std::mem::replace(&mut self.lost_object_count, group.lost_objects) < group.lost_objects {
             found.extend(stores::lost_objects_finding(group));
@@ -154,7 +158,7 @@ impl ReportedGroupState {
                 self.nearly_full_stores.insert(key);
             }
         }
-        found.into_iter().map(trouble_event).collect()
+        found.into_iter().map(finding_to_event).collect()
     }
 }
 

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The finding code for data that has too few copies because the mesh has too few nodes. A finding with this
 /// code does not make `doctor` fail.
-pub const SINGLE_COPY_CODE: &str = "store-single-copy";
+pub const SINGLE_COPY_FINDING_CODE: &str = "store-single-copy";
 /// Prefix of all finding codes in this module.
-pub const CODE_PREFIX: &str = "store-";
+pub const STORE_FINDING_CODE_PREFIX: &str = "store-";
 
 /// Maximum number of findings with the same code that are listed individually. The rest are summarized,
 /// because one dead node can affect every store.
@@ -54,7 +54,7 @@ pub fn group_problems(group: &GroupView) -> Vec<Finding> {
 
 /// Returns a phrase that names a voter group's data, such as "the data of NAME", for use as the subject of a
 /// sentence.
-pub fn describe_data(group: &GroupView) -> String {
+pub fn format_data_subject(group: &GroupView) -> String {
     match group.kind {
         _ if group.deleted => format!("the kept data of {}", group.name),
         GroupKind::Stores => format!("the data of {}", group.name),
@@ -65,22 +65,23 @@ pub fn describe_data(group: &GroupView) -> String {
 
 /// Reports a missing copy, a lost quorum, or a copy that remains on a drained node.
 pub(crate) fn check_copies(group: &GroupView) -> Option<Finding> {
-    let (subject, copies, wanted) = (describe_data(group), group.copies, group.wanted);
+    let (subject, copies, wanted) = (format_data_subject(group), group.copies, group.wanted);
     let missing = group.voters.iter().filter(|voter| voter.state != VoterState::Ready);
     let missing: Vec<String> =
         missing.map(|voter| format!("{} is {}", voter.name, voter.format_state())).collect();
     let missing = missing.join("; ");
     let (why, fix) = match (&group.change, group.obstacle) {
         (_, Some(obstacle)) => (format!(", and {obstacle}"), advice_for_obstacle(group, obstacle)),
-        (Some(change), None) => {
-            (format!(", and a change of voters is at {} %", change.progress_percent()), wait_advice(group))
-        }
+        (Some(change), None) => (
+            format!(", and a change of voters is at {} %", change.progress_percent()),
+            advice_to_wait_for_copying(group),
+        ),
         // Otherwise the set would be growing, or have an obstacle.
         (None, None) if group.health == Health::Unreplicated => (
             ", as chosen with `voters --to`".to_owned(),
             format!("for three copies: orbweave voters {} --replace", group.name),
         ),
-        (None, None) => (String::new(), wait_advice(group)),
+        (None, None) => (String::new(), advice_to_wait_for_copying(group)),
     };
     match group.health {
         Health::Unavailable => {
@@ -91,7 +92,7 @@ pub(crate) fn check_copies(group: &GroupView) -> Option<Finding> {
             let is_copying = group.voters.iter().filter(|voter| voter.state == VoterState::Copying).count();
             let is_temporary = copies + is_copying > group.voters.len() / 2;
             let fix = if is_temporary {
-                wait_advice(group)
+                advice_to_wait_for_copying(group)
             } else {
                 advice_for_obstacle(group, Obstacle::NoQuorum)
             };
@@ -105,7 +106,7 @@ pub(crate) fn check_copies(group: &GroupView) -> Option<Finding> {
             let on = format_names(&matching_voter_names(&group.voters, |_| true));
             let count = if copies == 1 { "a single copy".to_owned() } else { format!("{copies} copies") };
             let is_expected = group.obstacle == Some(Obstacle::NoSpareNode) || copies >= wanted;
-            let code = if is_expected { SINGLE_COPY_CODE } else { "store-unreplicated" };
+            let code = if is_expected { SINGLE_COPY_FINDING_CODE } else { "store-unreplicated" };
             Some(Finding::warning(code, format!("{subject} has only {count}, on {on}{why}"), fix))
         }
         Health::Healthy => {
@@ -130,7 +131,7 @@ pub(crate) fn check_copies(group: &GroupView) -> Option<Finding> {
     }
 }
 
-fn wait_advice(group: &GroupView) -> String {
+fn advice_to_wait_for_copying(group: &GroupView) -> String {
     format!("wait for the mesh to finish copying: `orbweave voters {}` shows the progress", group.name)
 }
 
@@ -140,13 +141,16 @@ fn voter_change_finding(group: &GroupView) -> Option<Finding> {
     let to = format_names(&matching_voter_names(&change.to, |_| true));
     Some(Finding::ok(
         "store-change",
-        format!("{} is moving to {to}: {} % copied", describe_data(group), change.progress_percent()),
+        format!("{} is moving to {to}: {} % copied", format_data_subject(group), change.progress_percent()),
     ))
 }
 
 pub(crate) fn lost_objects_finding(group: &GroupView) -> Option<Finding> {
-    let what =
-        format!("{} lists {} object(s) whose bytes no voter has", describe_data(group), group.lost_objects);
+    let what = format!(
+        "{} lists {} object(s) whose bytes no voter has",
+        format_data_subject(group),
+        group.lost_objects
+    );
     let fix = "write the objects again or delete them, or restore them from an export with `orbweave store \
          import`";
     (group.lost_objects > 0).then(|| Finding::error("store-lost-objects", what, fix))
@@ -270,7 +274,7 @@ pub(crate) mod tests {
         assert!(chosen.fix.unwrap().ends_with("orbweave voters ledger --replace"));
         assert_eq!(
             single_finding(group("a", Health::Unreplicated, Some(Obstacle::NoSpareNode))).code,
-            SINGLE_COPY_CODE
+            SINGLE_COPY_FINDING_CODE
         );
         assert_eq!(
             single_finding(group("a", Health::Unreplicated, Some(Obstacle::HistoryFull))).code,

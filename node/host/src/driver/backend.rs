@@ -9,7 +9,7 @@ use crate::view::{self, explain, queues, sky, uses, zones};
 use crate::{diagnostics, disk, ingress, secrets};
 use bytes::Bytes;
 use futures::TryFutureExt;
-use orbweave_api::backend::{Backend, Elsewhere, Pieces, Source, StopReasons};
+use orbweave_api::backend::{Backend, Elsewhere, Pieces, RevocationStopReasons, Source};
 use orbweave_api::error::ApiError;
 use orbweave_api::event::Event;
 use orbweave_api::finding::Finding;
@@ -33,7 +33,7 @@ use tokio::sync::broadcast;
 use tokio::time::timeout;
 
 /// Maximum number of recent events that `orbweave describe` shows for a workload.
-const DESCRIBE_EVENTS_MAX: usize = 50;
+const DESCRIBE_COMMAND_EVENTS_MAX: usize = 50;
 /// Maximum time that the admin API waits for a command to be written to disk. A disk that takes longer is
 /// likely to block other commands too.
 const DISK_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,7 +60,7 @@ impl Backend for NodeHandle {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             pid: std::process::id(),
             uptime_ms: u64::try_from(parts.started_at.elapsed().as_millis()).unwrap_or(u64::MAX),
-            peers: network::working_peers(&self.0.network).len() as u32,
+            peers: network::peers_with_working_path(&self.0.network).len() as u32,
             members,
             ports: parts.ports,
             settings: Some(self.settings().clone()),
@@ -105,7 +105,7 @@ impl Backend for NodeHandle {
 
     async fn instances_everywhere(&self) -> Vec<InstanceView> {
         let mut instances = self.instances().await;
-        replicas::query_holders(&self.0.replica_queries, None, &mut instances).await;
+        replicas::fetch_replica_details_from_nodes(&self.0.replica_queries, None, &mut instances).await;
         instances
     }
 
@@ -114,7 +114,7 @@ impl Backend for NodeHandle {
     }
 
     async fn beyond(&self) -> Vec<ZoneContent> {
-        queries::zones::cached_zones(&self.0.zone_queries)
+        queries::zones::cached_remote_zone_reports(&self.0.zone_queries)
     }
 
     async fn links(&self) -> Vec<LinkView> {
@@ -144,28 +144,32 @@ impl Backend for NodeHandle {
                     partition: report.spec.partition,
                     messages: queues::topics_view(node, &name),
                     uses: uses::allowed_resources_view(node, &name),
-                    exclusive: view::groups::exclusive_view(node, &name),
-                    stores: view::groups::stores_view(node, &name),
+                    exclusive: view::groups::exclusive_workload_view(node, &name),
+                    stores: view::groups::workload_stores_view(node, &name),
                     rollout: explain::rollout_view(node, &name, &report.spec),
                     release: report.release.as_ref().ok().map(view::release_view),
                     instances: view::instance_views(node, &report),
                     functions: Vec::new(),
-                    verdicts: explain::placement_verdicts(node, &name),
+                    verdicts: explain::explain_placement_per_node(node, &name),
                     events: Vec::new(),
                 })
             })
             .await??;
         described.functions = self.functions(workload);
-        replicas::add_local_failures(&self.0.replica_queries, &mut described.instances);
+        replicas::add_local_failure_details(&self.0.replica_queries, &mut described.instances);
         let events = self.events_that(|e| e.workload.as_ref() == Some(workload));
-        described.events = events.into_iter().rev().take(DESCRIBE_EVENTS_MAX).rev().collect();
+        described.events = events.into_iter().rev().take(DESCRIBE_COMMAND_EVENTS_MAX).rev().collect();
         Some(described)
     }
 
     async fn describe_everywhere(&self, workload: &WorkloadName) -> Option<Describe> {
         let mut described = self.describe(workload).await?;
-        let functions =
-            replicas::query_holders(&self.0.replica_queries, Some(workload), &mut described.instances).await;
+        let functions = replicas::fetch_replica_details_from_nodes(
+            &self.0.replica_queries,
+            Some(workload),
+            &mut described.instances,
+        )
+        .await;
         if described.functions.is_empty() {
             described.functions = functions;
         }
@@ -186,8 +190,8 @@ impl Backend for NodeHandle {
         self.ask(view::groups::monitored_voter_groups).await.unwrap_or_default()
     }
 
-    async fn stop_reasons(&self) -> StopReasons {
-        self.ask(view::stop_reasons).await.unwrap_or_default()
+    async fn revocation_stop_reasons(&self) -> RevocationStopReasons {
+        self.ask(view::revocation_stop_reasons).await.unwrap_or_default()
     }
 
     async fn migration(&self, workload: &WorkloadName) -> Vec<MigrationView> {
@@ -205,7 +209,7 @@ impl Backend for NodeHandle {
     async fn why(&self, workload: &WorkloadName, slot: u32) -> Option<Why> {
         let name = workload.clone();
         let mut why = self.ask(move |node| explain::explain_slot(node, &name, slot)).await??;
-        replicas::add_local_failures(&self.0.replica_queries, &mut why.claims);
+        replicas::add_local_failure_details(&self.0.replica_queries, &mut why.claims);
         Some(why)
     }
 

@@ -57,7 +57,7 @@ impl NodeHandle {
 
     /// Returns the node's request routing state and counters.
     pub fn traffic(&self) -> &Arc<Traffic> {
-        self.0.services.traffic()
+        self.0.local_replicas.traffic()
     }
 
     /// Returns the addresses that the node advertised at startup. `GET /v1/paths` returns the current
@@ -93,23 +93,22 @@ impl NodeHandle {
 
     /// Returns the wall clock time with the node's correction applied.
     pub fn corrected_wall(&self) -> Wall {
-        self.0.clock.corrected_wall()
+        self.0.clock.corrected_wall_time()
     }
 
-    /// Updates the correction that is applied to the wall clock, given the node's current corrected time.
+    /// Updates the clock offset so that the corrected wall-clock time currently equals `wall`.
     pub fn set_corrected_wall(&self, wall: Wall) {
-        self.0.clock.set_corrected_wall(wall);
+        self.0.clock.set_corrected_wall_time(wall);
     }
 
     /// Returns the time that this node reports to peers.
     pub fn told_wall(&self) -> Wall {
-        self.0.clock.reported_wall()
+        self.0.clock.wall_time_reported_to_peers()
     }
 
-    /// Updates the clock offset of the time that this node reports to peers, given the current value of that
-    /// time.
+    /// Updates the clock offset so that the time reported to peers currently equals `wall`.
     pub fn set_told_wall(&self, wall: Wall) {
-        self.0.clock.set_reported_wall(wall);
+        self.0.clock.set_wall_time_reported_to_peers(wall);
     }
 
     /// Returns the reason why the disk does not accept writes, if any.
@@ -122,15 +121,15 @@ impl NodeHandle {
         self.0.disk_fault.set(why);
     }
 
-    /// Returns the error that keeps the current contents of the link emulation file from taking effect, if
-    /// any.
+    /// Returns the error from the last reload of the link emulation file, or `None` if the current file is in
+    /// effect.
     pub fn links_refusal(&self) -> Option<Arc<String>> {
-        self.0.links_fault.get()
+        self.0.link_emulation_fault.get()
     }
 
     /// Sets the error from reading the link emulation file, or clears it with `None`.
     pub fn set_links_refusal(&self, why: Option<String>) {
-        self.0.links_fault.set(why);
+        self.0.link_emulation_fault.set(why);
     }
 
     /// Records an event of the node and notifies subscribers.
@@ -178,32 +177,33 @@ impl NodeHandle {
     /// Returns a replica of the workload that runs on this node. If there are several, selects them in
     /// round-robin order.
     pub fn local_service(&self, workload: &WorkloadName) -> Option<Service> {
-        self.0.services.local_service(workload)
+        self.0.local_replicas.select_local_replica(workload)
     }
 
     /// Returns the names of the functions that can be called on a workload that runs on this node.
     pub fn functions(&self, workload: &WorkloadName) -> Vec<String> {
-        self.0.services.exported_functions(workload)
+        self.0.local_replicas.exported_functions(workload)
     }
 
     /// Registers a replica that has started on this node, so that it receives calls.
     pub fn add_service(&self, workload: WorkloadName, slot: u32, instance: InstanceId, service: Service) {
-        self.0.services.add_service(workload, slot, instance, service);
+        self.0.local_replicas.register_replica(workload, slot, instance, service);
     }
 
     /// Unregisters a replica, so that it receives no more calls.
     pub fn remove_service(&self, instance: InstanceId) {
-        self.0.services.remove_service(instance);
+        self.0.local_replicas.unregister_replica(instance);
     }
 
     /// Unregisters all replicas that run on this node.
     pub fn remove_all_services(&self) {
-        self.0.services.remove_all_services();
+        self.0.local_replicas.unregister_all_replicas();
     }
 
-    /// Returns the service of a specific replica, or `None` if that replica is not running on this node.
+    /// Returns the handle for calling a specific replica, or `None` if that replica is not running on this
+    /// node.
     pub fn service(&self, workload: &WorkloadName, slot: u32, instance: InstanceId) -> Option<Service> {
-        self.0.services.service(workload, slot, instance)
+        self.0.local_replicas.find_replica(workload, slot, instance)
     }
 
     pub(crate) fn ingress(&self) -> &IngressHandle {

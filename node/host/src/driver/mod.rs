@@ -34,14 +34,14 @@ use crate::inbox::ActorHandle;
 use crate::ingress::{self, Front};
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, node_record_addresses};
-use crate::storage::{StoreFile, Writer};
-use crate::stores::StoreHost;
+use crate::storage::{DatabaseFile, Writer};
+use crate::stores::StoreDriverNodeAccess;
 use crate::view::uses;
 use crate::{disk, peers, secrets};
 use futures::future::BoxFuture;
 use orbweave_api::types::NodeSettings;
 use orbweave_core::{NodeConfig, StartError, WireVersion};
-use orbweave_data::{Files, StoreDriver, SwapPeers};
+use orbweave_data::{Files, ProviderSwapPeers, StoreDriver};
 use orbweave_dir::{KeyFile, StateDir, StateDirError, random_bytes};
 use orbweave_ingress::certificate::CertificateError;
 use orbweave_ingress::tls::Tls;
@@ -84,7 +84,7 @@ pub enum DriverError {
     #[error(transparent)]
     Certificate(#[from] CertificateError),
     /// The HTTP ingress cannot listen on the given address.
-    #[error("cannot listen on {0}: {1}; {fix}", fix = listen_error_fix(.1))]
+    #[error("cannot listen on {0}: {1}; {fix}", fix = advice_for_listen_error(.1))]
     Listen(SocketAddr, std::io::Error),
     /// The database file was deleted or replaced while its disk was failing. The original file contains all
     /// previously acknowledged writes.
@@ -116,7 +116,7 @@ impl From<ActorError> for DriverError {
     }
 }
 
-fn listen_error_fix(error: &std::io::Error) -> &'static str {
+fn advice_for_listen_error(error: &std::io::Error) -> &'static str {
     match error.kind() {
         std::io::ErrorKind::AddrNotAvailable => "this machine has no such address: correct --listen",
         _ => "choose another --port or stop the process that uses the port",
@@ -181,7 +181,7 @@ async fn run_node(
         scratch_bytes,
         network,
         voter_replacement_delay: replace_after,
-        reclaim_delay: reclaim_after,
+        unused_blob_retention: reclaim_after,
     }: Setup,
     dir: StateDir,
     options: UpOptions,
@@ -193,7 +193,7 @@ async fn run_node(
     let certificate = dir.read(&dir.certificate())?;
     let (mesh, document) = Genesis::verify(&genesis, None, &Strict)?;
     let (storage, restored) = Storage::open_without_entries(&dir.database())?;
-    let store_file = StoreFile::open_at(&dir.database())?;
+    let store_file = DatabaseFile::open_at(&dir.database())?;
     let runtime = compiling::create_runtime(&dir, &key, compile)?;
     let mut provider_options = orbweave_providers::Options::default();
     (provider_options.policy, provider_options.secrets, provider_options.folders) =
@@ -202,8 +202,8 @@ async fn run_node(
     provider_options.files =
         has_files.then(|| FileSpace::new(dir.files(), scratch_bytes.unwrap_or(u64::MAX)));
     let (actor, receivers) = ActorHandle::new(key.node_id(), mesh);
-    let store_host = StoreHost(actor.inbox().clone());
-    provider_options.peers = Some(Arc::new(SwapPeers(Arc::new(store_host.clone()))));
+    let store_host = StoreDriverNodeAccess(actor.inbox().clone());
+    provider_options.peers = Some(Arc::new(ProviderSwapPeers(Arc::new(store_host.clone()))));
     let keyring = secrets::Keyring::open(dir.clone(), copy_key(&key));
     provider_options.sealed = Some(Arc::new(keyring.clone()));
     let front = Front {
@@ -237,7 +237,7 @@ async fn run_node(
         check: Arc::new(Strict),
     };
     let mut node = storage.start_node(config, restored, now)??;
-    let reclaim_after = reclaim_after.unwrap_or(reclaim::RECLAIM_DELAY_DEFAULT);
+    let reclaim_after = reclaim_after.unwrap_or(reclaim::UNUSED_BLOB_RETENTION_DEFAULT);
     node.set_job_expiry_grace_period(reclaim_after);
     if let Some(delay) = replace_after {
         node.set_voter_replacement_delay(delay);
@@ -301,7 +301,7 @@ async fn run_node(
         parts.actor.send_input(input).await;
     }
     let writer = Writer::spawn(storage, store_file);
-    reclaim::spawn_blob_maintenance(parts.reclaimer(), Arc::clone(&runtime), reclaim_after);
+    reclaim::spawn_blob_maintenance(parts.blob_maintenance_context(), Arc::clone(&runtime), reclaim_after);
     let contexts = (parts.replica_context(), parts.job_context());
     let actor = Actor::new(node, parts.actor_context(), writer, runtime, contexts, clock)
         .map_err(DriverError::Thread)?;
@@ -317,7 +317,11 @@ async fn run_node(
     tokio::spawn(secrets::maintain_keyring(parts.secrets.clone(), parts.routes.subscribe()));
     tokio::spawn(stores.run_sweeper());
     if let Some(links) = links {
-        tokio::spawn(links.watch_for_changes(parts.actor.clone(), net.clone(), parts.links_fault.clone()));
+        tokio::spawn(links.watch_for_changes(
+            parts.actor.clone(),
+            net.clone(),
+            parts.link_emulation_fault.clone(),
+        ));
     }
     let _ = ready.send(handle);
     let result = actor.run(receivers, events).await;

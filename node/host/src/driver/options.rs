@@ -71,7 +71,7 @@ pub struct Setup {
     pub voter_replacement_delay: Option<Duration>,
     /// Time for which unreferenced blobs and compiled components stay on disk. `None` selects the default.
     #[doc(hidden)]
-    pub reclaim_delay: Option<Duration>,
+    pub unused_blob_retention: Option<Duration>,
 }
 
 impl UpOptions {

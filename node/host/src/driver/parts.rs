@@ -7,10 +7,10 @@ use crate::clock::MeshClock;
 use crate::diagnostics::Diagnostics;
 use crate::executor::ReplicaContext;
 use crate::executor::jobs::JobContext;
-use crate::executor::reclaim::Reclaimer;
+use crate::executor::reclaim::BlobMaintenanceContext;
 use crate::inbox::ActorHandle;
-use crate::ingress::{IngressHandle, LocalServices, SharedRouteTable};
-use crate::journal::{EventLog, Fault, GuestLogBuffer};
+use crate::ingress::{IngressHandle, LocalReplicaRegistry, SharedRouteTable};
+use crate::journal::{EventLog, FaultCell, GuestLogBuffer};
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, NetworkHandle};
 use crate::queries::ProviderQueries;
@@ -63,10 +63,10 @@ pub struct NodeParts {
     pub clock: MeshClock,
     pub events: EventLog,
     pub logs: Arc<GuestLogBuffer>,
-    pub disk_fault: Fault,
-    pub links_fault: Fault,
+    pub disk_fault: FaultCell,
+    pub link_emulation_fault: FaultCell,
     pub routes: SharedRouteTable,
-    pub services: LocalServices,
+    pub local_replicas: LocalReplicaRegistry,
     pub ingress: IngressHandle,
     pub job_queries: JobQueries,
     pub replica_queries: ReplicaQueries,
@@ -99,9 +99,9 @@ impl NodeParts {
         } = resources;
         let (clock, routes, events) =
             (MeshClock::default(), SharedRouteTable::default(), EventLog::new(actor.id()));
-        let (disk_fault, links_fault) = (Fault::default(), Fault::default());
+        let (disk_fault, links_fault) = (FaultCell::default(), FaultCell::default());
         let observer = events.clone();
-        let services = LocalServices::new(Traffic::new(resources.load_balancer_seed, move |event| {
+        let services = LocalReplicaRegistry::new(Traffic::new(resources.load_balancer_seed, move |event| {
             observer.record_traffic_event(event)
         }));
         let network = NetworkHandle { actor: actor.clone(), net: net.clone(), state: Arc::new(network) };
@@ -134,7 +134,7 @@ impl NodeParts {
             state_dir: gate.folder().to_owned(),
             settings,
             disk_fault: disk_fault.clone(),
-            links_fault: links_fault.clone(),
+            link_emulation_fault: links_fault.clone(),
         };
         Self {
             ingress: IngressHandle::new(actor.clone(), net.clone(), routes.clone(), services.clone()),
@@ -162,9 +162,9 @@ impl NodeParts {
             clock,
             events,
             disk_fault,
-            links_fault,
+            link_emulation_fault: links_fault,
             routes,
-            services,
+            local_replicas: services,
             replica_queries: replicas,
             zone_queries: zones,
             provider_queries,
@@ -179,7 +179,7 @@ impl NodeParts {
             authorizer: self.authorizer.clone(),
             network: self.network.state.clone(),
             routes: self.routes.clone(),
-            services: self.services.clone(),
+            local_replicas: self.local_replicas.clone(),
             providers: self.providers.clone(),
             store_driver: self.store_driver.clone(),
             events: self.events.clone(),
@@ -194,7 +194,7 @@ impl NodeParts {
             net: self.net.clone(),
             providers: self.providers.clone(),
             secrets: self.secrets.clone(),
-            services: self.services.clone(),
+            local_replicas: self.local_replicas.clone(),
             ingress: self.ingress.clone(),
             logs: self.logs.clone(),
             blob_dir: self.authorizer.large_files(),
@@ -211,8 +211,8 @@ impl NodeParts {
         }
     }
 
-    pub fn reclaimer(&self) -> Reclaimer {
-        Reclaimer {
+    pub fn blob_maintenance_context(&self) -> BlobMaintenanceContext {
+        BlobMaintenanceContext {
             actor: self.actor.clone(),
             net: self.net.clone(),
             routes: self.routes.clone(),

@@ -15,7 +15,7 @@ impl NodeGate {
     pub fn serve_streams_for(&self, handle: NodeHandle) {
         let NodeHandle(parts) = handle;
         let queries = Arc::new(parts.query_server());
-        self.attach(AuthorizerHandles {
+        self.attach_node_handles(AuthorizerHandles {
             actor: parts.actor.clone(),
             clock: parts.clock.clone(),
             emulated_links: parts.net.emulated().cloned(),
@@ -40,9 +40,12 @@ fn dispatch_stream(
         }
         StreamKind::Letter => tokio::spawn(messages::receive(parts.actor.inbox().clone(), peer, stream.recv)),
         StreamKind::Secret => tokio::spawn(secrets::serve(parts.secrets.clone(), stream)),
-        StreamKind::Object => {
-            tokio::spawn(stores::serve_objects(parts.store_driver.clone(), peer, stream.send, stream.recv))
-        }
+        StreamKind::Object => tokio::spawn(stores::serve_object_request(
+            parts.store_driver.clone(),
+            peer,
+            stream.send,
+            stream.recv,
+        )),
         _ => return Some(stream),
     };
     None

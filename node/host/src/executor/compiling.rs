@@ -27,8 +27,9 @@ impl Default for CompileOptions {
     }
 }
 
-/// Returns the default cache directory that this user's nodes share. It is in the service manager's cache
-/// directory (systemd.exec(5), `CacheDirectory=`), the user's cache or, for root, the system's cache.
+/// Returns the default directory for the compiled code that this user's nodes share. It is in the service
+/// manager's cache directory (`CacheDirectory=` in systemd.exec(5)), in the user's cache directory or, for
+/// root, in the system's cache directory.
 fn default_shared_cache() -> Option<PathBuf> {
     let variable = |name: &str| std::env::var_os(name);
     let absolute = |path: PathBuf| path.is_absolute().then_some(path);

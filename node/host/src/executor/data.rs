@@ -9,7 +9,7 @@ use orbweave_wasm::{Data, Later};
 use tokio::sync::oneshot;
 
 /// A handle to the key-value data of one slot of exclusive work.
-pub struct SlotData {
+pub struct SlotStoreHandle {
     /// The node's input queue, to which operations are sent.
     pub inbox: Inbox,
     /// The workload that owns the data.
@@ -18,7 +18,7 @@ pub struct SlotData {
     pub slot: u32,
 }
 
-impl SlotData {
+impl SlotStoreHandle {
     fn execute<T>(&self, operation: Operation, extract: fn(Outcome) -> Option<T>) -> Later<T>
     where
         T: Send + 'static,
@@ -27,7 +27,10 @@ impl SlotData {
         async move {
             let (reply, response) = oneshot::channel();
             let stopping = || "the node is stopping".to_owned();
-            inbox.send(Message::SlotData(workload, slot, operation, reply)).await.map_err(|_| stopping())?;
+            inbox
+                .send(Message::SlotStoreOperation(workload, slot, operation, reply))
+                .await
+                .map_err(|_| stopping())?;
             let outcome = response.await.map_err(|_| stopping())??;
             extract(outcome)
                 .ok_or_else(|| "the slot store's response does not match the requested operation".to_owned())
@@ -36,7 +39,7 @@ impl SlotData {
     }
 }
 
-impl Data for SlotData {
+impl Data for SlotStoreHandle {
     fn get(&self, keys: Vec<String>) -> Later<Vec<Option<Vec<u8>>>> {
         self.execute(Operation::Get(keys), |outcome| match outcome {
             Outcome::Values(values) => Some(values),

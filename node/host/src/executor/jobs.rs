@@ -22,7 +22,7 @@ use orbweave_providers::NodeProviders;
 use orbweave_wasm::{
     CallError, HostBindings, InstanceLimits, Output, OutputError, Program, Runtime, Service, Stdio, Written,
 };
-use output::{OutputLimitExceeded, PackFile};
+use output::{BatchOutputFile, OutputLimitExceeded};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -33,13 +33,12 @@ use tokio::task::AbortHandle;
 const OUTPUT_IN_MEMORY_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of bytes of task input that a batch keeps in memory.
 const INPUT_IN_MEMORY_BYTES_MAX: u64 = 64 << 20;
-/// The name of the environment variable that holds the job's name. Together with the task number, it
-/// identifies a task. Both stay the same when the task is retried, so that systems that the task writes to
-/// can recognize a retry.
+/// The name of the environment variable that passes the job's name to a task. The job name and task number
+/// identify a task and stay the same across retries, so external systems can use them to recognize a retry.
 const JOB_NAME_ENV_VAR: &str = "ORBWEAVE_JOB";
 const TASK_NUMBER_ENV_VAR: &str = "ORBWEAVE_TASK";
 
-type ServiceCache = program_cache::ProgramCache<Service>;
+type JobProgramCache = program_cache::ProgramCache<Service>;
 
 /// Handles to the subsystems of the node that a job's tasks use.
 #[derive(Clone)]
@@ -57,7 +56,7 @@ pub struct BatchExecutor {
     runtime: Arc<Runtime>,
     context: JobContext,
     running_batches: BTreeMap<(WorkloadName, u32), AbortHandle>,
-    program_cache: ServiceCache,
+    program_cache: JobProgramCache,
 }
 
 impl BatchExecutor {
@@ -67,7 +66,7 @@ impl BatchExecutor {
             runtime,
             context: handle,
             running_batches: BTreeMap::new(),
-            program_cache: ServiceCache::default(),
+            program_cache: JobProgramCache::default(),
         }
     }
 
@@ -103,7 +102,7 @@ impl BatchExecutor {
 async fn run_batch(
     runtime: &Arc<Runtime>,
     handle: &JobContext,
-    programs: &ServiceCache,
+    programs: &JobProgramCache,
     lot: RunLot,
 ) -> Result<LotOutput, String> {
     let service = load_program(runtime, handle, programs, &lot).await?;
@@ -111,14 +110,14 @@ async fn run_batch(
     let inputs = match &lot.input {
         LotInput::None => vec![TaskInput::from(Bytes::new()); lot.tasks.len()],
         LotInput::Given(pack) => {
-            ensure_blob(handle, *pack, &lot).await?;
+            fetch_blob_if_missing(handle, *pack, &lot).await?;
             let bytes = handle.net.blob(pack.hash).await.map_err(|e| e.to_string())?;
             let bytes =
                 bytes.ok_or_else(|| format!("blob {} is missing from this node", pack.hash.short()))?;
             let inputs = Inputs::decode(&bytes).map_err(|e| e.to_string())?;
             inputs.tasks.into_iter().map(|input| Bytes::from(Vec::from(input)).into()).collect()
         }
-        LotInput::Written(packs) => inputs_from_outputs(handle, packs, &lot).await?,
+        LotInput::Written(packs) => task_inputs_from_job_outputs(handle, packs, &lot).await?,
     };
     if inputs.len() != lot.tasks.len() {
         return Err(format!(
@@ -129,12 +128,12 @@ async fn run_batch(
         ));
     }
     let folder = handle.blob_dir.clone();
-    let pack = PackFile::new(&folder, lot.tasks.len(), lot.outputs_bytes_max);
+    let pack = BatchOutputFile::new(&folder, lot.tasks.len(), lot.outputs_bytes_max);
     let running = RunningBatch {
         service,
         context: handle,
         spill_dir: folder,
-        output_pack: Arc::new(Mutex::new(pack)),
+        combined_output_file: Arc::new(Mutex::new(pack)),
         batch: &lot,
     };
     let running_ref = &running;
@@ -147,7 +146,7 @@ async fn run_batch(
         failed += u32::from(!succeeded?);
     }
     drop(results);
-    let RunningBatch { output_pack: pack, .. } = running;
+    let RunningBatch { combined_output_file: pack, .. } = running;
     let pack =
         Arc::into_inner(pack).ok_or("cannot store the batch's output: a task is still writing to it")?;
     let output = pack.into_inner().unwrap_or_else(PoisonError::into_inner).store_as_blob(&handle.net).await?;
@@ -156,23 +155,23 @@ async fn run_batch(
 
 /// Converts the output of another job into task inputs: one input for each task, or a single concatenated
 /// input if the batch has only one task.
-async fn inputs_from_outputs(
+async fn task_inputs_from_job_outputs(
     handle: &JobContext,
     packs: &[Pack],
     batch: &RunLot,
 ) -> Result<Vec<TaskInput>, String> {
     let (mut inputs, mut memory_budget) = (Vec::new(), INPUT_IN_MEMORY_BYTES_MAX);
     for pack in packs {
-        ensure_blob(handle, *pack, batch).await?;
+        fetch_blob_if_missing(handle, *pack, batch).await?;
         let remaining = memory_budget.checked_sub(pack.size);
         memory_budget = remaining.unwrap_or(memory_budget);
-        inputs.extend(input::inputs_from_pack(&handle.net, *pack, remaining.is_some()).await?);
+        inputs.extend(input::task_inputs_from_batch_output(&handle.net, *pack, remaining.is_some()).await?);
     }
     Ok(if batch.tasks.len() == 1 { vec![TaskInput::concat(inputs)] } else { inputs })
 }
 
 /// Fetches a blob unless it is already stored locally.
-async fn ensure_blob(handle: &JobContext, pack: Pack, batch: &RunLot) -> Result<(), String> {
+async fn fetch_blob_if_missing(handle: &JobContext, pack: Pack, batch: &RunLot) -> Result<(), String> {
     let net = &handle.net;
     if net.has_blob(pack.hash).await.map_err(|e| e.to_string())? {
         return Ok(());
@@ -185,7 +184,7 @@ async fn ensure_blob(handle: &JobContext, pack: Pack, batch: &RunLot) -> Result<
 async fn load_program(
     runtime: &Arc<Runtime>,
     handle: &JobContext,
-    ready: &ServiceCache,
+    ready: &JobProgramCache,
     batch: &RunLot,
 ) -> Result<Service, String> {
     let statement = batch.release.statement();
@@ -198,7 +197,7 @@ async fn load_program(
     if let Some(service) = ready.get(&key) {
         return Ok(service);
     }
-    ensure_blob(handle, Pack { hash: statement.blake3, size: statement.size }, batch).await?;
+    fetch_blob_if_missing(handle, Pack { hash: statement.blake3, size: statement.size }, batch).await?;
     let loaded = load_component(runtime, &handle.net, &batch.release).await?;
     let limits = InstanceLimits {
         memory_bytes: batch.memory_bytes,
@@ -223,7 +222,7 @@ struct RunningBatch<'a> {
     context: &'a JobContext,
     /// Directory for outputs that are too large for memory.
     spill_dir: PathBuf,
-    output_pack: Arc<Mutex<PackFile>>,
+    combined_output_file: Arc<Mutex<BatchOutputFile>>,
     batch: &'a RunLot,
 }
 
@@ -289,7 +288,7 @@ impl RunningBatch<'_> {
         end: TaskOutput,
         outputs: [Written; 2],
     ) -> Result<bool, String> {
-        let (pack, total_max) = (Arc::clone(&self.output_pack), self.batch.outputs_bytes_max);
+        let (pack, total_max) = (Arc::clone(&self.combined_output_file), self.batch.outputs_bytes_max);
         let append = move || {
             let mut pack = pack.lock().unwrap_or_else(PoisonError::into_inner);
             let added = pack.append_task_output(number, &end, outputs)?;

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 /// Time for which the lease watchdog thread sleeps when there are no leases.
 const WATCHDOG_IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// Interval at which the watchdog tries again to stop an instance whose lease has expired, in case the
-/// instance was still starting at the previous attempt.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between the watchdog's attempts to stop an instance whose lease has expired. The attempt is
+/// repeated because the instance may still have been starting.
+const EXPIRED_LEASE_RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Capacity of the queue of lease updates. The thread consumes each update immediately.
 const UPDATE_QUEUE_CAPACITY: usize = 64;
@@ -38,7 +38,7 @@ impl ExclusiveInstances {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn set_leased(&self, deadlines: &LeaseDeadlines) {
+    fn set_leased_instances(&self, deadlines: &LeaseDeadlines) {
         self.lock_instances().leased_instances = deadlines.keys().copied().collect();
     }
 
@@ -100,14 +100,14 @@ impl LeaseWatchdog {
     /// Updates the lease expiry times of all instances.
     pub fn set_deadlines(&mut self, deadlines: LeaseDeadlines) {
         if deadlines != self.deadlines {
-            self.running_instances.set_leased(&deadlines);
+            self.running_instances.set_leased_instances(&deadlines);
             self.deadlines.clone_from(&deadlines);
             let _ = self.deadline_sender.send(deadlines);
         }
     }
 
     /// Returns the instances that the watchdog has stopped since the previous call.
-    pub fn take_stopped(&self) -> BTreeSet<InstanceId> {
+    pub fn take_stopped_instances(&self) -> BTreeSet<InstanceId> {
         std::mem::take(&mut *self.stopped_instances.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -132,7 +132,11 @@ fn run_watchdog(
         }
         let next = deadlines.values().filter(|until| **until > now).min();
         let next = next.map_or(WATCHDOG_IDLE_TIMEOUT, |until| clock.duration_until(*until));
-        match changes.recv_timeout(if needs_recheck { next.min(RECHECK_INTERVAL) } else { next }) {
+        match changes.recv_timeout(if needs_recheck {
+            next.min(EXPIRED_LEASE_RECHECK_INTERVAL)
+        } else {
+            next
+        }) {
             Ok(newer) => {
                 // Stop released instances here, or they could keep running until the node's earlier writes
                 // reach the disk.
@@ -161,7 +165,8 @@ mod tests {
         let (instance, at) = ends.recv_timeout(Duration::from_secs(60)).unwrap();
         assert!(instance == InstanceId(1) && at >= first);
         // The thread records the instance after stopping it. The other instance keeps running.
-        let ended = std::iter::repeat_with(|| leases.take_stopped()).find(|ended| !ended.is_empty());
+        let ended =
+            std::iter::repeat_with(|| leases.take_stopped_instances()).find(|ended| !ended.is_empty());
         assert_eq!(ended, Some([InstanceId(1)].into()));
         leases.set_deadlines([(InstanceId(2), until(3_600_000))].into());
         assert!(ends.try_iter().all(|(instance, _)| instance == InstanceId(1)));

@@ -1,7 +1,7 @@
 //! Guest messaging: passes published messages to the node, and delivers the node's messages to guests.
 
 use crate::inbox::{ActorHandle, Message as ActorMessage, Publisher};
-use crate::ingress::LocalServices;
+use crate::ingress::LocalReplicaRegistry;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use orbweave_core::Input;
@@ -22,9 +22,9 @@ use tokio::task::JoinSet;
 
 /// Maximum total size of published messages that are not durable yet, in KiB. Further publishers wait.
 const PENDING_PUBLISH_KIB_MAX: usize = 64 * 1024;
-/// Minimum size, in KiB, that a message counts towards the limit on pending publications. This limits the
-/// number of pending messages to 1,024.
-const COUNTED_MESSAGE_KIB_MIN: usize = 64;
+/// Minimum size, in KiB, that is charged for each published message until it is durable. It limits the number
+/// of pending messages to 1,024.
+const CHARGED_KIB_PER_MESSAGE_MIN: usize = 64;
 
 type MessagingResult<T> = Result<T, MessagingError>;
 
@@ -34,7 +34,7 @@ pub struct Messages(Arc<MessagingState>);
 
 struct MessagingState {
     actor: ActorHandle,
-    services: LocalServices,
+    local_replicas: LocalReplicaRegistry,
     publish_permits: Arc<Semaphore>,
     /// The requests that await a reply, by reply address.
     pending_replies: Mutex<BTreeMap<String, oneshot::Sender<Message>>>,
@@ -42,10 +42,10 @@ struct MessagingState {
 
 impl Messages {
     /// Creates the messaging state, with no pending messages or requests.
-    pub fn new(actor: ActorHandle, services: LocalServices) -> Self {
+    pub fn new(actor: ActorHandle, services: LocalReplicaRegistry) -> Self {
         Self(Arc::new(MessagingState {
             actor,
-            services,
+            local_replicas: services,
             publish_permits: Arc::new(Semaphore::new(PENDING_PUBLISH_KIB_MAX)),
             pending_replies: Mutex::default(),
         }))
@@ -82,8 +82,8 @@ impl Messages {
         }
         let service = self
             .0
-            .services
-            .service(&workload, slot, instance)
+            .local_replicas
+            .find_replica(&workload, slot, instance)
             .ok_or("the instance that should receive the message has stopped")?;
         let delivered = service.deliver(id.to_string(), message, service.call_time()).await;
         delivered.map_err(|error| error.to_string())
@@ -124,7 +124,7 @@ impl WorkloadMessaging {
             return Err(to_messaging_error(PublishError::TooLong { len }));
         }
         let stopping = || MessagingError::Unavailable("the node is stopping".to_owned());
-        let kib = len.div_ceil(1024).max(COUNTED_MESSAGE_KIB_MIN) as u32;
+        let kib = len.div_ceil(1024).max(CHARGED_KIB_PER_MESSAGE_MIN) as u32;
         let permit = Arc::clone(&self.messages.0.publish_permits)
             .acquire_many_owned(kib)
             .await
@@ -145,7 +145,12 @@ impl WorkloadMessaging {
         Ok(ReplyInbox { messages: self.messages.clone(), address, receiver })
     }
 
-    async fn request_reply(self, topic: String, body: Vec<u8>, within: Duration) -> MessagingResult<Message> {
+    async fn send_request_and_await_reply(
+        self,
+        topic: String,
+        body: Vec<u8>,
+        within: Duration,
+    ) -> MessagingResult<Message> {
         let mut replies = self.new_reply_inbox()?;
         let mut request = Publication::new(self.workload.clone(), topic, body);
         // The request is useless after the timeout, so it expires then.
@@ -187,7 +192,7 @@ impl Messaging for WorkloadMessaging {
         body: Vec<u8>,
         within: Duration,
     ) -> BoxFuture<'static, MessagingResult<Message>> {
-        let reply = self.clone().request_reply(topic, body, within);
+        let reply = self.clone().send_request_and_await_reply(topic, body, within);
         let runtime = self.runtime.clone();
         async move { run_on_runtime(&runtime, reply).await }.boxed()
     }

@@ -15,10 +15,10 @@ pub use compiling::CompileOptions;
 use crate::clock::wall_now;
 use crate::disk::check_free_space;
 use crate::inbox::ActorHandle;
-use crate::ingress::{IngressHandle, LocalServices};
+use crate::ingress::{IngressHandle, LocalReplicaRegistry};
 use crate::journal::GuestLogBuffer;
 use crate::secrets::{self, SecretsHandle};
-use data::SlotData;
+use data::SlotStoreHandle;
 use leases::ExclusiveInstances;
 use messaging::Messages;
 use orbweave_api::log::LogEntry;
@@ -41,11 +41,11 @@ use std::time::Duration;
 use tokio::task::AbortHandle;
 
 /// Memory limit of an instance whose manifest specifies none.
-const MEMORY_DEFAULT_BYTES: u64 = 128 << 20;
+const INSTANCE_MEMORY_DEFAULT_BYTES: u64 = 128 << 20;
 
 /// Base timeout for fetching a component. One second is added for every `FETCH_BYTES_PER_S_MIN` bytes of the
 /// component's size.
-const FETCH_BASE_TIMEOUT: Duration = Duration::from_secs(60);
+const COMPONENT_FETCH_BASE_TIMEOUT: Duration = Duration::from_secs(60);
 const FETCH_BYTES_PER_S_MIN: u64 = 64 * 1024;
 /// Maximum time to wait for calls in progress when the node stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -57,7 +57,7 @@ pub struct ReplicaContext {
     pub net: Net,
     pub providers: NodeProviders,
     pub secrets: SecretsHandle,
-    pub services: LocalServices,
+    pub local_replicas: LocalReplicaRegistry,
     /// The ingress, through which replicas call other workloads.
     pub ingress: IngressHandle,
     pub logs: Arc<GuestLogBuffer>,
@@ -71,7 +71,7 @@ pub struct Executor {
     context: ReplicaContext,
     instance_tasks: BTreeMap<InstanceId, (AbortHandle, Arc<AtomicBool>)>,
     exclusive_instances: ExclusiveInstances,
-    messages: Messages,
+    guest_messaging: Messages,
 }
 
 /// The shared resources and grants that an instance is started with.
@@ -89,12 +89,12 @@ impl Executor {
             context: handle,
             instance_tasks: BTreeMap::new(),
             exclusive_instances: exclusive,
-            messages,
+            guest_messaging: messages,
         }
     }
 
     /// Fetches a component unless it is already stored locally.
-    pub fn fetch(&self, hash: Hash, size: u64, providers: Vec<NodeId>) {
+    pub fn fetch_component_in_background(&self, hash: Hash, size: u64, providers: Vec<NodeId>) {
         let handle = self.context.clone();
         tokio::spawn(async move {
             let outcome = fetch_component(&handle, hash, size, &providers).await;
@@ -103,7 +103,7 @@ impl Executor {
     }
 
     /// Compiles a locally stored component in advance, and caches the result.
-    pub fn prepare(&self, release: Release) {
+    pub fn precompile_component(&self, release: Release) {
         let (runtime, handle) = (Arc::clone(&self.runtime), self.context.clone());
         tokio::spawn(async move {
             // A failure is reported with its reason when the component is actually started.
@@ -122,7 +122,7 @@ impl Executor {
         // Grant before compiling, because a later record may have changed the grants by the time compilation
         // ends.
         let providers = handle.providers.grant(start.workload.as_str(), &uses);
-        let resources = (running.clone(), self.messages.clone(), providers, uses);
+        let resources = (running.clone(), self.guest_messaging.clone(), providers, uses);
         let stopped = Arc::new(AtomicBool::new(false));
         let stop = Arc::clone(&stopped);
         let task = tokio::spawn(async move {
@@ -132,7 +132,7 @@ impl Executor {
                     report_event(&handle, instance, ExecutorEvent::Running).await;
                     let Some(path) = path else { return };
                     let reason = health::monitor_until_failure(&service, &workload, &path).await;
-                    handle.services.remove_service(instance);
+                    handle.local_replicas.unregister_replica(instance);
                     reason
                 }
                 Err(reason) => reason,
@@ -150,12 +150,12 @@ impl Executor {
             stop.store(true, Ordering::SeqCst);
             task.abort();
         }
-        self.context.services.remove_service(instance);
+        self.context.local_replicas.unregister_replica(instance);
         self.exclusive_instances.stop(instance);
     }
 
     /// Stops all instances, and waits until calls in progress complete or time out.
-    pub async fn finish(&mut self) {
+    pub async fn shut_down(&mut self) {
         self.stop_all();
         let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, self.runtime.finish()).await;
     }
@@ -167,7 +167,7 @@ impl Executor {
             task.abort();
         }
         self.exclusive_instances.stop_all();
-        self.context.services.remove_all_services();
+        self.context.local_replicas.unregister_all_replicas();
     }
 }
 
@@ -182,7 +182,7 @@ async fn fetch_component(
     }
     check_free_space(&handle.blob_dir, size)?;
     // Received data is kept, so the next attempt resumes a slow fetch.
-    let time_limit = FETCH_BASE_TIMEOUT + Duration::from_secs(size / FETCH_BYTES_PER_S_MIN);
+    let time_limit = COMPONENT_FETCH_BASE_TIMEOUT + Duration::from_secs(size / FETCH_BYTES_PER_S_MIN);
     match tokio::time::timeout(time_limit, handle.net.fetch_blob(hash, size, providers)).await {
         Ok(fetched) => fetched.map_err(|e| e.to_string()),
         Err(_) => Err(format!("the fetch timed out after {} s", time_limit.as_secs())),
@@ -226,14 +226,18 @@ async fn start_instance(
     report_event(handle, start.instance, compiled).await;
 
     let limits = InstanceLimits {
-        memory_bytes: if start.memory_bytes == 0 { MEMORY_DEFAULT_BYTES } else { start.memory_bytes },
+        memory_bytes: if start.memory_bytes == 0 {
+            INSTANCE_MEMORY_DEFAULT_BYTES
+        } else {
+            start.memory_bytes
+        },
         call_time: if start.call_time.is_zero() { Duration::from_secs(30) } else { start.call_time },
         concurrent: start.concurrency.clamp(1, orbweave_wasm::limit::INSTANCES_MAX),
     };
     // Only exclusive work has slot data, because other replicas may also be running on another node.
     let data = start.exclusive.then(|| {
         let (inbox, workload) = (handle.actor.inbox().clone(), start.workload.clone());
-        Arc::new(SlotData { inbox, workload, slot: start.slot }) as Arc<dyn Data>
+        Arc::new(SlotStoreHandle { inbox, workload, slot: start.slot }) as Arc<dyn Data>
     });
     let links = links::create_links(&handle.ingress, &start.links);
     let mut bindings = HostBindings::default();
@@ -263,18 +267,18 @@ async fn start_instance(
     if let Some(path) = &start.health {
         health::check(&service, &start.workload, path).await?;
     }
-    handle.services.add_service(start.workload, start.slot, start.instance, service.clone());
+    handle.local_replicas.register_replica(start.workload, start.slot, start.instance, service.clone());
     // An abort cannot take effect between the last await and this point. A concurrent stop either saw the
     // service, or its flag is visible here.
     if stopped.load(Ordering::SeqCst) {
-        handle.services.remove_service(start.instance);
+        handle.local_replicas.unregister_replica(start.instance);
         exclusive.stop(start.instance);
     }
     Ok(service)
 }
 
-/// Creates the sink for a service's log output. The sink lives as long as the service, and holds `pins` so
-/// that the secrets it redacts from the output stay available.
+/// Creates the sink for a replica's log output, which redacts secrets. The sink holds the guards in `pins`,
+/// which keep those secrets in memory for as long as the replica runs.
 fn create_log_sink(handle: &ReplicaContext, start: &Start, pins: impl Send + Sync + 'static) -> LogChunkSink {
     let (handle, workload, instance) = (handle.clone(), start.workload.clone(), start.instance);
     Arc::new(move |mut chunk| {

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 /// Default time for which unreferenced blobs and compiled components stay on disk. `--reclaim-after`
 /// overrides it.
-pub const RECLAIM_DELAY_DEFAULT: Duration = Duration::from_secs(3_600);
+pub const UNUSED_BLOB_RETENTION_DEFAULT: Duration = Duration::from_secs(3_600);
 /// Minimum and maximum interval between garbage collections.
 const GC_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
 /// Minimum and maximum interval between checks for missing blobs.
@@ -28,7 +28,7 @@ const FETCH_RETRY_BACKOFF: Backoff =
     Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(600) };
 
 /// The handles that the background tasks use to delete unused blobs and to fetch missing blobs.
-pub struct Reclaimer {
+pub struct BlobMaintenanceContext {
     pub actor: ActorHandle,
     pub net: Net,
     pub routes: SharedRouteTable,
@@ -38,7 +38,7 @@ pub struct Reclaimer {
 
 /// Starts the background tasks that delete unused blobs and fetch missing blobs. The tasks stop with the
 /// node.
-pub fn spawn_blob_maintenance(handle: Reclaimer, runtime: Arc<Runtime>, grace: Duration) {
+pub fn spawn_blob_maintenance(handle: BlobMaintenanceContext, runtime: Arc<Runtime>, grace: Duration) {
     tokio::spawn(async move {
         tokio::select! {
             _ = collect_garbage(&handle, runtime, grace) => {}
@@ -48,7 +48,11 @@ pub fn spawn_blob_maintenance(handle: Reclaimer, runtime: Arc<Runtime>, grace: D
     });
 }
 
-async fn collect_garbage(handle: &Reclaimer, runtime: Arc<Runtime>, grace: Duration) -> Option<()> {
+async fn collect_garbage(
+    handle: &BlobMaintenanceContext,
+    runtime: Arc<Runtime>,
+    grace: Duration,
+) -> Option<()> {
     let started = Instant::now();
     loop {
         sleep((grace / 4).clamp(GC_INTERVAL_RANGE.0, GC_INTERVAL_RANGE.1)).await;
@@ -61,7 +65,7 @@ async fn collect_garbage(handle: &Reclaimer, runtime: Arc<Runtime>, grace: Durat
         // After a long stop every compiled component looks unused until its workload has started.
         let unused_for = if started.elapsed() >= grace { grace } else { Duration::MAX };
         let runtime = Arc::clone(&runtime);
-        tokio::task::spawn_blocking(move || runtime.reclaim_cache(&live, unused_for)).await.ok()?;
+        tokio::task::spawn_blocking(move || runtime.prune_code_cache(&live, unused_for)).await.ok()?;
     }
 }
 
@@ -71,9 +75,9 @@ struct FetchRetry {
     delay: Duration,
 }
 
-/// Fetches the components of which this node should keep a spare copy, and replaces damaged blobs, one at a
-/// time.
-async fn fetch_missing_blobs(handle: &Reclaimer) -> Option<()> {
+/// Fetches missing blobs one at a time: this node's spare copies of components, and replacements for damaged
+/// blobs.
+async fn fetch_missing_blobs(handle: &BlobMaintenanceContext) -> Option<()> {
     let mut changes = handle.routes.subscribe();
     let mut retries: BTreeMap<Hash, FetchRetry> = BTreeMap::new();
     let (mut spares, mut providers) = (BTreeMap::new(), Vec::new());
@@ -120,7 +124,7 @@ async fn fetch_missing_blobs(handle: &Reclaimer) -> Option<()> {
 }
 
 async fn fetch_blob_if_missing(
-    handle: &Reclaimer,
+    handle: &BlobMaintenanceContext,
     hash: Hash,
     size: u64,
     providers: &[NodeId],

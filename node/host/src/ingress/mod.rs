@@ -4,7 +4,7 @@ mod routes;
 mod services;
 
 pub use routes::SharedRouteTable;
-pub use services::LocalServices;
+pub use services::LocalReplicaRegistry;
 
 use crate::inbox::ActorHandle;
 use orbweave_ingress::invoke::{self, Called, Values};
@@ -30,12 +30,17 @@ struct Inner {
     actor: ActorHandle,
     net: Net,
     routes: SharedRouteTable,
-    services: LocalServices,
+    local_replicas: LocalReplicaRegistry,
 }
 
 impl IngressHandle {
-    pub fn new(actor: ActorHandle, net: Net, routes: SharedRouteTable, services: LocalServices) -> Self {
-        Self(Arc::new(Inner { actor, net, routes, services }))
+    pub fn new(
+        actor: ActorHandle,
+        net: Net,
+        routes: SharedRouteTable,
+        services: LocalReplicaRegistry,
+    ) -> Self {
+        Self(Arc::new(Inner { actor, net, routes, local_replicas: services }))
     }
 }
 
@@ -132,7 +137,7 @@ impl Mesh for IngressHandle {
     }
 
     fn local(&self, workload: &WorkloadName) -> Option<Service> {
-        self.0.services.local_service(workload)
+        self.0.local_replicas.select_local_replica(workload)
     }
 
     async fn open(&self, peer: NodeId, kind: StreamKind) -> Result<(SendStream, RecvStream), String> {
@@ -140,6 +145,6 @@ impl Mesh for IngressHandle {
     }
 
     fn traffic(&self) -> &Arc<Traffic> {
-        self.0.services.traffic()
+        self.0.local_replicas.traffic()
     }
 }

@@ -10,19 +10,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The registry of replicas that run on this node, keyed by workload and slot. Clones share the registry.
 #[derive(Clone)]
-pub struct LocalServices(Arc<Inner>);
+pub struct LocalReplicaRegistry(Arc<Inner>);
 
 struct Inner {
-    services: ArcSwap<BTreeMap<(WorkloadName, u32), (InstanceId, Service)>>,
+    replicas_by_slot: ArcSwap<BTreeMap<(WorkloadName, u32), (InstanceId, Service)>>,
     round_robin_counter: AtomicU64,
     traffic: Arc<Traffic>,
 }
 
-impl LocalServices {
+impl LocalReplicaRegistry {
     /// Creates an empty registry, which reports each new replica to `traffic`.
     pub fn new(traffic: Arc<Traffic>) -> Self {
         Self(Arc::new(Inner {
-            services: ArcSwap::default(),
+            replicas_by_slot: ArcSwap::default(),
             round_robin_counter: AtomicU64::new(0),
             traffic,
         }))
@@ -33,9 +33,10 @@ impl LocalServices {
         &self.0.traffic
     }
 
-    /// Returns a local service of this workload, in round-robin order if there are several.
-    pub fn local_service(&self, workload: &WorkloadName) -> Option<Service> {
-        let services = self.0.services.load();
+    /// Returns a replica of the workload that runs on this node. If there are several, selects them in
+    /// round-robin order.
+    pub fn select_local_replica(&self, workload: &WorkloadName) -> Option<Service> {
+        let services = self.0.replicas_by_slot.load();
         let first = (workload.clone(), 0);
         let mut matching = services.range(first..).take_while(|((name, _), _)| name == workload);
         let count = matching.clone().count() as u64;
@@ -48,37 +49,44 @@ impl LocalServices {
 
     /// Returns the functions that a workload exports, if it runs on this node.
     pub fn exported_functions(&self, workload: &WorkloadName) -> Vec<String> {
-        let service = self.local_service(workload);
+        let service = self.select_local_replica(workload);
         service.iter().flat_map(|service| &service.exports().functions).map(ToString::to_string).collect()
     }
 
-    /// Registers a running service.
-    pub fn add_service(&self, workload: WorkloadName, slot: u32, instance: InstanceId, service: Service) {
+    /// Registers a replica that has started on this node, so that it receives calls.
+    pub fn register_replica(
+        &self,
+        workload: WorkloadName,
+        slot: u32,
+        instance: InstanceId,
+        service: Service,
+    ) {
         self.traffic().service_started(&workload);
-        self.0.services.rcu(|services| {
+        self.0.replicas_by_slot.rcu(|services| {
             let mut services = BTreeMap::clone(services);
             services.insert((workload.clone(), slot), (instance, service.clone()));
             services
         });
     }
 
-    /// Removes a service, so that it receives no more calls.
-    pub fn remove_service(&self, instance: InstanceId) {
-        self.0.services.rcu(|services| {
+    /// Unregisters a replica, so that it receives no more calls.
+    pub fn unregister_replica(&self, instance: InstanceId) {
+        self.0.replicas_by_slot.rcu(|services| {
             let mut services = BTreeMap::clone(services);
             services.retain(|_, (id, _)| *id != instance);
             services
         });
     }
 
-    /// Removes all services.
-    pub fn remove_all_services(&self) {
-        self.0.services.store(Arc::default());
+    /// Unregisters all replicas.
+    pub fn unregister_all_replicas(&self) {
+        self.0.replicas_by_slot.store(Arc::default());
     }
 
-    /// Returns the service of the given instance, if it is running.
-    pub fn service(&self, workload: &WorkloadName, slot: u32, instance: InstanceId) -> Option<Service> {
-        let services = self.0.services.load();
+    /// Returns the handle for calling a specific replica, or `None` if that replica is not running on this
+    /// node.
+    pub fn find_replica(&self, workload: &WorkloadName, slot: u32, instance: InstanceId) -> Option<Service> {
+        let services = self.0.replicas_by_slot.load();
         let (running, service) = services.get(&(workload.clone(), slot))?;
         (*running == instance).then(|| service.clone())
     }

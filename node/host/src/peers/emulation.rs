@@ -2,7 +2,7 @@
 
 use crate::clock::wall_now;
 use crate::inbox::ActorHandle;
-use crate::journal::Fault;
+use crate::journal::FaultCell;
 use orbweave_core::Node;
 use orbweave_input::manifest::{ManifestError, links};
 use orbweave_links::{Member, Plan};
@@ -20,14 +20,14 @@ const FILE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone)]
 pub struct LinksFile {
     path: PathBuf,
-    stamp: FileStamp,
+    last_read_metadata: FileChangeMetadata,
     link_plan: Plan,
 }
 
 /// File metadata that is used to detect changes: inode, length and change time.
-type FileStamp = Option<[u64; 4]>;
+type FileChangeMetadata = Option<[u64; 4]>;
 
-fn read_file_stamp(path: &Path) -> FileStamp {
+fn read_file_change_metadata(path: &Path) -> FileChangeMetadata {
     let meta = std::fs::metadata(path).ok()?;
     Some([meta.ino(), meta.len(), meta.ctime().cast_unsigned(), meta.ctime_nsec().cast_unsigned()])
 }
@@ -35,8 +35,8 @@ fn read_file_stamp(path: &Path) -> FileStamp {
 impl LinksFile {
     /// Reads and parses the file at `path`.
     pub fn read(path: &Path) -> Result<Self, ManifestError> {
-        let stamp = read_file_stamp(path);
-        Ok(Self { path: path.to_owned(), stamp, link_plan: links::read(path)? })
+        let stamp = read_file_change_metadata(path);
+        Ok(Self { path: path.to_owned(), last_read_metadata: stamp, link_plan: links::read(path)? })
     }
 
     /// Returns the path of the file.
@@ -52,7 +52,7 @@ impl LinksFile {
 
     /// Reloads the link emulation file whenever it changes, until the node stops. Ignores an unreadable file,
     /// and also an empty file, because many programs truncate a file before they write it.
-    pub(crate) async fn watch_for_changes(mut self, actor: ActorHandle, net: Net, fault: Fault) {
+    pub(crate) async fn watch_for_changes(mut self, actor: ActorHandle, net: Net, fault: FaultCell) {
         let Some(links) = net.emulated().cloned() else { return };
         loop {
             tokio::select! {
@@ -60,15 +60,15 @@ impl LinksFile {
                 () = actor.stopped() => return,
             }
             links.out_of_contact().into_iter().for_each(|peer| net.hang_up(peer));
-            let (path, before) = (self.path.clone(), self.stamp);
+            let (path, before) = (self.path.clone(), self.last_read_metadata);
             let reload = move || {
-                let found = read_file_stamp(&path);
+                let found = read_file_change_metadata(&path);
                 let is_updated = found != before && found.is_none_or(|[_, length, ..]| length > 0);
                 is_updated.then(|| (found, links::read(&path)))
             };
             let Ok(changed) = spawn_blocking(reload).await else { return };
             let Some((found, read)) = changed else { continue };
-            self.stamp = found;
+            self.last_read_metadata = found;
             match read {
                 Ok(plan) => {
                     tracing::info!("reloaded the emulated links from {}", self.path.display());

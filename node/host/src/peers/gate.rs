@@ -35,11 +35,11 @@ pub struct NodeGate {
     fetchable_job_blobs: Mutex<BTreeSet<Hash>>,
     /// A lock that is held while the ticket file is updated, so that no use of a ticket is lost or counted
     /// twice.
-    ticket_lock: Arc<Mutex<()>>,
+    ticket_file_lock: Arc<Mutex<()>>,
     /// An in-memory copy of the ticket file, kept so that unauthenticated peers cannot cause disk reads.
     issued_tickets: ArcSwap<TicketBook>,
     /// Peers that have presented a valid certificate since the node started.
-    admitted_peers: Mutex<BTreeSet<NodeId>>,
+    authenticated_peers: Mutex<BTreeSet<NodeId>>,
     node_handles: OnceLock<AuthorizerHandles>,
 }
 
@@ -64,7 +64,7 @@ impl NodeGate {
     ) -> Arc<Self> {
         Arc::new(Self {
             issued_tickets: ArcSwap::from_pointee(TicketFile::new(&dir).read().unwrap_or_default()),
-            admitted_peers: Mutex::default(),
+            authenticated_peers: Mutex::default(),
             dir,
             mesh_id: mesh,
             genesis,
@@ -72,13 +72,13 @@ impl NodeGate {
             authority: ArcSwap::from_pointee(authority),
             fetchable_components: ArcSwap::default(),
             fetchable_job_blobs: Mutex::default(),
-            ticket_lock: Arc::default(),
+            ticket_file_lock: Arc::default(),
             node_handles: OnceLock::new(),
         })
     }
 
     /// Connects the authorizer to the running node. Later calls have no effect.
-    pub(crate) fn attach(&self, attachment: AuthorizerHandles) {
+    pub(crate) fn attach_node_handles(&self, attachment: AuthorizerHandles) {
         let _ = self.node_handles.set(attachment);
     }
 
@@ -134,8 +134,8 @@ impl NodeGate {
 
     /// Returns whether the peer has presented a valid certificate since this node started, even if the peer
     /// then refused the link.
-    pub(crate) fn was_admitted(&self, peer: NodeId) -> bool {
-        self.admitted_peers.lock().unwrap_or_else(PoisonError::into_inner).contains(&peer)
+    pub(crate) fn has_peer_authenticated(&self, peer: NodeId) -> bool {
+        self.authenticated_peers.lock().unwrap_or_else(PoisonError::into_inner).contains(&peer)
     }
 
     /// Allows members to fetch a job's blob or, if `with_members` is false, withdraws that permission.
@@ -165,7 +165,7 @@ impl NodeGate {
         let token = random_bytes().map_err(|e| e.to_string())?;
         let expires = wall_now() + ttl;
         let file = TicketFile::new(&self.dir);
-        let _guard = self.ticket_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.ticket_file_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let mut tickets = file.read()?;
         tickets.prune(wall_now());
         tickets.issue(token, uses, expires).map_err(|e| e.to_string())?;
@@ -177,7 +177,7 @@ impl NodeGate {
 
 impl Gate for NodeGate {
     fn hello(&self) -> Vec<u8> {
-        let (certificate, now) = (self.certificate.load().to_vec(), Some(self.reported_time()));
+        let (certificate, now) = (self.certificate.load().to_vec(), Some(self.time_reported_to_peers()));
         Hello { protocol: PROTOCOL_VERSION, mesh: self.mesh_id, certificate, now }.encode()
     }
 
@@ -194,8 +194,9 @@ impl Gate for NodeGate {
         if let Some(peer_time) = hello.now {
             self.record_peer_time(peer, peer_time, &hello.certificate, &authority);
         }
-        let certificate = Certificate::verify(&hello.certificate, &authority, self.corrected_time(), &Strict)
-            .map_err(|e| e.to_string())?;
+        let certificate =
+            Certificate::verify(&hello.certificate, &authority, self.corrected_wall_time(), &Strict)
+                .map_err(|e| e.to_string())?;
         if certificate.node != peer {
             return Err("the presented certificate belongs to another node".to_owned());
         }
@@ -203,7 +204,7 @@ impl Gate for NodeGate {
         {
             links.know(peer, Some(&certificate.name), &[]);
         }
-        let mut admitted = self.admitted_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut admitted = self.authenticated_peers.lock().unwrap_or_else(PoisonError::into_inner);
         if admitted.len() >= MEMBERS_MAX {
             admitted.clear();
         }
@@ -213,14 +214,14 @@ impl Gate for NodeGate {
 
     fn has_ticket(&self, token_hash: Hash) -> BoxFuture<'static, bool> {
         Box::pin(std::future::ready(
-            self.issued_tickets.load().has_token_hash(&token_hash, self.corrected_time()),
+            self.issued_tickets.load().has_token_hash(&token_hash, self.corrected_wall_time()),
         ))
     }
 
-    fn handle_alive_without_link(&self, peer: NodeId) {
+    fn handle_peer_alive_without_link(&self, peer: NodeId) {
         if let Some(attachment) = self.node_handles.get() {
             // The network layer repeats this, so a full inbox may drop it.
-            let _ = attachment.actor.report_sender().try_send(Report::SeenIndirectly(peer));
+            let _ = attachment.actor.report_sender().try_send(Report::PeerSeenIndirectly(peer));
         }
     }
 
@@ -228,7 +229,7 @@ impl Gate for NodeGate {
         let request = JoinRequest::decode(request);
         let (dir, genesis) = (self.dir.clone(), self.genesis.clone());
         let (authority, ticket_lock, now) =
-            (self.authority.load_full(), Arc::clone(&self.ticket_lock), self.corrected_time());
+            (self.authority.load_full(), Arc::clone(&self.ticket_file_lock), self.corrected_wall_time());
         Box::pin(async move {
             let request = request.map_err(|e| e.to_string())?;
             let work =
@@ -266,18 +267,19 @@ impl NodeGate {
     }
 
     /// Returns the time that this node reports to peers.
-    fn reported_time(&self) -> Wall {
-        self.node_handles.get().map_or_else(wall_now, |attachment| attachment.clock.reported_wall())
+    fn time_reported_to_peers(&self) -> Wall {
+        self.node_handles
+            .get()
+            .map_or_else(wall_now, |attachment| attachment.clock.wall_time_reported_to_peers())
     }
 
-    fn corrected_time(&self) -> Wall {
-        self.node_handles.get().map_or_else(wall_now, |attachment| attachment.clock.corrected_wall())
+    fn corrected_wall_time(&self) -> Wall {
+        self.node_handles.get().map_or_else(wall_now, |attachment| attachment.clock.corrected_wall_time())
     }
 }
 
-/// Handles a join request by issuing a certificate. A new node gets its certificate after its ticket's token
-/// has been durably redeemed. A member that was offline for too long gets a replacement for the certificate
-/// that it presents.
+/// Handles a join request by issuing a certificate. For a new node, the use of its ticket is persisted first.
+/// A member whose certificate expired while it was offline presents that certificate and gets a replacement.
 fn handle_join_request(
     dir: &StateDir,
     genesis: Vec<u8>,

@@ -12,27 +12,27 @@ use tokio::sync::Semaphore;
 /// Time after which the transfer of a message between nodes is aborted. The sending node then retries its
 /// request.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum total size of outgoing messages in flight, in KiB. Further messages are dropped. The limit is
-/// needed because a peer's request of a few bytes can cause a response of a mebibyte, which the peer may read
+/// Maximum total size of outgoing messages in flight, in KiB. Further messages are dropped. Without a limit,
+/// a peer could exhaust memory by sending small requests and reading the large responses (up to 1 MiB)
 /// slowly.
 const IN_FLIGHT_KIB_MAX: usize = 256 * 1024;
-/// Minimum size, in KiB, that a message counts towards the limit on outgoing messages in flight. This limits
-/// the number of such messages to 4,096.
-const COUNTED_MESSAGE_KIB_MIN: usize = 64;
+/// Minimum size, in KiB, that is charged for each outgoing message in flight. It limits the number of such
+/// messages to 4,096.
+const CHARGED_KIB_PER_MESSAGE_MIN: usize = 64;
 /// Maximum total size of the messages in flight to one peer, in KiB. The limit keeps a peer that does not
 /// read its messages from using up the capacity for all peers.
 const IN_FLIGHT_PER_PEER_KIB_MAX: usize = IN_FLIGHT_KIB_MAX / 4;
 /// Maximum number of messages from one peer that are read concurrently, each of up to
 /// [`limit::LETTER_BYTES_MAX`]. The peer's other messages wait.
-const READS_PER_PEER_MAX: usize = 8;
+const CONCURRENT_READS_PER_PEER_MAX: usize = 8;
 
 static SEND_PERMITS: Semaphore = Semaphore::const_new(IN_FLIGHT_KIB_MAX);
 static PEER_SEND_PERMITS: PeerSemaphores = PeerSemaphores::new(IN_FLIGHT_PER_PEER_KIB_MAX);
-static PEER_READ_PERMITS: PeerSemaphores = PeerSemaphores::new(READS_PER_PEER_MAX);
+static PEER_READ_PERMITS: PeerSemaphores = PeerSemaphores::new(CONCURRENT_READS_PER_PEER_MAX);
 
 /// Sends a message to a peer, without a delivery guarantee.
 pub fn send(net: &Net, to: NodeId, bytes: Vec<u8>) {
-    let kib = bytes.len().div_ceil(1024).max(COUNTED_MESSAGE_KIB_MIN) as u32;
+    let kib = bytes.len().div_ceil(1024).max(CHARGED_KIB_PER_MESSAGE_MIN) as u32;
     let Ok(peer_permit) = PEER_SEND_PERMITS.for_peer(to).try_acquire_many_owned(kib) else { return };
     let Ok(permit) = SEND_PERMITS.try_acquire_many(kib) else { return };
     let net = net.clone();

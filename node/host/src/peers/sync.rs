@@ -15,17 +15,17 @@ const SEND_QUEUE_CAPACITY: usize = 256;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The open reconciliation streams, by session ID.
-pub struct SyncStreams {
+pub struct ReconciliationStreams {
     net: Net,
     inbox: Inbox,
     sender_by_session: BTreeMap<SyncId, mpsc::Sender<Vec<u8>>>,
-    accepted_count: u64,
+    accepted_stream_count: u64,
 }
 
-impl SyncStreams {
+impl ReconciliationStreams {
     /// Creates an empty set of streams.
     pub fn new(net: Net, inbox: Inbox) -> Self {
-        Self { net, inbox, sender_by_session: BTreeMap::new(), accepted_count: 0 }
+        Self { net, inbox, sender_by_session: BTreeMap::new(), accepted_stream_count: 0 }
     }
 
     /// Sends a frame on a reconciliation session. The first frame of a locally initiated session opens the
@@ -60,8 +60,8 @@ impl SyncStreams {
 
     /// Starts serving a stream that a peer opened.
     pub fn accept(&mut self, peer: NodeId, send: SendStream, recv: RecvStream) {
-        self.accepted_count += 1;
-        let id = SyncId { peer, ours: false, number: self.accepted_count };
+        self.accepted_stream_count += 1;
+        let id = SyncId { peer, ours: false, number: self.accepted_stream_count };
         let (queue, frames) = mpsc::channel(SEND_QUEUE_CAPACITY);
         self.sender_by_session.insert(id, queue);
         let inbox = self.inbox.clone();
@@ -97,7 +97,7 @@ async fn transfer_frames(
             }
             let length = u32::from_be_bytes(length) as usize;
             if length > limit::SYNC_FRAME_BYTES_MAX {
-                return Err(std::io::Error::other("sync frame exceeds the size limit"));
+                return Err(std::io::Error::other("a reconciliation frame exceeds the size limit"));
             }
             let frame = read_frame(&mut recv, length).await?;
             if inbox.send(Message::Input(Input::Sync { id, bytes: frame })).await.is_err() {
@@ -115,7 +115,7 @@ async fn read_frame(recv: &mut RecvStream, length: usize) -> std::io::Result<Vec
     while frame.len() < length {
         let chunk = tokio::time::timeout(IDLE_TIMEOUT, recv.read_chunk(length - frame.len()))
             .await
-            .map_err(|_| std::io::Error::other("timed out reading a sync frame"))??;
+            .map_err(|_| std::io::Error::other("timed out reading a reconciliation frame"))??;
         let Some(chunk) = chunk else { return Err(std::io::ErrorKind::UnexpectedEof.into()) };
         frame.extend_from_slice(&chunk);
     }

@@ -119,7 +119,7 @@ async fn collect_reports(handle: &JobQueries, job: Option<&WorkloadName>) -> Vec
     let mut responses: FuturesUnordered<_> =
         targets.into_iter().filter(|node| known.insert(*node)).map(query).collect();
     // Stop waiting for unresponsive nodes once a majority has reported the job's outcome.
-    while !(job.is_some() && all_batches_concluded(&all))
+    while !(job.is_some() && are_all_batch_outcomes_known(&all))
         && let Some(reports) = responses.next().await
     {
         all.extend(reports.into_iter().filter_map(|report| verify_report(handle, report)));
@@ -133,7 +133,7 @@ async fn collect_reports(handle: &JobQueries, job: Option<&WorkloadName>) -> Vec
 }
 
 /// Returns whether these reports on one job determine the outcome of all its batches.
-fn all_batches_concluded(verified: &[VerifiedReport]) -> bool {
+fn are_all_batch_outcomes_known(verified: &[VerifiedReport]) -> bool {
     let Some(first) = verified.first() else { return false };
     let identity = |entry: &VerifiedReport| entry.spec.identity(&entry.ticket.id().author);
     let same = verified.iter().filter(|entry| identity(entry) == identity(first));

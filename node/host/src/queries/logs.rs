@@ -22,21 +22,21 @@ use std::time::Duration;
 use tokio::sync::{broadcast, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Maximum total size of the past log or event lines that are sent to one reader. Nodes of the first release
-/// accept no more.
+/// Maximum total size of the past log or event lines that are sent to one reader. Nodes that run the first
+/// release of Orbweave reject larger responses.
 const HISTORY_BYTES_MAX: usize = 15 * 1024 * 1024;
 /// Maximum time for which one reader may follow live output.
 const FOLLOW_TIME_MAX: Duration = Duration::from_secs(3_600);
 /// Maximum number of nodes that are queried for one reader of logs or events.
 const QUERIED_NODES_MAX: usize = 256;
-/// Maximum number of live nodes up to which all of them are queried for a workload's past lines, instead of
-/// only the nodes involved with the workload. Querying all nodes finds the lines that a moved replica left on
-/// its previous node.
-const QUERY_ALL_NODES_MAX: usize = 32;
+/// Maximum number of live nodes for which a query for past log or event lines goes to every node. With more
+/// nodes, only those involved with the workload are queried. Querying every node also finds the lines that a
+/// moved replica left on its previous node.
+const QUERY_ALL_NODES_THRESHOLD: usize = 32;
 /// Capacity of the queue of lines for one reader.
 const LINE_QUEUE_CAPACITY: usize = 1_024;
 /// The marker that separates the history from live lines.
-const END_OF_HISTORY: &[u8] = b"\n";
+const END_OF_HISTORY_MARKER: &[u8] = b"\n";
 
 /// The handles needed to read the logs and events of other nodes.
 #[derive(Clone)]
@@ -78,7 +78,7 @@ pub async fn stream_entries<T: Serialize + Clone>(
     if !follow {
         return timeout(QUERY_STEP_TIMEOUT, frame::close_body(send, true)).await?;
     }
-    timeout(QUERY_STEP_TIMEOUT, frame::write_chunk(send, END_OF_HISTORY)).await??;
+    timeout(QUERY_STEP_TIMEOUT, frame::write_chunk(send, END_OF_HISTORY_MARKER)).await??;
     // Each line must be read within the timeout, so live output needs no size limit.
     let (mut missed, end) = (0, Instant::now() + FOLLOW_TIME_MAX);
     loop {
@@ -124,14 +124,14 @@ pub async fn query_remote_entries(
     let request = Request { kind: kind as u8, workload: workload.clone(), follow, node: None };
     let (items, mut received) = mpsc::channel(LINE_QUEUE_CAPACITY);
     let mut queried = BTreeSet::new();
-    query_new_nodes(handle, &request, &mut queried, &items).await;
+    query_remaining_involved_nodes(handle, &request, &mut queried, &items).await;
     let mut awaited = queried.clone();
     let mut lines = Vec::new();
     let deadline = Instant::now() + 2 * QUERY_STEP_TIMEOUT;
     if !follow {
         drop(items);
     } else {
-        tokio::spawn(query_future_holders(handle.clone(), request, queried, items));
+        tokio::spawn(watch_and_query_new_holders(handle.clone(), request, queried, items));
     }
     while !awaited.is_empty() {
         match timeout_at(deadline, received.recv()).await {
@@ -139,13 +139,16 @@ pub async fn query_remote_entries(
             Ok(Some(ResponseItem::EndOfHistory(node))) => drop(awaited.remove(&node)),
             Ok(Some(ResponseItem::NodeFailed(node, why))) => {
                 awaited.remove(&node);
-                lines.push((u64::MAX, missing_node_line(node, why)));
+                lines.push((u64::MAX, unavailable_node_json_line(node, why)));
             }
             Ok(None) => break,
             Err(_) => {
                 let late = std::mem::take(&mut awaited).into_iter();
                 lines.extend(late.map(|node| {
-                    (u64::MAX, missing_node_line(node, "the node did not respond in time".to_owned()))
+                    (
+                        u64::MAX,
+                        unavailable_node_json_line(node, "the node did not respond in time".to_owned()),
+                    )
                 }));
             }
         }
@@ -155,7 +158,7 @@ pub async fn query_remote_entries(
         while let Some(item) = received.recv().await {
             let line = match item {
                 ResponseItem::Line(_, line) => line,
-                ResponseItem::NodeFailed(node, why) => missing_node_line(node, why),
+                ResponseItem::NodeFailed(node, why) => unavailable_node_json_line(node, why),
                 ResponseItem::EndOfHistory(_) => continue,
             };
             if sender.send(line).await.is_err() {
@@ -166,15 +169,15 @@ pub async fn query_remote_entries(
     Elsewhere { lines, follows }
 }
 
-fn missing_node_line(node: NodeId, why: String) -> Bytes {
+fn unavailable_node_json_line(node: NodeId, why: String) -> Bytes {
     let mut line = serde_json::to_vec(&Missing { missing: node, why }).unwrap_or_default();
     line.push(b'\n');
     line.into()
 }
 
-/// Queries the nodes that start to hold a replica of the workload while its output is being followed, because
-/// replicas can move.
-async fn query_future_holders(
+/// Watches for nodes that receive a replica of the workload while a client follows its output, and queries
+/// each of them too. This is needed because replicas can move.
+async fn watch_and_query_new_holders(
     handle: LogQueries,
     request: Request,
     mut queried: BTreeSet<NodeId>,
@@ -187,11 +190,11 @@ async fn query_future_holders(
             () = items.closed() => return,
             () = handle.actor.stopped() => return,
         }
-        query_new_nodes(&handle, &request, &mut queried, &items).await;
+        query_remaining_involved_nodes(&handle, &request, &mut queried, &items).await;
     }
 }
 
-async fn query_new_nodes(
+async fn query_remaining_involved_nodes(
     handle: &LogQueries,
     request: &Request,
     queried: &mut BTreeSet<NodeId>,
@@ -203,7 +206,7 @@ async fn query_new_nodes(
         let failed =
             places.into_iter().filter(|place| matches!(place.verdict, Verdict::BackingOff | Verdict::CutOff));
         let alive: BTreeSet<NodeId> = node.alive().into_iter().collect();
-        let all = if !follow && alive.len() <= QUERY_ALL_NODES_MAX { alive } else { BTreeSet::new() };
+        let all = if !follow && alive.len() <= QUERY_ALL_NODES_THRESHOLD { alive } else { BTreeSet::new() };
         failed.map(|place| place.node).chain(node.holders(&workload)).chain(all).collect::<BTreeSet<_>>()
     });
     for node in involved.await.unwrap_or_default().into_iter().filter(|node| *node != handle.actor.id()) {
@@ -258,7 +261,7 @@ async fn read_response(
             remaining_bytes =
                 left.ok_or_else(|| io::Error::other("the node's response exceeded the size limit"))?;
         }
-        let item = if chunk == END_OF_HISTORY {
+        let item = if chunk == END_OF_HISTORY_MARKER {
             is_history_complete = true;
             ResponseItem::EndOfHistory(node)
         } else {

@@ -4,7 +4,7 @@
 
 use crate::clock::wall_now;
 use crate::inbox::ActorHandle;
-use crate::ingress::LocalServices;
+use crate::ingress::LocalReplicaRegistry;
 use crate::journal::EventLog;
 use crate::peers::query;
 use crate::view;
@@ -39,13 +39,13 @@ pub struct ReplicaQueries {
     pub actor: ActorHandle,
     pub net: Net,
     pub events: EventLog,
-    pub services: LocalServices,
+    pub services: LocalReplicaRegistry,
 }
 
 /// A node's report on the replicas that it holds.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
-pub struct HolderReport {
+pub struct NodeReplicaReport {
     #[n(0)]
     replicas: Vec<ReplicaDetails>,
     /// The exported functions of the queried workload, if it runs on the reporting node.
@@ -62,7 +62,7 @@ struct ReplicaDetails {
     slot: u32,
     /// Time that the replica has spent in its current phase.
     #[n(2)]
-    phase_age_ms: u64,
+    time_in_phase_ms: u64,
     /// The failure reason, if the replica failed.
     #[n(3)]
     failure: Option<String>,
@@ -74,13 +74,13 @@ pub async fn list_known_replicas(handle: &ReplicaQueries) -> Vec<InstanceView> {
         node.workloads().iter().flat_map(|report| view::instance_views(node, report)).collect::<Vec<_>>()
     };
     let mut instances = handle.actor.query_node(all).await.unwrap_or_default();
-    add_local_failures(handle, &mut instances);
+    add_local_failure_details(handle, &mut instances);
     instances
 }
 
 /// Queries the nodes that hold the replicas in `instances`, and adds the details from the nodes that respond
 /// in time. Returns the workload's exported functions.
-pub async fn query_holders(
+pub async fn fetch_replica_details_from_nodes(
     handle: &ReplicaQueries,
     workload: Option<&WorkloadName>,
     instances: &mut [InstanceView],
@@ -99,7 +99,8 @@ pub async fn query_holders(
     };
     let queries =
         handle.actor.query_node(alive).await.unwrap_or_default().into_iter().take(QUERIED_NODES_MAX).map(ask);
-    let mut reports: BTreeMap<NodeId, HolderReport> = join_all(queries).await.into_iter().flatten().collect();
+    let mut reports: BTreeMap<NodeId, NodeReplicaReport> =
+        join_all(queries).await.into_iter().flatten().collect();
     let functions = reports.values_mut().map(|report| std::mem::take(&mut report.exported_functions));
     let functions = functions.max_by_key(Vec::len).unwrap_or_default();
     apply_reports(instances, reports);
@@ -108,8 +109,8 @@ pub async fn query_holders(
 
 /// Adds the holders' reports to `instances`. Ignores reports about replicas that the reporting node does not
 /// hold.
-fn apply_reports(instances: &mut [InstanceView], reports: BTreeMap<NodeId, HolderReport>) {
-    let by_slot = |(node, report): (NodeId, HolderReport)| {
+fn apply_reports(instances: &mut [InstanceView], reports: BTreeMap<NodeId, NodeReplicaReport>) {
+    let by_slot = |(node, report): (NodeId, NodeReplicaReport)| {
         report
             .replicas
             .into_iter()
@@ -119,7 +120,7 @@ fn apply_reports(instances: &mut [InstanceView], reports: BTreeMap<NodeId, Holde
     for instance in instances {
         let Some(node) = instance.node else { continue };
         let Some(replica) = details.get(&(node, instance.workload.clone(), instance.slot)) else { continue };
-        instance.since_ms = replica.phase_age_ms.max(1);
+        instance.since_ms = replica.time_in_phase_ms.max(1);
         if let Some(reason) = replica.failure.as_ref().filter(|_| is_pending(instance)) {
             mark_failed(instance, reason);
         }
@@ -142,16 +143,16 @@ pub async fn send_replica_report(
         own
     };
     let mut own = handle.actor.query_node(own).await.unwrap_or_default();
-    add_local_failures(handle, &mut own);
+    add_local_failure_details(handle, &mut own);
     let replica = |instance: InstanceView| ReplicaDetails {
         workload: instance.workload,
         slot: instance.slot,
-        phase_age_ms: instance.since_ms,
+        time_in_phase_ms: instance.since_ms,
         failure: (instance.phase == Phase::Failed).then_some(instance.note),
     };
     let replicas = own.into_iter().map(replica).collect();
     let mut report =
-        HolderReport { replicas, exported_functions: handle.services.exported_functions(workload) };
+        NodeReplicaReport { replicas, exported_functions: handle.services.exported_functions(workload) };
     let head = loop {
         match frame::head_bytes(&report, RESPONSE_BYTES_MAX) {
             Some(head) => break head,
@@ -167,7 +168,7 @@ pub async fn send_replica_report(
 
 /// Adds the time and reason of failures to this node's own replicas. Only the node's events contain these
 /// details.
-pub fn add_local_failures(handle: &ReplicaQueries, instances: &mut [InstanceView]) {
+pub fn add_local_failure_details(handle: &ReplicaQueries, instances: &mut [InstanceView]) {
     let me = handle.actor.id();
     let is_own = |instance: &InstanceView| instance.node == Some(me) && is_pending(instance);
     let slots = instances.iter().filter(|instance| is_own(instance));
@@ -176,7 +177,7 @@ pub fn add_local_failures(handle: &ReplicaQueries, instances: &mut [InstanceView
         return;
     }
     let events =
-        handle.events.matching_events(|event| event_slot(event).is_some_and(|slot| own.contains(&slot)));
+        handle.events.matching_events(|event| slot_of_event(event).is_some_and(|slot| own.contains(&slot)));
     let failures = last_failures(events);
     for instance in instances.iter_mut().filter(|instance| is_own(instance)) {
         if let Some(failure) = failures.get(&(instance.workload.clone(), instance.slot)) {
@@ -190,7 +191,7 @@ fn is_pending(instance: &InstanceView) -> bool {
     matches!(instance.phase, Phase::Claimed | Phase::Fetching | Phase::Compiling | Phase::Starting)
 }
 
-fn event_slot(event: &Event) -> Option<(WorkloadName, u32)> {
+fn slot_of_event(event: &Event) -> Option<(WorkloadName, u32)> {
     event.workload.clone().zip(event.slot)
 }
 
@@ -216,7 +217,7 @@ impl SlotFailure {
 fn last_failures(events: Vec<Event>) -> BTreeMap<(WorkloadName, u32), SlotFailure> {
     let mut failures = BTreeMap::<_, SlotFailure>::new();
     for event in events {
-        let Some(slot) = event_slot(&event) else { continue };
+        let Some(slot) = slot_of_event(&event) else { continue };
         if matches!(event.kind, EventKind::Failed | EventKind::FetchFailed) {
             let reason = event.cause.unwrap_or(event.text);
             failures.insert(slot, SlotFailure { failed_at_ms: event.at_ms, reason, is_latest_event: true });
@@ -238,7 +239,7 @@ async fn query_held_replicas(
     net: &Net,
     node: NodeId,
     workload: Option<&WorkloadName>,
-) -> io::Result<HolderReport> {
+) -> io::Result<NodeReplicaReport> {
     let mut recv = query::send_query(net, node, 6, workload).await?;
     frame::read_sole_head("a node's replica report", &mut recv, RESPONSE_BYTES_MAX).await
 }
@@ -303,7 +304,7 @@ mod tests {
         let replica = |slot, since_ms, failure: Option<&str>| ReplicaDetails {
             workload: "hello".parse().unwrap(),
             slot,
-            phase_age_ms: since_ms,
+            time_in_phase_ms: since_ms,
             failure: failure.map(str::to_owned),
         };
         let mut instances = [
@@ -312,12 +313,13 @@ mod tests {
             InstanceView { node: Some(NodeId([3; 32])), ..instance(2, Phase::Running, 0) },
         ];
         let replicas = vec![replica(0, 7_000, None), replica(1, 0, Some("no memory")), replica(2, 9, None)];
-        let held = HolderReport { replicas, exported_functions: vec!["greet".to_owned()] };
+        let held = NodeReplicaReport { replicas, exported_functions: vec!["greet".to_owned()] };
         // The bytes that other versions read and write.
-        let one = HolderReport { replicas: vec![replica(1, 9, Some("x"))], exported_functions: Vec::new() };
+        let one =
+            NodeReplicaReport { replicas: vec![replica(1, 9, Some("x"))], exported_functions: Vec::new() };
         let bytes = minicbor::to_vec(&one).unwrap();
         assert_eq!(data_encoding::HEXLOWER.encode(&bytes), "a20081a4006568656c6c6f010102090361780180");
-        assert_eq!(minicbor::decode::<HolderReport>(&bytes).unwrap(), one);
+        assert_eq!(minicbor::decode::<NodeReplicaReport>(&bytes).unwrap(), one);
         apply_reports(&mut instances, [(HOLDER, held)].into());
         let actual = instances.map(|instance| (instance.phase, instance.since_ms, instance.note));
         let expected =

@@ -76,7 +76,7 @@ pub struct ZonesResponse {
 
 /// Returns the cached reports of remote zones immediately, and starts a background refresh if the refresh
 /// interval has elapsed.
-pub fn cached_zones(handle: &ZoneQueries) -> Vec<ZoneContent> {
+pub fn cached_remote_zone_reports(handle: &ZoneQueries) -> Vec<ZoneContent> {
     let mut state = handle.remote_zone_cache.lock_state();
     if state.last_refresh.is_none_or(|at| at.elapsed() > REFRESH_INTERVAL) {
         state.last_refresh = Some(Instant::now());
@@ -88,8 +88,9 @@ pub fn cached_zones(handle: &ZoneQueries) -> Vec<ZoneContent> {
 
 /// Builds the response to a member's zone query: the cached remote zones if `others` is set, and otherwise
 /// this node's zone.
-pub async fn build_response(handle: &ZoneQueries, others: bool) -> ZonesResponse {
-    let zones = if others { cached_zones(handle) } else { vec![build_local_zone_report(handle).await] };
+pub async fn build_zone_query_response(handle: &ZoneQueries, others: bool) -> ZonesResponse {
+    let zones =
+        if others { cached_remote_zone_reports(handle) } else { vec![build_local_zone_report(handle).await] };
     ZonesResponse { zones_json: serde_json::to_vec(&zones).unwrap_or_default() }
 }
 
@@ -148,8 +149,8 @@ async fn query_gateway(handle: &ZoneQueries, gateway: NodeId, others: bool) -> V
     serde_json::from_slice(&zones).unwrap_or_default()
 }
 
-/// Removes from a zone's report all nodes that belong to another zone, or for which this node has its own
-/// records.
+/// Removes untrusted entries from a remote zone's report: nodes that belong to a different zone, and nodes
+/// that this node knows from its own records.
 fn sanitize_report(mut content: ZoneContent, local_nodes: &BTreeSet<NodeId>, now: u64) -> ZoneContent {
     content.at_ms = content.at_ms.min(now);
     content.nodes.retain(|node| node.zone == content.zone && !local_nodes.contains(&node.id));

@@ -7,7 +7,7 @@ use super::{retry_delay, sync_keyring};
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
-use orbweave_api::secret::{SecretCopies, SecretRisk};
+use orbweave_api::secret::{SecretCopies, SecretCopyLossRisk};
 use orbweave_core::Node;
 use orbweave_core::cordon::Service;
 use orbweave_core::secrets::copies::{
@@ -23,43 +23,50 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 const CONTROL_MESSAGE_BYTES_MAX: usize = 64 * 1024;
-const CENSUS_BYTES_MAX: usize = 8 << 20;
-/// Timeout of a census query to a single node. A query that covers a zone gets twice this time, and one that
-/// covers the mesh three times.
+const COPY_CENSUS_RESPONSE_BYTES_MAX: usize = 8 << 20;
+/// Timeout for querying a single node for the secrets that it stores. A query that covers a zone gets twice
+/// this time, and one that covers the mesh three times.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-const COPY_TIMEOUT: Duration = Duration::from_secs(5);
+const SECRET_COPY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of secret copies that are sent concurrently.
 const CONCURRENT_COPIES_MAX: usize = 8;
 /// Interval at which a node that stores secrets checks for membership changes.
 const MEMBERSHIP_POLL_INTERVAL: Duration = Duration::from_secs(1);
-const CHANGE_DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
-/// Interval between censuses of secret copies while nothing changes, on nodes that other nodes query. The
-/// remaining nodes of a large zone use `UNQUERIED_NODE_CENSUS_INTERVAL`.
+const CENSUS_INPUT_DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
+/// Interval between censuses (counts of the copies of each secret) while nothing changes. In a large zone, a
+/// census queries only some nodes; the others use `UNQUERIED_NODE_CENSUS_INTERVAL` instead.
 const CENSUS_INTERVAL: Duration = Duration::from_secs(60);
 const UNQUERIED_NODE_CENSUS_INTERVAL: Duration = Duration::from_secs(600);
-/// How long a census is reused if it shows missing copies.
+/// Time for which a census (a count of the copies of each secret) stays cached if it found that copies are
+/// missing.
 const INCOMPLETE_CENSUS_TTL: Duration = Duration::from_secs(2);
 
-/// The state that a census of secret copies depends on. Any change to this state triggers a new census.
+/// The state on which a census (a count of the copies of each secret) depends. Any change to this state
+/// triggers a new census.
 #[derive(PartialEq)]
 struct CensusInputs {
-    value_hashes: BTreeSet<Hash>,
-    saved_value_hashes: BTreeSet<Hash>,
-    own_service_state: Service,
-    /// The nodes that a census queries, with their service states. Empty unless this node is one of them.
+    secret_value_hashes: BTreeSet<Hash>,
+    persisted_secret_value_hashes: BTreeSet<Hash>,
+    own_cordon_state: Service,
+    /// The nodes that are queried for their copies of secrets, each with its state (open, cordoned or
+    /// drained). Empty unless this node is one of them.
     queried_nodes: Vec<(NodeId, Service)>,
     remote_zone_sizes_and_gateways: Vec<(u32, Vec<NodeId>)>,
 }
 
-/// The last census of the whole mesh.
-pub(super) struct CachedCensus {
+/// The most recent mesh-wide count of the copies of each secret.
+pub(super) struct CachedSecretCopyCensus {
     census: Arc<CopyCensus>,
     taken_at: Instant,
     inputs: CensusInputs,
     copies: Vec<SecretCopies>,
 }
 
-fn queried_nodes(node: &Node, zones: &[ZoneReport], linked: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+fn nodes_to_query_for_census(
+    node: &Node,
+    zones: &[ZoneReport],
+    linked: &BTreeSet<NodeId>,
+) -> BTreeSet<NodeId> {
     let down = node.down();
     node.secrets()
         .nodes_to_query(zones, |peer| peer == node.id() || (linked.contains(&peer) && !down.contains(&peer)))
@@ -70,18 +77,23 @@ fn linked_peers(handle: &SecretsHandle) -> BTreeSet<NodeId> {
 }
 
 async fn census_inputs(handle: &SecretsHandle) -> Option<CensusInputs> {
-    let (linked, saved) = (linked_peers(handle), handle.keyring.saved_hashes());
+    let (linked, saved) = (linked_peers(handle), handle.keyring.persisted_value_hashes());
     let read = move |node: &Node| {
         let zones = node.zones();
-        let peers = Some(queried_nodes(node, &zones, &linked)).filter(|peers| peers.contains(&node.id()));
+        let peers =
+            Some(nodes_to_query_for_census(node, &zones, &linked)).filter(|peers| peers.contains(&node.id()));
         let remote =
             zones.iter().filter(|zone| !zone.own && zone.state != ZoneState::Lost && peers.is_some());
         let reachable =
             |zone: &ZoneReport| zone.gateways.iter().copied().filter(|g| linked.contains(g)).collect();
         CensusInputs {
-            value_hashes: node.secrets().stored_secrets().filter_map(|stored| stored.secret.hash).collect(),
-            saved_value_hashes: saved,
-            own_service_state: node.service(node.id()),
+            secret_value_hashes: node
+                .secrets()
+                .stored_secrets()
+                .filter_map(|stored| stored.secret.hash)
+                .collect(),
+            persisted_secret_value_hashes: saved,
+            own_cordon_state: node.service(node.id()),
             remote_zone_sizes_and_gateways: remote.map(|zone| (zone.members, reachable(zone))).collect(),
             queried_nodes: peers.into_iter().flatten().map(|peer| (peer, node.service(peer))).collect(),
         }
@@ -93,8 +105,8 @@ async fn census_inputs(handle: &SecretsHandle) -> Option<CensusInputs> {
 pub(super) async fn maintain_copies(handle: &SecretsHandle) -> Option<()> {
     let (mut last, mut due, mut attempt) = (None, Instant::now(), 0);
     loop {
-        handle.keyring.wait_until_any_saved().await;
-        sleep(CHANGE_DEBOUNCE_DELAY).await;
+        handle.keyring.wait_until_any_value_persisted().await;
+        sleep(CENSUS_INPUT_DEBOUNCE_DELAY).await;
         let now = census_inputs(handle).await?;
         let period =
             if now.queried_nodes.is_empty() { UNQUERIED_NODE_CENSUS_INTERVAL } else { CENSUS_INTERVAL };
@@ -114,14 +126,14 @@ pub(super) async fn maintain_copies(handle: &SecretsHandle) -> Option<()> {
 
 /// Sends missing copies and deletes surplus ones. Returns `Some(true)` if no copy was missing.
 async fn repair_copies(handle: &SecretsHandle) -> Option<bool> {
-    let census = take_census(handle).await?;
+    let census = take_secret_copy_census(handle).await?;
     let values = |node: &Node| {
         let values = node.secrets().stored_secrets();
         values.filter_map(|s| Some((s.name.to_owned(), s.secret.hash?, s.secret.zone))).collect::<Vec<_>>()
     };
     let (keyring, mut missing, mut is_complete) = (&handle.keyring, Vec::new(), true);
     for (name, hash, home) in handle.actor.query_node(values).await? {
-        let Some(value) = keyring.value(&name, hash).filter(|value| value.is_saved()) else { continue };
+        let Some(value) = keyring.value(&name, hash).filter(|value| value.is_persisted()) else { continue };
         if census.is_surplus_copy(hash, handle.actor.id()) {
             let _guard = keyring.lock_updates().await;
             keyring.delete_spare_copy(&value).await;
@@ -131,18 +143,18 @@ async fn repair_copies(handle: &SecretsHandle) -> Option<bool> {
             Some(EncryptedSecretCopy {
                 recipient: to,
                 name: name.clone(),
-                encrypted_value: value.seal_for(to)?.into(),
+                encrypted_value: value.encrypt_for_node(to)?.into(),
             })
         };
         missing.extend(census.copy_recipients(hash, &home).into_iter().filter_map(seal));
     }
-    let send = async |copy| drop(timeout(COPY_TIMEOUT, send_copy(handle, copy, true)).await);
+    let send = async |copy| drop(timeout(SECRET_COPY_TIMEOUT, send_copy(handle, copy, true)).await);
     stream::iter(missing).for_each_concurrent(CONCURRENT_COPIES_MAX, send).await;
     Some(is_complete)
 }
 
-/// Sends a copy of a secret to its new holder. If there is no link to the holder and `is_sender` is set,
-/// relays the copy through a gateway of this zone.
+/// Sends a copy of a secret to the node that should store it. If there is no link to that node and the copy
+/// originates here (`is_sender`), relays the copy through a gateway of this zone.
 async fn send_copy(handle: &SecretsHandle, copy: EncryptedSecretCopy, is_sender: bool) -> Option<Vec<u8>> {
     let next = match copy.recipient {
         to if handle.net.is_up(to) => to,
@@ -184,7 +196,7 @@ pub(super) async fn handle_control_message(
 ) -> Option<Vec<u8>> {
     match control {
         SecretControlMessage { census_scope: Some(extent), .. } => {
-            Some(wire::encode(&collect_inventories(handle, extent, false).await?))
+            Some(wire::encode(&collect_secret_inventories(handle, extent, false).await?))
         }
         SecretControlMessage { copy_to_store: Some(copy), .. } if copy.recipient == handle.actor.id() => {
             store_copy(handle, copy).await.map(|()| vec![1])
@@ -202,10 +214,10 @@ async fn store_copy(
     let keyring = &handle.keyring;
     let _guard = keyring.lock_updates().await;
     let (signed, hash) = keyring.desired_version(&name)?;
-    if keyring.value(&name, hash).is_some_and(|value| value.is_saved()) {
+    if keyring.value(&name, hash).is_some_and(|value| value.is_persisted()) {
         return Some(());
     }
-    let value = SecretValue::new(name, signed, hash, keyring.unseal(&sealed)?)?;
+    let value = SecretValue::new(name, signed, hash, keyring.decrypt_value(&sealed)?)?;
     let saved = keyring.save(&value).await;
     saved
         .inspect_err(|why| tracing::warn!("cannot store a copy of the secret {}: {why}", value.name))
@@ -216,7 +228,7 @@ async fn store_copy(
 
 /// Queries a peer for the inventories of secrets within the scope `extent`. An empty response means that the
 /// peer's version does not support the query.
-async fn query_inventories(
+async fn query_secret_inventories(
     handle: &SecretsHandle,
     peer: NodeId,
     zone: &str,
@@ -225,7 +237,7 @@ async fn query_inventories(
     let control = SecretControlMessage { census_scope: Some(extent), copy_to_store: None };
     let response = timeout(
         QUERY_TIMEOUT * (extent as u32 + 1),
-        send_control_message(handle, peer, &control, CENSUS_BYTES_MAX),
+        send_control_message(handle, peer, &control, COPY_CENSUS_RESPONSE_BYTES_MAX),
     );
     match response.await.ok().flatten() {
         Some(bytes) if bytes.is_empty() => {
@@ -233,14 +245,15 @@ async fn query_inventories(
             let assumed = move |node: &Node| node.secrets().assumed_inventory(peer, node.name(peer), zone);
             handle.actor.query_node(assumed).await.into_iter().collect()
         }
-        Some(bytes) => wire::decode_open("a census of secrets", &bytes, CENSUS_BYTES_MAX).unwrap_or_default(),
+        Some(bytes) => wire::decode_open("a census of secrets", &bytes, COPY_CENSUS_RESPONSE_BYTES_MAX)
+            .unwrap_or_default(),
         None => Vec::new(),
     }
 }
 
 /// Queries gateways for inventories until one of them reports on the whole scope. The queries run
 /// concurrently, because the link to a dead gateway still appears to be up.
-async fn query_any_gateway(
+async fn query_inventories_via_any_gateway(
     handle: &SecretsHandle,
     gateways: Vec<NodeId>,
     zone: &str,
@@ -248,10 +261,10 @@ async fn query_any_gateway(
 ) -> Vec<SecretInventory> {
     let mut found = Vec::new();
     let mut queries: FuturesUnordered<_> =
-        gateways.into_iter().map(|gateway| query_inventories(handle, gateway, zone, extent)).collect();
+        gateways.into_iter().map(|gateway| query_secret_inventories(handle, gateway, zone, extent)).collect();
     while let Some(inventories) = queries.next().await {
         found.extend(inventories);
-        if found.iter().any(|inventory| !inventory.is_assumed) {
+        if found.iter().any(|inventory| !inventory.is_assumed_for_legacy_node) {
             break;
         }
     }
@@ -260,34 +273,42 @@ async fn query_any_gateway(
 
 /// Collects the inventories of secrets from the nodes within the scope `extent`, starting with this node's.
 /// Only the node that starts a census may forward it to a gateway of its own zone.
-async fn collect_inventories(
+async fn collect_secret_inventories(
     handle: &SecretsHandle,
     extent: CensusScope,
     is_initiator: bool,
 ) -> Option<Vec<SecretInventory>> {
-    let (linked, saved) = (linked_peers(handle), handle.keyring.saved_hashes());
+    let (linked, saved) = (linked_peers(handle), handle.keyring.persisted_value_hashes());
     let read = move |node: &Node| {
         let zones = if extent == CensusScope::Node { Vec::new() } else { node.zones() };
-        let mut peers =
-            if extent == CensusScope::Node { BTreeSet::new() } else { queried_nodes(node, &zones, &linked) };
+        let mut peers = if extent == CensusScope::Node {
+            BTreeSet::new()
+        } else {
+            nodes_to_query_for_census(node, &zones, &linked)
+        };
         peers.remove(&node.id());
         (node.secrets().inventory(node.name(node.id()), saved), peers, zones)
     };
     let (own, peers, zones) = handle.actor.query_node(read).await?;
     let mut queries: Vec<BoxFuture<'_, Vec<SecretInventory>>> = Vec::new();
     for peer in peers {
-        queries.push(Box::pin(query_inventories(handle, peer, &own.zone, CensusScope::Node)));
+        queries.push(Box::pin(query_secret_inventories(handle, peer, &own.zone, CensusScope::Node)));
     }
     let mut is_any_unlinked = false;
     let remote = zones.iter().filter(|zone| !zone.own && zone.state != ZoneState::Lost);
     for zone in remote.filter(|_| extent == CensusScope::Mesh) {
         let gateways: Vec<NodeId> = zone.gateways.iter().copied().filter(|g| handle.net.is_up(*g)).collect();
         is_any_unlinked |= gateways.is_empty();
-        queries.push(Box::pin(query_any_gateway(handle, gateways, &zone.name, CensusScope::Zone)));
+        queries.push(Box::pin(query_inventories_via_any_gateway(
+            handle,
+            gateways,
+            &zone.name,
+            CensusScope::Zone,
+        )));
     }
     let is_gateway = zones.iter().any(|zone| zone.gateways.contains(&handle.actor.id()));
     if is_initiator && is_any_unlinked && !is_gateway {
-        queries.push(Box::pin(query_any_gateway(
+        queries.push(Box::pin(query_inventories_via_any_gateway(
             handle,
             linked_own_zone_gateways(handle, &zones),
             &own.zone,
@@ -299,64 +320,69 @@ async fn collect_inventories(
 }
 
 /// Takes a census of the whole mesh, to find out which nodes hold each secret.
-async fn take_census(handle: &SecretsHandle) -> Option<Arc<CopyCensus>> {
+async fn take_secret_copy_census(handle: &SecretsHandle) -> Option<Arc<CopyCensus>> {
     let (situation, taken) = (census_inputs(handle).await?, Instant::now());
-    if situation.value_hashes.is_empty() {
+    if situation.secret_value_hashes.is_empty() {
         *handle.keyring.cached_census() = None;
         return Some(Arc::default());
     }
-    let inventories = collect_inventories(handle, CensusScope::Mesh, true).await?;
+    let inventories = collect_secret_inventories(handle, CensusScope::Mesh, true).await?;
     let census = Arc::new(
         handle.actor.query_node(move |node| node.secrets().build_census(inventories, &node.zones())).await?,
     );
     let copies = describe_copies(handle, Some(Arc::clone(&census))).await;
-    *handle.keyring.cached_census() =
-        Some(CachedCensus { census: Arc::clone(&census), taken_at: taken, inputs: situation, copies });
+    *handle.keyring.cached_census() = Some(CachedSecretCopyCensus {
+        census: Arc::clone(&census),
+        taken_at: taken,
+        inputs: situation,
+        copies,
+    });
     Some(census)
 }
 
 /// Returns the cached census, or takes a new one if the cached one is too old or its inputs have changed.
-async fn recent_census(handle: &SecretsHandle) -> Option<Arc<CopyCensus>> {
+async fn cached_or_new_census(handle: &SecretsHandle) -> Option<Arc<CopyCensus>> {
     let now = census_inputs(handle).await?;
-    let is_current = |cached: &&CachedCensus| {
+    let is_current = |cached: &&CachedSecretCopyCensus| {
         let is_complete =
             |value: &Hash| cached.census.holders(*value).count() >= cached.census.target_copy_count(*value);
         let period =
             if now.queried_nodes.is_empty() { UNQUERIED_NODE_CENSUS_INTERVAL } else { CENSUS_INTERVAL };
-        let ttl = if now.value_hashes.iter().all(is_complete) { period } else { INCOMPLETE_CENSUS_TTL };
+        let ttl =
+            if now.secret_value_hashes.iter().all(is_complete) { period } else { INCOMPLETE_CENSUS_TTL };
         cached.inputs == now && cached.taken_at.elapsed() < ttl
     };
     let cached =
         handle.keyring.cached_census().as_ref().filter(is_current).map(|cached| Arc::clone(&cached.census));
     match cached {
         Some(census) => Some(census),
-        None => take_census(handle).await,
+        None => take_secret_copy_census(handle).await,
     }
 }
 
 /// Returns a directly linked node that holds the secret value with the given hash and is not in `visited`.
-pub(super) async fn find_linked_holder(
+pub(super) async fn find_linked_node_with_secret(
     handle: &SecretsHandle,
     value: Hash,
     visited: &[NodeId],
 ) -> Option<NodeId> {
-    let census = recent_census(handle).await?;
+    let census = cached_or_new_census(handle).await?;
     let mut holders = census.holders(value).map(|holder| holder.node);
     holders.find(|node| !visited.contains(node) && handle.net.is_up(*node))
 }
 
 /// Lists the nodes that hold a copy of each secret, according to a recent census.
-pub async fn list_copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
-    describe_copies(handle, recent_census(handle).await).await
+pub async fn list_secret_copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
+    describe_copies(handle, cached_or_new_census(handle).await).await
 }
 
 /// Lists the nodes that hold a copy of each secret, according to the cached census and without waiting. If
 /// that census is outdated, starts a new one in the background.
-pub fn cached_copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
-    if let Some(guard) = handle.keyring.try_lock_refresh() {
+pub fn list_cached_secret_copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
+    if let Some(guard) = handle.keyring.try_lock_census_refresh() {
         let handle = handle.clone();
         tokio::spawn(async move {
-            recent_census(&handle).await;
+            cached_or_new_census(&handle).await;
             drop(guard);
         });
     }
@@ -366,8 +392,8 @@ pub fn cached_copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
 }
 
 /// Takes a new census, and lists the nodes that hold a copy of each secret.
-pub async fn current_copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
-    describe_copies(handle, take_census(handle).await).await
+pub async fn recount_secret_copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
+    describe_copies(handle, take_secret_copy_census(handle).await).await
 }
 
 async fn describe_copies(handle: &SecretsHandle, census: Option<Arc<CopyCensus>>) -> Vec<SecretCopies> {
@@ -394,13 +420,13 @@ async fn describe_copies(handle: &SecretsHandle, census: Option<Arc<CopyCensus>>
 
 /// Returns the secrets that would lose a copy if the node `stopping` stopped, because no replacement copy
 /// exists yet.
-pub async fn secrets_at_risk(handle: &SecretsHandle, stopping: NodeId) -> Vec<SecretRisk> {
-    let Some(census) = take_census(handle).await else { return Vec::new() };
+pub async fn secrets_at_risk(handle: &SecretsHandle, stopping: NodeId) -> Vec<SecretCopyLossRisk> {
+    let Some(census) = take_secret_copy_census(handle).await else { return Vec::new() };
     let risks = move |node: &Node| {
         let risks = node.secrets().stored_secrets().filter_map(|stored| {
             let shortfall =
                 census.shortfall_if_stopped(stored.secret.hash?, stored.secret.origin, stopping)?;
-            Some(SecretRisk {
+            Some(SecretCopyLossRisk {
                 name: stored.name.to_owned(),
                 other_copies: shortfall.other_copy_count as u32,
                 waiting_helps: shortfall.is_another_copy_expected,

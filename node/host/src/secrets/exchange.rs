@@ -20,7 +20,7 @@ use tokio::time::timeout;
 const REQUEST_BYTES_MAX: usize = 2 * limit::RECORD_BYTES_MAX + 1_024;
 const RESPONSE_BYTES_MAX: usize = VALUE_BYTES_MAX + 1_024;
 /// End-to-end timeout of a request, including all hops.
-const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(8);
+const SECRET_REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Permits that limit the total number of concurrently served requests for secrets; `PEER_PERMITS` is the
 /// limit per peer. Further requests are refused, and their senders retry.
@@ -57,8 +57,8 @@ pub async fn fetch(
         Some((Request { ticket, ..request }, node.secrets().get(&name)?.1))
     };
     let (request, signed) = handle.actor.query_node(request).await??;
-    let sealed = timeout(EXCHANGE_TIMEOUT, forward_request(handle, request.clone())).await.ok()??;
-    SecretValue::new(request.name, signed, request.hash, handle.keyring.unseal(&sealed)?)
+    let sealed = timeout(SECRET_REQUEST_TIMEOUT, forward_request(handle, request.clone())).await.ok()??;
+    SecretValue::new(request.name, signed, request.hash, handle.keyring.decrypt_value(&sealed)?)
 }
 
 /// Serves a member's request for a secret, or forwards the request to the next node.
@@ -80,13 +80,14 @@ pub async fn serve(handle: SecretsHandle, IncomingStream { peer, mut send, mut r
             }
         };
         let sealed = match handle.keyring.value(&request.name, request.hash) {
-            Some(value) => value
-                .seal_for(handle.actor.query_node(move |node| node.secrets().recipient(&request)).await??)?,
+            Some(value) => value.encrypt_for_node(
+                handle.actor.query_node(move |node| node.secrets().recipient(&request)).await??,
+            )?,
             None => forward_request(&handle, request).await?,
         };
         send.write_all(&sealed).await.ok()
     };
-    let _ = timeout(EXCHANGE_TIMEOUT, respond).await;
+    let _ = timeout(SECRET_REQUEST_TIMEOUT, respond).await;
 }
 
 async fn forward_request(handle: &SecretsHandle, request: Request) -> Option<Vec<u8>> {
@@ -94,7 +95,7 @@ async fn forward_request(handle: &SecretsHandle, request: Request) -> Option<Vec
     // Spare copies are on nodes that the records do not identify.
     let holder = match request.attempt % 2 {
         1 if request.path.len() < HOPS_MAX => {
-            copies::find_linked_holder(handle, request.hash, &request.path).await
+            copies::find_linked_node_with_secret(handle, request.hash, &request.path).await
         }
         _ => None,
     };

@@ -1,7 +1,7 @@
 //! The secret values that this node has. They are kept in memory, and in `sealed/` encrypted to the node's
 //! own key, so that the node can start without its peers.
 
-use super::copies::CachedCensus;
+use super::copies::CachedSecretCopyCensus;
 use bytes::Bytes;
 use memchr::memmem;
 use minicbor::{Decode, Encode};
@@ -21,9 +21,9 @@ use tokio::sync::{Mutex, MutexGuard, OwnedMutexGuard, watch};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-/// Maximum time that a store waits for its login credentials.
-const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
-/// Minimum length that a line of a secret must have to be redacted from logs. Shorter lines would match too
+/// Maximum time to wait for the secret with which a store logs in to its external provider.
+const LOGIN_SECRET_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Minimum length of a line of a secret for that line to be redacted from logs. Shorter lines would match too
 /// much ordinary text.
 const REDACTED_LINE_BYTES_MIN: usize = 6;
 const REDACTION_PLACEHOLDER: &[u8] = b"[secret]";
@@ -37,7 +37,7 @@ struct KeyringInner {
     node_key: SecretKey,
     state: watch::Sender<KeyringState>,
     update_lock: Mutex<()>,
-    census: std::sync::Mutex<Option<CachedCensus>>,
+    cached_copy_census: std::sync::Mutex<Option<CachedSecretCopyCensus>>,
     census_refresh_lock: Arc<Mutex<()>>,
 }
 
@@ -49,7 +49,7 @@ struct KeyringState {
     /// may still log it.
     previous_values: BTreeMap<String, Arc<SecretValue>>,
     /// The secrets that local replicas and jobs are using.
-    pins: BTreeMap<String, Weak<()>>,
+    pinned_secrets: BTreeMap<String, Weak<()>>,
 }
 
 /// An error from persisting a secret's value.
@@ -78,7 +78,7 @@ pub(super) struct SecretValue {
     pub signed_at: Wall,
     pub hash: Hash,
     salted_plaintext: Zeroizing<Vec<u8>>,
-    is_saved: AtomicBool,
+    is_persisted: AtomicBool,
 }
 
 /// The contents of a file in `sealed/`, which holds one encrypted secret value. The file name is the value's
@@ -105,16 +105,16 @@ impl SecretValue {
             signed_at: signed,
             hash,
             salted_plaintext: salted,
-            is_saved: AtomicBool::new(false),
+            is_persisted: AtomicBool::new(false),
         })
     }
 
-    pub fn seal_for(&self, node: NodeId) -> Option<Vec<u8>> {
+    pub fn encrypt_for_node(&self, node: NodeId) -> Option<Vec<u8>> {
         seal(node, &self.salted_plaintext, random_bytes().ok()?)
     }
 
-    pub fn is_saved(&self) -> bool {
-        self.is_saved.load(Relaxed)
+    pub fn is_persisted(&self) -> bool {
+        self.is_persisted.load(Relaxed)
     }
 
     fn text(&self) -> &str {
@@ -125,7 +125,7 @@ impl SecretValue {
 impl KeyringState {
     /// Returns the value that matches the secret's current record or, until that value arrives, the latest
     /// earlier value.
-    fn served_value(&self, name: &str) -> Option<&Arc<SecretValue>> {
+    fn latest_available_value(&self, name: &str) -> Option<&Arc<SecretValue>> {
         let wanted = self.desired_by_name.get(name).filter(|wanted| !wanted.is_withheld)?;
         let earlier = self
             .values_by_hash
@@ -143,9 +143,10 @@ impl KeyringState {
             .filter(|wanted| value.signed_at <= wanted.signed_at)
             .is_some_and(|wanted| {
                 let is_served =
-                    self.served_value(&value.name).is_some_and(|served| served.hash == value.hash);
-                let is_needed = wanted.retention == Keep::Yes || self.pins.contains_key(&value.name);
-                let is_copy = wanted.hash == Some(value.hash) && value.is_saved();
+                    self.latest_available_value(&value.name).is_some_and(|served| served.hash == value.hash);
+                let is_needed =
+                    wanted.retention == Keep::Yes || self.pinned_secrets.contains_key(&value.name);
+                let is_copy = wanted.hash == Some(value.hash) && value.is_persisted();
                 !(is_copy || (is_served && is_needed))
             })
     }
@@ -161,7 +162,7 @@ impl Keyring {
             node_key: key,
             state,
             update_lock: turn,
-            census,
+            cached_copy_census: census,
             census_refresh_lock: refresh,
         }));
         for entry in files {
@@ -173,11 +174,11 @@ impl Keyring {
                     name,
                     signed,
                     entry.file_name().to_str()?.parse().ok()?,
-                    keyring.unseal(&sealed)?,
+                    keyring.decrypt_value(&sealed)?,
                 )
             };
             match read() {
-                Some(value) => keyring.add(SecretValue { is_saved: AtomicBool::new(true), ..value }),
+                Some(value) => keyring.add(SecretValue { is_persisted: AtomicBool::new(true), ..value }),
                 None => {
                     tracing::warn!("ignoring {}, which is not a secret of this node", entry.path().display())
                 }
@@ -224,7 +225,7 @@ impl Keyring {
         let (mut unsaved, mut obsolete) = (Vec::new(), Vec::new());
         self.0.state.send_modify(|state| {
             state.desired_by_name = wanted;
-            state.pins.retain(|_, pin| pin.strong_count() > 0);
+            state.pinned_secrets.retain(|_, pin| pin.strong_count() > 0);
             for value in state.values_by_hash.values() {
                 let is_kept = state
                     .desired_by_name
@@ -233,7 +234,7 @@ impl Keyring {
                 if state.is_obsolete(value) {
                     obsolete.push((value.name.clone(), value.hash));
                     state.previous_values.insert(value.name.clone(), Arc::clone(value));
-                } else if is_kept && !value.is_saved.load(Relaxed) {
+                } else if is_kept && !value.is_persisted.load(Relaxed) {
                     unsaved.push(Arc::clone(value));
                 }
             }
@@ -261,7 +262,7 @@ impl Keyring {
     }
 
     pub(super) async fn save(&self, value: &SecretValue) -> Result<(), SaveError> {
-        let sealed = value.seal_for(self.0.node_key.node_id()).ok_or(SaveError::RandomGeneration)?;
+        let sealed = value.encrypt_for_node(self.0.node_key.node_id()).ok_or(SaveError::RandomGeneration)?;
         let bytes = wire::encode(&SealedSecretFile {
             name: value.name.clone(),
             signed_at: value.signed_at,
@@ -275,7 +276,7 @@ impl Keyring {
             dir.write(&path, &bytes)
         });
         write.await??;
-        value.is_saved.store(true, Relaxed);
+        value.is_persisted.store(true, Relaxed);
         self.0.state.send_modify(|_| {});
         Ok(())
     }
@@ -299,7 +300,7 @@ impl Keyring {
             return;
         }
         if tokio::fs::remove_file(self.sealed_file_path(value.hash)).await.is_ok() {
-            value.is_saved.store(false, Relaxed);
+            value.is_persisted.store(false, Relaxed);
             self.0.state.send_modify(|state| {
                 if state.is_obsolete(value) {
                     state.values_by_hash.remove(&value.hash);
@@ -309,20 +310,21 @@ impl Keyring {
     }
 
     /// Returns the hashes of the values that are saved on disk.
-    pub(super) fn saved_hashes(&self) -> BTreeSet<Hash> {
+    pub(super) fn persisted_value_hashes(&self) -> BTreeSet<Hash> {
         self.0
             .state
             .borrow()
             .values_by_hash
             .values()
-            .filter(|value| value.is_saved())
+            .filter(|value| value.is_persisted())
             .map(|value| value.hash)
             .collect()
     }
 
-    pub(super) async fn wait_until_any_saved(&self) {
+    pub(super) async fn wait_until_any_value_persisted(&self) {
         let mut states = self.0.state.subscribe();
-        let _ = states.wait_for(|state| state.values_by_hash.values().any(|value| value.is_saved())).await;
+        let _ =
+            states.wait_for(|state| state.values_by_hash.values().any(|value| value.is_persisted())).await;
     }
 
     pub(super) async fn wait_for_change(&self) {
@@ -340,20 +342,20 @@ impl Keyring {
     }
 
     /// Tries to acquire the lock for a background census. Returns `None` if one is already running.
-    pub(super) fn try_lock_refresh(&self) -> Option<OwnedMutexGuard<()>> {
+    pub(super) fn try_lock_census_refresh(&self) -> Option<OwnedMutexGuard<()>> {
         Arc::clone(&self.0.census_refresh_lock).try_lock_owned().ok()
     }
 
-    pub(super) fn cached_census(&self) -> std::sync::MutexGuard<'_, Option<CachedCensus>> {
-        self.0.census.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn cached_census(&self) -> std::sync::MutexGuard<'_, Option<CachedSecretCopyCensus>> {
+        self.0.cached_copy_census.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Keeps a secret in memory until the returned guard is dropped.
     pub(super) fn pin(&self, name: &str) -> Arc<()> {
         let mut pin = Arc::default();
-        self.0.state.send_modify(|state| match state.pins.get(name).and_then(Weak::upgrade) {
+        self.0.state.send_modify(|state| match state.pinned_secrets.get(name).and_then(Weak::upgrade) {
             Some(held) => pin = held,
-            None => drop(state.pins.insert(name.to_owned(), Arc::downgrade(&pin))),
+            None => drop(state.pinned_secrets.insert(name.to_owned(), Arc::downgrade(&pin))),
         });
         pin
     }
@@ -371,7 +373,7 @@ impl Keyring {
 
     /// Returns whether this node has the secret's newest value, or `None` if the secret is not set or is
     /// withheld.
-    pub(super) fn is_current(&self, name: &str) -> Option<bool> {
+    pub(super) fn has_newest_value(&self, name: &str) -> Option<bool> {
         let state = self.0.state.borrow();
         let wanted = state.desired_by_name.get(name).filter(|wanted| !wanted.is_withheld)?;
         Some(state.values_by_hash.contains_key(&wanted.hash?))
@@ -381,15 +383,17 @@ impl Keyring {
         self.0.state.borrow().values_by_hash.get(&hash).filter(|value| value.name == name).cloned()
     }
 
-    pub(super) fn unseal(&self, sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+    pub(super) fn decrypt_value(&self, sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         self.0.node_key.unseal(sealed)
     }
 
     pub(super) async fn wait_for_secret(&self, name: &str, within: Duration) -> Result<Arc<str>, String> {
-        let _ =
-            timeout(within, self.0.state.subscribe().wait_for(|state| state.served_value(name).is_some()))
-                .await;
-        self.get(name).ok_or_else(|| match self.is_current(name) {
+        let _ = timeout(
+            within,
+            self.0.state.subscribe().wait_for(|state| state.latest_available_value(name).is_some()),
+        )
+        .await;
+        self.get(name).ok_or_else(|| match self.has_newest_value(name) {
             None if self.desired_version(name).is_some() => {
                 format!("the key that set the secret {name} was revoked: run `orbweave secret set {name}`")
             }
@@ -410,12 +414,12 @@ impl Keyring {
 
 impl Secrets for Keyring {
     fn get(&self, name: &str) -> Option<Arc<str>> {
-        self.0.state.borrow().served_value(name).map(|value| value.text().into())
+        self.0.state.borrow().latest_available_value(name).map(|value| value.text().into())
     }
 
     fn wait(&self, name: &str) -> Later<Arc<str>> {
         let (keyring, name) = (self.clone(), name.to_owned());
-        Box::pin(async move { keyring.wait_for_secret(&name, LOGIN_TIMEOUT).await })
+        Box::pin(async move { keyring.wait_for_secret(&name, LOGIN_SECRET_WAIT_TIMEOUT).await })
     }
 }
 

@@ -5,7 +5,7 @@ mod copies;
 mod exchange;
 mod keyring;
 
-pub use copies::{cached_copies, current_copies, list_copies, secrets_at_risk};
+pub use copies::{list_cached_secret_copies, list_secret_copies, recount_secret_copies, secrets_at_risk};
 pub use exchange::serve;
 pub use keyring::Keyring;
 
@@ -27,11 +27,12 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// Initial and maximum delay between attempts to fetch a value, with exponential backoff.
-const RETRY_DELAY_RANGE: Backoff =
+/// Initial and maximum delay between attempts to fetch a secret's value, with exponential backoff.
+const SECRET_FETCH_BACKOFF: Backoff =
     Backoff { initial: Duration::from_millis(50), max: Duration::from_secs(5) };
-/// Minimum interval between scans of the secret records, regardless of how often routes change.
-const SYNC_INTERVAL_MIN: Duration = Duration::from_millis(50);
+/// Minimum interval between scans of the secret records. Each change of the route table triggers a scan, so
+/// this limits their rate.
+const SECRET_RECORD_SCAN_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// Maximum time that a replica or task waits for its secrets before it fails.
 const SECRET_WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of secret values that are fetched concurrently.
@@ -63,7 +64,7 @@ async fn watch_secret_records(handle: &SecretsHandle, mut changes: watch::Receiv
             task.spawn(fetch_missing_secrets(handle.clone()));
         }
         fetching = missing;
-        sleep(SYNC_INTERVAL_MIN).await;
+        sleep(SECRET_RECORD_SCAN_INTERVAL_MIN).await;
         tokio::select! {
             _ = changes.changed() => {}
             () = handle.actor.stopped() => return,
@@ -113,7 +114,7 @@ async fn fetch_into_keyring(handle: &SecretsHandle, name: String, attempt: u32, 
 }
 
 fn retry_delay(attempt: u32) -> Duration {
-    RETRY_DELAY_RANGE.delay_after_failures(attempt / 2)
+    SECRET_FETCH_BACKOFF.delay_after_failures(attempt / 2)
 }
 
 /// Waits for the secrets that a replica reads. The secrets are retained until the returned guard is dropped,
@@ -141,7 +142,9 @@ pub async fn acquire_job_secrets(
         // A provider's login is optional, because it may come from a file on this node.
         let is_required = uses.secrets.contains_key(name);
         let fetching = async {
-            for attempt in (0..u32::MAX).take_while(|_| !keyring.is_current(name).unwrap_or(!is_required)) {
+            for attempt in
+                (0..u32::MAX).take_while(|_| !keyring.has_newest_value(name).unwrap_or(!is_required))
+            {
                 sleep(attempt.checked_sub(1).map_or(Duration::ZERO, retry_delay)).await;
                 fetch_into_keyring(handle, name.clone(), attempt, Some(job.clone())).await;
             }
@@ -209,7 +212,7 @@ pub async fn list_secrets(handle: &SecretsHandle) -> Vec<SecretView> {
                 deleted: secret.hash.is_none(),
                 changed_ms: changed.0,
                 set_on: node.name(secret.origin),
-                here: keyring.is_current(name) == Some(true),
+                here: keyring.has_newest_value(name) == Some(true),
                 used_by: secrets.users(name).map(|(workload, _)| workload.clone()).collect(),
             })
         };

@@ -22,16 +22,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Free space that is tolerated in the database file. The file is compacted when its free space exceeds this
-/// amount plus a tenth of its live data.
-const TOLERATED_FREE_BYTES: u64 = 16 << 20;
+/// Amount of unused space that is tolerated in the database file. The file is compacted when its unused space
+/// exceeds this amount plus a tenth of its live data.
+const TOLERATED_UNUSED_FILE_BYTES: u64 = 16 << 20;
 /// Write volume above which the database counts as busy, measured between two compaction checks. A busy
 /// database is compacted only when more than half of it is free, because it will reuse the free space.
-const BUSY_THRESHOLD_BYTES: u64 = 4 << 20;
-/// Minimum pause between two compaction checks. After a slow check, the pause is `CHECK_PAUSE_MULTIPLIER`
-/// times the duration of that check.
-const CHECK_PAUSE_MIN: Duration = Duration::from_secs(2);
-const CHECK_PAUSE_MULTIPLIER: u32 = 20;
+const BUSY_WRITE_VOLUME_THRESHOLD_BYTES: u64 = 4 << 20;
+/// Minimum pause between two compaction checks. After a slow check, the pause is
+/// `CHECK_PAUSE_TO_DURATION_RATIO` times the duration of that check.
+const COMPACTION_CHECK_PAUSE_MIN: Duration = Duration::from_secs(2);
+const CHECK_PAUSE_TO_DURATION_RATIO: u32 = 20;
 /// Delay before compaction is retried after a failure, or after the disk had no space for the copy.
 const COMPACTION_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Size of each transaction that writes the compacted copy. Transactions are small so that the node's own
@@ -39,10 +39,10 @@ const COMPACTION_RETRY_DELAY: Duration = Duration::from_secs(60);
 const COPY_TRANSACTION_BYTES: u64 = 4 << 20;
 /// Maximum size of the writes that are waiting to be replayed into the compacted copy. Above this size, the
 /// copy is abandoned.
-const BACKLOG_BYTES_MAX: u64 = 64 << 20;
-/// Backlog size below which the background thread stops replaying writes into the copy, and leaves the
-/// remainder to the writer task.
-const HANDOVER_BACKLOG_BYTES: u64 = 1 << 20;
+const REPLAY_BACKLOG_BYTES_MAX: u64 = 64 << 20;
+/// Backlog size at which the compaction thread hands over to the writer task. Once fewer bytes remain to be
+/// replayed into the compacted copy, the writer task replays the rest.
+const FINAL_REPLAY_THRESHOLD_BYTES: u64 = 1 << 20;
 /// Maximum live size of a database that is compacted in place when there is no space for a copy.
 const IN_PLACE_COMPACTION_BYTES_MAX: u64 = 64 << 20;
 
@@ -81,7 +81,7 @@ struct RunningCompaction {
 /// Schedules and runs the compaction of one file.
 pub struct Compactor {
     path: PathBuf,
-    running: Option<RunningCompaction>,
+    running_compaction: Option<RunningCompaction>,
     next_check_at: Instant,
     /// Bytes written since the last compaction check. `None` if the file is known to be compact.
     bytes_written_since_check: Option<u64>,
@@ -91,12 +91,17 @@ impl Compactor {
     /// Creates a compactor, and removes any copy that a crash left behind.
     pub fn new(path: PathBuf) -> Self {
         let _ = std::fs::remove_file(compacted_copy_path(&path));
-        Self { path, running: None, next_check_at: Instant::now(), bytes_written_since_check: Some(0) }
+        Self {
+            path,
+            running_compaction: None,
+            next_check_at: Instant::now(),
+            bytes_written_since_check: Some(0),
+        }
     }
 
     /// Returns whether the background thread is checking the free space or copying the database.
     pub fn is_running(&self) -> bool {
-        self.running.is_some()
+        self.running_compaction.is_some()
     }
 
     /// Records the writes that were just committed, and starts or finishes a compaction. The caller must act
@@ -106,12 +111,12 @@ impl Compactor {
             self.bytes_written_since_check =
                 Some(self.bytes_written_since_check.unwrap_or(0).saturating_add(committed.size_bytes()));
         }
-        let outcome = match &self.running {
+        let outcome = match &self.running_compaction {
             None => self.start_if_due(storage, file).map(|()| None),
             Some(running) => {
                 let mut backlog = lock_backlog(&running.backlog);
                 backlog.iter_mut().zip([committed]).for_each(|(backlog, newer)| backlog.append(newer));
-                backlog.take_if(|backlog| backlog.size_bytes() > BACKLOG_BYTES_MAX);
+                backlog.take_if(|backlog| backlog.size_bytes() > REPLAY_BACKLOG_BYTES_MAX);
                 drop(backlog);
                 self.try_finish()
             }
@@ -124,11 +129,11 @@ impl Compactor {
         let Some(written) = self.bytes_written_since_check.filter(|_| started >= self.next_check_at) else {
             return Ok(());
         };
-        (self.bytes_written_since_check, self.next_check_at) = (None, started + CHECK_PAUSE_MIN);
+        (self.bytes_written_since_check, self.next_check_at) = (None, started + COMPACTION_CHECK_PAUSE_MIN);
         let metadata = file.metadata()?;
         // The file is sparse.
         let file_bytes = metadata.len().min(metadata.blocks() * 512);
-        if file_bytes <= TOLERATED_FREE_BYTES {
+        if file_bytes <= TOLERATED_UNUSED_FILE_BYTES {
             return Ok(());
         }
         let backlog = Arc::new(Mutex::new(Some(PendingWrites::default())));
@@ -137,20 +142,20 @@ impl Compactor {
             copy_path: compacted_copy_path(&self.path),
             file_mode: metadata.mode(),
             file_bytes,
-            is_busy: written > BUSY_THRESHOLD_BYTES,
+            is_database_busy: written > BUSY_WRITE_VOLUME_THRESHOLD_BYTES,
             backlog: Arc::clone(&backlog),
         };
         let thread = std::thread::Builder::new().name("orbweave-compact".into()).spawn(|| job.run())?;
-        self.running = Some(RunningCompaction { thread, backlog, started_at: started });
+        self.running_compaction = Some(RunningCompaction { thread, backlog, started_at: started });
         Ok(())
     }
 
     fn try_finish(&mut self) -> Result<Option<Outcome>, StorageError> {
-        let Some(running) = self.running.take_if(|running| running.thread.is_finished()) else {
+        let Some(running) = self.running_compaction.take_if(|running| running.thread.is_finished()) else {
             return Ok(None);
         };
-        self.next_check_at =
-            Instant::now() + (running.started_at.elapsed() * CHECK_PAUSE_MULTIPLIER).max(CHECK_PAUSE_MIN);
+        self.next_check_at = Instant::now()
+            + (running.started_at.elapsed() * CHECK_PAUSE_TO_DURATION_RATIO).max(COMPACTION_CHECK_PAUSE_MIN);
         let outcome =
             running.thread.join().map_err(|_| io::Error::other("the compaction thread panicked"))??;
         match &outcome {
@@ -172,7 +177,7 @@ impl Compactor {
 
     /// Stops the background thread, which releases its snapshot, and discards the copy.
     pub fn cancel(&mut self) {
-        if let Some(running) = self.running.take() {
+        if let Some(running) = self.running_compaction.take() {
             lock_backlog(&running.backlog).take();
             drop(running.thread.join());
             let _ = std::fs::remove_file(compacted_copy_path(&self.path));
@@ -197,7 +202,7 @@ struct CompactionJob {
     copy_path: PathBuf,
     file_mode: u32,
     file_bytes: u64,
-    is_busy: bool,
+    is_database_busy: bool,
     backlog: ReplayBacklog,
 }
 
@@ -205,10 +210,10 @@ impl CompactionJob {
     fn run(self) -> Result<Outcome, StorageError> {
         let live = estimate_live_bytes(&self.snapshot)?;
         let free = self.file_bytes.saturating_sub(live);
-        if free <= TOLERATED_FREE_BYTES + live / 10 {
+        if free <= TOLERATED_UNUSED_FILE_BYTES + live / 10 {
             return Ok(Outcome::AlreadyCompact);
         }
-        if self.is_busy && free <= TOLERATED_FREE_BYTES + live {
+        if self.is_database_busy && free <= TOLERATED_UNUSED_FILE_BYTES + live {
             return Ok(Outcome::Postponed);
         }
         if let Err(error) = disk::check_free_space(parent_dir(&self.copy_path), live + COPY_TRANSACTION_BYTES)
@@ -227,7 +232,7 @@ impl CompactionJob {
             let writes =
                 std::mem::take(lock_backlog(&self.backlog).as_mut().ok_or_else(copy_abandoned_error)?);
             copy.commit(writes.writes())?;
-            if writes.size_bytes() <= HANDOVER_BACKLOG_BYTES {
+            if writes.size_bytes() <= FINAL_REPLAY_THRESHOLD_BYTES {
                 return Ok(Outcome::Copied(copy));
             }
         }

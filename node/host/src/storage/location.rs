@@ -10,9 +10,9 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The place where the node's store is kept, such as a file. The writer uses it to reopen and compact the
-/// store, and to check free space.
-pub trait StoreLocation: Send + 'static {
+/// The location of the node's database, such as a file. The writer uses it to reopen and compact the
+/// database, and to check free space.
+pub trait DatabaseLocation: Send + 'static {
     /// Reopens the store. Returns `None` if it has been deleted or replaced.
     fn reopen(&mut self) -> Result<Option<Storage>, StorageError>;
 
@@ -27,20 +27,21 @@ pub trait StoreLocation: Send + 'static {
         false
     }
 
-    /// Returns a description of a disk space shortage that should make the node refuse new work, although
-    /// writes still succeed. `was_low` specifies whether the previous call reported a shortage.
+    /// Returns a description of the disk space shortage, if there is one. A shortage makes the node refuse
+    /// new work, although writes still succeed. `was_low` specifies whether the previous call reported a
+    /// shortage.
     fn low_space_reason(&self, was_low: bool) -> Option<String>;
 }
 
-/// The file that holds the node's store, with the state of its compaction.
-pub struct StoreFile {
+/// The file that holds the node's database, with the state of its compaction.
+pub struct DatabaseFile {
     path: PathBuf,
     /// The store's file, kept open so that no other file can reuse its inode.
     file: File,
     compactor: Compactor,
 }
 
-impl StoreFile {
+impl DatabaseFile {
     /// Opens the file that is currently at `path`.
     pub fn open_at(path: &Path) -> Result<Self, StorageError> {
         // Compaction replaces the file, not a symbolic link to it.
@@ -54,7 +55,7 @@ impl StoreFile {
     }
 
     /// Renames the compacted copy over the database.
-    fn rename_copy(&mut self) -> Result<(), StorageError> {
+    fn replace_with_compacted_copy(&mut self) -> Result<(), StorageError> {
         if !self.is_same_file(&self.path.metadata()?)? {
             return Err(io::Error::other("the database file was replaced").into());
         }
@@ -71,7 +72,7 @@ impl StoreFile {
     }
 }
 
-impl StoreLocation for StoreFile {
+impl DatabaseLocation for DatabaseFile {
     fn reopen(&mut self) -> Result<Option<Storage>, StorageError> {
         self.compactor.cancel();
         let file: File = match OpenOptions::new().read(true).write(true).open(&self.path) {
@@ -96,7 +97,7 @@ impl StoreLocation for StoreFile {
                 Some(storage)
             }
             Some(Outcome::Copied(copy)) => {
-                if let Err(error) = self.rename_copy() {
+                if let Err(error) = self.replace_with_compacted_copy() {
                     self.compactor.handle_failure(&error);
                     return Some(storage);
                 }

@@ -7,7 +7,7 @@ mod log;
 mod pending;
 mod writer;
 
-pub use location::StoreFile;
+pub use location::DatabaseFile;
 pub use writer::{WriteProgress, WriteRefusal, Writer};
 
 use crate::disk;
@@ -19,18 +19,19 @@ use std::path::{Path, PathBuf};
 
 const RECORDS_TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("records");
 const OWN_STATE_TABLE: TableDefinition<&str, &[u8]> = TableDefinition::new("own");
-/// Table of the node's other persistent data, apart from its records.
+/// Table of the node's persistent key-value entries, such as the data of workloads. Signed records are in a
+/// separate table.
 const ENTRIES_TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("entries");
 /// Table of accepted releases, for rollback protection.
 const RELEASES_TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("releases");
 const OWN_STATE_KEY: &str = "node";
 /// Maximum size of redb's in-memory cache.
-const CACHE_BYTES: usize = 8 << 20;
+const DATABASE_CACHE_BYTES: usize = 8 << 20;
 
-/// An error that prevents use of the store. Previously written data is unaffected.
+/// An error that prevents use of the node's database. Previously written data is unaffected.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// The file cannot be opened as a store.
+    /// The file cannot be opened as a node database.
     #[error("the store {} cannot be opened: {why}", path.display())]
     Open {
         /// The path of the file.
@@ -38,7 +39,7 @@ pub enum StorageError {
         /// The underlying error message.
         why: String,
     },
-    /// The store could not be read or written.
+    /// The database could not be read or written.
     #[error("the store failed: {0}")]
     Redb(Box<redb::Error>),
 }
@@ -53,13 +54,13 @@ fn parent_dir(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-fn is_written_to_log(key: &[u8]) -> bool {
+fn is_key_stored_via_write_log(key: &[u8]) -> bool {
     key.starts_with(STORE_ENTRIES.as_bytes())
 }
 
 fn database_builder() -> Builder {
     let mut builder = Builder::new();
-    builder.set_cache_size(CACHE_BYTES);
+    builder.set_cache_size(DATABASE_CACHE_BYTES);
     builder
 }
 
@@ -69,7 +70,7 @@ pub struct Storage {
 }
 
 impl Storage {
-    /// Opens or creates the store, recovers from any previous crash, and reads all its contents.
+    /// Opens or creates the node's database, recovers from any previous crash, and reads all its contents.
     pub fn open(path: &Path) -> Result<(Self, Restored), StorageError> {
         Self::open_without_entries(path)?.0.read_all()
     }
@@ -88,7 +89,8 @@ impl Storage {
         Ok((storage, restored))
     }
 
-    /// Creates the node from the result of [`Storage::open_without_entries`], streaming the entries into it.
+    /// Creates the node from the result of [`Storage::open_without_entries`]. The stored key-value entries
+    /// are streamed from the database into the node.
     pub(crate) fn start_node(
         &self,
         config: NodeConfig,
@@ -175,10 +177,10 @@ impl Storage {
         let (mut logged, mut others) = (Vec::new(), Vec::new());
         for write in writes {
             match write {
-                Write::PutEntry { key, value } if is_written_to_log(key) => {
+                Write::PutEntry { key, value } if is_key_stored_via_write_log(key) => {
                     logged.push((&key[..], Some(&value[..])))
                 }
-                Write::DropEntry { key } if is_written_to_log(key) => logged.push((&key[..], None)),
+                Write::DropEntry { key } if is_key_stored_via_write_log(key) => logged.push((&key[..], None)),
                 _ => others.push(write),
             }
         }

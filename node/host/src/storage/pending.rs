@@ -12,7 +12,7 @@ const PENDING_KEYS_MAX: usize = 1 << 18;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum WriteKey {
     Record(Vec<u8>),
-    OwnState,
+    OwnNodeState,
     Release(Vec<u8>),
     Entry(Vec<u8>),
 }
@@ -21,7 +21,7 @@ impl WriteKey {
     fn from_write(write: &Write) -> Self {
         match write {
             Write::PutRecord { key, .. } | Write::DropRecord { key } => Self::Record(key.clone()),
-            Write::PutSelf { .. } => Self::OwnState,
+            Write::PutSelf { .. } => Self::OwnNodeState,
             Write::PutRelease { key, .. } => Self::Release(key.clone()),
             Write::PutEntry { key, .. } | Write::DropEntry { key } => Self::Entry(key.clone()),
         }

@@ -1,7 +1,7 @@
 //! The background task that writes to the store. If the disk is temporarily full, read-only or failing, the
 //! task retries until the pending writes are durable, and acknowledges them only then.
 
-use super::location::StoreLocation;
+use super::location::DatabaseLocation;
 use super::pending::PendingWrites;
 use super::{Storage, StorageError};
 use orbweave_core::io::{BatchId, Write};
@@ -13,8 +13,10 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 /// Initial and maximum delay between write attempts. The delay doubles after each failure.
-const RETRY_DELAY: Backoff = Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(5) };
-/// Duration after which an unfinished commit makes the writer report that the disk is not accepting writes.
+const WRITE_RETRY_BACKOFF: Backoff =
+    Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(5) };
+/// Time after which a commit counts as stalled. The writer then reports that the disk is not accepting
+/// writes.
 const SLOW_COMMIT_THRESHOLD: Duration = Duration::from_secs(5);
 /// Interval at which an idle writer checks the free disk space.
 const FREE_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -39,7 +41,7 @@ pub struct WriteProgress {
     /// The last durable batch. All earlier batches are durable too.
     pub last_durable_batch: BatchId,
     /// The reason why the disk is not accepting new writes, or `None` while it accepts them.
-    pub refusal: Option<WriteRefusal>,
+    pub write_refusal: Option<WriteRefusal>,
 }
 
 /// A handle that queues batches for the writer task.
@@ -76,11 +78,14 @@ impl WriteQueue {
 
 impl Writer {
     /// Spawns the writer task. The progress channel closes if the store's file is deleted or replaced.
-    pub fn spawn(storage: Storage, location: impl StoreLocation) -> (Self, watch::Receiver<WriteProgress>) {
+    pub fn spawn(
+        storage: Storage,
+        location: impl DatabaseLocation,
+    ) -> (Self, watch::Receiver<WriteProgress>) {
         let queue = Arc::new(WriteQueue::default());
         let (progress_tx, progress_rx) =
-            watch::channel(WriteProgress { last_durable_batch: BatchId(0), refusal: None });
-        let store = ReopenableStore { storage: Some(storage), location, low_space_reason: None };
+            watch::channel(WriteProgress { last_durable_batch: BatchId(0), write_refusal: None });
+        let store = ReopenableDatabase { storage: Some(storage), location, low_space_reason: None };
         let task = tokio::spawn(run_writer(store, Arc::clone(&queue), progress_tx));
         (Self { queue, task }, progress_rx)
     }
@@ -117,8 +122,8 @@ enum CommitError {
     FileReplaced,
 }
 
-/// The store together with the location from which it can be reopened.
-struct ReopenableStore<P> {
+/// The node's database, together with the location from which it can be reopened.
+struct ReopenableDatabase<P> {
     /// The open store, or `None` after a failed write. The next attempt then reopens the store, because redb
     /// rejects all writes after a failure.
     storage: Option<Storage>,
@@ -127,7 +132,7 @@ struct ReopenableStore<P> {
     low_space_reason: Option<String>,
 }
 
-impl<P: StoreLocation> ReopenableStore<P> {
+impl<P: DatabaseLocation> ReopenableDatabase<P> {
     /// Commits the pending writes, clears them on success, and returns the ID of their last batch.
     fn commit(&mut self, pending: &mut PendingWrites) -> Result<Option<BatchId>, CommitError> {
         let durable = pending.last_batch();
@@ -146,13 +151,13 @@ impl<P: StoreLocation> ReopenableStore<P> {
     }
 }
 
-async fn run_writer<P: StoreLocation>(
-    mut store: ReopenableStore<P>,
+async fn run_writer<P: DatabaseLocation>(
+    mut store: ReopenableDatabase<P>,
     queue: Arc<WriteQueue>,
     progress_tx: watch::Sender<WriteProgress>,
 ) {
     let mut pending = PendingWrites::default();
-    let (mut attempts, mut retry_delay) = (0, RETRY_DELAY.initial);
+    let (mut attempts, mut retry_delay) = (0, WRITE_RETRY_BACKOFF.initial);
     loop {
         if pending.last_batch().is_none() {
             let idle = if store.location.is_compacting() {
@@ -173,7 +178,7 @@ async fn run_writer<P: StoreLocation>(
         });
         let report_refusal = |reason: String, attempts| {
             progress_tx.send_modify(|progress| {
-                progress.refusal = Some(WriteRefusal { reason, failed_attempts: attempts })
+                progress.write_refusal = Some(WriteRefusal { reason, failed_attempts: attempts })
             });
         };
         let joined = tokio::select! {
@@ -198,13 +203,13 @@ async fn run_writer<P: StoreLocation>(
                 progress_tx.send_if_modified(|progress| {
                     let next = WriteProgress {
                         last_durable_batch: durable.unwrap_or(progress.last_durable_batch),
-                        refusal,
+                        write_refusal: refusal,
                     };
                     let changed = *progress != next;
                     *progress = next;
                     changed
                 });
-                (attempts, retry_delay) = (0, RETRY_DELAY.initial);
+                (attempts, retry_delay) = (0, WRITE_RETRY_BACKOFF.initial);
                 if is_closed {
                     return;
                 }
@@ -219,7 +224,7 @@ async fn run_writer<P: StoreLocation>(
                     return tracing::error!(%error, "discarding unacknowledged writes at shutdown");
                 }
                 sleep(retry_delay).await;
-                retry_delay = RETRY_DELAY.next_delay(retry_delay);
+                retry_delay = WRITE_RETRY_BACKOFF.next_delay(retry_delay);
             }
         }
     }

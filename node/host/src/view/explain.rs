@@ -15,14 +15,14 @@ use orbweave_scheduler::term;
 use orbweave_scheduler::verdict::{self, Reason};
 use std::cmp::Reverse;
 
-/// Explains why a slot is placed on its node, or is not placed.
+/// Explains why a replica slot was placed on its current node, or why the slot has not been placed.
 pub fn explain_slot(node: &Node, name: &WorkloadName, slot: u32) -> Option<Why> {
     let why = node.why(name, slot)?;
     let generation = node.workload(name)?.spec.generation;
     let claims = node.slots(name).into_iter().filter(|s| s.slot == slot && s.holding.is_some());
     let refused = |place: &&Place| place.verdict != verdict::Verdict::Fits;
     let reasons = Reason::of(why.places.iter().filter(refused).map(|place| &place.verdict));
-    let mut places: Vec<PlaceView> = why.places.iter().map(|p| candidate_view(node, &why, p)).collect();
+    let mut places: Vec<PlaceView> = why.places.iter().map(|p| candidate_node_view(node, &why, p)).collect();
     places.sort_by_key(|place| (!place.fits, Reverse(place.score), place.node.name.clone()));
     Some(Why {
         workload: name.clone(),
@@ -49,7 +49,7 @@ fn reason_view(reason: &Reason) -> ReasonView {
     ReasonView { text: reason.verdict.to_string(), nodes: u32::try_from(reason.nodes).unwrap_or(u32::MAX) }
 }
 
-fn candidate_view(node: &Node, why: &why::Why, place: &Place) -> PlaceView {
+fn candidate_node_view(node: &Node, why: &why::Why, place: &Place) -> PlaceView {
     let fits = place.verdict == verdict::Verdict::Fits;
     let holds = why.holdings.iter().any(|h| h.holder == place.node);
     let text = match (holds, fits) {
@@ -68,8 +68,8 @@ fn candidate_view(node: &Node, why: &why::Why, place: &Place) -> PlaceView {
     }
 }
 
-/// Returns a short explanation of why a slot has no holder.
-pub fn vacancy_reason(node: &Node, name: &WorkloadName, slot: u32) -> String {
+/// Returns a short explanation of why no node holds a replica slot.
+pub fn slot_vacancy_reason(node: &Node, name: &WorkloadName, slot: u32) -> String {
     let explanation = node.why(name, slot).map(|why| why.answer).unwrap_or_default();
     match explanation.split_once(": ") {
         Some((_, why)) => why.to_owned(),
@@ -78,7 +78,7 @@ pub fn vacancy_reason(node: &Node, name: &WorkloadName, slot: u32) -> String {
 }
 
 /// Explains for each node why it does or does not hold a replica.
-pub fn placement_verdicts(node: &Node, name: &WorkloadName) -> Vec<Verdict> {
+pub fn explain_placement_per_node(node: &Node, name: &WorkloadName) -> Vec<Verdict> {
     let holders = node.holders(name);
     let Some(why) = node.why(name, 0) else { return Vec::new() };
     let wanted = node.slots_wanted(name);
@@ -132,9 +132,9 @@ pub fn rollout_views(node: &Node) -> Vec<WorkloadRollout> {
 pub fn plan_deployment(node: &Node, name: &WorkloadName, spec: &WorkloadSpec) -> Plan {
     let mut plan = node.plan(name, spec);
     if let Some(known) = node.workload(name) {
-        adjust_for_rollback(node, name, &known.spec, spec, &mut plan.slots);
+        adjust_plan_for_rollback(node, name, &known.spec, spec, &mut plan.slots);
     }
-    let route_conflict = spec.route.clone().and_then(|route| view::route_conflict(node, name, route));
+    let route_conflict = spec.route.clone().and_then(|route| view::find_route_conflict(node, name, route));
     let route_conflict =
         route_conflict.map(|(other, place)| format!("{place} is already the route of {other}"));
     Plan {
@@ -149,7 +149,7 @@ pub fn plan_deployment(node: &Node, name: &WorkloadName, spec: &WorkloadSpec) ->
 
 /// Adjusts the plan for a workload whose replicas were rolled back to the previous revision. Deploying that
 /// revision leaves the replicas unchanged; retrying the failed revision restarts them.
-fn adjust_for_rollback(
+fn adjust_plan_for_rollback(
     node: &Node,
     name: &WorkloadName,
     current: &WorkloadSpec,

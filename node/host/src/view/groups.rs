@@ -6,17 +6,18 @@ use orbweave_core::Node;
 use orbweave_core::exclusive::Exclusive;
 use orbweave_model::{NodeId, WorkloadName};
 
-/// Returns all voter groups.
+/// Returns all voter groups. A voter group is the set of nodes that replicate a store or grant a workload's
+/// leases.
 pub fn all_voter_groups(node: &Node) -> Vec<GroupView> {
     let mut groups: Vec<GroupView> = node.voter_group_reports().into_iter().map(GroupView::from).collect();
-    add_shared_store_users(node, &mut groups);
+    add_workloads_using_shared_stores(node, &mut groups);
     groups
 }
 
 /// Returns the voter group of one workload.
 pub fn workload_voter_group(node: &Node, name: &WorkloadName) -> Option<GroupView> {
     let mut group = GroupView::from(node.voter_group_report(name)?);
-    add_shared_store_users(node, std::slice::from_mut(&mut group));
+    add_workloads_using_shared_stores(node, std::slice::from_mut(&mut group));
     Some(group)
 }
 
@@ -26,7 +27,7 @@ pub fn monitored_voter_groups(node: &Node) -> Vec<GroupView> {
     if node.is_scheduled(node.id()) { Vec::new() } else { all_voter_groups(node) }
 }
 
-fn add_shared_store_users(node: &Node, groups: &mut [GroupView]) {
+fn add_workloads_using_shared_stores(node: &Node, groups: &mut [GroupView]) {
     if groups.iter().all(|group| group.kind != GroupKind::Shared) {
         return;
     }
@@ -54,7 +55,7 @@ fn current_and_previous_voters(
 }
 
 /// Returns the voters of a workload's stores, and the size of the stores if this node is a voter.
-pub fn stores_view(node: &Node, name: &WorkloadName) -> Option<StoresView> {
+pub fn workload_stores_view(node: &Node, name: &WorkloadName) -> Option<StoresView> {
     let (voters, before) = current_and_previous_voters(node, name, node.store_voters(name)?);
     let size = node.store_size(name);
     Some(StoresView {
@@ -66,7 +67,7 @@ pub fn stores_view(node: &Node, name: &WorkloadName) -> Option<StoresView> {
 }
 
 /// Returns the voters and lease duration of an exclusive workload.
-pub fn exclusive_view(node: &Node, name: &WorkloadName) -> Option<ExclusiveView> {
+pub fn exclusive_workload_view(node: &Node, name: &WorkloadName) -> Option<ExclusiveView> {
     let exclusive = node.exclusive(name)?;
     let (voters, before) = current_and_previous_voters(node, name, exclusive);
     Some(ExclusiveView { voters, lease_ms: exclusive.lease_ms, before })

@@ -7,7 +7,7 @@ pub mod sky;
 pub mod uses;
 pub mod zones;
 
-use orbweave_api::backend::StopReasons;
+use orbweave_api::backend::RevocationStopReasons;
 use orbweave_api::types::{
     InstanceView, MemberCounts, NodeState, NodeView, Phase, QuotaView, ReleaseView, RolloutState, RouteView,
     Service, WorkloadView,
@@ -104,7 +104,7 @@ pub fn workload_views(node: &Node) -> Vec<WorkloadView> {
 }
 
 /// Returns the stop reason of each workload that a revocation stopped.
-pub fn stop_reasons(node: &Node) -> StopReasons {
+pub fn revocation_stop_reasons(node: &Node) -> RevocationStopReasons {
     let reason = |report: WorkloadReport| {
         let reason = node.revocation_stop_reason(&report.name).filter(|_| !report.spec.deleted)?;
         Some((report.name, reason.to_owned()))
@@ -113,7 +113,7 @@ pub fn stop_reasons(node: &Node) -> StopReasons {
 }
 
 /// Returns another workload that already uses `route`, together with the formatted route.
-pub fn route_conflict(node: &Node, name: &WorkloadName, route: Route) -> Option<(WorkloadName, String)> {
+pub fn find_route_conflict(node: &Node, name: &WorkloadName, route: Route) -> Option<(WorkloadName, String)> {
     route_table(node)
         .rival(name, &http_route(route))
         .map(|(other, formatted_route)| (other.clone(), formatted_route))
@@ -139,7 +139,7 @@ pub fn workload_view(node: &Node, report: &WorkloadReport, conflicts: &[Conflict
         // Report at least one desired replica, so that clients never wait for zero replicas.
         replicas: if spec.is_on_each_node() { count(&|_| true).max(1) } else { spec.replicas },
         on_each_node: spec.is_on_each_node(),
-        running: count(&is_running),
+        running: count(&is_replica_running),
         deleted: spec.deleted,
         component: statement.map_or(Hash([0; 32]), |s| s.blake3),
         route: spec.route.as_ref().map(|route| RouteView {
@@ -169,8 +169,8 @@ pub fn quota_views(node: &Node) -> Vec<QuotaView> {
     node.namespaces().into_iter().map(view).collect()
 }
 
-/// Returns whether a slot's replica is running, in this zone or in the zone that the slot is assigned to.
-fn is_running(slot: &SlotReport) -> bool {
+/// Returns whether a slot's replica is running, either in the local zone or in another zone.
+fn is_replica_running(slot: &SlotReport) -> bool {
     match slot.zone {
         Some(_) => slot.elsewhere_runs,
         None => slot.holding.is_some_and(|h| h.phase == rivals::Phase::Running),
@@ -182,7 +182,7 @@ pub fn instance_views(node: &Node, report: &WorkloadReport) -> Vec<InstanceView>
     let name = &report.name;
     let slots: Vec<SlotReport> = node.slots(name).into_iter().chain(node.surplus(name)).collect();
     let first_vacant = slots.iter().find(|s| s.holding.is_none() && s.zone.is_none());
-    let vacant = first_vacant.map(|slot| explain::vacancy_reason(node, name, slot.slot));
+    let vacant = first_vacant.map(|slot| explain::slot_vacancy_reason(node, name, slot.slot));
     let mut holders = BTreeMap::<u32, usize>::new();
     slots.iter().for_each(|s| *holders.entry(s.slot).or_default() += 1);
     let note = |slot: &SlotReport| match slot.holding.map(|h| h.phase) {
@@ -232,7 +232,7 @@ pub fn instance_view(node: &Node, name: &WorkloadName, slot: &SlotReport, note: 
     }
 }
 
-/// Returns the view of a release's statement.
+/// Converts a release (a publisher's signed statement about a component) into its admin API view.
 pub fn release_view(release: &Release) -> ReleaseView {
     let s = release.statement();
     ReleaseView {
@@ -252,7 +252,7 @@ pub fn release_view(release: &Release) -> ReleaseView {
 pub fn route_table(node: &Node) -> RouteTable {
     RouteTable::new(node.routes().into_iter().map(route_entry))
         .with_down(node.down())
-        .with_caught_up(node.has_caught_up())
+        .with_initial_sync_complete(node.has_caught_up())
 }
 
 fn http_route(route: Route) -> HttpRoute {

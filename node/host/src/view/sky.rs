@@ -5,14 +5,14 @@ use crate::inbox::ActorHandle;
 use orbweave_api::sky::{LinkView, Sky};
 use orbweave_core::{Node, sky};
 
-/// Number of links shown for each node, chosen by lowest round-trip time. The responding node's own links are
-/// shown in addition.
+/// Number of links that are shown for each node; the links with the lowest round-trip times are chosen. The
+/// local node's own links are shown in addition.
 const LINKS_SHOWN_PER_NODE: usize = 4;
 
 /// Returns the current ground station sites, satellite orbits and passes. The computation runs outside the
 /// node's task, because it takes tenths of a second in a large fleet.
 pub async fn compute_orbital_view(actor: &ActorHandle, clock: &MeshClock) -> Sky {
-    let now = clock.corrected_wall();
+    let now = clock.corrected_wall_time();
     let plans = actor.query_node(Node::link_plans).await.unwrap_or_default();
     let computed = tokio::task::spawn_blocking(move || sky::Sky::at(now, &plans)).await;
     Sky::from_core(now, computed.unwrap_or_default())

@@ -5,8 +5,8 @@ use orbweave_core::Node;
 use orbweave_model::uses::{ContainerUse, Destination, HAS_FILES, HAS_FOLDER, PROVIDES, SHARED_STORES_LABEL};
 use orbweave_model::{Label, Labels, WorkloadName, limit};
 
-/// Returns this node's labels plus the internal labels that advertise its support for providers, guest files,
-/// named directories and shared stores.
+/// Returns the labels that this node advertises: the operator's labels plus internal ones. The internal
+/// labels indicate support for providers, guest files, named directories and shared stores.
 pub fn advertised_labels<'f>(
     labels: &Labels,
     has_files: bool,

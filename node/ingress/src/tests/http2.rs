@@ -2,7 +2,7 @@
 
 use super::fake_mesh::{Behavior, DEADLINE, FakeNode, RESPONDS, new_mesh};
 use super::{start_listener, wait_until};
-use crate::http2::{CONCURRENT_STREAMS_MAX, NET_CANCELLED_REQUESTS_MAX, StreamExecutor};
+use crate::http2::{CANCELLED_MINUS_COMPLETED_MAX, CONCURRENT_STREAMS_MAX, StreamExecutor};
 use bytes::Bytes;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -58,10 +58,10 @@ async fn requests_on_one_connection_are_served_concurrently() {
 #[tokio::test]
 async fn an_unread_response_is_aborted_without_affecting_other_streams() {
     let (ingress, mut sender) = client(RESPONDS, Duration::from_millis(200), WINDOW).await;
-    let free = ingress.traffic.request_permits.available_permits();
+    let free = ingress.traffic.client_request_permits.available_permits();
     let unread = sender.send_request(post(vec![b'x'; 1024 * 1024])).await.unwrap();
     assert_eq!(unread.status(), StatusCode::OK);
-    wait_until(|| ingress.traffic.request_permits.available_permits() == free).await;
+    wait_until(|| ingress.traffic.client_request_permits.available_permits() == free).await;
     assert!(unread.into_body().collect().await.is_err(), "an aborted body must not appear complete");
     let complete = sender.send_request(post(vec![b'x'; 1024 * 1024])).await.unwrap();
     assert!(complete.into_body().collect().await.unwrap().to_bytes().len() > 1024 * 1024);
@@ -70,13 +70,13 @@ async fn an_unread_response_is_aborted_without_affecting_other_streams() {
 #[tokio::test]
 async fn a_client_that_repeatedly_cancels_requests_is_disconnected() {
     let (ingress, mut sender) = client(Behavior::Responds(DEADLINE), DEADLINE, WINDOW).await;
-    let free = ingress.traffic.request_permits.available_permits();
-    for started in 1..=NET_CANCELLED_REQUESTS_MAX as usize + 1 {
+    let free = ingress.traffic.client_request_permits.available_permits();
+    for started in 1..=CANCELLED_MINUS_COMPLETED_MAX as usize + 1 {
         sender.ready().await.unwrap();
         let request_task = tokio::spawn(sender.send_request(post("")));
         wait_until(|| ingress.mesh.handled_by.lock().unwrap().len() == started).await;
         request_task.abort();
-        wait_until(|| ingress.traffic.request_permits.available_permits() == free).await;
+        wait_until(|| ingress.traffic.client_request_permits.available_permits() == free).await;
     }
     wait_until(|| sender.is_closed()).await;
 }

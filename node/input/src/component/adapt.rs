@@ -12,7 +12,7 @@ use wasi_preview1_component_adapter_provider::{
 };
 use wit_component::ComponentEncoder;
 
-/// The result of adapting a core module.
+/// A component that was converted from a core WebAssembly module.
 pub struct AdaptedComponent {
     /// The component's binary.
     pub component_bytes: Vec<u8>,
@@ -24,7 +24,7 @@ pub struct AdaptedComponent {
 pub fn adapt_core_module(bytes: &[u8]) -> Result<AdaptedComponent, Failure> {
     let module = CoreModuleInfo::read(bytes)
         .map_err(|e| Failure::new(format!("invalid WebAssembly: {e}")).fix("rebuild the module"))?;
-    let kind = module.kind()?;
+    let kind = module.detect_module_kind()?;
     let component = encode_component(bytes, &module, kind).map_err(|why| {
         Failure::new(format!("cannot convert this core module to a component: {why}")).fix(
             "build the program as a component: `cargo build --release --target wasm32-wasip2`, or with your \
@@ -66,7 +66,8 @@ fn encode_component(bytes: &[u8], module: &CoreModuleInfo, kind: ModuleKind) -> 
     encoded.unwrap_or_else(|_| Err("the module is internally inconsistent".to_owned()))
 }
 
-/// Adds the compatibility wrappers that the adapter needs for modules that import WASI as `name`.
+/// Adds compatibility wrappers to the WASI adapter, for a module that imports WASI under the module name
+/// `name`.
 fn patch_adapter(adapter: &[u8], name: &str) -> Result<Vec<u8>, wasm_encoder::reencode::Error> {
     let mut adapter = AdapterPatcher::read(adapter)?;
     empty_io::add_descriptor_checks(&mut adapter);

@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 /// Maximum nesting depth of directories.
-const DIRECTORY_DEPTH_MAX: usize = 32;
-const ASSETS_TOO_LARGE_FIX: &str =
+const ASSET_DIRECTORY_DEPTH_MAX: usize = 32;
+const ASSETS_TOO_LARGE_HINT: &str =
     "remove some files, or store them in an object container (`uses.blobstore`)";
 
-/// The size and source path of each file, keyed by its guest path without the leading slash. `None` marks an
-/// empty directory.
+/// The files to bundle with a component, keyed by guest path without the leading slash. Each value is a
+/// file's size and source path, or `None` for an empty directory.
 #[derive(Default)]
 struct AssetFiles(BTreeMap<String, Option<(u64, PathBuf)>>);
 
@@ -41,10 +41,10 @@ impl Component {
         if guest_paths.is_empty() {
             return Ok(self);
         }
-        let bytes = all.validate_and_total_size(files)?;
+        let bytes = all.validate_and_sum_sizes(files)?;
         let count = all.0.len();
         let packed = pack_files(&self.bytes, all.read_contents()?)
-            .map_err(|e| Failure::new(e).fix(ASSETS_TOO_LARGE_FIX))?;
+            .map_err(|e| Failure::new(e).fix(ASSETS_TOO_LARGE_HINT))?;
         self.bytes = packed.into();
         let (count, bytes) =
             (if count == 1 { "1 file".into() } else { format!("{count} files") }, words::bytes(bytes));
@@ -60,7 +60,7 @@ impl AssetFiles {
         let failed = |why: &dyn Display| {
             Failure::new(format!("cannot bundle {} from `uses.files`: {why}", from.display()))
         };
-        let unreadable = |e: io::Error| read_failure(from, &e);
+        let unreadable = |e: io::Error| asset_read_failure(from, &e);
         // Follow symbolic links.
         let metadata = fs::metadata(from).map_err(unreadable)?;
         if metadata.is_file() && path.is_empty() {
@@ -73,10 +73,10 @@ impl AssetFiles {
         if !metadata.is_dir() {
             return Err(failed(&"it is neither a file nor a directory").fix("remove it from `uses.files`"));
         }
-        if depth == DIRECTORY_DEPTH_MAX {
+        if depth == ASSET_DIRECTORY_DEPTH_MAX {
             let fix = "check whether a symbolic link in that directory points to a parent directory";
             return Err(failed(&format!(
-                "directories are nested more than {DIRECTORY_DEPTH_MAX} levels deep"
+                "directories are nested more than {ASSET_DIRECTORY_DEPTH_MAX} levels deep"
             ))
             .fix(fix));
         }
@@ -108,12 +108,12 @@ impl AssetFiles {
             return Ok(());
         }
         let why = format!("`uses.files` exceeds the limit of {max} files bundled with a component");
-        Err(Failure::new(why).fix(ASSETS_TOO_LARGE_FIX))
+        Err(Failure::new(why).fix(ASSETS_TOO_LARGE_HINT))
     }
 
-    /// Returns the total size of the files. Fails if paths conflict, or if the files exceed the component
-    /// size limit or the scratch directories that they are copied into.
-    fn validate_and_total_size(&self, sources: &BTreeMap<String, FileSource>) -> Result<u64, Failure> {
+    /// Returns the total size of the files. Fails if their paths conflict, if they exceed the component size
+    /// limit, or if they do not fit in their scratch directories.
+    fn validate_and_sum_sizes(&self, sources: &BTreeMap<String, FileSource>) -> Result<u64, Failure> {
         let (mut bytes, mut copied, mut scratch) = (0_u64, 0_u64, 0_u64);
         let scratch_dirs = sources.iter().filter_map(|(path, source)| match source {
             FileSource::Scratch(size) => Some((path, size.0)),
@@ -142,7 +142,7 @@ impl AssetFiles {
                 "the files in `uses.files` total {bytes}, but a component with its files is limited to \
                  {max}"
             );
-            return Err(Failure::new(why).fix(ASSETS_TOO_LARGE_FIX));
+            return Err(Failure::new(why).fix(ASSETS_TOO_LARGE_HINT));
         }
         if copied > scratch {
             let (copied, scratch) = (words::bytes(copied), words::bytes(scratch));
@@ -158,14 +158,14 @@ impl AssetFiles {
 
     fn read_contents(self) -> Result<BTreeMap<String, Option<Vec<u8>>>, Failure> {
         let read = |(path, file): (String, Option<(u64, PathBuf)>)| {
-            let bytes = file.map(|(_, from)| fs::read(&from).map_err(|e| read_failure(&from, &e)));
+            let bytes = file.map(|(_, from)| fs::read(&from).map_err(|e| asset_read_failure(&from, &e)));
             Ok((path, bytes.transpose()?))
         };
         self.0.into_iter().map(read).collect()
     }
 }
 
-fn read_failure(path: &Path, error: &io::Error) -> Failure {
+fn asset_read_failure(path: &Path, error: &io::Error) -> Failure {
     Failure::new(format!("cannot read {} from `uses.files`: {error}", path.display()))
         .fix("correct the path, which is relative to the manifest, or check its permissions")
 }
@@ -204,7 +204,7 @@ mod tests {
         let named = BTreeMap::from([("/data".to_owned(), scratch)]);
         let refused = |path: &str, from: &Path| {
             let checked =
-                files(&[(path, from), ("b", from)]).and_then(|all| all.validate_and_total_size(&named));
+                files(&[(path, from), ("b", from)]).and_then(|all| all.validate_and_sum_sizes(&named));
             checked.unwrap_err().to_string()
         };
         assert!(refused("a", &root.join("missing")).contains("relative to the manifest"));

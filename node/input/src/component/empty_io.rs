@@ -6,7 +6,8 @@ use wasm_encoder::{BlockType, Function, MemArg, ValType};
 
 /// The WASI read and write functions that are wrapped, with their parameter counts. In each function, the
 /// first parameter is the descriptor, and the last points to the resulting byte count.
-const IO_FUNCTIONS: [(&str, u32); 4] = [("fd_read", 4), ("fd_write", 4), ("fd_pread", 5), ("fd_pwrite", 5)];
+const WRAPPED_IO_FUNCTIONS: [(&str, u32); 4] =
+    [("fd_read", 4), ("fd_write", 4), ("fd_pread", 5), ("fd_pwrite", 5)];
 /// Name of the WASI function that is called to test whether a descriptor is open. The call needs no memory,
 /// and has no effect because WASI 0.2 has no descriptor rights.
 const DESCRIPTOR_PROBE_FUNCTION: &str = "fd_fdstat_set_rights";
@@ -15,7 +16,7 @@ const ERRNO_BADF: i32 = 8;
 /// Makes zero-length reads and writes fail if their descriptor is not open.
 pub fn add_descriptor_checks(adapter: &mut AdapterPatcher) {
     let Some(probe) = adapter.exported_function_index(DESCRIPTOR_PROBE_FUNCTION) else { return };
-    for (name, params) in IO_FUNCTIONS {
+    for (name, params) in WRAPPED_IO_FUNCTIONS {
         adapter.wrap_export(name, |original| descriptor_check_wrapper(original, params, probe));
     }
 }

@@ -15,9 +15,9 @@ const NON_WASM_FORMATS: &[(&[u8], &str, &str)] = &[
         "WebAssembly as text",
         "convert the file to binary: `wasm-tools parse FILE -o main.wasm`",
     ),
-    (b"\x7fELF", "a native executable", COMPILE_TO_WASM_FIX),
-    (b"\xcf\xfa\xed\xfe", "a native executable", COMPILE_TO_WASM_FIX),
-    (b"MZ", "a native executable", COMPILE_TO_WASM_FIX),
+    (b"\x7fELF", "a native executable", COMPILE_TO_WASM_HINT),
+    (b"\xcf\xfa\xed\xfe", "a native executable", COMPILE_TO_WASM_HINT),
+    (b"MZ", "a native executable", COMPILE_TO_WASM_HINT),
     (b"version https://git-lfs", "a Git LFS pointer", "fetch the file: `git lfs pull`"),
     (b"\x1f\x8b", "a gzip file", "unpack the file first"),
     (b"\x28\xb5\x2f\xfd", "a Zstandard file", "unpack the file first"),
@@ -28,7 +28,7 @@ const NON_WASM_FORMATS: &[(&[u8], &str, &str)] = &[
         "deploy the manifest with `orbweave deploy -f FILE`, and name the component in the manifest",
     ),
 ];
-const COMPILE_TO_WASM_FIX: &str =
+const COMPILE_TO_WASM_HINT: &str =
     "compile the program for WebAssembly: `cargo build --release --target wasm32-wasip2`";
 
 /// Reads a component file, failing if it exceeds the component size limit.

@@ -12,11 +12,12 @@ use std::path::Path;
 /// The interfaces through which components publish messages.
 const PUBLISH_INTERFACES: [&str; 2] = ["wasmcloud:messaging/consumer", "orbweave:mesh/messages"];
 
-/// Fails if the component could not run, be reached or be called as the manifest specifies.
+/// Checks that the component supports everything that the manifest specifies, such as its route, links and
+/// topics.
 ///
-/// Set `is_exclusive` if the workload is already deployed as exclusive. It is then checked as exclusive even
-/// if the manifest says otherwise, so that the user gets the mesh's error about changing that setting instead
-/// of a confusing error about a missing store.
+/// Set `is_exclusive` if the workload is already deployed as exclusive. The workload is then checked as
+/// exclusive regardless of the manifest. The user thus gets the mesh's error about changing that setting,
+/// instead of a confusing error about a missing store.
 pub fn check(
     component: &Component,
     file: &ManifestFile,
@@ -86,8 +87,8 @@ pub fn check(
     }
 }
 
-/// Returns the capabilities that a manifest's `uses` section grants. Each is represented by the `Lacking`
-/// value that would be reported without it.
+/// Returns the capabilities that a manifest's `uses` section grants, such as stores or configuration. Each
+/// capability is identified by its [`Lacking`] variant.
 pub fn granted(uses: &Uses) -> Vec<Lacking> {
     let granted = [
         (uses.config.is_empty() && uses.secrets.is_empty(), Lacking::Config),
@@ -97,8 +98,8 @@ pub fn granted(uses: &Uses) -> Vec<Lacking> {
     granted.into_iter().filter(|(is_empty, _)| !is_empty).map(|(_, capability)| capability).collect()
 }
 
-/// Returns the node selector `requires`, extended with the condition that a node must support the resources
-/// in `uses`. Fails if the selector would have too many conditions.
+/// Returns the node selector `requires` with an added condition: the node must support the resources in
+/// `uses`. Fails if the selector would have too many conditions.
 pub fn conditions(uses: &Uses, requires: &Selector) -> Result<Selector, Failure> {
     uses.requires(requires).map_err(|error| {
         Failure::new(format!("`uses` needs one more condition in `requires`: {error}"))

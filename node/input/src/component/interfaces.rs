@@ -13,7 +13,7 @@ pub struct Interfaces {
 }
 
 /// The names of the exports through which a component can handle HTTP requests, formatted for error messages.
-const HTTP_HANDLER_EXPORTS_TEXT: &str = "wasi:http/incoming-handler@0.2.x or wasi:http/handler@0.3.x";
+const HTTP_HANDLER_EXPORT_NAMES: &str = "wasi:http/incoming-handler@0.2.x or wasi:http/handler@0.3.x";
 
 /// The magic bytes at the start of every module and component.
 const WASM_MAGIC: &[u8] = b"\0asm";
@@ -48,7 +48,7 @@ impl Interfaces {
         }
         let exports = if self.exports.is_empty() { "nothing".to_owned() } else { self.exports.join(", ") };
         let why = format!(
-            "it cannot handle HTTP requests: it does not export {HTTP_HANDLER_EXPORTS_TEXT}; it exports {exports}"
+            "it cannot handle HTTP requests: it does not export {HTTP_HANDLER_EXPORT_NAMES}; it exports {exports}"
         );
         if self.is_command() && self.exports.len() == 1 {
             return Some((

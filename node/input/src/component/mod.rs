@@ -45,7 +45,8 @@ pub struct Component {
 }
 
 impl Component {
-    /// Loads the file or image that `given` names, and adapts it if it is a core module.
+    /// Loads a component from the file path or image reference `given`. A core module is converted to a
+    /// component.
     pub async fn read(given: &Path, plain_http: &PlainHttp) -> Result<Self, Failure> {
         let mut notes = Vec::new();
         let (given, name, bytes) = match Source::of(given)? {

@@ -9,8 +9,8 @@ use wasmparser::{Parser, Payload};
 pub const WASI_PREVIEW_1_MODULE: &str = "wasi_snapshot_preview1";
 /// The import module name of the WASI snapshot before preview 1.
 pub const WASI_PREVIEW_0_MODULE: &str = "wasi_unstable";
-/// Name prefix of the custom sections that contain the component type. `wasm-tools component embed` uses the
-/// prefix alone, and `wit-bindgen` appends the name of the world.
+/// Name prefix of the custom sections that contain the component type. `wasm-tools component embed` uses just
+/// the prefix as the section name, whereas `wit-bindgen` appends the name of the WIT world.
 const COMPONENT_TYPE_SECTION_PREFIX: &str = "component-type";
 /// Name of the export that is a WASI command's entry point.
 const ENTRY_POINT_EXPORT: &str = "_start";
@@ -91,7 +91,7 @@ impl CoreModuleInfo {
     }
 
     /// Returns the kind of component that the module can be converted to, or an error with a suggested fix.
-    pub fn kind(&self) -> Result<ModuleKind, Failure> {
+    pub fn detect_module_kind(&self) -> Result<ModuleKind, Failure> {
         if let Some((tool, _, fix)) =
             JAVASCRIPT_TOOLCHAINS.iter().find(|(_, matcher, _)| self.has_import(matcher))
         {

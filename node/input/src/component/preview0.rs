@@ -8,19 +8,19 @@ use wasm_encoder::{BlockType, Function, MemArg, ValType};
 /// Wraps the adapter functions whose ABI differs between WASI preview 1 and `wasi_unstable`, so that they
 /// accept the `wasi_unstable` ABI.
 pub fn add_preview0_wrappers(adapter: &mut AdapterPatcher) {
-    adapter.wrap_export("fd_seek", seek_wrapper);
-    adapter.wrap_export("fd_filestat_get", |original| filestat_wrapper(original, 2));
-    adapter.wrap_export("path_filestat_get", |original| filestat_wrapper(original, 5));
-    adapter.wrap_export("poll_oneoff", poll_wrapper);
+    adapter.wrap_export("fd_seek", build_seek_wrapper);
+    adapter.wrap_export("fd_filestat_get", |original| build_filestat_wrapper(original, 2));
+    adapter.wrap_export("path_filestat_get", |original| build_filestat_wrapper(original, 5));
+    adapter.wrap_export("poll_oneoff", build_poll_oneoff_wrapper);
 }
 
 fn mem_arg(offset: u64) -> MemArg {
     MemArg { offset, align: 0, memory_index: 0 }
 }
 
-/// Wraps `fd_seek(fd, offset, whence, result)`. The order of `whence` is current, end, set in the old ABI,
-/// and set, current, end in preview 1.
-fn seek_wrapper(original: u32) -> Function {
+/// Builds the wrapper for `fd_seek(fd, offset, whence, result)`, which translates `whence`. Its values are
+/// ordered (current, end, set) in `wasi_unstable`, but (set, current, end) in preview 1.
+fn build_seek_wrapper(original: u32) -> Function {
     let mut function = Function::new([]);
     let mut code = function.instructions();
     code.local_get(0).local_get(1);
@@ -32,7 +32,7 @@ fn seek_wrapper(original: u32) -> Function {
 /// Builds the wrapper for `fd_filestat_get` or `path_filestat_get`. The link count has 4 bytes in the
 /// `wasi_unstable` ABI and 8 in preview 1, so the preview 1 function writes 8 bytes past the caller's buffer.
 /// The wrapper saves and restores those bytes.
-fn filestat_wrapper(original: u32, params: u32) -> Function {
+fn build_filestat_wrapper(original: u32, params: u32) -> Function {
     let (result, saved_bytes, errno) = (params - 1, params, params + 1);
     let mut function = Function::new([(1, ValType::I64), (1, ValType::I32)]);
     let mut code = function.instructions();
@@ -51,10 +51,10 @@ fn filestat_wrapper(original: u32, params: u32) -> Function {
     function
 }
 
-/// Wraps `poll_oneoff(subscriptions, events, count, result)`. In the old ABI a clock subscription starts with
-/// an extra identifier, so each subscription has 56 bytes instead of 48. The wrapper compacts them in place,
-/// which is safe because callers rewrite them for every call.
-fn poll_wrapper(original: u32) -> Function {
+/// Builds the wrapper for `poll_oneoff(subscriptions, events, count, result)`. A subscription has 56 bytes in
+/// `wasi_unstable` but 48 in preview 1, which has no clock identifier. The wrapper converts the subscriptions
+/// in place; this is safe because callers rewrite them for every call.
+fn build_poll_oneoff_wrapper(original: u32) -> Function {
     let (from, to, remaining) = (4, 5, 6);
     let mut function = Function::new([(3, ValType::I32)]);
     let mut code = function.instructions();

@@ -15,29 +15,30 @@ use wasm_encoder::{
 use wasmparser::{DataKind, Operator, Parser, Payload, TypeRef};
 
 const WASM_PAGE_BYTES: i32 = 1 << 16;
-/// Number of pages reserved at the start of the program's memory: one for the shims and two for the adapter.
-const RESERVED_PAGES: i32 = 3;
-const RELOCATION_OFFSET_BYTES: i32 = RESERVED_PAGES * WASM_PAGE_BYTES;
+/// Number of WebAssembly pages that are reserved at the start of the program's memory: one for the
+/// address-translating shim functions, and two for the WASI adapter.
+const RESERVED_MEMORY_PAGES: i32 = 3;
+const RELOCATION_OFFSET_BYTES: i32 = RESERVED_MEMORY_PAGES * WASM_PAGE_BYTES;
 /// Number of WebAssembly pages in a 32-bit address space.
 const MEMORY_PAGES_MAX: u64 = 1 << 16;
 /// Name of the export that the adapter calls to allocate its memory.
 const ADAPTER_ALLOCATOR_EXPORT: &str = "cabi_realloc_adapter";
 
-/// Rewrites a program so that its data lies above the pages reserved for the adapter. The program must import
-/// only WASI functions. Returns `None` if the program already exports an allocator for the adapter, or has a
-/// layout that no toolchain produces.
+/// Rewrites a program so that its data lies above the memory pages reserved for the WASI adapter. The program
+/// must import only WASI functions. Returns `None` if the program already exports an allocator for the
+/// adapter, or if its layout is unsupported.
 pub fn relocate_program(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut module = wasm_encoder::Module::new();
-    Relocator::read(bytes)?.parse_core_module(&mut module, Parser::new(0), bytes).ok()?;
+    MemoryRelocator::read(bytes)?.parse_core_module(&mut module, Parser::new(0), bytes).ok()?;
     Some(module.finish())
 }
 
-/// Rewrites a module to relocate its memory. The shims are appended after the program's functions in import
-/// order, followed by the allocator.
+/// A rewriter that moves a module's data to higher memory addresses. It appends one shim function per import
+/// after the module's own functions, followed by the adapter's allocator.
 #[derive(Default)]
-struct Relocator {
+struct MemoryRelocator {
     /// The number of parameters of each function type, by type index.
-    param_counts: Vec<u32>,
+    param_count_by_type_index: Vec<u32>,
     /// The name and the type of each imported function.
     imports: Vec<(String, u32)>,
     /// The type index of each function that the module defines.
@@ -50,14 +51,14 @@ struct UnsupportedLayout;
 
 type Result<T = ()> = std::result::Result<T, Error<UnsupportedLayout>>;
 
-impl Relocator {
+impl MemoryRelocator {
     fn read(bytes: &[u8]) -> Option<Self> {
         let (mut module, mut memories) = (Self::default(), 0);
         for payload in Parser::new(0).parse_all(bytes) {
             match payload.ok()? {
                 Payload::TypeSection(section) => {
                     for ty in section.into_iter_err_on_gc_types() {
-                        module.param_counts.push(ty.ok()?.params().len() as u32);
+                        module.param_count_by_type_index.push(ty.ok()?.params().len() as u32);
                     }
                 }
                 Payload::ImportSection(section) => {
@@ -93,16 +94,16 @@ impl Relocator {
         .then_some(module)
     }
 
-    fn first_shim_index(&self) -> u32 {
+    fn first_shim_function_index(&self) -> u32 {
         (self.imports.len() + self.function_type_indices.len()) as u32
     }
 
     fn param_count(&self, ty: u32) -> Result<u32> {
-        self.param_counts.get(ty as usize).copied().ok_or(Error::UserError(UnsupportedLayout))
+        self.param_count_by_type_index.get(ty as usize).copied().ok_or(Error::UserError(UnsupportedLayout))
     }
 
-    /// Rewrites a function body. `mem_arg` adds the offset to loads and stores; this handles the memory
-    /// instructions that have no offset immediate.
+    /// Rewrites a function body for the relocated memory. Handles the memory instructions without an offset
+    /// immediate; `mem_arg` adjusts ordinary loads and stores.
     fn relocate_function(&mut self, ty: u32, body: &wasmparser::FunctionBody<'_>) -> Result<Function> {
         let (mut locals, mut count) = (Vec::new(), self.param_count(ty)?);
         for local in body.get_locals_reader()? {
@@ -117,12 +118,16 @@ impl Relocator {
             let (operator, mut code) = (operator?, function.instructions());
             match operator {
                 Operator::MemorySize { mem } => {
-                    code.memory_size(mem).i32_const(RESERVED_PAGES).i32_sub();
+                    code.memory_size(mem).i32_const(RESERVED_MEMORY_PAGES).i32_sub();
                     continue;
                 }
                 Operator::MemoryGrow { mem } => {
                     // A failure stays -1.
-                    code.memory_grow(mem).local_tee(second).i32_const(RESERVED_PAGES).i32_sub().i32_const(-1);
+                    code.memory_grow(mem)
+                        .local_tee(second)
+                        .i32_const(RESERVED_MEMORY_PAGES)
+                        .i32_sub()
+                        .i32_const(-1);
                     code.local_get(second).i32_const(-1).i32_ne().select();
                     continue;
                 }
@@ -145,11 +150,15 @@ impl Relocator {
     }
 }
 
-impl Reencode for Relocator {
+impl Reencode for MemoryRelocator {
     type Error = UnsupportedLayout;
 
     fn function_index(&mut self, index: u32) -> Result<u32> {
-        Ok(if (index as usize) < self.imports.len() { self.first_shim_index() + index } else { index })
+        Ok(if (index as usize) < self.imports.len() {
+            self.first_shim_function_index() + index
+        } else {
+            index
+        })
     }
 
     fn mem_arg(&mut self, arg: wasmparser::MemArg) -> Result<MemArg> {
@@ -161,7 +170,8 @@ impl Reencode for Relocator {
         if ty.memory64 || ty.page_size_log2.is_some() {
             return Err(Error::UserError(UnsupportedLayout));
         }
-        let add_reserved = |pages: u64| pages.saturating_add(RESERVED_PAGES as u64).min(MEMORY_PAGES_MAX);
+        let add_reserved =
+            |pages: u64| pages.saturating_add(RESERVED_MEMORY_PAGES as u64).min(MEMORY_PAGES_MAX);
         Ok(MemoryType {
             minimum: add_reserved(ty.initial),
             maximum: ty.maximum.map(add_reserved),
@@ -204,7 +214,7 @@ impl Reencode for Relocator {
         for (_, ty) in &self.imports {
             functions.function(*ty);
         }
-        functions.function(self.param_counts.len() as u32);
+        functions.function(self.param_count_by_type_index.len() as u32);
         Ok(())
     }
 
@@ -217,7 +227,7 @@ impl Reencode for Relocator {
         exports.export(
             ADAPTER_ALLOCATOR_EXPORT,
             ExportKind::Func,
-            self.first_shim_index() + self.imports.len() as u32,
+            self.first_shim_function_index() + self.imports.len() as u32,
         );
         Ok(())
     }

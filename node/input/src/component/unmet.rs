@@ -37,7 +37,7 @@ pub fn check_granted(component: &Component, role: Role<'_>, granted: &[Lacking])
     };
     let mut reasons = BTreeMap::<String, Vec<&str>>::new();
     for import in unmet.iter().filter(|import| !is_satisfied(import)) {
-        reasons.entry(unmet_reason(import, role)).or_default().push(&import.name);
+        reasons.entry(explain_unmet_import(import, role)).or_default().push(&import.name);
     }
     if reasons.is_empty() {
         return Ok(());
@@ -61,7 +61,7 @@ pub fn other_version(node_version: &str) -> Option<String> {
 }
 
 /// Explains why `import` cannot be satisfied, and how to fix it.
-fn unmet_reason(import: &UnmetImport, role: Role<'_>) -> String {
+fn explain_unmet_import(import: &UnmetImport, role: Role<'_>) -> String {
     match (&import.lacks, role) {
         (Lacking::Link | Lacking::Topics, Role::Job) => {
             "jobs have neither links nor topics: build the program without this import, or deploy it as a \

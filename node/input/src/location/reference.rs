@@ -17,8 +17,8 @@ const DIGEST_HEX_DIGITS: usize = 64;
 const DOCKER_HUB: &str = "docker.io";
 /// Other host names of Docker Hub.
 const DOCKER_HUB_ALIASES: &[&str] = &["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
-/// The URL scheme that some tools put before an image reference. The scheme prevents the reference from being
-/// mistaken for a path.
+/// The optional URL scheme of an image reference. Some tools add it to distinguish an image reference from a
+/// file path.
 pub const IMAGE_SCHEME: &str = "oci://";
 /// The tag used when a reference has neither a tag nor a digest.
 const DEFAULT_TAG: &str = "latest";
@@ -114,7 +114,7 @@ impl FromStr for Reference {
             return malformed(format!(
                 "has the invalid digest {:?}: write sha256: and {DIGEST_HEX_DIGITS} lowercase hexadecimal \
                  digits",
-                truncate_input(digest)
+                truncate_for_error(digest)
             ));
         }
         let (name, tag) = match rest.split_once(':') {
@@ -125,14 +125,14 @@ impl FromStr for Reference {
             return malformed(format!(
                 "has the invalid tag {:?}: 1 to {TAG_BYTES_MAX} letters, digits, '_', '.' and '-' are \
                  allowed",
-                truncate_input(tag)
+                truncate_for_error(tag)
             ));
         }
         if !is_valid_repository_name(name) {
             return malformed(format!(
                 "has the invalid name {:?}: lowercase letters and digits are allowed, with '.', '_', '-' \
                  and '/' between them",
-                truncate_input(name)
+                truncate_for_error(name)
             ));
         }
         let name = if registry == DOCKER_HUB && !name.contains('/') {
@@ -200,7 +200,7 @@ fn is_valid_repository_name(text: &str) -> bool {
     text.len() <= REPOSITORY_BYTES_MAX && text.split('/').all(is_part)
 }
 
-fn truncate_input(text: &str) -> String {
+fn truncate_for_error(text: &str) -> String {
     text.chars().take(80).collect()
 }
 

@@ -20,7 +20,7 @@ impl Source {
     /// Interprets a component argument as a file path or an image reference.
     pub fn of(given: &Path) -> Result<Self, Failure> {
         let text = given.to_string_lossy();
-        if may_exist(given) {
+        if exists_or_is_inaccessible(given) {
             return Ok(Self::File(given.to_owned()));
         }
         if text.starts_with("http://") || text.starts_with("https://") {
@@ -48,14 +48,14 @@ impl Source {
     }
 }
 
-/// Resolves the component location `given` from a manifest in the directory `dir`. A file path is joined to
-/// `dir`; an image reference is not.
+/// Resolves a manifest's component location `given` against the manifest's directory `dir`. A file path is
+/// joined to `dir`; an image reference is not.
 pub fn within(dir: &Path, given: &Path) -> PathBuf {
     let file = dir.join(given);
     let text = given.to_string_lossy();
     let names_registry = text.parse::<Reference>() != Err(ReferenceError::NoRegistry);
     match text.contains("://") {
-        _ if may_exist(&file) => file,
+        _ if exists_or_is_inaccessible(&file) => file,
         true => given.to_owned(),
         false if looks_like_path(dir, given) || !names_registry => file,
         // Add the scheme, so that the reference cannot later be mistaken for a file in the current directory.
@@ -64,12 +64,12 @@ pub fn within(dir: &Path, given: &Path) -> PathBuf {
 }
 
 /// Returns whether `path` exists. An inaccessible path counts as existing.
-fn may_exist(path: &Path) -> bool {
+fn exists_or_is_inaccessible(path: &Path) -> bool {
     path.try_exists().unwrap_or(true)
 }
 
-/// Returns whether `given`, which does not exist in `dir`, can only be a file path rather than an image
-/// reference.
+/// Returns whether `given` is clearly a file path rather than an image reference. Assumes that `given` does
+/// not exist in `dir`.
 fn looks_like_path(dir: &Path, given: &Path) -> bool {
     let text = given.to_string_lossy();
     if text.starts_with(IMAGE_SCHEME) {
@@ -87,7 +87,7 @@ fn missing_file_failure(given: &Path, is_reference: bool) -> Failure {
     let text = given.display().to_string();
     let path_fix = "build the component, or correct the path: in a manifest, the path is relative to the manifest's \
          directory";
-    let fix = if let Some(fix) = windows_path_fix(&text).or_else(|| capitalization_fix(given)) {
+    let fix = if let Some(fix) = windows_path_hint(&text).or_else(|| capitalization_hint(given)) {
         fix
     } else if is_reference && !text.contains(':') {
         format!("{path_fix}; for an image in a registry write its tag too: {text}:latest")
@@ -103,7 +103,7 @@ fn missing_file_failure(given: &Path, is_reference: bool) -> Failure {
 }
 
 /// Returns the suggested fix if `text` is a Windows path. The path may be prefixed by a manifest's directory.
-fn windows_path_fix(text: &str) -> Option<String> {
+fn windows_path_hint(text: &str) -> Option<String> {
     let is_drive = |part: &str| matches!(part.as_bytes(), [letter, b':'] if letter.is_ascii_alphabetic());
     if let Some(drive) = text.split(['/', '\\']).find(|part| is_drive(part)) {
         return Some(format!(
@@ -119,9 +119,11 @@ fn windows_path_fix(text: &str) -> Option<String> {
 }
 
 /// Returns the suggested fix if the first missing segment of a path exists with different capitalization.
-fn capitalization_fix(given: &Path) -> Option<String> {
-    let absent =
-        given.ancestors().take_while(|path| path.file_name().is_some() && !may_exist(path)).last()?;
+fn capitalization_hint(given: &Path) -> Option<String> {
+    let absent = given
+        .ancestors()
+        .take_while(|path| path.file_name().is_some() && !exists_or_is_inaccessible(path))
+        .last()?;
     let written = absent.file_name()?.to_str()?;
     let entries = std::fs::read_dir(Path::new(".").join(absent.parent()?)).ok()?;
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
@@ -180,7 +182,7 @@ mod tests {
         let resolve = |text: &str| Source::of(&within(dir.path(), Path::new(text)));
         for (text, expected) in [
             (r"C:\w\x.wasm", "C: is a Windows drive"),
-            (r".\x.wasm", r"write ./x.wasm for .\x.wasm"),
+            (r".\x.wasm", r"write ./x.wasm instead of .\x.wasm"),
             ("file:///tmp/x.wasm", "leave out file:// and write /tmp/x.wasm"),
         ] {
             let error = resolve(text).unwrap_err().to_string();

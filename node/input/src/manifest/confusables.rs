@@ -13,7 +13,7 @@ pub(super) struct ConfusableChar {
 }
 
 /// Non-Latin letters that look like Latin ones.
-const LATIN_LOOKALIKES: &str = "аеорсухіјѕԁһԛԝАВЕЅІЈКМНОРСТХУΑΒΕΖΗΙΚΜΝΟΡΤΥΧο";
+const LATIN_LOOKALIKE_LETTERS: &str = "аеорсухіјѕԁһԛԝАВЕЅІЈКМНОРСТХУΑΒΕΖΗΙΚΜΝΟΡΤΥΧο";
 
 impl ConfusableChar {
     /// Finds the first confusable character in the source text of a key or value that starts at `start`.
@@ -22,12 +22,13 @@ impl ConfusableChar {
         Self::find_first(start, source, |before, character, after| {
             // A whole word in another alphabet is intentional.
             let is_within_word = before.ends_with(is_latin) || after.starts_with(is_latin);
-            lookup_confusable(character).is_some() || is_within_word && LATIN_LOOKALIKES.contains(character)
+            lookup_confusable(character).is_some()
+                || is_within_word && LATIN_LOOKALIKE_LETTERS.contains(character)
         })
     }
 
-    /// Finds the first confusable space or punctuation character in a line, which may also affect its YAML
-    /// syntax.
+    /// Finds the first look-alike space or punctuation character in a line. Such a character can change how
+    /// the line is parsed as YAML.
     pub(super) fn find_in_line(number: usize, line: &str) -> Option<Self> {
         Self::find_first(Place { line: number, column: 1 }, line, |_, c, _| lookup_confusable(c).is_some())
     }

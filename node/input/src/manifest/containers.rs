@@ -18,7 +18,7 @@ use std::fmt;
 pub const DIR_NAME_BYTES_MAX: usize = 40;
 
 /// Smallest size limit that a manifest may set for a `mesh` container.
-const CONTAINER_BYTES_MIN: u64 = 1 << 20;
+const CONTAINER_SIZE_LIMIT_BYTES_MIN: u64 = 1 << 20;
 
 const CONTAINER_SYNTAX_HELP: &str =
     "write `mesh`, `{ mesh: 1Gi }`, `{ folder: NAME }`, or `{ s3: \"https://s3.example.com/BUCKET\" }`";
@@ -28,7 +28,7 @@ const CONTAINER_SYNTAX_HELP: &str =
 #[schemars(untagged)]
 pub enum ContainerSource {
     /// `mesh`: stored on the mesh's nodes and shared by all replicas. `{ mesh: 4Gi }` sets its size limit.
-    #[schemars(schema_with = "mesh_schema")]
+    #[schemars(schema_with = "mesh_container_schema")]
     Mesh(Memory),
     /// A directory on the node, which stores the container's objects.
     Folder(Folder),
@@ -63,8 +63,8 @@ pub struct Bucket {
     pub secret: Option<String>,
 }
 
-fn mesh_schema(_: &mut SchemaGenerator) -> Schema {
-    field::mesh_schema(false)
+fn mesh_container_schema(_: &mut SchemaGenerator) -> Schema {
+    field::mesh_backend_schema(false)
 }
 
 impl ContainerSource {
@@ -94,7 +94,7 @@ impl ContainerSource {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct ContainerFields {
-    #[serde(default, deserialize_with = "deserialize_mesh_size")]
+    #[serde(default, deserialize_with = "deserialize_mesh_container_size")]
     mesh: Option<Memory>,
     #[serde(default, deserialize_with = "deserialize_dir_name")]
     folder: Option<String>,
@@ -184,14 +184,14 @@ pub fn is_folder_name(name: &str) -> bool {
     is_plain_name(name) && name.len() <= DIR_NAME_BYTES_MAX
 }
 
-fn deserialize_mesh_size<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Memory>, D::Error> {
+fn deserialize_mesh_container_size<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Memory>, D::Error> {
     let Some(text) = Option::<String>::deserialize(d)? else { return Ok(None) };
     let size = Memory::any(&text).map_err(D::Error::custom)?;
     // The minimum catches sizes whose unit was forgotten.
-    if (CONTAINER_BYTES_MIN..=CONTAINER_BYTES_MAX).contains(&size.0) {
+    if (CONTAINER_SIZE_LIMIT_BYTES_MIN..=CONTAINER_BYTES_MAX).contains(&size.0) {
         return Ok(Some(size));
     }
-    let (min, max) = (Memory(CONTAINER_BYTES_MIN), Memory(CONTAINER_BYTES_MAX));
+    let (min, max) = (Memory(CONTAINER_SIZE_LIMIT_BYTES_MIN), Memory(CONTAINER_BYTES_MAX));
     Err(D::Error::custom(format!("the size of a `mesh` container must be {min} to {max}, but is {size}")))
 }
 

@@ -7,7 +7,7 @@ use serde::de::{self, DeserializeSeed, IntoDeserializer, Visitor};
 
 /// Deserializes a value from a tree node.
 pub(super) fn deserialize_node<T: de::DeserializeOwned>(node: &YamlNode) -> Result<T, ManifestError> {
-    T::deserialize(NodeDeserializer(node)).map_err(|e| e.at_node(node))
+    T::deserialize(NodeDeserializer(node)).map_err(|e| e.with_position_of_yaml_node(node))
 }
 
 struct NodeDeserializer<'a>(&'a YamlNode);
@@ -153,7 +153,7 @@ impl<'de> de::SeqAccess<'de> for ListAccess<'_> {
         self.next_index += 1;
         seed.deserialize(NodeDeserializer(node))
             .map(Some)
-            .map_err(|e| e.at_node(node).in_field(&segment, node.place))
+            .map_err(|e| e.with_position_of_yaml_node(node).with_field_prefix(&segment, node.position))
     }
 }
 
@@ -172,13 +172,14 @@ impl<'de> de::MapAccess<'de> for MapEntryAccess<'_> {
         // For an invalid key, report the key's position and the enclosing map as the field.
         seed.deserialize(name)
             .map(Some)
-            .map_err(|e| e.at_place_or_confusable(entry.0.place, entry.0.confusable))
+            .map_err(|e| e.with_position_or_confusable_char(entry.0.position, entry.0.first_confusable_char))
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, ManifestError> {
         let Some((key, node)) = self.pending_entry.take() else {
             return Err(ManifestError::new("a value was requested before its key"));
         };
-        seed.deserialize(NodeDeserializer(node)).map_err(|e| e.at_node(node).in_field(&key.name, node.place))
+        seed.deserialize(NodeDeserializer(node))
+            .map_err(|e| e.with_position_of_yaml_node(node).with_field_prefix(&key.name, node.position))
     }
 }

@@ -41,13 +41,17 @@ impl ManifestError {
     }
 
     /// Sets the error's position to that of the YAML node `node`, unless the error already has a position.
-    pub(super) fn at_node(self, node: &YamlNode) -> Self {
-        self.at_place_or_confusable(node.place, node.confusable)
+    pub(super) fn with_position_of_yaml_node(self, node: &YamlNode) -> Self {
+        self.with_position_or_confusable_char(node.position, node.first_confusable_char)
     }
 
     /// Sets the error's position, unless it already has one. If `confusable` is given, the error points to
     /// that look-alike character and names it as the cause.
-    pub(super) fn at_place_or_confusable(mut self, place: Place, confusable: Option<ConfusableChar>) -> Self {
+    pub(super) fn with_position_or_confusable_char(
+        mut self,
+        place: Place,
+        confusable: Option<ConfusableChar>,
+    ) -> Self {
         match confusable {
             _ if self.place.is_some() => self,
             Some(confusable) => {
@@ -62,12 +66,12 @@ impl ManifestError {
     }
 
     /// Prefixes the field path with `list[index]`.
-    pub(super) fn in_list_item(self, list: &str, index: usize, place: Place) -> Self {
-        self.in_field(&format!("[{index}]"), place).in_field(list, place)
+    pub(super) fn with_list_item_prefix(self, list: &str, index: usize, place: Place) -> Self {
+        self.with_field_prefix(&format!("[{index}]"), place).with_field_prefix(list, place)
     }
 
     /// Prefixes the field path with `segment`, and sets the position if the error has none.
-    pub(super) fn in_field(mut self, segment: &str, place: Place) -> Self {
+    pub(super) fn with_field_prefix(mut self, segment: &str, place: Place) -> Self {
         let separator = if self.field.is_empty() || self.field.starts_with('[') { "" } else { "." };
         self.field = format!("{segment}{separator}{}", self.field);
         self.place.get_or_insert(place);

@@ -12,7 +12,7 @@ use std::ffi::OsString;
 pub type Environment<'a> = dyn Fn(&str) -> Option<OsString> + 'a;
 
 /// Maximum nesting depth of variable references within default values, as in `${A:-${B}}`.
-const DEFAULT_NESTING_DEPTH_MAX: usize = 8;
+const VARIABLE_NESTING_DEPTH_MAX: usize = 8;
 
 /// Expands the variables in all values of the tree.
 pub(super) fn expand_variables(
@@ -28,18 +28,19 @@ fn expand_node(node: &mut YamlNode, expansion: &mut VariableExpander<'_>) -> Res
         YamlValue::Scalar(text, _) if !text.contains('$') => {}
         YamlValue::Scalar(text, _) => {
             *text = expansion.expand_text(text, 0)?;
-            node.confusable = None;
+            node.first_confusable_char = None;
         }
         YamlValue::List(items) => {
             for (index, item) in items.iter_mut().enumerate() {
-                let place = item.place;
-                expand_node(item, expansion).map_err(|e| e.in_field(&format!("[{index}]"), place))?;
+                let place = item.position;
+                expand_node(item, expansion)
+                    .map_err(|e| e.with_field_prefix(&format!("[{index}]"), place))?;
             }
         }
         YamlValue::Map(entries) => {
             for (key, value) in entries {
-                let place = value.place;
-                expand_node(value, expansion).map_err(|e| e.in_field(&key.name, place))?;
+                let place = value.position;
+                expand_node(value, expansion).map_err(|e| e.with_field_prefix(&key.name, place))?;
             }
         }
     }
@@ -56,9 +57,9 @@ struct VariableExpander<'a> {
 impl VariableExpander<'_> {
     /// Returns `text` with its variables expanded.
     fn expand_text(&mut self, text: &str, depth: usize) -> Result<String, ManifestError> {
-        if depth > DEFAULT_NESTING_DEPTH_MAX {
+        if depth > VARIABLE_NESTING_DEPTH_MAX {
             return Err(ManifestError::new(format!(
-                "default values of variables are nested deeper than {DEFAULT_NESTING_DEPTH_MAX} levels"
+                "default values of variables are nested deeper than {VARIABLE_NESTING_DEPTH_MAX} levels"
             )));
         }
         let (mut expanded, mut rest) = (String::new(), text);
@@ -72,7 +73,7 @@ impl VariableExpander<'_> {
                     return Err(ManifestError::new("a `${` has no closing `}`")
                         .help("add the closing `}`, or write `$${` for a literal `${`"));
                 };
-                expanded.push_str(&self.expand_braced(&inner[..end], depth)?);
+                expanded.push_str(&self.expand_braced_expression(&inner[..end], depth)?);
                 &inner[end + 1..]
             } else {
                 let name = leading_variable_name(after);
@@ -80,7 +81,7 @@ impl VariableExpander<'_> {
                     return Err(ManifestError::new("`$` is not followed by a variable name")
                         .help("write `$$` for a dollar sign"));
                 }
-                expanded.push_str(&self.lookup_required(name)?);
+                expanded.push_str(&self.lookup_required_variable(name)?);
                 &after[name.len()..]
             };
         }
@@ -89,7 +90,7 @@ impl VariableExpander<'_> {
     }
 
     /// Expands the expression between `${` and `}`.
-    fn expand_braced(&mut self, inner: &str, depth: usize) -> Result<String, ManifestError> {
+    fn expand_braced_expression(&mut self, inner: &str, depth: usize) -> Result<String, ManifestError> {
         let name = leading_variable_name(inner);
         let rest = &inner[name.len()..];
         // With a colon, an empty variable is treated as unset.
@@ -107,9 +108,9 @@ impl VariableExpander<'_> {
                 ));
         }
         if rest.is_empty() {
-            return self.lookup_required(name);
+            return self.lookup_required_variable(name);
         }
-        let value = self.lookup(name)?.filter(|value| allows_empty || !value.is_empty());
+        let value = self.lookup_variable(name)?.filter(|value| allows_empty || !value.is_empty());
         match (operator, value) {
             ("+", Some(_)) => self.expand_text(word, depth + 1),
             ("+", None) => Ok(String::new()),
@@ -121,14 +122,14 @@ impl VariableExpander<'_> {
         }
     }
 
-    fn lookup_required(&mut self, name: &str) -> Result<String, ManifestError> {
-        self.lookup(name)?.ok_or_else(|| {
+    fn lookup_required_variable(&mut self, name: &str) -> Result<String, ManifestError> {
+        self.lookup_variable(name)?.ok_or_else(|| {
             unset_variable_error(name)
                 .help(format!("set the variable, or write a default: ${{{name}:-default}}"))
         })
     }
 
-    fn lookup(&mut self, name: &str) -> Result<Option<String>, ManifestError> {
+    fn lookup_variable(&mut self, name: &str) -> Result<Option<String>, ManifestError> {
         let Some(value) = (self.environment)(name) else { return Ok(None) };
         let Ok(value) = value.into_string() else {
             return Err(ManifestError::new(format!("the variable `{name}` is not valid UTF-8"))
@@ -170,8 +171,8 @@ fn find_closing_brace(text: &str) -> Option<usize> {
 }
 
 /// Adds a hint about `--expand-env` if the error is in a value that references a variable.
-pub(super) fn add_expand_hint(error: ManifestError, tree: &YamlNode) -> ManifestError {
-    match error.place.and_then(|place| scalar_text_at(tree, place)).and_then(first_variable) {
+pub(super) fn add_expand_env_hint(error: ManifestError, tree: &YamlNode) -> ManifestError {
+    match error.place.and_then(|place| scalar_text_at(tree, place)).and_then(first_variable_reference) {
         Some(name) => error.help(format!("use `--expand-env` to substitute the variable `{name}`")),
         None => error,
     }
@@ -181,13 +182,13 @@ fn scalar_text_at(node: &YamlNode, place: Place) -> Option<&str> {
     match &node.value {
         YamlValue::List(items) => items.iter().find_map(|item| scalar_text_at(item, place)),
         YamlValue::Map(entries) => entries.iter().find_map(|(_, value)| scalar_text_at(value, place)),
-        YamlValue::Null | YamlValue::Scalar(..) => node.text().filter(|_| node.place == place),
+        YamlValue::Null | YamlValue::Scalar(..) => node.text().filter(|_| node.position == place),
     }
 }
 
-/// Returns the first variable that `text` references. Without braces, only upper-case names count, because
-/// `$` is common in passwords and patterns.
-pub(super) fn first_variable(text: &str) -> Option<&str> {
+/// Returns the name of the first variable that `text` references. `$NAME` without braces is recognized only
+/// if the name is upper case, because `$` is common in passwords and patterns.
+pub(super) fn first_variable_reference(text: &str) -> Option<&str> {
     let mut rest = text;
     while let Some((_, after)) = rest.split_once('$') {
         let braced = after.strip_prefix('{').map(leading_variable_name).filter(|name| !name.is_empty());
@@ -282,7 +283,7 @@ mod tests {
             ("^a$", None),
             ("${", None),
         ] {
-            assert_eq!(first_variable(text), variable, "{text}");
+            assert_eq!(first_variable_reference(text), variable, "{text}");
         }
     }
 }

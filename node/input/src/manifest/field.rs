@@ -91,13 +91,13 @@ where
     T: FromStr<Err: fmt::Display>,
     D: Deserializer<'de>,
 {
-    let items = Vec::<FromStrValue<T>>::deserialize(d)?;
+    let items = Vec::<ParsedFromString<T>>::deserialize(d)?;
     Ok(Some(items.into_iter().map(|item| item.0).collect()))
 }
 
-struct FromStrValue<T>(T);
+struct ParsedFromString<T>(T);
 
-impl<'de, T: FromStr<Err: fmt::Display>> Deserialize<'de> for FromStrValue<T> {
+impl<'de, T: FromStr<Err: fmt::Display>> Deserialize<'de> for ParsedFromString<T> {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         deserialize_from_str(d).map(Self)
     }
@@ -142,7 +142,7 @@ pub(super) fn deserialize_optional_replica_count<'de, D: Deserializer<'de>>(
     Ok(Option::<ReplicaCount>::deserialize(d)?.map(|replicas| replicas.0))
 }
 
-pub(super) fn deserialize_weight<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D::Error> {
+pub(super) fn deserialize_preference_weight<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D::Error> {
     number(d, 1, policy::WEIGHT_MAX)
 }
 
@@ -203,8 +203,11 @@ pub(super) fn deserialize_optional_nonempty_selector<'de, D: Deserializer<'de>>(
     Ok(Option::<NonEmptySelector>::deserialize(d)?.map(|conditions| conditions.0))
 }
 
-pub(super) fn deserialize_apart_from<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<WorkloadName>, D::Error> {
-    let names: Vec<FromStrValue<WorkloadName>> = deserialize_bounded_list(d, policy::APART_MAX, "workloads")?;
+pub(super) fn deserialize_anti_affinity_workloads<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<Vec<WorkloadName>, D::Error> {
+    let names: Vec<ParsedFromString<WorkloadName>> =
+        deserialize_bounded_list(d, policy::APART_MAX, "workloads")?;
     Ok(names.into_iter().map(|name| name.0).collect())
 }
 
@@ -224,7 +227,7 @@ impl PathPrefix {
 
     /// Finds the first path segment that other HTTP routers treat as a parameter or wildcard, such as `:id`.
     /// Returns the path before that segment, and the segment.
-    pub(super) fn first_variable_segment(&self) -> Option<(&str, &str)> {
+    pub(super) fn first_parameter_segment(&self) -> Option<(&str, &str)> {
         let path = self.without_wildcard();
         let is_variable = |segment: &str| {
             let named = segment.len() > 1 && segment.starts_with(':');
@@ -241,7 +244,7 @@ impl PathPrefix {
     }
 }
 
-/// Path segments that other routers use to match any suffix.
+/// Path segments that other HTTP routers treat as a wildcard for the rest of the path.
 const WILDCARD_SEGMENTS: [&str; 3] = ["...", "**", "*"];
 
 /// The name of an environment variable.
@@ -384,7 +387,7 @@ define_validated_string!(
 );
 
 /// Returns the JSON Schema for quantities that are counted in thousandths, such as `500m`.
-pub(super) fn thousandths_schema(_: &mut SchemaGenerator) -> Schema {
+pub(super) fn milli_quantity_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": ["string", "number"], "pattern": r"^[0-9]+(\.[0-9]+)?m?$" })
 }
 
@@ -396,12 +399,13 @@ pub(super) fn duration_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "pattern": DURATION_PATTERN })
 }
 
-/// The error message for `shared` or `acrossZones` outside a service or application manifest.
+/// The error message for a `shared` or `acrossZones` field that is used anywhere other than in a service or
+/// application manifest.
 pub(super) const SHARING_ONLY_FOR_SERVICES_MESSAGE: &str =
     "`shared` and `acrossZones` are only allowed in the manifest file of a service or an application";
 
 /// Returns the JSON Schema of a `mesh` store or container.
-pub(super) fn mesh_schema(has_ttl: bool) -> Schema {
+pub(super) fn mesh_backend_schema(has_ttl: bool) -> Schema {
     let mut properties = serde_json::json!({
         "mesh": { "type": "string", "description": "The size limit, such as `256Mi`." },
         "shared": {

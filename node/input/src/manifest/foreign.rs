@@ -12,7 +12,7 @@ struct ForeignManifestFormat {
     migration_advice: &'static str,
 }
 
-const WRITE_SERVICE_HELP: &str = "write `kind: Service` of orbweave.dev/v1alpha1";
+const SERVICE_MIGRATION_HELP: &str = "write `kind: Service` of orbweave.dev/v1alpha1";
 const CONTAINER_MIGRATION_HELP: &str = "write `kind: Service` of orbweave.dev/v1alpha1 for a WebAssembly component; \
                          container images do not run here";
 
@@ -43,7 +43,7 @@ const WASMCLOUD_WORKLOAD_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
 const SPINKUBE_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
     description: "a SpinKube application",
     field_equivalents: &[("spec.image", "`spec.component`"), ("spec.variables", "`spec.env`")],
-    migration_advice: WRITE_SERVICE_HELP,
+    migration_advice: SERVICE_MIGRATION_HELP,
 };
 
 const KUBERNETES_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
@@ -112,15 +112,15 @@ const NON_YAML_FORMATS: &[(&str, &str, &str)] = &[
 const DOCKERFILE_HELP: &str =
     "build the program for wasm32-wasip2, and set `spec.component` in a manifest to the .wasm file";
 
-/// Returns an error that names the other platform if a text that the manifest parser rejected is that
-/// platform's manifest. Other platforms allow more YAML features, so the text is parsed again leniently.
-pub(super) fn detect_in_rejected_text(text: &str) -> Option<ManifestError> {
-    detect_in_text(text).or_else(|| detect_in_tree(&tree::parse_lenient(text)?))
+/// Checks whether text that failed to parse is another platform's manifest, and if so returns an error that
+/// names the platform. The text is parsed leniently, because other platforms allow more YAML features.
+pub(super) fn detect_foreign_manifest_leniently(text: &str) -> Option<ManifestError> {
+    detect_non_yaml_format(text).or_else(|| detect_foreign_manifest(&tree::parse_lenient(text)?))
 }
 
-/// Returns an error that names the file's format if its first non-comment line identifies a known non-YAML
-/// format.
-pub(super) fn detect_in_text(text: &str) -> Option<ManifestError> {
+/// Checks whether the first non-comment line of `text` identifies a known non-YAML format, and if so returns
+/// an error that names the format.
+pub(super) fn detect_non_yaml_format(text: &str) -> Option<ManifestError> {
     let is_comment = |line: &str| line.is_empty() || line.starts_with('#') || line.starts_with("//");
     let first = text.lines().map(str::trim).find(|line| !is_comment(line))?;
     let has_prefix =
@@ -130,7 +130,7 @@ pub(super) fn detect_in_text(text: &str) -> Option<ManifestError> {
 }
 
 /// Returns an error with migration advice if a parsed YAML or JSON document is another platform's manifest.
-pub(super) fn detect_in_tree(node: &YamlNode) -> Option<ManifestError> {
+pub(super) fn detect_foreign_manifest(node: &YamlNode) -> Option<ManifestError> {
     let version = node.get("apiVersion").and_then(YamlNode::text).unwrap_or_default();
     let group = version.split_once('/').map_or("", |(group, _)| group);
     let platform = match group {
@@ -140,15 +140,15 @@ pub(super) fn detect_in_tree(node: &YamlNode) -> Option<ManifestError> {
         "apps" | "batch" | "extensions" | "serving.knative.dev" => KUBERNETES_FORMAT,
         _ if group.ends_with(".k8s.io") => KUBERNETES_FORMAT,
         // With `spec.component`, this is an Orbweave manifest with the wrong `apiVersion`.
-        _ if version == "v1" && !has_path(node, "spec.component") => KUBERNETES_FORMAT,
-        _ if version.is_empty() && has_path(node, "services.*") => COMPOSE_FORMAT,
-        _ if has_path(node, "Job.TaskGroups") => NOMAD_FORMAT,
+        _ if version == "v1" && !has_field_path(node, "spec.component") => KUBERNETES_FORMAT,
+        _ if version.is_empty() && has_field_path(node, "services.*") => COMPOSE_FORMAT,
+        _ if has_field_path(node, "Job.TaskGroups") => NOMAD_FORMAT,
         _ => return None,
     };
     let fields: Vec<String> = platform
         .field_equivalents
         .iter()
-        .filter(|(path, _)| has_path(node, path))
+        .filter(|(path, _)| has_field_path(node, path))
         .map(|(path, equivalent)| format!("`{path}` is {equivalent}"))
         .collect();
     let help = match fields.is_empty() {
@@ -164,14 +164,14 @@ fn foreign_format_error(name: &str) -> ManifestError {
 
 /// Returns whether the tree contains the dotted `path`. Lists are searched item by item, and `*` matches any
 /// key.
-fn has_path(node: &YamlNode, path: &str) -> bool {
+fn has_field_path(node: &YamlNode, path: &str) -> bool {
     let (first, rest) = path.split_once('.').map_or((path, None), |(first, rest)| (first, Some(rest)));
     match &node.value {
-        YamlValue::List(items) => items.iter().any(|item| has_path(item, path)),
+        YamlValue::List(items) => items.iter().any(|item| has_field_path(item, path)),
         YamlValue::Map(entries) => entries
             .iter()
             .filter(|(key, _)| first == "*" || key.name == first)
-            .any(|(_, value)| rest.is_none_or(|rest| has_path(value, rest))),
+            .any(|(_, value)| rest.is_none_or(|rest| has_field_path(value, rest))),
         YamlValue::Null | YamlValue::Scalar(..) => false,
     }
 }
@@ -182,7 +182,7 @@ mod tests {
 
     fn detection_message(text: &str) -> String {
         let tree = tree::parse(text).ok().filter(|tree| matches!(tree.value, YamlValue::Map(_)));
-        let error = tree.map_or_else(|| detect_in_text(text), |tree| detect_in_tree(&tree));
+        let error = tree.map_or_else(|| detect_non_yaml_format(text), |tree| detect_foreign_manifest(&tree));
         error.map(|error| error.to_string()).unwrap_or_default()
     }
 

@@ -99,13 +99,13 @@ pub struct Job {
     /// The resources that each task requires.
     #[serde(default)]
     pub resources: TaskNeed,
-    /// The maximum size of each output of a task, up to 64Gi. The default is 1Gi, and that default also
-    /// limits the combined output of all tasks in a batch.
+    /// The maximum size of each output of a task, up to 64Gi. If omitted, the limit is 1Gi, both for each
+    /// output and for the combined output of all tasks in a batch.
     #[serde(default, deserialize_with = "field::parsed_option")]
     #[schemars(schema_with = "field::memory_schema")]
     pub max_output: Option<MaxOutput>,
     /// The external resources that the tasks may use.
-    #[serde(default, deserialize_with = "super::uses::deserialize_for_job")]
+    #[serde(default, deserialize_with = "super::uses::deserialize_job_uses")]
     pub uses: Uses,
     /// The maximum run time of a task.
     #[serde(default = "default_task_timeout", deserialize_with = "field::deserialize_from_str")]
@@ -152,7 +152,7 @@ fn default_job_deadline() -> Span {
 pub struct TaskNeed {
     /// The CPU that a task requires, in cores (`2`, `0.5`) or millicores (`500m`).
     #[serde(deserialize_with = "field::deserialize_from_str")]
-    #[schemars(schema_with = "field::thousandths_schema")]
+    #[schemars(schema_with = "field::milli_quantity_schema")]
     pub cpu: Cpu,
     /// The memory that a task requires, in bytes with a unit, such as `64Mi`.
     #[serde(deserialize_with = "field::deserialize_from_str")]
@@ -188,7 +188,7 @@ struct ValidatedJob(Job);
 impl<'de> Deserialize<'de> for ValidatedJob {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let job = Job::deserialize(d)?;
-        match job.field_conflict() {
+        match job.find_field_conflict() {
             Some(conflict) => Err(D::Error::custom(conflict)),
             None => Ok(Self(job)),
         }
@@ -216,8 +216,8 @@ impl Job {
         }
     }
 
-    /// Returns an error message if the job's fields conflict.
-    fn field_conflict(&self) -> Option<&'static str> {
+    /// Returns an error message if the job sets fields that cannot be used together.
+    fn find_field_conflict(&self) -> Option<&'static str> {
         let sources = [!self.input.is_empty(), self.lines.is_some(), self.from.is_some()];
         let sources = sources.into_iter().filter(|given| *given).count();
         match self.tasks {

@@ -11,9 +11,10 @@ use serde::{Deserialize, Deserializer};
 use std::path::Path;
 use std::sync::Arc;
 
-const START_FIELD_HELP: &str = "write start = 2026-11-27T20:15:00Z";
+const MISSING_START_TIME_HELP: &str = "write start = 2026-11-27T20:15:00Z";
 
-/// Reads a links file, as TOML if its extension is `.toml` and as YAML otherwise.
+/// Reads a links file, which describes the emulated network links between nodes. The file is parsed as TOML
+/// if its extension is `.toml`, and as YAML otherwise.
 pub fn read(path: &Path) -> Result<Plan, ManifestError> {
     let is_toml = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"));
     read_and_parse_file(path, |text| {
@@ -27,7 +28,7 @@ struct LinksFile {
     seed: u64,
     #[serde(deserialize_with = "field::parsed_option")]
     start: Option<Rfc3339Time>,
-    #[serde(deserialize_with = "deserialize_speed")]
+    #[serde(deserialize_with = "deserialize_time_speedup")]
     speed: Option<u32>,
     weather: WeatherLine,
     default: LinkLine,
@@ -36,7 +37,7 @@ struct LinksFile {
     hosts: Option<IgnoredAny>,
 }
 
-fn deserialize_speed<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u32>, D::Error> {
+fn deserialize_time_speedup<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u32>, D::Error> {
     field::number(d, 1, SPEED_MAX).map(Some)
 }
 
@@ -47,15 +48,16 @@ fn plan_from_tree(mut tree: YamlNode) -> Result<Plan, ManifestError> {
     };
     let file: LinksFile = de::deserialize_node(&tree)?;
     if let Some(node) = tree.get("weather") {
-        locate_error(file.weather.check(), node).map_err(|error| error.in_field("weather", node.place))?;
+        attach_error_position(file.weather.check(), node)
+            .map_err(|error| error.with_field_prefix("weather", node.position))?;
     }
     let check = |line: &LinkLine, node: &YamlNode, is_default: bool| {
-        locate_error(line.check(), node)?;
+        attach_error_position(line.check(), node)?;
         let has_times = line.contacts.as_ref().is_some_and(|all| !all.is_empty()) && line.every_ms.is_none();
         if has_times && file.start.is_none() {
             let reason = "these times are relative to `start`, which is not set".to_owned();
-            let help = format!("{START_FIELD_HELP}, or set every-ms here for recurring contacts");
-            return locate_error(Err(("contacts", reason)), node).map_err(|error| error.help(help));
+            let help = format!("{MISSING_START_TIME_HELP}, or set every-ms here for recurring contacts");
+            return attach_error_position(Err(("contacts", reason)), node).map_err(|error| error.help(help));
         }
         match (is_default, line.names_nodes()) {
             (true, true) => {
@@ -68,15 +70,16 @@ fn plan_from_tree(mut tree: YamlNode) -> Result<Plan, ManifestError> {
         }
     };
     if let Some(node) = tree.get("default") {
-        check(&file.default, node, true).map_err(|error| error.in_field("default", node.place))?;
+        check(&file.default, node, true)
+            .map_err(|error| error.with_field_prefix("default", node.position))?;
     }
     for (i, (line, node)) in file.link.iter().zip(tree.list_items("link")).enumerate() {
-        check(line, node, false).map_err(|error| error.in_list_item("link", i, node.place))?;
+        check(line, node, false).map_err(|error| error.with_list_item_prefix("link", i, node.position))?;
     }
     if let (Some(2..), None, Some(node)) = (file.speed, file.start, tree.get("speed")) {
         let error = ManifestError::new("accelerated orbital time requires `start`, which is not set")
-            .help(START_FIELD_HELP);
-        return Err(error.in_field("speed", node.place));
+            .help(MISSING_START_TIME_HELP);
+        return Err(error.with_field_prefix("speed", node.position));
     }
     Ok(Plan {
         seed: file.seed,
@@ -90,21 +93,21 @@ fn plan_from_tree(mut tree: YamlNode) -> Result<Plan, ManifestError> {
 }
 
 /// Converts a validation error into a [`ManifestError`] at the position of its field.
-fn locate_error(checked: Checked, node: &YamlNode) -> Result<(), ManifestError> {
+fn attach_error_position(checked: Checked, node: &YamlNode) -> Result<(), ManifestError> {
     checked.map_err(|(field, reason)| {
-        let place = node.get(field).map_or(node.place, |value| value.place);
-        ManifestError::new(reason).in_field(field, place)
+        let place = node.get(field).map_or(node.position, |value| value.position);
+        ManifestError::new(reason).with_field_prefix(field, place)
     })
 }
 
 /// Parses `hosts`, which gives the orbit or site of each named node.
 fn parse_hosts(hosts: YamlNode) -> Result<Vec<(String, Body)>, ManifestError> {
     let YamlValue::List(items) = hosts.value else {
-        return Err(ManifestError::new("must be a list").in_field("hosts", hosts.place));
+        return Err(ManifestError::new("must be a list").with_field_prefix("hosts", hosts.position));
     };
     let place = |(i, mut node): (usize, YamlNode)| {
-        let place = node.place;
-        parse_host(&mut node).map_err(|error| error.in_list_item("hosts", i, place))
+        let place = node.position;
+        parse_host(&mut node).map_err(|error| error.with_list_item_prefix("hosts", i, place))
     };
     items.into_iter().enumerate().map(place).collect()
 }

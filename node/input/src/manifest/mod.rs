@@ -44,7 +44,7 @@ pub use replicas::{EACH_NODE, Replicas};
 pub use schema::{SchemaOf, schema_text};
 pub use secrets::NO_SECRET_NAME;
 #[doc(hidden)]
-pub use sharing::SharedUse;
+pub use sharing::SharedStoreUse;
 pub use text::decode;
 pub use types::Manifest;
 pub use uses::{StoreServer, StoreSource, Uses};
@@ -70,7 +70,7 @@ pub struct ManifestFile {
 
 /// The `kind` field of a manifest. All other fields are ignored.
 #[derive(Deserialize)]
-struct KindField {
+struct ManifestKindField {
     #[serde(default)]
     kind: Option<AnyManifestKind>,
 }
@@ -101,9 +101,9 @@ pub fn read_jobs_with(
 impl Manifest {
     /// Parses a service manifest.
     pub fn parse(text: &str) -> Result<Self, ManifestError> {
-        syntax_error::with_indentation_check(text, |text| {
+        syntax_error::parse_with_indentation_check(text, |text| {
             let tree = parse_document(text)?;
-            de::deserialize_node(&tree).map_err(|e| expand::add_expand_hint(e, &tree))
+            de::deserialize_node(&tree).map_err(|e| expand::add_expand_env_hint(e, &tree))
         })
     }
 }
@@ -111,7 +111,7 @@ impl Manifest {
 /// Parses any YAML document by the rules for manifests: unknown fields are errors, and each error gives its
 /// line and field.
 pub fn parse_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, ManifestError> {
-    syntax_error::with_indentation_check(text, |text| de::deserialize_node(&tree::parse(text)?))
+    syntax_error::parse_with_indentation_check(text, |text| de::deserialize_node(&tree::parse(text)?))
 }
 
 impl ManifestFile {
@@ -142,7 +142,7 @@ impl ManifestFile {
 
     /// Returns the shared stores that the workload uses.
     #[doc(hidden)]
-    pub fn shared_stores(&self) -> &[SharedUse] {
+    pub fn shared_stores(&self) -> &[SharedStoreUse] {
         &self.store_sharing.shared_stores
     }
 
@@ -164,7 +164,7 @@ impl ManifestFile {
 
 /// Deserializes the services of a manifest, with paths relative to the current directory.
 fn parse_workloads(tree: &mut YamlNode) -> Result<Vec<ManifestFile>, ManifestError> {
-    let kind = de::deserialize_node::<KindField>(tree)?.kind;
+    let kind = de::deserialize_node::<ManifestKindField>(tree)?.kind;
     let sharing_fields = sharing::extract_sharing_fields(tree, kind == Some(AnyManifestKind::Application));
     let (application, manifests) = match kind {
         Some(AnyManifestKind::Application) => {
@@ -191,7 +191,7 @@ fn parse_workloads(tree: &mut YamlNode) -> Result<Vec<ManifestFile>, ManifestErr
 
 /// Deserializes the jobs of a manifest.
 fn parse_jobs(tree: &YamlNode) -> Result<jobs::Jobs, ManifestError> {
-    match de::deserialize_node::<KindField>(tree)?.kind {
+    match de::deserialize_node::<ManifestKindField>(tree)?.kind {
         Some(AnyManifestKind::Service | AnyManifestKind::Application) => {
             Err(ManifestError::new("this manifest describes services, not jobs")
                 .help("deploy the services with `orbweave deploy -f`"))
@@ -203,9 +203,12 @@ fn parse_jobs(tree: &YamlNode) -> Result<jobs::Jobs, ManifestError> {
 /// Parses a manifest into a tree. Fails if it is another platform's manifest or has a second document.
 fn parse_document(text: &str) -> Result<YamlNode, ManifestError> {
     let (tree, next) = tree::parse_first_document(text)
-        .map_err(|error| foreign::detect_in_rejected_text(text).unwrap_or(error))?;
-    let foreign =
-        if tree.text().is_some() { foreign::detect_in_text(text) } else { foreign::detect_in_tree(&tree) };
+        .map_err(|error| foreign::detect_foreign_manifest_leniently(text).unwrap_or(error))?;
+    let foreign = if tree.text().is_some() {
+        foreign::detect_non_yaml_format(text)
+    } else {
+        foreign::detect_foreign_manifest(&tree)
+    };
     match (foreign, next) {
         (Some(error), _) => Err(error),
         (None, Some(place)) => Err(tree::second_document_error(place)),
@@ -227,13 +230,13 @@ fn read_manifest<T>(
                 Ok((read(&mut tree)?, warnings::warnings_for_tree(&tree, false)))
             }
             None => {
-                let value = read(&mut tree).map_err(|error| expand::add_expand_hint(error, &tree))?;
+                let value = read(&mut tree).map_err(|error| expand::add_expand_env_hint(error, &tree))?;
                 Ok((value, warnings::warnings_for_tree(&tree, true)))
             }
         }
     };
     let (value, mut warnings) =
-        read_and_parse_file(path, |text| syntax_error::with_indentation_check(text, parse))?;
+        read_and_parse_file(path, |text| syntax_error::parse_with_indentation_check(text, parse))?;
     warnings.iter_mut().for_each(|warning| warning.file = Some(path.to_owned()));
     Ok((value, warnings))
 }

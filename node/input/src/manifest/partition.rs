@@ -10,14 +10,15 @@ use serde::Deserialize;
 use serde::de::{Deserializer, Error};
 use std::time::Duration;
 
-/// Minimum value of `lostAfter`. A shorter delay would have no effect, because detecting that a node has
-/// failed or returned takes seconds.
-const LOST_AFTER_MIN: Duration = Duration::from_secs(1);
-/// Minimum value of `stopAfter`, so that a brief link failure does not stop replicas.
-const STOP_AFTER_MIN: Duration = Duration::from_secs(30);
+/// Minimum value of the manifest's `partition.lostAfter` delay. A shorter delay would have no effect, because
+/// detecting that a node has failed or returned takes seconds.
+const LOST_AFTER_DELAY_MIN: Duration = Duration::from_secs(1);
+/// Minimum value of the manifest's `partition.stopAfter` delay, so that a brief link failure does not stop
+/// replicas.
+const STOP_AFTER_DELAY_MIN: Duration = Duration::from_secs(30);
 
 /// Default duration of a lease for exclusive work.
-const LEASE_DEFAULT: Duration = Duration::from_secs(10);
+const LEASE_DURATION_DEFAULT: Duration = Duration::from_secs(10);
 
 /// The behaviour of a workload's replicas during a network partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, JsonSchema)]
@@ -43,7 +44,7 @@ pub struct Partition {
     #[serde(deserialize_with = "deserialize_lease_duration")]
     #[schemars(with = "Option<String>", regex(pattern = field::DURATION_PATTERN))]
     pub lease: Option<Span>,
-    /// Whether to accept that linked workloads do not check that a calling replica still holds its lease.
+    /// Allows `links` although linked workloads do not check that a calling replica still holds its lease.
     /// Only for `class: exclusive`, where it is required if the workload has `links`.
     pub unfenced: bool,
 }
@@ -101,7 +102,7 @@ fn deserialize_bounded_duration<'de, D: Deserializer<'de>>(
 }
 
 fn deserialize_lost_after<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>, D::Error> {
-    deserialize_bounded_duration(d, LOST_AFTER_MIN)
+    deserialize_bounded_duration(d, LOST_AFTER_DELAY_MIN)
 }
 
 fn deserialize_lease_duration<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>, D::Error> {
@@ -112,14 +113,14 @@ fn deserialize_lease_duration<'de, D: Deserializer<'de>>(d: D) -> Result<Option<
 }
 
 fn deserialize_stop_after<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>, D::Error> {
-    deserialize_bounded_duration(d, STOP_AFTER_MIN)
+    deserialize_bounded_duration(d, STOP_AFTER_DELAY_MIN)
 }
 
 /// Deserializes a [`Partition`] and rejects conflicting fields.
-pub(super) fn deserialize_validated<'de, D: Deserializer<'de>>(d: D) -> Result<Partition, D::Error> {
+pub(super) fn deserialize_partition_settings<'de, D: Deserializer<'de>>(d: D) -> Result<Partition, D::Error> {
     let partition = Partition::deserialize(d)?;
     let Partition { class, lost_after, stop_after, replace, reconcile, lease, unfenced } = partition;
-    let replaces = partition.effective_replace_policy();
+    let replaces = partition.effective_replacement_policy();
     let is_exclusive = class == Class::Exclusive;
     let has_rules = lost_after.is_some() || stop_after.is_some() || replace.is_some() || reconcile.is_some();
     let message = if is_exclusive && has_rules {
@@ -140,13 +141,13 @@ pub(super) fn deserialize_validated<'de, D: Deserializer<'de>>(d: D) -> Result<P
 }
 
 impl Partition {
-    /// Returns whether the workload's writes must be fenced, which means that the target of each write checks
-    /// that the replica still holds its lease. Only the replica's own slot store can make that check.
+    /// Returns whether the workload's writes must be fenced. The target of a fenced write checks that the
+    /// writing replica still holds its lease. Only the replica's own slot store supports this check.
     pub fn is_fenced(&self) -> bool {
         self.class == Class::Exclusive && !self.unfenced
     }
 
-    fn effective_replace_policy(&self) -> Replace {
+    fn effective_replacement_policy(&self) -> Replace {
         self.replace.unwrap_or(match self.class {
             Class::Replicated | Class::Exclusive => Replace::Lost,
             Class::Pinned => Replace::Never,
@@ -160,24 +161,24 @@ impl Partition {
             Reconcile::KeepOriginal => rivals::Reconcile::KeepOriginal,
             Reconcile::BestScore => rivals::Reconcile::BestScore,
         });
-        let keeps_original = self.effective_replace_policy() != Replace::Lost;
+        let keeps_original = self.effective_replacement_policy() != Replace::Lost;
         given.or(keeps_original.then_some(rivals::Reconcile::KeepOriginal))
     }
 
     /// Returns the settings for exclusive work, if the class is `exclusive`. The voters are left empty for
     /// the mesh to choose.
     pub(super) fn exclusive_settings(&self) -> Option<Exclusive> {
-        let lease_ms = self.lease.unwrap_or(Span(LEASE_DEFAULT)).millis();
+        let lease_ms = self.lease.unwrap_or(Span(LEASE_DURATION_DEFAULT)).millis();
         (self.class == Class::Exclusive).then_some(Exclusive { voters: Vec::new(), lease_ms, next: None })
     }
 
     /// Converts the section into the partition policy that is stored in the workload's record. Returns `None`
     /// if the policy equals the default.
-    pub(super) fn to_contract(self) -> Option<Contract> {
+    pub(super) fn to_partition_policy(self) -> Option<Contract> {
         let contract = Contract {
             lost_after_ms: self.lost_after.map_or(0, Span::millis),
             stop_after_ms: self.stop_after.map(Span::millis),
-            replace: match self.effective_replace_policy() {
+            replace: match self.effective_replacement_policy() {
                 Replace::Lost => contract::Replace::Lost,
                 Replace::Never => contract::Replace::Never,
                 Replace::Surrogate => contract::Replace::Surrogate,

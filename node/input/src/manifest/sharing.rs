@@ -15,10 +15,11 @@ use orbweave_core::register::STORE_BYTES;
 use orbweave_model::WorkloadName;
 use orbweave_model::uses::SharedStoreName;
 
-/// A service's use of a shared store, with the settings that the manifest specifies.
+/// A reference from a service's manifest to a shared store, with the settings that the manifest specifies for
+/// the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct SharedUse {
+pub struct SharedStoreUse {
     /// The name of the shared store.
     pub name: SharedStoreName,
     /// Whether the shared store is an object container. Otherwise it is a key-value store.
@@ -26,7 +27,7 @@ pub struct SharedUse {
     /// The size limit, from the `mesh` field.
     pub bytes_max: Option<u64>,
     /// The lifetime of values in milliseconds, from the `ttl` field.
-    pub lifetime_ms: Option<u64>,
+    pub value_ttl_ms: Option<u64>,
     /// Whether the store's copies are kept in different zones, from the `acrossZones` field.
     pub across_zones: Option<bool>,
 }
@@ -34,12 +35,13 @@ pub struct SharedUse {
 /// The `shared` and `acrossZones` settings of one service.
 #[derive(Debug, Default)]
 pub(super) struct SharingSettings {
-    pub shared_stores: Vec<SharedUse>,
+    pub shared_stores: Vec<SharedStoreUse>,
     /// Whether any of the service's private stores has `acrossZones: true`.
     pub across_zones: bool,
 }
 
-/// The `shared` and `acrossZones` fields that were removed from one store or container.
+/// The `shared` and `acrossZones` fields of one store or container, after they were extracted from the
+/// manifest's YAML tree.
 pub(super) struct ExtractedSharingFields {
     /// The name of the component, if the manifest is an application.
     component_name: Option<String>,
@@ -86,12 +88,12 @@ fn extract_from_service(spec: &mut YamlNode, component: Option<&str>) -> Vec<Ext
             if shared.is_none() && across_zones.is_none() {
                 continue;
             }
-            let (place, has_size) = (store.place, store.get("mesh").is_some());
+            let (place, has_size) = (store.position, store.get("mesh").is_some());
             if let (false, YamlValue::Map(fields)) = (has_size, &mut store.value) {
                 let value = YamlValue::Scalar(Memory(default_size).to_string(), true);
                 fields.push((
-                    YamlKey { place, name: "mesh".to_owned(), confusable: None },
-                    YamlNode { place, value, confusable: None },
+                    YamlKey { position: place, name: "mesh".to_owned(), first_confusable_char: None },
+                    YamlNode { position: place, value, first_confusable_char: None },
                 ));
             }
             let (component, key) = (component.map(str::to_owned), key.to_owned());
@@ -108,8 +110,8 @@ fn extract_from_service(spec: &mut YamlNode, component: Option<&str>) -> Vec<Ext
     extracted
 }
 
-/// Validates the `shared` and `acrossZones` fields that were extracted from one service, and replaces each
-/// shared store in its manifest with a reference to that store.
+/// Validates the `shared` and `acrossZones` fields that were extracted from one service. In the service's
+/// manifest, replaces the definition of each shared store with a reference to it.
 pub(super) fn apply_sharing_fields(
     extracted: &[ExtractedSharingFields],
     application: Option<&WorkloadName>,
@@ -122,15 +124,22 @@ pub(super) fn apply_sharing_fields(
     for extracted in extracted.iter().filter(|extracted| extracted.component_name == component) {
         let across_zones = extracted.across_zones.as_ref().map(|node| {
             de::deserialize_node::<bool>(node)
-                .map_err(|error| extracted.locate_error(error, "acrossZones", node.place))
+                .map_err(|error| extracted.attach_error_position(error, "acrossZones", node.position))
         });
         let across_zones = across_zones.transpose()?;
         let Some(node) = &extracted.shared else {
             sharing.across_zones |= across_zones == Some(true);
             continue;
         };
-        let name = resolve_shared_store_name(node, &extracted.store_name, application, manifest)
-            .map_err(|error| extracted.locate_error(error.at_node(node), "shared", node.place))?;
+        let name = resolve_shared_store_name(node, &extracted.store_name, application, manifest).map_err(
+            |error| {
+                extracted.attach_error_position(
+                    error.with_position_of_yaml_node(node),
+                    "shared",
+                    node.position,
+                )
+            },
+        )?;
         let (uses, key, address) = (&mut manifest.spec.uses, extracted.store_name.clone(), name.to_string());
         let (size, lifetime_ms) = if extracted.is_container {
             let reference = ContainerSource::Bucket(Bucket { s3: address, region: None, secret: None });
@@ -144,7 +153,13 @@ pub(super) fn apply_sharing_fields(
         };
         let (is_container, bytes_max) =
             (extracted.is_container, size.filter(|_| extracted.has_explicit_size));
-        sharing.shared_stores.push(SharedUse { name, is_container, bytes_max, lifetime_ms, across_zones });
+        sharing.shared_stores.push(SharedStoreUse {
+            name,
+            is_container,
+            bytes_max,
+            value_ttl_ms: lifetime_ms,
+            across_zones,
+        });
     }
     Ok(sharing)
 }
@@ -174,14 +189,14 @@ fn resolve_shared_store_name(
 }
 
 impl ExtractedSharingFields {
-    fn locate_error(&self, error: ManifestError, field: &str, place: Place) -> ManifestError {
+    fn attach_error_position(&self, error: ManifestError, field: &str, place: Place) -> ManifestError {
         let component = self
             .component_name
             .as_ref()
             .map(|component| format!("components.{component}."))
             .unwrap_or_default();
         let kind = if self.is_container { "blobstore" } else { "keyvalue" };
-        error.in_field(&format!("spec.{component}uses.{kind}.{}.{field}", self.store_name), place)
+        error.with_field_prefix(&format!("spec.{component}uses.{kind}.{}.{field}", self.store_name), place)
     }
 }
 
@@ -210,7 +225,7 @@ mod tests {
             read("Application", &format!("{{ components: {{ api: {api}, worker: {worker} }} }}")).unwrap();
         let stated = files[0].shared_stores().iter();
         let stated: Vec<_> =
-            stated.map(|used| (used.name.to_string(), used.bytes_max, used.lifetime_ms)).collect();
+            stated.map(|used| (used.name.to_string(), used.bytes_max, used.value_ttl_ms)).collect();
         let expected = [
             ("shared:shop-a.team".into(), None, Some(3_600_000)),
             ("shared:x.team".into(), Some(2 << 30), None),

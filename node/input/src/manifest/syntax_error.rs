@@ -10,22 +10,22 @@ use serde_saphyr::granit_parser::{ErrorKind, Event, ScanError};
 
 /// Number of lines before and after an error that are searched for its cause. The parser may stop at the
 /// start of a multi-line value, or only at the next field.
-const CAUSE_SEARCH_LINES: usize = 2;
+const ERROR_CAUSE_SEARCH_LINES: usize = 2;
 
 /// Converts a YAML parser error into a [`ManifestError`].
 pub(super) fn from_scan_error(text: &str, error: &ScanError) -> ManifestError {
     let place = Place::from_marker(error.marker());
-    if let Some(tab) = find_tab(text, place, error.kind()) {
+    if let Some(tab) = find_offending_tab(text, place, error.kind()) {
         return ManifestError::at(tab, "invalid YAML: the line is indented with a tab")
             .help("indent the line with spaces");
     }
     with_likely_cause(ManifestError::at(place, format!("invalid YAML: {}", error.info())), text, place)
 }
 
-/// Moves `error` from the parser's position to the likely cause, if one is found, and adds a description of
-/// the cause.
+/// Looks for the likely cause of a YAML syntax error. If one is found, updates `error` with the position and
+/// a description of the cause.
 pub(super) fn with_likely_cause(error: ManifestError, text: &str, place: Place) -> ManifestError {
-    match find_cause(text, place) {
+    match find_syntax_error_cause(text, place) {
         Some((place, cause)) => ManifestError { place: Some(place), ..error }.help(cause),
         None => error,
     }
@@ -35,7 +35,7 @@ pub(super) fn with_likely_cause(error: ManifestError, text: &str, place: Place) 
 /// spaces instead.
 ///
 /// YAML treats such spaces as part of a key, so the text may be valid YAML with an unintended structure.
-pub(super) fn with_indentation_check<T>(
+pub(super) fn parse_with_indentation_check<T>(
     text: &str,
     read: impl Fn(&str) -> Result<T, ManifestError>,
 ) -> Result<T, ManifestError> {
@@ -60,7 +60,7 @@ pub(super) fn with_indentation_check<T>(
 }
 
 /// Finds the tab that caused the parser error at `at`, if any.
-fn find_tab(text: &str, at: Place, kind: &ErrorKind) -> Option<Place> {
+fn find_offending_tab(text: &str, at: Place, kind: &ErrorKind) -> Option<Place> {
     let is_tab_error = matches!(
         kind,
         ErrorKind::TabNotAllowed
@@ -79,21 +79,25 @@ fn find_tab(text: &str, at: Place, kind: &ErrorKind) -> Option<Place> {
         (is_content && (is_tab_error || tab == 0)).then_some(Place { line: number, column: tab + 1 })
     };
     // Search from the error's line onwards first: in earlier lines, the parser treated tabs as text.
-    let (before, after) =
-        (at.line.saturating_sub(CAUSE_SEARCH_LINES)..at.line, at.line..=at.line + CAUSE_SEARCH_LINES);
+    let (before, after) = (
+        at.line.saturating_sub(ERROR_CAUSE_SEARCH_LINES)..at.line,
+        at.line..=at.line + ERROR_CAUSE_SEARCH_LINES,
+    );
     after.chain(before).find_map(in_line).or(is_tab_error.then_some(at))
 }
 
 /// Finds a likely cause, other than a tab, for the parser error at `at`.
-fn find_cause(text: &str, at: Place) -> Option<(Place, String)> {
-    let has_confusables = parses_further_when_normalized(text);
-    let first = at.line.saturating_sub(CAUSE_SEARCH_LINES).max(1);
+fn find_syntax_error_cause(text: &str, at: Place) -> Option<(Place, String)> {
+    let has_confusables = parses_further_without_confusables(text);
+    let first = at.line.saturating_sub(ERROR_CAUSE_SEARCH_LINES).max(1);
     let near: Vec<&str> =
-        text.lines().skip(first - 1).take(at.line - first + 1 + CAUSE_SEARCH_LINES).collect();
+        text.lines().skip(first - 1).take(at.line - first + 1 + ERROR_CAUSE_SEARCH_LINES).collect();
     let (before, after) = near.split_at(near.len().min(at.line + 1 - first));
     let numbered = |lines: &[&str], first: usize| -> Vec<(Place, String)> {
         let lines = lines.iter().enumerate();
-        lines.filter_map(|(index, line)| find_cause_in_line(first + index, line, has_confusables)).collect()
+        lines
+            .filter_map(|(index, line)| find_syntax_error_cause_in_line(first + index, line, has_confusables))
+            .collect()
     };
     // Prefer the nearest cause at or before the error's line, then the first one after it.
     numbered(before, first).pop().or_else(|| numbered(after, at.line + 1).into_iter().next())
@@ -102,7 +106,7 @@ fn find_cause(text: &str, at: Place) -> Option<(Place, String)> {
 /// Returns whether the parser gets further in `text` once look-alike quotes, spaces and similar characters
 /// are replaced with ASCII. If not, those characters are probably inside a string, where they may be
 /// intended.
-fn parses_further_when_normalized(text: &str) -> bool {
+fn parses_further_without_confusables(text: &str) -> bool {
     let error_line = |text: &str| {
         let mut parser = new_yaml_parser(text);
         loop {
@@ -117,7 +121,11 @@ fn parses_further_when_normalized(text: &str) -> bool {
     error_line(text).is_some_and(|line| error_line(&normalized).is_none_or(|later| later > line))
 }
 
-fn find_cause_in_line(number: usize, line: &str, has_confusables: bool) -> Option<(Place, String)> {
+fn find_syntax_error_cause_in_line(
+    number: usize,
+    line: &str,
+    has_confusables: bool,
+) -> Option<(Place, String)> {
     let line = line.split(" #").next().unwrap_or_default();
     let inner = line.trim_start_matches([' ', '\t']);
     if inner.starts_with('#') {

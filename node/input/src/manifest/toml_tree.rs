@@ -14,13 +14,20 @@ pub(super) fn parse(text: &str) -> Result<YamlNode, ManifestError> {
         ManifestError::at(place, format!("invalid TOML: {}", error.message().trim()))
     })?;
     let place = at(0);
-    Ok(YamlNode { place, value: convert_table(table.into_inner(), &at), confusable: None })
+    Ok(YamlNode {
+        position: place,
+        value: convert_table(table.into_inner(), &at),
+        first_confusable_char: None,
+    })
 }
 
 fn convert_table(table: DeTable<'_>, at: &impl Fn(usize) -> Place) -> YamlValue {
     let entry = |(key, value): (Spanned<_>, _)| {
         let place = at(key.span().start);
-        (YamlKey { place, name: String::from(key.into_inner()), confusable: None }, convert_value(value, at))
+        (
+            YamlKey { position: place, name: String::from(key.into_inner()), first_confusable_char: None },
+            convert_value(value, at),
+        )
     };
     YamlValue::Map(table.into_iter().map(entry).collect())
 }
@@ -43,5 +50,5 @@ fn convert_value(value: Spanned<DeValue<'_>>, at: &impl Fn(usize) -> Place) -> Y
         }
         DeValue::Table(table) => convert_table(table, at),
     };
-    YamlNode { place, value, confusable: None }
+    YamlNode { position: place, value, first_confusable_char: None }
 }

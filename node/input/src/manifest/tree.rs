@@ -43,11 +43,11 @@ impl Place {
 /// A YAML value and its start position.
 #[derive(Debug)]
 pub(super) struct YamlNode {
-    pub(super) place: Place,
+    pub(super) position: Place,
     pub(super) value: YamlValue,
     /// The first look-alike character in a scalar, such as a typographic quote. It is reported as the cause
     /// if the value is rejected.
-    pub(super) confusable: Option<ConfusableChar>,
+    pub(super) first_confusable_char: Option<ConfusableChar>,
 }
 
 #[derive(Debug)]
@@ -61,9 +61,9 @@ pub(super) enum YamlValue {
 
 #[derive(Debug)]
 pub(super) struct YamlKey {
-    pub(super) place: Place,
+    pub(super) position: Place,
     pub(super) name: String,
-    pub(super) confusable: Option<ConfusableChar>,
+    pub(super) first_confusable_char: Option<ConfusableChar>,
 }
 
 impl YamlNode {
@@ -128,16 +128,19 @@ pub(super) fn second_document_error(place: Place) -> ManifestError {
 /// Parses the first document, and returns the position of the second one, if any. Empty documents, such as
 /// after a trailing `---`, are ignored.
 pub(super) fn parse_first_document(text: &str) -> Result<(YamlNode, Option<Place>), ManifestError> {
-    build_first_document(text, false)
+    build_first_document_tree(text, false)
 }
 
 /// Parses the first document, tolerating YAML features that manifests do not support. Used only to identify
 /// other platforms' manifests. Aliases are not expanded, so a small text cannot produce a large tree.
 pub(super) fn parse_lenient(text: &str) -> Option<YamlNode> {
-    build_first_document(text, true).ok().map(|(document, _)| document)
+    build_first_document_tree(text, true).ok().map(|(document, _)| document)
 }
 
-fn build_first_document(text: &str, is_lenient: bool) -> Result<(YamlNode, Option<Place>), ManifestError> {
+fn build_first_document_tree(
+    text: &str,
+    is_lenient: bool,
+) -> Result<(YamlNode, Option<Place>), ManifestError> {
     check_manifest_size(text)?;
     let mut events = TreeBuilder { text, parser: new_yaml_parser(text), is_lenient };
     let mut document: Option<YamlNode> = None;
@@ -146,7 +149,7 @@ fn build_first_document(text: &str, is_lenient: bool) -> Result<(YamlNode, Optio
         match event {
             Event::StreamEnd => break,
             Event::DocumentStart(..) => document_start = span_start(&span),
-            event if starts_node(&event) && !is_null(&event) => match document {
+            event if is_yaml_node_start(&event) && !is_null(&event) => match document {
                 Some(document) => return Ok((document, Some(document_start))),
                 None => document = Some(events.parse_node(event, &span, 0)?),
             },
@@ -216,7 +219,7 @@ impl<'a> TreeBuilder<'a> {
             _ if self.is_lenient => YamlValue::Null,
             _ => return Err(unsupported_feature_error("an alias", place)),
         };
-        Ok(YamlNode { place, value, confusable })
+        Ok(YamlNode { position: place, value, first_confusable_char: confusable })
     }
 
     fn parse_list(&mut self, depth: usize) -> Result<YamlValue, ManifestError> {
@@ -224,7 +227,7 @@ impl<'a> TreeBuilder<'a> {
         loop {
             match self.next_required_event()? {
                 (Event::SequenceEnd, _) => return Ok(YamlValue::List(items)),
-                (event, span) if starts_node(&event) => {
+                (event, span) if is_yaml_node_start(&event) => {
                     items.push(self.parse_node(event, &span, depth + 1)?)
                 }
                 _ => {}
@@ -239,7 +242,7 @@ impl<'a> TreeBuilder<'a> {
         loop {
             match self.next_required_event()? {
                 (Event::MappingEnd, _) => return Ok(YamlValue::Map(entries)),
-                (event, span) if starts_node(&event) => match key.take() {
+                (event, span) if is_yaml_node_start(&event) => match key.take() {
                     Some(key) => entries.push((key, self.parse_node(event, &span, depth + 1)?)),
                     None => {
                         let place = span_start(&span);
@@ -259,7 +262,11 @@ impl<'a> TreeBuilder<'a> {
                                 ManifestError::at(place, message).help("remove one of the two entries")
                             );
                         }
-                        key = Some(YamlKey { place, name, confusable: self.find_confusable(&span) });
+                        key = Some(YamlKey {
+                            position: place,
+                            name,
+                            first_confusable_char: self.find_confusable(&span),
+                        });
                     }
                 },
                 _ => {}
@@ -282,7 +289,7 @@ impl<'a> TreeBuilder<'a> {
     }
 }
 
-fn starts_node(event: &Event<'_>) -> bool {
+fn is_yaml_node_start(event: &Event<'_>) -> bool {
     matches!(event, Event::Scalar(..) | Event::SequenceStart(..) | Event::MappingStart(..) | Event::Alias(_))
 }
 

@@ -109,7 +109,7 @@ pub struct ServiceSpec {
     #[serde(default)]
     pub update: Update,
     /// The behaviour of the replicas during a network partition.
-    #[serde(default, deserialize_with = "partition::deserialize_validated")]
+    #[serde(default, deserialize_with = "partition::deserialize_partition_settings")]
     pub partition: Partition,
     /// The URL path of the HTTP health check. The check must return a status below 400 before an instance
     /// counts as running, and for as long as the instance runs.
@@ -167,12 +167,12 @@ pub struct Placement {
     #[serde(default, deserialize_with = "deserialize_preferences")]
     #[schemars(length(max = policy::PREFERENCES_MAX))]
     pub prefers: Vec<Preference>,
-    /// The node labels over whose values the replicas are spread, most important first.
+    /// The node labels across which the replicas are spread, most important first.
     #[serde(default, deserialize_with = "deserialize_spread_rules")]
     #[schemars(length(max = policy::SPREADS_MAX))]
     pub spread: Vec<Spread>,
     /// Workloads that must not share a node with this workload.
-    #[serde(default, deserialize_with = "field::deserialize_apart_from")]
+    #[serde(default, deserialize_with = "field::deserialize_anti_affinity_workloads")]
     #[schemars(
         with = "Vec<String>",
         length(max = policy::APART_MAX),
@@ -180,7 +180,7 @@ pub struct Placement {
     )]
     pub apart_from: Vec<WorkloadName>,
     /// Targets that the replicas should be close to, measured by round-trip time.
-    #[serde(default, deserialize_with = "deserialize_near_rules")]
+    #[serde(default, deserialize_with = "deserialize_proximity_rules")]
     #[schemars(length(max = policy::NEAR_MAX))]
     pub near: Vec<Near>,
 }
@@ -194,9 +194,12 @@ pub struct Preference {
     #[serde(deserialize_with = "field::deserialize_nonempty_selector")]
     #[schemars(with = "Vec<String>", length(min = 1, max = limit::SELECTOR_TERMS_MAX))]
     pub wants: Selector,
-    /// The weight of the preference. At the maximum weight, a matching node is favoured as much as a node
-    /// that runs one replica fewer.
-    #[serde(default = "default_preference_weight", deserialize_with = "field::deserialize_weight")]
+    /// The weight of the preference. At the maximum weight, matching the preference improves a node's score
+    /// as much as running one replica fewer would.
+    #[serde(
+        default = "default_preference_weight",
+        deserialize_with = "field::deserialize_preference_weight"
+    )]
     #[schemars(range(min = 1, max = policy::WEIGHT_MAX))]
     pub weight: u32,
 }
@@ -254,7 +257,7 @@ pub struct Near {
 pub struct ResourceNeed {
     /// The CPU that a replica requires, in cores (`2`, `0.5`) or millicores (`500m`).
     #[serde(deserialize_with = "field::deserialize_from_str")]
-    #[schemars(schema_with = "field::thousandths_schema")]
+    #[schemars(schema_with = "field::milli_quantity_schema")]
     pub cpu: Cpu,
     /// Memory per instance, in bytes with a unit, such as `64Mi`.
     #[serde(deserialize_with = "field::deserialize_from_str")]
@@ -263,7 +266,7 @@ pub struct ResourceNeed {
     /// The hardware accelerators that a replica requires, in devices (`1`, `0.5`) or thousandths of a device
     /// (`500m`). Use labels to select the type.
     #[serde(deserialize_with = "field::deserialize_from_str")]
-    #[schemars(schema_with = "field::thousandths_schema")]
+    #[schemars(schema_with = "field::milli_quantity_schema")]
     pub accelerator: Accelerator,
     /// Average power draw, in watts (`2W`, `0.5W`) or milliwatts (`500mW`).
     #[serde(deserialize_with = "field::parsed_option")]
@@ -386,9 +389,9 @@ fn deserialize_spread_rules<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Sprea
 }
 
 /// An item of `near` that specifies exactly one target.
-struct ValidatedNearRule(Near);
+struct ValidatedProximityRule(Near);
 
-impl<'de> Deserialize<'de> for ValidatedNearRule {
+impl<'de> Deserialize<'de> for ValidatedProximityRule {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let near = Near::deserialize(d)?;
         let given = [near.workload.is_some(), near.labels.is_some(), near.node.is_some()];
@@ -401,8 +404,8 @@ impl<'de> Deserialize<'de> for ValidatedNearRule {
     }
 }
 
-fn deserialize_near_rules<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Near>, D::Error> {
-    let targets: Vec<ValidatedNearRule> = deserialize_bounded_list(d, policy::NEAR_MAX, "targets")?;
+fn deserialize_proximity_rules<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Near>, D::Error> {
+    let targets: Vec<ValidatedProximityRule> = deserialize_bounded_list(d, policy::NEAR_MAX, "targets")?;
     Ok(targets.into_iter().map(|target| target.0).collect())
 }
 
@@ -428,7 +431,7 @@ fn deserialize_route<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Route>, D
         Some(Route { host: None, path: None, .. }) => {
             Err(D::Error::custom("a route needs a `host`, a `path` or both"))
         }
-        Some(Route { path: Some(path), .. }) => match path.first_variable_segment() {
+        Some(Route { path: Some(path), .. }) => match path.first_parameter_segment() {
             None => Ok(route),
             Some((before, segment)) => Err(D::Error::custom(format!(
                 "a route's path is a literal prefix, so {segment:?} would match only itself; write \

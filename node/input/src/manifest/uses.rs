@@ -72,10 +72,10 @@ pub struct Uses {
 pub enum StoreSource {
     /// `memory`: stored in each node's memory, shared by the replicas on that node, and lost when the node
     /// stops.
-    #[schemars(schema_with = "memory_schema")]
+    #[schemars(schema_with = "memory_store_schema")]
     Memory,
     /// `mesh`: stored on the mesh's nodes and shared by all replicas.
-    #[schemars(schema_with = "mesh_schema")]
+    #[schemars(schema_with = "mesh_store_schema")]
     Mesh(MeshStore),
     /// A store on an external Redis, Valkey or NATS server.
     Server(StoreServer),
@@ -159,12 +159,12 @@ pub struct StoreServer {
     pub secret: Option<String>,
 }
 
-fn memory_schema(_: &mut SchemaGenerator) -> Schema {
+fn memory_store_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "const": "memory" })
 }
 
-fn mesh_schema(_: &mut SchemaGenerator) -> Schema {
-    field::mesh_schema(true)
+fn mesh_store_schema(_: &mut SchemaGenerator) -> Schema {
+    field::mesh_backend_schema(true)
 }
 
 impl Uses {
@@ -173,8 +173,9 @@ impl Uses {
         *self == Self::default()
     }
 
-    /// Extends `conditions` with the node labels that these resources require: support for providers, files
-    /// and shared stores, and each named directory. Fails if there are too many conditions.
+    /// Adds the node labels that the declared resources require to the node selector `conditions`. The labels
+    /// indicate support for providers, files, shared stores and each named directory. Fails if the selector
+    /// would have too many conditions.
     pub fn requires(&self, conditions: &Selector) -> Result<Selector, LabelError> {
         let mut all = conditions.clone();
         if !self.is_empty() {
@@ -260,7 +261,7 @@ impl<'de> Deserialize<'de> for StoreSource {
 
 /// Deserializes the `uses` section of a job. Rejects `mesh` stores and containers: persistent data belongs to
 /// a workload name, and a job's name is used only once.
-pub(super) fn deserialize_for_job<'de, D: Deserializer<'de>>(d: D) -> Result<Uses, D::Error> {
+pub(super) fn deserialize_job_uses<'de, D: Deserializer<'de>>(d: D) -> Result<Uses, D::Error> {
     let uses = Uses::deserialize(d)?;
     let is_mesh_container =
         |(_, source): &(&String, &ContainerSource)| matches!(source, ContainerSource::Mesh(_));

@@ -2,14 +2,14 @@
 //! unchanged, so a mistake in one would otherwise show only at run time.
 
 use super::error::ManifestError;
-use super::expand::first_variable;
+use super::expand::first_variable_reference;
 use super::tree::{YamlNode, YamlValue};
 
 /// Maximum number of warnings that are reported per manifest, to keep the output readable.
 const WARNINGS_MAX: usize = 16;
 
-/// Returns warnings about the values in `tree`. Set `warn_on_variables` if variables were not expanded, so
-/// that references to them are reported too.
+/// Returns warnings about suspicious values in a parsed manifest. If `warn_on_variables` is set, also warns
+/// about unexpanded variable references.
 pub(super) fn warnings_for_tree(tree: &YamlNode, warn_on_variables: bool) -> Vec<ManifestError> {
     let mut warnings = Vec::new();
     collect_warnings(tree, warn_on_variables, &mut warnings);
@@ -22,7 +22,8 @@ fn collect_warnings(node: &YamlNode, warn_on_variables: bool, warnings: &mut Vec
         if previous_len < WARNINGS_MAX {
             collect_warnings(value, warn_on_variables, warnings);
             let new = warnings.split_off(previous_len);
-            warnings.extend(new.into_iter().map(|warning| warning.in_field(segment, value.place)));
+            warnings
+                .extend(new.into_iter().map(|warning| warning.with_field_prefix(segment, value.position)));
         }
     };
     match &node.value {
@@ -32,12 +33,12 @@ fn collect_warnings(node: &YamlNode, warn_on_variables: bool, warnings: &mut Vec
         }
         YamlValue::Map(entries) => entries.iter().for_each(|(key, value)| visit_child(&key.name, value)),
         YamlValue::Scalar(text, is_plain) => {
-            if let Some(name) = first_variable(text).filter(|_| warn_on_variables) {
+            if let Some(name) = first_variable_reference(text).filter(|_| warn_on_variables) {
                 let message =
                     format!("the variable `{name}` is not expanded, and stays in the value as text");
                 let help = "`--expand-env` replaces the variable with its value from the environment";
-                warnings.push(ManifestError::at(node.place, message).help(help));
-            } else if let Some(confusable) = node.confusable {
+                warnings.push(ManifestError::at(node.position, message).help(help));
+            } else if let Some(confusable) = node.first_confusable_char {
                 let quotes = |c: char| "“”„«»‘’‚‹›".contains(c);
                 let is_quoted = *is_plain && text.starts_with(quotes) && text.ends_with(quotes);
                 if is_quoted || confusable.is_invisible() {

@@ -37,12 +37,12 @@ impl Manifest {
             growth: None,
             links: (!spec.links.is_empty()).then(|| spec.links.iter().map(Link::to_spec).collect()),
             part_of: None,
-            partition: spec.partition.to_contract(),
+            partition: spec.partition.to_partition_policy(),
             exclusive: spec.partition.exclusive_settings(),
         }
     }
 
-    /// Returns the options that the workload's record holds in addition to its specification.
+    /// Returns the workload options, which are stored in the workload's record alongside its specification.
     pub fn options(&self) -> WorkloadOptions {
         let mut options = WorkloadOptions::default();
         options.topics = self.spec.messages.as_agreed();

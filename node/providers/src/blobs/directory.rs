@@ -3,7 +3,7 @@
 mod root;
 
 use super::file_name::{name_to_path, path_to_name};
-use super::parts::PartSplitter;
+use super::parts::UploadPartReader;
 use crate::limit;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
@@ -50,7 +50,7 @@ impl AllowedDir {
     }
 
     /// Opens the directory and runs `work` on a blocking thread. The first call also removes stale uploads.
-    async fn with_root<T: Send + 'static>(
+    async fn run_blocking_in_root_dir<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(RootDir) -> io::Result<T> + Send + 'static,
     ) -> Result<T, String> {
@@ -67,8 +67,8 @@ impl AllowedDir {
 
     async fn write_object(self: Arc<Self>, name: String, chunks: Chunks) -> Result<(), String> {
         let path = name_to_path(&name)?;
-        let mut upload = self.with_root(FileUpload::create).await?;
-        let mut parts = PartSplitter::new(chunks, limit::FILE_CHUNK_BYTES);
+        let mut upload = self.run_blocking_in_root_dir(FileUpload::create).await?;
+        let mut parts = UploadPartReader::new(chunks, limit::FILE_CHUNK_BYTES);
         loop {
             let part = parts.next().await?;
             let is_last = part.len() < limit::FILE_CHUNK_BYTES;
@@ -112,7 +112,7 @@ pub(super) struct DirContainer {
 }
 
 impl DirContainer {
-    fn require_dir(&self) -> Result<Arc<AllowedDir>, String> {
+    fn allowed_dir_or_error(&self) -> Result<Arc<AllowedDir>, String> {
         let name = &self.dir_name;
         self.allowed_dir.clone().ok_or_else(|| {
             format!("this node has no directory named {name}: start the node with --allow-folder {name}=PATH")
@@ -122,15 +122,15 @@ impl DirContainer {
 
 impl Container for DirContainer {
     fn put(&self, name: String, chunks: Chunks) -> Later<()> {
-        let location = self.require_dir();
+        let location = self.allowed_dir_or_error();
         async move { location?.write_object(name, chunks).await }.boxed()
     }
 
     fn get(&self, name: String, range: Range<u64>) -> Later<Option<Object>> {
-        let location = self.require_dir();
+        let location = self.allowed_dir_or_error();
         async move {
             let (location, path) = (location?, name_to_path(&name)?);
-            let found = location.with_root(move |root| root.open_object(&path)).await?;
+            let found = location.run_blocking_in_root_dir(move |root| root.open_object(&path)).await?;
             Ok(found.map(|(file, len)| {
                 let range = range.start.min(len)..range.end.min(len);
                 let size_bytes = range.end.saturating_sub(range.start);
@@ -141,23 +141,23 @@ impl Container for DirContainer {
     }
 
     fn info(&self, name: String) -> Later<Option<ObjectInfo>> {
-        let location = self.require_dir();
+        let location = self.allowed_dir_or_error();
         async move {
             let (location, path) = (location?, name_to_path(&name)?);
             let info = move |root: RootDir| {
                 let Some((file, size_bytes)) = root.open_object(&path)? else { return Ok(None) };
                 Ok(Some(ObjectInfo { size_bytes, written: file.metadata()?.modified()? }))
             };
-            location.with_root(info).await
+            location.run_blocking_in_root_dir(info).await
         }
         .boxed()
     }
 
     fn list(&self) -> Names {
-        let location = self.require_dir();
+        let location = self.allowed_dir_or_error();
         let walk = async move {
             let location = location?;
-            let walk = location.with_root(DirWalk::start).await?;
+            let walk = location.run_blocking_in_root_dir(DirWalk::start).await?;
             Ok(stream::try_unfold(walk, move |mut walk| {
                 let location = Arc::clone(&location);
                 async move {
@@ -174,10 +174,14 @@ impl Container for DirContainer {
     }
 
     fn delete(&self, names: Vec<String>) -> Later<()> {
-        let location = self.require_dir();
+        let location = self.allowed_dir_or_error();
         async move {
             let paths = names.iter().map(|name| name_to_path(name)).collect::<Result<Vec<_>, _>>()?;
-            location?.with_root(move |root| paths.iter().try_for_each(|path| root.delete_object(path))).await
+            location?
+                .run_blocking_in_root_dir(move |root| {
+                    paths.iter().try_for_each(|path| root.delete_object(path))
+                })
+                .await
         }
         .boxed()
     }

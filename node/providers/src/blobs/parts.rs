@@ -5,16 +5,16 @@ use futures::StreamExt;
 use orbweave_wasm::Chunks;
 
 /// A reader that returns an object's bytes in fixed-size parts.
-pub struct PartSplitter {
+pub struct UploadPartReader {
     chunks: Chunks,
     part_bytes: usize,
-    unread_bytes: Bytes,
+    unread_chunk_remainder: Bytes,
 }
 
-impl PartSplitter {
+impl UploadPartReader {
     /// Creates a reader that regroups `chunks` into parts of `part_bytes` bytes.
     pub fn new(chunks: Chunks, part_bytes: usize) -> Self {
-        Self { chunks, part_bytes, unread_bytes: Bytes::new() }
+        Self { chunks, part_bytes, unread_chunk_remainder: Bytes::new() }
     }
 
     /// Returns the next part. The last part is shorter than the others, and may be empty.
@@ -22,12 +22,14 @@ impl PartSplitter {
         let mut part = BytesMut::new();
         loop {
             let missing_bytes = self.part_bytes - part.len();
-            part.extend_from_slice(&self.unread_bytes.split_to(missing_bytes.min(self.unread_bytes.len())));
+            part.extend_from_slice(
+                &self.unread_chunk_remainder.split_to(missing_bytes.min(self.unread_chunk_remainder.len())),
+            );
             if part.len() == self.part_bytes {
                 return Ok(part.freeze());
             }
             match self.chunks.next().await {
-                Some(chunk) => self.unread_bytes = chunk?,
+                Some(chunk) => self.unread_chunk_remainder = chunk?,
                 None => return Ok(part.freeze()),
             }
         }

@@ -5,7 +5,7 @@ mod credentials;
 mod list;
 mod transport;
 
-use super::parts::PartSplitter;
+use super::parts::UploadPartReader;
 use crate::connect::WorkloadEgress;
 use crate::health::{AccessKind, ProviderHealth};
 use crate::http::WorkloadHttpClient;
@@ -36,7 +36,7 @@ use transport::S3Transport;
 const DEFAULT_REGION: &str = "us-east-1";
 /// Minimum interval between checks that the bucket exists. The checks are needed because a missing object and
 /// a missing bucket produce the same error.
-const BUCKET_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const BUCKET_EXISTENCE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A client for an S3 bucket, or for the keys under a prefix in a bucket.
 #[derive(Clone)]
@@ -49,10 +49,10 @@ struct BucketClientInner {
     credentials: Option<Arc<S3CredentialProvider>>,
     transport: S3Transport,
     egress: Arc<WorkloadEgress>,
-    part_permits: Arc<Semaphore>,
+    upload_part_permits: Arc<Semaphore>,
     health: Arc<ProviderHealth>,
     /// The time at which the bucket was last confirmed to exist.
-    last_confirmed_at: Mutex<Option<Instant>>,
+    bucket_last_confirmed_at: Mutex<Option<Instant>>,
 }
 
 impl BucketClient {
@@ -112,9 +112,9 @@ impl BucketClient {
             credentials,
             transport,
             egress: Arc::clone(egress),
-            part_permits: Arc::clone(parts),
+            upload_part_permits: Arc::clone(parts),
             health: ProviderHealth::get_or_create(&egress.provider_health, format!("blobstore.{name}"), url),
-            last_confirmed_at: Mutex::default(),
+            bucket_last_confirmed_at: Mutex::default(),
         })))
     }
 
@@ -125,41 +125,48 @@ impl BucketClient {
 
     /// Checks that the server is up and has the bucket. A denied listing is not an error, because some
     /// servers allow reading objects but not listing them.
-    pub async fn probe_existence(&self) -> Result<(), String> {
+    pub async fn check_bucket_exists(&self) -> Result<(), String> {
         match self.list_page(None, 1).await {
             Ok(_) | Err(ListError::AccessDenied) => self.0.health.record_response(None),
             Err(ListError::Other(_)) => {}
             Err(error) => return Err(self.record_failure(error.to_string(), None)),
         }
-        *self.0.last_confirmed_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.0.bucket_last_confirmed_at.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(Instant::now());
         Ok(())
     }
 
-    /// Converts the result of a read for the guest. "Not found" becomes `None`, unless the bucket itself is
-    /// missing.
+    /// Converts the result of an S3 read into the result for the guest. A missing object becomes `None`, but
+    /// a missing bucket is an error.
     async fn handle_read_result<T>(&self, result: Result<T, Error>) -> Result<Option<T>, String> {
         let Err(Error::NotFound { .. }) = result else {
-            return self.record_result(AccessKind::Read, result).map(Some);
+            return self.record_health_and_convert_error(AccessKind::Read, result).map(Some);
         };
         self.0.health.record_response(Some(AccessKind::Read));
-        let seen = *self.0.last_confirmed_at.lock().unwrap_or_else(PoisonError::into_inner);
-        if seen.is_none_or(|at| at.elapsed() >= BUCKET_CHECK_INTERVAL) {
-            self.probe_existence().await?;
+        let seen = *self.0.bucket_last_confirmed_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if seen.is_none_or(|at| at.elapsed() >= BUCKET_EXISTENCE_CHECK_INTERVAL) {
+            self.check_bucket_exists().await?;
         }
         Ok(None)
     }
 
-    /// Converts the result of a write for the guest. "Not found" triggers a check that the bucket exists.
+    /// Converts the result of an S3 write into the result for the guest. After a "not found" error, checks
+    /// whether the bucket exists.
     async fn handle_write_result<T>(&self, result: Result<T, Error>) -> Result<T, String> {
         if let Err(Error::NotFound { .. }) = result {
-            self.probe_existence().await?;
+            self.check_bucket_exists().await?;
         }
-        self.record_result(AccessKind::Write, result)
+        self.record_health_and_convert_error(AccessKind::Write, result)
     }
 
-    /// Records a result in the server's health, and converts any error into a message. Authentication errors
-    /// get a fixed message, because servers echo the access key in them.
-    fn record_result<T>(&self, access: AccessKind, result: Result<T, Error>) -> Result<T, String> {
+    /// Updates the server's health status with a request's result, and converts any error into a message.
+    /// Authentication errors get a fixed message, because the server's own message may contain the access
+    /// key.
+    fn record_health_and_convert_error<T>(
+        &self,
+        access: AccessKind,
+        result: Result<T, Error>,
+    ) -> Result<T, String> {
         result.inspect(|_| self.0.health.record_response(Some(access))).map_err(|error| match error {
             Error::NotFound { .. } => "the object or its upload was deleted during the operation".to_owned(),
             Error::Precondition { .. } => "the object was changed while it was read".to_owned(),
@@ -201,29 +208,29 @@ impl BucketClient {
     }
 
     async fn write_object(self, key: Key, chunks: Chunks) -> Result<(), String> {
-        let BucketClientInner { s3_client: store, egress, part_permits: parts, .. } = &*self.0;
+        let BucketClientInner { s3_client: store, egress, upload_part_permits: parts, .. } = &*self.0;
         let permits = egress
-            .resource_limits
+            .resource_quota
             .acquire_upload_part_permit()
             .await
             .zip(Arc::clone(parts).acquire_owned().await.ok());
         let _permits: (OwnedSemaphorePermit, OwnedSemaphorePermit) = permits.ok_or("the node is stopping")?;
-        let mut parts = PartSplitter::new(chunks, limit::PART_BYTES);
+        let mut parts = UploadPartReader::new(chunks, limit::PART_BYTES);
         let mut part = parts.next().await?;
         if part.len() < limit::PART_BYTES {
             return self.handle_write_result(store.put(&key, part.into()).await).await.map(drop);
         }
-        let mut guard = UploadGuard(None);
+        let mut guard = AbortUploadOnDrop(None);
         let upload = guard.0.insert(self.handle_write_result(store.put_multipart(&key).await).await?);
         while !part.is_empty() {
             let is_last = part.len() < limit::PART_BYTES;
-            self.record_result(AccessKind::Write, upload.put_part(part.into()).await)?;
+            self.record_health_and_convert_error(AccessKind::Write, upload.put_part(part.into()).await)?;
             if is_last {
                 break;
             }
             part = parts.next().await?;
         }
-        self.record_result(AccessKind::Write, upload.complete().await)?;
+        self.record_health_and_convert_error(AccessKind::Write, upload.complete().await)?;
         guard.0 = None;
         Ok(())
     }
@@ -239,10 +246,14 @@ impl BucketClient {
                 }
                 let range = Some(GetRange::Bounded(at..end));
                 let options = GetOptions { range, if_match: etag, ..GetOptions::default() };
-                let result = bucket
-                    .record_result(AccessKind::Read, bucket.0.s3_client.get_opts(&key, options).await)?;
+                let result = bucket.record_health_and_convert_error(
+                    AccessKind::Read,
+                    bucket.0.s3_client.get_opts(&key, options).await,
+                )?;
                 Ok::<_, String>(Some((
-                    result.into_stream().map(move |chunk| bucket.record_result(AccessKind::Read, chunk)),
+                    result
+                        .into_stream()
+                        .map(move |chunk| bucket.record_health_and_convert_error(AccessKind::Read, chunk)),
                     end,
                 )))
             }
@@ -265,10 +276,10 @@ impl BucketClient {
     }
 }
 
-/// A guard that aborts the multipart upload that it holds when dropped.
-struct UploadGuard(Option<Box<dyn MultipartUpload>>);
+/// A guard that aborts a multipart upload when dropped.
+struct AbortUploadOnDrop(Option<Box<dyn MultipartUpload>>);
 
-impl Drop for UploadGuard {
+impl Drop for AbortUploadOnDrop {
     fn drop(&mut self) {
         if let (Some(mut upload), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
             runtime.spawn(async move { timeout(limit::BUCKET_ANSWER, upload.abort()).await });

@@ -35,7 +35,7 @@ impl NodeProviders {
         workload: &WorkloadProviders,
         outage: &Outage,
     ) -> Option<BoxFuture<'static, ()>> {
-        let grants = workload.grants.load();
+        let grants = workload.granted_resources.load();
         Some(match outage.name.split_once('.')? {
             ("keyvalue", name) => grants
                 .stores
@@ -46,10 +46,14 @@ impl NodeProviders {
                 .boxed(),
             (_, name) => {
                 let (used, network) =
-                    (grants.uses.containers.get(name)?, (&workload.retained_state.egress, &self.0.tls));
-                let bucket =
-                    self.0.container_backends.open_bucket(name, used, network, &self.0.login_files_dir)?;
-                async move { drop(tokio::time::timeout(PROBE_TIMEOUT, bucket.probe_existence()).await) }
+                    (grants.uses.containers.get(name)?, (&workload.state_across_grants.egress, &self.0.tls));
+                let bucket = self.0.container_backends.open_bucket(
+                    name,
+                    used,
+                    network,
+                    &self.0.credential_files_dir,
+                )?;
+                async move { drop(tokio::time::timeout(PROBE_TIMEOUT, bucket.check_bucket_exists()).await) }
                     .boxed()
             }
         })
@@ -58,7 +62,7 @@ impl NodeProviders {
 
 impl WorkloadProviders {
     fn outages(&self) -> Vec<Outage> {
-        let (grants, egress) = (self.grants.load(), &self.retained_state.egress);
+        let (grants, egress) = (self.granted_resources.load(), &self.state_across_grants.egress);
         let stores = grants.uses.stores.iter().map(|(name, used)| ("keyvalue", name, &used.url));
         let containers = grants.uses.containers.iter().map(|(name, used)| ("blobstore", name, &used.s3));
         let outage = |(kind, name, url): (&str, &String, &Option<String>)| {

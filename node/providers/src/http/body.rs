@@ -3,7 +3,7 @@
 use super::error::from_hyper_error;
 use super::pool::{ConnectionPool, PooledConnection};
 use crate::limit;
-use crate::share::WorkloadShare;
+use crate::share::WorkloadResourceQuota;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
@@ -25,8 +25,8 @@ pub(super) struct ResponseBody {
     runtime: Handle,
     /// The timer for the read timeout, created when the reader first has to wait.
     read_timer: Option<Pin<Box<Sleep>>>,
-    is_waiting: bool,
-    bytes_until_limit: u64,
+    is_waiting_for_data: bool,
+    remaining_allowed_bytes: u64,
 }
 
 impl ResponseBody {
@@ -44,13 +44,13 @@ impl ResponseBody {
             read_timeout,
             runtime,
             read_timer: None,
-            is_waiting: false,
-            bytes_until_limit: limit::HTTP_BODY_BYTES_MAX,
+            is_waiting_for_data: false,
+            remaining_allowed_bytes: limit::HTTP_BODY_BYTES_MAX,
         }
     }
 
-    pub fn resource_limits(&self) -> &WorkloadShare {
-        &self.pool.egress.resource_limits
+    pub fn resource_limits(&self) -> &WorkloadResourceQuota {
+        &self.pool.egress.resource_quota
     }
 
     pub fn runtime(&self) -> &Handle {
@@ -70,13 +70,13 @@ impl ResponseBody {
             }
             Some(Ok(frame)) => {
                 let len = frame.data_ref().map_or(0, Bytes::len) as u64;
-                let Some(left) = self.bytes_until_limit.checked_sub(len) else {
+                let Some(left) = self.remaining_allowed_bytes.checked_sub(len) else {
                     self.connection = None;
                     return Poll::Ready(Some(Err(HttpError::HttpResponseBodySize(Some(
                         limit::HTTP_BODY_BYTES_MAX,
                     )))));
                 };
-                self.bytes_until_limit = left;
+                self.remaining_allowed_bytes = left;
                 if self.incoming.is_end_stream() {
                     self.release_connection();
                 }
@@ -96,7 +96,7 @@ impl ResponseBody {
     fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let timer = match &mut self.read_timer {
             Some(timer) => {
-                if !self.is_waiting {
+                if !self.is_waiting_for_data {
                     timer.as_mut().reset(Instant::now() + self.read_timeout);
                 }
                 timer
@@ -107,7 +107,7 @@ impl ResponseBody {
                 self.read_timer.insert(Box::pin(sleep(self.read_timeout)))
             }
         };
-        self.is_waiting = true;
+        self.is_waiting_for_data = true;
         timer.as_mut().poll(cx)
     }
 }
@@ -125,7 +125,7 @@ impl Body for ResponseBody {
             self.connection = None;
             return Poll::Ready(Some(Err(HttpError::ConnectionReadTimeout)));
         };
-        self.is_waiting = false;
+        self.is_waiting_for_data = false;
         Poll::Ready(frame)
     }
 

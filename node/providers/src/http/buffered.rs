@@ -2,7 +2,7 @@
 //! connection.
 
 use super::body::ResponseBody;
-use crate::connect::ConnectionTask;
+use crate::connect::AbortOnDropTask;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
@@ -28,18 +28,18 @@ struct BufferState {
     /// The buffered frames, each with its permit from the workload's buffer budget.
     frames: VecDeque<(FrameResult, Option<OwnedSemaphorePermit>)>,
     buffered_bytes: u64,
-    has_ended: bool,
+    has_body_ended: bool,
     /// Whether the guest has started reading directly from the connection. From then on, only the guest's
     /// waker may be registered with the connection.
-    is_being_read: bool,
+    is_guest_reading_directly: bool,
 }
 
 struct BufferedBody {
     state: Arc<Mutex<BufferState>>,
-    read_ahead_task: Option<ConnectionTask>,
+    read_ahead_task: Option<AbortOnDropTask>,
 }
 
-pub(super) fn read_ahead(body: ResponseBody) -> HttpBody {
+pub(super) fn buffer_body_in_background(body: ResponseBody) -> HttpBody {
     if body.size_hint().lower() > BUFFERED_BODY_BYTES_MAX {
         return body.boxed_unsync();
     }
@@ -47,8 +47,8 @@ pub(super) fn read_ahead(body: ResponseBody) -> HttpBody {
         body,
         frames: VecDeque::new(),
         buffered_bytes: 0,
-        has_ended: false,
-        is_being_read: false,
+        has_body_ended: false,
+        is_guest_reading_directly: false,
     };
     // Most small bodies arrive together with the headers, and need no background task.
     let is_done = state.poll_read_ahead(&mut Context::from_waker(Waker::noop())).is_ready();
@@ -59,7 +59,7 @@ pub(super) fn read_ahead(body: ResponseBody) -> HttpBody {
         let read = poll_fn(move |cx| {
             state.upgrade().map_or(Poll::Ready(()), |state| lock_buffer_state(&state).poll_read_ahead(cx))
         });
-        ConnectionTask(runtime.spawn(read).abort_handle())
+        AbortOnDropTask(runtime.spawn(read).abort_handle())
     });
     BufferedBody { state, read_ahead_task: reader }.boxed_unsync()
 }
@@ -75,16 +75,19 @@ fn frame_len(item: &FrameResult) -> usize {
 impl BufferState {
     /// Buffers incoming frames. Returns `Ready` when read-ahead is finished.
     fn poll_read_ahead(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        while !self.is_being_read && !self.has_ended && self.buffered_bytes <= BUFFERED_BODY_BYTES_MAX {
+        while !self.is_guest_reading_directly
+            && !self.has_body_ended
+            && self.buffered_bytes <= BUFFERED_BODY_BYTES_MAX
+        {
             let Some(item) = ready!(self.body.poll_incoming(cx)) else {
-                self.has_ended = true;
+                self.has_body_ended = true;
                 break;
             };
             let overhead = if self.frames.is_empty() { READ_BUFFER_BYTES } else { FRAME_OVERHEAD_BYTES };
             let permit = self.body.resource_limits().try_acquire_buffer_permit(frame_len(&item) + overhead);
             let has_capacity = permit.is_some();
             self.buffered_bytes += frame_len(&item) as u64;
-            self.has_ended = item.is_err() || self.body.is_end_stream();
+            self.has_body_ended = item.is_err() || self.body.is_end_stream();
             self.frames.push_back((item, permit));
             if !has_capacity {
                 break;
@@ -104,10 +107,10 @@ impl Body for BufferedBody {
             state.buffered_bytes -= frame_len(&item) as u64;
             return Poll::Ready(Some(item));
         }
-        if state.has_ended {
+        if state.has_body_ended {
             return Poll::Ready(None);
         }
-        state.is_being_read = true;
+        state.is_guest_reading_directly = true;
         let polled = Pin::new(&mut state.body).poll_frame(cx);
         drop(state);
         self.read_ahead_task = None;
@@ -116,7 +119,7 @@ impl Body for BufferedBody {
 
     fn is_end_stream(&self) -> bool {
         let state = lock_buffer_state(&self.state);
-        state.frames.is_empty() && (state.has_ended || state.body.is_end_stream())
+        state.frames.is_empty() && (state.has_body_ended || state.body.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -40,7 +40,7 @@ pub(super) fn from_tls_error(error: io::Error) -> HttpFailure {
 }
 
 pub(super) fn from_hyper_error(error: hyper::Error) -> HttpFailure {
-    if let Some(HttpError::HttpRequestBodySize(max)) = source_http_error(&error) {
+    if let Some(HttpError::HttpRequestBodySize(max)) = find_http_error_cause(&error) {
         return HttpError::HttpRequestBodySize(*max).into();
     }
     let code = if error.is_timeout() {
@@ -57,6 +57,6 @@ pub(super) fn from_hyper_error(error: hyper::Error) -> HttpFailure {
     HttpFailure { code, why: Some(error.to_string()) }
 }
 
-fn source_http_error(error: &hyper::Error) -> Option<&HttpError> {
+fn find_http_error_cause(error: &hyper::Error) -> Option<&HttpError> {
     error.source()?.downcast_ref()
 }

@@ -1,9 +1,9 @@
 //! A pool of one workload's idle HTTP connections.
 
 use super::RequestTarget;
-use crate::connect::{ConnectionTask, WorkloadEgress};
+use crate::connect::{AbortOnDropTask, WorkloadEgress};
 use crate::limit;
-use crate::share::IdleConnections;
+use crate::share::IdleConnectionPool;
 use hyper::client::conn::http1::SendRequest;
 use orbweave_wasm::HttpBody;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -14,16 +14,16 @@ use tokio::sync::OwnedSemaphorePermit;
 pub(super) struct PooledConnection {
     target: RequestTarget,
     pub sender: SendRequest<HttpBody>,
-    /// The permit that counts the guest's request against its limit of parallel requests. It is held while
-    /// the connection serves that request.
+    /// The permit for the guest request that this connection is serving. It counts against the limit on
+    /// parallel requests.
     pub request_permit: Option<OwnedSemaphorePermit>,
     idle_since: Instant,
-    _driver: ConnectionTask,
+    _driver_task: AbortOnDropTask,
 }
 
 impl PooledConnection {
-    pub fn new(target: RequestTarget, sender: SendRequest<HttpBody>, driver: ConnectionTask) -> Self {
-        Self { target, sender, request_permit: None, idle_since: Instant::now(), _driver: driver }
+    pub fn new(target: RequestTarget, sender: SendRequest<HttpBody>, driver: AbortOnDropTask) -> Self {
+        Self { target, sender, request_permit: None, idle_since: Instant::now(), _driver_task: driver }
     }
 }
 
@@ -36,8 +36,8 @@ pub(super) struct ConnectionPool {
 impl ConnectionPool {
     pub fn new(egress: &Arc<WorkloadEgress>) -> Arc<Self> {
         let pool = Arc::new(Self { egress: Arc::clone(egress), idle_connections: Mutex::default() });
-        let idle: Weak<dyn IdleConnections> = Arc::<Self>::downgrade(&pool);
-        egress.resource_limits.register_idle_holder(&idle);
+        let idle: Weak<dyn IdleConnectionPool> = Arc::<Self>::downgrade(&pool);
+        egress.resource_quota.register_idle_connection_pool(&idle);
         pool
     }
 
@@ -57,7 +57,7 @@ impl ConnectionPool {
         // Release the permit last, so that the call's next request finds this connection in the pool.
         let _permit = connection.request_permit.take();
         let mut idle = self.lock_idle_connections();
-        if self.egress.resource_limits.may_keep_idle() {
+        if self.egress.resource_quota.may_keep_idle_connection() {
             connection.idle_since = Instant::now();
             idle.push(connection);
         }
@@ -68,7 +68,7 @@ impl ConnectionPool {
     }
 }
 
-impl IdleConnections for ConnectionPool {
+impl IdleConnectionPool for ConnectionPool {
     fn close_idle_connection(&self) -> bool {
         let mut idle = self.lock_idle_connections();
         let has_idle = !idle.is_empty();

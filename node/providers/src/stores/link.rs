@@ -6,7 +6,7 @@ use crate::connect::WorkloadEgress;
 pub(super) use crate::health::AccessKind;
 use crate::health::ProviderHealth;
 use crate::limit;
-use crate::share::IdleConnections;
+use crate::share::IdleConnectionPool;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::future::Future;
@@ -15,24 +15,24 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// How long a request is retried, counted from the start of the request or of the outage, whichever is
-/// earlier. Later requests in an outage fail fast.
-const RETRY_WINDOW: Duration = Duration::from_millis(1_500);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Time for which a failed store request is retried. It is counted from the start of the request or of the
+/// outage, whichever is earlier, so later requests in an outage fail fast.
+const REQUEST_RETRY_WINDOW: Duration = Duration::from_millis(1_500);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Response time after which the server is assumed to hang, so that later requests use a new connection.
-const STALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Delay after which a second connection attempt starts in parallel with a pending one, because the server
-/// may hang and a replica may have taken over its address.
-const REDIAL_DELAY: Duration = Duration::from_millis(1_500);
+const SERVER_STALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay before a second connection attempt starts while the first is still pending. The second attempt helps
+/// if the server hangs and a replica has taken over its address.
+const PARALLEL_CONNECT_DELAY: Duration = Duration::from_millis(1_500);
 /// Idle time after which a connection is replaced, because load balancers and NATs silently drop idle
 /// connections.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Minimum time that a request must have waited for its timeout to be recorded as an outage of the store. A
-/// shorter timeout, chosen by the guest, does not indicate a server problem.
-const OUTAGE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// Shortest request timeout that counts as an outage of the store when it expires. Guests can choose shorter
+/// timeouts, which do not indicate a server problem.
+const TIMEOUT_COUNTED_AS_OUTAGE_MIN: Duration = Duration::from_secs(1);
 
 pub(super) const TIMED_OUT_MESSAGE: &str = "the server did not respond in time";
-const INDETERMINATE_WRITE_SUFFIX: &str = "; it may have been written";
+const UNKNOWN_WRITE_OUTCOME_SUFFIX: &str = "; it may have been written";
 
 /// An error from a request to a store's server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,12 +43,12 @@ pub(super) enum StoreFault {
     Unavailable(String),
     /// The server cannot be used, for example because it rejects the login. The request was not applied, and
     /// a retry would fail the same way.
-    Unusable(String),
+    ServerUnusable(String),
     /// The connection was lost or the response was invalid. The request may have been applied.
     Interrupted(String),
     /// The client closed the connection because a response, possibly to another request, was unacceptable
     /// (for example, too large). This request may have been applied.
-    Aborted(String),
+    ClosedByClient(String),
     /// The deadline passed. If the request was sent, it may have been applied.
     TimedOut { was_sent: bool },
 }
@@ -58,15 +58,16 @@ impl StoreFault {
         match self {
             Self::Rejected(reason)
             | Self::Unavailable(reason)
-            | Self::Unusable(reason)
+            | Self::ServerUnusable(reason)
             | Self::Interrupted(reason)
-            | Self::Aborted(reason) => reason,
+            | Self::ClosedByClient(reason) => reason,
             Self::TimedOut { .. } => TIMED_OUT_MESSAGE,
         }
     }
 
-    /// Reclassifies the failure of a read that precedes a write: the write was not sent, so it can be retried.
-    pub fn into_unsent_write(self) -> Self {
+    /// Converts the failure of a preliminary read into a failure of the write that depends on it. The write
+    /// was never sent, so it is safe to retry.
+    pub fn into_failure_before_write(self) -> Self {
         match self {
             Self::Interrupted(reason) => Self::Unavailable(reason),
             Self::TimedOut { .. } => Self::TimedOut { was_sent: false },
@@ -86,7 +87,7 @@ pub(super) trait Dial: Send + Sync + 'static {
 }
 
 /// A connection to a store that is opened on first use and reopened after a failure.
-pub(super) struct StoreLink<D: Dial> {
+pub(super) struct ReconnectingStoreClient<D: Dial> {
     pub dialer: D,
     /// The store's name in the manifest.
     store_name: String,
@@ -105,9 +106,9 @@ struct LinkState<C> {
     failing_since: Option<Instant>,
 }
 
-impl<D: Dial> StoreLink<D> {
-    /// Creates a link to a store without connecting yet. An idle connection of the link is closed when its
-    /// connection permit is needed elsewhere.
+impl<D: Dial> ReconnectingStoreClient<D> {
+    /// Creates a client for a store, without connecting yet. The client's connection is closed if it is idle
+    /// and its connection permit is needed elsewhere.
     pub fn new(dialer: D, (name, url): (&str, &str), egress: &WorkloadEgress) -> Arc<Self> {
         let link = Arc::new(Self {
             dialer,
@@ -120,8 +121,8 @@ impl<D: Dial> StoreLink<D> {
             }),
             dial_lock: tokio::sync::Mutex::default(),
         });
-        let idle: Weak<dyn IdleConnections> = Arc::<Self>::downgrade(&link);
-        egress.resource_limits.register_idle_holder(&idle);
+        let idle: Weak<dyn IdleConnectionPool> = Arc::<Self>::downgrade(&link);
+        egress.resource_quota.register_idle_connection_pool(&idle);
         link
     }
 
@@ -147,28 +148,30 @@ impl<D: Dial> StoreLink<D> {
                     self.record_response(None);
                     return Err(self.format_error(&reason));
                 }
-                Err(StoreFault::Aborted(reason)) => {
-                    let suffix = if access == AccessKind::Write { INDETERMINATE_WRITE_SUFFIX } else { "" };
+                Err(StoreFault::ClosedByClient(reason)) => {
+                    let suffix = if access == AccessKind::Write { UNKNOWN_WRITE_OUTCOME_SUFFIX } else { "" };
                     return Err(self.format_error(&format!("{reason}{suffix}")));
                 }
                 Err(fault @ (StoreFault::Unavailable(_) | StoreFault::TimedOut { was_sent: false })) => {
                     (fault, true, false)
                 }
-                Err(fault @ StoreFault::Unusable(_)) => (fault, false, false),
+                Err(fault @ StoreFault::ServerUnusable(_)) => (fault, false, false),
                 Err(fault @ (StoreFault::Interrupted(_) | StoreFault::TimedOut { was_sent: true })) => {
                     (fault, access == AccessKind::Read, access == AccessKind::Write)
                 }
             };
             let now = Instant::now();
             let since = started.min(*self.lock_state().failing_since.get_or_insert(now));
-            let pause = if is_retry { RETRY_PAUSE } else { Duration::ZERO };
-            if !may_retry || now + pause >= deadline || (is_retry && now >= since + RETRY_WINDOW) {
+            let pause = if is_retry { RETRY_DELAY } else { Duration::ZERO };
+            if !may_retry || now + pause >= deadline || (is_retry && now >= since + REQUEST_RETRY_WINDOW) {
                 let reason = fault.reason();
-                if !matches!(fault, StoreFault::TimedOut { .. }) || now - started >= OUTAGE_TIMEOUT_MIN {
+                if !matches!(fault, StoreFault::TimedOut { .. })
+                    || now - started >= TIMEOUT_COUNTED_AS_OUTAGE_MIN
+                {
                     let is_refused_write = access == AccessKind::Write && was_sent && !is_indeterminate;
                     self.health.record_failure(reason, is_refused_write.then_some(access));
                 }
-                let suffix = if is_indeterminate { INDETERMINATE_WRITE_SUFFIX } else { "" };
+                let suffix = if is_indeterminate { UNKNOWN_WRITE_OUTCOME_SUFFIX } else { "" };
                 return Err(self.format_error(&format!("{reason}{suffix}")));
             }
             if std::mem::replace(&mut is_retry, true) {
@@ -203,7 +206,9 @@ impl<D: Dial> StoreLink<D> {
         send: &impl Fn(Arc<D::Connection>) -> F,
     ) -> Result<T, StoreFault> {
         let mut response = pin!(send(Arc::clone(&connection)));
-        if let Ok(response) = timeout_at(deadline.min(Instant::now() + STALL_TIMEOUT), &mut response).await {
+        if let Ok(response) =
+            timeout_at(deadline.min(Instant::now() + SERVER_STALL_TIMEOUT), &mut response).await
+        {
             return response;
         }
         // Stop using this connection for new requests. Requests in flight keep it open until they finish.
@@ -231,7 +236,7 @@ impl<D: Dial> StoreLink<D> {
         if let Some(fault) = self.recent_connect_failure() {
             return Err(fault);
         }
-        let dialed = timeout(limit::STORE_CONNECT, self.dial_staggered()).await;
+        let dialed = timeout(limit::STORE_CONNECT, self.dial_with_parallel_retry()).await;
         let dialed = dialed.unwrap_or(Err(StoreFault::TimedOut { was_sent: false })).map(Arc::new);
         let (mut state, now) = (self.lock_state(), Instant::now());
         state.open_connection = dialed.clone().ok().map(|connection| (connection, now));
@@ -239,11 +244,11 @@ impl<D: Dial> StoreLink<D> {
         dialed
     }
 
-    async fn dial_staggered(&self) -> Result<D::Connection, StoreFault> {
+    async fn dial_with_parallel_retry(&self) -> Result<D::Connection, StoreFault> {
         let mut attempts = FuturesUnordered::new();
         loop {
             attempts.push(self.dialer.dial());
-            if let Ok(Some(result)) = timeout(REDIAL_DELAY, attempts.next()).await {
+            if let Ok(Some(result)) = timeout(PARALLEL_CONNECT_DELAY, attempts.next()).await {
                 return result;
             }
         }
@@ -251,8 +256,8 @@ impl<D: Dial> StoreLink<D> {
 
     fn recent_connect_failure(&self) -> Option<StoreFault> {
         let state = self.lock_state();
-        let is_new_outage = state.failing_since.is_none_or(|since| since.elapsed() < RETRY_WINDOW);
-        let backoff = if is_new_outage { RETRY_PAUSE } else { limit::STORE_REST };
+        let is_new_outage = state.failing_since.is_none_or(|since| since.elapsed() < REQUEST_RETRY_WINDOW);
+        let backoff = if is_new_outage { RETRY_DELAY } else { limit::STORE_REST };
         state.last_connect_failure.clone().filter(|(at, _)| at.elapsed() < backoff).map(|(_, fault)| fault)
     }
 
@@ -261,7 +266,7 @@ impl<D: Dial> StoreLink<D> {
     }
 }
 
-impl<D: Dial> IdleConnections for StoreLink<D> {
+impl<D: Dial> IdleConnectionPool for ReconnectingStoreClient<D> {
     fn close_idle_connection(&self) -> bool {
         self.lock_state()
             .open_connection

@@ -18,7 +18,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 pub(crate) struct MemoryBudget {
     used_bytes: AtomicUsize,
     bytes_max: usize,
-    /// For a workload's budget, the node's budget that is also charged.
+    /// The node-wide budget that every allocation is also charged to. `None` if this is the node-wide budget.
     node_budget: Option<Arc<MemoryBudget>>,
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct MemoryStore {
 struct StoreContents {
     values: BTreeMap<String, Vec<u8>>,
     used_bytes: usize,
-    /// The last key of each listed page, by cursor.
+    /// Maps each pagination cursor to the last key of the page that was returned with it.
     cursors: Cursors<String>,
 }
 
@@ -109,7 +109,7 @@ impl Drop for MemoryStore {
     }
 }
 
-fn ready_result<T: Send + 'static, E: Into<String>>(result: Result<T, E>) -> Later<T> {
+fn to_ready_future<T: Send + 'static, E: Into<String>>(result: Result<T, E>) -> Later<T> {
     std::future::ready(result.map_err(Into::into)).boxed()
 }
 
@@ -120,13 +120,13 @@ impl Store for MemoryStore {
         // Check the size before copying anything, because a request can repeat a key any number of times.
         let bytes: usize = values().map(|value| ENTRY_OVERHEAD_BYTES + value.map_or(0, Vec::len)).sum();
         if bytes > limit::ANSWER_BYTES_MAX {
-            return ready_result(Err(SizeLimitError::ResponseTooLarge));
+            return to_ready_future(Err(SizeLimitError::ResponseTooLarge));
         }
-        ready_result(Ok::<_, SizeLimitError>(values().map(|value| value.cloned()).collect()))
+        to_ready_future(Ok::<_, SizeLimitError>(values().map(|value| value.cloned()).collect()))
     }
 
     fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, _: Duration) -> Later<()> {
-        ready_result(self.apply_changes(&mut self.lock_contents(), changes))
+        to_ready_future(self.apply_changes(&mut self.lock_contents(), changes))
     }
 
     fn add(&self, key: String, delta: i64, _: Duration) -> Later<i64> {
@@ -136,11 +136,11 @@ impl Store for MemoryStore {
             Some(digits) => std::str::from_utf8(digits).ok().and_then(|digits| digits.parse::<i64>().ok()),
         };
         let Some(sum) = number.and_then(|number| number.checked_add(delta)) else {
-            return ready_result(Err(format!(
+            return to_ready_future(Err(format!(
                 "cannot increment {key}: its value is not a number, or the result would overflow"
             )));
         };
-        ready_result(
+        to_ready_future(
             self.apply_changes(&mut entries, vec![(key, Some(sum.to_string().into_bytes()))]).map(|()| sum),
         )
     }
@@ -148,16 +148,16 @@ impl Store for MemoryStore {
     fn swap(&self, key: String, expected: Option<Vec<u8>>, value: Vec<u8>, _: Duration) -> Later<bool> {
         let mut entries = self.lock_contents();
         if entries.values.get(&key) != expected.as_ref() {
-            return ready_result(Ok::<_, SizeLimitError>(false));
+            return to_ready_future(Ok::<_, SizeLimitError>(false));
         }
-        ready_result(self.apply_changes(&mut entries, vec![(key, Some(value))]).map(|()| true))
+        to_ready_future(self.apply_changes(&mut entries, vec![(key, Some(value))]).map(|()| true))
     }
 
     fn keys(&self, cursor: Option<u64>, _: Duration) -> Later<KeyPage> {
         let mut entries = self.lock_contents();
         let last = match cursor.map(|page| entries.cursors.get(page)).transpose() {
             Ok(last) => last,
-            Err(error) => return ready_result(Err(error)),
+            Err(error) => return to_ready_future(Err(error)),
         };
         let rest = (last.as_ref().map_or(Unbounded, Excluded), Unbounded);
         let mut rest = entries.values.range::<String, _>(rest).map(|(key, _)| key.clone());
@@ -165,7 +165,7 @@ impl Store for MemoryStore {
         let has_more = rest.next().is_some();
         drop(rest);
         let next = keys.last().filter(|_| has_more).map(|last| entries.cursors.keep(last.clone()));
-        ready_result(Ok::<_, SizeLimitError>((keys, next)))
+        to_ready_future(Ok::<_, SizeLimitError>((keys, next)))
     }
 }
 

@@ -5,15 +5,15 @@ mod bucket;
 mod connection;
 mod keys;
 
-use super::link::StoreLink;
+use super::link::ReconnectingStoreClient;
 use super::servers::StoreServers;
 use crate::connect::WorkloadEgress;
 use crate::login::SecretRef;
-use crate::runtime_context::in_runtime;
+use crate::runtime_context::with_runtime_context;
 use crate::tls::TlsClient;
 use bucket::Bucket;
 use connection::Dialer;
-use keys::KeyListings;
+use keys::KeyListingState;
 use orbweave_model::provider_url::NatsAddress;
 use orbweave_wasm::{KeyPage, Later, Store};
 use std::future::Future;
@@ -24,8 +24,8 @@ use tokio::time::Instant;
 
 /// A key-value store backed by a NATS JetStream bucket.
 pub(crate) struct NatsStore {
-    link: Arc<StoreLink<Dialer>>,
-    key_listings: Arc<Mutex<KeyListings>>,
+    link: Arc<ReconnectingStoreClient<Dialer>>,
+    key_listings: Arc<Mutex<KeyListingState>>,
     runtime: Handle,
 }
 
@@ -39,7 +39,7 @@ impl NatsStore {
     ) -> Self {
         let dialer = Dialer { servers: Arc::new(StoreServers::new(servers, secret, (egress, tls))), bucket };
         Self {
-            link: StoreLink::new(dialer, names, egress),
+            link: ReconnectingStoreClient::new(dialer, names, egress),
             key_listings: Arc::default(),
             runtime: Handle::current(),
         }
@@ -50,7 +50,7 @@ impl NatsStore {
         time_limit: Duration,
         operation: impl FnOnce(Bucket) -> F,
     ) -> Later<T> {
-        in_runtime(
+        with_runtime_context(
             &self.runtime,
             operation(Bucket { link: Arc::clone(&self.link), deadline: Instant::now() + time_limit }),
         )

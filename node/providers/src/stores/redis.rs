@@ -7,13 +7,13 @@ mod node;
 mod reply;
 mod sentinel;
 
-use super::link::{AccessKind, StoreFault, StoreLink};
+use super::link::{AccessKind, ReconnectingStoreClient, StoreFault};
 use super::servers::StoreServers;
 use super::{SizeLimitError, check_key_lengths};
 use crate::connect::WorkloadEgress;
 use crate::limit;
 use crate::login::SecretRef;
-use crate::runtime_context::in_runtime;
+use crate::runtime_context::with_runtime_context;
 use crate::tls::TlsClient;
 use dialer::{Connection, Dialer};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -29,7 +29,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// Lua script for compare-and-swap. `ARGV[1]` is the expected value prefixed with `=`, and `ARGV[2]` is the
 /// new value.
-const SWAP_SCRIPT: &str = "local now = redis.call('GET', KEYS[1])
+const COMPARE_AND_SWAP_SCRIPT: &str = "local now = redis.call('GET', KEYS[1])
 if (now and '=' .. now or '') ~= ARGV[1] then return 0 end
 redis.call('SET', KEYS[1], ARGV[2])
 return 1";
@@ -46,10 +46,10 @@ pub(crate) struct RedisStore {
 }
 
 struct RedisStoreInner {
-    link: Arc<StoreLink<Dialer>>,
+    link: Arc<ReconnectingStoreClient<Dialer>>,
     /// Separate connection for `WATCH` transactions. `WATCH` applies to a whole connection, so only one
     /// transaction runs at a time.
-    watch_link: tokio::sync::Mutex<Arc<StoreLink<Dialer>>>,
+    watch_transaction_link: tokio::sync::Mutex<Arc<ReconnectingStoreClient<Dialer>>>,
     /// Whether the server has rejected `EVAL`.
     scripts_disabled: AtomicBool,
 }
@@ -65,8 +65,8 @@ impl RedisStore {
         let RedisAddress { servers, primary_name: primary, database } = address;
         let dialer = Dialer::new(StoreServers::new(servers, secret, (egress, tls)), primary, database);
         let shared = RedisStoreInner {
-            link: StoreLink::new(dialer.clone(), names, egress),
-            watch_link: StoreLink::new(dialer, names, egress).into(),
+            link: ReconnectingStoreClient::new(dialer.clone(), names, egress),
+            watch_transaction_link: ReconnectingStoreClient::new(dialer, names, egress).into(),
             scripts_disabled: AtomicBool::new(false),
         };
         Self { shared: Arc::new(shared), runtime: Handle::current() }
@@ -78,9 +78,10 @@ impl RedisStore {
         operation: impl FnOnce(Arc<RedisStoreInner>, Instant) -> F,
     ) -> Later<T> {
         match key_check {
-            Ok(()) => {
-                in_runtime(&self.runtime, operation(Arc::clone(&self.shared), Instant::now() + timeout))
-            }
+            Ok(()) => with_runtime_context(
+                &self.runtime,
+                operation(Arc::clone(&self.shared), Instant::now() + timeout),
+            ),
             Err(too_long) => std::future::ready(Err(too_long.into())).boxed(),
         }
     }
@@ -111,11 +112,11 @@ impl RedisStoreInner {
         };
         match self.link.request(request_options, single_request).await? {
             Some(values) => Ok(values),
-            None => Box::pin(self.get_individually(keys, request_options)).await,
+            None => Box::pin(self.get_keys_individually(keys, request_options)).await,
         }
     }
 
-    async fn get_individually(
+    async fn get_keys_individually(
         &self,
         keys: &[String],
         request_options: (AccessKind, Instant),
@@ -146,7 +147,7 @@ impl RedisStoreInner {
         let single_request = |connection: Arc<Connection>| async move {
             match (&*connection, commands) {
                 (_, [only]) => connection.query::<()>(only).await.map(|()| true),
-                (Connection::Single(node, _), _) => node.run_transaction(commands).await,
+                (Connection::SingleServer(node, _), _) => node.run_transaction(commands).await,
                 (Connection::Cluster(_), _) => Ok(false),
             }
         };
@@ -174,7 +175,12 @@ impl RedisStoreInner {
         };
         if !self.scripts_disabled.load(Relaxed) {
             let mut script = cmd("EVAL");
-            let script = &*script.arg(SWAP_SCRIPT).arg(1).arg(key).arg([b"=", expected].concat()).arg(value);
+            let script = &*script
+                .arg(COMPARE_AND_SWAP_SCRIPT)
+                .arg(1)
+                .arg(key)
+                .arg([b"=", expected].concat())
+                .arg(value);
             let run = |connection: Arc<Connection>| async move {
                 match connection.query(script).await {
                     Err(StoreFault::Rejected(reason)) if is_eval_unsupported(&reason) => Ok(None),
@@ -186,11 +192,13 @@ impl RedisStoreInner {
                 None => self.scripts_disabled.store(true, Relaxed),
             }
         }
-        let waited = timeout_at(deadline, self.watch_link.lock()).await;
+        let waited = timeout_at(deadline, self.watch_transaction_link.lock()).await;
         let link = waited.map_err(|_| self.link.format_error(super::link::TIMED_OUT_MESSAGE))?;
         let swap = |connection: Arc<Connection>| async move {
             match &*connection {
-                Connection::Single(node, _) => node.swap_by_watch(key, expected, value).await,
+                Connection::SingleServer(node, _) => {
+                    node.compare_and_swap_with_watch(key, expected, value).await
+                }
                 Connection::Cluster(_) => {
                     self.scripts_disabled.store(false, Relaxed);
                     Err(StoreFault::Rejected(
@@ -255,7 +263,7 @@ impl Store for RedisStore {
             let cursor = from.unwrap_or(0);
             let page = |connection: Arc<Connection>| async move {
                 match &*connection {
-                    Connection::Single(node, _) => node.query(&scan_command(cursor)).await,
+                    Connection::SingleServer(node, _) => node.query(&scan_command(cursor)).await,
                     Connection::Cluster(cluster) => cluster.scan(cursor).await,
                 }
             };

@@ -18,16 +18,17 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Maximum number of announced servers remembered for later connections.
+/// Maximum number of discovered servers that are remembered for later connections. A server is discovered
+/// when another server of the store announces it.
 const ANNOUNCED_SERVERS_MAX: usize = 32;
 /// Time to wait for a connection attempt before starting the next one in parallel.
-const NEXT_ATTEMPT_DELAY: Duration = Duration::from_millis(300);
+const NEXT_CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 
 pub(super) struct StoreServers {
     pub egress: Arc<WorkloadEgress>,
     pub tls: Arc<TlsClient>,
     /// The servers listed in the store's URL. Never empty.
-    listed_servers: Vec<Server>,
+    configured_servers: Vec<Server>,
     destinations: Vec<Destination>,
     announced_servers: Mutex<Vec<Server>>,
     secret: Option<SecretRef>,
@@ -43,53 +44,58 @@ impl StoreServers {
             egress: Arc::clone(egress),
             tls: Arc::clone(tls),
             destinations: listed.iter().filter_map(Server::destination).collect(),
-            listed_servers: listed,
+            configured_servers: listed,
             announced_servers: Mutex::default(),
             secret,
         }
     }
 
-    pub fn first_listed(&self) -> &Server {
-        &self.listed_servers[0]
+    pub fn first_configured_server(&self) -> &Server {
+        &self.configured_servers[0]
     }
 
     /// Reads the store's login from its secret, if the store has one. The secret is read again for every new
     /// connection.
     pub async fn read_login(&self) -> Result<Option<LoginCredentials>, StoreFault> {
         let Some(secret) = &self.secret else { return Ok(None) };
-        login::read_credentials(secret, &self.listed_servers, &self.egress)
+        login::read_credentials(secret, &self.configured_servers, &self.egress)
             .await
             .map(Some)
-            .map_err(StoreFault::Unusable)
+            .map_err(StoreFault::ServerUnusable)
     }
 
     /// Builds a `Server` from a host and port that another server announced.
-    pub fn announced_server(&self, host: &str, port: u16) -> Server {
+    pub fn server_from_announcement(&self, host: &str, port: u16) -> Server {
         let host = host.trim_start_matches('[').trim_end_matches(']').to_ascii_lowercase();
-        Server { scheme: self.first_listed().scheme, host, port }
+        Server { scheme: self.first_configured_server().scheme, host, port }
     }
 
     /// Replaces the set of announced servers that later connection attempts may use.
-    pub fn set_announced(&self, servers: impl Iterator<Item = Server>) {
+    pub fn set_announced_servers(&self, servers: impl Iterator<Item = Server>) {
         let is_useful =
-            |server: &Server| !self.listed_servers.contains(server) && server.destination().is_some();
-        *self.lock_announced() = servers.filter(is_useful).take(ANNOUNCED_SERVERS_MAX).collect();
+            |server: &Server| !self.configured_servers.contains(server) && server.destination().is_some();
+        *self.lock_announced_servers() = servers.filter(is_useful).take(ANNOUNCED_SERVERS_MAX).collect();
     }
 
-    /// Returns the name to verify the server's certificate against. An announced server that has only an IP
-    /// address uses the first host name in the store's URL, because clusters announce bare IP addresses and
+    /// Returns the name to verify the server's TLS certificate against. For a server that was announced by IP
+    /// address only, returns the first host name in the store's URL. Clusters announce bare IP addresses, but
     /// share one certificate name.
-    pub fn tls_name<'a>(&'a self, server: &'a Server) -> &'a str {
+    pub fn tls_server_name<'a>(&'a self, server: &'a Server) -> &'a str {
         let is_address = |server: &Server| server.host.parse::<IpAddr>().is_ok();
-        let uses_listed_name =
-            is_address(server) && !self.listed_servers.contains(server) && !is_address(self.first_listed());
-        if uses_listed_name { &self.first_listed().host } else { &server.host }
+        let uses_listed_name = is_address(server)
+            && !self.configured_servers.contains(server)
+            && !is_address(self.first_configured_server());
+        if uses_listed_name { &self.first_configured_server().host } else { &server.host }
     }
 
     /// Returns the name to verify the server's certificate against, for protocols whose server announcements
     /// are not authenticated. Only host names in the store's URL are trusted.
-    pub fn listed_tls_name<'a>(&'a self, server: &'a Server) -> &'a str {
-        if self.listed_servers.contains(server) { &server.host } else { &self.first_listed().host }
+    pub fn tls_server_name_from_url<'a>(&'a self, server: &'a Server) -> &'a str {
+        if self.configured_servers.contains(server) {
+            &server.host
+        } else {
+            &self.first_configured_server().host
+        }
     }
 
     /// Resolves a server, and returns the addresses that the address policy allows.
@@ -104,33 +110,33 @@ impl StoreServers {
             destinations: &self.destinations,
             manifest_field: "keyvalue",
         };
-        self.egress.filter_allowed(target, found).map_err(connect_error_to_fault)
+        self.egress.filter_allowed_addresses(target, found).map_err(connect_error_to_fault)
     }
 
     /// Acquires a permit for one connection.
-    pub async fn acquire_permit(&self) -> Result<ConnectionPermit, StoreFault> {
+    pub async fn acquire_connection_permit(&self) -> Result<ConnectionPermit, StoreFault> {
         self.egress.acquire_connection(limit::STORE_CONNECT / 2).await.map_err(connect_error_to_fault)
     }
 
     /// Connects over TCP, to an address that the policy allows.
     pub async fn connect(&self, server: &Server) -> Result<(TcpStream, ConnectionPermit), StoreFault> {
         let addresses = self.resolve_allowed_addresses(server).await?;
-        let permit = self.acquire_permit().await?;
+        let permit = self.acquire_connection_permit().await?;
         let connect = |address| async move {
             self.egress
                 .connect_to(&server.authority(), &[address], server.port)
                 .await
                 .map_err(connect_error_to_fault)
         };
-        Ok((first_success(addresses, connect).await?, permit))
+        Ok((race_staggered_attempts(addresses, connect).await?, permit))
     }
 
-    /// Returns the listed servers, followed by the announced ones.
+    /// Returns the servers in the store's URL, followed by those that other servers announced.
     pub fn all_servers(&self) -> Vec<Server> {
-        self.listed_servers.iter().chain(&*self.lock_announced()).cloned().collect()
+        self.configured_servers.iter().chain(&*self.lock_announced_servers()).cloned().collect()
     }
 
-    fn lock_announced(&self) -> MutexGuard<'_, Vec<Server>> {
+    fn lock_announced_servers(&self) -> MutexGuard<'_, Vec<Server>> {
         self.announced_servers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -140,7 +146,7 @@ impl StoreServers {
 ///
 /// If all fail, returns the error of the earliest candidate whose failure is retryable, or else that of the
 /// first candidate.
-pub(super) async fn first_success<C, T, F: Future<Output = Result<T, StoreFault>>>(
+pub(super) async fn race_staggered_attempts<C, T, F: Future<Output = Result<T, StoreFault>>>(
     candidates: Vec<C>,
     attempt: impl Fn(C) -> F,
 ) -> Result<T, StoreFault> {
@@ -151,7 +157,7 @@ pub(super) async fn first_success<C, T, F: Future<Output = Result<T, StoreFault>
             let attempt = attempt(candidate);
             running.push(async move { (position, attempt.await) });
         }
-        match timeout(NEXT_ATTEMPT_DELAY, running.next()).await {
+        match timeout(NEXT_CONNECT_ATTEMPT_DELAY, running.next()).await {
             Ok(Some((_, Ok(success)))) => return Ok(success),
             Ok(Some((position, Err(fault)))) => faults.push((position, fault)),
             Ok(None) => break,
@@ -160,13 +166,14 @@ pub(super) async fn first_success<C, T, F: Future<Output = Result<T, StoreFault>
     }
     let best =
         faults.into_iter().min_by_key(|(at, fault)| (!matches!(fault, StoreFault::Unavailable(_)), *at));
-    Err(best.map_or_else(|| StoreFault::Unusable("no server is configured".to_owned()), |(_, fault)| fault))
+    Err(best
+        .map_or_else(|| StoreFault::ServerUnusable("no server is configured".to_owned()), |(_, fault)| fault))
 }
 
 fn connect_error_to_fault(refusal: ConnectError) -> StoreFault {
     match refusal {
         ConnectError::NotInManifest { .. } | ConnectError::NoPublicAddress(_) => {
-            StoreFault::Unusable(refusal.to_string())
+            StoreFault::ServerUnusable(refusal.to_string())
         }
         _ => StoreFault::Unavailable(refusal.to_string()),
     }

@@ -13,12 +13,12 @@ pub(super) const BATCH_KEYS_MAX: usize = 128;
 /// The result of copying a set of keys.
 #[derive(Default)]
 pub(super) struct CopyOutcome {
-    /// Number of copied keys that have a value. `value_bytes` is the total size of those values.
+    /// Number of copied keys that have a value.
     pub key_count: u64,
     pub value_bytes: u64,
     /// Keys that changed during the copy. The copy may have overwritten a newer value written by another
     /// node.
-    pub changed_keys: Vec<String>,
+    pub keys_changed_during_copy: Vec<String>,
 }
 
 /// Copies `keys` from `from` to `to`, deleting those that are absent in `from`.
@@ -56,14 +56,15 @@ pub(super) async fn copy_keys(
         for (index, (key, value)) in batch.iter().zip(&before).enumerate() {
             copied.key_count += u64::from(value.is_some());
             copied.value_bytes += value.as_ref().map_or(0, |value| value.len() as u64);
-            copied.changed_keys.extend((after.get(index) != Some(value)).then(|| key.clone()));
+            copied.keys_changed_during_copy.extend((after.get(index) != Some(value)).then(|| key.clone()));
         }
         remaining = rest;
     }
     Ok(copied)
 }
 
-/// Returns a stream of all keys in a store, one page at a time. Ledger keys are excluded.
+/// Returns a stream of all keys in a store, one page at a time. Omits the internal keys that hold migration
+/// state.
 pub(super) fn key_pages(store: &dyn Store) -> impl Stream<Item = Result<Vec<String>, String>> {
     stream::try_unfold(Some(None), move |cursor| async move {
         let Some(cursor) = cursor else { return Ok(None) };

@@ -1,8 +1,8 @@
 //! Runs this node's part of a store migration: polls and updates the ledger, and copies keys concurrently.
 
 use super::copy::{BATCH_KEYS_MAX, OPERATION_TIMEOUT, copy_keys, key_pages};
-use super::{Peers, StoreSwitch};
-use crate::connect::ConnectionTask;
+use super::{Peers, StoreProviderSwitch};
+use crate::connect::AbortOnDropTask;
 use futures::{StreamExt, TryStreamExt, stream};
 use orbweave_core::migration::{Gate, Ledger, Local, Participant, Phase, Report};
 use orbweave_model::Mono;
@@ -14,18 +14,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// Interval between reads of the migration's ledger while guests may use the store. `FROZEN_POLL_INTERVAL`
-/// applies while their operations are paused.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const FROZEN_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Interval at which a store migration's ledger (its shared progress state) is polled during normal
+/// operation. `PAUSED_LEDGER_POLL_INTERVAL` applies while guests' operations are paused.
+const LEDGER_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const PAUSED_LEDGER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a failing test write to a provider is retried, because a new store's voters or login may take a
 /// moment to become available.
 const PROVIDER_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Number of key batches copied concurrently. Copying must be faster than the rate at which all guests add
 /// keys.
-const CONCURRENT_BATCHES: usize = 4;
+const CONCURRENT_COPY_BATCHES: usize = 4;
 
-/// The data store and the ledger store at one provider of a migration.
+/// The two stores that a migration uses at one provider: one for the workload's data, and one for the
+/// migration's ledger (its shared progress state).
 pub(super) struct ProviderStores {
     pub data_store: Arc<dyn Store>,
     pub ledger_store: Arc<dyn Store>,
@@ -35,54 +36,54 @@ pub(super) struct MigrationRun {
     pub migration: Migration,
     old_provider: ProviderStores,
     pub new_provider: ProviderStores,
-    switch: Arc<StoreSwitch>,
+    provider_switch: Arc<StoreProviderSwitch>,
     /// Whether this node first opened the store during the migration. If so, the store may have moved without
     /// this node taking part.
-    is_late_joiner: bool,
+    was_opened_during_migration: bool,
     workload: String,
     peers: Arc<dyn Peers>,
-    state: Mutex<RunState>,
+    state: Mutex<MigrationRunState>,
 }
 
 #[derive(Default)]
-struct RunState {
+struct MigrationRunState {
     local_status: Local,
     report: Report,
-    /// Whether this node is the one that copies all existing keys to the new provider. `None` until the node
-    /// has joined the ledger.
-    is_copier: Option<bool>,
+    /// Whether this node copies all existing keys to the new provider. `None` until the node has joined the
+    /// migration.
+    is_responsible_for_full_copy: Option<bool>,
 }
 
 impl MigrationRun {
-    /// Starts this node's part of a migration. Unless the migration is only a check, every write is tracked
-    /// once this returns. Must be called within a tokio runtime.
+    /// Starts this node's part of a store migration. From then on, all writes to the store are tracked,
+    /// unless the migration only tests the new provider. Must be called within a tokio runtime.
     pub fn start(
         migration: &Migration,
         (old, new): (ProviderStores, ProviderStores),
-        (switch, is_late_joiner): (&Arc<StoreSwitch>, bool),
+        (switch, is_late_joiner): (&Arc<StoreProviderSwitch>, bool),
         (workload, peers): (&str, &Arc<dyn Peers>),
-    ) -> (Arc<Self>, ConnectionTask) {
+    ) -> (Arc<Self>, AbortOnDropTask) {
         let is_check = migration.stage == MigrationStage::Check;
-        let mut state = RunState::default();
+        let mut state = MigrationRunState::default();
         state.local_status.wrote_before = !is_check && switch.start_migration(migration.id);
         let run = Arc::new(Self {
             migration: migration.clone(),
             old_provider: old,
             new_provider: new,
-            switch: Arc::clone(switch),
-            is_late_joiner,
+            provider_switch: Arc::clone(switch),
+            was_opened_during_migration: is_late_joiner,
             workload: workload.to_owned(),
             peers: Arc::clone(peers),
             state: Mutex::new(state),
         });
         let task = Arc::clone(&run);
         let task = tokio::spawn(async move {
-            match if is_check { task.check_providers().await } else { task.participate().await } {
+            match if is_check { task.check_providers().await } else { task.join_and_run_migration().await } {
                 Ok(()) => task.lock_state().report.is_checked = true,
                 Err(reason) => task.lock_state().report.why = Some(reason),
             }
         });
-        (run, ConnectionTask(task.abort_handle()))
+        (run, AbortOnDropTask(task.abort_handle()))
     }
 
     pub fn record_failure(&self, reason: String) {
@@ -90,7 +91,7 @@ impl MigrationRun {
     }
 
     pub fn progress_report(&self) -> Report {
-        let paused_ms = self.switch.longest_pause().as_millis() as u64;
+        let paused_ms = self.provider_switch.longest_pause().as_millis() as u64;
         Report { id: self.migration.id, paused_ms, ..self.lock_state().report.clone() }
     }
 
@@ -111,32 +112,32 @@ impl MigrationRun {
                 if started.elapsed() > PROVIDER_CHECK_TIMEOUT {
                     return Err(format!("cannot write to the {which} provider: {reason}"));
                 }
-                sleep(POLL_INTERVAL).await;
+                sleep(LEDGER_POLL_INTERVAL).await;
             }
         }
         Ok(())
     }
 
-    async fn participate(&self) -> Result<(), String> {
+    async fn join_and_run_migration(&self) -> Result<(), String> {
         let me = self.peers.me().await?;
         let name = me.name.clone();
         // A node whose replicas have moved away may be unable to reach the providers, and does not need to
         // join.
-        while !self.switch.is_in_use()
+        while !self.provider_switch.is_in_use()
             && !self.peers.writers(&self.workload).await?.nodes.contains_key(&me.node)
         {
-            sleep(POLL_INTERVAL).await;
+            sleep(LEDGER_POLL_INTERVAL).await;
         }
         let mut follow = pin!(self.poll_ledger(Participant::new(me)));
         tokio::select! {
             () = &mut follow => return Ok(()),
-            Err(why) = self.run_copy() => self.record_failure(format!("{name}: {why}")),
+            Err(why) = self.prepare_and_copy_keys() => self.record_failure(format!("{name}: {why}")),
         }
         follow.await;
         Ok(())
     }
 
-    /// Polls and updates the ledger until the migration reaches a final phase.
+    /// Polls and updates the migration's ledger (its shared progress state) until the migration ends.
     async fn poll_ledger(&self, mut participant: Participant) {
         let started = Instant::now();
         loop {
@@ -145,7 +146,7 @@ impl MigrationRun {
                 Ok(Some(pause)) => sleep(pause).await,
                 Err(reason) => {
                     self.lock_state().report.why = Some(reason);
-                    sleep(POLL_INTERVAL).await;
+                    sleep(LEDGER_POLL_INTERVAL).await;
                 }
             }
         }
@@ -167,11 +168,13 @@ impl MigrationRun {
         let ledger = if bytes.is_none() { self.read_final_ledger().await?.unwrap_or(ledger) } else { ledger };
         let gate = participant.gate(&ledger);
         if ledger.phase.is_final() {
-            self.switch.finish_migration(id, (gate == Gate::New).then_some(&self.new_provider.data_store));
+            self.provider_switch
+                .finish_migration(id, (gate == Gate::New).then_some(&self.new_provider.data_store));
         }
-        let is_drained = self.switch.set_access_mode(id, gate);
+        let is_drained = self.provider_switch.set_access_mode(id, gate);
         let proposal = {
-            let RunState { local_status: local, report, is_copier } = &mut *self.lock_state();
+            let MigrationRunState { local_status: local, report, is_responsible_for_full_copy: is_copier } =
+                &mut *self.lock_state();
             (report.phase, report.progress, report.why) =
                 (Some(ledger.phase), ledger.progress, ledger.why.clone());
             *is_copier = (gate != Gate::Joining).then(|| participant.is_copier(&ledger));
@@ -191,12 +194,12 @@ impl MigrationRun {
                 None
             }
             None if ledger.phase.is_final() => None,
-            None => Some(if gate == Gate::Old { POLL_INTERVAL } else { FROZEN_POLL_INTERVAL }),
+            None => Some(if gate == Gate::Old { LEDGER_POLL_INTERVAL } else { PAUSED_LEDGER_POLL_INTERVAL }),
         })
     }
 
-    /// Reads the final ledger of a completed migration from the new provider, which holds a copy because the
-    /// old provider may have been wiped.
+    /// Reads the final ledger (progress state) of a completed migration from the new provider. The new
+    /// provider holds a copy because the old provider may have been wiped.
     async fn read_final_ledger(&self) -> Result<Option<Ledger>, String> {
         let bytes = match self
             .new_provider
@@ -205,7 +208,9 @@ impl MigrationRun {
             .await
         {
             Ok(mut values) => values.pop().flatten(),
-            Err(reason) if self.is_late_joiner && self.lock_state().local_status.failure.is_none() => {
+            Err(reason)
+                if self.was_opened_during_migration && self.lock_state().local_status.failure.is_none() =>
+            {
                 return Err(reason);
             }
             Err(_) => None,
@@ -214,8 +219,8 @@ impl MigrationRun {
     }
 
     /// Prepares the providers and copies keys until the future is dropped or an error occurs.
-    async fn run_copy(&self) -> Result<Infallible, String> {
-        let is_copier = self.wait_for_state(|state| state.is_copier).await;
+    async fn prepare_and_copy_keys(&self) -> Result<Infallible, String> {
+        let is_copier = self.wait_for_state(|state| state.is_responsible_for_full_copy).await;
         self.check_providers().await?;
         if is_copier {
             self.prepare_new_provider().await?;
@@ -226,8 +231,9 @@ impl MigrationRun {
         tokio::try_join!(all, self.copy_dirty_keys()).map(|(_, never)| never)
     }
 
-    /// Ensures that the new provider is empty, and writes a marker to it. If the ledger is lost with the old
-    /// data, the marker prevents the migration from restarting and emptying the new provider.
+    /// Ensures that the new provider is empty, and writes a marker to it. The marker protects the copied
+    /// data: if the old provider loses the migration's state, the migration cannot restart and empty the new
+    /// provider.
     async fn prepare_new_provider(&self) -> Result<(), String> {
         let (key, ledgers) = (Ledger::key(self.migration.id), &self.new_provider.ledger_store);
         if ledgers.get(vec![key.clone()], OPERATION_TIMEOUT).await?.pop().flatten().is_some() {
@@ -260,9 +266,9 @@ impl MigrationRun {
                 .chunks(BATCH_KEYS_MAX)
                 .map(|batch| copy_keys(&*self.old_provider.data_store, &*self.new_provider.data_store, batch))
                 .collect();
-            let mut batches = stream::iter(batches).buffer_unordered(CONCURRENT_BATCHES);
+            let mut batches = stream::iter(batches).buffer_unordered(CONCURRENT_COPY_BATCHES);
             while let Some(copied) = batches.try_next().await? {
-                self.switch.mark_dirty(self.migration.id, copied.changed_keys);
+                self.provider_switch.mark_dirty(self.migration.id, copied.keys_changed_during_copy);
                 let progress = &mut self.lock_state().local_status.progress;
                 progress.keys += copied.key_count;
                 progress.bytes += copied.value_bytes;
@@ -274,24 +280,24 @@ impl MigrationRun {
 
     async fn copy_dirty_keys(&self) -> Result<Infallible, String> {
         loop {
-            let keys = self.switch.take_dirty_keys(self.migration.id)?;
+            let keys = self.provider_switch.take_dirty_keys(self.migration.id)?;
             let copied =
                 copy_keys(&*self.old_provider.data_store, &*self.new_provider.data_store, &keys).await?;
-            self.switch.mark_dirty(self.migration.id, copied.changed_keys);
-            sleep(FROZEN_POLL_INTERVAL).await;
+            self.provider_switch.mark_dirty(self.migration.id, copied.keys_changed_during_copy);
+            sleep(PAUSED_LEDGER_POLL_INTERVAL).await;
         }
     }
 
-    async fn wait_for_state<T>(&self, condition: impl Fn(&RunState) -> Option<T>) -> T {
+    async fn wait_for_state<T>(&self, condition: impl Fn(&MigrationRunState) -> Option<T>) -> T {
         loop {
             if let Some(found) = condition(&self.lock_state()) {
                 return found;
             }
-            sleep(FROZEN_POLL_INTERVAL).await;
+            sleep(PAUSED_LEDGER_POLL_INTERVAL).await;
         }
     }
 
-    fn lock_state(&self) -> MutexGuard<'_, RunState> {
+    fn lock_state(&self) -> MutexGuard<'_, MigrationRunState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,7 +1,7 @@
 //! Proxy between guests and a store's provider. During a migration it tracks the keys that guests write, and
 //! pauses their operations while it is undecided which provider is authoritative.
 
-use crate::runtime_context::in_runtime;
+use crate::runtime_context::with_runtime_context;
 use futures::FutureExt;
 use orbweave_core::migration::{Gate, LEDGER_PREFIX};
 use orbweave_wasm::{KeyPage, Later, Store};
@@ -14,29 +14,29 @@ use tokio::time::timeout_at;
 
 /// Maximum number of dirty keys waiting to be copied.
 const DIRTY_KEYS_MAX: usize = 100_000;
-/// How long a store counts as in use after a write. A node may learn of a migration up to this long after it
-/// started, and so may have written to the store after copying began.
+/// How long a store counts as in use after a write. The window covers the delay with which a node learns of a
+/// migration, during which the node may write after copying has begun.
 const RECENT_WRITE_WINDOW: Duration = Duration::from_secs(60);
-const UNAVAILABLE_MESSAGE: &str =
+const MIGRATION_UNAVAILABLE_MESSAGE: &str =
     "unavailable: the store is migrating to another provider, and the old provider does not respond";
 const INDETERMINATE_WRITE_MESSAGE: &str =
     "it may have been written: the store was migrating to another provider";
 
-pub(crate) struct StoreSwitch {
+pub(crate) struct StoreProviderSwitch {
     state: Mutex<SwitchState>,
-    access_changed: Notify,
+    access_mode_changed: Notify,
     runtime: Handle,
 }
 
 struct SwitchState {
     store: Arc<dyn Store>,
     /// Number of times the store has moved to another provider.
-    move_count: u64,
+    provider_change_count: u64,
     /// Number of writes in progress.
     writes_in_flight: usize,
     last_write: Option<Instant>,
-    tracker: Option<WriteTracker>,
-    longest_pause: Duration,
+    migration_write_tracker: Option<WriteTracker>,
+    longest_migration_pause: Duration,
 }
 
 /// The state of a running migration on this node: whether guests may access the store, and which written keys
@@ -48,19 +48,19 @@ struct WriteTracker {
     dirty_keys: BTreeSet<String>,
     /// Keys of failed writes that may still be applied. They are copied again each time the migration pauses
     /// the store's operations.
-    indeterminate_keys: BTreeSet<String>,
+    keys_with_unknown_write_outcome: BTreeSet<String>,
     /// Whether keys were taken from `dirty_keys` and have not been copied yet.
-    is_copying: bool,
-    has_overflowed: bool,
-    is_in_use: bool,
+    is_copying_dirty_keys: bool,
+    has_too_many_dirty_keys: bool,
+    is_store_in_use: bool,
 }
 
 impl WriteTracker {
     fn add_dirty_keys(&mut self, keys: Vec<String>, is_indeterminate: bool) {
-        self.has_overflowed |=
-            self.dirty_keys.len() + self.indeterminate_keys.len() + keys.len() > DIRTY_KEYS_MAX;
-        if !self.has_overflowed {
-            self.indeterminate_keys.extend(keys.iter().filter(|_| is_indeterminate).cloned());
+        self.has_too_many_dirty_keys |=
+            self.dirty_keys.len() + self.keys_with_unknown_write_outcome.len() + keys.len() > DIRTY_KEYS_MAX;
+        if !self.has_too_many_dirty_keys {
+            self.keys_with_unknown_write_outcome.extend(keys.iter().filter(|_| is_indeterminate).cloned());
             self.dirty_keys.extend(keys);
         }
     }
@@ -68,39 +68,50 @@ impl WriteTracker {
 
 impl SwitchState {
     fn access_mode(&self) -> Gate {
-        self.tracker.as_ref().map_or(Gate::Old, |tracker| tracker.access_mode)
+        self.migration_write_tracker.as_ref().map_or(Gate::Old, |tracker| tracker.access_mode)
     }
 
     /// Returns the write tracker if it belongs to the migration with the ID `migration`. The ID is checked
     /// because the task of a finished migration may still be running.
-    fn tracker_for(&mut self, migration: u64) -> Option<&mut WriteTracker> {
-        self.tracker.as_mut().filter(|tracker| tracker.migration_id == migration)
+    fn write_tracker_for_migration(&mut self, migration: u64) -> Option<&mut WriteTracker> {
+        self.migration_write_tracker.as_mut().filter(|tracker| tracker.migration_id == migration)
     }
 
     fn update_longest_pause(&mut self) {
-        if let Some(tracker) = self.tracker.as_ref().filter(|tracker| tracker.access_mode != Gate::Old) {
-            self.longest_pause = self.longest_pause.max(tracker.access_mode_since.elapsed());
+        if let Some(tracker) =
+            self.migration_write_tracker.as_ref().filter(|tracker| tracker.access_mode != Gate::Old)
+        {
+            self.longest_migration_pause =
+                self.longest_migration_pause.max(tracker.access_mode_since.elapsed());
         }
     }
 }
 
-impl StoreSwitch {
-    /// Creates a switch in front of `store`. Must be called within a tokio runtime.
+impl StoreProviderSwitch {
+    /// Creates a switch that forwards operations to `store` and can later redirect them to another provider.
+    /// Must be called within a tokio runtime.
     pub(super) fn new(store: Arc<dyn Store>) -> Arc<Self> {
         let state = SwitchState {
             store,
-            move_count: 0,
+            provider_change_count: 0,
             writes_in_flight: 0,
             last_write: None,
-            tracker: None,
-            longest_pause: Duration::ZERO,
+            migration_write_tracker: None,
+            longest_migration_pause: Duration::ZERO,
         };
-        Arc::new(Self { state: Mutex::new(state), access_changed: Notify::new(), runtime: Handle::current() })
+        Arc::new(Self {
+            state: Mutex::new(state),
+            access_mode_changed: Notify::new(),
+            runtime: Handle::current(),
+        })
     }
 
     /// Returns a handle to the store for one guest call.
     pub fn open(self: &Arc<Self>) -> Arc<dyn Store> {
-        Arc::new(SwitchedStore { switch: Arc::clone(self), listing_store: Arc::default() })
+        Arc::new(SwitchableStoreHandle {
+            switch: Arc::clone(self),
+            store_of_last_key_listing: Arc::default(),
+        })
     }
 
     /// Returns the current provider's store, for health probes.
@@ -111,59 +122,59 @@ impl StoreSwitch {
     /// Starts tracking writes for a migration. Returns whether this node has already written to the store.
     pub(super) fn start_migration(&self, migration: u64) -> bool {
         let mut state = self.lock_state();
-        state.longest_pause = Duration::ZERO;
-        state.tracker = Some(WriteTracker {
+        state.longest_migration_pause = Duration::ZERO;
+        state.migration_write_tracker = Some(WriteTracker {
             migration_id: migration,
             access_mode: Gate::Joining,
             access_mode_since: Instant::now(),
             dirty_keys: BTreeSet::new(),
-            indeterminate_keys: BTreeSet::new(),
-            is_copying: false,
-            has_overflowed: false,
-            is_in_use: state.writes_in_flight > 0
+            keys_with_unknown_write_outcome: BTreeSet::new(),
+            is_copying_dirty_keys: false,
+            has_too_many_dirty_keys: false,
+            is_store_in_use: state.writes_in_flight > 0
                 || state.last_write.is_some_and(|at| at.elapsed() < RECENT_WRITE_WINDOW),
         });
         state.last_write.is_some()
     }
 
-    /// Sets whether guests' operations go to the store or are paused. Returns `true` if the store is frozen
-    /// and all written keys have been copied.
+    /// Pauses or resumes guests' operations on the store. Returns `true` if operations are paused and all
+    /// written keys have been copied.
     pub(super) fn set_access_mode(&self, migration: u64, gate: Gate) -> bool {
         let mut state = self.lock_state();
         state.update_longest_pause();
         let is_idle = state.writes_in_flight == 0;
-        let Some(tracker) = state.tracker_for(migration) else { return false };
+        let Some(tracker) = state.write_tracker_for_migration(migration) else { return false };
         if std::mem::replace(&mut tracker.access_mode, gate) != gate {
             tracker.access_mode_since = Instant::now();
-            tracker
-                .dirty_keys
-                .extend(tracker.indeterminate_keys.iter().filter(|_| gate == Gate::Frozen).cloned());
-            self.access_changed.notify_waiters();
+            tracker.dirty_keys.extend(
+                tracker.keys_with_unknown_write_outcome.iter().filter(|_| gate == Gate::Frozen).cloned(),
+            );
+            self.access_mode_changed.notify_waiters();
         }
         gate == Gate::Frozen
             && is_idle
             && tracker.dirty_keys.is_empty()
-            && !tracker.is_copying
-            && !tracker.has_overflowed
+            && !tracker.is_copying_dirty_keys
+            && !tracker.has_too_many_dirty_keys
     }
 
     /// Finishes a migration and resumes operations, switching to the provider `new` if given.
     pub(super) fn finish_migration(&self, migration: u64, new: Option<&Arc<dyn Store>>) {
         let mut state = self.lock_state();
-        if state.tracker_for(migration).is_some() {
+        if state.write_tracker_for_migration(migration).is_some() {
             state.update_longest_pause();
-            state.tracker = None;
+            state.migration_write_tracker = None;
             if let Some(new) = new {
                 (state.store, state.last_write) = (Arc::clone(new), None);
-                state.move_count += 1;
+                state.provider_change_count += 1;
             }
-            self.access_changed.notify_waiters();
+            self.access_mode_changed.notify_waiters();
         }
     }
 
     /// Marks keys as dirty, so that they are copied again.
     pub(super) fn mark_dirty(&self, migration: u64, keys: Vec<String>) {
-        if let Some(tracker) = self.lock_state().tracker_for(migration) {
+        if let Some(tracker) = self.lock_state().write_tracker_for_migration(migration) {
             tracker.add_dirty_keys(keys, false);
         }
     }
@@ -172,11 +183,11 @@ impl StoreSwitch {
     /// again.
     pub(super) fn take_dirty_keys(&self, migration: u64) -> Result<Vec<String>, String> {
         let mut state = self.lock_state();
-        let Some(tracker) = state.tracker_for(migration) else { return Ok(Vec::new()) };
-        if tracker.has_overflowed {
+        let Some(tracker) = state.write_tracker_for_migration(migration) else { return Ok(Vec::new()) };
+        if tracker.has_too_many_dirty_keys {
             return Err("guests write keys faster than the migration can copy them".to_owned());
         }
-        tracker.is_copying = !tracker.dirty_keys.is_empty();
+        tracker.is_copying_dirty_keys = !tracker.dirty_keys.is_empty();
         Ok(std::mem::take(&mut tracker.dirty_keys).into_iter().collect())
     }
 
@@ -184,9 +195,10 @@ impl StoreSwitch {
         self.lock_state().store = store;
     }
 
-    /// Returns whether guests have used the store since shortly before this node learned of the migration.
+    /// Returns whether guests have used the store during the current migration, or shortly before this node
+    /// learned of it.
     pub(super) fn is_in_use(&self) -> bool {
-        self.lock_state().tracker.as_ref().is_some_and(|tracker| tracker.is_in_use)
+        self.lock_state().migration_write_tracker.as_ref().is_some_and(|tracker| tracker.is_store_in_use)
     }
 
     pub(super) fn uses_store(&self, store: &Arc<dyn Store>) -> bool {
@@ -195,15 +207,15 @@ impl StoreSwitch {
 
     /// Returns the longest time for which the most recent migration paused operations.
     pub(super) fn longest_pause(&self) -> Duration {
-        self.lock_state().longest_pause
+        self.lock_state().longest_migration_pause
     }
 
     fn lock_state(&self) -> MutexGuard<'_, SwitchState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until `is_ready` returns `true`, then returns the current store and move count. Returns `None`
-    /// if the deadline passes first.
+    /// Waits until `is_ready` returns `true`. Returns the current store and the number of provider changes so
+    /// far, or `None` if the deadline passes first.
     async fn wait_for_store(
         self: &Arc<Self>,
         deadline: Instant,
@@ -211,8 +223,8 @@ impl StoreSwitch {
     ) -> Option<(Arc<dyn Store>, u64)> {
         let try_get_store = move |switch: &Self| {
             let mut state = switch.lock_state();
-            state.tracker.iter_mut().for_each(|tracker| tracker.is_in_use = true);
-            is_ready(&mut state).then(|| (Arc::clone(&state.store), state.move_count))
+            state.migration_write_tracker.iter_mut().for_each(|tracker| tracker.is_store_in_use = true);
+            is_ready(&mut state).then(|| (Arc::clone(&state.store), state.provider_change_count))
         };
         if let Some(store) = try_get_store(self) {
             return Some(store);
@@ -220,43 +232,43 @@ impl StoreSwitch {
         let switch = Arc::clone(self);
         let wait = async move {
             loop {
-                let changed = switch.access_changed.notified();
+                let changed = switch.access_mode_changed.notified();
                 if let Some(store) = try_get_store(&switch) {
                     return Some(store);
                 }
                 timeout_at(deadline.into(), changed).await.ok()?;
             }
         };
-        in_runtime(&self.runtime, wait).await
+        with_runtime_context(&self.runtime, wait).await
     }
 }
 
 /// Guard for a write in progress. Marks the keys as dirty when dropped, even if the guest has stopped
 /// waiting.
-struct WriteGuard {
-    switch: Arc<StoreSwitch>,
+struct InFlightWriteGuard {
+    switch: Arc<StoreProviderSwitch>,
     keys: Vec<String>,
-    is_indeterminate: bool,
+    is_outcome_unknown: bool,
 }
 
-impl Drop for WriteGuard {
+impl Drop for InFlightWriteGuard {
     fn drop(&mut self) {
         let mut state = self.switch.lock_state();
         state.writes_in_flight -= 1;
         state.last_write = Some(Instant::now());
-        if let Some(tracker) = &mut state.tracker {
-            tracker.add_dirty_keys(std::mem::take(&mut self.keys), self.is_indeterminate);
+        if let Some(tracker) = &mut state.migration_write_tracker {
+            tracker.add_dirty_keys(std::mem::take(&mut self.keys), self.is_outcome_unknown);
         }
     }
 }
 
-struct SwitchedStore {
-    switch: Arc<StoreSwitch>,
+struct SwitchableStoreHandle {
+    switch: Arc<StoreProviderSwitch>,
     /// The store on which the most recent key listing started. Cursors are not valid at another provider.
-    listing_store: Arc<Mutex<Option<Arc<dyn Store>>>>,
+    store_of_last_key_listing: Arc<Mutex<Option<Arc<dyn Store>>>>,
 }
 
-impl SwitchedStore {
+impl SwitchableStoreHandle {
     fn read<T: 'static>(
         &self,
         timeout: Duration,
@@ -267,7 +279,7 @@ impl SwitchedStore {
             let (store, _) = switch
                 .wait_for_store(deadline, |state| state.access_mode() == Gate::Old)
                 .await
-                .ok_or(UNAVAILABLE_MESSAGE)?;
+                .ok_or(MIGRATION_UNAVAILABLE_MESSAGE)?;
             read(store, deadline - Instant::now()).await
         })
     }
@@ -288,10 +300,11 @@ impl SwitchedStore {
                 state.writes_in_flight += usize::from(is_open);
                 is_open
             };
-            let (store, moves) = switch.wait_for_store(deadline, admit).await.ok_or(UNAVAILABLE_MESSAGE)?;
-            let mut guard = WriteGuard { switch, keys, is_indeterminate: true };
+            let (store, moves) =
+                switch.wait_for_store(deadline, admit).await.ok_or(MIGRATION_UNAVAILABLE_MESSAGE)?;
+            let mut guard = InFlightWriteGuard { switch, keys, is_outcome_unknown: true };
             let outcome = write(&*store, deadline - Instant::now()).await?;
-            guard.is_indeterminate = false;
+            guard.is_outcome_unknown = false;
             let now =
                 guard.switch.wait_for_store(deadline, |state| state.access_mode() != Gate::Joining).await;
             now.filter(|(_, now)| *now == moves)
@@ -301,7 +314,7 @@ impl SwitchedStore {
     }
 }
 
-impl Store for SwitchedStore {
+impl Store for SwitchableStoreHandle {
     fn get(&self, keys: Vec<String>, timeout: Duration) -> Later<Vec<Option<Vec<u8>>>> {
         self.read(timeout, |store, timeout| store.get(keys, timeout))
     }
@@ -320,7 +333,7 @@ impl Store for SwitchedStore {
     }
 
     fn keys(&self, from: Option<u64>, timeout: Duration) -> Later<KeyPage> {
-        let listing_store = Arc::clone(&self.listing_store);
+        let listing_store = Arc::clone(&self.store_of_last_key_listing);
         self.read(timeout, move |store, timeout| {
             let mut listing_store = listing_store.lock().unwrap_or_else(PoisonError::into_inner);
             listing_store.take_if(|_| from.is_none());

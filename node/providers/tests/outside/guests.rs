@@ -94,7 +94,7 @@ async fn guests_of_both_versions_send_requests_to_named_hosts_and_follow_no_redi
             let error = service.http(request, 5 * SECOND).await.err().unwrap().to_string();
             assert!(error.contains("HttpRequestDenied"), "{error}");
         }
-        let advice = format!("say `uses: {{ http: [\"other.test:{port}\"] }}`");
+        let advice = format!("add `uses: {{ http: [\"other.test:{port}\"] }}`");
         assert!(log_contains(&lines, &advice), "{:?}", lines.lock().unwrap());
     }
     assert!(recorder.addresses().iter().all(|address| address.port() == port));
@@ -167,7 +167,7 @@ async fn both_drafts_of_key_value_stores_work_in_memory_and_on_a_server() {
     run(&service, &["2", "default", "set", "a", "kept"]).await;
     assert_eq!(run(&service, &["1", "other", "get", "a"]).await, "none", "stores are apart");
     assert!(run(&service, &["1", "none", "get", "a"]).await.contains("NoSuchStore"));
-    assert!(log_contains(&lines, "no store \"none\""), "{:?}", lines.lock().unwrap());
+    assert!(log_contains(&lines, "no store named \"none\""), "{:?}", lines.lock().unwrap());
     let (second, _) = start(&bench, &component, node.grant("shop", &uses)).await;
     assert_eq!(run(&second, &["1", "", "get", "a"]).await, "kept", "replicas share it");
     let (other_workload, _) = start(&bench, &component, node.grant("stranger", &uses)).await;

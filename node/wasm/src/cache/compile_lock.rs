@@ -15,11 +15,11 @@ use std::time::{Duration, SystemTime};
 
 /// File name suffix of lock files.
 pub(super) const LOCK_FILE_SUFFIX: &str = "lock";
-/// Interval at which the process that holds a compile lock updates the lock file's modification time, to show
-/// waiting processes that it is alive.
+/// Interval at which the holder of a compile lock updates the lock file's modification time. The updates show
+/// waiting processes that the holder is alive.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which waiters check whether the lock was released.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of consecutive polls without a heartbeat after which waiters consider the holder stalled and stop
 /// waiting.
 const POLLS_WITHOUT_HEARTBEAT_MAX: u32 = 600;
@@ -79,11 +79,12 @@ impl CompilationCache {
 
 impl CompileLock {
     /// Creates a lock without a lock file, which does not exclude other processes.
-    pub(crate) fn unshared() -> Self {
+    pub(crate) fn without_lock_file() -> Self {
         Self { locked_file: None }
     }
 
-    /// Runs `work` while sending heartbeats to the waiters.
+    /// Runs `work` while periodically updating the lock file, so that waiting processes see that the lock's
+    /// holder is alive.
     pub(crate) async fn run_with_heartbeat<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
         loop {
@@ -132,7 +133,7 @@ impl LockWaiter {
             let last = self.lock_file.metadata().and_then(|metadata| metadata.modified()).ok();
             polls_without_heartbeat = if last == last_heartbeat { polls_without_heartbeat + 1 } else { 0 };
             last_heartbeat = last;
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(LOCK_POLL_INTERVAL).await;
         }
         LockWaitOutcome::Stalled
     }

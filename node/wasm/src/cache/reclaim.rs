@@ -13,7 +13,11 @@ use std::time::{Duration, SystemTime};
 impl CompilationCache {
     /// Refreshes the modification time of the cache files whose keys are in `needed`, and removes other cache
     /// files that have not been used for `unused_for`.
-    pub(super) fn remove_unused(&self, needed: &BTreeSet<Hash>, unused_for: Duration) -> io::Result<()> {
+    pub(super) fn remove_unused_entries(
+        &self,
+        needed: &BTreeSet<Hash>,
+        unused_for: Duration,
+    ) -> io::Result<()> {
         for entry in fs::read_dir(&self.dir)?.flatten() {
             let path = entry.path();
             let Some((key, CACHE_FILE_SUFFIX)) = parse_file_name(&path) else { continue };
@@ -25,7 +29,7 @@ impl CompilationCache {
                 let _ = fs::remove_file(&path);
             }
         }
-        self.evict(None)
+        self.evict_to_size_limit(None)
     }
 }
 
@@ -43,8 +47,8 @@ mod tests {
             cache.put(&key, b"code").unwrap();
             File::open(cache.entry_path(&key)).unwrap().set_modified(SystemTime::now() - age).unwrap();
         }
-        cache.remove_unused(&BTreeSet::from([theirs]), Duration::MAX).unwrap();
-        cache.remove_unused(&BTreeSet::from([ours]), hour).unwrap();
+        cache.remove_unused_entries(&BTreeSet::from([theirs]), Duration::MAX).unwrap();
+        cache.remove_unused_entries(&BTreeSet::from([ours]), hour).unwrap();
         let exist = [ours, theirs, unused, recent].map(|key| cache.entry_path(&key).exists());
         assert_eq!(exist, [true, true, false, true]);
     }

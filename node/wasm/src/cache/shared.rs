@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 const MAC_KEY_FILE_NAME: &str = "key";
 const KEY_BYTES: usize = 32;
 /// Dummy cache key, used only to name the temporary file to which a new MAC key is written.
-const TEMP_FILE_CACHE_KEY: Hash = Hash([0; 32]);
+const PLACEHOLDER_CACHE_KEY: Hash = Hash([0; 32]);
 
 /// The reason why a shared cache directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +33,7 @@ pub(crate) enum SharedDirError {
 
 /// Returns the directory's MAC key, generating one if necessary. `seed` is a secret of the caller that is
 /// mixed in, because a freshly booted machine may have little entropy.
-pub(super) fn load_or_create_key(dir: &Path, seed: &[u8; 32]) -> Result<[u8; KEY_BYTES], SharedDirError> {
+pub(super) fn load_or_create_mac_key(dir: &Path, seed: &[u8; 32]) -> Result<[u8; KEY_BYTES], SharedDirError> {
     let failed = |what, path: &Path| {
         let path = path.to_owned();
         move |source| SharedDirError::Io { what, path, source }
@@ -51,7 +51,7 @@ pub(super) fn load_or_create_key(dir: &Path, seed: &[u8; 32]) -> Result<[u8; KEY
     let path = dir.join(MAC_KEY_FILE_NAME);
     let file = match File::open(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            generate_key(dir, &path, seed).map_err(failed("write", &path))?;
+            generate_mac_key(dir, &path, seed).map_err(failed("write", &path))?;
             File::open(&path)
         }
         opened => opened,
@@ -81,11 +81,11 @@ fn check_owner(path: &Path, metadata: &Metadata) -> Result<u32, SharedDirError> 
 }
 
 /// Generates a key and installs it atomically at `path`, unless another node did so first.
-fn generate_key(dir: &Path, path: &Path, seed: &[u8; 32]) -> io::Result<()> {
+fn generate_mac_key(dir: &Path, path: &Path, seed: &[u8; 32]) -> io::Result<()> {
     let mut random = [0; KEY_BYTES];
     File::open("/dev/urandom")?.read_exact(&mut random)?;
     let key = blake3::keyed_hash(seed, &random);
-    let temp_path = write_temp_file(dir, &TEMP_FILE_CACHE_KEY, &[key.as_bytes()])?;
+    let temp_path = write_temp_file(dir, &PLACEHOLDER_CACHE_KEY, &[key.as_bytes()])?;
     let linked = fs::hard_link(&temp_path, path);
     fs::remove_file(&temp_path)?;
     match linked {
@@ -107,7 +107,7 @@ mod tests {
     }
 
     fn error_message(dir: &Path) -> String {
-        load_or_create_key(dir, &SEED).unwrap_err().to_string()
+        load_or_create_mac_key(dir, &SEED).unwrap_err().to_string()
     }
 
     #[test]
@@ -119,7 +119,7 @@ mod tests {
                 .map(|n| {
                     scope.spawn({
                         let dir = &dir;
-                        move || load_or_create_key(dir, &[n; 32])
+                        move || load_or_create_mac_key(dir, &[n; 32])
                     })
                 })
                 .collect();
@@ -128,7 +128,7 @@ mod tests {
         assert!(keys.iter().all(|key| *key == keys[0] && *key != [0; 32]));
         assert_eq!((mode(&dir), mode(&dir.join(MAC_KEY_FILE_NAME))), (0o700, 0o600));
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 1, "no temporary file must remain");
-        let other = load_or_create_key(&temp.path().join("other"), &SEED).unwrap();
+        let other = load_or_create_mac_key(&temp.path().join("other"), &SEED).unwrap();
         assert_ne!(other, keys[0]);
     }
 
@@ -136,10 +136,10 @@ mod tests {
     fn insecure_permissions_are_rejected_with_a_suggested_fix() {
         let temp = tempfile::tempdir().unwrap();
         let (dir, file) = (temp.path().join("cache"), temp.path().join("cache/key"));
-        load_or_create_key(&dir, &SEED).unwrap();
+        load_or_create_mac_key(&dir, &SEED).unwrap();
         let set = |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
         set(&dir, 0o755);
-        load_or_create_key(&dir, &SEED).unwrap();
+        load_or_create_mac_key(&dir, &SEED).unwrap();
         set(&dir, 0o775);
         assert!(
             error_message(&dir)
@@ -158,7 +158,7 @@ mod tests {
             error_message(&dir)
         );
         fs::remove_file(&file).unwrap();
-        load_or_create_key(&dir, &SEED).unwrap();
+        load_or_create_mac_key(&dir, &SEED).unwrap();
         // Changing a file's owner requires root.
         if rustix::process::geteuid().is_root() {
             for path in [&file, &dir] {

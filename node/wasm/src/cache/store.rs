@@ -26,13 +26,12 @@ impl CacheDirs {
     /// be created or read.
     pub(crate) fn private_only(config: &RuntimeConfig) -> io::Result<Self> {
         let store = Self::new(config, None);
-        store.open_private()?.evict(None)?;
+        store.open_private()?.evict_to_size_limit(None)?;
         Ok(store)
     }
 
-    /// Creates a `CacheDirs` that uses the directory `dir`, which is shared between nodes, and falls back to
-    /// the runtime's private directory. If the shared directory is usable, removes old cache files from the
-    /// private directory.
+    /// Creates a `CacheDirs` that prefers the shared directory `dir` over the runtime's private directory. If
+    /// the shared directory is usable, removes old cache files from the private directory.
     pub(crate) fn with_shared_dir(config: &RuntimeConfig, dir: Option<PathBuf>) -> Self {
         let store = Self::new(config, dir);
         if store.open().is_some_and(|cache| !is_same_dir(&cache.dir, &store.private_dir)) {
@@ -57,18 +56,18 @@ impl CacheDirs {
     }
 
     /// Records the cache key of a component.
-    pub(crate) fn record_key(&self, component: Hash, key: Hash) {
+    pub(crate) fn record_cache_key(&self, component: Hash, key: Hash) {
         self.cache_keys_by_component.lock().unwrap_or_else(PoisonError::into_inner).insert(component, key);
     }
 
     /// Marks the cached machine code of the `live` components as used, and removes cached code that has not
     /// been used for `unused_for`.
-    pub(crate) fn remove_unused(&self, live: &BTreeSet<Hash>, unused_for: Duration) {
+    pub(crate) fn remove_unused_entries(&self, live: &BTreeSet<Hash>, unused_for: Duration) {
         let mut keys = self.cache_keys_by_component.lock().unwrap_or_else(PoisonError::into_inner);
         keys.retain(|component, _| live.contains(component));
         let needed = keys.values().copied().collect();
         drop(keys);
-        if let Some(Err(error)) = self.open().map(|cache| cache.remove_unused(&needed, unused_for)) {
+        if let Some(Err(error)) = self.open().map(|cache| cache.remove_unused_entries(&needed, unused_for)) {
             tracing::warn!(%error, "cannot remove unused compiled components");
         }
     }
@@ -94,7 +93,7 @@ impl CacheDirs {
 
     fn open_first_usable(&self, problems: &mut Vec<String>) -> Option<CompilationCache> {
         if let Some(dir) = &self.shared_dir {
-            match shared::load_or_create_key(dir, &self.private_mac_key) {
+            match shared::load_or_create_mac_key(dir, &self.private_mac_key) {
                 Ok(mac_key) => {
                     return Some(CompilationCache {
                         dir: dir.clone(),

@@ -86,7 +86,7 @@ fn abandoned_files_are_removed_but_files_in_use_are_kept() {
         .into_iter()
         .chain(&unrelated)
         .for_each(|p| fs::write(p, "x").unwrap());
-    File::open(&leftover).unwrap().set_modified(SystemTime::now() - 2 * TEMP_FILE_AGE_MAX).unwrap();
+    File::open(&leftover).unwrap().set_modified(SystemTime::now() - 2 * TEMP_FILE_ABANDONED_AFTER).unwrap();
     let LockAttempt::Acquired(lock) = cache.try_lock(&Hash([6; 32])).unwrap() else {
         panic!("the lock must be free")
     };

@@ -15,7 +15,7 @@ pub(crate) fn decode_params(bytes: &[u8], params: &[(String, Type)]) -> Result<V
 }
 
 fn decode_each<'t>(bytes: &[u8], types: impl Iterator<Item = &'t Type>) -> Result<Vec<Val>, CodecError> {
-    let mut decoder = Decoder { reader: Reader::new(bytes), remaining_values: limit::VALUES_MAX };
+    let mut decoder = Decoder { reader: Reader::new(bytes), remaining_value_budget: limit::VALUES_MAX };
     let values = types.map(|ty| decoder.decode_value(ty, 0)).collect::<Result<_, _>>()?;
     decoder.reader.finish()?;
     Ok(values)
@@ -23,7 +23,7 @@ fn decode_each<'t>(bytes: &[u8], types: impl Iterator<Item = &'t Type>) -> Resul
 
 struct Decoder<'b> {
     reader: Reader<'b>,
-    remaining_values: usize,
+    remaining_value_budget: usize,
 }
 
 impl Decoder<'_> {
@@ -31,7 +31,8 @@ impl Decoder<'_> {
         if depth > limit::VALUE_DEPTH_MAX {
             return Err(CodecError::TooDeep);
         }
-        self.remaining_values = self.remaining_values.checked_sub(1).ok_or(CodecError::TooMany)?;
+        self.remaining_value_budget =
+            self.remaining_value_budget.checked_sub(1).ok_or(CodecError::TooMany)?;
         let inner = depth + 1;
         let reader = &mut self.reader;
         Ok(match ty {
@@ -68,7 +69,7 @@ impl Decoder<'_> {
             Type::Variant(variant) => {
                 let index = reader.read_length()?;
                 let case = variant.cases().nth(index).ok_or(CodecError::Invalid("case of the variant"))?;
-                Val::Variant(case.name.to_owned(), self.decode_payload(case.ty.as_ref(), inner)?)
+                Val::Variant(case.name.to_owned(), self.decode_case_payload(case.ty.as_ref(), inner)?)
             }
             Type::Enum(cases) => {
                 let index = reader.read_length()?;
@@ -79,8 +80,8 @@ impl Decoder<'_> {
                 true => Some(Box::new(self.decode_value(&option.ty(), inner)?)),
             }),
             Type::Result(result) => Val::Result(match self.read_bool("result")? {
-                false => Ok(self.decode_payload(result.ok().as_ref(), inner)?),
-                true => Err(self.decode_payload(result.err().as_ref(), inner)?),
+                false => Ok(self.decode_case_payload(result.ok().as_ref(), inner)?),
+                true => Err(self.decode_case_payload(result.err().as_ref(), inner)?),
             }),
             Type::Flags(flags) => {
                 let names = flags.names();
@@ -96,7 +97,7 @@ impl Decoder<'_> {
     }
 
     fn decode_elements(&mut self, ty: &Type, len: usize, depth: usize) -> Result<Vec<Val>, CodecError> {
-        if len > self.remaining_values {
+        if len > self.remaining_value_budget {
             return Err(CodecError::TooMany);
         }
         // The length is untrusted, so preallocate no more elements than there are bytes remaining.
@@ -107,7 +108,11 @@ impl Decoder<'_> {
         Ok(values)
     }
 
-    fn decode_payload(&mut self, ty: Option<&Type>, depth: usize) -> Result<Option<Box<Val>>, CodecError> {
+    fn decode_case_payload(
+        &mut self,
+        ty: Option<&Type>,
+        depth: usize,
+    ) -> Result<Option<Box<Val>>, CodecError> {
         ty.map(|ty| self.decode_value(ty, depth).map(Box::new)).transpose()
     }
 
@@ -121,7 +126,7 @@ impl Decoder<'_> {
 }
 
 fn narrow_integer<W, N: TryFrom<W>>(wide: W) -> Result<N, CodecError> {
-    N::try_from(wide).map_err(|_| CodecError::Invalid("number of that size"))
+    N::try_from(wide).map_err(|_| CodecError::Invalid("number for its integer type"))
 }
 
 fn decode_flags<'n>(

@@ -29,25 +29,25 @@ pub fn encode(value: &Val, ty: &Type, out: &mut Vec<u8>) -> Result<(), CodecErro
         }
         (Val::FixedLengthList(values), Type::FixedLengthList(list)) => {
             if u64::try_from(values.len()) != Ok(u64::from(list.len())) {
-                return Err(CodecError::Mismatch("list of that length"));
+                return Err(CodecError::Mismatch("list of the expected length"));
             }
             let ty = list.ty();
             values.iter().try_for_each(|value| encode(value, &ty, out))?;
         }
         (Val::Record(values), Type::Record(record)) => {
             if values.len() != record.fields().len() {
-                return Err(CodecError::Mismatch("record of that type"));
+                return Err(CodecError::Mismatch("record of the expected type"));
             }
             for ((name, value), field) in values.iter().zip(record.fields()) {
                 if name != field.name {
-                    return Err(CodecError::Mismatch("record of that type"));
+                    return Err(CodecError::Mismatch("record of the expected type"));
                 }
                 encode(value, &field.ty, out)?;
             }
         }
         (Val::Tuple(values), Type::Tuple(tuple)) => {
             if values.len() != tuple.types().len() {
-                return Err(CodecError::Mismatch("tuple of that type"));
+                return Err(CodecError::Mismatch("tuple of the expected type"));
             }
             values.iter().zip(tuple.types()).try_for_each(|(value, ty)| encode(value, &ty, out))?;
         }
@@ -57,7 +57,7 @@ pub fn encode(value: &Val, ty: &Type, out: &mut Vec<u8>) -> Result<(), CodecErro
                 .find(|(_, case)| case.name == name)
                 .ok_or(CodecError::Mismatch("case of the variant"))?;
             encode_length(index, out);
-            encode_payload(value.as_deref(), case.ty.as_ref(), out)?;
+            encode_case_payload(value.as_deref(), case.ty.as_ref(), out)?;
         }
         (Val::Enum(name), Type::Enum(cases)) => {
             let index = cases
@@ -75,8 +75,8 @@ pub fn encode(value: &Val, ty: &Type, out: &mut Vec<u8>) -> Result<(), CodecErro
         (Val::Result(value), Type::Result(result)) => {
             out.push(u8::from(value.is_err()));
             match value {
-                Ok(value) => encode_payload(value.as_deref(), result.ok().as_ref(), out)?,
-                Err(value) => encode_payload(value.as_deref(), result.err().as_ref(), out)?,
+                Ok(value) => encode_case_payload(value.as_deref(), result.ok().as_ref(), out)?,
+                Err(value) => encode_case_payload(value.as_deref(), result.err().as_ref(), out)?,
             }
         }
         (Val::Flags(set), Type::Flags(flags)) => encode_flags(set, flags.names(), out)?,
@@ -85,7 +85,7 @@ pub fn encode(value: &Val, ty: &Type, out: &mut Vec<u8>) -> Result<(), CodecErro
         (_, Type::Future(_)) => return Err(CodecError::Unsupported("future")),
         (_, Type::Stream(_)) => return Err(CodecError::Unsupported("stream")),
         (_, Type::ErrorContext) => return Err(CodecError::Unsupported("error-context")),
-        _ => return Err(CodecError::Mismatch("value of that type")),
+        _ => return Err(CodecError::Mismatch("value of the expected type")),
     }
     Ok(())
 }
@@ -119,7 +119,7 @@ fn encode_signed_leb128(mut value: i64, out: &mut Vec<u8>) {
     }
 }
 
-fn encode_payload(value: Option<&Val>, ty: Option<&Type>, out: &mut Vec<u8>) -> Result<(), CodecError> {
+fn encode_case_payload(value: Option<&Val>, ty: Option<&Type>, out: &mut Vec<u8>) -> Result<(), CodecError> {
     match (value, ty) {
         (Some(value), Some(ty)) => encode(value, ty, out),
         (None, None) => Ok(()),
@@ -141,7 +141,7 @@ fn encode_flags<'n>(
         }
     }
     if found < set.len() {
-        return Err(CodecError::Mismatch("set of these flags"));
+        return Err(CodecError::Mismatch("subset of the declared flags"));
     }
     out.extend(bytes);
     Ok(())

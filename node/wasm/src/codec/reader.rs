@@ -48,7 +48,7 @@ impl<'b> Reader<'b> {
             let byte = self.read_byte()?;
             let remaining_bits = bits.saturating_sub(shift);
             if remaining_bits == 0 || (remaining_bits < 7 && byte & 0x7f >= 1 << remaining_bits) {
-                return Err(CodecError::Invalid("number of that size"));
+                return Err(CodecError::Invalid("number for its integer type"));
             }
             value |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
@@ -65,7 +65,7 @@ impl<'b> Reader<'b> {
         loop {
             let byte = self.read_byte()?;
             if shift >= bits {
-                return Err(CodecError::Invalid("number of that size"));
+                return Err(CodecError::Invalid("number for its integer type"));
             }
             value |= i128::from(byte & 0x7f) << shift;
             shift += 7;
@@ -78,13 +78,13 @@ impl<'b> Reader<'b> {
         }
         let bound = 1_i128 << (bits - 1);
         if (-bound..bound).contains(&value) {
-            i64::try_from(value).map_err(|_| CodecError::Invalid("number of that size"))
+            i64::try_from(value).map_err(|_| CodecError::Invalid("number for its integer type"))
         } else {
-            Err(CodecError::Invalid("number of that size"))
+            Err(CodecError::Invalid("number for its integer type"))
         }
     }
 
-    /// Reads a length or case index.
+    /// Reads an unsigned LEB128 number that represents a length or the index of a variant case.
     pub(crate) fn read_length(&mut self) -> Result<usize, CodecError> {
         usize::try_from(self.read_unsigned(32)?).map_err(|_| CodecError::Invalid("length"))
     }

@@ -6,7 +6,7 @@
 
 use super::engine;
 use super::request::CompileRequest;
-use crate::component::outline::ComponentOutline;
+use crate::component::outline::ComponentSummary;
 use crate::limit;
 use rustix::process::{Resource, Rlimit, Signal, set_parent_process_death_signal, setrlimit};
 use std::io::{self, Read, Write};
@@ -21,9 +21,9 @@ pub const COMPILE_ARGUMENT: &str = "__compile";
 const OPEN_FILES_MAX: u64 = 32;
 /// Niceness of the compiler child process. Its lower priority leaves the CPU to the node's own work.
 const COMPILER_NICENESS: i32 = 10;
-/// Extra CPU time between the soft limit and the hard limit of the compiler process. The soft limit raises
-/// `SIGXCPU`, from which the parent can identify the cause, and the hard limit raises `SIGKILL`.
-const CPU_GRACE_SECONDS: u64 = 5;
+/// Extra CPU time between the compiler process's soft and hard limits. The soft limit raises `SIGXCPU`, which
+/// lets the parent identify the cause. The hard limit raises `SIGKILL`.
+const CPU_LIMIT_GRACE_SECONDS: u64 = 5;
 
 /// Entry point of the compiler child process.
 ///
@@ -53,7 +53,7 @@ fn compile_from_stdin() -> Result<(), String> {
     if wasm.len() as u64 > max_bytes {
         return Err(format!("the component exceeds {} MiB", max_bytes >> 20));
     }
-    let concurrent = ComponentOutline::parse(&wasm).map_err(|e| e.to_string())?.needs_concurrency;
+    let concurrent = ComponentSummary::parse(&wasm).map_err(|e| e.to_string())?.needs_concurrency;
     let engine = engine::create_compilation_engine(concurrent).map_err(|e| format!("{e:#}"))?;
     let code = engine.precompile_component(&wasm).map_err(|e| format!("{e:#}"))?;
     if code.len() as u64 > limit::ARTEFACT_BYTES_MAX {
@@ -74,7 +74,7 @@ fn apply_resource_limits(request: CompileRequest) -> rustix::io::Result<()> {
     // Limit writable memory rather than address space, because each thread reserves far more address space
     // than it uses.
     setrlimit(Resource::Data, fixed_limit(request.memory_bytes))?;
-    let hard_cpu_limit = request.cpu_seconds.saturating_add(CPU_GRACE_SECONDS);
+    let hard_cpu_limit = request.cpu_seconds.saturating_add(CPU_LIMIT_GRACE_SECONDS);
     setrlimit(Resource::Cpu, Rlimit { current: Some(request.cpu_seconds), maximum: Some(hard_cpu_limit) })?;
     setrlimit(Resource::Core, fixed_limit(0))?;
     setrlimit(Resource::Fsize, fixed_limit(0))?;

@@ -8,18 +8,19 @@ use std::hash::{Hash, Hasher};
 use std::num::NonZeroUsize;
 use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig};
 
-/// Number of bytes of an instance's linear memory that are zeroed in place, rather than returned to the
-/// kernel, when its slot in wasmtime's pool is reused.
+/// Number of bytes of linear memory that stay resident when wasmtime reuses an instance slot. These bytes are
+/// zeroed in place instead of being returned to the kernel.
 const MEMORY_KEEP_RESIDENT_BYTES: usize = 512 * 1024;
-/// Bytes of each table that are zeroed in place rather than returned to the kernel.
+/// Number of bytes of each WebAssembly table that stay resident when wasmtime reuses an instance slot. These
+/// bytes are zeroed in place instead of being returned to the kernel.
 const TABLE_KEEP_RESIDENT_BYTES: usize = 64 * 1024;
-/// Maximum number of unused slots in wasmtime's instance pool that stay initialized for the component that
-/// last ran in them.
+/// Maximum number of idle warm slots in wasmtime's instance pool. A warm slot stays initialized for the
+/// component that last ran in it.
 const UNUSED_WARM_SLOTS_MAX: u32 = 64;
 /// Maximum number of frames in a trap's backtrace.
 const BACKTRACE_FRAMES_MAX: usize = 16;
 
-fn base_config(concurrent: bool) -> Config {
+fn base_engine_config(concurrent: bool) -> Config {
     let mut config = Config::new();
     config.concurrency_support(concurrent);
     config.epoch_interruption(true);
@@ -47,7 +48,7 @@ pub(crate) fn create_execution_engine(instances: u32, concurrent: bool) -> wasmt
         .linear_memory_keep_resident(MEMORY_KEEP_RESIDENT_BYTES)
         .table_keep_resident(TABLE_KEEP_RESIDENT_BYTES)
         .pagemap_scan(Enabled::Auto);
-    let mut config = base_config(concurrent);
+    let mut config = base_engine_config(concurrent);
     config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool));
     Engine::new(&config)
 }
@@ -55,7 +56,7 @@ pub(crate) fn create_execution_engine(instances: u32, concurrent: bool) -> wasmt
 /// Creates the engine for the compiler child process. It allocates on demand, because a pool's reservation
 /// would not fit in the child's address space.
 pub(crate) fn create_compilation_engine(concurrent: bool) -> wasmtime::Result<Engine> {
-    let mut config = base_config(concurrent);
+    let mut config = base_engine_config(concurrent);
     config.allocation_strategy(InstanceAllocationStrategy::OnDemand);
     Engine::new(&config)
 }

@@ -1,6 +1,6 @@
 //! The result of loading a component.
 
-use crate::component::outline::ComponentOutline;
+use crate::component::outline::ComponentSummary;
 use crate::files::PackedAssets;
 use orbweave_model::Hash;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use wasmtime::component::Component;
 pub struct Loaded {
     pub(crate) component: Component,
     pub(crate) release_name: String,
-    pub(crate) outline: Arc<ComponentOutline>,
+    pub(crate) component_summary: Arc<ComponentSummary>,
     pub(crate) assets: Option<PackedAssets>,
     pub(crate) hash: Hash,
     pub(crate) from_cache: bool,

@@ -44,7 +44,7 @@ impl CodeLoader {
         open: impl Fn(&[u8]) -> wasmtime::Result<T> + Clone + Send + 'static,
     ) -> Result<(T, bool), LoadError> {
         let LoadRequest { key, component_hash: component, .. } = request;
-        self.cache_dirs.record_key(component, key);
+        self.cache_dirs.record_cache_key(component, key);
         let store = Arc::clone(&self.cache_dirs);
         let cache = run_blocking(component, move || store.open()).await?;
         let failed = |why: String| LoadError::Compiler { component, why };
@@ -63,7 +63,7 @@ impl CodeLoader {
                     drop(permit);
                     match other.wait().await {
                         LockWaitOutcome::Released(note) => {
-                            match decode_failure_note(&note, component, &self.config) {
+                            match decode_shared_compile_error(&note, component, &self.config) {
                                 Some(error) => return Err(error),
                                 None => continue,
                             }
@@ -75,7 +75,7 @@ impl CodeLoader {
                     }
                 }
                 // A cache that is not writable has no locks.
-                Some(Err(_)) | None => CompileLock::unshared(),
+                Some(Err(_)) | None => CompileLock::without_lock_file(),
             };
             // Another process may have compiled the component between the lookup and the lock.
             if let Some(found) = load_cached(cache.as_ref(), request, &open).await? {
@@ -83,7 +83,7 @@ impl CodeLoader {
             }
             let compiled =
                 compile_lock.run_with_heartbeat(self.compile_and_cache(cache, request, open)).await;
-            if let Some(note) = compiled.as_ref().err().and_then(encode_failure_note) {
+            if let Some(note) = compiled.as_ref().err().and_then(encode_shared_compile_error) {
                 compile_lock.release_with_failure(&note);
             }
             return compiled.map(|compiled| (compiled, false));
@@ -124,9 +124,9 @@ async fn load_cached<T: Send + 'static>(
     .await
 }
 
-/// Encodes a compile error as the failure note for other processes that wait for the same component. Returns
+/// Encodes a compile error as text for other processes that are waiting for the same component. Returns
 /// `None` if the error might not apply to those processes.
-fn encode_failure_note(error: &LoadError) -> Option<String> {
+fn encode_shared_compile_error(error: &LoadError) -> Option<String> {
     match error {
         LoadError::Invalid { why, .. } => Some(format!("invalid {why}")),
         LoadError::TooSlow { limit, .. } => Some(format!("time {}", limit.as_millis())),
@@ -138,7 +138,7 @@ fn encode_failure_note(error: &LoadError) -> Option<String> {
 
 /// Decodes another process's compile failure. Returns `None` if this runtime has higher compiler limits and
 /// might succeed.
-fn decode_failure_note(failure: &str, component: Hash, config: &RuntimeConfig) -> Option<LoadError> {
+fn decode_shared_compile_error(failure: &str, component: Hash, config: &RuntimeConfig) -> Option<LoadError> {
     let (kind, value) = failure.split_once(' ').unwrap_or((failure, ""));
     match kind {
         "invalid" => Some(LoadError::Invalid { component, why: value.to_owned() }),
@@ -186,12 +186,16 @@ mod tests {
             LoadError::TooMuchMemory { component, limit_bytes: 200 },
         ] {
             assert_eq!(
-                decode_failure_note(&encode_failure_note(&error).unwrap(), component, &config),
+                decode_shared_compile_error(
+                    &encode_shared_compile_error(&error).unwrap(),
+                    component,
+                    &config
+                ),
                 Some(error)
             );
         }
         for less in ["time 9999", "memory 99", "time", "", "what"] {
-            assert_eq!(decode_failure_note(less, component, &config), None, "{less}");
+            assert_eq!(decode_shared_compile_error(less, component, &config), None, "{less}");
         }
     }
 }

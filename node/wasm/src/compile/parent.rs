@@ -50,7 +50,7 @@ pub(crate) async fn compile_in_child_process(
     if status.success() {
         return Ok(code);
     }
-    Err(classify_failure(config, component, status, &complaint))
+    Err(classify_compiler_failure(config, component, status, &complaint))
 }
 
 struct CompilerOutput {
@@ -107,7 +107,12 @@ async fn read_limited(pipe: Option<impl AsyncRead + Unpin>, bytes_max: u64) -> s
     Ok(bytes)
 }
 
-fn classify_failure(config: &RuntimeConfig, component: Hash, status: ExitStatus, stderr: &str) -> LoadError {
+fn classify_compiler_failure(
+    config: &RuntimeConfig,
+    component: Hash,
+    status: ExitStatus,
+    stderr: &str,
+) -> LoadError {
     let why = truncate_text(stderr, limit::TRAP_TEXT_BYTES_MAX);
     let is_out_of_memory = ["memory allocation of", "out of memory", "os error 12", "Cannot allocate memory"]
         .iter()

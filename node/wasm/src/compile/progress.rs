@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 /// Interval between checks of the process's CPU time.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const CPU_TIME_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of consecutive polls without CPU progress after which the process is considered hung. Counting
 /// polls instead of time means that a machine suspension, which stops both processes, counts only once.
 pub(crate) const IDLE_POLLS_MAX: u32 = 120;
@@ -14,7 +14,7 @@ pub(crate) const IDLE_POLLS_MAX: u32 = 120;
 pub(crate) async fn wait_for_stall(pid: u32) {
     let mut progress = CpuProgress::default();
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(CPU_TIME_POLL_INTERVAL).await;
         if progress.check_stalled(read_cpu_ticks(pid)) {
             return;
         }
@@ -24,14 +24,15 @@ pub(crate) async fn wait_for_stall(pid: u32) {
 #[derive(Default)]
 struct CpuProgress {
     last_cpu_ticks: Option<u64>,
-    idle_polls: u32,
+    consecutive_idle_polls: u32,
 }
 
 impl CpuProgress {
     fn check_stalled(&mut self, cpu_ticks: Option<u64>) -> bool {
-        self.idle_polls = if cpu_ticks == self.last_cpu_ticks { self.idle_polls + 1 } else { 0 };
+        self.consecutive_idle_polls =
+            if cpu_ticks == self.last_cpu_ticks { self.consecutive_idle_polls + 1 } else { 0 };
         self.last_cpu_ticks = cpu_ticks;
-        self.idle_polls >= IDLE_POLLS_MAX
+        self.consecutive_idle_polls >= IDLE_POLLS_MAX
     }
 }
 

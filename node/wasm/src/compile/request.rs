@@ -3,7 +3,7 @@
 use std::io::{BufRead, Read};
 use std::str::FromStr;
 
-/// Maximum length of the request line.
+/// Maximum length of the line that carries a compile request to the compiler child process.
 const REQUEST_LINE_BYTES_MAX: u64 = 1_024;
 
 /// The resource limits that the compiler child process applies while it compiles one component. Fields are

@@ -32,17 +32,17 @@ pub(crate) enum WasiVersion {
 
 /// Returns whether a component with this export handles HTTP requests.
 pub fn is_http_handler(export: &str) -> bool {
-    export_version(export, HTTP_HANDLER_EXPORTS).is_some()
+    export_wasi_version(export, HTTP_HANDLER_EXPORTS).is_some()
 }
 
 /// Returns whether a component with this export is a program that runs to completion.
 pub fn is_program(export: &str) -> bool {
-    export_version(export, PROGRAM_EXPORTS).is_some()
+    export_wasi_version(export, PROGRAM_EXPORTS).is_some()
 }
 
 /// Returns whether a component with this export receives messages.
 pub fn is_message_handler(export: &str) -> bool {
-    export_version(export, MESSAGE_HANDLER_EXPORTS).is_some()
+    export_wasi_version(export, MESSAGE_HANDLER_EXPORTS).is_some()
 }
 
 /// Description of a service's exports.
@@ -89,12 +89,13 @@ pub(crate) struct ExportedFunction {
     pub(crate) export_index: ComponentExportIndex,
     pub(crate) params: Vec<(String, Type)>,
     pub(crate) results: Vec<Type>,
-    pub(crate) signature_kind: SignatureKind,
+    pub(crate) typed_call_signature: TypedCallSignature,
 }
 
-/// Function signatures that have a typed call path, which avoids creating a dynamic value for each byte.
+/// The common function signatures that are called through wasmtime's typed API. This avoids creating a
+/// dynamic value for each byte of an argument or result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SignatureKind {
+pub(crate) enum TypedCallSignature {
     StringToString,
     StringToBytes,
     BytesToBytes,
@@ -108,14 +109,14 @@ pub(crate) enum SignatureKind {
 pub(crate) struct ExportTable {
     pub(crate) exports: Exports,
     /// WASI version of the HTTP handler, if the component exports one.
-    pub(crate) http_version: Option<WasiVersion>,
+    pub(crate) http_handler_wasi_version: Option<WasiVersion>,
     /// WASI version of the program entry point, if the component exports one.
-    pub(crate) program_version: Option<WasiVersion>,
+    pub(crate) program_wasi_version: Option<WasiVersion>,
     /// WASI version of the message handler, if the component exports one.
-    pub(crate) messaging_version: Option<WasiVersion>,
+    pub(crate) message_handler_wasi_version: Option<WasiVersion>,
     functions: Vec<ExportedFunction>,
     /// Maps every accepted spelling of a name to the IDs of the matching functions.
-    ids_by_name: BTreeMap<String, Vec<u32>>,
+    function_ids_by_name: BTreeMap<String, Vec<u32>>,
 }
 
 impl ExportTable {
@@ -123,16 +124,18 @@ impl ExportTable {
         let mut found = Vec::new();
         let (mut http, mut program, mut messages) = (None, None, None);
         for (name, item) in component.component_type().exports(engine) {
-            messages = messages.max(export_version(name, MESSAGE_HANDLER_EXPORTS));
+            messages = messages.max(export_wasi_version(name, MESSAGE_HANDLER_EXPORTS));
             match item.ty {
                 ComponentItem::ComponentFunc(ty) => found.push((None, name.to_owned(), ty)),
                 ComponentItem::ComponentInstance(_)
-                    if export_version(name, HTTP_HANDLER_EXPORTS).is_some() =>
+                    if export_wasi_version(name, HTTP_HANDLER_EXPORTS).is_some() =>
                 {
-                    http = http.max(export_version(name, HTTP_HANDLER_EXPORTS));
+                    http = http.max(export_wasi_version(name, HTTP_HANDLER_EXPORTS));
                 }
-                ComponentItem::ComponentInstance(_) if export_version(name, PROGRAM_EXPORTS).is_some() => {
-                    program = program.max(export_version(name, PROGRAM_EXPORTS));
+                ComponentItem::ComponentInstance(_)
+                    if export_wasi_version(name, PROGRAM_EXPORTS).is_some() =>
+                {
+                    program = program.max(export_wasi_version(name, PROGRAM_EXPORTS));
                 }
                 ComponentItem::ComponentInstance(instance) => {
                     for (func, item) in instance.exports(engine) {
@@ -147,11 +150,11 @@ impl ExportTable {
         found.sort_by(|a, b| (&a.0, &a.1).cmp(&(&b.0, &b.1)));
         let mut table = Self {
             exports: Exports { http: http.is_some(), program: program.is_some(), functions: Vec::new() },
-            http_version: http,
-            program_version: program,
-            messaging_version: messages,
+            http_handler_wasi_version: http,
+            program_wasi_version: program,
+            message_handler_wasi_version: messages,
             functions: Vec::new(),
-            ids_by_name: BTreeMap::new(),
+            function_ids_by_name: BTreeMap::new(),
         };
         for (interface, func, ty) in found {
             let instance = match &interface {
@@ -175,7 +178,7 @@ impl ExportTable {
         let params: Vec<(String, Type)> = ty.params().map(|(name, ty)| (name.to_owned(), ty)).collect();
         let results: Vec<Type> = ty.results().collect();
         let callable = params.iter().map(|p| &p.1).chain(&results).all(wit::is_serializable);
-        let names = function_name_spellings(interface, func);
+        let names = function_name_aliases(interface, func);
         let id = u32::try_from(self.functions.len()).unwrap_or(u32::MAX);
         self.exports.functions.push(FunctionInfo {
             name: names[0].clone(),
@@ -184,15 +187,21 @@ impl ExportTable {
             callable,
         });
         for name in names {
-            self.ids_by_name.entry(name).or_default().push(id);
+            self.function_ids_by_name.entry(name).or_default().push(id);
         }
-        let shape = SignatureKind::from_types(&params, &results);
-        self.functions.push(ExportedFunction { export_index: index, params, results, signature_kind: shape });
+        let shape = TypedCallSignature::from_types(&params, &results);
+        self.functions.push(ExportedFunction {
+            export_index: index,
+            params,
+            results,
+            typed_call_signature: shape,
+        });
     }
 
     /// Finds a function by any of its names.
-    pub(crate) fn resolve(&self, name: &str) -> Result<FunctionId, CallError> {
-        let ids = self.ids_by_name.get(&name.replace('#', ".")).map(Vec::as_slice).unwrap_or_default();
+    pub(crate) fn resolve_function(&self, name: &str) -> Result<FunctionId, CallError> {
+        let ids =
+            self.function_ids_by_name.get(&name.replace('#', ".")).map(Vec::as_slice).unwrap_or_default();
         let full = |id: &u32| self.exports.functions.get(*id as usize).map(|f| f.name.clone());
         match ids {
             [id] => {
@@ -229,7 +238,7 @@ impl ExportTable {
         }
     }
 
-    pub(crate) fn get_callable(
+    pub(crate) fn get_callable_function(
         &self,
         id: FunctionId,
     ) -> Result<(&FunctionInfo, &ExportedFunction), CallError> {
@@ -242,12 +251,12 @@ impl ExportTable {
 }
 
 /// Returns the WASI version of `export` if it starts with one of the export name prefixes in `entries`.
-fn export_version(export: &str, entries: [(&str, WasiVersion); 2]) -> Option<WasiVersion> {
+fn export_wasi_version(export: &str, entries: [(&str, WasiVersion); 2]) -> Option<WasiVersion> {
     entries.iter().find(|(name, _)| export.starts_with(name)).map(|(_, version)| *version)
 }
 
 /// Returns all accepted spellings of a function's name, with the full name first.
-fn function_name_spellings(interface: Option<&str>, func: &str) -> Vec<String> {
+fn function_name_aliases(interface: Option<&str>, func: &str) -> Vec<String> {
     let Some(interface) = interface else { return vec![func.to_owned()] };
     let unversioned = interface.split('@').next().unwrap_or(interface);
     let short = unversioned.rsplit('/').next().unwrap_or(unversioned);
@@ -260,26 +269,26 @@ fn function_name_spellings(interface: Option<&str>, func: &str) -> Vec<String> {
     names
 }
 
-impl SignatureKind {
+impl TypedCallSignature {
     fn from_types(params: &[(String, Type)], results: &[Type]) -> Self {
-        let ([(_, param)], [result]) = (params, results) else { return SignatureKind::Other };
+        let ([(_, param)], [result]) = (params, results) else { return TypedCallSignature::Other };
         match (type_kind(param), result) {
             (TypeKind::String, Type::Result(r)) => match (r.ok(), r.err()) {
-                (Some(Type::String), Some(Type::String)) => SignatureKind::StringToStringOrError,
-                _ => SignatureKind::Other,
+                (Some(Type::String), Some(Type::String)) => TypedCallSignature::StringToStringOrError,
+                _ => TypedCallSignature::Other,
             },
             (TypeKind::Bytes, Type::Result(r)) => match (r.ok(), r.err()) {
                 (Some(ok), Some(Type::String)) if type_kind(&ok) == TypeKind::Bytes => {
-                    SignatureKind::BytesToBytesOrError
+                    TypedCallSignature::BytesToBytesOrError
                 }
-                _ => SignatureKind::Other,
+                _ => TypedCallSignature::Other,
             },
             (param, result) => match (param, type_kind(result)) {
-                (TypeKind::String, TypeKind::String) => SignatureKind::StringToString,
-                (TypeKind::String, TypeKind::Bytes) => SignatureKind::StringToBytes,
-                (TypeKind::Bytes, TypeKind::Bytes) => SignatureKind::BytesToBytes,
-                (TypeKind::Bytes, TypeKind::String) => SignatureKind::BytesToString,
-                _ => SignatureKind::Other,
+                (TypeKind::String, TypeKind::String) => TypedCallSignature::StringToString,
+                (TypeKind::String, TypeKind::Bytes) => TypedCallSignature::StringToBytes,
+                (TypeKind::Bytes, TypeKind::Bytes) => TypedCallSignature::BytesToBytes,
+                (TypeKind::Bytes, TypeKind::String) => TypedCallSignature::BytesToString,
+                _ => TypedCallSignature::Other,
             },
         }
     }

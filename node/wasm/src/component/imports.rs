@@ -1,12 +1,13 @@
 //! Lists the imports that the host provides, and explains how to satisfy the others.
 
 use super::interfaces::{blobstore, config, keyvalue, logging, messaging};
-use super::outline::{ComponentOutline, Import, ImportKind, ImportsError};
+use super::outline::{ComponentSummary, Import, ImportKind, ImportsError};
 use crate::error::truncate_text;
 use std::fmt;
 
-/// A set of interfaces that the host provides in every patch version of one WASI release series, such as 0.2.
-pub(crate) struct VersionSeries {
+/// The interfaces that the host provides for one WASI release series, such as 0.2. Every patch version of the
+/// series is supported.
+pub(crate) struct WasiReleaseSeries {
     /// Version prefix, which is followed by the patch number.
     pub version_prefix: &'static str,
     /// Name of the series, for display.
@@ -20,8 +21,8 @@ pub(crate) struct VersionSeries {
 /// The WASI interfaces that every component may import, because guests' standard libraries need them.
 /// Importing them grants no access: a guest can use only the files, network addresses and HTTP destinations
 /// that its manifest grants.
-pub(crate) const PROVIDED_SERIES: [VersionSeries; 2] = [
-    VersionSeries {
+pub(crate) const PROVIDED_WASI_SERIES: [WasiReleaseSeries; 2] = [
+    WasiReleaseSeries {
         version_prefix: "0.2.",
         display_name: "0.2",
         needs_concurrency: false,
@@ -57,7 +58,7 @@ pub(crate) const PROVIDED_SERIES: [VersionSeries; 2] = [
             "wasi:sockets/udp-create-socket",
         ],
     },
-    VersionSeries {
+    WasiReleaseSeries {
         version_prefix: "0.3.",
         display_name: "0.3",
         needs_concurrency: true,
@@ -90,40 +91,40 @@ pub(crate) const PROVIDED_SERIES: [VersionSeries; 2] = [
 ];
 
 /// Interfaces that the host provides only in specific versions, most of them drafts.
-struct PinnedInterfaces {
+struct FixedVersionInterfaces {
     interfaces: &'static [&'static str],
     versions: &'static [&'static str],
     /// The capability that the manifest must grant to use these interfaces.
     required_capability: Option<Lacking>,
 }
 
-static PINNED_INTERFACES: [PinnedInterfaces; 6] = [
-    PinnedInterfaces {
+static FIXED_VERSION_INTERFACES: [FixedVersionInterfaces; 6] = [
+    FixedVersionInterfaces {
         interfaces: &[logging::LOGGING_INTERFACE],
         versions: &[logging::LOGGING_VERSION],
         required_capability: None,
     },
-    PinnedInterfaces {
+    FixedVersionInterfaces {
         interfaces: &[config::CONFIG_INTERFACE],
         versions: config::CONFIG_VERSIONS,
         required_capability: Some(Lacking::Config),
     },
-    PinnedInterfaces {
+    FixedVersionInterfaces {
         interfaces: keyvalue::KEYVALUE_INTERFACES,
         versions: keyvalue::KEYVALUE_VERSIONS,
         required_capability: Some(Lacking::Data),
     },
-    PinnedInterfaces {
+    FixedVersionInterfaces {
         interfaces: blobstore::BLOBSTORE_INTERFACES,
         versions: blobstore::BLOBSTORE_VERSIONS,
         required_capability: Some(Lacking::Containers),
     },
-    PinnedInterfaces {
-        interfaces: &[messaging::CONSUMER_INTERFACE.0],
-        versions: messaging::CONSUMER_INTERFACE.1,
+    FixedVersionInterfaces {
+        interfaces: &[messaging::MESSAGING_CONSUMER_INTERFACE.0],
+        versions: messaging::MESSAGING_CONSUMER_INTERFACE.1,
         required_capability: Some(Lacking::Topics),
     },
-    PinnedInterfaces {
+    FixedVersionInterfaces {
         interfaces: &[messaging::MESH_MESSAGES_INTERFACE.0],
         versions: messaging::MESH_MESSAGES_INTERFACE.1,
         required_capability: Some(Lacking::Topics),
@@ -143,7 +144,7 @@ pub struct UnmetImport {
     pub lacks: Lacking,
 }
 
-/// The thing that is missing for an import to be satisfied.
+/// The reason why a component's import cannot be satisfied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Lacking {
@@ -172,22 +173,23 @@ pub enum Lacking {
 ///
 /// Use [`UnmetImport::is_answered`] to check whether a manifest satisfies an import.
 pub fn unmet_imports(component: &[u8]) -> Result<Vec<UnmetImport>, ImportsError> {
-    Ok(ComponentOutline::parse(component)?.imports.iter().filter_map(UnmetImport::from_import).collect())
+    Ok(ComponentSummary::parse(component)?.imports.iter().filter_map(UnmetImport::from_import).collect())
 }
 
 /// Returns whether this import requires an engine with concurrent tasks.
 pub(crate) fn needs_concurrency(import: &str) -> bool {
     let Some((interface, version)) = import.split_once('@') else { return false };
-    let mut series =
-        PROVIDED_SERIES.iter().filter(|series| series.needs_concurrency && series.contains_version(version));
+    let mut series = PROVIDED_WASI_SERIES
+        .iter()
+        .filter(|series| series.needs_concurrency && series.contains_version(version));
     series.any(|series| series.interfaces.contains(&interface))
 }
 
 impl UnmetImport {
     pub(crate) fn from_import(import: &Import) -> Option<Self> {
         let (interface, version) = import.name.split_once('@').unwrap_or((&import.name, ""));
-        let series = || PROVIDED_SERIES.iter().filter(|series| series.interfaces.contains(&interface));
-        let exact = PINNED_INTERFACES.iter().find(|exact| exact.interfaces.contains(&interface));
+        let series = || PROVIDED_WASI_SERIES.iter().filter(|series| series.interfaces.contains(&interface));
+        let exact = FIXED_VERSION_INTERFACES.iter().find(|exact| exact.interfaces.contains(&interface));
         let lacks = if series().any(|series| series.contains_version(version)) {
             return None;
         } else if let Some(exact) = exact {
@@ -200,7 +202,7 @@ impl UnmetImport {
             Lacking::Version(series().map(|series| series.display_name).collect::<Vec<_>>().join(" and "))
         } else {
             match import.kind {
-                ImportKind::PlainInterface => Lacking::Link,
+                ImportKind::InterfaceWithoutHandles => Lacking::Link,
                 ImportKind::InterfaceWithHandles => Lacking::Host,
                 ImportKind::OutsideInterface => Lacking::Interface,
             }
@@ -208,9 +210,9 @@ impl UnmetImport {
         Some(Self { name: import.name.clone(), lacks })
     }
 
-    /// Returns whether a deployment satisfies this import. It does if one of `links` names the import (with
-    /// or without a version), or if the import needs a key-value store and the workload is `exclusive`, which
-    /// gives it a slot store.
+    /// Returns whether a deployment satisfies this import. That is the case if `links` names the import, with
+    /// or without a version. An import of a key-value store is also satisfied if the workload is `exclusive`,
+    /// because such a workload has its own store.
     pub fn is_answered<'l>(&self, links: impl IntoIterator<Item = &'l str>, exclusive: bool) -> bool {
         let unversioned = self.name.split('@').next();
         (exclusive && self.lacks == Lacking::Data)
@@ -218,7 +220,7 @@ impl UnmetImport {
     }
 }
 
-impl VersionSeries {
+impl WasiReleaseSeries {
     /// Returns whether `version` is a release in this series. Drafts do not match.
     fn contains_version(&self, version: &str) -> bool {
         let patch = version.strip_prefix(self.version_prefix);
@@ -267,7 +269,7 @@ impl fmt::Display for UnmetImport {
 
 /// Formats the packages that the host provides, for an error message.
 pub(crate) fn format_provided_packages() -> String {
-    let series = PROVIDED_SERIES.iter().map(|series| {
+    let series = PROVIDED_WASI_SERIES.iter().map(|series| {
         let mut packages: Vec<_> = series.interfaces.iter().filter_map(|i| i.split('/').next()).collect();
         packages.dedup();
         format!("{} (version {})", packages.join(", "), series.display_name)

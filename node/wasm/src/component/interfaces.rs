@@ -35,9 +35,9 @@ pub(crate) mod logging {
 }
 
 pub(crate) mod messaging {
-    /// Name and supported versions of the `wasmcloud:messaging/consumer` interface, which
-    /// [`Messaging`](crate::Messaging) backs.
-    pub(crate) const CONSUMER_INTERFACE: (&str, &[&str]) =
+    /// Name and supported versions of the `wasmcloud:messaging/consumer` interface, which is implemented
+    /// through [`Messaging`](crate::Messaging).
+    pub(crate) const MESSAGING_CONSUMER_INTERFACE: (&str, &[&str]) =
         ("wasmcloud:messaging/consumer", &["0.2.0", "0.3.0"]);
 
     pub(crate) const MESH_MESSAGES_INTERFACE: (&str, &[&str]) = ("orbweave:mesh/messages", &["0.1.0"]);

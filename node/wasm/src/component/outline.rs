@@ -19,7 +19,7 @@ const TYPE_DEPTH_MAX: u32 = 100;
 
 /// A summary of a component that is available before compilation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct ComponentOutline {
+pub(crate) struct ComponentSummary {
     /// The component's imports, except type-only imports, which need no implementation.
     pub imports: Vec<Import>,
     /// Whether the component has async functions, streams or futures, or imports WASI 0.3, which is built on
@@ -32,9 +32,9 @@ pub(crate) struct ComponentOutline {
 /// The location of embedded assets within a component's bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AssetsLocation {
-    /// Length of the part of the component that precedes the assets section. That part is a valid component
-    /// by itself and does not depend on the assets.
-    pub code_len: usize,
+    /// Length in bytes of the component without its trailing assets section. These bytes form a valid
+    /// component on their own.
+    pub len_without_assets: usize,
     pub byte_range: Range<usize>,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct Import {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ImportKind {
     /// An interface whose functions pass only plain values, so that it can be linked to another workload.
-    PlainInterface,
+    InterfaceWithoutHandles,
     /// An interface with resources, streams or futures.
     InterfaceWithHandles,
     /// An item outside any interface: a function, a module or a component.
@@ -79,7 +79,7 @@ impl From<BinaryReaderError> for ImportsError {
     }
 }
 
-impl ComponentOutline {
+impl ComponentSummary {
     pub(crate) fn parse(component: &[u8]) -> Result<Self, ImportsError> {
         let mut outline = Self::default();
         let mut inner = Vec::new();
@@ -115,7 +115,7 @@ impl ComponentOutline {
                 {
                     let start = section.data_offset();
                     self.assets = Some(AssetsLocation {
-                        code_len: section_start,
+                        len_without_assets: section_start,
                         byte_range: start..start + section.data().len(),
                     });
                 }
@@ -136,7 +136,7 @@ impl ComponentOutline {
                 }
                 Payload::ComponentCanonicalSection(section) => {
                     for function in section {
-                        self.needs_concurrency |= is_concurrent(&function?);
+                        self.needs_concurrency |= requires_concurrency_support(&function?);
                     }
                 }
                 payload => {
@@ -159,14 +159,14 @@ impl ComponentOutline {
             Payload::ComponentAliasSection(section) => {
                 for alias in section {
                     if is_type_alias(&alias?) {
-                        types.push(UNKNOWN_TYPE);
+                        types.push(UNKNOWN_TYPE_PROPERTIES);
                     }
                 }
             }
             Payload::ComponentExportSection(section) => {
                 for export in section {
                     if export?.kind == ComponentExternalKind::Type {
-                        types.push(UNKNOWN_TYPE);
+                        types.push(UNKNOWN_TYPE_PROPERTIES);
                     }
                 }
             }
@@ -175,11 +175,11 @@ impl ComponentOutline {
                     let ComponentImport { name, ty } = import?;
                     let kind = match ty {
                         ComponentTypeRef::Type(bounds) => {
-                            types.push(UNKNOWN_TYPE);
+                            types.push(UNKNOWN_TYPE_PROPERTIES);
                             (bounds == TypeBounds::SubResource).then_some(ImportKind::OutsideInterface)
                         }
                         ComponentTypeRef::Instance(ty) => {
-                            types.get(ty as usize).unwrap_or(&UNKNOWN_TYPE).import_kind()
+                            types.get(ty as usize).unwrap_or(&UNKNOWN_TYPE_PROPERTIES).import_kind()
                         }
                         _ => Some(ImportKind::OutsideInterface),
                     };
@@ -208,7 +208,7 @@ impl ComponentOutline {
         let mut interface = InterfaceProperties::default();
         if !matches!(reader.clone().read_u8()?, COMPONENT_TYPE_TAG | INSTANCE_TYPE_TAG) {
             let ty = reader.read::<ComponentType<'_>>()?;
-            interface.passes_handles = is_handle_type(&ty);
+            interface.uses_handle_types = is_handle_type(&ty);
             self.needs_concurrency |= is_async(&ty);
             return Ok(interface);
         }
@@ -223,7 +223,7 @@ impl ComponentOutline {
                 0x00 => {
                     reader.read::<CoreType<'_>>()?;
                 }
-                0x01 => interface.passes_handles |= self.read_type(reader, depth + 1)?.passes_handles,
+                0x01 => interface.uses_handle_types |= self.read_type(reader, depth + 1)?.uses_handle_types,
                 0x02 => {
                     reader.read::<ComponentAlias<'_>>()?;
                 }
@@ -235,7 +235,7 @@ impl ComponentOutline {
                     match reader.read::<ComponentTypeRef>()? {
                         ComponentTypeRef::Type(TypeBounds::Eq(_)) => {}
                         ComponentTypeRef::Func(_) => interface.needs_implementation = true,
-                        _ => (interface.needs_implementation, interface.passes_handles) = (true, true),
+                        _ => (interface.needs_implementation, interface.uses_handle_types) = (true, true),
                     }
                 }
                 other => {
@@ -249,22 +249,25 @@ impl ComponentOutline {
     }
 }
 
-/// The properties of an interface type that determine whether an import of it needs an implementation and can
-/// be linked.
+/// The properties of an imported interface type. They determine whether the import needs an implementation,
+/// and whether it can be linked to another workload.
 #[derive(Clone, Copy, Default)]
 struct InterfaceProperties {
     needs_implementation: bool,
-    passes_handles: bool,
+    uses_handle_types: bool,
 }
 
 /// Conservative properties for a type that is aliased, imported or exported instead of defined.
-const UNKNOWN_TYPE: InterfaceProperties =
-    InterfaceProperties { needs_implementation: true, passes_handles: true };
+const UNKNOWN_TYPE_PROPERTIES: InterfaceProperties =
+    InterfaceProperties { needs_implementation: true, uses_handle_types: true };
 
 impl InterfaceProperties {
     fn import_kind(self) -> Option<ImportKind> {
-        let kind =
-            if self.passes_handles { ImportKind::InterfaceWithHandles } else { ImportKind::PlainInterface };
+        let kind = if self.uses_handle_types {
+            ImportKind::InterfaceWithHandles
+        } else {
+            ImportKind::InterfaceWithoutHandles
+        };
         self.needs_implementation.then_some(kind)
     }
 }
@@ -284,7 +287,7 @@ fn is_async(ty: &ComponentType<'_>) -> bool {
     }
 }
 
-fn is_concurrent(function: &CanonicalFunction) -> bool {
+fn requires_concurrency_support(function: &CanonicalFunction) -> bool {
     match function {
         CanonicalFunction::Lift { options, .. } | CanonicalFunction::Lower { options, .. } => {
             options.contains(&CanonicalOption::Async)

@@ -25,11 +25,11 @@ const WORKER_NICENESS: i32 = 10;
 
 /// A low-priority thread pool that shares CPU time equally among services. Dropping the pool stops its
 /// threads and drops their guests.
-pub(crate) struct FairPool {
+pub(crate) struct FairThreadPool {
     shared: Arc<PoolState>,
 }
 
-/// The time that one service has used on the pool, in nanoseconds.
+/// The time that one service has used on the guest thread pool, in nanoseconds.
 #[derive(Default)]
 pub(crate) struct CpuUsage {
     used_ns: AtomicU64,
@@ -43,15 +43,15 @@ struct PoolState {
 #[derive(Default)]
 struct RunQueue {
     ready_tasks: BTreeMap<(u64, u64), Arc<GuestTask>>,
-    enqueue_count: u64,
-    min_used_ns: u64,
+    last_enqueue_sequence: u64,
+    cpu_usage_floor_ns: u64,
     is_stopping: bool,
 }
 
 const TASK_IDLE: u8 = 0;
 const TASK_QUEUED: u8 = 1;
 const TASK_RUNNING: u8 = 2;
-const TASK_WOKEN: u8 = 3;
+const TASK_WOKEN_WHILE_RUNNING: u8 = 3;
 
 type GuestFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -70,7 +70,7 @@ pub(crate) struct GuestHandle<T> {
     task: Arc<GuestTask>,
 }
 
-impl FairPool {
+impl FairThreadPool {
     pub(crate) fn start(threads: usize) -> std::io::Result<Self> {
         let shared = Arc::new(PoolState { queue: Mutex::default(), queue_changed: Condvar::new() });
         let pool = Self { shared: Arc::clone(&shared) };
@@ -109,7 +109,7 @@ impl FairPool {
     }
 }
 
-impl Drop for FairPool {
+impl Drop for FairThreadPool {
     fn drop(&mut self) {
         let queued = {
             let mut queue = lock(&self.shared.queue);
@@ -131,13 +131,13 @@ impl PoolState {
                         return;
                     }
                     if let Some(((used, _), task)) = queue.ready_tasks.pop_first() {
-                        queue.min_used_ns = queue.min_used_ns.max(used);
+                        queue.cpu_usage_floor_ns = queue.cpu_usage_floor_ns.max(used);
                         break task;
                     }
                     queue = self.queue_changed.wait(queue).unwrap_or_else(PoisonError::into_inner);
                 }
             };
-            GuestTask::run_slice(&task);
+            GuestTask::run_time_slice(&task);
             // Yield so that a thread that woke up meanwhile can run. With lazy preemption it would otherwise
             // wait for the next scheduler tick, which would interrupt a guest in the middle of its slice.
             thread::yield_now();
@@ -149,7 +149,7 @@ impl GuestTask {
     fn schedule(task: &Arc<GuestTask>) {
         let before = task.state.fetch_update(SeqCst, SeqCst, |state| match state {
             TASK_IDLE => Some(TASK_QUEUED),
-            TASK_RUNNING => Some(TASK_WOKEN),
+            TASK_RUNNING => Some(TASK_WOKEN_WHILE_RUNNING),
             _ => None,
         });
         if before == Ok(TASK_IDLE) {
@@ -162,15 +162,19 @@ impl GuestTask {
         if queue.is_stopping {
             return;
         }
-        let used = task.service_cpu_usage.used_ns.fetch_max(queue.min_used_ns, SeqCst).max(queue.min_used_ns);
-        queue.enqueue_count += 1;
-        let arrival = queue.enqueue_count;
+        let used = task
+            .service_cpu_usage
+            .used_ns
+            .fetch_max(queue.cpu_usage_floor_ns, SeqCst)
+            .max(queue.cpu_usage_floor_ns);
+        queue.last_enqueue_sequence += 1;
+        let arrival = queue.last_enqueue_sequence;
         queue.ready_tasks.insert((used, arrival), Arc::clone(task));
         drop(queue);
         task.pool.queue_changed.notify_one();
     }
 
-    fn run_slice(task: &Arc<GuestTask>) {
+    fn run_time_slice(task: &Arc<GuestTask>) {
         task.state.store(TASK_RUNNING, SeqCst);
         let started = Instant::now();
         let finished = {
@@ -201,8 +205,8 @@ impl GuestTask {
         }
     }
 
-    /// Drops the guest's future unless it is currently running. In that case `run_slice` holds the lock, and
-    /// checks `is_cancelled` after the slice.
+    /// Drops the guest's future unless it is currently running. A running future is dropped later:
+    /// `run_time_slice` holds the lock, and checks `is_cancelled` after the time slice.
     fn drop_future_unless_running(&self) {
         if let Ok(mut work) = self.future.try_lock() {
             let _tokio = self.tokio_runtime.enter();

@@ -7,31 +7,34 @@
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Number of a service's calls that start on the fair pool after one of its calls exceeds its first time
-/// slice. If all calls are CPU-heavy, only about one in this many runs a slice on the caller's thread.
-const POOLED_CALLS_AFTER_OVERRUN: u32 = 64;
+/// Number of a service's calls that start directly on the guest thread pool after one of its calls exceeds
+/// its first time slice. A CPU-heavy service therefore starts only about one call in this many on the
+/// caller's thread.
+const CALLS_ON_POOL_AFTER_SLICE_OVERRUN: u32 = 64;
 
-/// Tracks whether a service's calls start inline or on the pool, based on its recent calls.
+/// Decides whether a service's next call starts on the caller's thread or on the guest thread pool, based on
+/// its recent calls.
 #[derive(Default)]
-pub(crate) struct DispatchPolicy {
-    pooled_calls_left: AtomicU32,
+pub(crate) struct CallThreadPolicy {
+    remaining_calls_to_start_on_pool: AtomicU32,
 }
 
-impl DispatchPolicy {
+impl CallThreadPolicy {
     /// Returns whether the next call should start on the caller's thread. If not, counts the call as started
     /// on the pool.
-    pub(crate) fn should_start_inline(&self) -> bool {
+    pub(crate) fn should_start_on_caller_thread(&self) -> bool {
         // Two concurrent calls may be counted as one, which is harmless.
-        let remaining = self.pooled_calls_left.load(Relaxed);
+        let remaining = self.remaining_calls_to_start_on_pool.load(Relaxed);
         if remaining > 0 {
-            self.pooled_calls_left.store(remaining - 1, Relaxed);
+            self.remaining_calls_to_start_on_pool.store(remaining - 1, Relaxed);
         }
         remaining == 0
     }
 
-    /// Records that a call exceeded its first slice.
+    /// Records that a call used up its first CPU time slice, so that the service's next calls start on the
+    /// thread pool.
     pub(crate) fn record_slice_overrun(&self) {
-        self.pooled_calls_left.store(POOLED_CALLS_AFTER_OVERRUN, Relaxed);
+        self.remaining_calls_to_start_on_pool.store(CALLS_ON_POOL_AFTER_SLICE_OVERRUN, Relaxed);
     }
 }
 
@@ -41,10 +44,10 @@ mod tests {
 
     #[test]
     fn calls_start_inline_except_for_a_fixed_number_after_an_overrun() {
-        let policy = DispatchPolicy::default();
-        assert!(policy.should_start_inline() && policy.should_start_inline());
+        let policy = CallThreadPolicy::default();
+        assert!(policy.should_start_on_caller_thread() && policy.should_start_on_caller_thread());
         policy.record_slice_overrun();
-        assert!((0..POOLED_CALLS_AFTER_OVERRUN).all(|_| !policy.should_start_inline()));
-        assert!(policy.should_start_inline());
+        assert!((0..CALLS_ON_POOL_AFTER_SLICE_OVERRUN).all(|_| !policy.should_start_on_caller_thread()));
+        assert!(policy.should_start_on_caller_thread());
     }
 }

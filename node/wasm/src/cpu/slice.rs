@@ -10,9 +10,9 @@ thread_local! {
     pub(crate) static SLICE_END: Cell<Option<Duration>> = const { Cell::new(None) };
 }
 
-/// Returns whether the current guest must yield. Called from the guest's epoch deadline callback. Thread CPU
-/// time is checked because epochs also advance while a guest waits for a store, a server or a CPU, and such
-/// waits must not count against its first time slice.
+/// Returns whether the current guest has used up its CPU time slice and must yield. Called from wasmtime's
+/// epoch deadline callback. The check uses thread CPU time, because epochs also advance while a guest waits,
+/// and waiting must not count against its first time slice.
 pub(crate) fn should_yield() -> bool {
     let is_used_up = SLICE_END.get().is_none_or(|end| thread_cpu_time() >= end);
     SLICE_USED_UP.set(is_used_up);

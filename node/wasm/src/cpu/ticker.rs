@@ -10,7 +10,7 @@ use wasmtime::{Engine, EngineWeak};
 
 /// Number of consecutive ticks without a running guest after which the ticker thread parks. The delay exists
 /// because waking the thread costs a system call, which a busy node should not pay on every request.
-const IDLE_TICKS_BEFORE_SLEEP: u32 = 200;
+const IDLE_TICKS_BEFORE_PARKING: u32 = 200;
 
 /// A background thread that advances wasmtime's epoch while any guest is running.
 pub(crate) struct EpochTicker {
@@ -39,10 +39,10 @@ impl EpochTicker {
                 let mut idle_ticks = 0;
                 while !shared.is_stopping.load(SeqCst) {
                     thread::sleep(limit::EPOCH_STEP);
-                    shared.tick();
+                    shared.advance_epochs();
                     idle_ticks =
                         if shared.running_guest_count.load(SeqCst) == 0 { idle_ticks + 1 } else { 0 };
-                    if idle_ticks >= IDLE_TICKS_BEFORE_SLEEP {
+                    if idle_ticks >= IDLE_TICKS_BEFORE_PARKING {
                         shared.park_while_idle();
                         idle_ticks = 0;
                     }
@@ -79,7 +79,7 @@ impl EpochTicker {
 }
 
 impl TickerState {
-    fn tick(&self) {
+    fn advance_epochs(&self) {
         let engines = self.engines.lock().unwrap_or_else(PoisonError::into_inner);
         for engine in engines.iter().filter_map(EngineWeak::upgrade) {
             engine.increment_epoch();

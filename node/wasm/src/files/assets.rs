@@ -1,8 +1,8 @@
 //! Assets: files bundled with a component in a custom section after its code. They are hashed, signed and
 //! distributed with the component, and the code is compiled without them.
 
-use super::space::{AsyncTempDir, FileSpace, copy_dir, has_free_space};
-use crate::component::outline::{ASSETS_SECTION_NAME, AssetsLocation, ComponentOutline};
+use super::space::{BackgroundDeletedTempDir, FileSpace, copy_dir, has_free_space};
+use crate::component::outline::{ASSETS_SECTION_NAME, AssetsLocation, ComponentSummary};
 use crate::limit;
 use minicbor::Decoder;
 use minicbor::bytes::{ByteSlice, ByteVec};
@@ -50,8 +50,8 @@ pub fn pack_files(
     if files.len() > limit::ASSETS_MAX {
         return Err(AssetsError::TooMany { files: files.len() });
     }
-    let existing = ComponentOutline::parse(component).ok().and_then(|outline| outline.assets);
-    let code = existing.map_or(component, |assets| &component[..assets.code_len]);
+    let existing = ComponentSummary::parse(component).ok().and_then(|outline| outline.assets);
+    let code = existing.map_or(component, |assets| &component[..assets.len_without_assets]);
     let files: BTreeMap<_, _> =
         files.into_iter().map(|(path, bytes)| (path, bytes.map(ByteVec::from))).collect();
     let packed = wire::encode(&files);
@@ -78,7 +78,7 @@ pub fn pack_files(
     Ok(output)
 }
 
-/// A component together with the location of its packed assets.
+/// A component's bytes, together with the location of the asset files that are embedded in them.
 #[derive(Clone)]
 pub(crate) struct PackedAssets {
     component: orbweave_trust::Component,
@@ -92,7 +92,7 @@ impl PackedAssets {
 
     /// Returns the component's bytes without the assets.
     pub(crate) fn bytes_without_assets(&self) -> &[u8] {
-        &self.component.bytes()[..self.location.code_len]
+        &self.component.bytes()[..self.location.len_without_assets]
     }
 
     pub(super) fn component_hash(&self) -> Hash {
@@ -134,7 +134,7 @@ fn unpack_assets(bytes: &[u8], to: &Path) -> io::Result<()> {
 
 /// Assets unpacked on disk. They are kept as long as a replica uses them.
 #[derive(Default)]
-pub(crate) struct UnpackedAssets(OnceCell<AsyncTempDir>);
+pub(crate) struct UnpackedAssets(OnceCell<BackgroundDeletedTempDir>);
 
 impl UnpackedAssets {
     /// Unpacks the assets, unless they are already unpacked.
@@ -146,8 +146,8 @@ impl UnpackedAssets {
         self.0.get_or_try_init(dir).await.map(drop)
     }
 
-    /// Returns the guest path and host path of the directory to mount for `path`. For a file, this is its
-    /// parent directory.
+    /// Returns the guest path and host path of the directory to mount for the asset at `path`. If the asset
+    /// is a file, its parent directory is mounted.
     pub(super) fn find_mount<'p>(&self, path: &'p str) -> Option<(&'p str, PathBuf)> {
         let host_path = self.host_path(path)?;
         if host_path.is_dir() {
@@ -188,8 +188,8 @@ mod tests {
         let packed =
             pack_files(COMPONENT, files(&[("a/b.txt", Some(&long)), ("a/empty", None), ("c", Some(""))]))
                 .unwrap();
-        let assets = ComponentOutline::parse(&packed).unwrap().assets.unwrap();
-        assert_eq!(&packed[..assets.code_len], COMPONENT);
+        let assets = ComponentSummary::parse(&packed).unwrap().assets.unwrap();
+        assert_eq!(&packed[..assets.len_without_assets], COMPONENT);
         let dir = tempfile::tempdir().unwrap();
         unpack_assets(&packed[assets.byte_range], dir.path()).unwrap();
         assert_eq!(fs::read_to_string(dir.path().join("a/b.txt")).unwrap(), long);
@@ -197,7 +197,7 @@ mod tests {
         // Packing again replaces the existing assets.
         let one = files(&[("c", Some("new"))]);
         assert_eq!(pack_files(&packed, one.clone()), pack_files(COMPONENT, one));
-        assert!(ComponentOutline::parse(COMPONENT).unwrap().assets.is_none());
+        assert!(ComponentSummary::parse(COMPONENT).unwrap().assets.is_none());
     }
 
     #[test]

@@ -46,7 +46,7 @@ impl OpenFileTracker {
     }
 
     /// Returns the tracked files that are still open.
-    pub(super) fn live_files(&self) -> Vec<Arc<File>> {
+    pub(super) fn open_files(&self) -> Vec<Arc<File>> {
         let files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         files.iter().filter_map(Weak::upgrade).collect()
     }
@@ -70,7 +70,7 @@ mod tests {
         let child = OpenFileTracker::with_parent(&parent);
         let held = [file(), file(), file()];
         assert_eq!(held.each_ref().map(|file| child.try_track(file)), [true, true, false]);
-        assert_eq!(child.live_files().len(), 2);
+        assert_eq!(child.open_files().len(), 2);
         drop(held);
         assert!(child.try_track(&file()), "closed files must not count");
         let held: Vec<_> = (0..8).map(|_| file()).collect();

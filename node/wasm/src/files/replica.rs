@@ -19,14 +19,14 @@ pub(crate) struct ReplicaFiles {
     packed_assets: StdMutex<Option<PackedAssets>>,
     unpacked_assets: OnceCell<Option<Arc<UnpackedAssets>>>,
     /// The mounted directories that the replica's instances share.
-    shared_dirs: Mutex<Option<Arc<MountedDirs>>>,
+    dirs_shared_by_instances: Mutex<Option<Arc<MountedDirs>>>,
 }
 
 /// The opened directories that a guest can access.
 pub(crate) struct MountedDirs {
     mounts: Arc<Mounts>,
     pub dirs_by_guest_path: Vec<(String, Dir)>,
-    pub scratch: Option<Arc<ScratchDirs>>,
+    pub scratch_dirs: Option<Arc<ScratchDirs>>,
     pub open_files: Arc<OpenFileTracker>,
 }
 
@@ -47,7 +47,7 @@ impl ReplicaFiles {
         if is_program || mounts.is_empty() {
             return MountedDirs::open(space, mounts, assets, None).await;
         }
-        let mut shared = self.shared_dirs.lock().await;
+        let mut shared = self.dirs_shared_by_instances.lock().await;
         if let Some(mounted) = shared.as_ref().filter(|mounted| Arc::ptr_eq(&mounted.mounts, &mounts)) {
             return Ok(Arc::clone(mounted));
         }
@@ -101,7 +101,7 @@ impl MountedDirs {
         );
         let (mut dirs, mut scratch) = (Vec::new(), None);
         if !mounts.scratch.is_empty() {
-            let known = previous.and_then(|mounted| mounted.scratch.clone());
+            let known = previous.and_then(|mounted| mounted.scratch_dirs.clone());
             let is_new = known.is_none();
             let own = known.map_or_else(|| ScratchDirs::new(space, &open).map(Arc::new), Ok)?;
             own.set_size_limit(mounts.scratch_bytes_max);
@@ -120,6 +120,6 @@ impl MountedDirs {
                 dirs.push((path.to_owned(), open_guest_dir(&host_path, FsPerms::ReadOnly)?));
             }
         }
-        Ok(Self { mounts, dirs_by_guest_path: dirs, scratch, open_files: open })
+        Ok(Self { mounts, dirs_by_guest_path: dirs, scratch_dirs: scratch, open_files: open })
     }
 }

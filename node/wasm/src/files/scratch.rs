@@ -6,7 +6,7 @@
 
 use super::assets::UnpackedAssets;
 use super::open::{OpenFileTracker, open_guest_dir};
-use super::space::{AsyncTempDir, FileSpace, has_free_space};
+use super::space::{BackgroundDeletedTempDir, FileSpace, has_free_space};
 use crate::limit;
 use bytes::Bytes;
 use rustix::fs::fstatvfs;
@@ -27,34 +27,36 @@ use wasmtime_wasi::filesystem::Dir;
 const BLOCK_BYTES: u64 = 4096;
 /// The unit of `st_blocks`.
 const SECTOR_BYTES: u64 = 512;
-/// Timeout for acquiring the exclusive lock that is needed to recount scratch usage. It limits how long other
-/// guests are blocked by a guest that holds a `ChangePermit` but is not being polled.
-const RECOUNT_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for acquiring the exclusive lock for recounting the disk usage of scratch directories. A guest can
+/// hold a `ScratchWritePermit` while it is not being polled; the timeout limits how long that blocks other
+/// guests.
+const USAGE_RECOUNT_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The scratch directories of one replica, or of one run of a program.
 pub(crate) struct ScratchDirs {
     space: Arc<FileSpace>,
     /// The host directory that contains the scratch directories. Guests are given only its subdirectories, so
     /// they cannot redirect the paths that the host uses.
-    root: AsyncTempDir,
+    root: BackgroundDeletedTempDir,
     dirs_by_guest_path: Mutex<BTreeMap<String, Dir>>,
     usage: Mutex<ScratchUsage>,
     open_files: Arc<OpenFileTracker>,
     /// A lock that excludes changes while disk usage is recounted. Changes hold it in shared mode, and a
     /// recount holds it exclusively.
-    recount_lock: Arc<RwLock<()>>,
+    usage_recount_lock: Arc<RwLock<()>>,
 }
 
-/// An upper bound on the space in use, together with the size limit.
+/// The estimated disk usage of scratch directories, and their size limit. The estimate is never lower than
+/// the actual usage.
 #[derive(Debug, Clone, Copy, Default)]
 struct ScratchUsage {
-    bytes: u64,
+    estimated_used_bytes: u64,
     entry_count: u64,
     bytes_max: u64,
 }
 
 /// A permit to change a scratch directory, held until the change is complete.
-pub(crate) type ChangePermit = OwnedRwLockReadGuard<()>;
+pub(crate) type ScratchWritePermit = OwnedRwLockReadGuard<()>;
 
 impl ScratchDirs {
     /// Creates an empty scratch space. `open` tracks its open files.
@@ -65,7 +67,7 @@ impl ScratchDirs {
             dirs_by_guest_path: Mutex::default(),
             usage: Mutex::default(),
             open_files: Arc::clone(open),
-            recount_lock: Arc::default(),
+            usage_recount_lock: Arc::default(),
         })
     }
 
@@ -94,7 +96,7 @@ impl ScratchDirs {
     /// Checks that the copied assets fit within the size limit.
     pub(super) fn check_assets_fit(&self) -> io::Result<()> {
         self.recount_usage();
-        let ScratchUsage { bytes, bytes_max, .. } = *self.lock_usage();
+        let ScratchUsage { estimated_used_bytes: bytes, bytes_max, .. } = *self.lock_usage();
         if bytes <= bytes_max {
             return Ok(());
         }
@@ -106,22 +108,27 @@ impl ScratchDirs {
 
     /// Reserves space for `bytes` more bytes and `entries` more directory entries. Fails with `ENOSPC` if
     /// they do not fit.
-    pub(crate) async fn reserve(self: &Arc<Self>, bytes: u64, entries: u64) -> io::Result<ChangePermit> {
-        let permit = Arc::clone(&self.recount_lock).read_owned().await;
-        if self.try_reserve(bytes, entries) {
+    pub(crate) async fn reserve_space(
+        self: &Arc<Self>,
+        bytes: u64,
+        entries: u64,
+    ) -> io::Result<ScratchWritePermit> {
+        let permit = Arc::clone(&self.usage_recount_lock).read_owned().await;
+        if self.try_reserve_space(bytes, entries) {
             return Ok(permit);
         }
         drop(permit);
-        let exclusive = timeout(RECOUNT_LOCK_TIMEOUT, Arc::clone(&self.recount_lock).write_owned()).await;
+        let exclusive =
+            timeout(USAGE_RECOUNT_LOCK_TIMEOUT, Arc::clone(&self.usage_recount_lock).write_owned()).await;
         let exclusive = exclusive.map_err(|_| Errno::NOSPC)?;
         // Another task may have recounted in the meantime.
-        if self.try_reserve(bytes, entries) {
+        if self.try_reserve_space(bytes, entries) {
             return Ok(exclusive.downgrade());
         }
         let this = Arc::clone(self);
         let counted = spawn_blocking(move || {
             this.recount_usage();
-            this.try_reserve(bytes, entries).then_some(exclusive)
+            this.try_reserve_space(bytes, entries).then_some(exclusive)
         });
         counted.await?.map(|exclusive| exclusive.downgrade()).ok_or_else(|| Errno::NOSPC.into())
     }
@@ -134,7 +141,7 @@ impl ScratchDirs {
         offset: Option<u64>,
         bytes: Bytes,
     ) -> io::Result<()> {
-        let permit = self.reserve(worst_case_disk_bytes(offset, bytes.len()), 0).await?;
+        let permit = self.reserve_space(worst_case_disk_bytes(offset, bytes.len()), 0).await?;
         let write = move || {
             let _permit = permit;
             if !has_free_space(fstatvfs(&file), bytes.len() as u64)? {
@@ -145,16 +152,17 @@ impl ScratchDirs {
         spawn_blocking(write).await?
     }
 
-    fn try_reserve(&self, bytes: u64, entries: u64) -> bool {
+    fn try_reserve_space(&self, bytes: u64, entries: u64) -> bool {
         let mut used = self.lock_usage();
         let updated = ScratchUsage {
-            bytes: used.bytes.saturating_add(bytes),
+            estimated_used_bytes: used.estimated_used_bytes.saturating_add(bytes),
             entry_count: used.entry_count.saturating_add(entries),
             ..*used
         };
         let adds = bytes > 0 || entries > 0;
-        let fits = updated.bytes <= updated.bytes_max && updated.entry_count <= limit::SCRATCH_FILES_MAX;
-        if adds && !(fits && self.space.try_reserve(bytes)) {
+        let fits = updated.estimated_used_bytes <= updated.bytes_max
+            && updated.entry_count <= limit::SCRATCH_FILES_MAX;
+        if adds && !(fits && self.space.try_reserve_scratch_space(bytes)) {
             return false;
         }
         *used = updated;
@@ -184,14 +192,14 @@ impl ScratchDirs {
                 }
             }
         }
-        for metadata in self.open_files.live_files().iter().filter_map(|file| file.metadata().ok()) {
+        for metadata in self.open_files.open_files().iter().filter_map(|file| file.metadata().ok()) {
             if metadata.nlink() == 0 {
                 add(&metadata);
             }
         }
         let mut used = self.lock_usage();
-        self.space.adjust_usage(used.bytes, bytes);
-        (used.bytes, used.entry_count) = (bytes, entries);
+        self.space.correct_scratch_usage(used.estimated_used_bytes, bytes);
+        (used.estimated_used_bytes, used.entry_count) = (bytes, entries);
     }
 
     fn lock_usage(&self) -> MutexGuard<'_, ScratchUsage> {
@@ -201,7 +209,7 @@ impl ScratchDirs {
 
 impl Drop for ScratchDirs {
     fn drop(&mut self) {
-        self.space.adjust_usage(self.lock_usage().bytes, 0);
+        self.space.correct_scratch_usage(self.lock_usage().estimated_used_bytes, 0);
     }
 }
 
@@ -282,9 +290,9 @@ mod tests {
     #[tokio::test]
     async fn held_permit_makes_a_recount_fail_instead_of_blocking() {
         let (_temp, scratch, _) = scratch(u64::MAX);
-        let held_permit = scratch.reserve(0, 0).await.unwrap();
-        assert!(is_full(scratch.reserve(2 * SIZE_LIMIT, 0).await.map(drop)));
-        drop(scratch.reserve(SIZE_LIMIT / 2, 0).await.unwrap());
+        let held_permit = scratch.reserve_space(0, 0).await.unwrap();
+        assert!(is_full(scratch.reserve_space(2 * SIZE_LIMIT, 0).await.map(drop)));
+        drop(scratch.reserve_space(SIZE_LIMIT / 2, 0).await.unwrap());
         drop(held_permit);
     }
 
@@ -292,16 +300,19 @@ mod tests {
     async fn entry_count_and_node_wide_size_are_limited() {
         let (_temp, scratch, dir) = scratch(SIZE_LIMIT / 2);
         for _ in 0..limit::SCRATCH_FILES_MAX - 1 {
-            drop(scratch.reserve(0, 1).await.unwrap());
+            drop(scratch.reserve_space(0, 1).await.unwrap());
         }
         // The entries were reserved but never created, so a recount releases them.
-        drop(scratch.reserve(0, 2).await.unwrap());
+        drop(scratch.reserve_space(0, 2).await.unwrap());
         assert!(scratch.lock_usage().entry_count < 10, "{:?}", scratch.lock_usage());
         let file = Arc::new(File::create_new(dir.join("a")).unwrap());
         assert!(is_full(write(&scratch, &file, None, 600_000).await));
         write(&scratch, &file, None, 400_000).await.unwrap();
         let space = Arc::clone(&scratch.space);
         drop(scratch);
-        assert!(space.try_reserve(SIZE_LIMIT / 2), "a dropped scratch space must release its reservation");
+        assert!(
+            space.try_reserve_scratch_space(SIZE_LIMIT / 2),
+            "a dropped scratch space must release its reservation"
+        );
     }
 }

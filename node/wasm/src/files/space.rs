@@ -25,12 +25,12 @@ pub struct FileSpace {
 
 /// Current and maximum total size of all scratch directories.
 struct TotalScratchUsage {
-    bytes: u64,
+    used_bytes: u64,
     bytes_max: u64,
 }
 
 /// A temporary directory that is removed on drop, on a blocking thread so that async tasks are not delayed.
-pub(super) struct AsyncTempDir(Option<TempDir>);
+pub(super) struct BackgroundDeletedTempDir(Option<TempDir>);
 
 impl FileSpace {
     /// Creates a file space in `root`, which no other process may use at the same time. Files left there by a
@@ -50,15 +50,18 @@ impl FileSpace {
             usize::try_from(process_limit / 4).unwrap_or(usize::MAX).min(limit::FILES_OPEN_MAX);
         Self {
             root,
-            scratch_usage: Mutex::new(TotalScratchUsage { bytes: 0, bytes_max: scratch_bytes_max }),
+            scratch_usage: Mutex::new(TotalScratchUsage { used_bytes: 0, bytes_max: scratch_bytes_max }),
             assets_by_component: Mutex::default(),
             open_files: Arc::new(OpenFileTracker::new(open_files_max)),
         }
     }
 
-    pub(super) fn create_dir(&self, prefix: &str) -> io::Result<AsyncTempDir> {
+    pub(super) fn create_dir(&self, prefix: &str) -> io::Result<BackgroundDeletedTempDir> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.root)?;
-        tempfile::Builder::new().prefix(prefix).tempdir_in(&self.root).map(|dir| AsyncTempDir(Some(dir)))
+        tempfile::Builder::new()
+            .prefix(prefix)
+            .tempdir_in(&self.root)
+            .map(|dir| BackgroundDeletedTempDir(Some(dir)))
     }
 
     /// Unpacks a component's assets once for all of its replicas on this node.
@@ -79,31 +82,31 @@ impl FileSpace {
     }
 
     /// Reserves `bytes` of scratch space. Returns `false` if that would exceed the limit.
-    pub(super) fn try_reserve(&self, bytes: u64) -> bool {
+    pub(super) fn try_reserve_scratch_space(&self, bytes: u64) -> bool {
         let mut usage = self.scratch_usage.lock().unwrap_or_else(PoisonError::into_inner);
-        let new_total = usage.bytes.saturating_add(bytes);
+        let new_total = usage.used_bytes.saturating_add(bytes);
         let fits = new_total <= usage.bytes_max;
         if fits {
-            usage.bytes = new_total;
+            usage.used_bytes = new_total;
         }
         fits
     }
 
     /// Corrects the total scratch usage: subtracts `estimated_bytes`, which were reserved earlier, and adds
     /// the actual size `bytes`.
-    pub(super) fn adjust_usage(&self, estimated_bytes: u64, bytes: u64) {
+    pub(super) fn correct_scratch_usage(&self, estimated_bytes: u64, bytes: u64) {
         let mut usage = self.scratch_usage.lock().unwrap_or_else(PoisonError::into_inner);
-        usage.bytes = usage.bytes.saturating_sub(estimated_bytes).saturating_add(bytes);
+        usage.used_bytes = usage.used_bytes.saturating_sub(estimated_bytes).saturating_add(bytes);
     }
 }
 
-impl AsyncTempDir {
+impl BackgroundDeletedTempDir {
     pub(super) fn path(&self) -> &Path {
         self.0.as_ref().map_or(Path::new(""), TempDir::path)
     }
 }
 
-impl Drop for AsyncTempDir {
+impl Drop for BackgroundDeletedTempDir {
     fn drop(&mut self) {
         let dir = self.0.take();
         match tokio::runtime::Handle::try_current() {
@@ -113,7 +116,8 @@ impl Drop for AsyncTempDir {
     }
 }
 
-/// Returns whether the disk has space for `bytes` in addition to the reserve for the node's own writes.
+/// Returns whether `bytes` can be written to the disk while leaving the minimum free space that is reserved
+/// for the node itself.
 pub(super) fn has_free_space(disk: rustix::io::Result<StatVfs>, bytes: u64) -> io::Result<bool> {
     let disk = disk?;
     let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);

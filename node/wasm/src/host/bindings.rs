@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// Implementations of a component's imports that the host does not provide itself.
 #[derive(Clone, Default)]
 pub struct Surroundings<'a> {
-    /// Links to other workloads, by import.
+    /// The links that connect the component's imports to other workloads.
     pub links: &'a [Link],
     /// The component's slot store (the data of a replica of exclusive work), if it has one.
     pub data: Option<Arc<dyn Data>>,
@@ -20,7 +20,7 @@ pub struct Surroundings<'a> {
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct HostBindings<'a> {
-    /// Links to other workloads, by import.
+    /// The links that connect the component's imports to other workloads.
     pub links: &'a [Link],
     /// The component's slot store (the data of a replica of exclusive work), if it has one.
     pub data: Option<Arc<dyn Data>>,

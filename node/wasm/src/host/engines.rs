@@ -13,15 +13,15 @@ use std::sync::OnceLock;
 use wasmtime::Engine;
 use wasmtime::component::Linker;
 
-/// A node's two engines: one with and one without support for concurrent tasks.
+/// A node's two wasmtime engines: one with and one without support for concurrent component tasks.
 pub(crate) struct Engines {
-    non_concurrent: LinkedEngine,
-    concurrent: OnceLock<Result<LinkedEngine, String>>,
+    non_concurrent_engine: EngineWithLinker,
+    concurrent_engine: OnceLock<Result<EngineWithLinker, String>>,
     instances_max: u32,
 }
 
 /// An engine with its linker and compatibility hash.
-pub(crate) struct LinkedEngine {
+pub(crate) struct EngineWithLinker {
     pub(crate) engine: Engine,
     pub(crate) linker: Linker<InstanceState>,
     /// Hash of the engine settings that compiled code must match to be loaded.
@@ -31,8 +31,8 @@ pub(crate) struct LinkedEngine {
 impl Engines {
     pub(crate) fn new(instances_max: u32) -> wasmtime::Result<Self> {
         Ok(Self {
-            non_concurrent: LinkedEngine::new(instances_max, false)?,
-            concurrent: OnceLock::new(),
+            non_concurrent_engine: EngineWithLinker::new(instances_max, false)?,
+            concurrent_engine: OnceLock::new(),
             instances_max,
         })
     }
@@ -43,12 +43,12 @@ impl Engines {
         &self,
         concurrent: bool,
         ticker: &EpochTicker,
-    ) -> Result<&LinkedEngine, String> {
+    ) -> Result<&EngineWithLinker, String> {
         if !concurrent {
-            return Ok(&self.non_concurrent);
+            return Ok(&self.non_concurrent_engine);
         }
-        let result = self.concurrent.get_or_init(|| {
-            let host = LinkedEngine::new(self.instances_max, true)
+        let result = self.concurrent_engine.get_or_init(|| {
+            let host = EngineWithLinker::new(self.instances_max, true)
                 .map_err(|e| format!("cannot start the engine for concurrent components: {e:#}"))?;
             ticker.add_engine(&host.engine);
             Ok(host)
@@ -56,12 +56,12 @@ impl Engines {
         result.as_ref().map_err(Clone::clone)
     }
 
-    pub(crate) fn non_concurrent(&self) -> &LinkedEngine {
-        &self.non_concurrent
+    pub(crate) fn non_concurrent_engine(&self) -> &EngineWithLinker {
+        &self.non_concurrent_engine
     }
 }
 
-impl LinkedEngine {
+impl EngineWithLinker {
     fn new(instances_max: u32, concurrent: bool) -> wasmtime::Result<Self> {
         let engine = engine::create_execution_engine(instances_max, concurrent)?;
         Ok(Self {

@@ -4,8 +4,8 @@ pub(crate) mod p2;
 pub(crate) mod p3;
 pub(crate) mod writer;
 
-use crate::files::scratch::{ChangePermit, ScratchDirs};
-use crate::instance::files::{InstanceFiles, TrackedResources};
+use crate::files::scratch::{ScratchDirs, ScratchWritePermit};
+use crate::instance::files::{InstanceFiles, ResourceCountLimiter};
 use crate::instance::state::InstanceState;
 use rustix::io::Errno;
 use std::fs::File;
@@ -58,7 +58,7 @@ impl InstanceState {
             Descriptor::Dir(dir) => dir.perms,
         };
         let files = files.as_ref().filter(|_| perms == FsPerms::ReadWrite);
-        Ok(files.and_then(|files| files.mounted_dirs.scratch.clone()))
+        Ok(files.and_then(|files| files.mounted_dirs.scratch_dirs.clone()))
     }
 
     /// Returns the writable file behind `descriptor` and the scratch space that contains it.
@@ -98,7 +98,7 @@ impl InstanceState {
     fn track_stream<T: Send + 'static>(
         &mut self,
         stream: Resource<T>,
-        kind: fn(&mut InstanceFiles) -> &mut TrackedResources<T>,
+        kind: fn(&mut InstanceFiles) -> &mut ResourceCountLimiter<T>,
         max: usize,
     ) -> Result<io::Result<Resource<T>>> {
         let (table, files) = self.table_and_files();
@@ -112,12 +112,12 @@ impl InstanceState {
 
 /// Reserves capacity for `entries` new directory entries. Returns no permit if `scratch` is `None`, because a
 /// read-only directory cannot change.
-async fn reserve_entries(
+async fn reserve_dir_entries(
     scratch: Option<Arc<ScratchDirs>>,
     entries: u64,
-) -> io::Result<Option<ChangePermit>> {
+) -> io::Result<Option<ScratchWritePermit>> {
     match scratch {
-        Some(scratch) => scratch.reserve(0, entries).await.map(Some),
+        Some(scratch) => scratch.reserve_space(0, entries).await.map(Some),
         None => Ok(None),
     }
 }

@@ -51,7 +51,9 @@ impl InstanceState {
         let name = if name.is_empty() { DEFAULT_STORE_NAME } else { name };
         let slot_store = service.slot_store.as_ref().filter(|_| name == DEFAULT_STORE_NAME);
         let store = match slot_store {
-            Some(data) => Some(Arc::new(SlotStoreAdapter::new(data, &service.swap_lock)) as Arc<dyn Store>),
+            Some(data) => {
+                Some(Arc::new(SlotStoreAdapter::new(data, &service.compare_and_swap_lock)) as Arc<dyn Store>)
+            }
             None => {
                 let (opened, providers) = self.backends_and_providers();
                 opened.get_or_open_store(providers, name)
@@ -78,7 +80,7 @@ impl InstanceState {
         Ok(store.get(vec![key], timeout).await?.pop().flatten())
     }
 
-    async fn read_keys_with_values(
+    async fn read_keys_with_optional_values(
         &mut self,
         bucket: &Resource<Bucket>,
         keys: Vec<String>,
@@ -93,7 +95,7 @@ impl InstanceState {
         bucket: &Resource<Bucket>,
         keys: Vec<String>,
     ) -> StoreResult<Vec<Option<(String, Vec<u8>)>>> {
-        let pairs = self.read_keys_with_values(bucket, keys).await?;
+        let pairs = self.read_keys_with_optional_values(bucket, keys).await?;
         Ok(pairs.into_iter().map(|(key, value)| Some((key, value?))).collect())
     }
 

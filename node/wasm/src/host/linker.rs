@@ -31,7 +31,7 @@ pub(crate) fn build_linker(engine: &Engine, concurrent: bool) -> Result<Linker<I
         wasmtime_wasi_http::p3::add_to_linker(l)?;
     }
     response_body::add_to_linker(l)?;
-    sockets::link_with_limits(l, concurrent)?;
+    sockets::link_socket_functions_with_limits(l, concurrent)?;
     filesystem::add_to_linker(l, concurrent)?;
     config::add_to_linker(l)?;
     logging::add_to_linker(l)?;
@@ -41,8 +41,8 @@ pub(crate) fn build_linker(engine: &Engine, concurrent: bool) -> Result<Linker<I
     Ok(linker)
 }
 
-/// Returns whether `bindings` has a provider for the missing capability.
-fn is_provided(lacks: &Lacking, bindings: &HostBindings<'_>) -> bool {
+/// Returns whether `bindings` provides the capability that `lacks` describes.
+fn is_capability_provided(lacks: &Lacking, bindings: &HostBindings<'_>) -> bool {
     match lacks {
         Lacking::Topics => bindings.messaging.is_some(),
         Lacking::Config => bindings.providers.config.is_some(),
@@ -57,7 +57,7 @@ pub(crate) fn describe_missing_imports(imports: &[Import], bindings: &HostBindin
     let linked = || bindings.links.iter().map(|link| link.import.as_str());
     let unmet = imports.iter().filter_map(UnmetImport::from_import);
     let mut missing: Vec<_> = unmet
-        .filter(|import| !is_provided(&import.lacks, bindings))
+        .filter(|import| !is_capability_provided(&import.lacks, bindings))
         .filter(|import| !import.is_answered(linked(), bindings.data.is_some()))
         .map(|import| import.to_string())
         .collect();

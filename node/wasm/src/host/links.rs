@@ -14,7 +14,7 @@ use wasmtime::component::{Component, Linker, LinkerInstance, Type, Val};
 use wasmtime::{Engine, Error, Result};
 
 /// Minimum time that must remain before the deadline for a call to a linked workload to be attempted.
-const CALL_TIMEOUT_MIN: Duration = Duration::from_millis(1);
+const LINKED_CALL_TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
 /// A future for the result of a call to a linked workload: the encoded results, or an error message.
 pub type Answered = Pin<Box<dyn Future<Output = std::result::Result<Vec<u8>, String>> + Send>>;
@@ -52,7 +52,7 @@ pub(crate) fn find_link<'l>(links: &'l [Link], import: &str) -> Option<&'l Link>
 }
 
 /// Returns a copy of the `granted` linker, extended with the component's linked imports.
-pub(crate) fn extend_linker(
+pub(crate) fn linker_with_linked_imports(
     granted: &Linker<InstanceState>,
     component: &Component,
     engine: &Engine,
@@ -95,7 +95,7 @@ fn link_interface(
         let handler = Arc::clone(&link.answer);
         if ty.async_() {
             // The guest's other tasks keep running during the call.
-            let handler = Arc::new(SpawnedHandler(handler));
+            let handler = Arc::new(TaskSpawningHandler(handler));
             linker.func_new_concurrent(name, move |store, ty, params, results| {
                 let (handler, function) = (Arc::clone(&handler), function.clone());
                 let timeout = store.with(|mut store| outbound_timeout(store.get()));
@@ -116,12 +116,12 @@ fn link_interface(
     Ok(())
 }
 
-/// A wrapper that runs each call to a linked workload in a separate task. This is needed because an async
-/// import is polled inside its guest's event loop, the callee may be another guest, and wasmtime panics if
-/// event loops are nested.
-struct SpawnedHandler(Arc<dyn Answer>);
+/// A wrapper that runs each call to a linked workload in a separate task. An async import is polled inside
+/// its guest's event loop, and the callee may be another guest. Without the separate task the two event loops
+/// would be nested, which makes wasmtime panic.
+struct TaskSpawningHandler(Arc<dyn Answer>);
 
-impl Answer for SpawnedHandler {
+impl Answer for TaskSpawningHandler {
     fn call(&self, function: String, params: Vec<u8>, within: Duration) -> Answered {
         let answer = Arc::clone(&self.0);
         Box::pin(async move {
@@ -150,7 +150,7 @@ async fn call_linked_function(
         codec::encode(value, &ty, &mut bytes)?;
     }
     let types: Vec<Type> = ty.results().collect();
-    let response = if timeout < CALL_TIMEOUT_MIN {
+    let response = if timeout < LINKED_CALL_TIMEOUT_MIN {
         Err("no time is left before the deadline".to_owned())
     } else {
         handler.call(function.clone(), bytes, timeout).await

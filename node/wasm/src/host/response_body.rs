@@ -27,7 +27,7 @@ fn open_body(
     (response,): (Resource<HostOutgoingResponse>,),
 ) -> Result<(OpenBodyResult,)> {
     let state = store.data_mut();
-    let handover = state.response_handover().cloned();
+    let handover = state.pending_response().cloned();
     let mut http = state.http();
     let borrowed = Resource::<HostOutgoingResponse>::new_borrow(response.rep());
     let opened = http.body(response)?;

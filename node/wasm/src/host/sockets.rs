@@ -25,7 +25,10 @@ use wasmtime_wasi::p3::sockets::SocketError;
 use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsCtx, WasiSocketsCtxView, WasiSocketsView};
 
 /// Overrides the already linked socket functions, so that each new socket counts against the limits.
-pub(crate) fn link_with_limits(linker: &mut Linker<InstanceState>, concurrent: bool) -> Result<()> {
+pub(crate) fn link_socket_functions_with_limits(
+    linker: &mut Linker<InstanceState>,
+    concurrent: bool,
+) -> Result<()> {
     linker.allow_shadowing(true);
     tcp_create_socket::add_to_linker::<_, WasiSockets>(linker, InstanceState::context_for_new_socket)?;
     udp_create_socket::add_to_linker::<_, WasiSockets>(linker, InstanceState::context_for_new_socket)?;

@@ -10,16 +10,16 @@ use std::time::Instant;
 use tokio::sync::{Semaphore, SemaphorePermit, TryAcquireError};
 
 /// Guard that counts a call as outstanding while it is waiting or running.
-pub(crate) struct OutstandingCall {
+pub(crate) struct OutstandingCallGuard {
     service: Arc<ServiceState>,
 }
 
 /// A permit to run one instance. Must outlive the instance's store.
 pub(crate) struct InstancePermit {
-    outstanding_call: OutstandingCall,
+    outstanding_call: OutstandingCallGuard,
 }
 
-impl OutstandingCall {
+impl OutstandingCallGuard {
     /// Registers a call as outstanding, or returns `NoCapacity` if too many calls are already waiting.
     pub(crate) fn new(service: &Arc<ServiceState>) -> Result<Self, CallError> {
         let before = service.outstanding_call_count.fetch_add(1, Relaxed);
@@ -36,7 +36,7 @@ impl OutstandingCall {
         // Forget the permits only once both are held, so that a caller cancelled while waiting leaks neither.
         service_permit.forget();
         pool_permit.forget();
-        service.runtime.ticker.record_guest_start();
+        service.runtime.epoch_ticker.record_guest_start();
         Ok(InstancePermit { outstanding_call: self })
     }
 }
@@ -59,13 +59,13 @@ async fn acquire_before_deadline(
 impl Drop for InstancePermit {
     fn drop(&mut self) {
         let service = &self.outstanding_call.service;
-        service.runtime.ticker.record_guest_exit();
+        service.runtime.epoch_ticker.record_guest_exit();
         service.runtime.instance_permits.add_permits(1);
         service.call_permits.add_permits(1);
     }
 }
 
-impl Drop for OutstandingCall {
+impl Drop for OutstandingCallGuard {
     fn drop(&mut self) {
         self.service.outstanding_call_count.fetch_sub(1, Relaxed);
     }

@@ -12,9 +12,9 @@ use wasmtime_wasi::p2::{DynInputStream, DynOutputStream};
 /// The mounted directories and open file streams of one instance.
 pub(crate) struct InstanceFiles {
     pub mounted_dirs: Arc<MountedDirs>,
-    pub read_streams: TrackedResources<DynInputStream>,
-    pub write_streams: TrackedResources<DynOutputStream>,
-    pub dir_listings: TrackedResources<DirectoryEntryStream>,
+    pub read_streams: ResourceCountLimiter<DynInputStream>,
+    pub write_streams: ResourceCountLimiter<DynOutputStream>,
+    pub dir_listings: ResourceCountLimiter<DirectoryEntryStream>,
     /// Permits for WASI 0.3 directory listings.
     pub p3_listing_permits: Arc<Semaphore>,
 }
@@ -34,9 +34,9 @@ impl InstanceFiles {
 }
 
 /// Tracks the handles of an instance's resources of one type, in order to limit their number.
-pub(crate) struct TrackedResources<T>(Vec<u32>, PhantomData<fn() -> T>);
+pub(crate) struct ResourceCountLimiter<T>(Vec<u32>, PhantomData<fn() -> T>);
 
-impl<T: Send + 'static> TrackedResources<T> {
+impl<T: Send + 'static> ResourceCountLimiter<T> {
     /// Starts tracking `new`. Returns `false` if `max` resources are already live.
     pub(crate) fn try_track(&mut self, table: &ResourceTable, new: &Resource<T>, max: usize) -> bool {
         self.0.retain(|number| table.get(&Resource::<T>::new_borrow(*number)).is_ok());
@@ -46,7 +46,7 @@ impl<T: Send + 'static> TrackedResources<T> {
     }
 }
 
-impl<T> Default for TrackedResources<T> {
+impl<T> Default for ResourceCountLimiter<T> {
     fn default() -> Self {
         Self(Vec::new(), PhantomData)
     }

@@ -19,22 +19,23 @@ use wasmtime_wasi_http::Error;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use wasmtime_wasi_http::p2::types::HostOutgoingResponse;
 
-/// State that a guest and its host share until the guest sets the response.
+/// The state of an HTTP response that a guest has not yet passed to the host with `response-outparam.set`. It
+/// is shared by the guest's instance and the host.
 #[derive(Clone)]
-pub(crate) struct ResponseHandover(Arc<HandoverState>);
+pub(crate) struct PendingResponse(Arc<PendingResponseState>);
 
-struct HandoverState {
+struct PendingResponseState {
     response_deadline: Instant,
     is_head_request: bool,
-    read_ahead: Mutex<BodyReadAhead>,
+    early_body_buffering: Mutex<EarlyBodyBuffering>,
 }
 
-struct BodyReadAhead {
-    is_active: bool,
+struct EarlyBodyBuffering {
+    is_awaiting_response: bool,
     /// Body of the most recently created response.
     body: Option<Arc<Mutex<BufferedBody>>>,
     /// Number of bytes that may still be buffered, across all bodies.
-    remaining_bytes: usize,
+    remaining_buffer_bytes: usize,
 }
 
 /// A response body, and the part of it that was buffered before the response was set.
@@ -44,49 +45,51 @@ struct BufferedBody {
     unread_body: HyperOutgoingBody,
 }
 
-/// Error for a guest that wrote more response body than the host can buffer before calling
-/// `response-outparam.set`.
+/// The error for a guest that wrote too much of a response body before it called `response-outparam.set`.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the guest wrote more than {} MiB of the response body before setting the response: call \
      response-outparam.set first, then write the body",
     limit::EARLY_BODY_BYTES_MAX >> 20
 )]
-struct BodyBeforeResponseTooLarge;
+struct EarlyResponseBodyTooLarge;
 
-impl ResponseHandover {
+impl PendingResponse {
     /// Creates the state for a response that is due at `deadline`. A response to a HEAD request has no body.
     pub(crate) fn new(deadline: Instant, method: &http::Method) -> Self {
-        let reader =
-            BodyReadAhead { is_active: true, body: None, remaining_bytes: limit::EARLY_BODY_BYTES_MAX };
+        let reader = EarlyBodyBuffering {
+            is_awaiting_response: true,
+            body: None,
+            remaining_buffer_bytes: limit::EARLY_BODY_BYTES_MAX,
+        };
         let head_request = *method == http::Method::HEAD;
-        Self(Arc::new(HandoverState {
+        Self(Arc::new(PendingResponseState {
             response_deadline: deadline,
             is_head_request: head_request,
-            read_ahead: Mutex::new(reader),
+            early_body_buffering: Mutex::new(reader),
         }))
     }
 
     /// Returns the deadline for the response, or `None` once the response is set.
     pub(crate) fn response_deadline(&self) -> Option<Instant> {
-        lock(&self.0.read_ahead).is_active.then_some(self.0.response_deadline)
+        lock(&self.0.early_body_buffering).is_awaiting_response.then_some(self.0.response_deadline)
     }
 
-    /// Marks the response as set, which stops buffering. From then on, the receiver of the response reads the
-    /// rest of the body.
+    /// Records that the guest has called `response-outparam.set`, and stops buffering the body. The receiver
+    /// of the response reads the rest of the body.
     pub(crate) fn mark_response_set(&self) {
-        let mut reader = lock(&self.0.read_ahead);
-        (reader.is_active, reader.body) = (false, None);
+        let mut reader = lock(&self.0.early_body_buffering);
+        (reader.is_awaiting_response, reader.body) = (false, None);
     }
 
     /// Polls `guest` to completion, buffering any body that it writes before it sets the response.
-    pub(crate) async fn drive_guest<T>(
+    pub(crate) async fn run_guest_buffering_body<T>(
         &self,
         mut guest: Pin<&mut impl Future<Output = Result<T>>>,
     ) -> Result<T> {
         poll_fn(|cx| match guest.as_mut().poll(cx) {
             // Reading frees buffer space, which wakes the guest.
-            Poll::Pending => match self.read_ahead(cx) {
+            Poll::Pending => match self.buffer_available_body(cx) {
                 Ok(()) => Poll::Pending,
                 Err(error) => Poll::Ready(Err(error.into())),
             },
@@ -95,10 +98,17 @@ impl ResponseHandover {
         .await
     }
 
-    fn read_ahead(&self, cx: &mut Context<'_>) -> std::result::Result<(), BodyBeforeResponseTooLarge> {
-        let mut reader = lock(&self.0.read_ahead);
-        let BodyReadAhead { body: Some(body), remaining_bytes, .. } = &mut *reader else { return Ok(()) };
-        lock(body).read_ahead(cx, remaining_bytes)
+    fn buffer_available_body(
+        &self,
+        cx: &mut Context<'_>,
+    ) -> std::result::Result<(), EarlyResponseBodyTooLarge> {
+        let mut reader = lock(&self.0.early_body_buffering);
+        let EarlyBodyBuffering { body: Some(body), remaining_buffer_bytes: remaining_bytes, .. } =
+            &mut *reader
+        else {
+            return Ok(());
+        };
+        lock(body).buffer_available_data(cx, remaining_bytes)
     }
 
     /// Returns whether the request's method is HEAD.
@@ -107,8 +117,8 @@ impl ResponseHandover {
     }
 
     pub(crate) fn start_buffering(&self, response: &mut HostOutgoingResponse) {
-        let mut reader = lock(&self.0.read_ahead);
-        if let Some(rest) = response.body.take_if(|_| reader.is_active) {
+        let mut reader = lock(&self.0.early_body_buffering);
+        if let Some(rest) = response.body.take_if(|_| reader.is_awaiting_response) {
             let early = Arc::new(Mutex::new(BufferedBody {
                 buffer: BytesMut::new(),
                 error: None,
@@ -127,18 +137,18 @@ pub(crate) fn is_bodiless(head_request: bool, status: StatusCode) -> bool {
 }
 
 impl BufferedBody {
-    fn read_ahead(
+    fn buffer_available_data(
         &mut self,
         cx: &mut Context<'_>,
         remaining_bytes: &mut usize,
-    ) -> std::result::Result<(), BodyBeforeResponseTooLarge> {
+    ) -> std::result::Result<(), EarlyResponseBodyTooLarge> {
         while self.error.is_none()
             && let Poll::Ready(Some(frame)) = Pin::new(&mut self.unread_body).poll_frame(cx)
         {
             match frame.map(Frame::into_data) {
                 Ok(Ok(data)) => {
                     *remaining_bytes =
-                        remaining_bytes.checked_sub(data.len()).ok_or(BodyBeforeResponseTooLarge)?;
+                        remaining_bytes.checked_sub(data.len()).ok_or(EarlyResponseBodyTooLarge)?;
                     self.buffer.extend_from_slice(&data);
                 }
                 // Trailers are not forwarded.

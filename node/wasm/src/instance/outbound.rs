@@ -12,16 +12,17 @@ use wasmtime_wasi_http::{DEFAULT_FORBIDDEN_HEADERS, RequestOptions, WasiHttpHook
 /// The `wasi:http` hooks that send one instance's outgoing requests.
 #[derive(Default)]
 pub(crate) struct OutboundHttp {
-    pub(super) grant: Option<HttpGrant>,
-    /// The extension that identifies this instance to the HTTP client. Created with the first request.
-    caller: Option<Caller>,
+    pub(super) http_access: Option<OutboundHttpAccess>,
+    /// The request extension that identifies this instance to the HTTP client. Created when the instance
+    /// sends its first request.
+    caller_identity: Option<Caller>,
 }
 
-pub(super) struct HttpGrant {
+pub(super) struct OutboundHttpAccess {
     pub client: Arc<dyn HttpClient>,
     pub logs: Arc<ServiceLog>,
-    /// Upper limit for the timeouts of an outgoing request, derived from the time that the guest call had
-    /// left when it last used `wasi:http`.
+    /// Upper limit for the timeouts of an outgoing request. It is recomputed from the call's remaining time
+    /// whenever the guest uses `wasi:http`.
     pub timeout_max: Duration,
 }
 
@@ -45,7 +46,7 @@ impl WasiHttpHooks for OutboundHttp {
         options: Option<RequestOptions>,
         _read: Box<dyn Future<Output = wasmtime_wasi_http::Result<()>> + Send>,
     ) -> Box<dyn Future<Output = SendResult> + Send> {
-        let Some(HttpGrant { client, logs, timeout_max }) = &self.grant else {
+        let Some(OutboundHttpAccess { client, logs, timeout_max }) = &self.http_access else {
             return Box::new(ready(Err(HttpError::HttpRequestDenied)));
         };
         let options = options.unwrap_or_default();
@@ -55,7 +56,7 @@ impl WasiHttpHooks for OutboundHttp {
             first_byte: cap_timeout(options.first_byte_timeout),
             between_bytes: cap_timeout(options.between_bytes_timeout),
         };
-        request.extensions_mut().insert(self.caller.get_or_insert_default().clone());
+        request.extensions_mut().insert(self.caller_identity.get_or_insert_default().clone());
         let (sent, logs) = (client.send(request, timeouts), Arc::clone(logs));
         Box::new(async move {
             match sent.await {

@@ -9,21 +9,21 @@ use tokio::sync::Semaphore;
 pub(crate) struct UploadBudget {
     /// Number of buffered bytes that containers have not read yet.
     pub buffered_bytes: AtomicUsize,
-    pub permits: Arc<Semaphore>,
+    pub concurrent_upload_permits: Arc<Semaphore>,
 }
 
 impl Default for UploadBudget {
     fn default() -> Self {
         let places = Arc::new(Semaphore::new(limit::UPLOADS_AT_ONCE_MAX));
-        Self { buffered_bytes: AtomicUsize::new(0), permits: places }
+        Self { buffered_bytes: AtomicUsize::new(0), concurrent_upload_permits: places }
     }
 }
 
 /// Host memory, in bytes, that an instance's pending compare-and-swap operations hold.
 #[derive(Default)]
-pub(crate) struct PendingSwapBytes(usize);
+pub(crate) struct CompareAndSwapMemoryUsage(usize);
 
-impl PendingSwapBytes {
+impl CompareAndSwapMemoryUsage {
     pub(crate) fn reserve(&mut self, bytes: usize) -> std::result::Result<(), String> {
         let sum = self.0.saturating_add(bytes);
         if sum > limit::SWAPS_BYTES_MAX {
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn pending_swaps_share_one_memory_limit() {
-        let mut swaps = PendingSwapBytes::default();
+        let mut swaps = CompareAndSwapMemoryUsage::default();
         let half = limit::SWAPS_BYTES_MAX / 2;
         swaps.reserve(half).unwrap();
         swaps.reserve(half).unwrap();

@@ -15,19 +15,19 @@ use tokio::time::{Sleep, sleep_until};
 pub(crate) type GuestFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A guest that passed its deadline, or whose service was stopped. Dropping it terminates the guest.
-pub(crate) enum OverdueGuest<T> {
+pub(crate) enum GuestToTerminate<T> {
     /// The guest was waiting on the caller's thread.
-    Inline(#[expect(dead_code, reason = "held to be dropped")] GuestFuture<T>),
+    OnCallerThread(#[expect(dead_code, reason = "held to be dropped")] GuestFuture<T>),
     /// The guest was running on the pool.
     OnPool(#[expect(dead_code, reason = "held to be dropped")] GuestHandle<T>),
 }
 
 /// Total CPU time that a guest may use on the caller's thread before it moves to the fair thread pool.
-const FIRST_SLICE_CPU_TIME: Duration = limit::EPOCH_STEP;
+const CALLER_THREAD_CPU_TIME_MAX: Duration = limit::EPOCH_STEP;
 
-enum InlineOutcome<T> {
+enum CallerThreadOutcome<T> {
     Completed(T),
-    SliceUsedUp,
+    TimeSliceExhausted,
     DeadlinePassed,
 }
 
@@ -37,23 +37,24 @@ pub(crate) async fn run_to_completion<T: Send + 'static>(
     shared: &ServiceState,
     deadline: Instant,
     guest: GuestFuture<T>,
-) -> Result<T, OverdueGuest<T>> {
-    if shared.dispatch_policy.should_start_inline() {
-        start_inline(shared, deadline, guest).await
+) -> Result<T, GuestToTerminate<T>> {
+    if shared.call_thread_policy.should_start_on_caller_thread() {
+        run_starting_on_caller_thread(shared, deadline, guest).await
     } else {
         run_on_pool(shared, deadline, guest).await
     }
 }
 
-/// Runs a guest to completion, with its first slice on the current thread.
-pub(crate) async fn start_inline<T: Send + 'static>(
+/// Runs a guest to completion. The guest starts on the current thread, and moves to the thread pool if it
+/// uses up its first CPU time slice.
+pub(crate) async fn run_starting_on_caller_thread<T: Send + 'static>(
     shared: &ServiceState,
     deadline: Instant,
     mut guest: GuestFuture<T>,
-) -> Result<T, OverdueGuest<T>> {
+) -> Result<T, GuestToTerminate<T>> {
     // Most guests finish on the first poll and need no timer.
     let mut timer: Option<(Pin<Box<Sleep>>, Pin<Box<_>>)> = None;
-    let mut slice = FIRST_SLICE_CPU_TIME;
+    let mut slice = CALLER_THREAD_CPU_TIME_MAX;
     let progress = poll_fn(|cx| {
         SLICE_USED_UP.set(false);
         let slice_end = thread_cpu_time() + slice;
@@ -62,41 +63,41 @@ pub(crate) async fn start_inline<T: Send + 'static>(
         let polled = guest.as_mut().poll(cx);
         SLICE_END.set(caller_slice_end);
         if let Poll::Ready(output) = polled {
-            return Poll::Ready(InlineOutcome::Completed(output));
+            return Poll::Ready(CallerThreadOutcome::Completed(output));
         }
         if SLICE_USED_UP.take() {
-            return Poll::Ready(InlineOutcome::SliceUsedUp);
+            return Poll::Ready(CallerThreadOutcome::TimeSliceExhausted);
         }
         slice = slice_end.saturating_sub(thread_cpu_time());
         let (timer, end) = timer.get_or_insert_with(|| {
             (Box::pin(sleep_until(deadline.into())), Box::pin(shared.wait_for_stop()))
         });
         let is_expired = timer.as_mut().poll(cx).is_ready() || end.as_mut().poll(cx).is_ready();
-        if is_expired { Poll::Ready(InlineOutcome::DeadlinePassed) } else { Poll::Pending }
+        if is_expired { Poll::Ready(CallerThreadOutcome::DeadlinePassed) } else { Poll::Pending }
     })
     .await;
     match progress {
-        InlineOutcome::Completed(output) => Ok(output),
-        InlineOutcome::DeadlinePassed => Err(OverdueGuest::Inline(guest)),
-        InlineOutcome::SliceUsedUp => {
-            shared.dispatch_policy.record_slice_overrun();
+        CallerThreadOutcome::Completed(output) => Ok(output),
+        CallerThreadOutcome::DeadlinePassed => Err(GuestToTerminate::OnCallerThread(guest)),
+        CallerThreadOutcome::TimeSliceExhausted => {
+            shared.call_thread_policy.record_slice_overrun();
             run_on_pool(shared, deadline, guest).await
         }
     }
 }
 
-/// Runs a guest to completion on the fair pool.
+/// Runs a guest to completion on the low-priority guest thread pool.
 pub(crate) async fn run_on_pool<T: Send + 'static>(
     shared: &ServiceState,
     deadline: Instant,
     guest: GuestFuture<T>,
-) -> Result<T, OverdueGuest<T>> {
-    let mut placed = shared.runtime.fair_pool.spawn(&shared.cpu_usage, guest);
+) -> Result<T, GuestToTerminate<T>> {
+    let mut placed = shared.runtime.guest_thread_pool.spawn(&shared.cpu_usage, guest);
     let output = tokio::select! {
         biased;
         output = tokio::time::timeout_at(deadline.into(), &mut placed) => output.ok().flatten(),
         () = shared.wait_for_stop() => None,
     };
     // The pool stops only together with the runtime, which also ends all calls.
-    output.ok_or(OverdueGuest::OnPool(placed))
+    output.ok_or(GuestToTerminate::OnPool(placed))
 }

@@ -3,8 +3,8 @@
 use super::state::InstanceState;
 use crate::component::exports::ExportTable;
 use crate::config::InstanceLimits;
-use crate::cpu::fair::{CpuUsage, FairPool};
-use crate::cpu::offload::DispatchPolicy;
+use crate::cpu::fair::{CpuUsage, FairThreadPool};
+use crate::cpu::offload::CallThreadPolicy;
 use crate::cpu::ticker::EpochTicker;
 use crate::error::CallError;
 use crate::files::ReplicaFiles;
@@ -23,8 +23,8 @@ use wasmtime::component::InstancePre;
 pub(crate) struct RuntimeResources {
     pub(crate) instance_permits: Semaphore,
     pub(crate) socket_permits: Arc<Semaphore>,
-    pub(crate) fair_pool: FairPool,
-    pub(crate) ticker: EpochTicker,
+    pub(crate) guest_thread_pool: FairThreadPool,
+    pub(crate) epoch_ticker: EpochTicker,
 }
 
 /// State shared by all calls of one service.
@@ -38,17 +38,17 @@ pub(crate) struct ServiceState {
     pub(crate) logs: Arc<ServiceLog>,
     pub(crate) slot_store: Option<Arc<dyn Data>>,
     /// A lock that is held exclusively during a compare-and-swap on `slot_store`.
-    pub(crate) swap_lock: Arc<RwLock<()>>,
+    pub(crate) compare_and_swap_lock: Arc<RwLock<()>>,
     pub(crate) messaging: Option<Arc<dyn Messaging>>,
     pub(crate) providers: Providers,
     pub(crate) files: ReplicaFiles,
     pub(crate) call_permits: Semaphore,
     pub(crate) outstanding_call_count: AtomicU32,
     pub(crate) cpu_usage: Arc<CpuUsage>,
-    pub(crate) dispatch_policy: DispatchPolicy,
+    pub(crate) call_thread_policy: CallThreadPolicy,
     /// Whether the component has no imports. Its calls then have no side effects, and can be discarded and
     /// repeated.
-    pub(crate) imports_nothing: bool,
+    pub(crate) has_no_imports: bool,
     /// Notified when calls in progress must stop, after `call_permits` has been closed.
     pub(crate) stop_signal: Notify,
 }
@@ -63,7 +63,7 @@ impl ServiceState {
     }
 
     /// Returns the error for a guest that was dropped before it completed.
-    pub(crate) fn abort_error(&self) -> CallError {
+    pub(crate) fn aborted_guest_error(&self) -> CallError {
         if self.call_permits.is_closed() { CallError::replica_stopped() } else { CallError::DeadlineExceeded }
     }
 

@@ -9,7 +9,7 @@ use wasmtime_wasi::WasiCtxBuilder;
 use wasmtime_wasi::sockets::SocketAddrUse;
 
 /// Allows a guest to connect to permitted TCP addresses, and denies all other socket use.
-pub(crate) fn restrict_addresses(
+pub(crate) fn restrict_socket_addresses(
     wasi: &mut WasiCtxBuilder,
     network: Option<&Arc<dyn Network>>,
     logs: &Arc<ServiceLog>,

@@ -1,15 +1,15 @@
 //! Per-instance state: the memory budget, the deadline, and the host side of WASI.
 
 use super::files::InstanceFiles;
-use super::handover::ResponseHandover;
-use super::outbound::{HttpGrant, OutboundHttp};
-use super::quotas::{PendingSwapBytes, UploadBudget};
+use super::handover::PendingResponse;
+use super::outbound::{OutboundHttp, OutboundHttpAccess};
+use super::quotas::{CompareAndSwapMemoryUsage, UploadBudget};
 use super::shared::ServiceState;
 use super::sockets::{self, SocketPermits};
 use crate::cpu::slice;
 use crate::error::{CallError, truncate_text};
 use crate::limit;
-use crate::providers::{OpenedBackends, Providers};
+use crate::providers::{OpenedStoresAndContainers, Providers};
 use crate::stdio::log::{GuestOutput, LogStream};
 use crate::stdio::output::Output;
 use crate::stdio::streams::ProgramStreams;
@@ -22,7 +22,7 @@ use wasmtime_wasi::{I32Exit, WasiCtx, WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 
 /// Length of a guest's time slice in epoch ticks, which amounts to one to two milliseconds.
-const SLICE_EPOCH_TICKS: u64 = 2;
+const TIME_SLICE_EPOCH_TICKS: u64 = 2;
 
 /// The state of one instance, held in its wasmtime store. It is created for every call, so it must stay
 /// small.
@@ -30,7 +30,7 @@ pub(crate) struct InstanceState {
     service: Arc<ServiceState>,
     deadline: Instant,
     memory_budget: MemoryBudget,
-    host: Option<Box<HostState>>,
+    host_state: Option<Box<HostState>>,
 }
 
 /// Host-side state of a guest's imports, created on first use.
@@ -41,10 +41,10 @@ struct HostState {
     /// The instance's mounted directories and file streams. Created when the guest first requests its
     /// directories, if it has any.
     files: Option<Box<InstanceFiles>>,
-    pending_swap_bytes: PendingSwapBytes,
-    opened_backends: OpenedBackends,
+    compare_and_swap_memory: CompareAndSwapMemoryUsage,
+    opened_stores_and_containers: OpenedStoresAndContainers,
     /// The limits shared by the instance's object uploads. Created when the guest writes its first object.
-    uploads: Option<Arc<UploadBudget>>,
+    upload_budget: Option<Arc<UploadBudget>>,
     // Created on first use, because most calls of a custom interface never use WASI.
     wasi: Option<Box<WasiCtx>>,
     /// A program's standard streams, which replace the service's log.
@@ -53,13 +53,13 @@ struct HostState {
     program_stderr: Option<Output>,
     /// The state that buffers a response body until the guest sets the response. `None` unless the call
     /// handles an HTTP request.
-    handover: Option<ResponseHandover>,
+    pending_response: Option<PendingResponse>,
     /// ID of the message, if the call handles one.
     message_id: Option<String>,
     /// A semaphore that limits how many message bodies the host buffers concurrently.
     message_permits: Option<Arc<Semaphore>>,
     http: Option<WasiHttpCtx>,
-    outbound: OutboundHttp,
+    outbound_http: OutboundHttp,
 }
 
 impl HostState {
@@ -81,20 +81,21 @@ impl InstanceState {
     }
 
     pub(crate) fn program_stderr(&self) -> Option<&Output> {
-        self.host.as_ref()?.program_stderr.as_ref()
+        self.host_state.as_ref()?.program_stderr.as_ref()
     }
 
     pub(crate) fn outbound_http(&mut self) -> &mut OutboundHttp {
-        &mut self.host_state().outbound
+        &mut self.host_state().outbound_http
     }
 
-    /// Configures the instance to handle an HTTP request whose response goes through `handover`.
-    pub(crate) fn set_handover(&mut self, handover: ResponseHandover) {
-        self.host_state().handover = Some(handover);
+    /// Configures the instance to handle an HTTP request. `handover` buffers the response body until the
+    /// guest sets the response.
+    pub(crate) fn set_pending_response(&mut self, handover: PendingResponse) {
+        self.host_state().pending_response = Some(handover);
     }
 
-    pub(crate) fn response_handover(&self) -> Option<&ResponseHandover> {
-        self.host.as_ref()?.handover.as_ref()
+    pub(crate) fn pending_response(&self) -> Option<&PendingResponse> {
+        self.host_state.as_ref()?.pending_response.as_ref()
     }
 
     /// Sets the ID of the message that the instance handles.
@@ -103,7 +104,7 @@ impl InstanceState {
     }
 
     pub(crate) fn current_message_id(&self) -> Option<&str> {
-        self.host.as_ref()?.message_id.as_deref()
+        self.host_state.as_ref()?.message_id.as_deref()
     }
 
     pub(crate) fn service(&self) -> &ServiceState {
@@ -124,12 +125,15 @@ impl InstanceState {
         &mut self.host_state().socket_permits
     }
 
-    pub(crate) fn backends_and_providers(&mut self) -> (&mut OpenedBackends, &Providers) {
-        (&mut HostState::get_or_init(&mut self.host).opened_backends, &self.service.providers)
+    pub(crate) fn backends_and_providers(&mut self) -> (&mut OpenedStoresAndContainers, &Providers) {
+        (
+            &mut HostState::get_or_init(&mut self.host_state).opened_stores_and_containers,
+            &self.service.providers,
+        )
     }
 
-    pub(crate) fn pending_swap_bytes(&mut self) -> &mut PendingSwapBytes {
-        &mut self.host_state().pending_swap_bytes
+    pub(crate) fn compare_and_swap_memory(&mut self) -> &mut CompareAndSwapMemoryUsage {
+        &mut self.host_state().compare_and_swap_memory
     }
 
     pub(crate) fn message_permits(&mut self) -> &mut Option<Arc<Semaphore>> {
@@ -141,27 +145,27 @@ impl InstanceState {
     }
 
     /// Returns the time until the response is due or, if no response is pending, until the call's deadline.
-    pub(crate) fn remaining_time(&self) -> Duration {
-        let due = self.response_handover().and_then(ResponseHandover::response_deadline);
+    pub(crate) fn time_until_next_deadline(&self) -> Duration {
+        let due = self.pending_response().and_then(PendingResponse::response_deadline);
         due.unwrap_or(self.deadline).saturating_duration_since(Instant::now())
     }
 
     fn host_state(&mut self) -> &mut HostState {
-        HostState::get_or_init(&mut self.host)
+        HostState::get_or_init(&mut self.host_state)
     }
 
     /// Returns the state shared by the instance's object uploads.
     pub(crate) fn upload_budget(&mut self) -> &Arc<UploadBudget> {
-        self.host_state().uploads.get_or_insert_default()
+        self.host_state().upload_budget.get_or_insert_default()
     }
 
     /// Returns the time until the deadline of the whole call, which includes streaming the response body.
-    pub(crate) fn remaining_total_time(&self) -> Duration {
+    pub(crate) fn time_until_call_deadline(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 }
 
-/// Creates a store for one call, which yields after each time slice.
+/// Creates a wasmtime store for one call. The guest yields after each CPU time slice.
 pub(crate) fn new_store(service: &Arc<ServiceState>, deadline: Instant) -> Store<InstanceState> {
     let mut store = new_single_slice_store(service, deadline);
     store.epoch_deadline_callback(|store| {
@@ -169,26 +173,27 @@ pub(crate) fn new_store(service: &Arc<ServiceState>, deadline: Instant) -> Store
             return Err(DeadlinePassedError.into());
         }
         Ok(if slice::should_yield() {
-            UpdateDeadline::Yield(SLICE_EPOCH_TICKS)
+            UpdateDeadline::Yield(TIME_SLICE_EPOCH_TICKS)
         } else {
-            UpdateDeadline::Continue(SLICE_EPOCH_TICKS)
+            UpdateDeadline::Continue(TIME_SLICE_EPOCH_TICKS)
         })
     });
     store
 }
 
-/// Creates a store for a call that is interrupted after one time slice.
+/// Creates a wasmtime store for one call. The guest is interrupted after one CPU time slice.
 pub(crate) fn new_single_slice_store(service: &Arc<ServiceState>, deadline: Instant) -> Store<InstanceState> {
     let limit = usize::try_from(service.limits.memory_bytes).unwrap_or(usize::MAX);
-    let budget = MemoryBudget { limit_bytes: limit, used_bytes: 0, has_denied_growth: false };
-    let state = InstanceState { service: Arc::clone(service), deadline, memory_budget: budget, host: None };
+    let budget = MemoryBudget { limit_bytes: limit, used_bytes: 0, was_memory_growth_denied: false };
+    let state =
+        InstanceState { service: Arc::clone(service), deadline, memory_budget: budget, host_state: None };
     let mut store = Store::new(service.engine(), state);
     store.limiter(|state| &mut state.memory_budget);
     store.set_hostcall_fuel(limit::HOST_CALL_BYTES_MAX);
     if let Some(tasks) = store.concurrent_resource_table() {
         tasks.set_max_capacity(limit::TASKS_MAX);
     }
-    store.set_epoch_deadline(SLICE_EPOCH_TICKS);
+    store.set_epoch_deadline(TIME_SLICE_EPOCH_TICKS);
     store
 }
 
@@ -200,20 +205,20 @@ struct DeadlinePassedError;
 /// The error code that a guest returned instead of a response.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct GuestRefusal(pub String);
+pub(crate) struct GuestHttpErrorCode(pub String);
 
 /// Converts the error that terminated a guest into a `CallError` for the caller.
 pub(crate) fn classify_error(state: &InstanceState, error: &wasmtime::Error) -> CallError {
     if error.is::<DeadlinePassedError>() {
         return CallError::DeadlineExceeded;
     }
-    if let Some(GuestRefusal(code)) = error.downcast_ref() {
+    if let Some(GuestHttpErrorCode(code)) = error.downcast_ref() {
         return CallError::Refused(code.clone());
     }
     if error.is::<PoolConcurrencyLimitError>() {
         return CallError::NoCapacity;
     }
-    if state.memory_budget.has_denied_growth {
+    if state.memory_budget.was_memory_growth_denied {
         return CallError::OutOfMemory { limit_bytes: state.service.limits.memory_bytes };
     }
     if let Some(I32Exit(status)) = error.downcast_ref() {
@@ -229,7 +234,7 @@ pub(crate) fn classify_error(state: &InstanceState, error: &wasmtime::Error) -> 
 struct MemoryBudget {
     limit_bytes: usize,
     used_bytes: usize,
-    has_denied_growth: bool,
+    was_memory_growth_denied: bool,
 }
 
 impl ResourceLimiter for MemoryBudget {
@@ -241,7 +246,7 @@ impl ResourceLimiter for MemoryBudget {
     ) -> wasmtime::Result<bool> {
         let used = self.used_bytes.saturating_add(desired.saturating_sub(current));
         if used > self.limit_bytes {
-            self.has_denied_growth = true;
+            self.was_memory_growth_denied = true;
             return Ok(false);
         }
         self.used_bytes = used;
@@ -260,7 +265,7 @@ impl ResourceLimiter for MemoryBudget {
 
 impl WasiView for InstanceState {
     fn ctx(&mut self) -> WasiCtxView<'_> {
-        let (service, host) = (&self.service, HostState::get_or_init(&mut self.host));
+        let (service, host) = (&self.service, HostState::get_or_init(&mut self.host_state));
         let ctx = host.wasi.get_or_insert_with(|| {
             let mut wasi = WasiCtx::builder();
             wasi.envs(&service.env);
@@ -277,7 +282,7 @@ impl WasiView for InstanceState {
             }
             // Creating sockets is allowed; each address is checked separately.
             wasi.max_random_size(limit::RANDOM_BYTES_MAX).allow_tcp(true).allow_udp(true);
-            sockets::restrict_addresses(&mut wasi, service.providers.network.as_ref(), &service.logs);
+            sockets::restrict_socket_addresses(&mut wasi, service.providers.network.as_ref(), &service.logs);
             // wasmtime only sees names that are already resolved: see `socket_permits::lookup`.
             wasi.allow_ip_name_lookup(true);
             Box::new(wasi.build())
@@ -288,37 +293,37 @@ impl WasiView for InstanceState {
 
 impl WasiHttpView for InstanceState {
     fn http(&mut self) -> WasiHttpCtxView<'_> {
-        self.refresh_http_grant();
+        self.refresh_outbound_http_access();
         let host = self.host_state();
         let ctx = host.http.get_or_insert_with(|| {
             let mut http = WasiHttpCtx::new();
             http.set_field_size_limit(limit::HEADER_BYTES_MAX);
             http
         });
-        WasiHttpCtxView { hooks: &mut host.outbound, table: &mut host.table, ctx }
+        WasiHttpCtxView { hooks: &mut host.outbound_http, table: &mut host.table, ctx }
     }
 }
 
 /// Returns the timeout for a guest's outgoing call: three quarters of its remaining time. This leaves the
 /// guest time to handle a timeout, and terminates cycles of calls between workloads.
 pub(crate) fn outbound_timeout(state: &InstanceState) -> Duration {
-    state.remaining_time() * 3 / 4
+    state.time_until_next_deadline() * 3 / 4
 }
 
 impl InstanceState {
     /// Refreshes the HTTP client and the maximum timeout for the guest's outgoing requests. Called before
     /// each `wasi:http` host function.
-    pub(crate) fn refresh_http_grant(&mut self) {
+    pub(crate) fn refresh_outbound_http_access(&mut self) {
         if self.service().providers.http.is_none() {
             return;
         }
         let left = outbound_timeout(self);
         let service = self.service();
-        let granted = service.providers.http.clone().map(|client| HttpGrant {
+        let granted = service.providers.http.clone().map(|client| OutboundHttpAccess {
             client,
             logs: Arc::clone(&service.logs),
             timeout_max: left,
         });
-        self.outbound_http().grant = granted;
+        self.outbound_http().http_access = granted;
     }
 }

@@ -26,12 +26,12 @@ pub(crate) struct SlotStoreAdapter {
     data: Arc<dyn Data>,
     /// A lock that makes compare-and-swap atomic. Held exclusively for a compare-and-swap, and shared for all
     /// other writes.
-    swap_lock: Arc<RwLock<()>>,
+    compare_and_swap_lock: Arc<RwLock<()>>,
 }
 
 impl SlotStoreAdapter {
     pub(crate) fn new(data: &Arc<dyn Data>, swap_lock: &Arc<RwLock<()>>) -> Self {
-        Self { data: Arc::clone(data), swap_lock: Arc::clone(swap_lock) }
+        Self { data: Arc::clone(data), compare_and_swap_lock: Arc::clone(swap_lock) }
     }
 }
 
@@ -43,7 +43,7 @@ impl Store for SlotStoreAdapter {
     }
 
     fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, _: Duration) -> Later<()> {
-        let (data, swap_lock) = (Arc::clone(&self.data), Arc::clone(&self.swap_lock));
+        let (data, swap_lock) = (Arc::clone(&self.data), Arc::clone(&self.compare_and_swap_lock));
         async move {
             let _shared_guard = swap_lock.read().await;
             data.set(changes).await
@@ -52,7 +52,7 @@ impl Store for SlotStoreAdapter {
     }
 
     fn add(&self, key: String, delta: i64, _: Duration) -> Later<i64> {
-        let (data, swap_lock) = (Arc::clone(&self.data), Arc::clone(&self.swap_lock));
+        let (data, swap_lock) = (Arc::clone(&self.data), Arc::clone(&self.compare_and_swap_lock));
         async move {
             let delta = u64::try_from(delta).map_err(
                 |_| "negative increments are not supported for exclusive work; use compare-and-swap",
@@ -66,7 +66,7 @@ impl Store for SlotStoreAdapter {
     }
 
     fn swap(&self, key: String, expected: Option<Vec<u8>>, value: Vec<u8>, _: Duration) -> Later<bool> {
-        let (data, swap_lock) = (Arc::clone(&self.data), Arc::clone(&self.swap_lock));
+        let (data, swap_lock) = (Arc::clone(&self.data), Arc::clone(&self.compare_and_swap_lock));
         async move {
             let _exclusive_guard = swap_lock.write().await;
             if data.get(vec![key.clone()]).await?.pop().flatten() != expected {

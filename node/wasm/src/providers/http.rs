@@ -8,7 +8,8 @@ use tokio::sync::Semaphore;
 
 pub use wasmtime_wasi_http::{Error as HttpError, WasiBody as HttpBody};
 
-/// Timeouts of an outgoing request: those that the guest specified, capped by the remaining time of its call.
+/// Timeouts of an outgoing HTTP request. The guest specifies them, and the host caps them at the time that
+/// remains for the guest's call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Timeouts {
@@ -53,8 +54,8 @@ pub trait HttpClient: Send + Sync {
     ) -> BoxFuture<'static, Result<Response<HttpBody>, HttpFailure>>;
 }
 
-/// An HTTP request extension that identifies the instance that sent the request. The semaphore's single
-/// permit reserves one connection for that instance, which other instances cannot take.
+/// An HTTP request extension that identifies the sending instance. Its semaphore has one permit, which
+/// reserves one connection exclusively for that instance.
 #[derive(Debug, Clone)]
 pub struct Caller(pub Arc<Semaphore>);
 

@@ -14,7 +14,7 @@ pub struct Message {
     pub reply_to: Option<String>,
 }
 
-/// The priority of a message, which applies when a network link lacks the capacity for all queued messages.
+/// The priority of a message. It applies when a network link lacks the capacity for all queued messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Urgency {
     /// Lowest priority.

@@ -20,7 +20,7 @@ pub trait Network: Send + Sync {
     fn socket(&self) -> Option<SocketPlace>;
 }
 
-/// A permit that is held for as long as a socket may be open.
+/// A permit to use one socket. It is held for as long as the socket may be open.
 pub type SocketPlace = Box<dyn Send + Sync>;
 
 /// An error from resolving a host name.

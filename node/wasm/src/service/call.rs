@@ -2,10 +2,10 @@
 
 use super::{Service, direct_call};
 use crate::codec::{self, CodecError, Reader, encode_length};
-use crate::component::exports::{ExportedFunction, FunctionId, SignatureKind};
+use crate::component::exports::{ExportedFunction, FunctionId, TypedCallSignature};
 use crate::component::wave;
 use crate::error::CallError;
-use crate::instance::admission::{InstancePermit, OutstandingCall};
+use crate::instance::admission::{InstancePermit, OutstandingCallGuard};
 use crate::instance::run;
 use crate::instance::shared::ServiceState;
 use crate::instance::state::{self, InstanceState};
@@ -24,9 +24,9 @@ impl Service {
         deadline: Duration,
     ) -> Result<String, CallError> {
         let id = self.resolve(function)?;
-        let (_, found) = self.shared.export_table.get_callable(id)?;
+        let (_, found) = self.state.export_table.get_callable_function(id)?;
         let values = wave::parse_arguments(wave_args, &found.params)?;
-        match self.invoke(id, CallArguments::Values(values), deadline).await? {
+        match self.invoke_function(id, CallArguments::Values(values), deadline).await? {
             CallOutput::Values(values) => wave::format_results(&values),
             CallOutput::Encoded(_) => Err(CallError::Host(
                 "a call with dynamic values unexpectedly returned an encoded result".into(),
@@ -41,11 +41,11 @@ impl Service {
         params: &[u8],
         deadline: Duration,
     ) -> Result<Vec<u8>, CallError> {
-        let (info, found) = self.shared.export_table.get_callable(function)?;
+        let (info, found) = self.state.export_table.get_callable_function(function)?;
         let arguments = CallArguments::decode(found, params).map_err(|e| {
             CallError::BadArguments(format!("the encoded arguments do not match {info}: {e}"))
         })?;
-        match self.invoke(function, arguments, deadline).await? {
+        match self.invoke_function(function, arguments, deadline).await? {
             CallOutput::Encoded(bytes) => Ok(bytes),
             CallOutput::Values(values) => {
                 let mut bytes = Vec::new();
@@ -58,38 +58,39 @@ impl Service {
         }
     }
 
-    async fn invoke(
+    async fn invoke_function(
         &self,
         function: FunctionId,
         arguments: CallArguments<'_>,
         timeout: Duration,
     ) -> Result<CallOutput, CallError> {
-        let shared = &self.shared;
+        let shared = &self.state;
         let deadline = shared.call_deadline(timeout);
-        let permit = OutstandingCall::new(shared)?.acquire_permit(deadline).await?;
-        let starts_inline = shared.dispatch_policy.should_start_inline();
-        let use_fast_path = starts_inline && shared.imports_nothing;
+        let permit = OutstandingCallGuard::new(shared)?.acquire_permit(deadline).await?;
+        let starts_inline = shared.call_thread_policy.should_start_on_caller_thread();
+        let use_fast_path = starts_inline && shared.has_no_imports;
         if use_fast_path
             && let Some(result) = direct_call::try_call_in_one_slice(shared, function, &arguments, deadline)
         {
             return result.inspect_err(|error| shared.log_failure(error));
         }
         let arguments = arguments.into_owned();
-        let guest = Box::pin(run_guest(Arc::clone(shared), permit, function, arguments, deadline));
+        let guest =
+            Box::pin(call_in_fresh_instance(Arc::clone(shared), permit, function, arguments, deadline));
         // A call that tried the fast path has already used its time slice on this thread.
         let ended = if starts_inline && !use_fast_path {
-            run::start_inline(shared, deadline, guest).await
+            run::run_starting_on_caller_thread(shared, deadline, guest).await
         } else {
             run::run_on_pool(shared, deadline, guest).await
         };
-        let result = ended.unwrap_or_else(|_| Err(shared.abort_error()));
+        let result = ended.unwrap_or_else(|_| Err(shared.aborted_guest_error()));
         result.inspect_err(|error| shared.log_failure(error))
     }
 }
 
-/// Runs one call in a fresh instance. The permit is bound to a local before the store is created, so that it
-/// is dropped after the store.
-async fn run_guest(
+/// Runs one call in a fresh instance. The instance permit is bound to a local variable before the wasmtime
+/// store is created, so that the permit outlives the store.
+async fn call_in_fresh_instance(
     shared: Arc<ServiceState>,
     permit: InstancePermit,
     function: FunctionId,
@@ -97,7 +98,7 @@ async fn run_guest(
     deadline: Instant,
 ) -> Result<CallOutput, CallError> {
     let _permit = permit;
-    let (_, function) = shared.export_table.get_callable(function)?;
+    let (_, function) = shared.export_table.get_callable_function(function)?;
     let mut store = state::new_store(&shared, deadline);
     let result = instantiate_and_call(&shared, &mut store, function, arguments).await;
     result.map_err(|error| state::classify_error(store.data(), &error))
@@ -110,23 +111,23 @@ async fn instantiate_and_call(
     arguments: CallArguments<'static>,
 ) -> wasmtime::Result<CallOutput> {
     let instance = shared.instance_pre.instantiate_async(&mut *store).await?;
-    let typed = match (arguments, function.signature_kind) {
-        (CallArguments::String(v), SignatureKind::StringToString) => {
+    let typed = match (arguments, function.typed_call_signature) {
+        (CallArguments::String(v), TypedCallSignature::StringToString) => {
             call_typed::<_, String>(store, instance, function, v.into_owned()).await?
         }
-        (CallArguments::String(v), SignatureKind::StringToBytes) => {
+        (CallArguments::String(v), TypedCallSignature::StringToBytes) => {
             call_typed::<_, Vec<u8>>(store, instance, function, v.into_owned()).await?
         }
-        (CallArguments::String(v), SignatureKind::StringToStringOrError) => {
+        (CallArguments::String(v), TypedCallSignature::StringToStringOrError) => {
             call_typed::<_, Result<String, String>>(store, instance, function, v.into_owned()).await?
         }
-        (CallArguments::Bytes(v), SignatureKind::BytesToBytes) => {
+        (CallArguments::Bytes(v), TypedCallSignature::BytesToBytes) => {
             call_typed::<_, Vec<u8>>(store, instance, function, v.into_owned()).await?
         }
-        (CallArguments::Bytes(v), SignatureKind::BytesToString) => {
+        (CallArguments::Bytes(v), TypedCallSignature::BytesToString) => {
             call_typed::<_, String>(store, instance, function, v.into_owned()).await?
         }
-        (CallArguments::Bytes(v), SignatureKind::BytesToBytesOrError) => {
+        (CallArguments::Bytes(v), TypedCallSignature::BytesToBytesOrError) => {
             call_typed::<_, Result<Vec<u8>, String>>(store, instance, function, v.into_owned()).await?
         }
         (CallArguments::Values(values), _) => return call_untyped(store, instance, function, &values).await,
@@ -191,16 +192,18 @@ impl<'a> CallArguments<'a> {
 
     fn decode(function: &ExportedFunction, params: &'a [u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(params);
-        let arguments = match function.signature_kind {
-            SignatureKind::StringToString
-            | SignatureKind::StringToBytes
-            | SignatureKind::StringToStringOrError => CallArguments::String(reader.read_string()?.into()),
-            SignatureKind::BytesToBytes
-            | SignatureKind::BytesToString
-            | SignatureKind::BytesToBytesOrError => {
+        let arguments = match function.typed_call_signature {
+            TypedCallSignature::StringToString
+            | TypedCallSignature::StringToBytes
+            | TypedCallSignature::StringToStringOrError => {
+                CallArguments::String(reader.read_string()?.into())
+            }
+            TypedCallSignature::BytesToBytes
+            | TypedCallSignature::BytesToString
+            | TypedCallSignature::BytesToBytesOrError => {
                 CallArguments::Bytes(reader.read_length_prefixed_bytes()?.into())
             }
-            SignatureKind::Other => {
+            TypedCallSignature::Other => {
                 return codec::decode_params(params, &function.params).map(CallArguments::Values);
             }
         };

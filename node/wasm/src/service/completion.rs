@@ -9,15 +9,15 @@ use wasmtime::component::ResourceTable;
 use wasmtime_wasi::I32Exit;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 
-/// The record of how an instance that handles an HTTP request terminated, shared between the instance and the
-/// reader of its response body.
+/// The termination status of an instance that handles an HTTP request. It is shared between the instance and
+/// the reader of the response body.
 pub(crate) struct TerminationState {
     service: Arc<ServiceState>,
     failure: OnceLock<CallError>,
     /// The guest's ends of its streams, kept open if the instance terminated abnormally.
-    retained_streams: Mutex<Option<ResourceTable>>,
+    streams_kept_open: Mutex<Option<ResourceTable>>,
     /// The read end of a complete response body, kept alive while the guest continues to run.
-    body_reader: Mutex<Option<HyperOutgoingBody>>,
+    completed_body_reader: Mutex<Option<HyperOutgoingBody>>,
 }
 
 impl TerminationState {
@@ -25,8 +25,8 @@ impl TerminationState {
         Self {
             service: Arc::clone(service),
             failure: OnceLock::new(),
-            retained_streams: Mutex::default(),
-            body_reader: Mutex::default(),
+            streams_kept_open: Mutex::default(),
+            completed_body_reader: Mutex::default(),
         }
     }
 
@@ -39,20 +39,20 @@ impl TerminationState {
 
     /// Returns the recorded failure. If there is none, records and returns a trap with the message
     /// `fallback`.
-    pub(crate) fn failure_or(&self, fallback: &str) -> CallError {
+    pub(crate) fn recorded_failure_or_trap(&self, fallback: &str) -> CallError {
         if self.failure.get().is_none() {
             self.record_failure(CallError::Trapped(fallback.to_owned()));
         }
         self.failure.get().cloned().unwrap_or_else(|| CallError::Trapped(fallback.to_owned()))
     }
 
-    pub(crate) fn retain_body_reader(&self, reader: Option<HyperOutgoingBody>) {
-        *self.body_reader.lock().unwrap_or_else(PoisonError::into_inner) = reader;
+    pub(crate) fn keep_body_reader_alive(&self, reader: Option<HyperOutgoingBody>) {
+        *self.completed_body_reader.lock().unwrap_or_else(PoisonError::into_inner) = reader;
     }
 }
 
-/// A guest instance that keeps its streams open if it is dropped before finishing successfully. Otherwise, a
-/// body cut off by dropping the store would be indistinguishable from a complete one.
+/// A guest instance that handles an HTTP request. If it is dropped before finishing successfully, its streams
+/// are kept open. Otherwise, the reader could not distinguish a truncated response body from a complete one.
 pub(crate) struct HttpInstance {
     pub(crate) store: Store<InstanceState>,
     termination: Arc<TerminationState>,
@@ -81,7 +81,8 @@ impl Drop for HttpInstance {
     fn drop(&mut self) {
         if !self.has_succeeded {
             let streams = std::mem::take(self.store.data_mut().resource_table());
-            *self.termination.retained_streams.lock().unwrap_or_else(PoisonError::into_inner) = Some(streams);
+            *self.termination.streams_kept_open.lock().unwrap_or_else(PoisonError::into_inner) =
+                Some(streams);
         }
     }
 }

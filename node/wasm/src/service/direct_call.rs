@@ -6,7 +6,7 @@
 //! fiber and two context switches.
 
 use super::call::{CallArguments, CallOutput, EncodeResult, missing_export_error};
-use crate::component::exports::{ExportedFunction, FunctionId, SignatureKind};
+use crate::component::exports::{ExportedFunction, FunctionId, TypedCallSignature};
 use crate::error::CallError;
 use crate::instance::shared::ServiceState;
 use crate::instance::state::{self, InstanceState};
@@ -15,14 +15,15 @@ use std::time::Instant;
 use wasmtime::component::{ComponentNamedList, Instance, Lift, Lower, Val};
 use wasmtime::{Store, Trap};
 
-/// Runs a call for at most one time slice. Returns `None` if the call needs longer and must be restarted.
+/// Runs a guest call for at most one time slice. Returns `None` if the call needs longer; the caller must
+/// then restart the call.
 pub(crate) fn try_call_in_one_slice(
     shared: &Arc<ServiceState>,
     id: FunctionId,
     arguments: &CallArguments<'_>,
     deadline: Instant,
 ) -> Option<Result<CallOutput, CallError>> {
-    let function = match shared.export_table.get_callable(id) {
+    let function = match shared.export_table.get_callable_function(id) {
         Ok((_, function)) => function,
         Err(error) => return Some(Err(error)),
     };
@@ -34,7 +35,7 @@ pub(crate) fn try_call_in_one_slice(
     if error.downcast_ref() != Some(&Trap::Interrupt) {
         return Some(Err(state::classify_error(store.data(), &error)));
     }
-    shared.dispatch_policy.record_slice_overrun();
+    shared.call_thread_policy.record_slice_overrun();
     (Instant::now() >= deadline).then_some(Err(CallError::DeadlineExceeded))
 }
 
@@ -45,23 +46,23 @@ fn instantiate_and_call(
     arguments: &CallArguments<'_>,
 ) -> wasmtime::Result<CallOutput> {
     let instance = shared.instance_pre.instantiate(&mut *store)?;
-    let typed = match (arguments, function.signature_kind) {
-        (CallArguments::String(v), SignatureKind::StringToString) => {
+    let typed = match (arguments, function.typed_call_signature) {
+        (CallArguments::String(v), TypedCallSignature::StringToString) => {
             call_typed::<_, String>(store, instance, function, &**v)?
         }
-        (CallArguments::String(v), SignatureKind::StringToBytes) => {
+        (CallArguments::String(v), TypedCallSignature::StringToBytes) => {
             call_typed::<_, Vec<u8>>(store, instance, function, &**v)?
         }
-        (CallArguments::String(v), SignatureKind::StringToStringOrError) => {
+        (CallArguments::String(v), TypedCallSignature::StringToStringOrError) => {
             call_typed::<_, Result<String, String>>(store, instance, function, &**v)?
         }
-        (CallArguments::Bytes(v), SignatureKind::BytesToBytes) => {
+        (CallArguments::Bytes(v), TypedCallSignature::BytesToBytes) => {
             call_typed::<_, Vec<u8>>(store, instance, function, &**v)?
         }
-        (CallArguments::Bytes(v), SignatureKind::BytesToString) => {
+        (CallArguments::Bytes(v), TypedCallSignature::BytesToString) => {
             call_typed::<_, String>(store, instance, function, &**v)?
         }
-        (CallArguments::Bytes(v), SignatureKind::BytesToBytesOrError) => {
+        (CallArguments::Bytes(v), TypedCallSignature::BytesToBytesOrError) => {
             call_typed::<_, Result<Vec<u8>, String>>(store, instance, function, &**v)?
         }
         (CallArguments::Values(values), _) => {

@@ -31,7 +31,7 @@ impl HttpHandler {
         pre: &InstancePre<InstanceState>,
         table: &ExportTable,
     ) -> Result<Option<Self>> {
-        Ok(Some(match table.http_version {
+        Ok(Some(match table.http_handler_wasi_version {
             None => return Ok(None),
             Some(WasiVersion::P2) => Self::P2(ProxyPre::new(pre.clone())?),
             Some(WasiVersion::P3) => Self::P3(ServicePre::new(pre.clone())?),
@@ -44,7 +44,7 @@ impl ProgramEntryPoint {
         pre: &InstancePre<InstanceState>,
         table: &ExportTable,
     ) -> Result<Option<Self>> {
-        Ok(Some(match table.program_version {
+        Ok(Some(match table.program_wasi_version {
             None => return Ok(None),
             Some(WasiVersion::P2) => Self::P2(p2::bindings::CommandPre::new(pre.clone())?),
             Some(WasiVersion::P3) => Self::P3(p3::bindings::CommandPre::new(pre.clone())?),

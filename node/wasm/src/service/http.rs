@@ -12,8 +12,8 @@ use super::Service;
 use super::completion::{HttpInstance, TerminationState};
 use super::entry::HttpHandler;
 use crate::error::CallError;
-use crate::instance::admission::{InstancePermit, OutstandingCall};
-use crate::instance::handover::{ResponseHandover, is_bodiless};
+use crate::instance::admission::{InstancePermit, OutstandingCallGuard};
+use crate::instance::handover::{PendingResponse, is_bodiless};
 use crate::instance::run::{self, GuestFuture};
 use crate::instance::shared::ServiceState;
 use crate::instance::state;
@@ -50,7 +50,7 @@ impl Service {
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
     {
-        let deadline = self.shared.call_deadline(deadline);
+        let deadline = self.state.call_deadline(deadline);
         self.serve_request(request, deadline, deadline).await
     }
 
@@ -66,7 +66,7 @@ impl Service {
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
     {
         let (head_deadline, body_deadline) =
-            (self.shared.call_deadline(begins_within), self.shared.call_deadline(Duration::MAX));
+            (self.state.call_deadline(begins_within), self.state.call_deadline(Duration::MAX));
         self.serve_request(request, head_deadline, body_deadline).await
     }
 
@@ -80,7 +80,7 @@ impl Service {
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
     {
-        let shared = &self.shared;
+        let shared = &self.state;
         let Some(proxy) = &self.entry_points.http_handler else {
             let name = &shared.release_name;
             return Err(CallError::NoSuchFunction(format!(
@@ -89,13 +89,23 @@ impl Service {
         };
         let request = prepare_request(request, &shared.logs)?;
         let method = request.method().clone();
-        let permit = OutstandingCall::new(shared)?.acquire_permit(head_deadline).await?;
+        let permit = OutstandingCallGuard::new(shared)?.acquire_permit(head_deadline).await?;
         let (respond, mut head) = oneshot::channel();
         let ending = Arc::new(TerminationState::new(shared));
-        let handover = ResponseHandover::new(head_deadline, &method);
-        let exchange =
-            HttpExchange { request, response_sender: respond, handover, termination: Arc::clone(&ending) };
-        let guest = Box::pin(run_guest(Arc::clone(shared), proxy.clone(), permit, exchange, body_deadline));
+        let handover = PendingResponse::new(head_deadline, &method);
+        let exchange = HttpExchange {
+            request,
+            response_sender: respond,
+            response_handover: handover,
+            termination: Arc::clone(&ending),
+        };
+        let guest = Box::pin(handle_request_in_fresh_instance(
+            Arc::clone(shared),
+            proxy.clone(),
+            permit,
+            exchange,
+            body_deadline,
+        ));
         let mut driven =
             Box::pin(run_until_deadline(Arc::clone(shared), guest, body_deadline, Arc::clone(&ending)));
         // Most guests finish, including the body, without having to wait, so no task is spawned for them.
@@ -108,13 +118,13 @@ impl Service {
                 // The guest dropped the sender without responding. Its exit gives the reason.
                 Err(_) => {
                     if timeout_at(head_deadline.into(), &mut driven).await.is_err() {
-                        ending.record_failure(shared.abort_error());
+                        ending.record_failure(shared.aborted_guest_error());
                     }
                     (None, None)
                 }
             },
             () = sleep_until(head_deadline.into()), if head_deadline < body_deadline => {
-                let why = shared.abort_error();
+                let why = shared.aborted_guest_error();
                 shared.log_failure(&why);
                 return Err(why);
             }
@@ -122,7 +132,7 @@ impl Service {
         match head {
             Some(Ok(response)) => Ok(Body::wrap_response(response, &method, guest, ending)),
             Some(Err(code)) => Err(CallError::Refused(format!("{code:?}"))),
-            None => Err(ending.failure_or("the guest returned without a response")),
+            None => Err(ending.recorded_failure_or_trap("the guest returned without a response")),
         }
     }
 }
@@ -136,7 +146,7 @@ async fn run_until_deadline(
 ) {
     if let Err(overdue) = run::run_to_completion(&shared, deadline, guest).await {
         // Record the reason before dropping the instance, so that the body's reader finds it.
-        ending.record_failure(shared.abort_error());
+        ending.record_failure(shared.aborted_guest_error());
         drop(overdue);
     }
 }
@@ -145,11 +155,11 @@ async fn run_until_deadline(
 struct HttpExchange {
     request: Request<RequestBody>,
     response_sender: oneshot::Sender<ResponseResult>,
-    handover: ResponseHandover,
+    response_handover: PendingResponse,
     termination: Arc<TerminationState>,
 }
 
-async fn run_guest(
+async fn handle_request_in_fresh_instance(
     shared: Arc<ServiceState>,
     proxy: HttpHandler,
     permit: InstancePermit,
@@ -157,10 +167,11 @@ async fn run_guest(
     deadline: Instant,
 ) {
     let _permit = permit;
-    let HttpExchange { request, response_sender: respond, handover, termination: ending } = exchange;
+    let HttpExchange { request, response_sender: respond, response_handover: handover, termination: ending } =
+        exchange;
     let mut instance = HttpInstance::new(state::new_store(&shared, deadline), ending);
     let store = &mut instance.store;
-    store.data_mut().set_handover(handover.clone());
+    store.data_mut().set_pending_response(handover.clone());
     let handed_over = handover.clone();
     let respond = move |head| {
         handed_over.mark_response_set();
@@ -168,12 +179,12 @@ async fn run_guest(
         let _ = respond.send(head);
     };
     let served = handover
-        .drive_guest(pin!(async {
+        .run_guest_buffering_body(pin!(async {
             let proxy = match proxy {
                 HttpHandler::P2(proxy) => proxy,
                 // Boxed, so that WASI 0.2 guests do not pay for copying this large future.
                 HttpHandler::P3(service) => {
-                    return Box::pin(p3::serve(store, &service, request, respond)).await;
+                    return Box::pin(p3::serve_request(store, &service, request, respond)).await;
                 }
             };
             let https = request.uri().scheme() == Some(&http::uri::Scheme::HTTPS);
@@ -189,8 +200,9 @@ async fn run_guest(
 
 type RequestBody = http_body_util::combinators::UnsyncBoxBody<Bytes, wasmtime_wasi_http::Error>;
 
-/// Limits the size of the request body, and rejects a request that the host cannot represent. Errors while
-/// reading the body are logged, because the guest would otherwise seem to fail for no reason.
+/// Prepares an HTTP request for the guest: limits the size of its body, and rejects the request if the host
+/// cannot represent it. Errors while reading the body are logged, because the guest would otherwise seem to
+/// fail for no reason.
 fn prepare_request<B>(request: Request<B>, logs: &Arc<ServiceLog>) -> Result<Request<RequestBody>, CallError>
 where
     B: http_body::Body<Data = Bytes> + Send + 'static,
@@ -291,13 +303,13 @@ impl Body {
         let inner = self.inner.take();
         if let Some(guest) = self.guest_task.take() {
             // Keep the reader alive: dropping it would look like a client disconnect to the guest.
-            self.termination.retain_body_reader(inner);
+            self.termination.keep_body_reader_alive(inner);
             guest.detach();
         }
     }
 
-    /// Reads and discards, in the background, a body that will not be sent, so that a guest that writes the
-    /// body anyway still has a reader.
+    /// Reads and discards the response body in the background. This is used for a body that will not be sent,
+    /// so that the guest's writes still succeed.
     fn discard(&mut self) {
         let inner = self.inner.take();
         if let (Some(guest), Some(mut inner)) = (self.guest_task.take(), inner) {
@@ -316,7 +328,7 @@ impl Body {
     }
 
     /// Returns the error for a body that the guest closed without completing it.
-    fn fail_incomplete(&mut self) -> BodyError {
+    fn incomplete_body_error(&mut self) -> BodyError {
         self.inner = None;
         let reason = match self.remaining_bytes {
             Some(remaining_bytes) => {
@@ -324,7 +336,7 @@ impl Body {
             }
             None => "the guest dropped the response body without outgoing-body.finish".to_owned(),
         };
-        BodyError(self.termination.failure_or(&reason))
+        BodyError(self.termination.recorded_failure_or_trap(&reason))
     }
 }
 
@@ -347,7 +359,7 @@ impl http_body::Body for Body {
                     self.mark_complete();
                     None
                 }
-                Poll::Ready(_) => Some(Err(self.fail_incomplete())),
+                Poll::Ready(_) => Some(Err(self.incomplete_body_error())),
                 Poll::Pending => match &mut self.guest_task {
                     Some(guest) => {
                         ready!(Pin::new(guest).poll(cx));
@@ -362,7 +374,8 @@ impl http_body::Body for Body {
                     None => {
                         self.inner = None;
                         Some(Err(BodyError(
-                            self.termination.failure_or("the guest did not finish its response"),
+                            self.termination
+                                .recorded_failure_or_trap("the guest did not finish its response"),
                         )))
                     }
                 },

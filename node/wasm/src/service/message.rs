@@ -7,7 +7,7 @@ use crate::host::messaging::consumer::generated::MessagingPre;
 use crate::host::messaging::p3;
 use crate::host::messaging::p3::generated::HandlerServicePre;
 use crate::host::messaging::p3::generated::wasmcloud::messaging::types::HandleMessageError;
-use crate::instance::admission::{InstancePermit, OutstandingCall};
+use crate::instance::admission::{InstancePermit, OutstandingCallGuard};
 use crate::instance::run;
 use crate::instance::shared::ServiceState;
 use crate::instance::state::{self, InstanceState};
@@ -47,7 +47,7 @@ impl Service {
         message: Message,
         within: Duration,
     ) -> std::result::Result<(), CallError> {
-        let shared = &self.shared;
+        let shared = &self.state;
         let Some(handler) = &self.entry_points.message_handler else {
             let name = &shared.release_name;
             return Err(CallError::NoSuchFunction(format!(
@@ -55,15 +55,21 @@ impl Service {
             )));
         };
         let deadline = shared.call_deadline(within);
-        let permit = OutstandingCall::new(shared)?.acquire_permit(deadline).await?;
-        let guest = Box::pin(run_guest(Arc::clone(shared), handler.clone(), permit, (id, message), deadline));
+        let permit = OutstandingCallGuard::new(shared)?.acquire_permit(deadline).await?;
+        let guest = Box::pin(deliver_in_fresh_instance(
+            Arc::clone(shared),
+            handler.clone(),
+            permit,
+            (id, message),
+            deadline,
+        ));
         let result = run::run_to_completion(shared, deadline, guest).await;
-        let outcome = result.unwrap_or_else(|_| Err(shared.abort_error()));
+        let outcome = result.unwrap_or_else(|_| Err(shared.aborted_guest_error()));
         outcome.inspect_err(|error| shared.log_failure(error))
     }
 }
 
-async fn run_guest(
+async fn deliver_in_fresh_instance(
     shared: Arc<ServiceState>,
     handler: MessageHandler,
     permit: InstancePermit,
@@ -93,7 +99,7 @@ impl MessageHandler {
         pre: &InstancePre<InstanceState>,
         table: &ExportTable,
     ) -> Result<Option<Self>> {
-        Ok(Some(match table.messaging_version {
+        Ok(Some(match table.message_handler_wasi_version {
             None => return Ok(None),
             Some(WasiVersion::P2) => Self::P2(MessagingPre::new(pre.clone())?),
             Some(WasiVersion::P3) => Self::P3(HandlerServicePre::new(pre.clone())?),

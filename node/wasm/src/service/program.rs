@@ -4,7 +4,7 @@
 use super::Service;
 use super::entry::ProgramEntryPoint;
 use crate::error::CallError;
-use crate::instance::admission::{InstancePermit, OutstandingCall};
+use crate::instance::admission::{InstancePermit, OutstandingCallGuard};
 use crate::instance::shared::ServiceState;
 use crate::instance::{run, state};
 use crate::stdio::output::{Input, Output, OutputError};
@@ -57,16 +57,22 @@ impl Service {
     /// Runs the program like [`Service::run`], but uses `stdio` instead of the program's `stdin` and
     /// `output_max`. Returns the exit status. On success, both outputs are complete.
     pub async fn run_with(&self, program: Program, stdio: Stdio, within: Duration) -> Result<i32, CallError> {
-        let shared = &self.shared;
-        let Some(command) = &self.entry_points.command else {
+        let shared = &self.state;
+        let Some(command) = &self.entry_points.program_entry_point else {
             let name = &shared.release_name;
             return Err(CallError::NoSuchFunction(format!("{name} does not export wasi:cli/run")));
         };
         let deadline = shared.call_deadline(within);
-        let permit = OutstandingCall::new(shared)?.acquire_permit(deadline).await?;
+        let permit = OutstandingCallGuard::new(shared)?.acquire_permit(deadline).await?;
         let Stdio { stdin: Input(stdin), stdout, stderr } = stdio;
         let streams = ProgramStreams { program, stdin, stdout: stdout.clone(), stderr: stderr.clone() };
-        let guest = Box::pin(run_guest(Arc::clone(shared), command.clone(), permit, streams, deadline));
+        let guest = Box::pin(run_program_in_fresh_instance(
+            Arc::clone(shared),
+            command.clone(),
+            permit,
+            streams,
+            deadline,
+        ));
         // Programs are CPU-bound and many run concurrently, so they never use the threads that serve calls.
         let result = tokio::select! {
             result = run::run_on_pool(shared, deadline, guest) => result.ok(),
@@ -77,7 +83,7 @@ impl Service {
         match (stdout.failure(), stderr.failure()) {
             (Some(reason), _) => Err(incomplete_output_error("standard output", &reason)),
             (_, Some(reason)) => Err(incomplete_output_error("standard error", &reason)),
-            _ => result.unwrap_or_else(|| Err(shared.abort_error())),
+            _ => result.unwrap_or_else(|| Err(shared.aborted_guest_error())),
         }
     }
 }
@@ -86,7 +92,7 @@ fn incomplete_output_error(output: &str, reason: &OutputError) -> CallError {
     CallError::Trapped(format!("the {output} is incomplete: {reason}"))
 }
 
-async fn run_guest(
+async fn run_program_in_fresh_instance(
     shared: Arc<ServiceState>,
     command: ProgramEntryPoint,
     permit: InstancePermit,

@@ -51,7 +51,7 @@ pub struct LogChunk {
     pub bytes: Bytes,
     /// For a chunk of a long line, an ID that is shared by all chunks of that line and unique to it.
     pub line: Option<u64>,
-    /// Whether the line continues in a further chunk, which may be dropped by the rate limit.
+    /// Whether the line continues in a further chunk. That chunk may be dropped by the log rate limit.
     pub continues: bool,
 }
 
@@ -95,34 +95,34 @@ impl ServiceLog {
         self.try_log(host_message_chunk(text));
     }
 
-    /// Logs `chunk` if the rate limit allows, and returns whether it was logged. When the first chunk is
-    /// dropped, a notice is logged immediately, because there may be no later line to attach it to.
+    /// Logs `chunk` if the rate limit allows, and returns whether it was logged. When output starts to be
+    /// dropped, a notice is logged immediately, because no later line may follow.
     fn try_log(&self, chunk: LogChunk) -> bool {
         let rate = &self.rate_limiters[usize::from(chunk.stream == LogStream::Host)];
-        let verdict = lock(rate).admit(chunk.bytes.len() as u64, !chunk.continues, Instant::now());
+        let verdict = lock(rate).check_rate_limit(chunk.bytes.len() as u64, !chunk.continues, Instant::now());
         match verdict {
-            RateDecision::Allowed => self.emit(chunk),
-            RateDecision::Dropped { is_first: false } => {}
-            RateDecision::Dropped { is_first: true } => {
+            RateDecision::Allowed => self.send_to_sink(chunk),
+            RateDecision::Dropped { is_first_drop: false } => {}
+            RateDecision::Dropped { is_first_drop: true } => {
                 let (burst, rate) = (limit::LOG_BURST_BYTES_MAX >> 20, limit::LOG_BYTES_PER_SECOND_MAX >> 20);
                 let notice = format!(
                     "lines are dropped from here on: the guest exceeded the log limit of {burst} MiB in a \
                      burst or {rate} MiB per second"
                 );
-                self.emit(host_message_chunk(notice));
+                self.send_to_sink(host_message_chunk(notice));
             }
             RateDecision::AllowedAfterDrop(DroppedOutput { line_count: lines, bytes }) => {
                 let lines = lines.max(1);
-                self.emit(host_message_chunk(format!(
+                self.send_to_sink(host_message_chunk(format!(
                     "{lines} lines ({bytes} bytes) were dropped before this one"
                 )));
-                self.emit(chunk);
+                self.send_to_sink(chunk);
             }
         }
         !matches!(verdict, RateDecision::Dropped { .. })
     }
 
-    fn emit(&self, chunk: LogChunk) {
+    fn send_to_sink(&self, chunk: LogChunk) {
         match self.chunk_sink.get() {
             Some(chunks) => chunks(chunk),
             None => (self.line_sink)(LogLine { stream: chunk.stream, text: chunk.text() }),
@@ -153,9 +153,9 @@ struct PartialLine {
     bytes: Vec<u8>,
     /// ID of the line, set once its first chunk has been emitted.
     line_id: Option<u64>,
-    /// Whether a chunk of this line was dropped. The rest is then dropped too, because the reassembled line
-    /// would appear complete.
-    is_dropped: bool,
+    /// Whether the rate limit dropped a chunk of this line. The remaining chunks are then dropped too,
+    /// because the reassembled line would wrongly appear complete.
+    has_dropped_chunk: bool,
 }
 
 impl GuestOutput {
@@ -184,27 +184,27 @@ impl LineBuffer {
                 // Do not split a UTF-8 character.
                 let char_boundary = partial.bytes.len() - incomplete_utf8_len(&partial.bytes);
                 let next = partial.bytes.split_off(char_boundary);
-                self.emit(&mut partial, true);
+                self.flush_partial_line(&mut partial, true);
                 (partial.bytes, text) = (next, rest);
             }
             partial.bytes.extend_from_slice(text);
             if has_newline {
                 partial.bytes.push(b'\n');
-                self.emit(&mut partial, false);
+                self.flush_partial_line(&mut partial, false);
             }
         }
     }
 
-    fn emit(&self, partial: &mut PartialLine, continues: bool) {
+    fn flush_partial_line(&self, partial: &mut PartialLine, continues: bool) {
         let bytes = Bytes::from(std::mem::take(&mut partial.bytes));
         if continues && partial.line_id.is_none() {
             partial.line_id = Some(NEXT_LONG_LINE_ID.fetch_add(1, Relaxed));
         }
         let chunk = LogChunk { stream: self.stream, bytes, line: partial.line_id, continues };
-        if partial.is_dropped {
+        if partial.has_dropped_chunk {
             lock(&self.service_log.rate_limiters[0]).record_dropped(chunk.bytes.len() as u64, !continues);
         } else {
-            partial.is_dropped = !self.service_log.try_log(chunk);
+            partial.has_dropped_chunk = !self.service_log.try_log(chunk);
         }
         if !continues {
             *partial = PartialLine::default();
@@ -229,7 +229,7 @@ impl Drop for LineBuffer {
     fn drop(&mut self) {
         let mut partial = std::mem::take(self.partial_line.get_mut().unwrap_or_else(PoisonError::into_inner));
         if !partial.bytes.is_empty() || partial.line_id.is_some() {
-            self.emit(&mut partial, false);
+            self.flush_partial_line(&mut partial, false);
         }
     }
 }

@@ -101,7 +101,8 @@ impl Output {
         self.0.failure_signal.notified().await;
     }
 
-    /// Returns everything that was written. Further writes, by a guest that is still being terminated, fail.
+    /// Closes the output and returns everything that was written. If the guest is still being terminated, its
+    /// further writes fail.
     pub fn finish(&self) -> Result<Written, OutputError> {
         let mut buffer = lock(&self.0.buffer);
         let finished = OutputError::NotKept("the run has already finished".to_owned());

@@ -13,27 +13,31 @@ use orbweave_core::messages::custody::{
 use orbweave_core::messages::{MessageId, Publication};
 use orbweave_model::{Hash, limit, wire};
 
-/// Number of unsolicited responses in one custody message.
+/// Number of unsolicited responses that a Byzantine member puts in one forged custody message.
 const UNSOLICITED_RESPONSE_COUNT: usize = 200;
 /// Number of messages in one flood.
 const FLOOD_MESSAGE_COUNT: u32 = 50;
 
 impl Liar {
-    /// Sends all peers a false custody message about a bundle that is queued on some node, or floods a topic.
+    /// Attacks message delivery in one of two ways: sends all peers a forged custody message about a queued
+    /// bundle, or floods a topic.
     pub(super) fn disrupt_messaging(&mut self, cluster: &mut Cluster) {
         let host = self.rng.below(cluster.hosts.len() as u64) as usize;
         let read = |bytes| wire::decode_open("an entry", bytes, 2 * limit::LETTER_BYTES_MAX).ok();
-        let bundles = cluster.hosts[host].disk.entries().filter_map(read).filter_map(|entry| match entry {
-            Entry::Message(CustodyEntry::Bundle(bundle)) => Some(bundle),
-            _ => None,
-        });
+        let bundles =
+            cluster.hosts[host].disk.durable_entry_values().filter_map(read).filter_map(
+                |entry| match entry {
+                    Entry::Message(CustodyEntry::Bundle(bundle)) => Some(bundle),
+                    _ => None,
+                },
+            );
         let bundles: Vec<_> = bundles.collect();
         let bundle = self.rng.pick(&bundles).cloned();
         let message = match (self.rng.below(5), bundle) {
             (0 | 1, Some(bundle)) => CustodyMessage::Transfer(Transfer {
                 ticket: self.rng.roll(),
                 bundle,
-                share: self.forge_share(cluster),
+                share: self.forge_recipient_set(cluster),
                 left_ms: [0, 1, 1_000, u64::MAX][self.rng.below(4) as usize],
                 hops: [0, 1, 1_000, u32::MAX][self.rng.below(4) as usize],
             }),
@@ -41,7 +45,7 @@ impl Liar {
                 ticket: self.rng.roll(),
                 message: bundle
                     .map_or_else(|| MessageId(Hash::of(b"none")), |bundle| MessageId(Hash::of(&bundle))),
-                share: self.forge_share(cluster),
+                share: self.forge_recipient_set(cluster),
                 bytes: u64::MAX,
                 hops: u32::MAX,
                 left_ms: u64::MAX,
@@ -62,9 +66,9 @@ impl Liar {
         }
     }
 
-    /// Returns a forged `Share` (the subscribers that a message is for) with a random subset of the existing
+    /// Returns a forged recipient set (`Share`) for a message. It contains a random subset of the existing
     /// workloads, regardless of their subscriptions.
-    fn forge_share(&mut self, cluster: &Cluster) -> Share {
+    fn forge_recipient_set(&mut self, cluster: &Cluster) -> Share {
         let mut names = self.live_workloads(cluster);
         names.retain(|_| self.rng.chance(500_000));
         let subscribers = names.into_iter().filter_map(|(name, ..)| name.parse().ok()).collect();

@@ -7,8 +7,8 @@ use orbweave_simnet::{RunOptions, Schedule};
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ScenarioKind {
     General,
-    Paths,
-    Stores,
+    NetworkPaths,
+    StoredData,
 }
 
 /// A generator that derives a random scenario from a seed.
@@ -22,8 +22,8 @@ impl ScenarioGenerator {
         let RunOptions { nodes, faults } = &self.options;
         match self.kind {
             ScenarioKind::General => Schedule::draw_with_messages(seed, *nodes, faults).into(),
-            ScenarioKind::Paths => Scenario::generate_with_paths(seed, *nodes, faults),
-            ScenarioKind::Stores => Scenario::generate_with_data(seed, faults),
+            ScenarioKind::NetworkPaths => Scenario::generate_with_paths(seed, *nodes, faults),
+            ScenarioKind::StoredData => Scenario::generate_with_stored_data(seed, faults),
         }
     }
 }

@@ -158,8 +158,8 @@ impl GenerationArguments {
         faults.faults_s = self.faults_s.unwrap_or(faults.faults_s);
         faults.check()?;
         let mode = match (self.paths, self.stores) {
-            (true, _) => ScenarioKind::Paths,
-            (_, true) => ScenarioKind::Stores,
+            (true, _) => ScenarioKind::NetworkPaths,
+            (_, true) => ScenarioKind::StoredData,
             _ => ScenarioKind::General,
         };
         let source = ScenarioGenerator { options: RunOptions { nodes: self.nodes, faults }, kind: mode };

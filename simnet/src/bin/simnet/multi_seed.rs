@@ -33,7 +33,7 @@ pub fn run(file: &Path, seeds: &Range<u64>, jobs: Option<usize>, json: bool) -> 
     let bar = ProgressBar::new(seeds.end - seeds.start);
     let all = Mutex::new(Vec::new());
     threads::for_each_parallel(jobs, seeds.clone(), |seed| {
-        let report = wall_clock::execute_measured(Run::of_scenario(scenario.clone(), seed));
+        let report = wall_clock::execute_with_resource_usage(Run::of_scenario(scenario.clone(), seed));
         let text =
             if json { single_seed::format_json(&report) } else { Ok(single_seed::format_report(&report)) };
         bar.suspend(|| println!("{}", text.unwrap_or_else(|error| error)));
@@ -44,12 +44,13 @@ pub fn run(file: &Path, seeds: &Range<u64>, jobs: Option<usize>, json: bool) -> 
     });
     bar.finish_and_clear();
     let all = all.into_inner().map_err(|_| "a thread panicked".to_owned())?;
-    let line = summarize_worst(scenario.schedule.name, &all, wall_clock::seconds_since(started_at));
+    let line =
+        summarize_worst_measurements(scenario.schedule.name, &all, wall_clock::seconds_since(started_at));
     println!("{}", serde_json::to_string(&line).map_err(|e| e.to_string())?);
     Ok(line.failed.is_empty())
 }
 
-fn summarize_worst(scenario: String, all: &[Report], wall_s: f64) -> JsonSummary {
+fn summarize_worst_measurements(scenario: String, all: &[Report], wall_s: f64) -> JsonSummary {
     let max_quantiles = |select: fn(&Report) -> Quantiles| Quantiles {
         p50: all.iter().filter_map(|report| select(report).p50).max(),
         p99: all.iter().filter_map(|report| select(report).p99).max(),

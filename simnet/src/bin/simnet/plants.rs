@@ -53,11 +53,11 @@ mod enabled {
         plants: Vec<PlantReport>,
     }
 
-    /// The results so far of the searches for one injected defect, and the checker's message from the first
-    /// search.
+    /// The results so far of the searches for one injected defect. A search runs seeds until a checker
+    /// detects the defect. Also holds the checker's message from the first search.
     #[derive(Default)]
     struct SearchResults {
-        seeds_needed: Vec<Option<u32>>,
+        seeds_until_detection: Vec<Option<u32>>,
         checker_message: Option<String>,
     }
 
@@ -76,11 +76,11 @@ mod enabled {
         let found: Mutex<BTreeMap<Defect, SearchResults>> = Mutex::default();
         threads::for_each_parallel(arguments.jobs, tasks, |(defect, start)| {
             bar.set_message(defect.name());
-            let outcome = defect.search(start, SEEDS_MAX, &options);
+            let outcome = defect.search_until_detected(start, SEEDS_MAX, &options);
             bar.inc(1);
             let Ok(mut found) = found.lock() else { return };
             let found = found.entry(defect).or_default();
-            found.seeds_needed.push(outcome.as_ref().map(|(seeds, _)| *seeds));
+            found.seeds_until_detection.push(outcome.as_ref().map(|(seeds, _)| *seeds));
             // Keep the message of search 0, regardless of which search finishes first.
             found.checker_message =
                 if start == 0 { outcome.map(|(_, message)| message) } else { found.checker_message.take() };
@@ -89,7 +89,7 @@ mod enabled {
         let mut found = found.into_inner().unwrap_or_default();
         let mut reports = Vec::new();
         for defect in defects {
-            let SearchResults { seeds_needed: searches, checker_message: message } =
+            let SearchResults { seeds_until_detection: searches, checker_message: message } =
                 found.remove(&defect).unwrap_or_default();
             let (min, max) = (searches.iter().min(), searches.iter().max());
             let spread = format!("{:?} to {:?}", min.copied().flatten(), max.copied().flatten());

@@ -17,7 +17,8 @@ pub fn run(file: &Path, seed: Option<u64>, json: bool, trace: Option<&Path>) -> 
     bar.set_style(ProgressStyle::default_spinner());
     bar.enable_steady_tick(Duration::from_millis(100));
     let run = Run::of_scenario(scenario, seed);
-    let report = wall_clock::execute_measured(if trace.is_some() { run.telling_all() } else { run });
+    let report =
+        wall_clock::execute_with_resource_usage(if trace.is_some() { run.telling_all() } else { run });
     bar.finish_and_clear();
     if let Some(path) = trace {
         fs::write(path, &report.story).map_err(|e| format!("cannot write {}: {e}", path.display()))?;

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 /// Maximum number of failing seeds to shrink.
 const SHRUNK_SEEDS_MAX: usize = 3;
-/// The minimum fault coverage of a swarm run with default options: each kind of fault must occur in at least
-/// one of every this many seeds. Not checked for fewer than `COVERAGE_SEEDS_MIN` seeds.
-const COVERAGE_MIN_ONE_IN: u64 = 20;
+/// Minimum fault coverage of a swarm run with default options: each kind of fault must occur in at least one
+/// in this many seeds. Coverage is not checked for fewer than `COVERAGE_SEEDS_MIN` seeds.
+const SEEDS_PER_FAULT_OCCURRENCE_MAX: u64 = 20;
 const COVERAGE_SEEDS_MIN: u64 = 100;
 
 /// Parameters of `simnet swarm`, which runs many seeds with randomly generated faults.
@@ -57,17 +57,17 @@ struct SwarmResults {
     violations: Vec<SeedViolation>,
     unconverged_seeds: Vec<UnconvergedSeed>,
     /// For each coverage item (such as a kind of fault), the number of seeds in which it occurred.
-    seed_count_by_item: BTreeMap<String, u64>,
+    seed_count_by_coverage_item: BTreeMap<String, u64>,
     convergence_times_ms: Vec<u64>,
     recovery_p99_ms: Vec<u64>,
     /// The longest recovery, and its seed.
     slowest_recovery: Option<(Recovery, u64)>,
     /// The longest time to converge, and its seed.
     slowest_convergence: Option<(Duration, u64)>,
-    bytes_per_node_s: Vec<u64>,
-    /// For runs that simulate network paths: the total seconds during which the check for surplus replicas
-    /// was active, and the total seconds during which it was not.
-    surplus_check_s: [u64; 2],
+    bytes_per_node_per_second: Vec<u64>,
+    /// Total seconds for which the check for surplus replicas was active (first element) and inactive (second
+    /// element). Only runs that simulate network paths contribute.
+    surplus_check_on_off_seconds: [u64; 2],
 }
 
 /// Runs the seeds and returns whether all checks passed in every run.
@@ -80,7 +80,8 @@ pub fn run(swarm: &SwarmOptions) -> Result<bool, String> {
     }
     let results = Mutex::new(SwarmResults::default());
     threads::for_each_parallel(swarm.thread_count, swarm.seeds.clone(), |seed| {
-        let report = wall_clock::execute_measured(Run::of_scenario(swarm.generator.generate(seed), seed));
+        let report =
+            wall_clock::execute_with_resource_usage(Run::of_scenario(swarm.generator.generate(seed), seed));
         if let Some(failure) = report.failure() {
             bar.suspend(|| eprintln!("seed {seed}: {failure}: {}", format_failure(&report)));
         }
@@ -96,13 +97,13 @@ pub fn run(swarm: &SwarmOptions) -> Result<bool, String> {
     let ScenarioGenerator { options, kind: mode } = &swarm.generator;
     let usual = FaultOptions { faults_s: options.faults.faults_s, ..FaultOptions::default() };
     let rare = if count >= COVERAGE_SEEDS_MIN && options.faults == usual && *mode == ScenarioKind::General {
-        results.undercovered_items(count)
+        results.items_below_min_coverage(count)
     } else {
         Vec::new()
     };
     for item in &rare {
         eprintln!(
-            "{item} occurs in fewer than one in {COVERAGE_MIN_ONE_IN} seeds: the generated scenarios do not \
+            "{item} occurs in fewer than one in {SEEDS_PER_FAULT_OCCURRENCE_MAX} seeds: the generated scenarios do not \
              cover it"
         );
     }
@@ -126,7 +127,7 @@ pub fn run(swarm: &SwarmOptions) -> Result<bool, String> {
             violations: results.violations,
             converged: results.unconverged_seeds.is_empty(),
             unconverged: results.unconverged_seeds,
-            fault_coverage: results.seed_count_by_item.iter().map(share).collect(),
+            fault_coverage: results.seed_count_by_coverage_item.iter().map(share).collect(),
             wall_s: (wall_s * 10.0).round() / 10.0,
         };
         println!("{}", serde_json::to_string(&line).map_err(|e| e.to_string())?);
@@ -153,11 +154,11 @@ impl SwarmResults {
         }
         self.unconverged_seeds.extend(report.unconverged.clone().map(|why| UnconvergedSeed { seed, why }));
         for item in report.coverage.0.keys() {
-            *self.seed_count_by_item.entry(item.clone()).or_default() += 1;
+            *self.seed_count_by_coverage_item.entry(item.clone()).or_default() += 1;
         }
         // Also list items that never occurred.
         for item in Coverage::wanted().0.into_keys() {
-            self.seed_count_by_item.entry(item).or_default();
+            self.seed_count_by_coverage_item.entry(item).or_default();
         }
         self.convergence_times_ms.extend(report.converged_after.map(|took| took.as_millis() as u64));
         self.slowest_convergence =
@@ -165,22 +166,27 @@ impl SwarmResults {
         self.recovery_p99_ms.extend(report.recovery_ms.p99);
         let slowest = report.recoveries.iter().max().cloned().map(|recovery| (recovery, seed));
         self.slowest_recovery = self.slowest_recovery.take().max(slowest);
-        for (sum, name) in
-            self.surplus_check_s.iter_mut().zip(["paths:seconds-judged", "paths:seconds-settling"])
+        for (sum, name) in self
+            .surplus_check_on_off_seconds
+            .iter_mut()
+            .zip(["paths:seconds-judged", "paths:seconds-settling"])
         {
             *sum += report.coverage.0.get(name).unwrap_or(&0);
         }
-        self.bytes_per_node_s.push(report.bytes_per_node_s.land);
+        self.bytes_per_node_per_second.push(report.bytes_per_node_s.land);
     }
 
     /// Returns the coverage items that occurred in too few of the `count` seeds.
-    fn undercovered_items(&self, count: u64) -> Vec<String> {
-        let rare = self.seed_count_by_item.iter().filter(|(_, seeds)| **seeds * COVERAGE_MIN_ONE_IN < count);
+    fn items_below_min_coverage(&self, count: u64) -> Vec<String> {
+        let rare = self
+            .seed_count_by_coverage_item
+            .iter()
+            .filter(|(_, seeds)| **seeds * SEEDS_PER_FAULT_OCCURRENCE_MAX < count);
         rare.map(|(item, _)| item.clone()).collect()
     }
 
     fn print_summary(&mut self, count: u64, wall_s: f64) {
-        for (item, seeds) in &self.seed_count_by_item {
+        for (item, seeds) in &self.seed_count_by_coverage_item {
             println!("{item:28} in {:5.1} % of the seeds", *seeds as f64 * 100.0 / count as f64);
         }
         let print_quantiles = |item: &str, all: &mut Vec<u64>, unit: &str| {
@@ -196,8 +202,8 @@ impl SwarmResults {
         if let Some((Recovery { ms, slot, at_ms }, seed)) = &self.slowest_recovery {
             println!("the slowest recovery: {slot} in seed {seed}, {ms} ms starting at {at_ms} ms");
         }
-        print_quantiles("traffic per node per second", &mut self.bytes_per_node_s, "bytes");
-        let [checked, settling] = self.surplus_check_s;
+        print_quantiles("traffic per node per second", &mut self.bytes_per_node_per_second, "bytes");
+        let [checked, settling] = self.surplus_check_on_off_seconds;
         if checked + settling > 0 {
             println!("the link graph was connected and settled for {checked} of {} s", checked + settling);
         }

@@ -26,7 +26,7 @@ pub fn sleep(time: Duration) {
 }
 
 /// Executes a run and returns its report, including real time and peak memory.
-pub fn execute_measured(run: Run) -> Report {
+pub fn execute_with_resource_usage(run: Run) -> Report {
     let start = now();
     let mut report = run.timed_by(Rc::new(move || seconds_since(start))).execute();
     report.max_rss_mib = peak_memory_mib();

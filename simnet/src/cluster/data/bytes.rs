@@ -5,7 +5,7 @@
 //! reports that the node should hold no objects, without verifying that the voters have them.
 
 use super::upload::size_of_upload;
-use super::{CONTAINER_NAME, DataStep, PendingOperation, StoredItem, upload_id, upload_number};
+use super::{CONTAINER_NAME, PendingOperation, StorageClientStep, StoredItem, upload_id, upload_number};
 use crate::cluster::Cluster;
 use orbweave_core::durability::{FetchOutcome, ObjectFetch};
 use orbweave_core::object::{self, ObjectEntry, Verdict};
@@ -14,9 +14,9 @@ use orbweave_model::{NodeId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const OBJECT_SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval at which a voter compares the objects on its disk with the container's index.
-const REPAIR_INTERVAL: Duration = Duration::from_secs(60);
+const OBJECT_REPAIR_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a replaced object stays readable.
 const REPLACED_OBJECT_RETENTION: Duration = Duration::from_secs(15);
 /// Throughput of one object transfer, in bytes per millisecond. The receiver's disk adds `DISK_LATENCY` to
@@ -53,7 +53,7 @@ impl Cluster {
         source.ok_or_else(|| peers().map(|peer| self.hosts[peer].id).collect())
     }
 
-    /// Starts downloading an object that the core needs on this host.
+    /// Starts downloading an object to host `i`, as requested by the host's node.
     pub(crate) fn fetch_object(&mut self, i: usize, fetch: &ObjectFetch) {
         self.start_object_download(i, &fetch.workload, upload_number(fetch.version.upload), Some(fetch.id));
     }
@@ -65,10 +65,10 @@ impl Cluster {
                     self.object_transfer_time(i, source, size_of_upload(upload)),
                     (source, self.hosts[source].life),
                 );
-                self.schedule_data_step(
+                self.schedule_storage_client_step(
                     i,
                     took,
-                    DataStep::DownloadFinished {
+                    StorageClientStep::DownloadFinished {
                         workload: workload.clone(),
                         upload_number: upload,
                         source: from,
@@ -77,10 +77,13 @@ impl Cluster {
                 );
             }
             (Err(absent_on), Some(id)) => {
-                self.schedule_data_step(
+                self.schedule_storage_client_step(
                     i,
                     DISK_LATENCY,
-                    DataStep::ReportFetchOutcome(id, FetchOutcome::Failed { absent_on }),
+                    StorageClientStep::ReportFetchOutcome(
+                        id,
+                        FetchOutcome::Failed { nodes_without_object: absent_on },
+                    ),
                 );
             }
             (Err(_), None) => {}
@@ -101,11 +104,14 @@ impl Cluster {
         }
         let is_stored = host.disk.objects.contains(&object);
         if let Some(id) = fetch {
-            self.data_clients.iter_mut().for_each(|data| {
+            self.storage_clients.iter_mut().for_each(|data| {
                 data.increment_counter(if is_stored { "fetches" } else { "failed-fetches" })
             });
-            let outcome =
-                if is_stored { FetchOutcome::Stored } else { FetchOutcome::Failed { absent_on: Vec::new() } };
+            let outcome = if is_stored {
+                FetchOutcome::Stored
+            } else {
+                FetchOutcome::Failed { nodes_without_object: Vec::new() }
+            };
             self.report_object_fetch(i, id, outcome);
         }
     }
@@ -118,17 +124,17 @@ impl Cluster {
         self.drain_outputs(i);
     }
 
-    pub(super) fn sweep_objects(&mut self, i: usize) {
-        self.schedule_data_step(i, SWEEP_INTERVAL, DataStep::SweepObjects);
+    pub(super) fn repair_or_discard_objects(&mut self, i: usize) {
+        self.schedule_storage_client_step(i, OBJECT_SWEEP_INTERVAL, StorageClientStep::SweepObjects);
         let workloads: Vec<WorkloadName> =
-            self.data_clients.iter().flat_map(|data| data.written_by_workload.keys().cloned()).collect();
+            self.storage_clients.iter().flat_map(|data| data.written_by_workload.keys().cloned()).collect();
         for workload in workloads {
             let Some(node) = self.hosts[i].up() else { return };
             let Some(report) = node.container(&workload, CONTAINER_NAME) else { continue };
             if report.is_kept_here {
                 self.start_object_repair(i, &workload);
             } else if !node.holds_objects(&workload)
-                && let Some(data) = &self.data_clients
+                && let Some(data) = &self.storage_clients
             {
                 let is_acknowledged = |upload: &u64| {
                     data.object_by_upload.get(upload).is_some_and(|(_, acknowledged)| *acknowledged)
@@ -144,18 +150,21 @@ impl Cluster {
     /// Starts a repair of a workload's objects on host `i` by reading the container's index, if a repair is
     /// due.
     fn start_object_repair(&mut self, i: usize, workload: &WorkloadName) {
-        let Some(data) = self.data_clients.as_mut() else { return };
-        let next = data.next_repair_at.entry((i, workload.clone())).or_insert(self.time + REPAIR_INTERVAL);
+        let Some(data) = self.storage_clients.as_mut() else { return };
+        let next =
+            data.next_repair_at.entry((i, workload.clone())).or_insert(self.time + OBJECT_REPAIR_INTERVAL);
         if self.time < *next {
             return;
         }
-        *next = self.time + REPAIR_INTERVAL;
+        *next = self.time + OBJECT_REPAIR_INTERVAL;
         let here = self.hosts[i].disk.objects.iter().filter(|(owner, _)| owner == workload);
         let uploads: Vec<u64> = here.map(|(_, upload)| *upload).collect();
         let mut items: BTreeSet<StoredItem> =
             uploads.iter().filter_map(|upload| Some(data.object_by_upload.get(upload)?.0)).collect();
         let written = data.written_data_mut(workload);
-        items.extend(written.acknowledged_items.range(StoredItem::Object(0)..).map(|(item, _)| *item));
+        items.extend(
+            written.acknowledged_items.range(StoredItem::WriteOnceObject(0)..).map(|(item, _)| *item),
+        );
         items.extend(written.calls_by_object.keys());
         let items: Vec<StoredItem> = items.into_iter().take(KEYS_AT_ONCE_MAX).collect();
         let get = StoreOperation::Get(items.iter().map(|item| item.name()).collect());
@@ -180,14 +189,14 @@ impl Cluster {
             Some((item, ObjectEntry::decode(value.as_deref()).ok()?))
         };
         let index: BTreeMap<StoredItem, ObjectEntry> = index.into_iter().filter_map(decode).collect();
-        if let Some(written) = self.data_clients.as_mut().map(|data| data.written_data_mut(workload)) {
+        if let Some(written) = self.storage_clients.as_mut().map(|data| data.written_data_mut(workload)) {
             // A write with an unknown outcome may take effect after the audit, which then reads the object again.
             let current = |item| Some(upload_number(index.get(item)?.current?.upload));
             let changed = written
-                .audited_uploads
+                .uploads_read_in_audit
                 .iter()
                 .filter(|(item, upload)| index.contains_key(item) && current(*item) != Some(**upload));
-            written.unread_items.extend(changed.map(|(item, _)| *item));
+            written.unaudited_items.extend(changed.map(|(item, _)| *item));
         }
         for upload in
             index.values().filter_map(|entry| entry.current).map(|version| upload_number(version.upload))
@@ -197,13 +206,15 @@ impl Cluster {
             }
         }
         for upload in uploads {
-            let entry =
-                self.data_clients.as_ref().and_then(|data| index.get(&data.object_by_upload.get(upload)?.0));
+            let entry = self
+                .storage_clients
+                .as_ref()
+                .and_then(|data| index.get(&data.object_by_upload.get(upload)?.0));
             if entry.is_some_and(|entry| entry.verdict(upload_id(*upload), self.wall()) == Verdict::Unnamed) {
-                self.schedule_data_step(
+                self.schedule_storage_client_step(
                     i,
                     REPLACED_OBJECT_RETENTION,
-                    DataStep::DiscardUpload(workload.clone(), *upload),
+                    StorageClientStep::DiscardUpload(workload.clone(), *upload),
                 );
             }
         }

@@ -8,7 +8,7 @@ mod bytes;
 mod upload;
 
 use super::Cluster;
-use super::event::{DataStep, HostEvent, StoreResult};
+use super::event::{HostEvent, StorageClientStep, StoreResult};
 use crate::history::{self, Call, RegisterOperation};
 use crate::schedule::DataPlan;
 use orbweave_core::Input;
@@ -26,10 +26,10 @@ pub(crate) const CONTAINER_NAME: &str = "files";
 /// Checker name under which the clients report violations.
 const CHECKER_NAME: &str = "data";
 /// Timeout of one storage operation by a simulated client.
-const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Number of objects that clients repeatedly overwrite and delete at any one time. Each is replaced by a new
-/// object after `CALLS_PER_OBJECT_MAX` calls.
-const REUSED_OBJECT_COUNT: u64 = 2;
+const STORAGE_OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Number of objects that the simulated clients repeatedly overwrite and delete at any one time. Each object
+/// is replaced by a new one after `CALLS_PER_OBJECT_MAX` calls.
+const OVERWRITTEN_OBJECT_COUNT: u64 = 2;
 const CALLS_PER_OBJECT_MAX: usize = 200;
 /// Maximum number of write-once objects per workload. It is limited because a repair sweep reads all their
 /// index entries in one operation.
@@ -43,25 +43,29 @@ const FROZEN_HOST_RETRY_DELAY: Duration = Duration::from_millis(200);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum StoredItem {
     /// A key that is written once. Its value is its name.
-    Key(u64),
+    WriteOnceKey(u64),
     /// An object that is written once, by the upload with this number.
-    Object(u64),
+    WriteOnceObject(u64),
     /// An object that is overwritten and deleted.
-    ReusedObject(u64),
+    OverwrittenObject(u64),
 }
 
 impl StoredItem {
     pub fn name(self) -> String {
         match self {
-            Self::Key(n) => format!("once-{n}"),
-            Self::Object(n) => format!("object-{n}"),
-            Self::ReusedObject(n) => format!("reused-{n}"),
+            Self::WriteOnceKey(n) => format!("once-{n}"),
+            Self::WriteOnceObject(n) => format!("object-{n}"),
+            Self::OverwrittenObject(n) => format!("reused-{n}"),
         }
     }
 
     /// Returns the name of the item's key-value store, or of its container's index.
     pub fn store_name(self) -> String {
-        if matches!(self, Self::Key(_)) { STORE_NAME.to_owned() } else { object::index_of(CONTAINER_NAME) }
+        if matches!(self, Self::WriteOnceKey(_)) {
+            STORE_NAME.to_owned()
+        } else {
+            object::index_of(CONTAINER_NAME)
+        }
     }
 }
 
@@ -76,22 +80,22 @@ fn upload_number(id: UploadId) -> u64 {
 /// The clients' record of the data written to one workload's stores.
 #[derive(Debug, Default)]
 pub(crate) struct WrittenData {
-    /// The write-once items whose write was acknowledged. Each maps to the number of the newest voter set
-    /// that the writing node had at that time.
+    /// The write-once items whose write was acknowledged. Each maps to the sequence number of the newest
+    /// voter set known to the writing node at that time.
     pub acknowledged_items: BTreeMap<StoredItem, u64>,
     /// The upload number that the final audit read from each repeatedly overwritten object.
-    pub audited_uploads: BTreeMap<StoredItem, u64>,
+    pub uploads_read_in_audit: BTreeMap<StoredItem, u64>,
     /// The history of calls on each repeatedly overwritten object.
     calls_by_object: BTreeMap<StoredItem, Vec<Call>>,
     /// Number of write-once objects started, whether acknowledged or not.
-    object_count: usize,
+    write_once_object_count: usize,
     /// Items that the final audit has not read back yet.
-    unread_items: BTreeSet<StoredItem>,
+    unaudited_items: BTreeSet<StoredItem>,
 }
 
 /// The state of the simulated storage clients on all hosts.
 #[derive(Debug)]
-pub(crate) struct DataClients {
+pub(crate) struct StorageClients {
     pub plan: DataPlan,
     pub written_by_workload: BTreeMap<WorkloadName, WrittenData>,
     pub exclusive_workloads: BTreeSet<WorkloadName>,
@@ -115,8 +119,8 @@ enum PendingOperation {
         item: StoredItem,
         started_at: Mono,
     },
-    /// A read of several items. Each repeatedly overwritten object comes with the index of this read in its
-    /// call history.
+    /// A read of several items. For a repeatedly overwritten object, the second tuple element is the index of
+    /// this read in the object's call history.
     Read {
         items: Vec<(StoredItem, Option<usize>)>,
         is_audit: bool,
@@ -133,7 +137,7 @@ enum PendingOperation {
     },
 }
 
-impl DataClients {
+impl StorageClients {
     pub fn increment_counter(&mut self, name: &'static str) {
         *self.report_counters.entry(name).or_default() += 1;
     }
@@ -142,7 +146,7 @@ impl DataClients {
     pub fn begin_audit(&mut self) {
         self.is_auditing = true;
         for written in self.written_by_workload.values_mut() {
-            written.unread_items =
+            written.unaudited_items =
                 written.acknowledged_items.keys().chain(written.calls_by_object.keys()).copied().collect();
         }
     }
@@ -152,13 +156,13 @@ impl DataClients {
         let unread = self
             .written_by_workload
             .iter()
-            .find_map(|(workload, written)| Some((workload, written.unread_items.first()?)));
+            .find_map(|(workload, written)| Some((workload, written.unaudited_items.first()?)));
         unread
             .map_or(Ok(()), |(workload, item)| Err(format!("no host can read {} of {workload}", item.name())))
     }
 
     /// Checks that the calls on each repeatedly overwritten object are linearizable.
-    pub fn check_histories(&self) -> Result<(), String> {
+    pub fn check_objects_linearizable(&self) -> Result<(), String> {
         for (workload, written) in &self.written_by_workload {
             for (item, calls) in &written.calls_by_object {
                 let name = item.name();
@@ -175,14 +179,14 @@ impl DataClients {
 
     /// Records the start of a call and returns its index in the item's history. Returns `None` unless the
     /// item is a repeatedly overwritten object.
-    fn begin_call(
+    fn record_call_start(
         &mut self,
         workload: &WorkloadName,
         item: StoredItem,
         now: Mono,
         op: RegisterOperation,
     ) -> Option<usize> {
-        let StoredItem::ReusedObject(_) = item else { return None };
+        let StoredItem::OverwrittenObject(_) = item else { return None };
         let calls = self.written_data_mut(workload).calls_by_object.entry(item).or_default();
         calls.push(Call { start: now.0, end: None, operation: op });
         Some(calls.len() - 1)
@@ -198,7 +202,7 @@ impl DataClients {
     }
 
     /// Records the end of a write or a deletion.
-    fn end_call(
+    fn record_call_end(
         &mut self,
         (workload, item, call): (&WorkloadName, StoredItem, Option<usize>),
         now: Mono,
@@ -215,15 +219,15 @@ impl DataClients {
             }
         }
         if is_auditing && (response.is_ok() || call.is_some()) {
-            self.written_data_mut(workload).unread_items.insert(item);
+            self.written_data_mut(workload).unaudited_items.insert(item);
         }
     }
 }
 
 impl Cluster {
     /// Enables the simulated storage clients on every host that starts after this call.
-    pub(crate) fn enable_data_clients(&mut self, plan: &DataPlan) {
-        self.data_clients = Some(Box::new(DataClients {
+    pub(crate) fn enable_storage_clients(&mut self, plan: &DataPlan) {
+        self.storage_clients = Some(Box::new(StorageClients {
             plan: plan.clone(),
             written_by_workload: BTreeMap::new(),
             exclusive_workloads: BTreeSet::new(),
@@ -237,35 +241,42 @@ impl Cluster {
     }
 
     /// Configures a node that has just started, and starts the host's storage client.
-    pub(crate) fn start_data_client(&mut self, i: usize) {
-        let Some((data, node)) = self.data_clients.as_mut().zip(self.hosts[i].node.as_mut()) else { return };
+    pub(crate) fn start_storage_client(&mut self, i: usize) {
+        let Some((data, node)) = self.storage_clients.as_mut().zip(self.hosts[i].node.as_mut()) else {
+            return;
+        };
         node.set_voter_replacement_delay(Duration::from_millis(data.plan.replace_after_ms));
         data.next_repair_at.retain(|(host, _), _| *host != i);
-        self.schedule_data_step(i, Duration::ZERO, DataStep::RunOperations);
-        self.schedule_data_step(i, bytes::SWEEP_INTERVAL, DataStep::SweepObjects);
+        self.schedule_storage_client_step(i, Duration::ZERO, StorageClientStep::RunOperations);
+        self.schedule_storage_client_step(i, bytes::OBJECT_SWEEP_INTERVAL, StorageClientStep::SweepObjects);
     }
 
-    fn schedule_data_step(&mut self, i: usize, after: Duration, step: DataStep) {
-        self.schedule_after(i, after, HostEvent::DataClientStep(Box::new(step)));
+    fn schedule_storage_client_step(&mut self, i: usize, after: Duration, step: StorageClientStep) {
+        self.schedule_host_event(i, after, HostEvent::DataClientStep(Box::new(step)));
     }
 
-    pub(crate) fn run_data_step(&mut self, i: usize, step: DataStep) {
+    pub(crate) fn run_storage_client_step(&mut self, i: usize, step: StorageClientStep) {
         if self.hosts[i].frozen {
-            return self.schedule_data_step(i, FROZEN_HOST_RETRY_DELAY, step);
+            return self.schedule_storage_client_step(i, FROZEN_HOST_RETRY_DELAY, step);
         }
         match step {
-            DataStep::RunOperations => self.run_client_operations(i),
-            DataStep::SweepObjects => self.sweep_objects(i),
-            DataStep::HandleResponse(id, response) => self.on_client_response(i, id, response),
-            DataStep::UploadTransferFinished { upload_number: upload, target_host: to, incarnation } => {
-                self.on_upload_transfer_finished(i, upload, to, incarnation)
-            }
-            DataStep::CommitUpload(upload) => self.commit_upload(i, upload),
-            DataStep::DownloadFinished { workload, upload_number: upload, source: from, fetch_id: fetch } => {
-                self.on_download_finished(i, (workload, upload), from, fetch)
-            }
-            DataStep::ReportFetchOutcome(id, outcome) => self.report_object_fetch(i, id, outcome),
-            DataStep::DiscardUpload(workload, upload) => {
+            StorageClientStep::RunOperations => self.run_client_operations(i),
+            StorageClientStep::SweepObjects => self.repair_or_discard_objects(i),
+            StorageClientStep::HandleResponse(id, response) => self.handle_storage_response(i, id, response),
+            StorageClientStep::UploadTransferFinished {
+                upload_number: upload,
+                target_host: to,
+                incarnation,
+            } => self.on_upload_transfer_finished(i, upload, to, incarnation),
+            StorageClientStep::CommitUpload(upload) => self.commit_upload(i, upload),
+            StorageClientStep::DownloadFinished {
+                workload,
+                upload_number: upload,
+                source: from,
+                fetch_id: fetch,
+            } => self.on_download_finished(i, (workload, upload), from, fetch),
+            StorageClientStep::ReportFetchOutcome(id, outcome) => self.report_object_fetch(i, id, outcome),
+            StorageClientStep::DiscardUpload(workload, upload) => {
                 self.hosts[i].disk.objects.remove(&(workload, upload));
             }
         }
@@ -273,9 +284,13 @@ impl Cluster {
 
     /// Queues a node's response to a storage operation. The storage client handles the response in a separate
     /// step.
-    pub(crate) fn on_data_response(&mut self, i: usize, id: CommandId, response: StoreResult) {
-        if self.data_clients.as_ref().is_some_and(|data| data.pending_operations.contains_key(&id.0)) {
-            self.schedule_data_step(i, Duration::ZERO, DataStep::HandleResponse(id.0, response));
+    pub(crate) fn queue_storage_response(&mut self, i: usize, id: CommandId, response: StoreResult) {
+        if self.storage_clients.as_ref().is_some_and(|data| data.pending_operations.contains_key(&id.0)) {
+            self.schedule_storage_client_step(
+                i,
+                Duration::ZERO,
+                StorageClientStep::HandleResponse(id.0, response),
+            );
         }
     }
 
@@ -287,12 +302,12 @@ impl Cluster {
         pending: Option<PendingOperation>,
     ) -> (CommandId, StoreRequest) {
         self.last_command_id += 1;
-        if let Some((data, pending)) = self.data_clients.as_mut().zip(pending) {
+        if let Some((data, pending)) = self.storage_clients.as_mut().zip(pending) {
             data.pending_operations.insert(self.last_command_id, (workload.clone(), pending));
         }
         (
             CommandId(self.last_command_id),
-            StoreRequest { workload: workload.clone(), store, operation, within: OPERATION_TIMEOUT },
+            StoreRequest { workload: workload.clone(), store, operation, within: STORAGE_OPERATION_TIMEOUT },
         )
     }
 
@@ -309,14 +324,14 @@ impl Cluster {
 
     /// Performs one operation on each workload that is deployed on the host, and schedules the next round.
     fn run_client_operations(&mut self, i: usize) {
-        let Some((data, node)) = self.data_clients.as_ref().zip(self.hosts[i].up()) else { return };
+        let Some((data, node)) = self.storage_clients.as_ref().zip(self.hosts[i].up()) else { return };
         let (mean, is_auditing) = (Duration::from_millis(data.plan.operation_every_ms), data.is_auditing);
         let is_deployed =
             |name: &&WorkloadName| node.uses_of(name).is_some_and(|uses| !uses.stores.is_empty());
         let workloads: Vec<WorkloadName> =
             data.written_by_workload.keys().filter(is_deployed).cloned().collect();
         let pause = self.hosts[i].rng.duration((mean / 2, mean * 3 / 2));
-        self.schedule_data_step(i, pause, DataStep::RunOperations);
+        self.schedule_storage_client_step(i, pause, StorageClientStep::RunOperations);
         for workload in &workloads {
             if is_auditing {
                 self.read_audit_batch(i, workload)
@@ -327,27 +342,28 @@ impl Cluster {
     }
 
     fn run_random_operation(&mut self, i: usize, workload: &WorkloadName) {
-        let Some(data) = self.data_clients.as_mut() else { return };
+        let Some(data) = self.storage_clients.as_mut() else { return };
         self.last_command_id += 1;
         let (dice, number, now) = (&mut self.hosts[i].rng, self.last_command_id, self.time);
         let written = data.written_data_mut(workload);
-        let mut reused = dice.below(REUSED_OBJECT_COUNT);
+        let mut reused = dice.below(OVERWRITTEN_OBJECT_COUNT);
         while written
             .calls_by_object
-            .get(&StoredItem::ReusedObject(reused))
+            .get(&StoredItem::OverwrittenObject(reused))
             .is_some_and(|calls| calls.len() >= CALLS_PER_OBJECT_MAX)
         {
-            reused += REUSED_OBJECT_COUNT;
+            reused += OVERWRITTEN_OBJECT_COUNT;
         }
-        let reused = StoredItem::ReusedObject(reused);
+        let reused = StoredItem::OverwrittenObject(reused);
         match dice.below(40) {
-            0..2 if written.object_count < WRITE_ONCE_OBJECTS_MAX => {
-                written.object_count += 1;
-                self.begin_upload(i, workload, StoredItem::Object(number), number);
+            0..2 if written.write_once_object_count < WRITE_ONCE_OBJECTS_MAX => {
+                written.write_once_object_count += 1;
+                self.begin_upload(i, workload, StoredItem::WriteOnceObject(number), number);
             }
             0..6 => self.begin_upload(i, workload, reused, number),
             6 => {
-                let Some(call) = data.begin_call(workload, reused, now, RegisterOperation::Write(None))
+                let Some(call) =
+                    data.record_call_start(workload, reused, now, RegisterOperation::Write(None))
                 else {
                     return;
                 };
@@ -364,15 +380,15 @@ impl Cluster {
                 // The item at or before a random number, or the newest one.
                 let before = if dice.chance(500_000) { number } else { dice.below(number) };
                 let range = if kind < 16 {
-                    StoredItem::Object(0)..=StoredItem::Object(before)
+                    StoredItem::WriteOnceObject(0)..=StoredItem::WriteOnceObject(before)
                 } else {
-                    StoredItem::Key(0)..=StoredItem::Key(before)
+                    StoredItem::WriteOnceKey(0)..=StoredItem::WriteOnceKey(before)
                 };
                 let items = written.acknowledged_items.range(range).next_back().map(|(item, _)| *item);
                 self.read_items(i, workload, items.into_iter().collect(), false);
             }
             _ => {
-                let item = StoredItem::Key(number);
+                let item = StoredItem::WriteOnceKey(number);
                 let set = StoreOperation::Set(vec![(item.name(), Some(item.name().into_bytes()))]);
                 self.send_store_request(
                     i,
@@ -385,8 +401,8 @@ impl Cluster {
     }
 
     fn read_audit_batch(&mut self, i: usize, workload: &WorkloadName) {
-        let Some(data) = self.data_clients.as_mut() else { return };
-        let unread = &data.written_data_mut(workload).unread_items;
+        let Some(data) = self.storage_clients.as_mut() else { return };
+        let unread = &data.written_data_mut(workload).unaudited_items;
         let store = unread.first().map(|item| item.store_name());
         let items = unread
             .iter()
@@ -399,25 +415,27 @@ impl Cluster {
 
     /// Sends one read request for `items`, which must all belong to the same store.
     fn read_items(&mut self, i: usize, workload: &WorkloadName, items: Vec<StoredItem>, is_audit: bool) {
-        let Some((data, store)) = self.data_clients.as_mut().zip(items.first().map(|item| item.store_name()))
+        let Some((data, store)) =
+            self.storage_clients.as_mut().zip(items.first().map(|item| item.store_name()))
         else {
             return;
         };
         let get = StoreOperation::Get(items.iter().map(|item| item.name()).collect());
-        let call = |item| (item, data.begin_call(workload, item, self.time, RegisterOperation::Read(None)));
+        let call =
+            |item| (item, data.record_call_start(workload, item, self.time, RegisterOperation::Read(None)));
         let items = items.into_iter().map(call).collect();
         self.send_store_request(i, (workload, store), get, Some(PendingOperation::Read { items, is_audit }));
     }
 
-    fn on_client_response(&mut self, i: usize, id: u64, response: StoreResult) {
-        let Some(data) = self.data_clients.as_mut() else { return };
+    fn handle_storage_response(&mut self, i: usize, id: u64, response: StoreResult) {
+        let Some(data) = self.storage_clients.as_mut() else { return };
         let Some((workload, pending)) = data.pending_operations.remove(&id) else { return };
         match (pending, response) {
             (PendingOperation::Write { item, started_at: since }, response) => {
                 self.on_write_response(i, (&workload, item), since, &response)
             }
             (PendingOperation::Delete { item, call_index: call }, response) => {
-                data.end_call((&workload, item, Some(call)), self.time, &response)
+                data.record_call_end((&workload, item, Some(call)), self.time, &response)
             }
             (PendingOperation::BeginUpload(upload), response) => {
                 self.on_upload_registered(i, upload, response)
@@ -455,9 +473,9 @@ impl Cluster {
         since: Mono,
         response: &StoreResult,
     ) {
-        let Some(data) = self.data_clients.as_mut() else { return };
+        let Some(data) = self.storage_clients.as_mut() else { return };
         let took_ms = self.time.since(since).as_millis() as u64;
-        data.end_call((workload, item, None), self.time, response);
+        data.record_call_end((workload, item, None), self.time, response);
         let limit = data.plan.writes_within_ms;
         if response.is_ok() {
             let longest = data.report_counters.entry("longest-write-ms").or_default();
@@ -479,13 +497,13 @@ impl Cluster {
     fn record_acknowledged_write(&mut self, i: usize, workload: &WorkloadName, item: StoredItem) {
         let voters = self.hosts[i].up().and_then(|node| node.current_voters(workload));
         let set = voters.map_or(u64::MAX, |voters| voters.change().number());
-        let Some(data) = self.data_clients.as_mut() else { return };
-        data.increment_counter(if matches!(item, StoredItem::Key(_)) {
+        let Some(data) = self.storage_clients.as_mut() else { return };
+        data.increment_counter(if matches!(item, StoredItem::WriteOnceKey(_)) {
             "keys-written"
         } else {
             "objects-written"
         });
-        if !matches!(item, StoredItem::ReusedObject(_)) {
+        if !matches!(item, StoredItem::OverwrittenObject(_)) {
             data.written_data_mut(workload).acknowledged_items.insert(item, set);
         }
     }
@@ -502,24 +520,24 @@ impl Cluster {
         let has_bytes = upload.is_none_or(|upload| self.find_upload_source(i, workload, upload).is_ok());
         let is_stored = |upload: &u64| self.hosts.iter().any(|host| host.disk.has_object(workload, *upload));
         let is_lost = upload.is_some_and(|upload| !is_stored(&upload));
-        let Some(data) = self.data_clients.as_mut() else { return Ok(()) };
+        let Some(data) = self.storage_clients.as_mut() else { return Ok(()) };
         if let Some(call) = data.call_mut(workload, item, call) {
             (call.end, call.operation) = (Some(self.time.0), RegisterOperation::Read(upload));
         }
         let written = data.written_data_mut(workload);
-        if is_audit && (has_bytes || is_lost) && written.unread_items.remove(&item) && call.is_some() {
-            written.audited_uploads.remove(&item);
-            written.audited_uploads.extend(upload.map(|upload| (item, upload)));
+        if is_audit && (has_bytes || is_lost) && written.unaudited_items.remove(&item) && call.is_some() {
+            written.uploads_read_in_audit.remove(&item);
+            written.uploads_read_in_audit.extend(upload.map(|upload| (item, upload)));
         }
         match item {
-            StoredItem::Key(_) if value.as_deref() != Some(item.name().as_bytes()) => {
+            StoredItem::WriteOnceKey(_) if value.as_deref() != Some(item.name().as_bytes()) => {
                 Err(format!("was acknowledged, but a read returned {value:?}"))
             }
-            StoredItem::Object(number) if upload != Some(number) => {
+            StoredItem::WriteOnceObject(number) if upload != Some(number) => {
                 Err(format!("was acknowledged, but the index references upload {upload:?}"))
             }
             // A reused object may have been replaced since the read took effect.
-            StoredItem::Object(_) | StoredItem::ReusedObject(_)
+            StoredItem::WriteOnceObject(_) | StoredItem::OverwrittenObject(_)
                 if is_lost && (is_audit || call.is_none()) =>
             {
                 Err("is in the index, but no disk has its contents".into())
@@ -529,7 +547,7 @@ impl Cluster {
     }
 }
 
-/// Returns the number of the current upload in an index entry.
+/// Returns the number of the upload to which a container index entry currently points.
 fn current_upload_number(value: Option<&[u8]>) -> Option<u64> {
     Some(upload_number(ObjectEntry::decode(value).ok()?.current?.upload))
 }

@@ -1,7 +1,9 @@
 //! Simulates object uploads as `orbweave-data` performs them: register the upload, send the bytes to a
 //! quorum, commit, and resend if the voters have changed.
 
-use super::{DataStep, OPERATION_TIMEOUT, PendingOperation, StoreResult, StoredItem, upload_id};
+use super::{
+    PendingOperation, STORAGE_OPERATION_TIMEOUT, StorageClientStep, StoreResult, StoredItem, upload_id,
+};
 use crate::cluster::Cluster;
 use crate::history::RegisterOperation;
 use orbweave_core::durability::{StoreError, UploadQuorum};
@@ -24,8 +26,9 @@ pub(super) struct Upload {
     holders: Vec<NodeId>,
     /// Number of transfers in progress.
     active_transfer_count: usize,
-    /// Whether the upload is waiting for transfers rather than for a commit.
-    is_sending: bool,
+    /// Whether the upload is currently sending its contents to other nodes, rather than waiting for its
+    /// commit.
+    is_sending_contents: bool,
     /// Deadline for retrying the commit. `None` before the first attempt.
     commit_deadline: Option<Mono>,
 }
@@ -37,20 +40,25 @@ pub(super) fn size_of_upload(number: u64) -> u64 {
 
 impl Cluster {
     fn upload_mut(&mut self, number: u64) -> Option<&mut Upload> {
-        self.data_clients.as_mut()?.uploads.get_mut(&number)
+        self.storage_clients.as_mut()?.uploads.get_mut(&number)
     }
 
     pub(super) fn begin_upload(&mut self, i: usize, workload: &WorkloadName, item: StoredItem, number: u64) {
         let quorum = self.hosts[i].up().and_then(|node| node.upload_quorum(workload));
-        let Some((data, quorum)) = self.data_clients.as_mut().zip(quorum) else { return };
+        let Some((data, quorum)) = self.storage_clients.as_mut().zip(quorum) else { return };
         let upload = Upload {
             workload: workload.clone(),
             item,
-            call_index: data.begin_call(workload, item, self.time, RegisterOperation::Write(Some(number))),
+            call_index: data.record_call_start(
+                workload,
+                item,
+                self.time,
+                RegisterOperation::Write(Some(number)),
+            ),
             quorum,
             holders: Vec::new(),
             active_transfer_count: 0,
-            is_sending: false,
+            is_sending_contents: false,
             commit_deadline: None,
         };
         data.uploads.insert(number, upload);
@@ -76,7 +84,7 @@ impl Cluster {
         let Some(upload) = self.upload_mut(number) else { return };
         let targets: Vec<NodeId> =
             upload.quorum.targets().filter(|node| !upload.holders.contains(node)).collect();
-        (upload.active_transfer_count, upload.is_sending) =
+        (upload.active_transfer_count, upload.is_sending_contents) =
             (upload.active_transfer_count + targets.len(), true);
         let workload = upload.workload.clone();
         for to in targets.iter().filter_map(|node| self.host_of(node)).collect::<Vec<_>>() {
@@ -87,10 +95,14 @@ impl Cluster {
                 to,
                 if incarnation.is_some() { size_of_upload(number) } else { 0 },
             );
-            self.schedule_data_step(
+            self.schedule_storage_client_step(
                 i,
                 took,
-                DataStep::UploadTransferFinished { upload_number: number, target_host: to, incarnation },
+                StorageClientStep::UploadTransferFinished {
+                    upload_number: number,
+                    target_host: to,
+                    incarnation,
+                },
             );
         }
     }
@@ -106,7 +118,8 @@ impl Cluster {
             && self.can_transfer_objects(i, to)
             && !self.hosts[to].disk_full;
         let (node, now) = (self.hosts[to].id, self.time);
-        let Some(upload) = self.data_clients.as_mut().and_then(|data| data.uploads.get_mut(&number)) else {
+        let Some(upload) = self.storage_clients.as_mut().and_then(|data| data.uploads.get_mut(&number))
+        else {
             return;
         };
         upload.active_transfer_count -= 1;
@@ -114,15 +127,16 @@ impl Cluster {
             self.hosts[to].disk.objects.insert((upload.workload.clone(), number));
             upload.holders.extend((!upload.holders.contains(&node)).then_some(node));
         }
-        if !upload.is_sending {
+        if !upload.is_sending_contents {
             // Transfers to the slower nodes continue after the commit.
-            return self.forget_upload(number);
+            return self.remove_upload_if_finished(number);
         }
         if upload.quorum.is_met_by(&upload.holders) {
-            (upload.is_sending, upload.commit_deadline) = (false, Some(now + OPERATION_TIMEOUT));
+            (upload.is_sending_contents, upload.commit_deadline) =
+                (false, Some(now + STORAGE_OPERATION_TIMEOUT));
             self.commit_upload(i, number);
         } else if upload.active_transfer_count == 0 {
-            upload.is_sending = false;
+            upload.is_sending_contents = false;
             self.retry_commit(i, number, StoreError::NotApplied("no quorum stored the bytes".into()));
         }
     }
@@ -149,14 +163,15 @@ impl Cluster {
         let Err(error @ StoreError::NotApplied(_)) = response else {
             return self.end_upload(i, number, &response);
         };
-        let Some(upload) = self.data_clients.as_mut().and_then(|data| data.uploads.get_mut(&number)) else {
+        let Some(upload) = self.storage_clients.as_mut().and_then(|data| data.uploads.get_mut(&number))
+        else {
             return;
         };
         let quorum = self.hosts[i].up().and_then(|node| node.upload_quorum(&upload.workload));
         match quorum.filter(|quorum| !quorum.is_met_by(&upload.holders)) {
             Some(quorum) => {
                 upload.quorum = quorum;
-                self.data_clients.iter_mut().for_each(|data| data.increment_counter("uploads-sent-again"));
+                self.storage_clients.iter_mut().for_each(|data| data.increment_counter("uploads-sent-again"));
                 self.send_upload(i, number);
             }
             None => self.retry_commit(i, number, error),
@@ -170,7 +185,7 @@ impl Cluster {
             .and_then(|upload| upload.commit_deadline)
             .is_some_and(|deadline| now < deadline)
         {
-            self.schedule_data_step(i, COMMIT_RETRY_DELAY, DataStep::CommitUpload(number));
+            self.schedule_storage_client_step(i, COMMIT_RETRY_DELAY, StorageClientStep::CommitUpload(number));
         } else {
             self.end_upload(i, number, &Err(error));
         }
@@ -179,12 +194,12 @@ impl Cluster {
     fn end_upload(&mut self, i: usize, number: u64, response: &StoreResult) {
         let Some(Upload { workload, item, call_index: call, .. }) = self.upload_mut(number) else { return };
         let (workload, item, call) = (workload.clone(), *item, *call);
-        let Some(data) = self.data_clients.as_mut() else { return };
-        data.end_call((&workload, item, call), self.time, response);
+        let Some(data) = self.storage_clients.as_mut() else { return };
+        data.record_call_end((&workload, item, call), self.time, response);
         data.object_by_upload.insert(number, (item, response.is_ok()));
         if response.is_ok() {
             self.record_acknowledged_write(i, &workload, item);
-            self.forget_upload(number);
+            self.remove_upload_if_finished(number);
         } else {
             data.uploads.remove(&number);
             let abandon =
@@ -193,9 +208,9 @@ impl Cluster {
         }
     }
 
-    /// Drops the state of an upload that is acknowledged and has no transfer left.
-    fn forget_upload(&mut self, number: u64) {
-        if let Some(data) = self.data_clients.as_mut()
+    /// Drops the state of an upload if it has been acknowledged and all its transfers have finished.
+    fn remove_upload_if_finished(&mut self, number: u64) {
+        if let Some(data) = self.storage_clients.as_mut()
             && data.object_by_upload.get(&number).is_some_and(|(_, is_acknowledged)| *is_acknowledged)
             && data.uploads.get(&number).is_some_and(|upload| upload.active_transfer_count == 0)
         {

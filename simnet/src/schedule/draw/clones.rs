@@ -8,9 +8,9 @@ use crate::schedule::{Action, Hosts, Kind};
 const CLONES_MAX: u64 = 3;
 
 impl ScheduleGenerator<'_> {
-    /// Adds clones of hosts that keep their disks and keys and are never malicious. Hosts that use the
-    /// previous wire version are excluded: they do not report their start time, so neither the original nor
-    /// the clone would exit.
+    /// Adds events that clone hosts. Only hosts that keep their disks and keys and are never malicious are
+    /// cloned. Hosts with the previous wire version are excluded: they do not report their start time, so
+    /// neither the original nor the clone would exit.
     pub(super) fn add_clones(&mut self) {
         let o = self.options;
         if o.weight(Kind::Clone) == 0 || !self.rng.chance(o.kind_on_ppm) {

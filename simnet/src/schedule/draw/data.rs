@@ -14,11 +14,11 @@ const ZONE_LAYOUTS: [&[u32]; 10] =
     [&[3], &[3], &[4], &[5], &[6], &[1, 1, 1], &[2, 1, 1], &[2, 2], &[2, 2, 2], &[3, 2, 1]];
 /// Range of the mean time between two actions of the simulated operator, in milliseconds.
 const ACTION_INTERVAL_RANGE_MS: (u64, u64) = (10_000, 40_000);
-/// Maximum time in milliseconds by which a replacement machine joins before or after the removal of the old
-/// machine is requested.
-const REPLACEMENT_OFFSET_MAX_MS: u64 = 30_000;
+/// Maximum time, in milliseconds, between the request to remove a machine and the joining of its replacement.
+/// The replacement may join earlier or later than the request.
+const REPLACEMENT_JOIN_OFFSET_MAX_MS: u64 = 30_000;
 /// Time for which faults can still affect a machine after its removal was requested.
-const REMOVAL_GRACE_MS: u64 = 30_000;
+const FAULT_WINDOW_AFTER_REMOVAL_MS: u64 = 30_000;
 const INITIAL_DEPLOY_AT_MS: u64 = 8_000;
 const EXCLUSIVE_WORKLOAD_NAME: &str = "counter";
 
@@ -26,24 +26,26 @@ const EXCLUSIVE_WORKLOAD_NAME: &str = "counter";
 struct OperatorPlanGenerator {
     rng: Dice,
     hosts: Vec<Hosts>,
-    /// Start time of each host, and the time at which its removal is requested.
-    service_periods_ms: Vec<(u64, u64)>,
+    /// For each host, its start time and the time at which its removal is requested, in milliseconds.
+    host_start_and_removal_times_ms: Vec<(u64, u64)>,
     workloads: Vec<(&'static str, DataKind)>,
     /// The scheduled events that start hosts and delete workloads.
     events: Vec<Timed>,
-    actions: Vec<DataEvent>,
+    operator_actions: Vec<DataEvent>,
     end_ms: u64,
 }
 
 impl Scenario {
     /// Generates a scenario with a `[data]` table. The seed determines the number of nodes.
-    pub fn generate_with_data(seed: u64, options: &FaultOptions) -> Self {
+    pub fn generate_with_stored_data(seed: u64, options: &FaultOptions) -> Self {
         let (dice, options) = (Dice::new(seed), without_unrelated_faults(options));
         let mut operator =
-            OperatorPlanGenerator::new(dice.child(rng_stream::DATA_STREAM), options.faults_s * 1_000);
+            OperatorPlanGenerator::new(dice.child(rng_stream::DATA_RNG_STREAM), options.faults_s * 1_000);
         operator.generate_plan(options.quiet_s * 1_000);
         let mut events = generate_faults(&dice, &operator, &options);
-        let OperatorPlanGenerator { rng: mut dice, hosts, events: joins, mut actions, .. } = operator;
+        let OperatorPlanGenerator {
+            rng: mut dice, hosts, events: joins, operator_actions: mut actions, ..
+        } = operator;
         events.extend(joins);
         events.sort_by_key(|event| event.at_ms);
         actions.sort_by_key(|event| event.at_ms);
@@ -78,9 +80,9 @@ impl Scenario {
     }
 }
 
-/// Returns the options with the faults that are irrelevant to stored data disabled. Random disk loss is
-/// disabled because only the simulated operator waits for three copies before destroying a disk. Attacks are
-/// disabled because voters are trusted.
+/// Returns a copy of `options` that disables the faults irrelevant to stored data. Random disk loss is
+/// disabled, because a disk may be destroyed only once its data has three copies. Attacks are disabled,
+/// because voters are trusted.
 fn without_unrelated_faults(options: &FaultOptions) -> FaultOptions {
     FaultOptions {
         lost_disk: 0,
@@ -95,10 +97,10 @@ fn without_unrelated_faults(options: &FaultOptions) -> FaultOptions {
     }
 }
 
-/// Generates faults for the machines that are in service at each time. Partitions and crashes are always
-/// enabled.
+/// Generates random faults. Each fault affects only machines that are part of the mesh at that time.
+/// Partitions and crashes are always enabled.
 fn generate_faults(dice: &Dice, operator: &OperatorPlanGenerator, options: &FaultOptions) -> Vec<Timed> {
-    let mut enabled = choose_fault_kinds(&mut dice.child(rng_stream::HOSTS_STREAM), options);
+    let mut enabled = choose_fault_kinds(&mut dice.child(rng_stream::HOSTS_RNG_STREAM), options);
     enabled.extend([Kind::Crash, Kind::Partition]);
     let weighted = Kind::EVENTS.into_iter().filter(|kind| enabled.contains(kind));
     // Capped, since weights come from a file.
@@ -106,7 +108,7 @@ fn generate_faults(dice: &Dice, operator: &OperatorPlanGenerator, options: &Faul
         .flat_map(|kind| std::iter::repeat_n(kind, options.weight(kind).min(1_000) as usize))
         .collect();
     let mut draw =
-        ScheduleGenerator::new(dice.child(rng_stream::FAULTS_STREAM), Vec::new(), enabled, options);
+        ScheduleGenerator::new(dice.child(rng_stream::FAULTS_RNG_STREAM), Vec::new(), enabled, options);
     let mean = Duration::from_millis(draw.rng.between(options.every_ms.0, options.every_ms.1));
     let mut at = options.quiet_s * 1_000;
     loop {
@@ -114,9 +116,10 @@ fn generate_faults(dice: &Dice, operator: &OperatorPlanGenerator, options: &Faul
         let Some(kind) = draw.rng.pick(&weighted).copied().filter(|_| at < operator.end_ms) else {
             return draw.into_events();
         };
-        let present = operator.hosts.iter().zip(&operator.service_periods_ms);
-        let present =
-            present.filter(|(_, (from, to))| (*from..to.saturating_add(REMOVAL_GRACE_MS)).contains(&at));
+        let present = operator.hosts.iter().zip(&operator.host_start_and_removal_times_ms);
+        let present = present.filter(|(_, (from, to))| {
+            (*from..to.saturating_add(FAULT_WINDOW_AFTER_REMOVAL_MS)).contains(&at)
+        });
         draw.hosts = present.map(|(host, _)| host.clone()).collect();
         if !draw.hosts.is_empty() {
             draw.add_fault(kind, at);
@@ -130,10 +133,10 @@ impl OperatorPlanGenerator {
         Self {
             rng: dice,
             hosts,
-            service_periods_ms: service,
+            host_start_and_removal_times_ms: service,
             workloads,
             events: Vec::new(),
-            actions: Vec::new(),
+            operator_actions: Vec::new(),
             end_ms,
         }
     }
@@ -182,18 +185,20 @@ impl OperatorPlanGenerator {
             self.events.push(Timed { at_ms, action: Action::Start(vec![name]), part_of: None });
         }
         self.hosts.push(host);
-        self.service_periods_ms.push((at_ms, u64::MAX));
+        self.host_start_and_removal_times_ms.push((at_ms, u64::MAX));
     }
 
     fn add_deploy_action(&mut self, at_ms: u64, (workload, kind): (&str, DataKind), at: String) {
         let replicas = self.rng.between(1, 3) as u32;
         let action = DataAction::Deploy { workload: workload.into(), kind, replicas, at };
-        self.actions.push(DataEvent { at_ms: at_ms.min(self.end_ms), action });
+        self.operator_actions.push(DataEvent { at_ms: at_ms.min(self.end_ms), action });
     }
 
     fn add_random_action(&mut self, at_ms: u64) {
-        let serves =
-            |i: &usize| (self.service_periods_ms[*i].0..self.service_periods_ms[*i].1).contains(&at_ms);
+        let serves = |i: &usize| {
+            (self.host_start_and_removal_times_ms[*i].0..self.host_start_and_removal_times_ms[*i].1)
+                .contains(&at_ms)
+        };
         let mut serving: Vec<usize> = (0..self.hosts.len()).filter(serves).collect();
         self.rng.shuffle(&mut serving);
         let ([victim, entry, ..], Some(&(workload, kind))) = (&serving[..], self.rng.pick(&self.workloads))
@@ -216,7 +221,7 @@ impl OperatorPlanGenerator {
                 });
                 if voters.len() >= TARGET_COPY_COUNT {
                     let action = DataAction::Order { workload: workload.into(), voters, at };
-                    self.actions.push(DataEvent { at_ms, action });
+                    self.operator_actions.push(DataEvent { at_ms, action });
                 }
                 return;
             }
@@ -229,10 +234,10 @@ impl OperatorPlanGenerator {
                 return self.add_deploy_action(again, (workload, kind), at);
             }
         };
-        self.actions.push(DataEvent { at_ms, action: removal });
-        self.service_periods_ms[*victim].1 = at_ms;
-        let joins =
-            (at_ms + self.rng.below(2 * REPLACEMENT_OFFSET_MAX_MS)).saturating_sub(REPLACEMENT_OFFSET_MAX_MS);
+        self.operator_actions.push(DataEvent { at_ms, action: removal });
+        self.host_start_and_removal_times_ms[*victim].1 = at_ms;
+        let joins = (at_ms + self.rng.below(2 * REPLACEMENT_JOIN_OFFSET_MAX_MS))
+            .saturating_sub(REPLACEMENT_JOIN_OFFSET_MAX_MS);
         self.add_machine(self.hosts[*victim].site, joins.max(INITIAL_DEPLOY_AT_MS));
     }
 }

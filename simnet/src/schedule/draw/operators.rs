@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Limit on the share of nodes that are out of service: at most one in this many nodes is cordoned or
 /// drained.
-const NODES_PER_CORDONED_NODE: usize = 5;
+const NODES_PER_CORDONED_NODE_MIN: usize = 5;
 /// Maximum number of nodes whose key is revoked.
 const REVOKED_NODES_MAX: u32 = 2;
 
@@ -66,7 +66,7 @@ impl ScheduleGenerator<'_> {
                     let service = [ServiceLine::Drained, ServiceLine::Drained, ServiceLine::Cordoned];
                     let service = if out_of_service.remove(&which) {
                         Some(ServiceLine::Open)
-                    } else if out_of_service.len() * NODES_PER_CORDONED_NODE < self.initial_host_count {
+                    } else if out_of_service.len() * NODES_PER_CORDONED_NODE_MIN < self.initial_host_count {
                         out_of_service.insert(which.clone());
                         dice.pick(&service).copied()
                     } else {
@@ -74,7 +74,7 @@ impl ScheduleGenerator<'_> {
                     };
                     service.map(|service| Action::Cordon { node: which, service, at: node })
                 }
-                Some(5) => Some(random_quota(dice, node)),
+                Some(5) => Some(random_quota_action(dice, node)),
                 _ => None,
             };
             if let Some(action) = action {
@@ -128,9 +128,9 @@ fn random_namespace(dice: &mut Dice) -> Option<Namespace> {
     tenant.filter(|_| dice.chance(500_000))
 }
 
-/// Returns a random action that either removes a namespace's quota, or limits its replicas or CPU. The limit
-/// is often lower than the workloads need.
-fn random_quota(dice: &mut Dice, at: String) -> Action {
+/// Returns a random quota action. It either removes a namespace's quota, or limits the namespace's replicas
+/// or CPU, often to less than the workloads need.
+fn random_quota_action(dice: &mut Dice, at: String) -> Action {
     let bounds = match dice.below(4) {
         0 => Bounds::default(),
         1 => Bounds { cpu_milli: Some(dice.between(0, 1_200)), ..Bounds::default() },

@@ -17,7 +17,7 @@ impl Scenario {
     pub fn generate_with_paths(seed: u64, nodes: u32, options: &FaultOptions) -> Self {
         let options = without_unrelated_faults(options);
         let mut schedule = Schedule::draw_with_messages(seed, nodes, &options);
-        let mut dice = Dice::new(seed).child(rng_stream::PATHS_STREAM);
+        let mut dice = Dice::new(seed).child(rng_stream::PATHS_RNG_STREAM);
         if dice.chance(500_000) {
             (schedule.links.between, schedule.links.between_ms) = (Medium::Wan, dice.between(5, 60));
         }
@@ -40,8 +40,8 @@ impl Scenario {
     }
 }
 
-/// Returns the options with only process and link faults enabled. Other faults would cause or hide surplus
-/// replicas, which runs with a `[paths]` table check for.
+/// Returns a copy of `options` that enables only process and link faults. Runs with a `[paths]` table check
+/// for surplus replicas, and other faults would cause or hide such replicas.
 fn without_unrelated_faults(options: &FaultOptions) -> FaultOptions {
     FaultOptions {
         // Make faults rarer: the checker should apply to most of a run, but pauses after each real partition.

@@ -1,7 +1,7 @@
 //! `revoke`: lists the records that depend on a key, replaces them, and publishes the revocation.
 
 use super::submit_trust_statement;
-use super::successors::{Action, SuccessorSigners};
+use super::successors::{Action, ReplacementRecordSigners};
 use crate::args::RevokeArgs;
 use crate::args::trust::RevokeFlags;
 use crate::client::naming::find_node;
@@ -84,7 +84,7 @@ pub async fn revoke(
     };
     let plan = |dependent| AffectedRecord::new(dependent, Action::for_dependent(dependent, flags.resign));
     let mut affected: Vec<AffectedRecord> = report.dependents.iter().map(plan).collect();
-    let mut signers = SuccessorSigners::new(client, dir, &flags, &report, (key, &roots))?;
+    let mut signers = ReplacementRecordSigners::new(client, dir, &flags, &report, (key, &roots))?;
     if !flags.dry_run {
         check_root_keys(client, dir, &roots, key).await?;
         let mut restarting = Vec::new();
@@ -104,7 +104,7 @@ pub async fn revoke(
                 Err(failure) => affected.error = Some(failure.message().to_owned()),
             }
         }
-        wait_until_restarted(client, &restarting, flags.timeout).await;
+        wait_until_workloads_restarted(client, &restarting, flags.timeout).await;
         submit_trust_statement(client, &roots, &TrustStatement::Revoke { key }).await?;
         replace_remaining_records(client, key, &mut signers, &mut affected).await?;
     }
@@ -121,7 +121,7 @@ pub async fn revoke(
                 + &format_revocation_summary(key, node.as_ref(), &affected, &flags)),
         )?,
     }
-    print_advice(key, &affected, certified_nodes);
+    print_revocation_advice(key, &affected, certified_nodes);
     if report.is_unknown {
         output::warn(&format!(
             "this node knows no role, member or record of the key {key}. Unless the key belongs to a node \
@@ -176,13 +176,15 @@ async fn check_root_keys(
     verified.map(drop).map_err(|e| Failure::new(e).fix("pass the mesh's root keys with --root-key"))
 }
 
-/// Waits until the replicas of the re-signed workloads are running, because the revocation will stop the
+/// Waits until the re-signed workloads run their new releases. This must precede the revocation, which stops
 /// replicas that still run the old releases.
-async fn wait_until_restarted(client: &Client, workloads: &[(WorkloadName, u64)], timeout: Span) {
+async fn wait_until_workloads_restarted(client: &Client, workloads: &[(WorkloadName, u64)], timeout: Span) {
     let deadline = Instant::now() + timeout.0;
     for (name, generation) in workloads {
         let remaining = deadline - Instant::now();
-        if let Err(failure) = wait::until_running(client, name, *generation, *generation, remaining).await {
+        if let Err(failure) =
+            wait::wait_until_replicas_running(client, name, *generation, *generation, remaining).await
+        {
             output::warn(&format!(
                 "revoking although {name} is not fully running yet: {}",
                 failure.message()
@@ -191,11 +193,12 @@ async fn wait_until_restarted(client: &Client, workloads: &[(WorkloadName, u64)]
     }
 }
 
-/// Replaces records that the key signed while the command ran, and retries replacements that failed earlier.
+/// Replaces the records that still depend on the revoked key: those signed while this command ran, and those
+/// whose replacement failed earlier.
 async fn replace_remaining_records(
     client: &Client,
     key: PublicKey,
-    signers: &mut SuccessorSigners<'_>,
+    signers: &mut ReplacementRecordSigners<'_>,
     affected: &mut Vec<AffectedRecord>,
 ) -> Result<(), Failure> {
     let remaining = fetch_key_report(client, key).await?.unwrap_or_default().dependents;
@@ -255,7 +258,7 @@ fn format_revocation_summary(
     }
 }
 
-fn print_advice(key: PublicKey, affected: &[AffectedRecord], certified_nodes: &[String]) {
+fn print_revocation_advice(key: PublicKey, affected: &[AffectedRecord], certified_nodes: &[String]) {
     if affected.iter().any(|item| matches!(item.action, Action::Stop | Action::Withhold)) {
         output::note(&format!(
             "To run the affected workloads and secrets under your own keys: `orbweave revoke {key} \

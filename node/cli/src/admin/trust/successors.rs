@@ -3,7 +3,9 @@
 
 use super::submit_trust_statement;
 use crate::args::trust::RevokeFlags;
-use crate::client::workloads::{describe, fetch_options, fetch_spec, submit_with_options};
+use crate::client::workloads::{
+    fetch_options, fetch_spec, fetch_workload_details, submit_workload_with_options,
+};
 use crate::{output, signing};
 use orbweave_api::Client;
 use orbweave_api::trust::{Dependent, DependentKind, KeyReport};
@@ -21,8 +23,8 @@ use std::time::Duration;
 /// Validity period of the delegation to a temporary signing key. Records signed with that key stay valid
 /// after the delegation expires.
 const TEMPORARY_KEY_VALIDITY: Duration = Duration::from_secs(30 * 60);
-/// Highest workload generation for which a replacement record is signed. The holder of the revoked key may
-/// have chosen a higher generation in order to exhaust the generation numbers.
+/// Highest workload generation for which a replacement record is signed. A higher generation may be an
+/// attempt by the revoked key's holder to exhaust the generation numbers.
 const PLAUSIBLE_GENERATION_MAX: u64 = u32::MAX as u64;
 
 /// The effect of a revocation on one record.
@@ -51,7 +53,7 @@ impl Action {
 }
 
 /// The keys that sign replacements for the records that a revocation removes.
-pub struct SuccessorSigners<'a> {
+pub struct ReplacementRecordSigners<'a> {
     client: &'a Client,
     revoked_key: PublicKey,
     root_keys: &'a [&'a SecretKey],
@@ -64,10 +66,10 @@ pub struct SuccessorSigners<'a> {
     valid_publishers: Vec<PublicKey>,
     /// The timestamp that is used as the sequence number of every new release. All releases get the same
     /// number, because several workloads may share a release's name.
-    signing_time: Wall,
+    release_sequence_time: Wall,
 }
 
-impl<'a> SuccessorSigners<'a> {
+impl<'a> ReplacementRecordSigners<'a> {
     /// Loads the signing keys. Fails if `--resign` or another flag needs a key that is missing or will not
     /// stay valid.
     pub fn new(
@@ -104,7 +106,7 @@ impl<'a> SuccessorSigners<'a> {
             publisher_key: required(publisher, flags.resign && has_releases)?,
             admission_key: admission.filter(|key| report.admitters.contains(&key.public())),
             valid_publishers: report.publishers.clone(),
-            signing_time: Wall(output::now_ms()),
+            release_sequence_time: Wall(output::now_ms()),
         })
     }
 
@@ -161,10 +163,10 @@ impl<'a> SuccessorSigners<'a> {
             DependentKind::Workload | DependentKind::KeptData | DependentKind::DeletedWorkload => {
                 let name: WorkloadName = dependent.record_key.parse().map_err(Failure::new)?;
                 let (spec, options) = (
-                    self.build_successor_spec(&name, dependent, action).await?,
+                    self.build_replacement_spec(&name, dependent, action).await?,
                     fetch_options(client, &name).await?,
                 );
-                submit_with_options(
+                submit_workload_with_options(
                     client,
                     self.key_for_role(Roles::OPERATE).await?,
                     mesh,
@@ -184,7 +186,7 @@ impl<'a> SuccessorSigners<'a> {
         Ok(None)
     }
 
-    async fn build_successor_spec(
+    async fn build_replacement_spec(
         &self,
         name: &WorkloadName,
         dependent: &Dependent,
@@ -201,17 +203,20 @@ impl<'a> SuccessorSigners<'a> {
         }
         let generation = current.generation.saturating_add(1);
         // The revision before an unfinished or failed rollout is still needed. Any other must not run again.
-        let state = describe(self.client, name).await?.and_then(|d| d.rollout).map(|rollout| rollout.state);
+        let state = fetch_workload_details(self.client, name)
+            .await?
+            .and_then(|d| d.rollout)
+            .map(|rollout| rollout.state);
         let needs_previous =
             dependent.is_stopped || state.is_some_and(|state| state != RolloutState::Complete);
         if action != Action::Resign {
-            let mut spec = WorkloadSpec { generation, ..current.stopped_by(self.revoked_key) };
+            let mut spec = WorkloadSpec { generation, ..current.to_stopped_by_revocation(self.revoked_key) };
             if let Some(rollout) = spec.rollout.as_mut().filter(|_| needs_previous) {
                 rollout.previous = current.rollout.and_then(|rollout| rollout.previous);
             }
             return Ok(spec);
         }
-        let mut spec = match current.before_stop() {
+        let mut spec = match current.original_before_revocation() {
             None if dependent.is_stopped => {
                 return Err(Failure::new("the workload's release was not kept: deploy the workload again"));
             }
@@ -237,7 +242,8 @@ impl<'a> SuccessorSigners<'a> {
         if self.valid_publishers.contains(&statement.publisher) {
             return Ok(bytes.to_vec());
         }
-        let (sequence, expires) = (self.signing_time.0, self.signing_time + signing::DEPLOY_RELEASE_VALIDITY);
+        let (sequence, expires) =
+            (self.release_sequence_time.0, self.release_sequence_time + signing::DEPLOY_RELEASE_VALIDITY);
         Ok(ReleaseStatement { publisher: publisher.public(), sequence, expires, ..statement }.sign(publisher))
     }
 }

@@ -1,6 +1,6 @@
 //! The `store export` command, which backs up stores and containers to a file.
 
-use super::remote::{RETRY_TIMEOUT, StoreClient, is_unavailable};
+use super::remote::{StoreClient, UNAVAILABLE_STORE_RETRY_TIMEOUT, is_unavailable};
 use super::{TransferTotals, format_transfer_summary, is_stdio_path, new_progress_bar};
 use crate::args::store::ExportArgs;
 use crate::client::workloads::fetch_options;
@@ -10,7 +10,9 @@ use indicatif::ProgressBar;
 use orbweave_api::Client;
 use orbweave_api::store_data::KeyInfo;
 use orbweave_core::object::PIECE_BYTES;
-use orbweave_data::archive::{ArchiveError, Reader, Record, Writer, entry_quota_bytes, object_quota_bytes};
+use orbweave_data::archive::{
+    ArchiveError, Reader, Record, Writer, entry_quota_usage_bytes, object_quota_usage_bytes,
+};
 use orbweave_failure::Failure;
 use orbweave_model::uses::SharedStoreName;
 use std::fs::File;
@@ -27,8 +29,11 @@ const SKIP_UNREADABLE_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn run(client: &Client, args: ExportArgs) -> Result<(), Failure> {
     let stores = args.name.resolve(client).await?;
     if args.name.store.is_none() {
-        for shared in
-            fetch_options(client, &args.name.owner).await?.uses.unwrap_or_default().shared_store_names()
+        for shared in fetch_options(client, &args.name.owner_workload)
+            .await?
+            .uses
+            .unwrap_or_default()
+            .shared_store_names()
         {
             output::warn(&format!("{} also uses {shared}, which must be exported separately", args.name));
         }
@@ -38,7 +43,7 @@ pub async fn run(client: &Client, args: ExportArgs) -> Result<(), Failure> {
             return Err(Failure::new("a backup is binary data, and standard output is a terminal")
                 .fix("name a file, or redirect the output"));
         }
-        let exported = export(&stores, &args, &mut io::stdout()).await?;
+        let exported = export_to_writer(&stores, &args, &mut io::stdout()).await?;
         output::note(format_transfer_summary("Exported", &exported, args.output.format)?.trim_end());
         return Ok(());
     }
@@ -79,14 +84,14 @@ async fn export_to_file(
     }
     let dir = args.file.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
     let mut file = tempfile::Builder::new().prefix(".orbweave-export-").tempfile_in(dir).map_err(failed)?;
-    let exported = export(stores, args, file.as_file_mut()).await?;
+    let exported = export_to_writer(stores, args, file.as_file_mut()).await?;
     file.as_file().sync_all().map_err(failed)?;
     file.persist(&args.file).map_err(|e| failed(e.error))?;
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
     Ok(exported)
 }
 
-async fn export(
+async fn export_to_writer(
     stores: &[StoreClient<'_>],
     args: &ExportArgs,
     out: &mut dyn Write,
@@ -94,7 +99,7 @@ async fn export(
     let bar = new_progress_bar("exporting", stores.iter().map(|store| store.info.bytes).sum());
     let writer = Writer::new(out).map_err(|e| backup_write_error(&args.file, e))?;
     let mut export = Exporter { writer, progress_bar: bar, args };
-    let source = SharedStoreName::display_owner(&args.name.owner);
+    let source = SharedStoreName::format_workload_or_store_name(&args.name.owner_workload);
     export.write_record(&Record::Origin { created_ms: output::now_ms(), source })?;
     let mut exported = Vec::new();
     for store in stores {
@@ -137,7 +142,7 @@ impl Exporter<'_> {
             for (key, value) in page.into_entries() {
                 total.keys += 1;
                 total.bytes += value.len() as u64;
-                cost += entry_quota_bytes(&key, &value);
+                cost += entry_quota_usage_bytes(&key, &value);
                 self.write_record(&Record::Entry(key, value))?;
             }
             self.advance_progress(cost);
@@ -150,7 +155,8 @@ impl Exporter<'_> {
     async fn export_container(&mut self, store: &StoreClient<'_>) -> Result<TransferTotals, Failure> {
         self.write_record(&Record::Container(store.info.name.clone()))?;
         let (mut total, mut after) = (TransferTotals::new(store, 0, 0), None);
-        let retry_for = if self.args.skip_unreadable { SKIP_UNREADABLE_TIMEOUT } else { RETRY_TIMEOUT };
+        let retry_for =
+            if self.args.skip_unreadable { SKIP_UNREADABLE_TIMEOUT } else { UNAVAILABLE_STORE_RETRY_TIMEOUT };
         loop {
             let page = store.fetch_keys(after.as_deref()).await?;
             // A large object is not requested ahead: its stalled stream would use up the link's window.
@@ -184,7 +190,7 @@ impl Exporter<'_> {
                     Err(error) => return Err(store.to_failure(error)),
                 };
                 self.write_record(&Record::Object(name.clone()))?;
-                self.advance_progress(object_quota_bytes(&name, 0));
+                self.advance_progress(object_quota_usage_bytes(&name, 0));
                 total.keys += 1;
                 while let Some(chunk) =
                     chunks.next().await.map_err(|e| unreadable(e).fix("run the export again"))?

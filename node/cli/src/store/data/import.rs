@@ -27,7 +27,7 @@ const CONCURRENT_OBJECTS_MAX: usize = 8;
 pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
     let stores = args.name.resolve(client).await?;
     let backup = verify_backup(&args.file)?;
-    let pairs = match_sections(&backup.sections, &stores, &args.name)?;
+    let pairs = match_sections_to_stores(&backup.sections, &stores, &args.name)?;
     for (section, store) in &pairs {
         check_store_capacity(section, store)?;
     }
@@ -41,7 +41,7 @@ pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
     output::note(&format!("The backup of {source} from {created} is intact."));
     let bar = new_progress_bar(
         "importing",
-        pairs.iter().map(|(section, _)| section.end_offset - section.start_reader.offset()).sum(),
+        pairs.iter().map(|(section, _)| section.end_offset - section.reader_at_first_key.offset()).sum(),
     );
     let mut imported = Vec::new();
     for (section, store) in pairs {
@@ -96,9 +96,9 @@ fn verify_backup(path: &Path) -> Result<Summary, Failure> {
     })
 }
 
-/// Assigns the file's sections to stores of the same name and kind. If `name` selects a store that the file does not
-/// have, the file's only section of that kind is imported under the new name.
-fn match_sections<'a>(
+/// Pairs each section of a backup file with the store of the same name and kind. If `name` selects a store
+/// that has no section in the file, pairs that store with the file's only section of the same kind.
+fn match_sections_to_stores<'a>(
     sections: &'a [BackupSection],
     stores: &'a [StoreClient<'a>],
     name: &StoreName,
@@ -128,7 +128,8 @@ fn match_sections<'a>(
                         false => ("store", "uses.keyvalue"),
                     };
                     let why = format!(
-                        "the file has the {kind} {:?}, but {name} has none with that name in the mesh",
+                        "the file contains the {kind} {:?}, but {name} stores nothing under that name in \
+                         the mesh",
                         section.name
                     );
                     return Err(Failure::new(why).fix(format!(
@@ -153,10 +154,10 @@ fn match_sections<'a>(
 
 fn check_store_capacity(section: &BackupSection, store: &StoreClient) -> Result<(), Failure> {
     match store.info.bytes_max {
-        Some(limit) if section.quota_bytes <= limit => Ok(()),
+        Some(limit) if section.quota_usage_bytes <= limit => Ok(()),
         Some(limit) => {
-            let (needed, limit) = (output::bytes(section.quota_bytes), output::bytes(limit));
-            let mib = section.quota_bytes.div_ceil(1 << 20);
+            let (needed, limit) = (output::bytes(section.quota_usage_bytes), output::bytes(limit));
+            let mib = section.quota_usage_bytes.div_ceil(1 << 20);
             Err(Failure::new(format!(
                 "{store} is limited to {limit}, but the backup needs {needed}, so nothing was imported"
             ))
@@ -190,7 +191,7 @@ struct SectionReader {
 
 impl SectionReader {
     fn new(section: &BackupSection) -> Self {
-        Self { reader: section.start_reader.clone(), end_offset: section.end_offset }
+        Self { reader: section.reader_at_first_key.clone(), end_offset: section.end_offset }
     }
 
     fn next_record(&mut self) -> Result<Option<Record>, Failure> {
@@ -238,10 +239,10 @@ async fn import_section(
             |(page, length)| async move { store.write_entries(&page).await.map(|()| bar.inc(length)) };
         return batches.try_for_each_concurrent(CONCURRENT_BATCHES_MAX, write).await;
     }
-    let end = bar.position() + section.end_offset - section.start_reader.offset();
+    let end = bar.position() + section.end_offset - section.reader_at_first_key.offset();
     let next = || records.next_key().transpose().map(|name| Ok((name?, records.reader.clone())));
     let write = |(name, start): (String, Reader)| async move {
-        store.write_object(&name, || object_body(start.clone(), bar.clone()).boxed()).await
+        store.write_object(&name, || stream_object_from_backup(start.clone(), bar.clone()).boxed()).await
     };
     stream::iter(std::iter::from_fn(next)).try_for_each_concurrent(CONCURRENT_OBJECTS_MAX, write).await?;
     bar.set_position(end);
@@ -249,7 +250,10 @@ async fn import_section(
 }
 
 /// Streams the bytes of the object whose data starts at `reader`. An error aborts the upload.
-fn object_body(mut reader: Reader, bar: ProgressBar) -> impl futures::Stream<Item = io::Result<Bytes>> {
+fn stream_object_from_backup(
+    mut reader: Reader,
+    bar: ProgressBar,
+) -> impl futures::Stream<Item = io::Result<Bytes>> {
     let chunks = std::iter::from_fn(move || match reader.read_record() {
         Ok(Record::Data(bytes)) => {
             bar.inc(bytes.len() as u64);

@@ -18,14 +18,18 @@ use std::sync::Once;
 use std::time::{Duration, Instant};
 
 /// How long a request is retried while the store is unavailable.
-pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_DELAY: Duration = Duration::from_millis(250);
+pub const UNAVAILABLE_STORE_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const UNAVAILABLE_STORE_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 impl StoreName {
     /// Returns the stores and containers that this name selects. Fails if there are none.
     pub async fn resolve<'a>(&self, client: &'a Client) -> Result<Vec<StoreClient<'a>>, Failure> {
-        let stores: Vec<StoreInfo> = client.get(&format!("/v1/store-data/{}", self.owner)).await?;
-        let stores = stores.into_iter().map(|info| StoreClient { client, owner: self.owner.clone(), info });
+        let stores: Vec<StoreInfo> = client.get(&format!("/v1/store-data/{}", self.owner_workload)).await?;
+        let stores = stores.into_iter().map(|info| StoreClient {
+            client,
+            owner_workload: self.owner_workload.clone(),
+            info,
+        });
         let is_named = |store: &StoreClient| self.store.as_ref().is_none_or(|name| *name == store.info.name);
         let (selected, others): (Vec<_>, Vec<_>) = stores.partition(is_named);
         if selected.is_empty() {
@@ -49,13 +53,18 @@ pub fn format_store_names(stores: &[StoreClient]) -> String {
 /// A client for one store or container.
 pub struct StoreClient<'a> {
     client: &'a Client,
-    owner: WorkloadName,
+    owner_workload: WorkloadName,
     pub info: StoreInfo,
 }
 
 impl fmt::Display for StoreClient<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", SharedStoreName::display_owner(&self.owner), self.info.name)
+        write!(
+            f,
+            "{}/{}",
+            SharedStoreName::format_workload_or_store_name(&self.owner_workload),
+            self.info.name
+        )
     }
 }
 
@@ -63,7 +72,8 @@ fn has_status(error: &ClientError, status: StatusCode) -> bool {
     matches!(error, ClientError::Refused(refusal) if refusal.status == status)
 }
 
-/// Returns whether the store was unavailable, so that the operation was not applied or is indeterminate.
+/// Returns whether a request failed because the store was unavailable. The operation then either had no
+/// effect or has an unknown outcome.
 pub fn is_unavailable(error: &ClientError) -> bool {
     has_status(error, StatusCode::SERVICE_UNAVAILABLE)
 }
@@ -81,13 +91,13 @@ async fn retry_while_unavailable<T>(
                     && first_failure.get_or_insert_with(Instant::now).elapsed() < time =>
             {
                 static RETRY_NOTICE: Once = Once::new();
-                if time == RETRY_TIMEOUT {
+                if time == UNAVAILABLE_STORE_RETRY_TIMEOUT {
                     let seconds = time.as_secs();
                     RETRY_NOTICE.call_once(|| {
                         output::note(&format!("The store is unavailable; retrying for {seconds} s."))
                     });
                 }
-                tokio::time::sleep(RETRY_DELAY).await;
+                tokio::time::sleep(UNAVAILABLE_STORE_RETRY_DELAY).await;
             }
             result => return result,
         }
@@ -107,7 +117,7 @@ fn percent_encode(text: &str) -> String {
 
 impl StoreClient<'_> {
     fn build_request_path(&self, route: &str, parameter: &str, value: Option<&str>) -> String {
-        let (Self { owner, info, .. }, store) = (self, percent_encode(&self.info.name));
+        let (Self { owner_workload: owner, info, .. }, store) = (self, percent_encode(&self.info.name));
         let parameter =
             value.map(|value| format!("&{parameter}={}", percent_encode(value))).unwrap_or_default();
         format!("/v1/store-data/{owner}/{route}?store={store}&container={}{parameter}", info.container)
@@ -123,7 +133,7 @@ impl StoreClient<'_> {
     /// Fetches the page of keys after a cursor.
     pub async fn fetch_keys(&self, after: Option<&str>) -> Result<KeyPage, Failure> {
         let path = self.build_request_path("keys", "after", after);
-        retry_while_unavailable(RETRY_TIMEOUT, async || self.client.get(&path).await)
+        retry_while_unavailable(UNAVAILABLE_STORE_RETRY_TIMEOUT, async || self.client.get(&path).await)
             .await
             .map_err(|e| self.to_failure(e))
     }
@@ -131,7 +141,10 @@ impl StoreClient<'_> {
     /// Fetches the page of keys and values after a cursor.
     pub async fn fetch_entries(&self, after: Option<&str>) -> Result<Page, Failure> {
         let path = self.build_request_path("entries", "after", after);
-        let bytes = retry_while_unavailable(RETRY_TIMEOUT, async || self.client.get_bytes(&path).await).await;
+        let bytes = retry_while_unavailable(UNAVAILABLE_STORE_RETRY_TIMEOUT, async || {
+            self.client.get_bytes(&path).await
+        })
+        .await;
         let page = Page::from_bytes(&bytes.map_err(|e| self.to_failure(e))?);
         page.map_err(|e| self.to_failure(ClientError::Malformed(e.to_string())))
     }
@@ -148,7 +161,7 @@ impl StoreClient<'_> {
     /// Writes a page of keys and values.
     pub async fn write_entries(&self, page: &Page) -> Result<(), Failure> {
         let (path, body) = (self.build_request_path("entries", "", None), Bytes::from(page.to_bytes()));
-        let written = retry_while_unavailable(RETRY_TIMEOUT, async || {
+        let written = retry_while_unavailable(UNAVAILABLE_STORE_RETRY_TIMEOUT, async || {
             self.client.post_bytes(&path, body.clone()).await
         })
         .await;
@@ -162,16 +175,20 @@ impl StoreClient<'_> {
         body: impl Fn() -> BoxStream<'static, std::io::Result<Bytes>>,
     ) -> Result<(), Failure> {
         let path = self.build_request_path("object", "key", Some(name));
-        retry_while_unavailable(RETRY_TIMEOUT, async || self.client.post_stream(&path, body()).await)
-            .await
-            .map_err(|e| self.to_failure(e))
+        retry_while_unavailable(UNAVAILABLE_STORE_RETRY_TIMEOUT, async || {
+            self.client.post_stream(&path, body()).await
+        })
+        .await
+        .map_err(|e| self.to_failure(e))
     }
 
     /// Deletes keys or objects.
     pub async fn delete(&self, keys: &[String]) -> Result<(), Failure> {
         let path = self.build_request_path("deletions", "", None);
-        retry_while_unavailable(RETRY_TIMEOUT, async || self.client.post(&path, &keys).await)
-            .await
-            .map_err(|e| self.to_failure(e))
+        retry_while_unavailable(UNAVAILABLE_STORE_RETRY_TIMEOUT, async || {
+            self.client.post(&path, &keys).await
+        })
+        .await
+        .map_err(|e| self.to_failure(e))
     }
 }

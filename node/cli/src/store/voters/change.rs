@@ -5,13 +5,13 @@ use crate::args::{VotersArgs, VotersFlags};
 use crate::client::interrupt::run_until_interrupted;
 use crate::client::naming::workload_not_found_error;
 use crate::client::nodes::find_node_in_any_zone;
-use crate::client::workloads::{fetch_options, fetch_spec, submit_with_options};
+use crate::client::workloads::{fetch_options, fetch_spec, submit_workload_with_options};
 use crate::output::progress::Progress;
 use crate::{output, signing};
 use orbweave_api::Client;
 use orbweave_api::types::{NodeView, Service, Status};
 use orbweave_api::voters::{GroupKind, VoterView};
-use orbweave_core::durability::{TARGET_COPY_COUNT, VoterOrder};
+use orbweave_core::durability::{TARGET_COPY_COUNT, VoterChangeRequest};
 use orbweave_core::exclusive::VOTERS_MAX;
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_dir::StateDir;
@@ -26,7 +26,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const VOTER_CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum time that the command waits for a change of voters to start, when `--wait` is not given.
 const CHANGE_START_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -39,9 +39,9 @@ pub(super) async fn run(
     voters: VotersReport,
     nodes: &[NodeView],
 ) -> Result<VotersReport, Failure> {
-    let (name, shown) = (&args.name, SharedStoreName::display_owner(&args.name));
+    let (name, shown) = (&args.name, SharedStoreName::format_workload_or_store_name(&args.name));
     let is_requested = args.replace || !args.to.is_empty();
-    if is_requested && !is_majority(&voters.current_voters, is_live) {
+    if is_requested && !is_true_for_majority(&voters.current_voters, is_live) {
         return Err(Failure::new(format!(
             "a majority of the voters of {shown} is unreachable, and choosing new voters needs a majority"
         ))
@@ -79,13 +79,16 @@ pub(super) async fn run(
         None
     };
     let hint = || format!("the change continues: see `orbweave voters {shown}`");
-    run_until_interrupted(request_and_wait(client, name, (&target, operator.as_ref()), flags, voters), hint)
-        .await
+    run_until_interrupted(
+        request_voter_change_and_wait(client, name, (&target, operator.as_ref()), flags, voters),
+        hint,
+    )
+    .await
 }
 
 /// Requests `target` as the new voters if an operator key is given, and waits for the change. Repeats the
 /// request whenever another change supersedes it.
-async fn request_and_wait(
+async fn request_voter_change_and_wait(
     client: &Client,
     name: &WorkloadName,
     (target, operator): (&[NodeId], Option<&SecretKey>),
@@ -93,7 +96,7 @@ async fn request_and_wait(
     mut voters: VotersReport,
 ) -> Result<VotersReport, Failure> {
     let (shown, timeout) = (
-        SharedStoreName::display_owner(name),
+        SharedStoreName::format_workload_or_store_name(name),
         if flags.wait { flags.timeout.0 } else { CHANGE_START_TIMEOUT },
     );
     let (started, mut progress, mut requested_after) = (Instant::now(), Progress::new(), None);
@@ -107,13 +110,15 @@ async fn request_and_wait(
             return Ok(voters);
         }
         if let Some(operator) = operator.filter(|_| !is_started && requested_after != Some(set)) {
-            request_change(client, operator, name, &voters, target).await?;
+            request_voter_change(client, operator, name, &voters, target).await?;
             requested_after = Some(set);
         }
         let state = match voters.group.as_ref().and_then(|group| group.change.as_ref()) {
-            Some(change) => format!("the new voters of {shown} have copied {} %", change.progress_percent()),
+            Some(change) => {
+                format!("the new voters of {shown} have copied {} % of the data", change.progress_percent())
+            }
             None if is_settled => format!("the voters of {shown} have not started the change"),
-            None => format!("the new voters of {shown} are copying"),
+            None => format!("the new voters of {shown} are copying the data"),
         };
         progress.show(&state);
         if started.elapsed() >= timeout {
@@ -121,14 +126,14 @@ async fn request_and_wait(
                 "the request remains in effect: see `orbweave voters {shown}` and `orbweave doctor`"
             )));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(VOTER_CHANGE_POLL_INTERVAL).await;
         voters = VotersReport::fetch(client, name).await?;
     }
 }
 
 /// Requests a change of voters by submitting a voter order record. Submits a new workload specification
 /// instead if the node, or too many voters, run a version that does not support such records.
-async fn request_change(
+async fn request_voter_change(
     client: &Client,
     operator: &SecretKey,
     name: &WorkloadName,
@@ -136,9 +141,10 @@ async fn request_change(
     target: &[NodeId],
 ) -> Result<(), Failure> {
     let status: Status = client.get("/v1/status").await?;
-    let supports_orders = is_majority(&voters.current_voters, |voter| is_live(voter) && !voter.too_old);
+    let supports_orders =
+        is_true_for_majority(&voters.current_voters, |voter| is_live(voter) && !voter.too_old);
     if let Some(group) = voters.group.as_ref().filter(|_| supports_orders) {
-        let order = VoterOrder { replaced_voter_set: group.set.0, voters: target.to_vec() }.encode();
+        let order = VoterChangeRequest { replaced_voter_set: group.set.0, voters: target.to_vec() }.encode();
         let hlc = Hlc { wall: Wall(output::now_ms()), count: 0 };
         let record =
             Record::sign(operator, status.mesh, RecordKind::VOTER_CHANGE_REQUEST, name.as_str(), hlc, order);
@@ -158,7 +164,7 @@ async fn request_change(
         stores.voters = stores.voters.followed_by(target.to_vec());
     }
     let spec = WorkloadSpec { generation: known.generation + 1, exclusive, ..known };
-    submit_with_options(client, operator, status.mesh, name, (&spec, &options)).await
+    submit_workload_with_options(client, operator, status.mesh, name, (&spec, &options)).await
 }
 
 fn is_exclusive(voters: &VotersReport) -> bool {
@@ -233,9 +239,11 @@ async fn choose_replacement_voters(
     Ok(next_voter_set(name, (&voter_ids(&voters.current_voters), zones.len() > 1), &eligible, &preferred))
 }
 
-/// Computes the next voter set: keeps the voters that are `eligible`, and adds spare nodes up to the current
-/// size, or at least three. A set that spans zones prefers unused zones; any other set prefers its own zone.
-/// Among equal candidates, `preferred` nodes come first.
+/// Computes the next voter set. Keeps the `eligible` voters, and adds spare nodes until the set has its
+/// current size, and at least three voters.
+///
+/// If `spans_zones` is set, nodes in zones without a voter are preferred. Otherwise nodes in the voters' zone
+/// are preferred. Among equal candidates, the nodes in `preferred` come first.
 fn next_voter_set(
     name: &WorkloadName,
     (voters, spans_zones): (&[NodeId], bool),
@@ -263,7 +271,7 @@ fn next_voter_set(
     next
 }
 
-fn is_majority(voters: &[VoterView], counts: impl Fn(&VoterView) -> bool) -> bool {
+fn is_true_for_majority(voters: &[VoterView], counts: impl Fn(&VoterView) -> bool) -> bool {
     voters.iter().filter(|voter| counts(voter)).count() > voters.len() / 2
 }
 

@@ -4,7 +4,7 @@
 use super::shared;
 use crate::args::DeleteArgs;
 use crate::client::naming::{fetch_application_workloads, workload_not_found_error};
-use crate::client::workloads::{fetch_options, fetch_spec, submit_with_options};
+use crate::client::workloads::{fetch_options, fetch_spec, submit_workload_with_options};
 use crate::workload::{manifests, provider};
 use crate::{output, signing};
 use orbweave_api::Client;
@@ -36,7 +36,7 @@ pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result
     let (mut workloads, mut stores) = (BTreeSet::new(), BTreeSet::new());
     for (name, namespace) in names {
         let is_deployed = fetch_spec(client, &name).await?.is_some_and(|spec| !spec.deleted);
-        match SharedStoreName::from_owner(&name).filter(|_| !is_deployed) {
+        match SharedStoreName::from_owner_workload(&name).filter(|_| !is_deployed) {
             Some(store) => drop(stores.insert(store)),
             None => {
                 let targets = if is_deployed {
@@ -84,8 +84,8 @@ pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result
     Ok(())
 }
 
-/// Returns the workloads to delete for a name that no deployed workload has: either an already deleted
-/// workload whose data remains, or the workloads of the application with that name.
+/// Resolves a name that belongs to no deployed workload into the workloads to delete. The result is either a
+/// deleted workload whose data remains, or the workloads of the application with that name.
 async fn resolve_undeployed_name(
     client: &Client,
     name: WorkloadName,
@@ -198,20 +198,20 @@ pub async fn delete_workload(
     let before = fetch_options(client, name).await?;
     if let Some(uses) = before.uses.filter(|_| !with_data) {
         provider::ensure_no_copy_in_progress(name, &uses)?;
-        options.uses = Some(uses.into_retained()).filter(|uses| !uses.is_empty());
+        options.uses = Some(uses.into_storage_kept_after_deletion()).filter(|uses| !uses.is_empty());
     }
     options.stores = before.stores;
     options.across_zones = before.across_zones.filter(|_| !with_data);
     options.drops_stores = with_data.then_some(true);
-    submit_with_options(client, operator, status.mesh, name, (&spec, &options)).await
+    submit_workload_with_options(client, operator, status.mesh, name, (&spec, &options)).await
 }
 
-/// Fails if deploying the workload would take over a name, and the data kept under it, from another
-/// namespace.
+/// Fails if the workload's name belongs to another namespace, because deploying would take over that name and
+/// its data.
 ///
-/// The node checks this too, but only when each workload is submitted, which may be after other workloads of
-/// the same application have already changed.
-pub fn check_namespace(
+/// The node also checks this, but only when the workload is submitted. By then, other workloads of the same
+/// application may already have changed.
+pub fn ensure_name_available_in_namespace(
     name: &WorkloadName,
     wanted: &Namespace,
     current: &WorkloadSpec,

@@ -10,8 +10,8 @@ use orbweave_model::WorkloadName;
 use orbweave_scheduler::policy::Target;
 use std::collections::BTreeSet;
 
-/// Prints a note for each referenced workload that does not exist, with a suggested name and the effect until
-/// it is deployed.
+/// Prints a note for each referenced workload that does not exist. The note suggests a similar name, and
+/// explains the effect of the missing workload.
 pub async fn warn_of_missing_workloads(client: &Client, workloads: &[PreparedWorkload]) {
     let referenced = workloads.iter().flat_map(|prepared| referenced_workloads(&prepared.spec));
     let others = referenced.filter(|(name, _)| workloads.iter().all(|prepared| prepared.name() != *name));

@@ -39,8 +39,8 @@ pub fn read_release(path: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(path).map_err(failed)
 }
 
-/// Checks that a release matches the manifest's name, version and component. Otherwise, every node would
-/// reject it, or it would run under another workload's name.
+/// Checks that a release matches the name, version and component in the manifest. A mismatched release would
+/// be rejected by every node, or would run under another workload's name.
 pub fn check_release_matches(
     release: &[u8],
     path: &Path,

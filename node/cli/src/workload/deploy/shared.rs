@@ -13,18 +13,18 @@ use orbweave_core::object::CONTAINER_BYTES;
 use orbweave_core::register::STORE_BYTES;
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_failure::Failure;
-use orbweave_input::manifest::SharedUse;
+use orbweave_input::manifest::SharedStoreUse;
 use orbweave_input::words;
 use orbweave_model::WorkloadName;
 use orbweave_model::uses::{MESH, SHARED_STORE_ENTRY_NAME, SharedStoreName};
 use std::collections::BTreeSet;
 
-/// The next generation of the record that represents a shared store (its owner record), prepared for
-/// submission.
+/// A prepared update of a shared store's settings. The mesh represents each shared store as a workload
+/// record, and this is the next generation of that record.
 pub struct SharedStoreRecord {
     /// The store's name.
     pub name: SharedStoreName,
-    /// The specification in the store's owner record.
+    /// The specification in the workload record that represents the store.
     pub spec: WorkloadSpec,
     /// The store's limits and voters.
     pub options: WorkloadOptions,
@@ -113,7 +113,7 @@ pub fn warn_of_uncopied_private_data(
     }
 }
 
-/// Builds the next generation of the record of each shared store that a manifest uses. Submits nothing.
+/// Prepares, without submitting it, an updated record for each shared store that a manifest uses.
 pub async fn prepare_shared_stores(
     client: &Client,
     workloads: &[PreparedWorkload],
@@ -127,14 +127,15 @@ pub async fn prepare_shared_stores(
         if record.as_ref().is_some_and(|record| !record.deleted) {
             let owner = name.owner_workload();
             return Err(Failure::new(format!(
-                "{name} needs the name {owner}, which a workload already uses"
+                "the shared store {name} needs the workload name {owner} for its record, but a workload \
+                 already uses that name"
             ))
             .fix("choose another name for the store"));
         }
         let recorded = fetch_options(client, name.owner_workload()).await?;
         let current =
             if recorded.drops_stores == Some(true) { WorkloadOptions::default() } else { recorded.clone() };
-        let specified: Vec<&SharedUse> = all().filter(|used| used.name == *name).collect();
+        let specified: Vec<&SharedStoreUse> = all().filter(|used| used.name == *name).collect();
         let mut options =
             merge_store_settings(name, &specified, &current, &fetch_store_users(client, name, &own).await?)?;
 
@@ -162,18 +163,18 @@ pub async fn prepare_shared_stores(
     Ok(owners)
 }
 
-/// Merges the settings that a manifest specifies for a shared store with the store's current settings.
+/// Merges a manifest's settings for a shared store with the store's current settings.
 ///
-/// Omitted settings keep their values, except that a manifest that specifies a size and contains all of the
-/// store's users defines the store completely. While the workloads in `others` also use the store, its size
-/// can only grow and its `ttl` cannot change.
+/// Omitted settings normally keep their values. However, a manifest defines the store completely if it
+/// specifies a size and contains all of the store's users. While the workloads in `others` also use the
+/// store, its size can only grow and its `ttl` cannot change.
 fn merge_store_settings(
     name: &SharedStoreName,
-    specified: &[&SharedUse],
+    specified: &[&SharedStoreUse],
     current: &WorkloadOptions,
     others: &[String],
 ) -> Result<WorkloadOptions, Failure> {
-    let (containers, stores): (Vec<&SharedUse>, Vec<&SharedUse>) =
+    let (containers, stores): (Vec<&SharedStoreUse>, Vec<&SharedStoreUse>) =
         specified.iter().partition(|used| used.is_container);
     let (is_sole_user, others) = (others.is_empty(), others.join(", "));
     let size = |specified: Option<u64>, current: Option<u64>| match (specified, current) {
@@ -188,8 +189,8 @@ fn merge_store_settings(
     };
     let mut uses = current.uses.clone().unwrap_or_default();
     if !stores.is_empty() {
-        let bytes_max = unique_value(name, "mesh", stores.iter().map(|used| used.bytes_max))?;
-        let lifetime_ms = unique_value(name, "ttl", stores.iter().map(|used| used.lifetime_ms))?;
+        let bytes_max = consistent_setting_value(name, "mesh", stores.iter().map(|used| used.bytes_max))?;
+        let lifetime_ms = consistent_setting_value(name, "ttl", stores.iter().map(|used| used.value_ttl_ms))?;
         let exists = uses.stores.contains_key(SHARED_STORE_ENTRY_NAME);
         let store = uses.stores.entry(SHARED_STORE_ENTRY_NAME.to_owned()).or_default();
         if exists && !is_sole_user && lifetime_ms.is_some() && lifetime_ms != store.lifetime_ms {
@@ -205,11 +206,12 @@ fn merge_store_settings(
         store.bytes_max = size(bytes_max, store.bytes_max).or(Some(STORE_BYTES));
     }
     if !containers.is_empty() {
-        let bytes_max = unique_value(name, "mesh", containers.iter().map(|used| used.bytes_max))?;
+        let bytes_max = consistent_setting_value(name, "mesh", containers.iter().map(|used| used.bytes_max))?;
         let container = uses.containers.entry(SHARED_STORE_ENTRY_NAME.to_owned()).or_default();
         container.mesh = size(bytes_max, container.mesh).or(Some(CONTAINER_BYTES));
     }
-    let across_zones = unique_value(name, "acrossZones", specified.iter().map(|used| used.across_zones))?;
+    let across_zones =
+        consistent_setting_value(name, "acrossZones", specified.iter().map(|used| used.across_zones))?;
     let may_reset =
         is_sole_user && (across_zones.is_some() || specified.iter().any(|used| used.bytes_max.is_some()));
     let is_across = across_zones == Some(true) || (current.across_zones == Some(true) && !may_reset);
@@ -220,7 +222,7 @@ fn merge_store_settings(
 
 /// Returns the value that a manifest specifies for one setting of a shared store, if any. Fails if the
 /// manifest specifies different values in different places.
-fn unique_value<T: Ord>(
+fn consistent_setting_value<T: Ord>(
     name: &SharedStoreName,
     field: &str,
     values: impl Iterator<Item = Option<T>>,

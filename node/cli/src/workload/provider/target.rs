@@ -49,14 +49,14 @@ impl Target {
             "keyvalue" => {
                 let mut store = parse_provider::<StoreSource>(&source)?.as_agreed();
                 store.secret = login(store.url.is_some() && !store.is_of_mesh(), store.secret)?;
-                let name = select_name(&uses.stores, kind, name)?;
+                let name = select_store_name(&uses.stores, kind, name)?;
                 ensure_not_shared(kind, &name, uses.stores[&name].shared_store_name())?;
                 Ok(Self::Store(name, store))
             }
             "blobstore" => {
                 let mut container = parse_provider::<ContainerSource>(&source)?.as_agreed();
                 container.secret = login(container.s3.is_some(), container.secret)?;
-                let name = select_name(&uses.containers, kind, name)?;
+                let name = select_store_name(&uses.containers, kind, name)?;
                 ensure_not_shared(kind, &name, uses.containers[&name].shared_store_name())?;
                 if container.folder.is_some() && uses.replaced.containers.get(&name) != Some(&container) {
                     return Err(Failure::new(
@@ -89,7 +89,11 @@ fn parse_provider<T: DeserializeOwned>(source: &str) -> Result<T, Failure> {
 
 /// Selects the store or container called `name`. Without a name, selects the only one, or the one called
 /// `default`.
-fn select_name<T>(all: &BTreeMap<String, T>, kind: &str, name: Option<&str>) -> Result<String, Failure> {
+fn select_store_name<T>(
+    all: &BTreeMap<String, T>,
+    kind: &str,
+    name: Option<&str>,
+) -> Result<String, Failure> {
     let only = all.keys().next().filter(|_| all.len() == 1);
     let name = name.or(only.map(String::as_str)).unwrap_or("default");
     if all.contains_key(name) {
@@ -124,7 +128,7 @@ mod tests {
         for (text, secret, why) in [
             ("redis://:battery@c", None, "write `keyvalue=`"),
             ("keyvalue=redis://:battery@c", None, "--secret"),
-            ("keyvalue=redis://c", Some("battery staple"), "not a valid name"),
+            ("keyvalue=redis://c", Some("battery staple"), "not a valid secret name"),
             ("keyvalue=mesh", Some("login"), "omit --secret"),
             ("keyvalue.cart=mesh", None, "write `keyvalue.carts=`"),
             ("blobstore=mesh", None, "`uses.blobstore`"),

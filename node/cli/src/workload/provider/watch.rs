@@ -10,25 +10,27 @@ use orbweave_model::WorkloadName;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Time without progress after which a migration counts as stalled. It exceeds the timeout with which the
-/// nodes wait for one another.
+const MIGRATION_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Time without progress after which a store migration counts as stalled. It is longer than the nodes' own
+/// timeout for waiting for one another.
 const MIGRATION_STALL_TIMEOUT: Duration = Duration::from_secs(45);
-/// Maximum time to wait, after one node has reported a migration's outcome, for the other nodes to report how
-/// long they paused the store.
-const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum time to wait for the remaining nodes' reports after one node has reported a migration's outcome.
+/// The reports state how long each node paused the store.
+const PAUSE_DURATION_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time to wait for the nodes to report the results of a bucket test. It exceeds each node's own
 /// timeout for the test.
-const BUCKET_REPORT_TIMEOUT: Duration = Duration::from_secs(15);
+const BUCKET_TEST_REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 const CHECK_ADDRESS_HINT: &str =
     "check the address (its port, and whether the server uses TLS) and the credentials (--secret NAME)";
 /// Interval between progress lines when standard error is not a terminal.
 const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Fetches the migration state of each reachable node in this zone that runs the workload. Fails if there is
-/// no such node. If `needs_all` is set, as it must be for a copy, also fails if any of the workload's nodes
-/// is down.
-pub async fn fetch_node_states(
+/// Fetches the migration state from each reachable node that runs the workload in this zone. Fails if there
+/// is no such node.
+///
+/// If `needs_all` is set, also fails if any of the workload's nodes is down. Copying a store's data requires
+/// `needs_all`.
+pub async fn fetch_migration_states(
     client: &Client,
     name: &WorkloadName,
     needs_all: bool,
@@ -65,17 +67,20 @@ pub async fn wait_until_provider_checked(
 ) -> Result<(), Failure> {
     let (bar, started) = (output::spinner().with_finish(ProgressFinish::AndClear), Instant::now());
     loop {
-        let nodes = fetch_node_states(client, name, needs_all).await?;
-        if let Some(why) = first_error(&nodes) {
+        let nodes = fetch_migration_states(client, name, needs_all).await?;
+        if let Some(why) = first_migration_error(&nodes) {
             return Err(Failure::new(why).fix(CHECK_ADDRESS_HINT));
         }
         let Some(late) = nodes.iter().find(|node| node.state < State::Checked) else { return Ok(()) };
         if started.elapsed() > MIGRATION_STALL_TIMEOUT {
-            return Err(Failure::new(format!("{} has not checked the provider", late.node))
-                .fix(format!("see `orbweave describe {name}`")));
+            return Err(Failure::new(format!(
+                "timed out waiting for node {} to test its access to the provider",
+                late.node
+            ))
+            .fix(format!("see `orbweave describe {name}`")));
         }
         bar.set_message(format!("{} is checking the provider", late.node));
-        sleep(POLL_INTERVAL).await;
+        sleep(MIGRATION_POLL_INTERVAL).await;
     }
 }
 
@@ -84,38 +89,43 @@ pub async fn wait_until_provider_checked(
 pub async fn wait_until_bucket_tested(client: &Client, name: &WorkloadName) -> Result<(), Failure> {
     let (bar, started) = (output::spinner().with_finish(ProgressFinish::AndClear), Instant::now());
     loop {
-        let nodes = fetch_node_states(client, name, false).await?;
-        if let Some(why) = first_error(&nodes) {
+        let nodes = fetch_migration_states(client, name, false).await?;
+        if let Some(why) = first_migration_error(&nodes) {
             return Err(Failure::new(why).fix(format!("{CHECK_ADDRESS_HINT}. --force skips this check")));
         }
         let Some(late) = nodes.iter().find(|node| node.state < State::Checked) else { return Ok(()) };
-        if started.elapsed() > BUCKET_REPORT_TIMEOUT {
+        if started.elapsed() > BUCKET_TEST_REPORT_TIMEOUT {
             output::note(&format!("{} has not tested the bucket: it may run an earlier release", late.node));
             return Ok(());
         }
         bar.set_message(format!("{} is testing the bucket", late.node));
-        sleep(POLL_INTERVAL).await;
+        sleep(MIGRATION_POLL_INTERVAL).await;
     }
 }
 
 /// Waits until the migration of a store to a new provider has completed or been cancelled.
-pub async fn wait_for_outcome(client: &Client, name: &WorkloadName) -> Result<MigrationView, Failure> {
+pub async fn wait_for_migration_outcome(
+    client: &Client,
+    name: &WorkloadName,
+) -> Result<MigrationView, Failure> {
     let bar = output::spinner().with_finish(ProgressFinish::AndClear);
     let (mut last, mut changed, mut last_printed) = (Default::default(), Instant::now(), Instant::now());
     loop {
-        let nodes = fetch_node_states(client, name, false).await?;
+        let nodes = fetch_migration_states(client, name, false).await?;
         let first = nodes.iter().max_by_key(|node| (node.state, node.keys)).cloned().unwrap_or_default();
         if last != (first.state, first.keys) {
             (last, changed) = ((first.state, first.keys), Instant::now());
         }
         let all_agree = nodes.iter().all(|node| node.state == first.state);
-        if first.state >= State::Cancelled && (all_agree || changed.elapsed() > FINAL_REPORT_TIMEOUT) {
+        if first.state >= State::Cancelled && (all_agree || changed.elapsed() > PAUSE_DURATION_REPORT_TIMEOUT)
+        {
             let paused_ms = nodes.iter().map(|node| node.paused_ms).max().unwrap_or_default();
             return Ok(MigrationView { paused_ms, ..first });
         }
         let no_response = (first.state < State::Gathering).then(|| "no node is responding".to_owned());
-        if let Some(why) =
-            first_error(&nodes).or(no_response).filter(|_| changed.elapsed() > MIGRATION_STALL_TIMEOUT)
+        if let Some(why) = first_migration_error(&nodes)
+            .or(no_response)
+            .filter(|_| changed.elapsed() > MIGRATION_STALL_TIMEOUT)
         {
             return Err(Failure::new(format!("the outcome of the copy is unknown: {why}")).fix(format!(
                 "once the old provider responds, run `orbweave provider resume {name}`; if it is lost, use \
@@ -130,10 +140,10 @@ pub async fn wait_for_outcome(client: &Client, name: &WorkloadName) -> Result<Mi
             last_printed = Instant::now();
             output::note(&bar.message());
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(MIGRATION_POLL_INTERVAL).await;
     }
 }
 
-fn first_error(nodes: &[MigrationView]) -> Option<String> {
+fn first_migration_error(nodes: &[MigrationView]) -> Option<String> {
     nodes.iter().find_map(|node| Some(format!("{}: {}", node.node, node.why.as_ref()?)))
 }

@@ -1,7 +1,7 @@
 //! Test harness for the agent without its node. The test controls the rest of the node; fetches and instance
 //! starts complete immediately.
 
-use crate::agent::view::{AgentView, LocalPlacement, MemberQueries, ZoneQueries};
+use crate::agent::view::{AgentView, LocalPlacementQueries, MemberQueries, ZoneQueries};
 use crate::agent::{Agent, AgentChanges, OfferDecision, SlotAction};
 use crate::catalogue::{self, Catalogue};
 use crate::claim::{Claim, ClaimRange};
@@ -56,7 +56,7 @@ impl MemberQueries for MockNode {
         !self.is_suspected
     }
 
-    fn is_new(&self, _: NodeId) -> bool {
+    fn has_recently_joined(&self, _: NodeId) -> bool {
         self.is_new
     }
 
@@ -64,7 +64,7 @@ impl MemberQueries for MockNode {
         true
     }
 
-    fn is_serving(&self, _: &WorkloadName, _: NodeId) -> bool {
+    fn is_holder_serving_workload(&self, _: &WorkloadName, _: NodeId) -> bool {
         true
     }
 
@@ -78,7 +78,7 @@ impl MemberQueries for MockNode {
 }
 
 impl ZoneQueries for MockNode {
-    fn assignment(&self, _: &WorkloadName, _: u32) -> SlotZoneAssignment {
+    fn slot_zone_assignment(&self, _: &WorkloadName, _: u32) -> SlotZoneAssignment {
         self.assignment
     }
 
@@ -91,7 +91,7 @@ impl ZoneQueries for MockNode {
         Vec::new()
     }
 
-    fn all_local_slots_running(&self, _: &WorkloadName) -> bool {
+    fn are_all_slots_in_zone_running(&self, _: &WorkloadName) -> bool {
         self.all_running
     }
 
@@ -100,7 +100,7 @@ impl ZoneQueries for MockNode {
     }
 }
 
-impl LocalPlacement for MockNode {
+impl LocalPlacementQueries for MockNode {
     fn evaluate_fit(&self, _: &WorkloadName, _: u32) -> Verdict {
         self.verdict.clone()
     }
@@ -212,8 +212,12 @@ impl Bench {
             store.merge(Record::open(&bytes, self.papers.mesh, &*self.ctx.signature_verifier).unwrap());
         }
         let (store, authority) = (&store, &self.papers.authority);
-        let view =
-            catalogue::view::CatalogueView { store, authority, is_multi_zone: false, names: &ShortIdNames };
+        let view = catalogue::view::CatalogueView {
+            record_store: store,
+            authority,
+            is_multi_zone: false,
+            names: &ShortIdNames,
+        };
         self.catalogue.resolve_cordon(&mut self.ctx, &view, self.mock.me);
         self.catalogue.resolve_quota(&mut self.ctx, &view, &self.papers.spec(1).namespace());
         self.run_until_idle();
@@ -248,7 +252,7 @@ impl Bench {
     pub fn view(&self) -> AgentView<'_> {
         AgentView {
             me: self.ctx.me,
-            local_info: &self.info,
+            local_node_info: &self.info,
             is_leaving: self.is_leaving,
             nodes: &self.nodes,
             catalogue: &self.catalogue,
@@ -303,7 +307,7 @@ impl Bench {
             for (name, pending) in claims {
                 let claim = Arc::new(self.agent.build_claim(&name));
                 self.catalogue.on_claim(&mut self.ctx, name, self.mock.me, claim);
-                pending.after_commit.into_iter().for_each(|after| self.on_durable(after));
+                pending.after_commit_actions.into_iter().for_each(|after| self.on_durable(after));
             }
             output.into_iter().for_each(|output| self.handle_output(output));
         }
@@ -321,7 +325,7 @@ impl Bench {
             };
             self.agent.apply_slot_action(&mut self.ctx, &self.catalogue, &key, action);
         }
-        if let Some(release) = self.agent.release_to_prepare(&self.view(), name) {
+        if let Some(release) = self.agent.release_to_prepare_as_standby(&self.view(), name) {
             self.agent.prepare_as_standby(&mut self.ctx, name, release);
         }
     }
@@ -387,7 +391,7 @@ impl Bench {
     /// Returns the slots that this node holds, and whether each is running.
     pub fn slots(&self) -> Vec<(u32, bool)> {
         let runs = |slot: &crate::agent::AssignedSlot| slot.phase == Phase::Running;
-        self.agent.slots_of(&shop()).map(|(number, slot)| (number, runs(slot))).collect()
+        self.agent.slots_of_workload(&shop()).map(|(number, slot)| (number, runs(slot))).collect()
     }
 
     /// Returns the cause of the latest event whose text contains `pattern`.

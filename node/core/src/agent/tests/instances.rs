@@ -14,7 +14,7 @@ fn a_slot_runs_once_its_claim_is_durable() {
     let claims = bench.agent.take_due_claims(bench.ctx.now.mono);
     bench.run_until_idle();
     assert_eq!((bench.started, bench.slots()), (0, vec![(0, false)]));
-    let [(_, PendingClaim { after_commit: after, .. })] = &claims[..] else { panic!("{claims:?}") };
+    let [(_, PendingClaim { after_commit_actions: after, .. })] = &claims[..] else { panic!("{claims:?}") };
     let [AfterCommit::StartClaimedSlots { slots, .. }, AfterCommit::AcceptOffer { slot: 0, .. }] = after[..]
     else {
         panic!("{after:?}")
@@ -179,7 +179,7 @@ fn restarted_node_resumes_its_slots() {
     let mut bench = Bench::new();
     bench.hold(0);
     bench.hold(2);
-    let before = bench.agent.instances_started();
+    let before = bench.agent.started_instance_count();
     bench.agent = crate::agent::Agent::new(bench.ctx.now.mono, before);
     bench.running.clear();
     bench.agent.restore_slots(&bench.ctx, &bench.catalogue);

@@ -9,13 +9,13 @@ use std::convert::Infallible;
 /// Maximum length, in bytes, of a task's failure reason.
 const FAILURE_REASON_BYTES_MAX: u64 = 1 << 20;
 
-/// Returns the encoded header of an output pack that contains `tasks` tasks. The header precedes the first
-/// task.
+/// Returns the encoded header of a batch's output blob, for a batch of `tasks` tasks. The header precedes the
+/// first task.
 pub fn head(tasks: u64) -> Vec<u8> {
     encode_cbor(|e| e.map(1)?.u8(0)?.array(tasks).map(drop))
 }
 
-/// The encoded bytes that surround one task's standard output and standard error in a pack.
+/// The CBOR framing around one task's standard output and standard error in a batch's output blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
     /// The bytes before the standard output.
@@ -70,7 +70,7 @@ pub enum Stream {
     Stderr,
 }
 
-/// An item decoded from an output pack.
+/// An item decoded from a batch's output blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Part<'a> {
     /// The next chunk of the current task's output.
@@ -79,7 +79,7 @@ pub enum Part<'a> {
     End(TaskOutput),
 }
 
-/// A streaming decoder for an output pack. The input may be split at any byte.
+/// A streaming decoder for a batch's output blob. The input may be split at any byte.
 #[derive(Debug, Default)]
 pub struct Reader {
     expected_item: ExpectedItem,
@@ -88,9 +88,9 @@ pub struct Reader {
     /// The byte or text string that is being read: the task field to which it belongs, and the number of
     /// bytes left.
     current_string: Option<(TaskField, u64)>,
-    keys_left: u64,
+    top_level_keys_left: u64,
     tasks_left: u64,
-    fields_left: u64,
+    task_fields_left: u64,
     /// Bit set of the keys read so far for the current task.
     seen_fields: u8,
     has_seen_task_list: bool,
@@ -102,17 +102,16 @@ pub struct Reader {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum ExpectedItem {
     #[default]
-    Pack,
-    Key,
-    Tasks,
+    TopLevelMap,
+    TopLevelKey,
+    TaskList,
     Task,
-    Field,
-    Value(TaskField),
-    /// The value of an unknown key, written by a newer version, which the reader skips. `items` is the number
-    /// of CBOR items left to skip, and `in_task` is whether the key is inside a task rather than at the top
-    /// level.
-    Unknown {
-        items: u64,
+    TaskFieldKey,
+    TaskFieldValue(TaskField),
+    /// The value of an unknown key, which the reader skips. `items_left_to_skip` counts CBOR items. `in_task`
+    /// is true if the key is inside a task, and false if it is at the top level.
+    UnknownValue {
+        items_left_to_skip: u64,
         in_task: bool,
     },
     End,
@@ -129,7 +128,7 @@ enum TaskField {
 
 impl TaskField {
     /// Returns the field's bit in the set of keys that were read.
-    fn bit(self) -> u8 {
+    fn seen_fields_mask(self) -> u8 {
         match self {
             Self::Status => 1,
             Self::Failure => 1 << 1,
@@ -161,9 +160,9 @@ fn malformed_pack_error(why: &str) -> WireError {
 }
 
 impl Reader {
-    /// Skips the task's standard output or standard error if its bytes come next in the pack, and returns
-    /// which stream it is and its remaining length. The caller must then continue to call `feed` with the
-    /// bytes that follow that output.
+    /// Skips a task's standard output or standard error, if it comes next in the input. Returns which stream
+    /// was skipped, and its remaining length. The next call to `feed` must pass the bytes that follow the
+    /// skipped output.
     pub fn skip_output(&mut self) -> Option<(Stream, u64)> {
         let (TaskField::Output(stream), left) = self.current_string? else { return None };
         self.current_string = None;
@@ -197,7 +196,7 @@ impl Reader {
                 continue;
             }
             // Report the end of a task only after all its fields were read.
-            if self.expected_item == ExpectedItem::Field && self.fields_left == 0 {
+            if self.expected_item == ExpectedItem::TaskFieldKey && self.task_fields_left == 0 {
                 return Ok((read, Some(Part::End(self.end_task()?))));
             }
             if read == bytes.len() {
@@ -243,54 +242,58 @@ impl Reader {
     }
 
     fn finish_top_level_entry(&mut self) -> ExpectedItem {
-        self.keys_left = self.keys_left.saturating_sub(1);
-        if self.keys_left == 0 { ExpectedItem::End } else { ExpectedItem::Key }
+        self.top_level_keys_left = self.top_level_keys_left.saturating_sub(1);
+        if self.top_level_keys_left == 0 { ExpectedItem::End } else { ExpectedItem::TopLevelKey }
     }
 
     fn finish_task_field(&mut self) -> ExpectedItem {
-        self.fields_left = self.fields_left.saturating_sub(1);
-        ExpectedItem::Field
+        self.task_fields_left = self.task_fields_left.saturating_sub(1);
+        ExpectedItem::TaskFieldKey
     }
 
     fn handle_item(&mut self, major: u8, value: u64) -> Result<(), WireError> {
         self.expected_item = match (self.expected_item, major) {
-            (ExpectedItem::Pack, MAJOR_MAP) => {
-                self.keys_left = value;
-                if value == 0 { ExpectedItem::End } else { ExpectedItem::Key }
+            (ExpectedItem::TopLevelMap, MAJOR_MAP) => {
+                self.top_level_keys_left = value;
+                if value == 0 { ExpectedItem::End } else { ExpectedItem::TopLevelKey }
             }
-            (ExpectedItem::Key, MAJOR_UNSIGNED) if value == 0 && !self.has_seen_task_list => {
+            (ExpectedItem::TopLevelKey, MAJOR_UNSIGNED) if value == 0 && !self.has_seen_task_list => {
                 self.has_seen_task_list = true;
-                ExpectedItem::Tasks
+                ExpectedItem::TaskList
             }
-            (ExpectedItem::Key, MAJOR_UNSIGNED) if value == 0 => {
+            (ExpectedItem::TopLevelKey, MAJOR_UNSIGNED) if value == 0 => {
                 return Err(malformed_pack_error("it has two task lists"));
             }
-            (ExpectedItem::Key, MAJOR_UNSIGNED) => ExpectedItem::Unknown { items: 1, in_task: false },
-            (ExpectedItem::Tasks, MAJOR_ARRAY) => {
+            (ExpectedItem::TopLevelKey, MAJOR_UNSIGNED) => {
+                ExpectedItem::UnknownValue { items_left_to_skip: 1, in_task: false }
+            }
+            (ExpectedItem::TaskList, MAJOR_ARRAY) => {
                 self.tasks_left = value;
                 if value == 0 { self.finish_top_level_entry() } else { ExpectedItem::Task }
             }
             (ExpectedItem::Task, MAJOR_MAP) => {
-                self.fields_left = value;
-                ExpectedItem::Field
+                self.task_fields_left = value;
+                ExpectedItem::TaskFieldKey
             }
-            (ExpectedItem::Field, MAJOR_UNSIGNED) if value < 5 && self.seen_fields >> value & 1 == 1 => {
+            (ExpectedItem::TaskFieldKey, MAJOR_UNSIGNED)
+                if value < 5 && self.seen_fields >> value & 1 == 1 =>
+            {
                 return Err(malformed_pack_error("a task has a duplicate field"));
             }
-            (ExpectedItem::Field, MAJOR_UNSIGNED) => match value {
-                0 => ExpectedItem::Value(TaskField::Status),
-                1 => ExpectedItem::Value(TaskField::Failure),
-                2 => ExpectedItem::Value(TaskField::Output(Stream::Stdout)),
-                3 => ExpectedItem::Value(TaskField::Output(Stream::Stderr)),
-                4 => ExpectedItem::Value(TaskField::RunCount),
-                _ => ExpectedItem::Unknown { items: 1, in_task: true },
+            (ExpectedItem::TaskFieldKey, MAJOR_UNSIGNED) => match value {
+                0 => ExpectedItem::TaskFieldValue(TaskField::Status),
+                1 => ExpectedItem::TaskFieldValue(TaskField::Failure),
+                2 => ExpectedItem::TaskFieldValue(TaskField::Output(Stream::Stdout)),
+                3 => ExpectedItem::TaskFieldValue(TaskField::Output(Stream::Stderr)),
+                4 => ExpectedItem::TaskFieldValue(TaskField::RunCount),
+                _ => ExpectedItem::UnknownValue { items_left_to_skip: 1, in_task: true },
             },
-            (ExpectedItem::Value(field), _) => {
-                self.seen_fields |= field.bit();
+            (ExpectedItem::TaskFieldValue(field), _) => {
+                self.seen_fields |= field.seen_fields_mask();
                 self.handle_field_value(field, major, value)?;
                 self.finish_task_field()
             }
-            (ExpectedItem::Unknown { items, in_task }, _) => {
+            (ExpectedItem::UnknownValue { items_left_to_skip: items, in_task }, _) => {
                 self.skip_unknown(items, in_task, major, value)?
             }
             _ => return Err(malformed_pack_error("it does not have the structure of a pack")),
@@ -348,7 +351,7 @@ impl Reader {
         Ok(match (items, in_task) {
             (0, true) => self.finish_task_field(),
             (0, false) => self.finish_top_level_entry(),
-            _ => ExpectedItem::Unknown { items, in_task },
+            _ => ExpectedItem::UnknownValue { items_left_to_skip: items, in_task },
         })
     }
 }

@@ -27,7 +27,7 @@ enum JobAdmissionError {
     )]
     FinishedAndEvicted { name: WorkloadName },
     #[error("node {} already coordinates {JOBS_MAX} unfinished jobs", .node.short())]
-    TooManyRunning { node: NodeId },
+    TooManyUnfinishedJobs { node: NodeId },
     #[error("node {} has reached its limit of stored job names", .node.short())]
     TooManyTombstones { node: NodeId },
     #[error(transparent)]
@@ -73,7 +73,7 @@ impl Jobs {
         if let Some(known) = self.coordinated_jobs.get_mut(name) {
             if known.identity != spec.identity(&ticket.id().author) {
                 known.has_name_conflict = true;
-                if known.missing_blobs.is_empty() || !known.has_failed_fetch {
+                if known.missing_blobs.is_empty() || !known.has_failed_blob_fetch {
                     return Err(JobAdmissionError::NameTaken { name: name.clone() });
                 }
                 // The stored job has made no promises and cannot fetch its blobs, so the new job replaces it.
@@ -81,7 +81,7 @@ impl Jobs {
                 self.remove_job(ctx, view, name);
                 return self.admit_job(ctx, view, from, name, ticket, spec);
             }
-            known.awaiting_ack.insert(from);
+            known.nodes_awaiting_durability_ack.insert(from);
             if spec.cancelled && !known.spec.cancelled {
                 (known.ticket, known.spec, known.is_newest_ticket_durable) = (ticket, spec, false);
                 // If blobs are still missing, the ticket is written once they have arrived.
@@ -104,7 +104,7 @@ impl Jobs {
             self.fetch_missing_blobs(ctx, from, name);
             return Ok(false);
         }
-        if self.tombstones.contains_key(name) {
+        if self.evicted_job_tombstones.contains_key(name) {
             return Err(JobAdmissionError::FinishedAndEvicted { name: name.clone() });
         }
         let release = view.check_admission(ctx, &ticket, &spec)?;
@@ -116,7 +116,7 @@ impl Jobs {
         (coordinator.may_use_first_ballot, coordinator.recovery) = (recovery.is_none(), recovery);
         coordinator.missing_blobs =
             coordinator.spec.inputs.iter().map(|pack| pack.hash).chain([component]).collect();
-        coordinator.awaiting_ack.insert(from);
+        coordinator.nodes_awaiting_durability_ack.insert(from);
         self.coordinated_jobs.insert(name.clone(), coordinator);
         self.fetch_missing_blobs(ctx, from, name);
         Ok(false)
@@ -135,13 +135,13 @@ impl Jobs {
         let finished = self.coordinated_jobs.iter().filter(|(_, coordinator)| coordinator.is_finished);
         let first =
             finished.min_by_key(|(_, coordinator)| coordinator.ticket.hlc()).map(|(name, _)| name.clone());
-        let first = first.ok_or(JobAdmissionError::TooManyRunning { node: ctx.me })?;
-        if self.tombstones.len() >= TOMBSTONES_MAX {
+        let first = first.ok_or(JobAdmissionError::TooManyUnfinishedJobs { node: ctx.me })?;
+        if self.evicted_job_tombstones.len() >= TOMBSTONES_MAX {
             return Err(JobAdmissionError::TooManyTombstones { node: ctx.me });
         }
         if let Some(until) = self.coordinated_jobs.get(&first).map(|coordinator| coordinator.expires_at) {
             self.persist_entry(ctx, Kept::key(&first, "gone"), Kept::Gone(first.clone(), until));
-            self.tombstones.insert(first.clone(), until);
+            self.evicted_job_tombstones.insert(first.clone(), until);
         }
         self.remove_job(ctx, view, &first);
         Ok(())
@@ -150,7 +150,7 @@ impl Jobs {
     /// Fetches the job's missing component and inputs from the sender or the other coordinators.
     fn fetch_missing_blobs(&mut self, ctx: &mut Context, from: NodeId, name: &WorkloadName) {
         let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
-        coordinator.has_failed_fetch = false;
+        coordinator.has_failed_blob_fetch = false;
         let Some(release) = &coordinator.release else { return };
         let mut providers = vec![from];
         providers.extend(coordinator.other_coordinators(ctx.me));

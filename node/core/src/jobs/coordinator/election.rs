@@ -1,6 +1,6 @@
 //! Leader election for a job: a coordinator whose leader is silent takes over with a higher ballot.
 
-use super::{CLOCK_CORRECTION_TIME, JobCoordinator, Kept};
+use super::{CLOCK_CORRECTION_GRACE_PERIOD, JobCoordinator, Kept};
 use crate::context::Context;
 use crate::io::Write;
 use crate::job::message::{JobMessage, StewardMessage};
@@ -18,10 +18,10 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const NAME_CONFLICT_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl JobCoordinator {
-    /// Returns whether the first coordinator may have a different job of the same name, and this job has
-    /// never had a leader.
-    fn may_lack_leader(&self) -> bool {
-        self.has_name_conflict && self.promised_ballot == 0 && !self.is_accepted
+    /// Returns whether a name conflict may have left this job without a leader. This is the case if the job
+    /// has never had a leader, and the first coordinator may hold a different job of the same name.
+    fn may_lack_leader_due_to_name_conflict(&self) -> bool {
+        self.has_name_conflict && self.promised_ballot == 0 && !self.is_accepted_by_majority
     }
 
     /// Returns the number of coordinators that take over before this node when the leader is silent.
@@ -80,8 +80,8 @@ impl Jobs {
         if coordinator.ballot_owner(ballot) != from || ballot < coordinator.promised_ballot {
             return;
         }
-        (coordinator.leader_last_seen, coordinator.is_accepted) = (ctx.now.mono, true);
-        coordinator.replication.held_by.insert(from);
+        (coordinator.leader_last_seen, coordinator.is_accepted_by_majority) = (ctx.now.mono, true);
+        coordinator.replication.coordinators_with_job.insert(from);
         // A coordinator that lacks a conclusion does not mark the job as finished, so that it takes over if
         // the leader disappears.
         let has = |batch| {
@@ -101,9 +101,9 @@ impl Jobs {
     /// Takes over jobs whose leader is silent, and removes expired jobs.
     pub(in crate::jobs) fn tick_coordinators(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
         let (now, wall, me) = (ctx.now.mono, ctx.wall_time(), ctx.me);
-        let grace = self.expiry_grace_period.unwrap_or(CLOCK_CORRECTION_TIME);
+        let grace = self.expiry_grace_period.unwrap_or(CLOCK_CORRECTION_GRACE_PERIOD);
         let is_old = |coordinator: &JobCoordinator| {
-            coordinator.expires_at <= wall && now >= coordinator.known_since + grace
+            coordinator.expires_at <= wall && now >= coordinator.received_or_restored_at + grace
         };
         let old = self.coordinated_jobs.iter().filter(|(_, coordinator)| is_old(coordinator));
         for name in old.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
@@ -117,8 +117,11 @@ impl Jobs {
         for (name, coordinator) in &self.coordinated_jobs {
             let is_idle =
                 coordinator.is_finished || !coordinator.can_vote() || coordinator.leadership.is_some();
-            let first =
-                if coordinator.may_lack_leader() { NAME_CONFLICT_LEADER_TIMEOUT } else { LEADER_TIMEOUT };
+            let first = if coordinator.may_lack_leader_due_to_name_conflict() {
+                NAME_CONFLICT_LEADER_TIMEOUT
+            } else {
+                LEADER_TIMEOUT
+            };
             let timeout = first + LEADER_TIMEOUT * coordinator.takeover_rank(me);
             if !is_idle && now >= coordinator.leader_last_seen + timeout {
                 silent.push(name.clone());

@@ -21,10 +21,10 @@ fn have_same_coordinators(one: &JobSpec, other: &JobSpec) -> bool {
 }
 
 impl JobCoordinator {
-    /// Returns whether this job has a name conflict that another job may still win, as far as this
-    /// coordinator can determine.
+    /// Returns whether another job with the same name may still be accepted instead of this job, as far as
+    /// this coordinator can determine.
     fn has_unresolved_name_conflict(&self) -> bool {
-        self.has_name_conflict && self.is_durable && !self.is_accepted
+        self.has_name_conflict && self.is_durable && !self.is_accepted_by_majority
     }
 }
 
@@ -45,8 +45,9 @@ impl Jobs {
         }
         let identity = spec.identity(&ticket.id().author);
         let other = self.coordinated_jobs.get(&name).filter(|known| known.identity != identity);
-        let is_superseded =
-            other.is_some_and(|other| !other.is_accepted && have_same_coordinators(&other.spec, &spec));
+        let is_superseded = other.is_some_and(|other| {
+            !other.is_accepted_by_majority && have_same_coordinators(&other.spec, &spec)
+        });
         if is_superseded && view.check_admission(ctx, &ticket, &spec).is_ok() {
             self.remove_job(ctx, view, &name);
         }
@@ -55,7 +56,7 @@ impl Jobs {
         if let Some(coordinator) = held {
             // The job already has a leader, possibly under a later ballot.
             coordinator.may_use_first_ballot = false;
-            coordinator.replication.held_by.insert(from);
+            coordinator.replication.coordinators_with_job.insert(from);
         }
     }
 
@@ -70,7 +71,7 @@ impl Jobs {
             .filter(|(_, coordinator)| coordinator.has_unresolved_name_conflict())
         {
             // Earlier responses may be outdated.
-            coordinator.conflicting_jobs.clear();
+            coordinator.conflicting_jobs_by_coordinator.clear();
             queries.extend(coordinator.other_coordinators(me).into_iter().map(|other| (other, name.clone())));
         }
         for (other, name) in queries {
@@ -78,9 +79,9 @@ impl Jobs {
         }
     }
 
-    /// Handles a coordinator's report of the job that it has stored under a name. The report is used if a
-    /// local submission with that name is waiting for it, or if this node coordinates a conflicting job.
-    pub(in crate::jobs) fn on_same_name_report(
+    /// Handles another coordinator's report of the job that it stores under `name`. The report is used only
+    /// if a local submission is waiting for it, or if this node coordinates a conflicting job.
+    pub(in crate::jobs) fn on_job_report_for_name_conflict(
         &mut self,
         ctx: &mut Context,
         view: &JobsView<'_>,
@@ -116,8 +117,13 @@ impl Jobs {
         if !have_same_coordinators(&coordinator.spec, spec) {
             return;
         }
-        coordinator.conflicting_jobs.insert(from, (spec.identity(&ticket.id().author), ticket));
-        let conflicts = coordinator.conflicting_jobs.iter().map(|(node, (identity, _))| (*identity, *node));
+        coordinator
+            .conflicting_jobs_by_coordinator
+            .insert(from, (spec.identity(&ticket.id().author), ticket));
+        let conflicts = coordinator
+            .conflicting_jobs_by_coordinator
+            .iter()
+            .map(|(node, (identity, _))| (*identity, *node));
         let mut holders: BTreeMap<Hash, NodeId> = conflicts.collect();
         holders.insert(coordinator.identity, ctx.me);
         if holders.len() < coordinator.spec.stewards.len() {
@@ -127,7 +133,7 @@ impl Jobs {
         }
         let least = holders
             .first_key_value()
-            .and_then(|(_, holder)| coordinator.conflicting_jobs.get_key_value(holder));
+            .and_then(|(_, holder)| coordinator.conflicting_jobs_by_coordinator.get_key_value(holder));
         match least.map(|(holder, (_, ticket))| (*holder, ticket.bytes().to_vec())) {
             Some((holder, ticket)) => self.on_job_accepted(ctx, view, holder, &ticket),
             None if coordinator.leadership.is_none() => self.start_election(ctx, name),

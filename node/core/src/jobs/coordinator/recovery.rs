@@ -25,23 +25,24 @@ use std::time::Duration;
 /// Delay before a request to an unresponsive coordinator is repeated.
 const RECOVERY_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// The recovery state of a coordinator that does not count towards a majority yet.
+/// The recovery state of a job coordinator that may have lost persisted state. The coordinator does not count
+/// towards a majority until it has recovered.
 #[derive(Debug)]
-pub(crate) enum Recovery {
+pub(crate) enum CoordinatorRecovery {
     /// The node has just started. Until the given time, peers may still reveal that it lost state, by
     /// reporting an incarnation that is missing from its database.
-    Starting(Mono),
+    DetectingStateLoss(Mono),
     /// The node is requesting the state of the other coordinators.
     Querying {
         last_request_at: Option<Mono>,
         /// The coordinators that responded, and whether the state of each is complete.
-        responses: BTreeMap<NodeId, bool>,
+        is_complete_by_responder: BTreeMap<NodeId, bool>,
     },
 }
 
-impl Recovery {
+impl CoordinatorRecovery {
     fn querying() -> Self {
-        Self::Querying { last_request_at: None, responses: BTreeMap::new() }
+        Self::Querying { last_request_at: None, is_complete_by_responder: BTreeMap::new() }
     }
 }
 
@@ -52,9 +53,10 @@ impl JobCoordinator {
         self.is_durable && self.recovery.is_none()
     }
 
-    /// Returns whether the responses intersect every majority that this coordinator may have been part of, or
-    /// all other coordinators have responded.
-    fn has_enough_responses(&self, responses: &BTreeMap<NodeId, bool>) -> bool {
+    /// Returns whether enough coordinators have responded for recovery to finish. Either all other
+    /// coordinators must have responded, or at least one from every majority that may have included this
+    /// node.
+    fn has_enough_recovery_responses(&self, responses: &BTreeMap<NodeId, bool>) -> bool {
         let coordinators = self.spec.stewards.len();
         let complete = responses.values().filter(|is_complete| **is_complete).count();
         responses.len() + 1 >= coordinators || complete > coordinators - self.spec.majority()
@@ -73,8 +75,14 @@ impl JobCoordinator {
 impl Jobs {
     /// Returns the initial recovery state of a newly received job. Returns `None` unless the job's ticket
     /// predates a loss of this node's database.
-    pub(super) fn recovery_for_received_job(&self, view: &JobsView<'_>, ticket: &Record) -> Option<Recovery> {
-        view.store_lost_at.filter(|at| ticket.hlc().wall <= *at).map(|_| Recovery::querying())
+    pub(super) fn recovery_for_received_job(
+        &self,
+        view: &JobsView<'_>,
+        ticket: &Record,
+    ) -> Option<CoordinatorRecovery> {
+        view.database_loss_detected_at
+            .filter(|at| ticket.hlc().wall <= *at)
+            .map(|_| CoordinatorRecovery::querying())
     }
 
     /// Returns the initial recovery state of a job that was restored from disk.
@@ -83,23 +91,23 @@ impl Jobs {
         ctx: &Context,
         view: &JobsView<'_>,
         ticket: &Record,
-    ) -> Recovery {
+    ) -> CoordinatorRecovery {
         self.recovery_for_received_job(view, ticket)
-            .unwrap_or(Recovery::Starting(ctx.now.mono + STATE_LOSS_DETECTION_TIME))
+            .unwrap_or(CoordinatorRecovery::DetectingStateLoss(ctx.now.mono + STATE_LOSS_DETECTION_TIME))
     }
 
     /// Starts recovery for all jobs. Called when a peer reveals that this node lost state, by reporting an
     /// incarnation that is missing from its database.
     pub fn start_recovery(&mut self) {
         for coordinator in self.coordinated_jobs.values_mut() {
-            (coordinator.recovery, coordinator.leadership) = (Some(Recovery::querying()), None);
+            (coordinator.recovery, coordinator.leadership) = (Some(CoordinatorRecovery::querying()), None);
         }
     }
 
     /// Requests lost jobs from a newly connected peer, if this node lost its database within the job
     /// retention time.
     pub fn request_lost_jobs(&mut self, ctx: &mut Context, view: &JobsView<'_>, peer: NodeId) {
-        if view.store_lost_at.is_some_and(|at| ctx.wall_time() < at + JOB_RETENTION) {
+        if view.database_loss_detected_at.is_some_and(|at| ctx.wall_time() < at + JOB_RETENTION) {
             ctx.send(peer, JobMessage::Forgot);
         }
     }
@@ -112,7 +120,7 @@ impl Jobs {
             .values_mut()
             .filter(|coordinator| coordinator.spec.stewards.contains(&peer));
         let ticket = |coordinator: &mut JobCoordinator| {
-            coordinator.replication.on_store_lost(peer);
+            coordinator.replication.on_coordinator_database_lost(peer);
             coordinator.can_vote().then(|| coordinator.ticket.bytes().to_vec().into())
         };
         shared.filter_map(ticket).collect()
@@ -126,11 +134,16 @@ impl Jobs {
         {
             let others = coordinator.other_coordinators(me);
             match &mut coordinator.recovery {
-                Some(Recovery::Starting(until)) if now >= *until => coordinator.recovery = None,
-                Some(Recovery::Querying { .. }) if others.is_empty() => coordinator.recovery = None,
-                Some(Recovery::Querying { last_request_at: last_request, responses })
-                    if last_request.is_none_or(|last_request| now >= last_request + RECOVERY_RETRY_DELAY) =>
-                {
+                Some(CoordinatorRecovery::DetectingStateLoss(until)) if now >= *until => {
+                    coordinator.recovery = None
+                }
+                Some(CoordinatorRecovery::Querying { .. }) if others.is_empty() => {
+                    coordinator.recovery = None
+                }
+                Some(CoordinatorRecovery::Querying {
+                    last_request_at: last_request,
+                    is_complete_by_responder: responses,
+                }) if last_request.is_none_or(|last_request| now >= last_request + RECOVERY_RETRY_DELAY) => {
                     *last_request = Some(now);
                     let silent = others.into_iter().filter(|other| !responses.contains_key(other));
                     requests.extend(silent.map(|other| (other, name.clone())));
@@ -155,7 +168,7 @@ impl Jobs {
             return;
         };
         if !coordinator.spec.stewards.contains(&from)
-            || matches!(coordinator.recovery, Some(Recovery::Starting(_)))
+            || matches!(coordinator.recovery, Some(CoordinatorRecovery::DetectingStateLoss(_)))
         {
             return;
         }
@@ -183,8 +196,10 @@ impl Jobs {
         if !coordinator.spec.stewards.contains(&from) || coordinator.is_implausible_ballot(promised) {
             return;
         }
-        let Some(Recovery::Querying { last_request_at: last_request, mut responses }) =
-            coordinator.recovery.take()
+        let Some(CoordinatorRecovery::Querying {
+            last_request_at: last_request,
+            is_complete_by_responder: mut responses,
+        }) = coordinator.recovery.take()
         else {
             return;
         };
@@ -201,10 +216,13 @@ impl Jobs {
             }
         }
         responses.insert(from, is_complete);
-        if coordinator.has_enough_responses(&responses) {
+        if coordinator.has_enough_recovery_responses(&responses) {
             coordinator.leader_last_seen = now;
         } else {
-            coordinator.recovery = Some(Recovery::Querying { last_request_at: last_request, responses });
+            coordinator.recovery = Some(CoordinatorRecovery::Querying {
+                last_request_at: last_request,
+                is_complete_by_responder: responses,
+            });
         }
     }
 }

@@ -16,12 +16,13 @@ use std::time::Duration;
 /// Backoff between offers of one finished job to coordinators that lack it. A backoff is needed because some
 /// offers are never accepted: a coordinator may have evicted the job, or the job's operator key may be
 /// revoked.
-const OFFER_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(10), max: Duration::from_secs(3_600) };
+const FINISHED_JOB_OFFER_BACKOFF: Backoff =
+    Backoff { initial: Duration::from_secs(10), max: Duration::from_secs(3_600) };
 
 /// Tracks which other coordinators are known to have a job.
 #[derive(Debug, Default)]
 pub(crate) struct JobReplication {
-    pub held_by: BTreeSet<NodeId>,
+    pub coordinators_with_job: BTreeSet<NodeId>,
     /// Number of times that the job was offered to the other coordinators.
     offer_count: u32,
     next_offer_at: Mono,
@@ -30,8 +31,8 @@ pub(crate) struct JobReplication {
 impl JobReplication {
     /// Records that a coordinator lost its database and so no longer has the job, and resets the offer
     /// backoff.
-    pub fn on_store_lost(&mut self, coordinator: NodeId) {
-        self.held_by.remove(&coordinator);
+    pub fn on_coordinator_database_lost(&mut self, coordinator: NodeId) {
+        self.coordinators_with_job.remove(&coordinator);
         (self.offer_count, self.next_offer_at) = (0, Mono(0));
     }
 }
@@ -41,15 +42,17 @@ impl JobCoordinator {
     fn coordinators_lacking_job(&self, me: NodeId, view: &JobsView<'_>) -> Vec<NodeId> {
         let mut others = self.other_coordinators(me);
         others.retain(|other| {
-            !self.replication.held_by.contains(other) && view.mesh.member_state(*other) == MemberState::Alive
+            !self.replication.coordinators_with_job.contains(other)
+                && view.mesh.member_state(*other) == MemberState::Alive
         });
         others
     }
 }
 
 impl Jobs {
-    /// Offers the next due finished job to the coordinators that may lack it. A coordinator that accepts the
-    /// job becomes its leader, and so receives the batch results that the other coordinators recorded.
+    /// Offers one finished job, if any is due, to the coordinators that may lack it. A coordinator that
+    /// accepts the offer becomes the job's leader, and so receives the batch results from the other
+    /// coordinators.
     pub(super) fn offer_finished_job(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
         let (now, me) = (ctx.now.mono, ctx.me);
         let is_due = |coordinator: &&mut JobCoordinator| {
@@ -67,7 +70,7 @@ impl Jobs {
             ctx.send(to, JobMessage::Held(coordinator.ticket.bytes().to_vec().into()));
         }
         coordinator.replication.next_offer_at =
-            now + OFFER_BACKOFF.delay_after_failures(coordinator.replication.offer_count);
+            now + FINISHED_JOB_OFFER_BACKOFF.delay_after_failures(coordinator.replication.offer_count);
         coordinator.replication.offer_count += 1;
     }
 }

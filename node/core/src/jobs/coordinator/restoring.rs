@@ -19,7 +19,7 @@ impl Jobs {
             // The job was accepted, so it is restored even if its operator has since been revoked or its
             // release has expired. No node runs it then, but its state is not mistaken for that of another
             // job.
-            if let Ok((name, ticket, spec)) = view.read_ticket(ctx, bytes) {
+            if let Ok((name, ticket, spec)) = view.parse_ticket_without_authorization(ctx, bytes) {
                 let release = Release::verify_for_resume(
                     &spec.release,
                     view.authority,
@@ -41,10 +41,10 @@ impl Jobs {
         for entry in entries {
             match entry {
                 Kept::Ticket(_) => {}
-                Kept::Gone(name, until) => drop(self.tombstones.insert(name, until)),
+                Kept::Gone(name, until) => drop(self.evicted_job_tombstones.insert(name, until)),
                 Kept::Over(name) => {
                     if let Some(coordinator) = self.coordinated_jobs.get_mut(&name) {
-                        (coordinator.is_accepted, coordinator.is_finished) = (true, true);
+                        (coordinator.is_accepted_by_majority, coordinator.is_finished) = (true, true);
                     }
                 }
                 Kept::Promised(name, ballot) => {
@@ -54,7 +54,7 @@ impl Jobs {
                 }
                 Kept::Lot(name, LotReport { lot: batch, ballot, conclusion }) => {
                     if let Some(coordinator) = self.coordinated_jobs.get_mut(&name) {
-                        coordinator.is_accepted = true;
+                        coordinator.is_accepted_by_majority = true;
                         coordinator.promised_ballot = coordinator.promised_ballot.max(ballot);
                         coordinator
                             .registers_by_batch

@@ -2,7 +2,8 @@
 //! records it.
 
 use super::{
-    LAGGING_COORDINATOR_RETRY_DELAY, PROPOSAL_TIMEOUT, Proposal, REQUEST_RETRY_DELAY, WINDOW_SIZE_RANGE,
+    LAGGING_COORDINATOR_RETRY_DELAY, PROPOSAL_TIMEOUT, Proposal, REQUEST_RETRY_DELAY,
+    WORKER_WINDOW_INITIAL_AND_MAX,
 };
 use crate::context::Context;
 use crate::event::{Event, EventKind};
@@ -30,7 +31,7 @@ impl Jobs {
         if leadership.proposals.contains_key(&batch) {
             return;
         }
-        leadership.ready_batches.remove(&batch);
+        leadership.batches_ready_to_dispatch.remove(&batch);
         leadership.batches_awaiting_input.remove(&batch);
         let proposal = Proposal {
             conclusion: conclusion.clone(),
@@ -118,13 +119,15 @@ impl Jobs {
         if leadership.concluded_batches.contains(&batch) {
             return ctx.send(worker, JobMessage::Over(name.clone(), batch));
         }
-        if !leadership.proposals.contains_key(&batch) && leadership.fetching_outputs.insert((batch, worker)) {
+        if !leadership.proposals.contains_key(&batch)
+            && leadership.output_fetches_in_progress.insert((batch, worker))
+        {
             let incoming = PendingConclusion::Propose { job: name.clone(), batch, worker, receipt: bytes };
-            if !self.await_output(ctx, name, worker, receipt.output, incoming)
+            if !self.fetch_output_and_defer_conclusion(ctx, name, worker, receipt.output, incoming)
                 && let Some((leadership, _)) = self.leadership_mut(name)
             {
                 // The worker will send the receipt again.
-                leadership.fetching_outputs.remove(&(batch, worker));
+                leadership.output_fetches_in_progress.remove(&(batch, worker));
             }
         }
     }
@@ -143,17 +146,18 @@ impl Jobs {
         else {
             return;
         };
-        leadership.fetching_outputs.remove(&(batch, worker));
+        leadership.output_fetches_in_progress.remove(&(batch, worker));
         // Other nodes may send receipts too: for batches from an earlier leader, or forged ones.
         let is_assigned_worker =
             leadership.dispatched_batches.get(&batch).is_some_and(|run| run.worker == worker);
         if is_fetched {
             if is_assigned_worker {
                 let window = leadership.worker_window_mut(worker);
-                window.size = (window.size + 1).min(WINDOW_SIZE_RANGE.1);
+                window.batches_in_flight_max =
+                    (window.batches_in_flight_max + 1).min(WORKER_WINDOW_INITIAL_AND_MAX.1);
                 window.paused_until = Mono(0);
             }
-            (leadership.refusal_rounds, leadership.wait_reason) = (0, None);
+            (leadership.all_workers_refused_round_count, leadership.wait_reason) = (0, None);
             self.propose_conclusion(ctx, name, batch, Conclusion::Ran(receipt));
         } else if is_assigned_worker && leadership.requeue_batch(batch, true) {
             self.abandon_batch(ctx, name, batch, "cannot fetch the batch's output");
@@ -196,7 +200,7 @@ impl Jobs {
         }
         let has_all = |proposal: &Proposal| proposal.recorded_by.len() == coordinators.len();
         if coordinator.is_finished && leadership.proposals.values().all(has_all) {
-            coordinator.replication.held_by.extend(coordinators);
+            coordinator.replication.coordinators_with_job.extend(coordinators);
             coordinator.leadership = None;
         }
         for (coordinator, batch) in again {

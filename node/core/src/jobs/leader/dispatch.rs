@@ -1,7 +1,7 @@
 //! Dispatches the batches of a job: to the leader's own node first, then to the less busy of two random
 //! nodes. A worker's window grows with each batch that it finishes, until it reports that it is busy.
 
-use super::{DispatchedBatch, REFUSAL_ROUNDS_MAX};
+use super::{ALL_WORKERS_REFUSED_ROUNDS_MAX, DispatchedBatch};
 use crate::context::Context;
 use crate::cordon::Service;
 use crate::job::message::JobMessage;
@@ -33,7 +33,7 @@ impl Jobs {
         if coordinator.spec.deadline <= wall {
             // Batches that are already running may finish.
             for batch in leadership
-                .ready_batches
+                .batches_ready_to_dispatch
                 .union(&leadership.batches_awaiting_input)
                 .copied()
                 .collect::<Vec<_>>()
@@ -42,35 +42,37 @@ impl Jobs {
             }
             return;
         }
-        if leadership.ready_batches.is_empty() {
+        if leadership.batches_ready_to_dispatch.is_empty() {
             return;
         }
         let mut workers = self.eligible_workers(ctx, view, coordinator);
         if workers.is_empty() {
-            let is_backing_off =
-                |node: &NodeId| leadership.refused_until.get(node).is_some_and(|until| *until > now);
+            let is_backing_off = |node: &NodeId| {
+                leadership.refusing_workers_skipped_until.get(node).is_some_and(|until| *until > now)
+            };
             workers = view.gateways_for_forwarding(&coordinator.spec);
             workers.retain(|node| !is_backing_off(node));
         }
         if workers.is_empty() {
-            return self.wait_for_workers(ctx, name);
+            return self.handle_no_available_workers(ctx, name);
         }
         loop {
             let Some((leadership, _)) = self.leadership_mut(name) else { return };
-            leadership.is_refused_by_all = false;
-            let Some(batch) = leadership.ready_batches.first().copied() else { return };
+            leadership.is_refused_by_all_workers = false;
+            let Some(batch) = leadership.batches_ready_to_dispatch.first().copied() else { return };
             let has_capacity = |worker: &NodeId| {
                 leadership
-                    .windows
+                    .worker_windows
                     .get(worker)
-                    .is_none_or(|w| w.batches_in_flight < w.size && w.paused_until <= now)
+                    .is_none_or(|w| w.batches_in_flight < w.batches_in_flight_max && w.paused_until <= now)
             };
             let ready: Vec<NodeId> = workers.iter().copied().filter(has_capacity).collect();
             if ready.is_empty() {
                 return;
             }
-            let used =
-                |worker: &NodeId| leadership.windows.get(worker).map_or(0, |window| window.batches_in_flight);
+            let used = |worker: &NodeId| {
+                leadership.worker_windows.get(worker).map_or(0, |window| window.batches_in_flight)
+            };
             let loads: Vec<u32> = ready.iter().map(used).collect();
             let worker = if ready.contains(&me) {
                 me
@@ -80,7 +82,7 @@ impl Jobs {
                 ready[if loads[other] < loads[one] { other } else { one }]
             };
             let Some((leadership, _)) = self.leadership_mut(name) else { return };
-            leadership.ready_batches.remove(&batch);
+            leadership.batches_ready_to_dispatch.remove(&batch);
             leadership.worker_window_mut(worker).batches_in_flight += 1;
             self.send_batch(ctx, name, batch, worker);
         }
@@ -100,26 +102,29 @@ impl Jobs {
         }
     }
 
-    /// Handles a job that no node can run at the moment. Abandons its batches after all eligible nodes have
-    /// refused it repeatedly, except that a job with a source job is retried until its deadline.
-    fn wait_for_workers(&mut self, ctx: &mut Context, name: &WorkloadName) {
+    /// Handles a job that no node can run at the moment. Abandons the job's batches once all eligible nodes
+    /// have refused it repeatedly. A job that reads another job's output is instead retried until its
+    /// deadline.
+    fn handle_no_available_workers(&mut self, ctx: &mut Context, name: &WorkloadName) {
         let now = ctx.now.mono;
         let Some((leadership, spec)) = self.leadership_mut(name) else { return };
-        leadership.refused_until.retain(|_, until| *until > now);
-        if leadership.refused_until.is_empty() {
+        leadership.refusing_workers_skipped_until.retain(|_, until| *until > now);
+        if leadership.refusing_workers_skipped_until.is_empty() {
             leadership.wait_reason =
                 Some("no live node in service meets the job's label and resource requirements".to_owned());
             return;
         }
         if !leadership.dispatched_batches.is_empty()
-            || std::mem::replace(&mut leadership.is_refused_by_all, true)
+            || std::mem::replace(&mut leadership.is_refused_by_all_workers, true)
         {
             return;
         }
-        leadership.refusal_rounds += 1;
-        if leadership.refusal_rounds >= REFUSAL_ROUNDS_MAX && spec.source.is_none() {
+        leadership.all_workers_refused_round_count += 1;
+        if leadership.all_workers_refused_round_count >= ALL_WORKERS_REFUSED_ROUNDS_MAX
+            && spec.source.is_none()
+        {
             let why = leadership.wait_reason.clone().unwrap_or_default();
-            for batch in leadership.ready_batches.clone() {
+            for batch in leadership.batches_ready_to_dispatch.clone() {
                 self.abandon_batch(ctx, name, batch, &why);
             }
         }
@@ -138,8 +143,9 @@ impl Jobs {
         });
         (run.worker, run.last_request_at) = (worker, now);
         let ticket =
-            leadership.ticket_sent_to.insert(worker).then(|| coordinator.ticket.bytes().to_vec().into());
-        let input = leadership.source_outputs.input_for_batch(&coordinator.spec, batch).and_then(Result::ok);
+            leadership.workers_with_ticket.insert(worker).then(|| coordinator.ticket.bytes().to_vec().into());
+        let input =
+            leadership.source_job_outputs.input_for_batch(&coordinator.spec, batch).and_then(Result::ok);
         ctx.send(worker, JobMessage::Run(name.clone(), batch, ticket, input));
     }
 
@@ -153,8 +159,11 @@ impl Jobs {
         let Some(leadership) = &coordinator.leadership else { return Vec::new() };
         let is_available = |node: &NodeId| {
             view.mesh.member_state(*node) == MemberState::Alive
-                && view.mesh.service_state(*node) == Service::Open
-                && leadership.refused_until.get(node).is_none_or(|until| *until <= ctx.now.mono)
+                && view.mesh.cordon_state(*node) == Service::Open
+                && leadership
+                    .refusing_workers_skipped_until
+                    .get(node)
+                    .is_none_or(|until| *until <= ctx.now.mono)
         };
         let all = view.nodes.iter().filter(|(node, _)| is_available(node));
         view.filter_eligible_workers(coordinator, all.map(|(node, info)| (*node, &**info)).collect())

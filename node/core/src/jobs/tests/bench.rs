@@ -51,7 +51,7 @@ impl MeshQueries for Zone {
         if self.unreachable.contains(&node) { MemberState::Down } else { MemberState::Alive }
     }
 
-    fn service_state(&self, node: NodeId) -> Service {
+    fn cordon_state(&self, node: NodeId) -> Service {
         if self.cordoned.contains(&node) { Service::Cordoned } else { Service::Open }
     }
 
@@ -71,7 +71,7 @@ impl MeshQueries for Zone {
         node.short()
     }
 
-    fn is_remote(&self, _: NodeId) -> bool {
+    fn is_in_other_zone(&self, _: NodeId) -> bool {
         false
     }
 
@@ -79,7 +79,7 @@ impl MeshQueries for Zone {
         false
     }
 
-    fn remote_gateways(&self, _: &Selector, _: &Resources) -> Vec<NodeId> {
+    fn remote_gateways_with_capacity(&self, _: &Selector, _: &Resources) -> Vec<NodeId> {
         Vec::new()
     }
 }
@@ -95,7 +95,7 @@ fn view<'a>(
         rollback_guard: guard,
         labels,
         is_leaving: false,
-        store_lost_at: None,
+        database_loss_detected_at: None,
         nodes: &zone.nodes,
         gateways: &[],
         is_gateway: false,
@@ -181,7 +181,7 @@ impl Bench {
             }),
             JobMessage::Over(job, batch) => {
                 self.with_worker(i, |worker, ctx, view| {
-                    worker.on_batch_concluded(ctx, view, from, job, batch)
+                    worker.on_batch_no_longer_needed(ctx, view, from, job, batch)
                 });
             }
             JobMessage::Ran(job, batch, ran) => {
@@ -218,16 +218,16 @@ impl Bench {
             self.deliver(me, i, message);
             return true;
         }
-        if ctx.has_writes() {
+        if ctx.has_pending_writes() {
             ctx.commit_batch();
         }
         let Some(output) = ctx.poll_output() else { return false };
         match output {
             Output::Persist { batch, .. } => {
                 let Member { jobs, ctx, .. } = &mut self.members[i];
-                for (to, outgoing) in ctx.take_committed_messages(batch).unwrap_or_default() {
+                for (to, outgoing) in ctx.take_messages_awaiting_batch(batch).unwrap_or_default() {
                     if let Letter::Job(message) = &outgoing {
-                        jobs.on_committed(ctx, message);
+                        jobs.on_write_committed(ctx, message);
                     }
                     ctx.send(to, outgoing);
                 }
@@ -272,7 +272,9 @@ impl Bench {
         assert!(self.members[i].running.remove(&batch), "batch {batch} is not running on node {i}");
         let output = Pack { hash: Hash::of(format!("{name} {batch}").as_bytes()), size: 10 };
         let (name, outcome) = (name.parse().unwrap(), Ok(LotOutput { output, failed: 0 }));
-        self.with_worker(i, |worker, ctx, view| worker.on_batch_ended(ctx, view, name, batch, outcome));
+        self.with_worker(i, |worker, ctx, view| {
+            worker.on_batch_execution_finished(ctx, view, name, batch, outcome)
+        });
         self.run_until_idle();
     }
 

@@ -111,7 +111,7 @@ fn batch_that_all_nodes_refuse_is_abandoned_with_the_reason() {
             bench.members[worker].running.clear();
             let failed = Err("it traps".to_owned());
             bench.with_worker(worker, |worker, ctx, view| {
-                worker.on_batch_ended(ctx, view, name(), batch, failed)
+                worker.on_batch_execution_finished(ctx, view, name(), batch, failed)
             });
         }
         bench.advance_secs(1);

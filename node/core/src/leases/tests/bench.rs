@@ -78,7 +78,7 @@ impl Bench {
     fn member(&self, number: u8) -> Member {
         let ctx = self.papers.context(number);
         let mut leases = Leases::new(ctx.now.mono, None);
-        leases.on_generation_durable(&ctx);
+        leases.on_node_generation_durable(&ctx);
         Member { leases, ctx, wants_lease: false, results: Vec::new() }
     }
 
@@ -106,7 +106,7 @@ impl Bench {
         (self.members[i].ctx.now, self.members[i].ctx.started_at) = (now, now.mono);
         self.members[i].leases = Leases::new(now.mono, None);
         let Member { leases, ctx, .. } = &mut self.members[i];
-        leases.on_generation_durable(ctx);
+        leases.on_node_generation_durable(ctx);
         self.apply_spec_on(i, &exclusive);
         if let Some(votes) = self.zone.votes.get(&self.id(i)).cloned() {
             let Member { leases, ctx, .. } = &mut self.members[i];
@@ -174,7 +174,7 @@ impl Bench {
         {
             self.with_node(i, |leases, ctx, view| leases.request_lease(ctx, view, &slot));
         }
-        self.with_node(i, Leases::advance_stores);
+        self.with_node(i, Leases::advance_slot_stores);
         self.with_node(i, Leases::advance_voter_handovers);
     }
 
@@ -198,12 +198,14 @@ impl Bench {
             self.with_node(i, |leases, ctx, view| leases.handle_message(ctx, view, me, message));
             return true;
         }
-        if let Some(RecordDraft { body, after_commit: after, .. }) = ctx.next_draft() {
+        if let Some(RecordDraft { body, after_commit_actions: after, .. }) = ctx.next_record_draft() {
             self.zone.votes.insert(me, Votes::decode(&body).unwrap());
             for after in after {
                 match after {
-                    AfterCommit::LeaseGranted { to, request } => leases.on_grant_persisted(ctx, to, &request),
-                    AfterCommit::LeasesInherited { workload, votes } => {
+                    AfterCommit::SendLeaseGrant { to, request } => {
+                        leases.on_grant_persisted(ctx, to, &request)
+                    }
+                    AfterCommit::StartGrantingInheritedLeases { workload, votes } => {
                         leases.on_takeover_persisted(&workload, &votes)
                     }
                     other => panic!("{other:?}"),
@@ -213,14 +215,14 @@ impl Bench {
             exclusive.iter().enumerate().for_each(|(i, exclusive)| self.apply_spec_on(i, exclusive));
             return true;
         }
-        if ctx.has_writes() {
+        if ctx.has_pending_writes() {
             ctx.commit_batch();
         }
         let Some(output) = ctx.poll_output() else { return false };
         let mut sent = None;
         match output {
             Output::Persist { batch, .. } => {
-                for (to, letter) in ctx.take_committed_messages(batch).unwrap_or_default() {
+                for (to, letter) in ctx.take_messages_awaiting_batch(batch).unwrap_or_default() {
                     ctx.send(to, letter);
                 }
             }

@@ -22,8 +22,8 @@ impl Links {
     /// Takes tenths of a second with hundreds of stations. Call it only to route queued messages, not on
     /// every tick.
     pub fn predict_contacts(&self, node: NodeId, from: Wall, alive: &[NodeId]) -> Vec<Contact<NodeId>> {
-        let Some(other) = self.fleet.scheduled_nodes.get(&node) else { return Vec::new() };
-        let stations = self.fleet.live_stations(|station| alive.contains(&station));
+        let Some(other) = self.satellite_fleet.scheduled_nodes.get(&node) else { return Vec::new() };
+        let stations = self.satellite_fleet.live_stations(|station| alive.contains(&station));
         let (mut contacts, mut open) = (Vec::new(), BTreeMap::<NodeId, Wall>::new());
         let ends = from + CONTACT_LOOKAHEAD;
         let mut at = allocation(from).begins;

@@ -93,16 +93,16 @@ impl MessagingQueries for NodePerspective<'_> {
         u32::MAX
     }
 
-    fn other_holders(&self, workload: &WorkloadName) -> Vec<NodeId> {
+    fn other_nodes_running_workload(&self, workload: &WorkloadName) -> Vec<NodeId> {
         let runs = self.0.placements.iter().filter(|(name, node)| name == workload && *node != self.1);
         runs.map(|(_, node)| self.0.ids[*node]).collect()
     }
 
-    fn gateways(&self, _: &WorkloadName) -> Vec<NodeId> {
+    fn gateways_to_workload(&self, _: &WorkloadName) -> Vec<NodeId> {
         Vec::new()
     }
 
-    fn neighbours(&self) -> Vec<NodeId> {
+    fn nearest_open_ground_nodes(&self) -> Vec<NodeId> {
         let is_eligible = |other: &usize| {
             let is_available = self.0.are_linked(self.1, *other) && !self.0.drained.contains(other);
             is_available && !self.0.satellites.contains(other)
@@ -119,7 +119,7 @@ impl MessagingQueries for NodePerspective<'_> {
         self.0.are_linked(self.1, self.0.index_of(node))
     }
 
-    fn is_scheduled(&self, node: NodeId) -> bool {
+    fn is_on_scheduled_links(&self, node: NodeId) -> bool {
         self.0.satellites.contains(&self.0.index_of(node))
     }
 
@@ -222,9 +222,9 @@ impl Bench {
             (NodePerspective(&self.world, i), &mut self.members[i]);
         let view = MessagingView {
             is_on_scheduled_links: self.world.satellites.contains(&i),
-            has_learned_members: !self.world.is_unsettled,
+            has_discovered_all_members: !self.world.is_unsettled,
             is_drained: self.world.drained.contains(&i),
-            queries: &perspective,
+            node_queries: &perspective,
         };
         act(messages, ctx, &view)
     }
@@ -272,9 +272,9 @@ impl Bench {
     fn step(&mut self, i: usize) -> bool {
         self.with_node(i, Messages::advance);
         let Member { messages, ctx, .. } = &mut self.members[i];
-        if ctx.has_writes() {
+        if ctx.has_pending_writes() {
             let batch = ctx.commit_batch();
-            messages.on_batch_started(batch);
+            messages.on_write_batch_started(batch);
         }
         if !self.members[i].is_stalled && self.persist_next(i) {
             return true;
@@ -323,8 +323,8 @@ impl Bench {
                 other => panic!("messages write nothing else: {other:?}"),
             }
         }
-        messages.on_persisted(ctx, batch);
-        for (to, message) in ctx.take_committed_messages(batch).unwrap_or_default() {
+        messages.on_write_batch_persisted(ctx, batch);
+        for (to, message) in ctx.take_messages_awaiting_batch(batch).unwrap_or_default() {
             ctx.send(to, message);
         }
         true

@@ -43,8 +43,8 @@ impl Node {
         Some(UploadQuorum { voters, learners })
     }
 
-    /// Commits an object upload whose bytes are durable on the nodes `holders`. Otherwise like
-    /// [`Input::Store`](crate::Input::Store) with a `Finish` change.
+    /// Commits an object upload whose bytes are durable on the nodes in `holders`. Apart from that list, this
+    /// is equivalent to [`Input::Store`](crate::Input::Store) with a `Finish` change.
     ///
     /// The request fails without effect if `holders` are not a majority of the voters that would commit it.
     /// In that case get a new [`Node::upload_quorum`], send the bytes to the voters that lack them, and
@@ -59,12 +59,13 @@ impl Node {
     /// as a previous voter whose successors are still copying.
     pub fn holds_objects(&self, workload: &WorkloadName) -> bool {
         let is_voter = |voters: &Exclusive| voters.lenders().contains(&self.ctx.me);
-        self.store_voters(workload).is_some_and(|voters| is_voter(voters) || self.voters.holds_data(workload))
+        self.store_voters(workload)
+            .is_some_and(|voters| is_voter(voters) || self.voters.must_hold_data(workload))
     }
 
     /// Returns whether a node is drained with its data kept in place.
     pub fn is_drained_keeping_data(&self, node: NodeId) -> bool {
-        self.catalogue.keeps_data(node)
+        self.catalogue.is_drained_keeping_data(node)
     }
 
     /// Sets how long a voter may be dead before this node proposes its replacement.
@@ -86,12 +87,17 @@ impl Node {
             // Nodes of older releases vote only within their zone.
             let mut local = candidates.clone();
             local.retain(|node| *node == self.ctx.me || self.nodes.contains_key(node));
-            local.extend(members.legacy_candidates());
+            local.extend(members.voter_candidates_on_older_release());
             if local.len() >= TARGET_COPY_COUNT || candidates.is_empty() {
                 candidates = local;
             }
         }
-        voters::choose_initial_voters(workload, &members, (&self.local_info.zone, across_zones), &candidates)
+        voters::choose_initial_voters(
+            workload,
+            &members,
+            (&self.own_node_info.zone, across_zones),
+            &candidates,
+        )
     }
 
     /// Returns a report on the voters of every workload that has any, except workloads whose data was
@@ -151,7 +157,8 @@ impl Node {
         uses.stores.keys().for_each(|name| add(name, false, (0, 0)));
         uses.containers.keys().for_each(|name| add(name, true, (0, 0)));
         let is_voter = self.votes_on_stores(group.name);
-        let held = if is_voter { self.registers.usage(group.name, since) } else { group.published_usage() };
+        let held =
+            if is_voter { self.registers.usage_by_store(group.name, since) } else { group.published_usage() };
         for RosterStoreUsage { store, key_count: keys, bytes } in
             held.iter().filter(|usage| usage.store != migration::LEDGERS)
         {

@@ -1,6 +1,6 @@
 //! This node's view of a workload's voters, and of the nodes that could become voters.
 
-use super::{latest_voter_order, voter_records};
+use super::{latest_operator_voter_request, voter_records};
 use crate::catalogue::Catalogue;
 use crate::cordon::Service;
 use crate::durability::TARGET_COPY_COUNT;
@@ -23,10 +23,10 @@ use std::sync::Arc;
 
 /// References to the parts of the node that voter selection reads.
 #[derive(Clone, Copy)]
-pub(in crate::node) struct VoterSources<'a> {
+pub(in crate::node) struct VoterSelectionInputs<'a> {
     pub me: NodeId,
     pub now: Mono,
-    pub info: &'a NodeInfo,
+    pub own_node_info: &'a NodeInfo,
     pub record_store: &'a Store,
     pub authority: &'a Authority,
     pub catalogue: &'a Catalogue,
@@ -36,17 +36,17 @@ pub(in crate::node) struct VoterSources<'a> {
     pub nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
     pub certificates: &'a BTreeMap<NodeId, Arc<Certificate>>,
     pub remote_voters: &'a RemoteVoterTracker,
-    pub legacy_nodes: &'a BTreeSet<NodeId>,
+    pub nodes_without_roster_support: &'a BTreeSet<NodeId>,
 }
 
-/// Builds `VoterSources` by borrowing individual fields of a node, so that the node's other fields can still
-/// be mutated.
+/// Builds `VoterSelectionInputs` by borrowing individual fields of a node, so that the node's other fields
+/// can still be mutated.
 macro_rules! sources {
     ($node:expr) => {
-        $crate::node::voters::VoterSources {
+        $crate::node::voters::VoterSelectionInputs {
             me: $node.ctx.me,
             now: $node.ctx.now.mono,
-            info: &$node.local_info,
+            own_node_info: &$node.own_node_info,
             record_store: $node.records.store(),
             authority: &$node.authority,
             catalogue: &$node.catalogue,
@@ -56,30 +56,31 @@ macro_rules! sources {
             nodes: &$node.nodes,
             certificates: &$node.certificates,
             remote_voters: &$node.remote_voters,
-            legacy_nodes: &$node.legacy_nodes,
+            nodes_without_roster_support: &$node.nodes_without_roster_support,
         }
     };
 }
 pub(in crate::node) use sources;
 
 pub(in crate::node) struct WorkloadVoterView<'a> {
-    sources: VoterSources<'a>,
+    selection_inputs: VoterSelectionInputs<'a>,
     workload: &'a WorkloadName,
     records: PublishedVoterRecords,
 }
 
 impl<'a> WorkloadVoterView<'a> {
-    pub fn new(all: VoterSources<'a>, name: &'a WorkloadName) -> Self {
+    pub fn new(inputs: VoterSelectionInputs<'a>, name: &'a WorkloadName) -> Self {
         Self {
-            sources: all,
+            selection_inputs: inputs,
             workload: name,
-            records: voter_records(all.record_store, name, all.leases.exclusive_voters(name).is_none()),
+            records: voter_records(inputs.record_store, name, inputs.leases.exclusive_voters(name).is_none()),
         }
     }
 
     /// Returns the workload's voter group, or `None` if it has no voters.
     pub fn voter_group(&self) -> Option<VoterGroup<'_>> {
-        let VoterSources { me, now, record_store: store, catalogue, leases, .. } = self.sources;
+        let VoterSelectionInputs { me, now, record_store: store, catalogue, leases, .. } =
+            self.selection_inputs;
         let desired = catalogue.workloads().get(self.workload)?;
         let stores = desired.store_voters.as_ref().filter(|_| desired.spec.exclusive.is_none());
         let voters = leases.voters(self.workload)?;
@@ -89,13 +90,15 @@ impl<'a> WorkloadVoterView<'a> {
         Some(VoterGroup {
             name: self.workload,
             voters,
-            is_known_to_legacy_nodes: self.sources.legacy_nodes.is_empty() || first == voters || is_sealed(),
+            are_voters_known_to_legacy_nodes: self.selection_inputs.nodes_without_roster_support.is_empty()
+                || first == voters
+                || is_sealed(),
             stores_created_at: stores.map(|stores| stores.since),
-            is_data_deleted: desired.drops_stores && stores.is_some(),
-            spans_zones_by_request: desired.spreads_voters_across_zones,
+            is_data_deleted: desired.deletes_stores_with_workload && stores.is_some(),
+            manifest_requests_cross_zone_voters: desired.spreads_voters_across_zones,
             rosters: self.records.rosters.clone(),
             votes: self.records.votes.iter().cloned().collect(),
-            operator_order: latest_voter_order(store, self.workload),
+            operator_voter_request: latest_operator_voter_request(store, self.workload),
             me,
             own_status: leases.voter_status((me, now), self.workload),
             nodes: self,
@@ -103,38 +106,42 @@ impl<'a> WorkloadVoterView<'a> {
     }
 
     /// Returns the nodes in this zone that run an older release and can hold stores.
-    pub fn legacy_candidates(&self) -> impl Iterator<Item = NodeId> {
-        let has_stores =
-            |node: &NodeId| self.sources.nodes.get(node).is_some_and(|i| i.labels.get(PROVIDES).is_some());
-        self.sources
-            .legacy_nodes
+    pub fn voter_candidates_on_older_release(&self) -> impl Iterator<Item = NodeId> {
+        let has_stores = |node: &NodeId| {
+            self.selection_inputs.nodes.get(node).is_some_and(|i| i.labels.get(PROVIDES).is_some())
+        };
+        self.selection_inputs
+            .nodes_without_roster_support
             .iter()
             .copied()
             .filter(move |node| has_stores(node) && self.is_available_as_voter(*node))
     }
 
     fn is_available_as_voter(&self, node: NodeId) -> bool {
-        self.sources.catalogue.service_state(node) == Service::Open
+        self.selection_inputs.catalogue.cordon_state(node) == Service::Open
             && self.node_status(node).reachability == Reachability::Alive
-            && !self.sources.nodes.get(&node).is_some_and(|info| info.is_scheduled())
+            && !self.selection_inputs.nodes.get(&node).is_some_and(|info| info.is_scheduled())
     }
 
     fn zone_of(&self, node: NodeId) -> Option<&str> {
-        let VoterSources { me, info, nodes, zones, .. } = self.sources;
+        let VoterSelectionInputs { me, own_node_info: info, nodes, zones, .. } = self.selection_inputs;
         if node == me || nodes.contains_key(&node) {
             return Some(&info.zone);
         }
         zones.zone_of(node).or_else(|| Some(&self.records.rosters.get(&node)?.zone))
     }
 
-    /// Returns whether a node in another zone, which this node does not probe, is presumed alive: that zone
-    /// is reachable, and no live voter reports the node missing.
+    /// Returns whether a node in another zone is presumed alive, given that this node does not probe it. That
+    /// is the case if its zone is reachable and no live voter reports it missing.
     fn is_presumed_alive(&self, node: NodeId) -> bool {
-        let is_alive = |node: NodeId| match self.sources.nodes.contains_key(&node) {
-            true => node != self.sources.me && self.sources.membership.is_alive(node),
-            false => self.zone_of(node).is_some_and(|zone| self.sources.zones.may_be_alive(zone, node)),
+        let is_alive = |node: NodeId| match self.selection_inputs.nodes.contains_key(&node) {
+            true => node != self.selection_inputs.me && self.selection_inputs.membership.is_alive(node),
+            false => {
+                self.zone_of(node).is_some_and(|zone| self.selection_inputs.zones.may_be_alive(zone, node))
+            }
         };
-        let voters = self.sources.leases.voters(self.workload).map_or(&[][..], |voters| voters.lenders());
+        let voters =
+            self.selection_inputs.leases.voters(self.workload).map_or(&[][..], |voters| voters.lenders());
         let reports_missing = |voter: NodeId, other: NodeId| {
             is_alive(voter)
                 && self
@@ -149,25 +156,25 @@ impl<'a> WorkloadVoterView<'a> {
 
 impl VoterNodeLookup for WorkloadVoterView<'_> {
     fn node_status(&self, node: NodeId) -> VoterNodeStatus<'_> {
-        let VoterSources {
+        let VoterSelectionInputs {
             me,
             now,
-            info,
+            own_node_info: info,
             authority,
             catalogue,
             membership,
             nodes,
             remote_voters: remote,
-            legacy_nodes: released,
+            nodes_without_roster_support: released,
             ..
-        } = self.sources;
+        } = self.selection_inputs;
         let zone = self.zone_of(node);
         let is_alive = match zone {
             _ if node == me => true,
             Some(zone) if zone != info.zone => {
                 remote.is_responsive(now, node).unwrap_or_else(|| self.is_presumed_alive(node))
             }
-            _ => membership.is_alive(node) && !membership.is_unreachable(node),
+            _ => membership.is_alive(node) && !membership.is_alive_but_unreachable(node),
         };
         let reach = match is_alive {
             _ if authority.is_revoked(&node.into()) => Reachability::Revoked,
@@ -182,22 +189,29 @@ impl VoterNodeLookup for WorkloadVoterView<'_> {
             zone,
             labels: known.map(|info| &info.labels),
             free_memory_bytes: free.map(|free| free.memory_bytes),
-            is_legacy: released.contains(&node),
-            is_drained: catalogue.service_state(node) == Service::Drained,
-            keeps_data: catalogue.keeps_data(node),
+            runs_older_release: released.contains(&node),
+            is_drained: catalogue.cordon_state(node) == Service::Drained,
+            is_drained_keeping_data: catalogue.is_drained_keeping_data(node),
         }
     }
 
     fn candidates(&self) -> Vec<NodeId> {
-        let VoterSources { me, info, nodes, zones, legacy_nodes: released, .. } = self.sources;
+        let VoterSelectionInputs {
+            me,
+            own_node_info: info,
+            nodes,
+            zones,
+            nodes_without_roster_support: released,
+            ..
+        } = self.selection_inputs;
         let gateways = zones.summaries().filter(|(_, s)| s.zone != info.zone && s.office != Office::None);
         let all: BTreeSet<NodeId> =
             nodes.keys().copied().chain([me]).chain(gateways.map(|(n, _)| n)).collect();
         all.into_iter().filter(|node| !released.contains(node) && self.is_available_as_voter(*node)).collect()
     }
 
-    fn has_zone_for_all_copies(&self) -> bool {
-        let VoterSources { info, nodes, zones, .. } = self.sources;
+    fn any_zone_fits_all_store_copies(&self) -> bool {
+        let VoterSelectionInputs { own_node_info: info, nodes, zones, .. } = self.selection_inputs;
         let here =
             nodes.keys().filter(|node| self.is_available_as_voter(**node)).take(TARGET_COPY_COUNT).count();
         let is_large = |(node, summary): (NodeId, &Arc<crate::summary::Summary>)| {
@@ -209,7 +223,7 @@ impl VoterNodeLookup for WorkloadVoterView<'_> {
     }
 
     fn node_name(&self, node: NodeId) -> String {
-        let VoterSources { authority, certificates, .. } = self.sources;
+        let VoterSelectionInputs { authority, certificates, .. } = self.selection_inputs;
         let published = self.records.rosters.get(&node).filter(|_| !certificates.contains_key(&node));
         // The record was verified when it arrived. Only the name is needed, so any time will do.
         let read = |bytes: &[u8]| {

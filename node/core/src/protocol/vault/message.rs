@@ -5,8 +5,8 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_model::WorkloadName;
 
-/// The version of a slot store: the holder's ballot, the session number (which increases each time the holder
-/// opens the store), and the number of writes in that session.
+/// The version of a slot store. It consists of the ballot of the holder's lease, a session number, and the
+/// number of writes in that session. The session number increases each time the holder opens the store.
 pub type Version = (u64, u64, u64);
 
 /// A snapshot of a slot store. A later snapshot has a higher version.
@@ -74,8 +74,8 @@ pub enum Words {
     /// another ballot.
     #[n(6)]
     Fenced,
-    /// Requests the final snapshot from a voter that has sealed (stopped granting leases). Sent by a member
-    /// of the next voter set.
+    /// Requests the final snapshot of the store from an outgoing voter, which has stopped granting leases.
+    /// Sent by a member of the next voter set.
     #[n(7)]
     Inherit,
     /// Response to `Inherit`: the voter's final snapshot.

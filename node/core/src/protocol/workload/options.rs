@@ -52,11 +52,11 @@ impl WorkloadOptions {
     }
 }
 
-/// The fields of `WorkloadOptions` other than `uses`. Decoded as a fallback if the full options cannot be
-/// decoded.
+/// The fields of `WorkloadOptions` other than `uses` (the external resources). Decoded as a fallback if the
+/// full options cannot be decoded.
 #[derive(Default, Decode)]
 #[cbor(map)]
-struct OptionsWithoutUses {
+struct OptionsWithoutExternalResources {
     #[n(21)]
     topics: Option<Topics>,
     #[n(23)]
@@ -73,7 +73,7 @@ impl WorkloadOptions {
     pub(crate) fn decode_lenient(body: &[u8]) -> Self {
         Self::decode(body).unwrap_or_else(|_| {
             let rest = wire::decode_open("the options of a workload", body, limit::RECORD_BYTES_MAX);
-            let OptionsWithoutUses {
+            let OptionsWithoutExternalResources {
                 topics,
                 store_voters: stores,
                 deletes_stores: drops_stores,

@@ -2,19 +2,19 @@
 //! written since the session started.
 
 use crate::context::Context;
-use crate::durability::extension::{CopyMessage, KeyListingPage, SourceState};
+use crate::durability::extension::{CopyMessage, CopySourceVoterState, KeyListingPage};
 use crate::exclusive::Change;
 use crate::io::BatchId;
 use crate::registers::Registers;
 use crate::registers::view::RegistersView;
-use crate::registers::voting::register_entry;
+use crate::registers::voting::build_register_entry;
 use crate::replica::{Key, Replica};
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Time without a request after which a session expires.
+/// Time without a request after which a session that serves a store copy expires.
 const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size in bytes of one page of listed keys in a copy session. The separate `COPY_ENTRIES_BYTES_MAX`
 /// limits the size of the registers in one response, which always includes at least one register.
@@ -30,13 +30,14 @@ pub(in crate::registers) struct CopySessions(BTreeMap<WorkloadName, BTreeMap<Nod
 #[derive(Debug)]
 struct CopySession {
     id: u64,
-    base_voter_set: Change,
-    /// Whether this node has data to serve. `false` if it never voted in the voter set being copied from.
-    has_data: bool,
+    source_voter_set_id: Change,
+    /// Whether this node has data to serve. `false` if it was never a voter in the voter set whose data is
+    /// requested.
+    has_data_to_serve: bool,
     /// Position of the initial scan over all keys: `Some(None)` at the start, then the last key listed, and
     /// `None` once the scan is complete.
     scan_cursor: Option<Option<Key>>,
-    dirty_keys: BTreeSet<Key>,
+    keys_written_during_copy: BTreeSet<Key>,
     /// The most recent page of keys, and the batch of disk writes that must be durable before the page is
     /// sent. A repeated request gets the same page.
     current_page: (KeyListingPage, BatchId),
@@ -46,15 +47,15 @@ struct CopySession {
 impl CopySessions {
     /// Returns whether another node is copying a workload's stores from this node. Tombstones are retained
     /// during a copy, because the receiver would otherwise miss the deletions.
-    pub fn is_serving(&self, workload: &WorkloadName) -> bool {
+    pub fn is_serving_copy(&self, workload: &WorkloadName) -> bool {
         self.0.contains_key(workload)
     }
 
-    pub fn record_write(&mut self, workload: &WorkloadName, key: &Key) {
+    pub fn mark_key_written(&mut self, workload: &WorkloadName, key: &Key) {
         for session in self.0.get_mut(workload).into_iter().flat_map(BTreeMap::values_mut) {
             let is_listed = session.scan_cursor.as_ref().is_none_or(|cursor| Some(key) <= cursor.as_ref());
-            if is_listed && session.has_data {
-                session.dirty_keys.insert(key.clone());
+            if is_listed && session.has_data_to_serve {
+                session.keys_written_during_copy.insert(key.clone());
             }
         }
     }
@@ -85,7 +86,12 @@ impl CopySessions {
 }
 
 impl CopySession {
-    fn build_next_page(&mut self, workload: &WorkloadName, replica: &Replica, source_state: SourceState) {
+    fn build_next_page(
+        &mut self,
+        workload: &WorkloadName,
+        replica: &Replica,
+        source_state: CopySourceVoterState,
+    ) {
         let (mut keys, mut bytes) = (Vec::new(), 0);
         let mut add_key = |key: Key| {
             bytes += key.0.len() + key.1.len() + LISTED_KEY_OVERHEAD_BYTES;
@@ -97,15 +103,17 @@ impl CopySession {
             let last = replica.keys_after(cursor.as_ref()).find(|key| !add_key((*key).clone()));
             (self.scan_cursor, has_capacity) = (last.map(|key| Some(key.clone())), last.is_none());
         }
-        while has_capacity && let Some(key) = self.dirty_keys.pop_first() {
+        while has_capacity && let Some(key) = self.keys_written_during_copy.pop_first() {
             has_capacity = add_key(key);
         }
-        let is_last = self.scan_cursor.is_none() && self.dirty_keys.is_empty();
+        let is_last = self.scan_cursor.is_none() && self.keys_written_during_copy.is_empty();
         // Writes are paused from the seal until the receiver has these registers, so they are sent inline.
         let is_urgent = is_last
-            && source_state.sealed_for.is_some_and(|next| next.number() > self.base_voter_set.number());
+            && source_state
+                .sealed_for_voter_set
+                .is_some_and(|next| next.number() > self.source_voter_set_id.number());
         let mut page = KeyListingPage {
-            number: self.current_page.0.number,
+            page_number: self.current_page.0.page_number,
             nonce: self.current_page.0.nonce,
             final_source_state: is_last.then_some(source_state),
             highest_ballot: replica.highest_possible_promise(),
@@ -114,11 +122,11 @@ impl CopySession {
         };
         let (mut durable_in, mut inlined) = (BatchId(0), 0);
         for key in keys {
-            let Some(held) = replica.written_register(&key) else { continue };
-            durable_in = durable_in.max(held.write_batch);
-            inlined += held.wire_bytes;
+            let Some(held) = replica.get_register_if_written(&key) else { continue };
+            durable_in = durable_in.max(held.disk_write_batch);
+            inlined += held.encoded_bytes_max;
             if is_urgent && inlined <= COPY_ENTRIES_BYTES_MAX {
-                page.entries.push(register_entry(workload, &key, held.ballot, held.content));
+                page.entries.push(build_register_entry(workload, &key, held.ballot, held.content));
             }
             page.keys.push((key.0, key.1, held.ballot, held.size_bytes));
         }
@@ -127,7 +135,7 @@ impl CopySession {
 }
 
 impl Registers {
-    pub(super) fn on_scan_request(
+    pub(super) fn on_key_page_request(
         &mut self,
         ctx: &mut Context,
         view: &RegistersView<'_>,
@@ -135,46 +143,50 @@ impl Registers {
         (base, nonce, number): (Change, u64, u64),
     ) {
         let (from, workload, _) = &id;
-        let Some((standing, has_data)) = view.lookup.copy_source_status(workload, *from, base) else {
+        let Some((standing, has_data)) = view.store_lookup.copy_source_status(workload, *from, base) else {
             return;
         };
         let started = self.started_at;
         let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
-        if number == 0 && self.copy_sessions.get_mut(&id).is_none() {
+        if number == 0 && self.served_copy_sessions.get_mut(&id).is_none() {
             let page =
                 (KeyListingPage { nonce: ctx.rng.next_u64(), ..KeyListingPage::default() }, BatchId(0));
             let (cursor, written, used) = (has_data.then_some(None), BTreeSet::new(), ctx.now.mono);
             let mut session = CopySession {
                 id: id.2,
-                base_voter_set: base,
-                has_data,
+                source_voter_set_id: base,
+                has_data_to_serve: has_data,
                 scan_cursor: cursor,
-                dirty_keys: written,
+                keys_written_during_copy: written,
                 current_page: page,
                 last_used_at: used,
             };
             session.build_next_page(workload, replica, standing);
-            self.copy_sessions.0.entry(workload.clone()).or_default().insert(*from, session);
+            self.served_copy_sessions.0.entry(workload.clone()).or_default().insert(*from, session);
         }
         let is_same = |session: &&mut CopySession| {
-            (session.base_voter_set, session.has_data) == (base, has_data)
+            (session.source_voter_set_id, session.has_data_to_serve) == (base, has_data)
                 && (number == 0 || session.current_page.0.nonce == nonce)
         };
-        let Some(session) = self.copy_sessions.get_mut(&id).filter(is_same) else {
-            return self.outbox.send_copy_message(id, CopyMessage::Restart, None);
+        let Some(session) = self.served_copy_sessions.get_mut(&id).filter(is_same) else {
+            return self.outbox.send_copy_message(id, CopyMessage::RestartSession, None);
         };
         session.last_used_at = ctx.now.mono;
-        if number == session.current_page.0.number + 1 {
-            session.current_page.0.number = number;
+        if number == session.current_page.0.page_number + 1 {
+            session.current_page.0.page_number = number;
             session.build_next_page(workload, replica, standing);
         }
         let (page, durable_in) = &session.current_page;
-        if number == page.number {
-            self.outbox.send_copy_message(id, CopyMessage::Page(Box::new(page.clone())), Some(*durable_in));
+        if number == page.page_number {
+            self.outbox.send_copy_message(
+                id,
+                CopyMessage::KeyPage(Box::new(page.clone())),
+                Some(*durable_in),
+            );
         }
     }
 
-    pub(super) fn on_fetch_request(
+    pub(super) fn on_register_fetch_request(
         &mut self,
         ctx: &Context,
         view: &RegistersView<'_>,
@@ -182,28 +194,29 @@ impl Registers {
         keys: &[Key],
     ) {
         let (from, workload, _) = &id;
-        let Some((session, replica)) = self.copy_sessions.get_mut(&id).zip(self.replicas.get(workload))
+        let Some((session, replica)) =
+            self.served_copy_sessions.get_mut(&id).zip(self.replicas.get(workload))
         else {
-            return self.outbox.send_copy_message(id, CopyMessage::Restart, None);
+            return self.outbox.send_copy_message(id, CopyMessage::RestartSession, None);
         };
         if !view
-            .lookup
-            .copy_source_status(workload, *from, session.base_voter_set)
+            .store_lookup
+            .copy_source_status(workload, *from, session.source_voter_set_id)
             .is_some_and(|(_, has_data)| has_data)
         {
             return;
         }
         session.last_used_at = ctx.now.mono;
         let (mut entries, mut bytes, mut durable_in) = (Vec::new(), 0, BatchId(0));
-        for (key, held) in keys.iter().filter_map(|key| Some((key, replica.written_register(key)?))) {
-            bytes += held.wire_bytes;
+        for (key, held) in keys.iter().filter_map(|key| Some((key, replica.get_register_if_written(key)?))) {
+            bytes += held.encoded_bytes_max;
             if bytes > COPY_ENTRIES_BYTES_MAX && !entries.is_empty() {
                 break;
             }
-            durable_in = durable_in.max(held.write_batch);
-            entries.push(register_entry(workload, key, held.ballot, held.content));
+            durable_in = durable_in.max(held.disk_write_batch);
+            entries.push(build_register_entry(workload, key, held.ballot, held.content));
         }
-        self.outbox.send_copy_message(id, CopyMessage::Entries(entries), Some(durable_in));
+        self.outbox.send_copy_message(id, CopyMessage::Registers(entries), Some(durable_in));
     }
 
     /// Handles a copy request from a node of an older release, which fetches whole registers. The request is
@@ -214,13 +227,14 @@ impl Registers {
         (to, round): (NodeId, u64),
         (workload, after): (WorkloadName, Option<Key>),
     ) {
-        if !view.lookup.may_serve_legacy_copy(&workload, to) {
+        if !view.store_lookup.may_serve_copy_to_older_release(&workload, to) {
             return;
         }
         let started = self.started_at;
         let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
-        let page = replica
-            .copy_page(after.as_ref(), |key, ballot, held| register_entry(&workload, key, ballot, held));
+        let page = replica.registers_page_for_copy(after.as_ref(), |key, ballot, held| {
+            build_register_entry(&workload, key, ballot, held)
+        });
         self.outbox.send_when_durable(Some(to), round, page);
     }
 }

@@ -1,7 +1,9 @@
 //! The receiving side of a copy: handles messages from the sources, sends follow-up requests, and finishes
 //! the copy.
 
-use super::{COPY_SOURCES_MAX, CopyState, UNCONFIRMED_BALLOT_OFFSET_MAX, UNSYNCED_BYTES_MAX};
+use super::{
+    COPY_SOURCES_MAX, IncomingStoreCopy, UNCONFIRMED_BALLOT_OFFSET_MAX, UNPERSISTED_COPIED_BYTES_MAX,
+};
 use crate::common::Quorum;
 use crate::context::Context;
 use crate::durability::extension::{CopyMessage, KeyListingPage};
@@ -11,7 +13,7 @@ use crate::io::{BatchId, Write};
 use crate::register::{Ballot, RegisterEntry};
 use crate::registers::Registers;
 use crate::registers::view::RegistersView;
-use crate::registers::voting::{promise_disk_write, register_disk_key, register_disk_write};
+use crate::registers::voting::{promise_limit_disk_write, register_disk_key, register_disk_write};
 use crate::replica::objects::{self, ObjectCopy};
 use crate::replica::plan::{CopyGoal, CopyPlan, CopyResult};
 use crate::replica::source::{self, CopySource};
@@ -25,16 +27,16 @@ impl Registers {
     /// Starts, updates or, if `plan` is `None`, ends this node's copying of a workload's stores.
     pub fn set_copy_plan(&mut self, ctx: &Context, workload: &WorkloadName, plan: Option<CopyPlan>) {
         let now = ctx.now.mono;
-        let Some(plan) = plan else { return drop(self.copies_by_workload.remove(workload)) };
-        let continues = |copying: &&mut CopyState| {
+        let Some(plan) = plan else { return drop(self.incoming_copies_by_workload.remove(workload)) };
+        let continues = |copying: &&mut IncomingStoreCopy| {
             let old = &copying.plan;
-            (old.stores_created_at, &old.base_voter_set, old.keeps_local_replica) == (plan.stores_created_at, &plan.base_voter_set, plan.keeps_local_replica)
+            (old.stores_created_at, &old.source_voter_set, old.keeps_local_replica) == (plan.stores_created_at, &plan.source_voter_set, plan.keeps_local_replica)
                 // A catch-up adopts a key when the sources list it, so it needs a new listing.
-                && (old.goal == plan.goal || (old.goal == CopyGoal::Prepare && plan.goal != CopyGoal::CatchUp))
+                && (old.goal == plan.goal || (old.goal == CopyGoal::PrepareForVoterChange && plan.goal != CopyGoal::CatchUp))
         };
-        if let Some(copying) = self.copies_by_workload.get_mut(workload).filter(continues) {
+        if let Some(copying) = self.incoming_copies_by_workload.get_mut(workload).filter(continues) {
             if copying.plan.goal != plan.goal {
-                copying.sources.values_mut().for_each(|source| source.expedite(now));
+                copying.sources.values_mut().for_each(|source| source.expedite_next_request(now));
             }
             if copying.plan != plan {
                 (copying.plan, copying.next_step_at) = (plan, now);
@@ -45,27 +47,27 @@ impl Registers {
         self.replicas
             .entry(workload.clone())
             .or_insert_with(|| Replica::new(started))
-            .clear_listed_marks(u16::MAX);
-        let copying = CopyState {
+            .clear_source_listing_bits(u16::MAX);
+        let copying = IncomingStoreCopy {
             plan,
             sources: BTreeMap::new(),
-            stash: BTreeMap::new(),
-            stash_bytes: 0,
+            unmerged_registers: BTreeMap::new(),
+            unmerged_register_bytes: 0,
             highest_promised_ballot: Ballot::default(),
-            unsynced_bytes_by_batch: VecDeque::new(),
-            objects: ObjectCopy::default(),
+            unpersisted_bytes_by_batch: VecDeque::new(),
+            object_copy: ObjectCopy::default(),
             completed_source_mask: None,
-            is_ready: false,
+            is_nearly_complete: false,
             next_step_at: now,
         };
-        self.copies_by_workload.insert(workload.clone(), copying);
+        self.incoming_copies_by_workload.insert(workload.clone(), copying);
     }
 
     pub fn copy_progress(&self, workload: &WorkloadName) -> Option<CopyProgress> {
-        self.copies_by_workload
+        self.incoming_copies_by_workload
             .get(workload)
             .filter(|copying| copying.plan.goal != CopyGoal::CatchUp)
-            .map(CopyState::progress)
+            .map(IncomingStoreCopy::progress)
     }
 
     /// Returns the number of objects that no voter had when this node last copied a workload's stores.
@@ -83,14 +85,18 @@ impl Registers {
         message: CopyMessage,
     ) {
         match message {
-            CopyMessage::Scan { source_voter_set: base, nonce, page_number: page } => {
-                self.on_scan_request(ctx, view, (from, workload, session), (base, nonce, page));
+            CopyMessage::RequestKeyPage { source_voter_set: base, nonce, page_number: page } => {
+                self.on_key_page_request(ctx, view, (from, workload, session), (base, nonce, page));
             }
-            CopyMessage::Fetch(keys) => self.on_fetch_request(ctx, view, (from, workload, session), &keys),
-            CopyMessage::Page(page) => self.on_key_page(ctx, (from, &workload, session), *page),
-            CopyMessage::Entries(entries) => self.on_copied_entries(ctx, (from, &workload, session), entries),
-            CopyMessage::Close => self.copy_sessions.close_session((from, &workload, session)),
-            CopyMessage::Restart => {
+            CopyMessage::FetchRegisters(keys) => {
+                self.on_register_fetch_request(ctx, view, (from, workload, session), &keys)
+            }
+            CopyMessage::KeyPage(page) => self.on_key_page(ctx, (from, &workload, session), *page),
+            CopyMessage::Registers(entries) => {
+                self.on_copied_entries(ctx, (from, &workload, session), entries)
+            }
+            CopyMessage::CloseSession => self.served_copy_sessions.close_session((from, &workload, session)),
+            CopyMessage::RestartSession => {
                 let Some((copying, replica)) = self.copy_for_session(from, &workload, session) else {
                     return;
                 };
@@ -98,7 +104,7 @@ impl Registers {
                 if let Some(source) = copying.sources.get_mut(&from)
                     && copying.completed_source_mask.is_none()
                 {
-                    replica.clear_listed_marks(source.mask_bit);
+                    replica.clear_source_listing_bits(source.mask_bit);
                     *source = CopySource::new(ctx, source.mask_bit, None);
                     copying.next_step_at = ctx.now.mono;
                 }
@@ -107,15 +113,15 @@ impl Registers {
         self.advance_copies(ctx);
     }
 
-    /// Returns the state of the copy to which a session with the source `from` belongs, together with the
-    /// local replica of the workload's stores.
+    /// Looks up the store copy that uses `session` to fetch from the node `from`. Returns the copy's state
+    /// and the local replica of the workload's stores.
     fn copy_for_session(
         &mut self,
         from: NodeId,
         workload: &WorkloadName,
         session: u64,
-    ) -> Option<(&mut CopyState, &mut Replica)> {
-        let copying = self.copies_by_workload.get_mut(workload)?;
+    ) -> Option<(&mut IncomingStoreCopy, &mut Replica)> {
+        let copying = self.incoming_copies_by_workload.get_mut(workload)?;
         copying.sources.get(&from).filter(|source| source.session_id == session)?;
         Some((copying, self.replicas.get_mut(workload)?))
     }
@@ -145,20 +151,20 @@ impl Registers {
         }
         let bit = source.mask_bit;
         if ctx.disk.is_writable() {
-            entries.into_iter().for_each(|entry| copying.store_entry(ctx, replica, bit, entry));
+            entries.into_iter().for_each(|entry| copying.store_copied_entry(ctx, replica, bit, entry));
         }
         copying.next_step_at = ctx.now.mono;
     }
 
     /// Handles a page of a store copy from a node of an older release, which sends whole registers instead of
     /// a list of keys.
-    pub(in crate::registers) fn on_legacy_page(
+    pub(in crate::registers) fn on_copy_page_from_older_release(
         &mut self,
         ctx: &mut Context,
         (from, session): (NodeId, u64),
         (entries, highest, has_more): (Vec<RegisterEntry>, Ballot, bool),
     ) {
-        let page = self.copies_by_workload.iter().find_map(|(workload, copying)| {
+        let page = self.incoming_copies_by_workload.iter().find_map(|(workload, copying)| {
             let source = copying.sources.get(&from).filter(|source| source.session_id == session)?;
             Some((workload.clone(), source.page_from_legacy_response(&entries, has_more)?))
         });
@@ -180,7 +186,9 @@ impl Registers {
     /// Records the result of fetching an object for a store copy. Unlike with `on_object_fetched`, the copy
     /// does not continue until the next timer tick.
     pub fn record_object_fetched(&mut self, ctx: &Context, id: u64, outcome: &FetchOutcome) {
-        for CopyState { objects, plan, next_step_at: due, .. } in self.copies_by_workload.values_mut() {
+        for IncomingStoreCopy { object_copy: objects, plan, next_step_at: due, .. } in
+            self.incoming_copies_by_workload.values_mut()
+        {
             if objects.on_fetched(ctx, plan, id, outcome) {
                 *due = ctx.now.mono;
             }
@@ -188,10 +196,10 @@ impl Registers {
     }
 
     /// Resumes the copies that were waiting for `batch` to become durable.
-    pub(in crate::registers) fn on_copies_persisted(&mut self, ctx: &mut Context, batch: BatchId) {
-        for copying in self.copies_by_workload.values_mut() {
+    pub(in crate::registers) fn resume_copies_after_persist(&mut self, ctx: &mut Context, batch: BatchId) {
+        for copying in self.incoming_copies_by_workload.values_mut() {
             while copying
-                .unsynced_bytes_by_batch
+                .unpersisted_bytes_by_batch
                 .pop_front_if(|(written_in, _)| *written_in <= batch)
                 .is_some()
             {
@@ -202,7 +210,10 @@ impl Registers {
     }
 
     pub(in crate::registers) fn advance_copies(&mut self, ctx: &mut Context) {
-        let due = self.copies_by_workload.iter().filter(|(_, copying)| copying.next_step_at <= ctx.now.mono);
+        let due = self
+            .incoming_copies_by_workload
+            .iter()
+            .filter(|(_, copying)| copying.next_step_at <= ctx.now.mono);
         for workload in due.map(|(workload, _)| workload.clone()).collect::<Vec<_>>() {
             self.advance_key_copy(ctx, &workload);
             if self.advance_object_copy(ctx, &workload) && ctx.disk.is_writable() {
@@ -214,7 +225,7 @@ impl Registers {
     /// Advances the copying of a workload's keys, by sending the requests that are due to each source.
     fn advance_key_copy(&mut self, ctx: &mut Context, workload: &WorkloadName) {
         let Some((copying, replica)) =
-            self.copies_by_workload.get_mut(workload).zip(self.replicas.get_mut(workload))
+            self.incoming_copies_by_workload.get_mut(workload).zip(self.replicas.get_mut(workload))
         else {
             return;
         };
@@ -226,29 +237,32 @@ impl Registers {
                 }
                 // The source was upgraded, or its voter status has changed.
                 Some(source)
-                    if source.legacy_status != *legacy && copying.completed_source_mask.is_none() =>
+                    if source.assumed_legacy_voter_status != *legacy
+                        && copying.completed_source_mask.is_none() =>
                 {
-                    replica.clear_listed_marks(source.mask_bit);
+                    replica.clear_source_listing_bits(source.mask_bit);
                     *source = CopySource::new(ctx, source.mask_bit, *legacy);
                 }
                 _ => {}
             }
         }
-        let unsynced: u64 = copying.unsynced_bytes_by_batch.iter().map(|(_, bytes)| bytes).sum();
+        let unsynced: u64 = copying.unpersisted_bytes_by_batch.iter().map(|(_, bytes)| bytes).sum();
         let may_write = ctx.disk.is_writable();
-        let may_fetch = unsynced < UNSYNCED_BYTES_MAX && may_write;
+        let may_fetch = unsynced < UNPERSISTED_COPIED_BYTES_MAX && may_write;
         let catches_up = copying.plan.goal == CopyGoal::CatchUp;
         let mut sources = std::mem::take(&mut copying.sources);
         for source in sources.values_mut().filter(|_| !catches_up || may_write) {
             let bit = source.mask_bit;
             source.remove_copied_keys(|key, listed| {
-                let is_copied = copying.has_register(replica, key, listed);
+                let is_copied = copying.has_up_to_date_register(replica, key, listed);
                 if is_copied {
-                    replica.mark_listed(key, bit, listed);
-                    if catches_up && copying.confirm_stashed_ballot(ctx, replica, (key, listed), bit) {
-                        self.copy_sessions.record_write(workload, key);
+                    replica.mark_listed_by_source(key, bit, listed);
+                    if catches_up
+                        && copying.confirm_unmerged_register_ballot(ctx, replica, (key, listed), bit)
+                    {
+                        self.served_copy_sessions.mark_key_written(workload, key);
                         let held = replica
-                            .written_register(key)
+                            .get_register_if_written(key)
                             .map(|held| register_disk_write(workload, key, listed, held.content.clone()));
                         held.into_iter().for_each(|write| ctx.queue_write(write));
                     }
@@ -279,45 +293,45 @@ impl Registers {
     /// copy of the workload's stores is complete.
     fn advance_object_copy(&mut self, ctx: &mut Context, workload: &WorkloadName) -> bool {
         let Some((copying, replica)) =
-            self.copies_by_workload.get_mut(workload).zip(self.replicas.get(workload))
+            self.incoming_copies_by_workload.get_mut(workload).zip(self.replicas.get(workload))
         else {
             return false;
         };
         if copying.completed_source_mask.is_none() {
             copying.completed_source_mask = copying.final_source_mask();
             if copying.completed_source_mask.is_some() {
-                copying.objects.schedule_last_pass();
+                copying.object_copy.schedule_final_pass();
             }
         }
-        if copying.completed_source_mask.is_none() && !copying.has_copied_majority() {
+        if copying.completed_source_mask.is_none() && !copying.has_copied_from_majority() {
             return false;
         }
-        let CopyState { objects, plan, stash, .. } = copying;
+        let IncomingStoreCopy { object_copy: objects, plan, unmerged_registers: stash, .. } = copying;
         for fetch in objects.advance(ctx, (workload, plan), (replica, stash)) {
             self.pending_events.push_back(StoreEvent::FetchObject(Box::new(fetch)));
         }
-        let skips = HandoverDefect::SkipsObjects.is_on();
-        if !copying.is_ready && (objects.is_ready() || skips) {
-            copying.is_ready = true;
-            if copying.plan.goal == CopyGoal::Prepare {
-                self.copy_results.push((workload.clone(), CopyResult::Prepared));
+        let skips = HandoverDefect::SkipsObjectCopy.is_on();
+        if !copying.is_nearly_complete && (objects.is_nearly_complete() || skips) {
+            copying.is_nearly_complete = true;
+            if copying.plan.goal == CopyGoal::PrepareForVoterChange {
+                self.unreported_copy_results.push((workload.clone(), CopyResult::NearlyComplete));
             }
         }
-        copying.completed_source_mask.is_some() && (copying.objects.is_complete() || skips)
+        copying.completed_source_mask.is_some() && (copying.object_copy.is_complete() || skips)
     }
 
     fn finish_copy(&mut self, ctx: &mut Context, workload: &WorkloadName) {
         let Some((copying, replica)) =
-            self.copies_by_workload.remove(workload).zip(self.replicas.get_mut(workload))
+            self.incoming_copies_by_workload.remove(workload).zip(self.replicas.get_mut(workload))
         else {
             return;
         };
-        let CopyState {
+        let IncomingStoreCopy {
             plan,
             sources,
-            stash,
+            unmerged_registers: stash,
             highest_promised_ballot: highest,
-            objects,
+            object_copy: objects,
             completed_source_mask: complete,
             ..
         } = copying;
@@ -326,23 +340,23 @@ impl Registers {
             for (node, source) in &sources {
                 self.outbox.send_copy_message(
                     (*node, workload.clone(), source.session_id),
-                    CopyMessage::Close,
+                    CopyMessage::CloseSession,
                     None,
                 );
             }
-            return self.copy_results.push((workload.clone(), CopyResult::CaughtUp));
+            return self.unreported_copy_results.push((workload.clone(), CopyResult::CaughtUp));
         }
-        let (base, voters) = &plan.base_voter_set;
+        let (base, voters) = &plan.source_voter_set;
         let newer = stash.into_iter().filter(|(key, (ballot, ..))| *ballot > replica.ballot(key));
         let mut unconfirmed: Vec<_> =
             newer.map(|(key, (ballot, content, _))| (key, (ballot, content))).collect();
         if !plan.keeps_local_replica {
-            for key in replica.remove_unlisted(complete.unwrap_or(0)) {
+            for key in replica.remove_registers_unlisted_by_sources(complete.unwrap_or(0)) {
                 ctx.queue_write(Write::DropEntry { key: register_disk_key(workload, &key) });
             }
             let of_base = sources.iter().filter(|(node, _)| voters.contains(node));
             let bits = of_base.fold(0, |bits, (_, source)| bits | source.mask_bit);
-            unconfirmed = replica.unconfirmed_registers(bits, Quorum(voters).size());
+            unconfirmed = replica.registers_without_source_quorum(bits, Quorum(voters).majority_size());
         }
         for (key, (ballot, content)) in unconfirmed {
             let ballot = Ballot(
@@ -350,15 +364,15 @@ impl Registers {
                 ballot.1.saturating_add(ctx.rng.random_range(1..=UNCONFIRMED_BALLOT_OFFSET_MAX)),
             );
             ctx.queue_write(register_disk_write(workload, &key, ballot, content.clone()));
-            self.copy_sessions.record_write(workload, &key);
+            self.served_copy_sessions.mark_key_written(workload, &key);
             replica.store_copied_register(key, ballot, content, ctx.next_batch_id());
         }
         // Persist the floor, so that ballots that the sources had promised are rejected even after a restart.
-        ctx.queue_write(promise_disk_write(
+        ctx.queue_write(promise_limit_disk_write(
             workload,
             replica.raise_ballot_floor_above(highest, plan.has_lost_state.then(|| ctx.wall_time())),
         ));
-        let change = if let CopyGoal::Join(next) = plan.goal { next } else { *base };
-        self.copy_results.push((workload.clone(), CopyResult::ReadyToVote(change)));
+        let change = if let CopyGoal::JoinVoterSet(next) = plan.goal { next } else { *base };
+        self.unreported_copy_results.push((workload.clone(), CopyResult::ReadyToVote(change)));
     }
 }

@@ -16,11 +16,11 @@ impl RegisterDraft<'_> {
         }
         let after = value.as_deref().map_or(0, |value| object::counted(self.key, value));
         // Size of the container without this object.
-        let other_bytes = self.store_bytes.saturating_sub(before);
+        let other_bytes = self.store_size_bytes.saturating_sub(before);
         if after > before && other_bytes.saturating_add(after) > self.limits.bytes_max {
             return Err(Refused(object::full(self.limits.bytes_max)));
         }
-        self.is_changed = true;
+        self.is_modified = true;
         // If no object has been committed yet, the register expires together with its uploads.
         self.content.expires = entry.current.is_none().then(|| self.now + UPLOAD_TIME_MAX);
         self.content.value = value.map(Into::into);

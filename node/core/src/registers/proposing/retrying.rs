@@ -1,26 +1,31 @@
 //! Retries Paxos rounds after a conflict or a lost request.
 
-use super::{BALLOT_AHEAD_MAX_US, CONFLICT_BACKOFF};
+use super::{CONFLICT_BACKOFF, UNCONFIRMED_BALLOT_AHEAD_MAX_US};
 use crate::common::Backoff;
 use crate::context::Context;
 use crate::register::RegisterBody;
 use crate::registers::round::RoundStage;
 use crate::registers::view::RegistersView;
-use crate::registers::{CLEANUP_RETRY_DELAY, REQUEST_RESEND_DELAY, RegisterId, Registers, register_address};
+use crate::registers::{
+    REQUEST_RESEND_DELAY, RegisterId, Registers, TOMBSTONE_CLEANUP_RETRY_DELAY, register_address,
+};
 use crate::replica::ballot_time_at;
 use std::time::Duration;
 
 impl Registers {
     /// Schedules another attempt with a higher ballot, after a conflict with another proposer.
     pub(super) fn schedule_retry(&mut self, ctx: &mut Context, register: &RegisterId) {
-        let Some(round) = self.proposals.by_register.get_mut(register).and_then(|p| p.round.as_mut()) else {
+        let Some(round) =
+            self.proposer_state.proposer_by_register.get_mut(register).and_then(|p| p.round.as_mut())
+        else {
             return;
         };
-        if round.is_cleanup() {
+        if round.is_tombstone_removal() {
             return self.end_round(register);
         }
-        let refused =
-            round.ballot_to_exceed(ballot_time_at(ctx.wall_time()).saturating_add(BALLOT_AHEAD_MAX_US)).0;
+        let refused = round
+            .ballot_to_exceed(ballot_time_at(ctx.wall_time()).saturating_add(UNCONFIRMED_BALLOT_AHEAD_MAX_US))
+            .0;
         let tried = match &round.stage {
             RoundStage::Preparing(ballot, _) => ballot.0,
             RoundStage::Accepting(accepting) => accepting.ballot.0,
@@ -29,7 +34,7 @@ impl Registers {
         round.failed_attempt_count += 1;
         let failures = round.failed_attempt_count;
         let write_time = self
-            .proposals
+            .proposer_state
             .ballot_state_by_workload
             .get(&register.0)
             .map_or(Duration::ZERO, |b| b.average_write_time);
@@ -43,42 +48,42 @@ impl Registers {
             ctx.jitter(Duration::ZERO, longest)
         };
         let until = ctx.now.mono + pause;
-        self.proposals.enter_stage(ctx, register, RoundStage::BackingOff, until);
+        self.proposer_state.enter_stage(ctx, register, RoundStage::BackingOff, until);
         // A single refusal may come from a voter that has just started.
         if refused > 0 && failures > 1 {
-            self.coordinators.mark_busy(ctx.now.mono, &register.0);
+            self.write_coordinator_selector.mark_busy(ctx.now.mono, &register.0);
         }
         if refused > 0 {
-            let ballots = self.proposals.ballot_state_by_workload.entry(register.0.clone()).or_default();
-            ballots.is_clock_ahead = refused < tried;
+            let ballots = self.proposer_state.ballot_state_by_workload.entry(register.0.clone()).or_default();
+            ballots.is_local_clock_ahead = refused < tried;
             ballots.ballot_floor_us =
-                if ballots.is_clock_ahead { refused } else { ballots.ballot_floor_us.max(refused) };
+                if ballots.is_local_clock_ahead { refused } else { ballots.ballot_floor_us.max(refused) };
         }
     }
 
     /// Resumes rounds whose backoff has elapsed, and resends requests to voters that have not responded.
     pub(in crate::registers) fn advance_rounds(&mut self, ctx: &mut Context, view: &RegistersView<'_>) {
         let now = ctx.now.mono;
-        while let Some((at, round_id)) = self.proposals.round_timeouts.first().copied()
+        while let Some((at, round_id)) = self.proposer_state.round_timeouts.first().copied()
             && at <= now
         {
-            self.proposals.round_timeouts.pop_first();
-            let Some((register, round)) = self.proposals.round_by_id(round_id) else { continue };
+            self.proposer_state.round_timeouts.pop_first();
+            let Some((register, round)) = self.proposer_state.round_by_id(round_id) else { continue };
             let register = register.clone();
             if round.stage_deadline > now {
                 continue;
             }
-            if !round.tasks.iter().any(|task| self.operations.is_awaited(task)) {
+            if !round.tasks.iter().any(|task| self.pending_operations.is_task_result_awaited(task)) {
                 // The tasks are not awaited, or some voters have not acknowledged a deletion.
-                if round.is_cleanup() {
-                    self.keep_tombstones_until = now + CLEANUP_RETRY_DELAY;
+                if round.is_tombstone_removal() {
+                    self.keep_tombstones_until = now + TOMBSTONE_CLEANUP_RETRY_DELAY;
                 }
                 self.end_round(&register);
                 self.start_next_round(ctx, view, &register, None);
                 continue;
             }
             // The voter set may have changed.
-            let voters = view.lookup.voters(&register.0).filter(|voters| *voters != round.voters);
+            let voters = view.store_lookup.voters(&register.0).filter(|voters| *voters != round.voters);
             let (is_paused, is_refused) =
                 (matches!(round.stage, RoundStage::BackingOff), round.has_refusals());
             if let RoundStage::Forwarded(coordinator) = round.stage {
@@ -89,7 +94,7 @@ impl Registers {
                 round.voters = voters;
                 self.start_prepare_phase(ctx, &register);
             } else if matches!(round.stage, RoundStage::Reading(_)) && !round.has_queried_all_voters {
-                self.read_remaining_voters(ctx, &register);
+                self.read_from_remaining_voters(ctx, &register);
             } else if is_paused || matches!(round.stage, RoundStage::Reading(_)) {
                 self.start_write(ctx, &register);
             } else if is_refused {
@@ -101,10 +106,12 @@ impl Registers {
     }
 
     fn resend_request(&mut self, ctx: &mut Context, register: &RegisterId) {
-        let Some(round) = self.proposals.by_register.get_mut(register).and_then(|p| p.round.as_mut()) else {
+        let Some(round) =
+            self.proposer_state.proposer_by_register.get_mut(register).and_then(|p| p.round.as_mut())
+        else {
             return;
         };
-        let place = register_address(register, round.voters.change);
+        let place = register_address(register, round.voters.id);
         let body = match &round.stage {
             RoundStage::Preparing(ballot, _) => RegisterBody::Prepare(place, *ballot),
             RoundStage::Accepting(accepting) => RegisterBody::Accept(
@@ -117,7 +124,7 @@ impl Registers {
         };
         round.stage_deadline = ctx.now.mono + REQUEST_RESEND_DELAY;
         let (unresponsive, round_id) = (round.pending_voters(), round.id);
-        self.proposals.round_timeouts.insert((ctx.now.mono + REQUEST_RESEND_DELAY, round_id));
+        self.proposer_state.round_timeouts.insert((ctx.now.mono + REQUEST_RESEND_DELAY, round_id));
         self.send_request(ctx, unresponsive, round_id, &body);
     }
 }

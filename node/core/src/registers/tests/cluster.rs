@@ -3,7 +3,7 @@
 
 use super::history::{Call, RegisterOperation, check};
 use crate::context::Context;
-use crate::durability::extension::{ExtensionMessage, SourceState};
+use crate::durability::extension::{CopySourceVoterState, DurabilityMessage};
 use crate::durability::{FetchOutcome, StoreError, StoreEvent};
 use crate::exclusive::Change;
 use crate::io::{BatchId, CommandId, Output, Write};
@@ -49,18 +49,23 @@ impl StoreLookup for MockLookup {
     }
 
     fn own_voter_set_id(&self, _: &WorkloadName) -> Option<Change> {
-        (!self.needs_copy && self.voters.nodes.contains(&self.me)).then_some(self.voters.change)
+        (!self.needs_copy && self.voters.nodes.contains(&self.me)).then_some(self.voters.id)
     }
 
     fn may_access_stores(&self, node: NodeId) -> bool {
         self.members.contains(&node)
     }
 
-    fn copy_source_status(&self, _: &WorkloadName, _: NodeId, _: Change) -> Option<(SourceState, bool)> {
-        (!self.needs_copy).then_some((SourceState::default(), true))
+    fn copy_source_status(
+        &self,
+        _: &WorkloadName,
+        _: NodeId,
+        _: Change,
+    ) -> Option<(CopySourceVoterState, bool)> {
+        (!self.needs_copy).then_some((CopySourceVoterState::default(), true))
     }
 
-    fn may_serve_legacy_copy(&self, _: &WorkloadName, _: NodeId) -> bool {
+    fn may_serve_copy_to_older_release(&self, _: &WorkloadName, _: NodeId) -> bool {
         !self.needs_copy
     }
 
@@ -72,7 +77,7 @@ impl StoreLookup for MockLookup {
         false
     }
 
-    fn store_creation(&self, _: &WorkloadName) -> StoreCreation {
+    fn store_creation_time(&self, _: &WorkloadName) -> StoreCreation {
         StoreCreation::Unknown
     }
 }
@@ -162,7 +167,7 @@ impl TestCluster {
     fn lookup(&self, i: usize) -> MockLookup {
         let nodes = (0..self.voter_count).map(|i| self.id(i)).collect();
         MockLookup {
-            voters: VoterSet { change: Change::default(), nodes },
+            voters: VoterSet { id: Change::default(), nodes },
             limits: self.limits,
             me: self.id(i),
             needs_copy: self.members[i].needs_copy,
@@ -176,7 +181,7 @@ impl TestCluster {
         }
         let lookup = self.lookup(i);
         let Member { registers, ctx, .. } = &mut self.members[i];
-        act(registers, ctx, &RegistersView { lookup: &lookup });
+        act(registers, ctx, &RegistersView { store_lookup: &lookup });
         if !registers.take_copy_results().is_empty() {
             self.members[i].needs_copy = false;
         }
@@ -186,7 +191,7 @@ impl TestCluster {
     fn drain(&mut self, i: usize) {
         let now = self.now_ms;
         let Member { registers, ctx, pending_writes: writing, .. } = &mut self.members[i];
-        if ctx.has_writes() {
+        if ctx.has_pending_writes() {
             ctx.commit_batch();
         }
         while let Some(output) = ctx.poll_output() {
@@ -334,11 +339,11 @@ impl TestCluster {
             for (_, from, to, messages) in packets {
                 let from = self.id(from);
                 self.with_node(to, |registers, ctx, view| {
-                    match (Letter::decode(&messages), ExtensionMessage::decode(&messages)) {
+                    match (Letter::decode(&messages), DurabilityMessage::decode(&messages)) {
                         (Ok(Letter::Registers(messages)), _) => {
                             registers.handle_messages(ctx, view, from, messages)
                         }
-                        (_, Ok(ExtensionMessage::Copy(workload, session, message))) => {
+                        (_, Ok(DurabilityMessage::Copy(workload, session, message))) => {
                             registers.handle_copy_message(ctx, view, (from, workload, session), message);
                         }
                         other => panic!("{other:?}"),
@@ -384,10 +389,10 @@ impl TestCluster {
             let holders: Vec<NodeId> = voters.iter().copied().filter(|voter| *voter != self.id(i)).collect();
             let plan = CopyPlan {
                 stores_created_at: Wall(0),
-                base_voter_set: (Change::default(), voters),
-                goal: CopyGoal::Repair,
+                source_voter_set: (Change::default(), voters),
+                goal: CopyGoal::RestoreLostState,
                 keeps_local_replica: false,
-                counts_own_replica: false,
+                own_replica_counts_toward_majority: false,
                 has_lost_state: true,
                 sources: holders.iter().map(|holder| (*holder, None)).collect(),
                 object_holders: holders,

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::protocol::support::with_roster_support;
 use crate::summary::{Office, Summary};
 use crate::zones::Zones;
-use crate::zones::capacity::capacity_by_labels;
+use crate::zones::capacity::free_capacity_by_label_set;
 use crate::zones::view::LocalNodeView;
 use minicbor::bytes::ByteVec;
 use orbweave_model::NodeId;
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Minimum intervals between publishing two zone summaries. The first element applies if the gateway's own
 /// details changed, and the second if only the member count or free capacity changed.
-const SUMMARY_MIN_INTERVALS: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(30)];
+const SUMMARY_PUBLISH_INTERVALS_MIN: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(30)];
 /// Interval at which an unchanged zone summary is republished: a third of the summary's time to live.
 const SUMMARY_REFRESH_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
@@ -29,19 +29,19 @@ impl Zones {
         let mut looked = false;
         let due = match &gate.last_summary {
             None => true,
-            Some((_, at)) if now.since(*at) < SUMMARY_MIN_INTERVALS[0] => false,
+            Some((_, at)) if now.since(*at) < SUMMARY_PUBLISH_INTERVALS_MIN[0] => false,
             // Rate-limited, because two processes with the same key would override each other indefinitely.
             Some((_, at)) if is_contradicted && now.since(*at) >= self.progress_publish_interval() => true,
             Some((last, at)) => {
                 // Computing free capacity requires a scan of all nodes.
-                let with_capacity =
-                    leads && now.since((*at).max(gate.capacity_checked_at)) >= SUMMARY_MIN_INTERVALS[1];
+                let with_capacity = leads
+                    && now.since((*at).max(gate.capacity_checked_at)) >= SUMMARY_PUBLISH_INTERVALS_MIN[1];
                 looked = with_capacity;
                 let new = self.build_summary(ctx, view, generation, with_capacity);
                 let wait = if !new.differs_in_figures_alone(last) {
-                    SUMMARY_MIN_INTERVALS[0]
+                    SUMMARY_PUBLISH_INTERVALS_MIN[0]
                 } else if with_capacity && (new.members, &new.rooms) != (last.members, &last.rooms) {
-                    SUMMARY_MIN_INTERVALS[1]
+                    SUMMARY_PUBLISH_INTERVALS_MIN[1]
                 } else {
                     SUMMARY_REFRESH_INTERVAL
                 };
@@ -55,7 +55,7 @@ impl Zones {
             let summary = self.build_summary(ctx, view, generation, leads);
             let (key, body) = (ctx.me.to_string(), with_roster_support(&summary.encode()));
             if is_contradicted {
-                ctx.publish_correction(RecordKind::SUMMARY, &key, body);
+                ctx.publish_correcting_record(RecordKind::SUMMARY, &key, body);
             } else {
                 ctx.publish_record(RecordKind::SUMMARY, &key, body, Vec::new());
             }
@@ -78,18 +78,18 @@ impl Zones {
         };
         let leads = gate.is_some_and(|gate| gate.is_leader);
         Summary {
-            zone: view.info.zone.clone(),
+            zone: view.own_node_info.zone.clone(),
             office: if leads { Office::Leader } else { Office::Gateway },
             generation,
-            addresses: view.info.addresses.clone(),
-            certificate: ByteVec::from(view.info.certificate.to_vec()),
+            addresses: view.own_node_info.addresses.clone(),
+            certificate: ByteVec::from(view.own_node_info.certificate.to_vec()),
             members: u32::try_from(view.peers.live_members().count()).unwrap_or(u32::MAX),
             slots: self.slot_count_by_leader.get(&ctx.me).copied().unwrap_or(0),
-            rooms: if with_capacity { capacity_by_labels(view) } else { Vec::new() },
+            rooms: if with_capacity { free_capacity_by_label_set(view) } else { Vec::new() },
             // Only the leader reports these lists for the zone.
-            gone: if leads { named(|gate| &gate.gone_leaders) } else { Vec::new() },
-            apart: if leads { named(|gate| &gate.split_leaders) } else { Vec::new() },
-            life: Some(view.info.generation),
+            gone: if leads { named(|gate| &gate.ignored_remote_leaders) } else { Vec::new() },
+            apart: if leads { named(|gate| &gate.other_partition_leaders) } else { Vec::new() },
+            life: Some(view.own_node_info.generation),
         }
     }
 }

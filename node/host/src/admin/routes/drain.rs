@@ -17,7 +17,7 @@ use minicbor::{Decode, Encode};
 use orbweave_api::ApiError;
 use orbweave_api::drain::{CordonView, DrainView};
 use orbweave_api::types::{NodeState, NodeView, Service, ZoneState};
-use orbweave_core::durability::{RiskKind, VoterState};
+use orbweave_core::durability::{NodeStopRiskKind, VoterState};
 use orbweave_core::job::outcome::JobReport;
 use orbweave_core::job::ticket::JobSpec;
 use orbweave_core::messages::Way;
@@ -32,17 +32,17 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Maximum encoded size of a [`StopReport`].
-pub const STOP_REPORT_BYTES_MAX: usize = 128 * 1024;
-/// Timeout for querying a node about a drain. It allows for the drained node first counting the copies of its
-/// secrets, which takes up to 2 s.
+/// Maximum encoded size of a [`DrainReport`].
+pub const DRAIN_REPORT_BYTES_MAX: usize = 128 * 1024;
+/// Timeout for querying a node about a drain. It includes up to 2 s for the drained node to count the copies
+/// of its secrets.
 const DRAIN_QUERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of component hashes that a node lists in a [`StopReport`].
+/// Maximum number of component hashes that a node lists in a [`DrainReport`].
 const REPORTED_COMPONENTS_MAX: usize = 1_024;
-/// Maximum number of names in each of a [`StopReport`]'s lists of jobs, secrets and workloads.
+/// Maximum length of each list of names (jobs, secrets and workloads) in a [`DrainReport`].
 const REPORTED_NAMES_MAX: usize = 64;
 /// Maximum number of other nodes that are queried to confirm that they have received the drain record.
-const CONFIRMING_NODES_MAX: usize = 32;
+const DRAIN_CONFIRMATION_NODES_MAX: usize = 32;
 
 /// Handles to the subsystems that provide the information needed to assess a drain.
 #[derive(Clone)]
@@ -65,7 +65,7 @@ pub fn read_routes() -> Router<DrainQueries> {
 /// node fill in only `cordon_generation`, `components` and `live_members`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub struct StopReport {
+pub struct DrainReport {
     /// The generation of the reporting node's newest cordon record for the drained node.
     #[n(0)]
     cordon_generation: u64,
@@ -78,10 +78,10 @@ pub struct StopReport {
     stranded_message_count: u64,
     /// Unfinished jobs that need the drained node, because their other coordinators do not form a majority.
     #[n(4)]
-    running_jobs: Vec<WorkloadName>,
+    dependent_unfinished_jobs: Vec<WorkloadName>,
     /// Finished jobs that need the drained node, because their other coordinators do not form a majority.
     #[n(5)]
-    finished_jobs: Vec<WorkloadName>,
+    dependent_finished_jobs: Vec<WorkloadName>,
     /// The drained node's secrets that have too few copies on other nodes. Each entry is the secret's name,
     /// the number of other copies, and whether waiting will produce more copies.
     #[n(6)]
@@ -89,8 +89,8 @@ pub struct StopReport {
     /// The workload components that the reporting node stores.
     #[n(7)]
     components: Vec<Hash>,
-    /// A subset of the live members of the reporting node's zone. It lets the querying node detect members
-    /// that have just joined and that it does not know yet.
+    /// A subset of the live members of the reporting node's zone. The querying node uses it to detect newly
+    /// joined members that are missing from its own view.
     #[n(8)]
     live_members: Option<Vec<NodeId>>,
     /// The workloads whose data still needs the drained node, according to the drained node itself. It is
@@ -100,14 +100,14 @@ pub struct StopReport {
 }
 
 /// Builds this node's report on the drain of `drained`.
-pub async fn build_stop_report(handle: &DrainQueries, drained: NodeId) -> Option<StopReport> {
+pub async fn build_drain_report(handle: &DrainQueries, drained: NodeId) -> Option<DrainReport> {
     let (mut report, jobs, alive) = handle
         .actor
         .query_node(move |node| {
             let generation = node.cordon(drained).map_or(0, |(cordon, _)| cordon.generation);
-            let alive = Some(node.alive().into_iter().take(CONFIRMING_NODES_MAX).collect());
+            let alive = Some(node.alive().into_iter().take(DRAIN_CONFIRMATION_NODES_MAX).collect());
             let mut report =
-                StopReport { cordon_generation: generation, live_members: alive, ..StopReport::default() };
+                DrainReport { cordon_generation: generation, live_members: alive, ..DrainReport::default() };
             if drained != node.id() {
                 return (report, Vec::new(), Vec::new());
             }
@@ -115,7 +115,7 @@ pub async fn build_stop_report(handle: &DrainQueries, drained: NodeId) -> Option
                 node.workloads().iter().map(|known| node.held_of(&known.name, drained)).sum();
             let risks = node.risks_of_stopping(drained).into_iter();
             let blocking =
-                risks.filter(|risk| risk.kind != RiskKind::CopyBeingMoved || risk.obstacle.is_none());
+                risks.filter(|risk| risk.kind != NodeStopRiskKind::CopyBeingMoved || risk.obstacle.is_none());
             report.dependent_workloads =
                 Some(blocking.map(|risk| risk.workload).take(REPORTED_NAMES_MAX).collect());
             for queue in node.message_queues() {
@@ -127,7 +127,11 @@ pub async fn build_stop_report(handle: &DrainQueries, drained: NodeId) -> Option
         })
         .await?;
     for (name, is_finished) in jobs.iter().filter_map(|job| job_needing_this_node(handle, job, &alive)) {
-        let list = if is_finished { &mut report.finished_jobs } else { &mut report.running_jobs };
+        let list = if is_finished {
+            &mut report.dependent_finished_jobs
+        } else {
+            &mut report.dependent_unfinished_jobs
+        };
         if list.len() < REPORTED_NAMES_MAX {
             list.push(name);
         }
@@ -157,8 +161,8 @@ async fn secrets_at_risk(handle: &DrainQueries, drained: NodeId) -> Vec<(String,
         .collect()
 }
 
-/// Returns a job's name and whether the job is finished, if the job needs this node because its other live
-/// coordinators do not form a majority. Otherwise returns `None`.
+/// Returns the job's name and whether it has finished, if the job's coordinators would lose their majority
+/// without this node. Otherwise returns `None`.
 fn job_needing_this_node(
     handle: &DrainQueries,
     job: &JobReport,
@@ -175,7 +179,7 @@ fn job_needing_this_node(
 async fn all_nodes(handle: &DrainQueries) -> Vec<NodeView> {
     let mut nodes = handle.actor.query_node(view::node_views).await.unwrap_or_default();
     let zones = handle.actor.query_node(view::zones::zone_views).await.unwrap_or_default();
-    for content in zones::cached_zones(&handle.zones) {
+    for content in zones::cached_remote_zone_reports(&handle.zones) {
         let is_lost = zones.iter().any(|zone| zone.name == content.zone && zone.state == ZoneState::Lost);
         let state = |node: &NodeView| if is_lost { NodeState::Down } else { node.state };
         nodes.extend(content.nodes.into_iter().map(|node| NodeView { state: state(&node), ..node }));
@@ -241,7 +245,7 @@ async fn get_drain_status(
     let own = if is_gone { Reply::NotRunning } else { fetch_drain_reply(&handle, id, id).await };
     let (mut facts, witnesses) = handle
         .actor
-        .query_node(move |node| local_facts(node, id, own))
+        .query_node(move |node| collect_local_drain_facts(node, id, own))
         .await
         .ok_or_else(node_stopping_error)?;
     let is_open =
@@ -249,7 +253,7 @@ async fn get_drain_status(
     let alive: Vec<NodeId> =
         nodes.iter().filter(|node| node.state == NodeState::Alive).map(|node| node.id).collect();
     facts.schedulable_nodes = nodes.into_iter().filter(is_open).map(|node| (node.id, node.zone)).collect();
-    facts.secrets_at_risk = match &facts.drained_reply {
+    facts.secrets_at_risk = match &facts.drained_node_reply {
         // Prefer the drained node's own report, because another node's count of copies may miss the drained
         // node.
         Reply::Report(report) => report.secrets_at_risk.clone(),
@@ -266,16 +270,17 @@ async fn get_drain_status(
     let stores = facts
         .schedulable_nodes
         .iter()
-        .take(CONFIRMING_NODES_MAX)
+        .take(DRAIN_CONFIRMATION_NODES_MAX)
         .map(|(node, _)| fetch_drain_reply(&handle, *node, id));
     let (replies, stores) = tokio::join!(replies, join_all(stores));
     let sees_more = |reply: &Reply| match reply {
         Reply::Report(report) => report.live_members.iter().flatten().any(|node| !alive.contains(node)),
         Reply::UnsupportedVersion | Reply::NotRunning | Reply::Unresponsive => false,
     };
-    facts.has_unseen_nodes = replies.iter().chain(&stores).chain([&facts.drained_reply]).any(sees_more);
+    facts.has_members_known_only_to_peers =
+        replies.iter().chain(&stores).chain([&facts.drained_node_reply]).any(sees_more);
     // If a node could not be queried, it may have any component.
-    if facts.schedulable_nodes.len() <= CONFIRMING_NODES_MAX {
+    if facts.schedulable_nodes.len() <= DRAIN_CONFIRMATION_NODES_MAX {
         let lists = stores.into_iter().map(|reply| match reply {
             Reply::Report(report) => Some(report.components),
             Reply::UnsupportedVersion | Reply::NotRunning | Reply::Unresponsive => None,
@@ -286,9 +291,9 @@ async fn get_drain_status(
     Ok(Json(facts.assess_drain()))
 }
 
-/// Returns the facts about a drain that are known without querying other nodes, and the nodes that must
-/// confirm that they have received the drain record.
-fn local_facts(node: &Node, id: NodeId, own: Reply) -> (DrainFacts, Vec<(NodeId, String)>) {
+/// Collects the information about a drain that is available locally. Also returns the nodes that must confirm
+/// receipt of the drain record.
+fn collect_local_drain_facts(node: &Node, id: NodeId, own: Reply) -> (DrainFacts, Vec<(NodeId, String)>) {
     let risks = node.risks_of_stopping(id);
     let mut groups = node.voter_group_reports();
     groups.retain(|group| {
@@ -304,20 +309,20 @@ fn local_facts(node: &Node, id: NodeId, own: Reply) -> (DrainFacts, Vec<(NodeId,
         witnesses
             .extend(node.alive().into_iter().find(|other| is_other(other) && !node.is_scheduled(*other)));
     }
-    let witnesses = witnesses.into_iter().filter(is_other).take(CONFIRMING_NODES_MAX);
+    let witnesses = witnesses.into_iter().filter(is_other).take(DRAIN_CONFIRMATION_NODES_MAX);
     let facts = DrainFacts {
         drained_node: id,
         drained_node_name: node.name(id),
         cordon_generation: node.cordon(id).map_or(0, |(cordon, _)| cordon.generation),
         is_drained: node.service(id) == cordon::Service::Drained,
-        keeps_data: node.is_drained_keeping_data(id),
-        risks,
+        is_drained_with_keep_data: node.is_drained_keeping_data(id),
+        stop_risks: risks,
         voter_groups: groups,
         secrets_at_risk: Vec::new(),
         components_on_other_nodes: None,
         schedulable_nodes: Vec::new(),
-        has_unseen_nodes: false,
-        drained_reply: own,
+        has_members_known_only_to_peers: false,
+        drained_node_reply: own,
         confirmation_replies: Vec::new(),
     };
     (facts, witnesses.map(|witness| (witness, node.name(witness))).collect())
@@ -325,9 +330,9 @@ fn local_facts(node: &Node, id: NodeId, own: Reply) -> (DrainFacts, Vec<(NodeId,
 
 async fn fetch_drain_reply(handle: &DrainQueries, node: NodeId, drained: NodeId) -> Reply {
     if node == handle.actor.id() {
-        return build_stop_report(handle, drained).await.map_or(Reply::Unresponsive, Reply::Report);
+        return build_drain_report(handle, drained).await.map_or(Reply::Unresponsive, Reply::Report);
     }
-    match timeout(DRAIN_QUERY_TIMEOUT, query_remote_stop_report(&handle.net, node, drained)).await {
+    match timeout(DRAIN_QUERY_TIMEOUT, query_remote_drain_report(&handle.net, node, drained)).await {
         Ok(Ok(report)) => Reply::Report(report),
         // An older version responds with an abort marker, which is not a valid head.
         Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => Reply::UnsupportedVersion,
@@ -336,7 +341,7 @@ async fn fetch_drain_reply(handle: &DrainQueries, node: NodeId, drained: NodeId)
 }
 
 /// Queries a node for its report on the drain of `drained`.
-async fn query_remote_stop_report(net: &Net, node: NodeId, drained: NodeId) -> io::Result<StopReport> {
+async fn query_remote_drain_report(net: &Net, node: NodeId, drained: NodeId) -> io::Result<DrainReport> {
     let workload = "all".parse().map_err(io::Error::other)?;
     let mut recv = query::send_request(
         net,
@@ -344,5 +349,5 @@ async fn query_remote_stop_report(net: &Net, node: NodeId, drained: NodeId) -> i
         &query::Request { kind: 11, workload, follow: false, node: Some(drained) },
     )
     .await?;
-    frame::read_sole_head("a node's report on a drain", &mut recv, STOP_REPORT_BYTES_MAX).await
+    frame::read_sole_head("a node's report on a drain", &mut recv, DRAIN_REPORT_BYTES_MAX).await
 }

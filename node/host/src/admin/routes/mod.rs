@@ -14,7 +14,7 @@ use axum::extract::{Path, State};
 use axum::routing::get;
 use drain::DrainQueries;
 use orbweave_api::ApiError;
-use orbweave_api::backend::{Routes, StopReasons};
+use orbweave_api::backend::{RevocationStopReasons, Routes};
 use orbweave_api::uses::OutageView;
 use orbweave_data::StoreDriver;
 use orbweave_model::WorkloadName;
@@ -50,6 +50,6 @@ async fn list_provider_outages(
     Ok(Json([own, others].concat()))
 }
 
-async fn list_stop_reasons(State(actor): State<ActorHandle>) -> Json<StopReasons> {
-    Json(actor.query_node(view::stop_reasons).await.unwrap_or_default())
+async fn list_stop_reasons(State(actor): State<ActorHandle>) -> Json<RevocationStopReasons> {
+    Json(actor.query_node(view::revocation_stop_reasons).await.unwrap_or_default())
 }

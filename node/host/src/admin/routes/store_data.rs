@@ -28,7 +28,7 @@ use tokio::sync::Mutex;
 /// The timeout of one operation on a key-value store.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for listing keys or reading a single value.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+const KEY_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a request body that contains a batch of entries to write or keys to delete.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
@@ -67,12 +67,12 @@ fn to_read_error(error: StoreError) -> ApiError {
 
 /// Returns the stores that the workload's manifest names, and those that still hold data.
 fn workload_stores(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo>, ApiError> {
-    let name = SharedStoreName::display_owner(workload);
+    let name = SharedStoreName::format_workload_or_store_name(workload);
     let refused = |why: &str| ApiError::refused(format!("{name} {why}"));
     let body = node.spec_of(workload).ok_or_else(|| {
         let shared = format!("shared:{workload}").parse::<SharedStoreName>().ok();
         let fix = match shared.filter(|shared| node.spec_of(shared.owner_workload()).is_some()) {
-            Some(shared) => format!("for the shared store, write {shared}"),
+            Some(shared) => format!("for the shared store, specify {shared}"),
             None => "see `orbweave store ls`; before an import, deploy the workload".to_owned(),
         };
         refused("is not deployed in this mesh").fix(fix)
@@ -122,9 +122,9 @@ fn workload_stores(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo
 }
 
 /// An extractor for the workload that a request's path names, together with that workload's stores.
-struct StoreOwner(WorkloadName, Vec<StoreInfo>);
+struct WorkloadWithStores(WorkloadName, Vec<StoreInfo>);
 
-impl FromRequestParts<StoreAccess> for StoreOwner {
+impl FromRequestParts<StoreAccess> for WorkloadWithStores {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, handle: &StoreAccess) -> Result<Self, ApiError> {
@@ -169,9 +169,10 @@ impl FromRequestParts<StoreAccess> for TargetStore {
                 "the key is too long: the limit is {KEY_BYTES_MAX} bytes"
             )));
         }
-        let StoreOwner(workload, stores) = StoreOwner::from_request_parts(parts, handle).await?;
+        let WorkloadWithStores(workload, stores) =
+            WorkloadWithStores::from_request_parts(parts, handle).await?;
         if !stores.iter().any(|info| info.name == store && info.container == container) {
-            let owner = SharedStoreName::display_owner(&workload);
+            let owner = SharedStoreName::format_workload_or_store_name(&workload);
             return Err(
                 ApiError::refused(format!("{owner} has no such store")).fix("see `orbweave store ls`")
             );
@@ -199,7 +200,7 @@ impl TargetStore {
     }
 }
 
-async fn list_stores(StoreOwner(_, stores): StoreOwner) -> Json<Vec<StoreInfo>> {
+async fn list_stores(WorkloadWithStores(_, stores): WorkloadWithStores) -> Json<Vec<StoreInfo>> {
     Json(stores)
 }
 
@@ -208,7 +209,7 @@ async fn list_keys(
 ) -> Result<Json<KeyPage>, ApiError> {
     let (keys, next) = match opened {
         OpenedStore::Store(store) => {
-            let (keys, next) = store.list(after, LOOKUP_TIMEOUT).await.map_err(to_read_error)?;
+            let (keys, next) = store.list(after, KEY_LOOKUP_TIMEOUT).await.map_err(to_read_error)?;
             (keys.into_iter().map(|key| KeyInfo { key, bytes: None }).collect(), next)
         }
         OpenedStore::Container(container) => {
@@ -223,7 +224,7 @@ async fn get_value(target: TargetStore) -> Result<Body, ApiError> {
     let key = target.require_key()?;
     let body = match target.opened_store {
         OpenedStore::Store(store) => store
-            .get_values(vec![key], LOOKUP_TIMEOUT)
+            .get_values(vec![key], KEY_LOOKUP_TIMEOUT)
             .await
             .map_err(to_read_error)?
             .pop()

@@ -24,7 +24,7 @@ pub fn read_routes(actor: ActorHandle, clock: MeshClock, secrets: SecretsHandle)
 }
 
 async fn list_secret_copies(State(handle): State<SecretsHandle>) -> Json<Vec<SecretCopies>> {
-    Json(secrets::current_copies(&handle).await)
+    Json(secrets::recount_secret_copies(&handle).await)
 }
 
 async fn get_key_report(
@@ -33,7 +33,7 @@ async fn get_key_report(
 ) -> Result<Json<KeyReport>, ApiError> {
     let Path(key) = key.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let key = key.parse::<PublicKey>().map_err(|e| ApiError::bad_request(e.to_string()))?;
-    let now = clock.corrected_wall();
+    let now = clock.corrected_wall_time();
     let report = actor.query_node(move |node| RevocationAnalysis::new(node, key).build_key_report(now)).await;
     report.map(Json).ok_or_else(|| ApiError::unavailable("the node is stopping"))
 }
@@ -50,8 +50,8 @@ impl<'a> RevocationAnalysis<'a> {
         Self { node, revoked_key: key, authority_after_revocation: node.authority().preview_revocation(key) }
     }
 
-    /// Returns whether the revocation removes `role` from `key`, because `key` is the revoked key or because
-    /// a revoked root key signed its delegation.
+    /// Returns whether `key` loses `role` through the revocation. It does if `key` itself is revoked, or if
+    /// the revoked key is the root key that signed its delegation.
     fn removes_role(&self, key: &PublicKey, role: Roles) -> bool {
         let is_delegate = || {
             let authority = self.node.authority();
@@ -64,7 +64,7 @@ impl<'a> RevocationAnalysis<'a> {
     fn build_key_report(&self, now: Wall) -> KeyReport {
         let records = self.node.winning_records().into_iter();
         let mut dependents: Vec<Dependent> =
-            records.filter_map(|record| self.dependent_for_record(record)).collect();
+            records.filter_map(|record| self.describe_affected_record(record)).collect();
         dependents.sort_by_key(|dependent| dependent.kind);
         let keys = |role| {
             self.authority_after_revocation
@@ -95,7 +95,7 @@ impl<'a> RevocationAnalysis<'a> {
         }
     }
 
-    fn dependent_for_record(&self, record: &Record) -> Option<Dependent> {
+    fn describe_affected_record(&self, record: &Record) -> Option<Dependent> {
         let id = record.id();
         let role = if id.kind == RecordKind::QUOTA { Roles::ADMIT } else { Roles::OPERATE };
         let mut dependent = Dependent {
@@ -111,7 +111,7 @@ impl<'a> RevocationAnalysis<'a> {
             used_by: Vec::new(),
         };
         let stopped_by = match id.kind {
-            RecordKind::WORKLOAD => self.describe_workload(&mut dependent)?,
+            RecordKind::WORKLOAD => self.fill_workload_details(&mut dependent)?,
             RecordKind::SECRET => {
                 let (secret, revoked) = Secret::decode_including_withheld(record.body()).ok()?;
                 dependent.kind = secret.hash.map_or(DependentKind::DeletedSecret, |_| DependentKind::Secret);
@@ -131,12 +131,12 @@ impl<'a> RevocationAnalysis<'a> {
         (dependent.as_author || dependent.as_publisher || is_stopped_by_key).then_some(dependent)
     }
 
-    /// Fills in the workload details of `dependent`, and returns the key whose revocation stopped the
-    /// workload, if any.
-    fn describe_workload(&self, dependent: &mut Dependent) -> Option<Option<PublicKey>> {
+    /// Fills in the workload details of `dependent`. Returns `None` if the workload is unknown. Otherwise the
+    /// inner value is the revoked key that caused the workload to stop, if any.
+    fn fill_workload_details(&self, dependent: &mut Dependent) -> Option<Option<PublicKey>> {
         let name = dependent.record_key.parse().ok()?;
         let spec = self.node.workload(&name)?.spec;
-        dependent.name = SharedStoreName::display_owner(&name);
+        dependent.name = SharedStoreName::format_workload_or_store_name(&name);
         dependent.has_data = self.node.workload_has_data(&name);
         dependent.kind = match (spec.deleted, dependent.has_data) {
             (false, _) => DependentKind::Workload,
@@ -151,8 +151,8 @@ impl<'a> RevocationAnalysis<'a> {
         let has_failed = self.node.progress(&name).is_some_and(|progress| progress.failed.is_some());
         let previous = spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
         dependent.as_publisher = is_lost(&spec.release)
-            || spec.before_stop().is_some_and(|before| is_lost(&before.release))
+            || spec.original_before_revocation().is_some_and(|before| is_lost(&before.release))
             || (has_failed && previous.is_some_and(|previous| is_lost(&previous.release)));
-        Some(spec.stopping_key())
+        Some(spec.revoked_key_causing_stop())
     }
 }

@@ -27,7 +27,7 @@ async fn get_voter_group(
     name: Result<Path<String>, PathRejection>,
 ) -> Result<Json<GroupView>, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let workload = SharedStoreName::parse_owner(&name).map_err(ApiError::bad_request)?;
+    let workload = SharedStoreName::parse_workload_or_store_name(&name).map_err(ApiError::bad_request)?;
     let group = actor
         .query_node(move |node| groups::workload_voter_group(node, &workload))
         .await

@@ -15,9 +15,8 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use tokio_util::io::StreamReader;
 
-/// Number of bytes that are read at a time when scanning a pack (the combined output of a batch) on disk for
-/// the start of each task's output.
-const PACK_SCAN_WINDOW_BYTES: u64 = 64 << 10;
+/// Size of each read when a batch's combined output file is scanned to find where each task's output starts.
+const BATCH_OUTPUT_SCAN_READ_BYTES: u64 = 64 << 10;
 
 /// The standard input of a task, as a sequence of chunks.
 #[derive(Debug, Clone, Default)]
@@ -31,7 +30,7 @@ enum InputChunk {
 
 /// A shared cell for the reason why a task could not read all of its input. The reason is recorded because
 /// most programs treat a read error as the end of the input.
-pub type ReadFailure = Arc<OnceLock<String>>;
+pub type InputReadFailureCell = Arc<OnceLock<String>>;
 
 impl From<Bytes> for TaskInput {
     fn from(bytes: Bytes) -> Self {
@@ -46,8 +45,8 @@ impl TaskInput {
     }
 
     /// Opens the input from its start, for one run of the task.
-    pub fn open(&self, net: &Net) -> (Input, ReadFailure) {
-        let failure = ReadFailure::default();
+    pub fn open(&self, net: &Net) -> (Input, InputReadFailureCell) {
+        let failure = InputReadFailureCell::default();
         if let [InputChunk::InMemory(bytes)] = &self.0[..] {
             return (bytes.clone().into(), failure);
         }
@@ -69,7 +68,11 @@ impl TaskInput {
 /// Returns the standard output of each task in a pack (the combined output of a batch), as input for other
 /// tasks. The pack must be in the blob store. If `small` is set, the pack also stays in memory for as long as
 /// the inputs exist.
-pub async fn inputs_from_pack(net: &Net, pack: Pack, small: bool) -> Result<Vec<TaskInput>, String> {
+pub async fn task_inputs_from_batch_output(
+    net: &Net,
+    pack: Pack,
+    small: bool,
+) -> Result<Vec<TaskInput>, String> {
     let whole = if small { net.blob(pack.hash).await.map_err(|e| e.to_string())? } else { None };
     let input = |range: Range<u64>| match &whole {
         Some(bytes) => {
@@ -91,7 +94,8 @@ pub async fn inputs_from_pack(net: &Net, pack: Pack, small: bool) -> Result<Vec<
             continue;
         }
         if window.is_empty() && at < pack.size {
-            window = read_blob_range(net, pack.hash, at..pack.size.min(at + PACK_SCAN_WINDOW_BYTES)).await?;
+            window =
+                read_blob_range(net, pack.hash, at..pack.size.min(at + BATCH_OUTPUT_SCAN_READ_BYTES)).await?;
         }
         let (length, part) = reader.feed(&window).map_err(|e| e.to_string())?;
         let (is_end, needs_more) = (matches!(part, Some(Part::End(_))), part.is_none());

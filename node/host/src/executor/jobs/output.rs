@@ -18,15 +18,15 @@ use tokio::sync::mpsc;
 
 /// Maximum size of a pack (the combined output of a batch) that stays in memory until it is stored. A larger
 /// pack spills to disk.
-const PACK_IN_MEMORY_BYTES_MAX: usize = 16 << 20;
+const BATCH_OUTPUT_IN_MEMORY_BYTES_MAX: usize = 16 << 20;
 /// Size of the chunks in which a batch's output is streamed from disk into the blob store.
 const STREAM_CHUNK_BYTES: usize = 256 << 10;
 const QUEUED_CHUNKS_MAX: usize = 4;
 /// Space reserved for each task's exit status and failure reason, in addition to its output.
-const OUTCOME_BYTES_MAX: u64 = 4 << 10;
+const TASK_OUTCOME_BYTES_MAX: u64 = 4 << 10;
 
 /// A temporary file that collects the outputs of a batch's tasks, in the order in which the tasks finish.
-pub struct PackFile {
+pub struct BatchOutputFile {
     file: SpooledTempFile,
     spill_dir: PathBuf,
     /// The byte range of each task's output in the file, by task number.
@@ -39,15 +39,16 @@ pub struct PackFile {
 /// Error indicating that a batch's tasks exceeded their total output limit.
 pub struct OutputLimitExceeded;
 
-impl PackFile {
-    /// Creates an empty pack for `tasks` tasks, with a total size of at most `bytes_max`.
+impl BatchOutputFile {
+    /// Creates an empty output file for a batch of `tasks` tasks. Their output may total at most `bytes_max`
+    /// bytes.
     pub fn new(dir: &Path, tasks: usize, bytes_max: u64) -> Self {
         Self {
-            file: SpooledTempFile::new_in(PACK_IN_MEMORY_BYTES_MAX, dir),
+            file: SpooledTempFile::new_in(BATCH_OUTPUT_IN_MEMORY_BYTES_MAX, dir),
             spill_dir: dir.to_owned(),
             range_by_task: BTreeMap::new(),
             written_bytes: 0,
-            bytes_max: bytes_max.saturating_sub((tasks as u64 + 1) * OUTCOME_BYTES_MAX),
+            bytes_max: bytes_max.saturating_sub((tasks as u64 + 1) * TASK_OUTCOME_BYTES_MAX),
         }
     }
 

@@ -18,8 +18,8 @@ pub struct Key {
     pub memory_bytes: u64,
     /// The time limit of a task.
     pub task_time_limit: Duration,
-    /// The job's identity hash and resource grants, if the job is granted additional resources. The cached
-    /// program is then private to that job.
+    /// The job's identity hash and the additional resources granted to it, if there are any. When set, other
+    /// jobs cannot use the cached program.
     pub job_grants: Option<(Hash, Uses)>,
 }
 

@@ -9,19 +9,19 @@ use std::time::{Duration, Instant};
 
 /// Interval between DNS lookups of an unreachable peer's name.
 const LOOKUP_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// Number of DNS lookups of an unreachable member's published name after which the lookups become less
+/// Number of DNS lookups at the normal retry interval for an unreachable member. Later lookups are less
 /// frequent, because the member may be gone permanently.
 const FAST_LOOKUP_ATTEMPTS_MAX: u32 = 12;
 const SLOW_LOOKUP_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of DNS names that are used from the addresses in one member's node record.
-const RECORD_NAMES_MAX: usize = 4;
+const DNS_NAMES_PER_NODE_RECORD_MAX: usize = 4;
 
 /// The address information from a member's node record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
     pub addresses: Vec<String>,
-    /// Whether this node may probe the member's addresses. That requires that neither node is on scheduled
-    /// links, as a satellite is.
+    /// Whether this node may probe the member's addresses. `false` if either node is on scheduled links, such
+    /// as a satellite.
     pub may_probe: bool,
 }
 
@@ -31,7 +31,7 @@ pub enum AddressUpdate {
     /// Replace the addresses at which the network layer probes a peer.
     SetProbeAddresses(NodeId, Vec<SocketAddr>),
     /// Report the newly resolved addresses of a peer's DNS name to the node, which dials them.
-    ReportResolved(NodeId, Vec<SocketAddr>),
+    ReportResolvedAddresses(NodeId, Vec<SocketAddr>),
 }
 
 #[derive(Debug, Default)]
@@ -73,8 +73,8 @@ impl AddressBook {
         self.peers.values().any(|peer| !peer.lookup_by_name.is_empty())
     }
 
-    /// Returns the configured DNS names whose last lookup failed, each with its error, and those whose first
-    /// lookup has not finished.
+    /// Returns the configured DNS names that are not resolved. Each comes with the error of its last lookup,
+    /// or `None` if its first lookup is still running.
     pub fn unresolved_names(&self) -> Vec<(NodeId, HostPort, Option<String>)> {
         let failed = self.peers.iter().flat_map(|(node, peer)| {
             let error = |name: &HostPort| {
@@ -97,7 +97,7 @@ impl AddressBook {
             let member = members.remove(node);
             if member != peer.member_record {
                 peer.set_member(member);
-                updates.extend(peer.probe_update(*node));
+                updates.extend(peer.probe_address_update_if_changed(*node));
             }
             peer.member_record.is_some() || !peer.configured_addresses.is_empty()
         });
@@ -156,19 +156,22 @@ impl AddressBook {
             return Vec::new();
         };
         lookup.addresses.clone_from(&addresses);
-        peer.probe_update(node).into_iter().chain([AddressUpdate::ReportResolved(node, addresses)]).collect()
+        peer.probe_address_update_if_changed(node)
+            .into_iter()
+            .chain([AddressUpdate::ReportResolvedAddresses(node, addresses)])
+            .collect()
     }
 }
 
 impl PeerAddressState {
-    fn recorded_addresses(&self) -> impl Iterator<Item = HostPort> {
+    fn addresses_from_node_record(&self) -> impl Iterator<Item = HostPort> {
         self.member_record.iter().flat_map(|member| &member.addresses).filter_map(|entry| entry.parse().ok())
     }
 
     fn set_member(&mut self, member: Option<Member>) {
         self.member_record = member;
         let is_name = |target: &HostPort| target.socket_addr().is_none();
-        let recorded = self.recorded_addresses().filter(is_name).take(RECORD_NAMES_MAX);
+        let recorded = self.addresses_from_node_record().filter(is_name).take(DNS_NAMES_PER_NODE_RECORD_MAX);
         let names: Vec<HostPort> = self
             .configured_addresses
             .iter()
@@ -184,12 +187,12 @@ impl PeerAddressState {
 
     /// Returns an update if the addresses to probe have changed. Addresses resolved from DNS come first,
     /// because they are newer than the node record of a peer that has moved.
-    fn probe_update(&mut self, node: NodeId) -> Option<AddressUpdate> {
+    fn probe_address_update_if_changed(&mut self, node: NodeId) -> Option<AddressUpdate> {
         let mut addresses = Vec::new();
         if self.member_record.as_ref().is_some_and(|member| member.may_probe) {
             let resolved = self.lookup_by_name.values().flat_map(|lookup| lookup.addresses.iter().copied());
             let literal = self
-                .recorded_addresses()
+                .addresses_from_node_record()
                 .chain(self.configured_addresses.iter().cloned())
                 .filter_map(|at| at.socket_addr());
             for address in resolved.chain(literal) {
@@ -239,7 +242,7 @@ mod tests {
         let (old, new) = (parse_addresses(&["192.0.2.1:8081"]), parse_addresses(&["192.0.2.77:8081"]));
         assert_eq!(
             book.on_resolved(start, A, &name(), Ok(old.clone())),
-            [AddressUpdate::ReportResolved(A, old.clone())]
+            [AddressUpdate::ReportResolvedAddresses(A, old.clone())]
         );
         assert_eq!(book.take_due_lookups(start + LOOKUP_RETRY_INTERVAL / 2, 8, |_| false), []);
         assert_eq!(book.take_due_lookups(start + 100 * LOOKUP_RETRY_INTERVAL, 8, |_| true), []);
@@ -250,7 +253,7 @@ mod tests {
         assert_eq!(book.unresolved_names(), []);
         assert_eq!(
             book.on_resolved(start, A, &name(), Ok(new.clone())),
-            [AddressUpdate::ReportResolved(A, new)]
+            [AddressUpdate::ReportResolvedAddresses(A, new)]
         );
     }
 
@@ -292,7 +295,7 @@ mod tests {
         book.set_members(record(&many.iter().map(String::as_str).collect::<Vec<_>>(), true));
         let now = Instant::now();
         assert_eq!(book.take_due_lookups(now, 1, |_| false), [(B, name())]);
-        assert_eq!(book.take_due_lookups(now, 100, |_| false).len(), RECORD_NAMES_MAX);
+        assert_eq!(book.take_due_lookups(now, 100, |_| false).len(), DNS_NAMES_PER_NODE_RECORD_MAX);
     }
 
     #[test]

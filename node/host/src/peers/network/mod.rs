@@ -12,7 +12,7 @@ pub use own::resolve_host_port;
 pub(crate) use own::{OwnAddresses, node_record_addresses};
 pub(crate) use port_mapping::PortMappingState;
 pub(crate) use refusals::{OTHER_MESH_REFUSAL_PREFIX, is_reportable_refusal};
-pub(crate) use report::{report_paths, working_peers};
+pub(crate) use report::{peers_with_working_path, report_paths};
 
 use crate::inbox::ActorHandle;
 use orbweave_input::address::HostPort;
@@ -29,11 +29,11 @@ use tokio::task::JoinHandle;
 
 /// Backlog of TCP listeners. The kernel lowers this to `net.core.somaxconn`.
 const TCP_LISTEN_BACKLOG: i32 = i32::MAX;
-/// Maximum time for which creating a join ticket waits for the node's first DNS lookups and port mappings,
-/// whose addresses go into the ticket.
+/// Maximum time to wait for the node's first DNS lookups and port mappings when creating a join ticket. The
+/// ticket includes the resulting addresses.
 const TICKET_ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time after startup at which `doctor` reports a first DNS lookup that is still running. It does not wait
-/// for the result, because a lookup can take 12 s to fail.
+/// Time after startup during which `doctor` tolerates an unfinished first DNS lookup. After that, it reports
+/// the lookup without waiting for the result, because a lookup can take 12 s to fail.
 pub(crate) const FIRST_LOOKUP_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// Time for which `doctor` keeps reporting dropped relay packets after the last drop was noticed.
 const RELAY_DROP_REPORT_PERIOD: Duration = Duration::from_secs(60);
@@ -46,7 +46,7 @@ pub struct NetworkOptions {
     /// Addresses at which other nodes can reach this node, in addition to those that it discovers itself.
     pub advertised_addresses: Vec<HostPort>,
     /// Peers that are known by DNS name.
-    pub named_peers: Vec<(NodeId, HostPort)>,
+    pub dns_named_peers: Vec<(NodeId, HostPort)>,
     /// Whether to disable relaying for other members.
     pub no_relay: bool,
     /// The relay's rate limit for each peer, in bytes per second. `None` selects the default.
@@ -73,8 +73,8 @@ impl NetworkOptions {
     }
 }
 
-/// The address state of this node and its peers, which this module's background tasks share with the rest of
-/// the driver.
+/// The known addresses of this node and its peers. Background tasks keep them up to date, and the rest of the
+/// driver reads them.
 pub struct Network {
     pub(crate) options: NetworkOptions,
     /// The relay's rate limit for each peer, or `None` if this node does not relay.
@@ -98,7 +98,7 @@ impl Network {
         relay_bytes_per_s: Option<u64>,
     ) -> Self {
         let mut configured = BTreeMap::<NodeId, Vec<HostPort>>::new();
-        for (node, name) in &options.named_peers {
+        for (node, name) in &options.dns_named_peers {
             configured.entry(*node).or_default().push(name.clone());
         }
         for peer in peers {
@@ -107,7 +107,8 @@ impl Network {
                 .or_default()
                 .extend(peer.addresses.iter().copied().map(HostPort::Socket));
         }
-        let pending = options.named_peers.iter().map(|(node, name)| (*node, name.clone(), None)).collect();
+        let pending =
+            options.dns_named_peers.iter().map(|(node, name)| (*node, name.clone(), None)).collect();
         Self {
             own_addresses: watch::Sender::new(OwnAddresses::new(&options)),
             options,
@@ -121,7 +122,7 @@ impl Network {
     }
 
     /// Returns whether `--peer` or the join ticket names this peer.
-    pub(crate) fn is_configured(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_configured_peer(&self, peer: NodeId) -> bool {
         self.configured_peers.contains_key(&peer)
     }
 
@@ -138,11 +139,11 @@ impl Network {
         self.unresolved_peers.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Waits until the startup grace period for DNS lookups has passed, if any first lookup or port mapping
-    /// is still pending.
-    pub(crate) async fn await_first_lookups(&self) {
+    /// Waits for the end of the startup grace period if the first DNS lookups or port mappings are still
+    /// pending. Otherwise returns immediately.
+    pub(crate) async fn wait_for_first_lookup_grace_period(&self) {
         let is_pending = self.unresolved_peers().iter().any(|(_, _, error)| error.is_none());
-        if is_pending || !self.own_addresses().are_first_attempts_complete() {
+        if is_pending || !self.own_addresses().are_first_lookups_and_mapping_complete() {
             tokio::time::sleep_until((self.started_at + FIRST_LOOKUP_GRACE_PERIOD).into()).await;
         }
     }
@@ -157,8 +158,8 @@ impl Network {
     }
 }
 
-/// A handle to the address state of this node and its peers, together with the actor and the network layer
-/// that must be notified of changes.
+/// A handle to the known addresses of this node and its peers. It also holds the actor and the network layer,
+/// so that they can be notified of address changes.
 #[derive(Clone)]
 pub struct NetworkHandle {
     pub actor: ActorHandle,
@@ -170,7 +171,7 @@ pub struct NetworkHandle {
 /// the node has stopped and its port mappings are released.
 pub(crate) fn spawn_address_tasks(handle: &NetworkHandle, listen: SocketAddr) -> JoinHandle<()> {
     tokio::spawn(own::publish_address_changes(handle.clone()));
-    tokio::spawn(own::resolve_advertised(handle.clone(), listen));
+    tokio::spawn(own::resolve_advertised_names_periodically(handle.clone(), listen));
     tokio::spawn(peers::track_addresses(handle.clone()));
     tokio::spawn(port_mapping::maintain_port_mapping(handle.clone(), listen))
 }
@@ -179,10 +180,12 @@ pub(crate) fn spawn_address_tasks(handle: &NetworkHandle, listen: SocketAddr) ->
 /// names to resolve and for the port mappings.
 pub(crate) async fn ticket_addresses(handle: &NetworkHandle) -> Vec<SocketAddr> {
     let mut own = handle.state.own_addresses.subscribe();
-    let _ =
-        tokio::time::timeout(TICKET_ADDRESS_TIMEOUT, own.wait_for(OwnAddresses::are_first_attempts_complete))
-            .await
-            .map(drop);
+    let _ = tokio::time::timeout(
+        TICKET_ADDRESS_TIMEOUT,
+        own.wait_for(OwnAddresses::are_first_lookups_and_mapping_complete),
+    )
+    .await
+    .map(drop);
     let published = handle.actor.query_node(|node| {
         node.members().into_iter().map(|member| (member.node, member.info.socket_addresses())).collect()
     });

@@ -71,7 +71,7 @@ impl OwnAddresses {
     }
 
     /// Returns whether every DNS lookup and the port mapping have succeeded or failed at least once.
-    pub(super) fn are_first_attempts_complete(&self) -> bool {
+    pub(super) fn are_first_lookups_and_mapping_complete(&self) -> bool {
         self.port_mapping != Some(PortMappingState::Pending)
             && self.advertised.iter().all(|name| !name.addresses.is_empty() || name.error.is_some())
     }
@@ -125,7 +125,7 @@ pub(super) async fn publish_address_changes(handle: NetworkHandle) {
 }
 
 /// Resolves the DNS names given with `--advertise` periodically, until the node stops.
-pub(super) async fn resolve_advertised(handle: NetworkHandle, listen: SocketAddr) {
+pub(super) async fn resolve_advertised_names_periodically(handle: NetworkHandle, listen: SocketAddr) {
     let targets = &handle.state.options.advertised_addresses;
     let follow = async |index: usize, target: &HostPort| {
         while target.socket_addr().is_none() {

@@ -60,7 +60,7 @@ pub(super) async fn track_addresses(handle: NetworkHandle) {
                 AddressUpdate::SetProbeAddresses(peer, addresses) => {
                     handle.net.set_peer_addresses(peer, &addresses)
                 }
-                AddressUpdate::ReportResolved(peer, addresses) => {
+                AddressUpdate::ReportResolvedAddresses(peer, addresses) => {
                     handle.actor.send_input(Input::Found { peer, addresses }).await;
                 }
             }

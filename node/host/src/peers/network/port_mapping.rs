@@ -16,7 +16,7 @@ const MAPPING_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// another network.
 const MAPPING_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum time for which a stopping node waits for the router to remove its port mappings.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+const MAPPING_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 const MAPPING_EXPIRED_MESSAGE: &str = "the port mapping expired";
 
 /// The state of this node's port mapping on the router.
@@ -58,8 +58,10 @@ pub(super) async fn maintain_port_mapping(handle: NetworkHandle, listen: SocketA
         () = track_mappings(&handle, &udp, &tcp, port) => {}
         () = handle.actor.stopped() => {}
     }
-    let _ =
-        timeout(RELEASE_TIMEOUT, async { tokio::join!(release_mapping(&udp), release_mapping(&tcp)) }).await;
+    let _ = timeout(MAPPING_RELEASE_TIMEOUT, async {
+        tokio::join!(release_mapping(&udp), release_mapping(&tcp))
+    })
+    .await;
 }
 
 /// Requests port mappings, publishes their state, and releases them when the local network changes. The port

@@ -7,8 +7,10 @@ use orbweave_net::REFUSED_BY_PEER;
 /// exact text.
 pub const OTHER_MESH_REFUSAL_PREFIX: &str = "it is of the mesh ";
 
-/// Returns whether a refused connection should be reported as an event. `is_expected` means that this node
-/// has a record of the peer, or that the peer presented a valid certificate or was named by the operator.
+/// Returns whether a refused connection should be reported as an event.
+///
+/// `is_expected` is set if the peer is known: this node has a record of it, it presented a valid certificate,
+/// or the operator configured it.
 pub fn is_reportable_refusal(reason: &str, is_expected: bool) -> bool {
     // An unknown peer can give any reason, so its refusal proves nothing about this node.
     is_expected || !(reason.starts_with(REFUSED_BY_PEER) || reason.starts_with(OTHER_MESH_REFUSAL_PREFIX))

@@ -24,8 +24,8 @@ pub async fn report_paths(handle: &NetworkHandle) -> Paths {
         nat: match report.nat_type {
             traversal::NatType::Unknown => Nat::Unknown,
             traversal::NatType::None => Nat::None,
-            traversal::NatType::Consistent => Nat::Consistent,
-            traversal::NatType::Undetermined => Nat::Undetermined,
+            traversal::NatType::ConsistentMapping => Nat::Consistent,
+            traversal::NatType::PresentButUnclassified => Nat::Undetermined,
             traversal::NatType::Symmetric => Nat::Symmetric,
         },
         relay_bytes_per_second: network.relay_bytes_per_s,
@@ -40,7 +40,7 @@ pub async fn report_paths(handle: &NetworkHandle) -> Paths {
 
 /// Returns the linked peers that have a working path. This excludes some linked peers, because a link whose
 /// path has failed stays open until it times out.
-pub fn working_peers(handle: &NetworkHandle) -> Vec<NodeId> {
+pub fn peers_with_working_path(handle: &NetworkHandle) -> Vec<NodeId> {
     let lost =
         handle.net.path_report().peer_paths.into_iter().filter(|path| path.path == traversal::PathKind::None);
     let lost: BTreeSet<NodeId> = lost.map(|path| path.peer).collect();
@@ -78,13 +78,13 @@ fn path_view(path: &PeerPath, name: impl Fn(NodeId) -> String) -> PathView {
         }
         Reason::UdpFailed => (PathReason::UdpFailed, "no response over UDP".to_owned()),
         Reason::NoDirectPath => (PathReason::NoDirectPath, "no response to direct probes".to_owned()),
-        Reason::RelayRefused { first_relay: by } => {
+        Reason::RelayingDisabledOnPath { first_relay: by } => {
             (PathReason::RelayRefused, format!("no direct path, and {} does not relay", name(*by)))
         }
         Reason::NoResponse => (PathReason::Silent, "no response on any path".to_owned()),
     };
     let mut view = PathView::new(PathKind::None, reason, &why);
-    if let Reason::RelayRefused { first_relay: by } = &path.reason {
+    if let Reason::RelayingDisabledOnPath { first_relay: by } = &path.reason {
         view.refused_by = Some(name(*by));
     }
     match &path.path {

@@ -1,7 +1,7 @@
 //! Compaction of real files while writes continue.
 
 use super::*;
-use crate::storage::location::{StoreFile, StoreLocation};
+use crate::storage::location::{DatabaseFile, DatabaseLocation};
 use orbweave_core::STORE_ENTRIES;
 use orbweave_core::io::{BatchId, Write};
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ const VALUE_BYTES: usize = 60_000;
 struct Fixture {
     directory: tempfile::TempDir,
     storage: Option<Storage>,
-    store_file: StoreFile,
+    store_file: DatabaseFile,
     expected: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
@@ -29,7 +29,7 @@ impl Fixture {
         let mut fixture = Self {
             directory,
             storage,
-            store_file: StoreFile::open_at(&path).unwrap(),
+            store_file: DatabaseFile::open_at(&path).unwrap(),
             expected: BTreeMap::new(),
         };
         let others = [
@@ -134,7 +134,7 @@ fn a_failed_write_cancels_the_compaction_and_a_start_removes_a_leftover_copy() {
     fixture.assert_survives_a_kill();
 
     std::fs::write(&copy, "half a copy").unwrap();
-    StoreFile::open_at(&fixture.path()).unwrap();
+    DatabaseFile::open_at(&fixture.path()).unwrap();
     assert!(!copy.exists());
 }
 

@@ -1,7 +1,7 @@
 //! Tests of the writer on disks that temporarily reject writes.
 
 use super::*;
-use crate::storage::location::StoreFile;
+use crate::storage::location::DatabaseFile;
 use redb::StorageBackend;
 use redb::backends::InMemoryBackend;
 use std::io;
@@ -60,7 +60,7 @@ impl StorageBackend for FlakyDisk {
     }
 }
 
-impl StoreLocation for FlakyDisk {
+impl DatabaseLocation for FlakyDisk {
     fn reopen(&mut self) -> Result<Option<Storage>, StorageError> {
         Ok(Some(Storage::open_on(self.clone())?.0))
     }
@@ -93,14 +93,15 @@ async fn writes_rejected_by_a_full_disk_become_durable_once_space_is_free() {
         // Far more batches than a bounded queue would hold: `write` must not block.
         writer.write(BatchId(n), put(n));
     }
-    let refused =
-        wait_for_progress(&mut progress_rx, |p| p.refusal.as_ref().is_some_and(|r| r.failed_attempts > 1))
-            .await;
+    let refused = wait_for_progress(&mut progress_rx, |p| {
+        p.write_refusal.as_ref().is_some_and(|r| r.failed_attempts > 1)
+    })
+    .await;
     assert_eq!(refused.last_durable_batch, BatchId(1), "unwritten batches must not be acknowledged");
     disk.set_full(false);
     let recovered =
         wait_for_progress(&mut progress_rx, |progress| progress.last_durable_batch == BatchId(4_999)).await;
-    assert_eq!(recovered.refusal, None);
+    assert_eq!(recovered.write_refusal, None);
     writer.write(BatchId(5_000), put(5_000));
     writer.finish().await;
     let (_, restored) = Storage::open_on(disk).unwrap();
@@ -121,7 +122,7 @@ fn only_the_original_file_is_reopened() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("state.redb");
     let (storage, _) = Storage::open(&path).unwrap();
-    let mut location = StoreFile::open_at(&path).unwrap();
+    let mut location = DatabaseFile::open_at(&path).unwrap();
     storage.commit(&put(1)).unwrap();
     drop(storage);
     let storage = location.reopen().unwrap().expect("the file should exist");
@@ -151,13 +152,15 @@ async fn a_long_queue_behind_a_slow_disk_is_reported_until_it_is_written() {
             tokio::task::yield_now().await;
         }
     }
-    let refusal =
-        wait_for_progress(&mut progress_rx, |progress| progress.refusal.is_some()).await.refusal.unwrap();
+    let refusal = wait_for_progress(&mut progress_rx, |progress| progress.write_refusal.is_some())
+        .await
+        .write_refusal
+        .unwrap();
     writer.write(BatchId(3), put(3));
     disk.stalled.store(false, Ordering::SeqCst);
     assert!(refusal.reason.contains("queued"), "{}", refusal.reason);
     wait_for_progress(&mut progress_rx, |progress| {
-        progress.last_durable_batch == BatchId(3) && progress.refusal.is_none()
+        progress.last_durable_batch == BatchId(3) && progress.write_refusal.is_none()
     })
     .await;
 }

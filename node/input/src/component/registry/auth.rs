@@ -32,7 +32,7 @@ pub struct RegistryAuth {
     repository: String,
     token_scope: String,
     /// The outcome of the credential lookup, for error messages.
-    credential_lookup: CredentialLookup,
+    credential_lookup_outcome: CredentialLookup,
 }
 
 /// The outcome of looking up credentials.
@@ -66,12 +66,12 @@ impl RegistryAuth {
             credentials_key: reference.credentials_key().to_owned(),
             repository: reference.repository.clone(),
             token_scope: format!("repository:{}:{actions}", reference.repository),
-            credential_lookup: CredentialLookup::NotAttempted,
+            credential_lookup_outcome: CredentialLookup::NotAttempted,
         }
     }
 
-    /// Returns the `Authorization` header that responds to the authentication challenge in `headers`, or
-    /// `None` if there is no challenge or no credentials for it.
+    /// Returns the `Authorization` header value for the authentication challenge in `headers`. Returns `None`
+    /// if there is no challenge, or if no suitable credentials are available.
     pub async fn authorize(
         &mut self,
         http: &Client,
@@ -109,7 +109,7 @@ impl RegistryAuth {
                 sanitize_for_terminal(realm),
                 self.registry
             ))
-            .fix(self.login_fix(&self.registry))
+            .fix(self.login_failure_hint(&self.registry))
         };
         let mut url = Url::parse(realm).map_err(|e| failed(&e.to_string()))?;
         let service = service.map(|service| ("service", service));
@@ -163,7 +163,7 @@ impl RegistryAuth {
             Ok(Ok(found)) => found,
             _ => Err(NoCredential::HelperCommunicationError),
         };
-        self.credential_lookup = match &found {
+        self.credential_lookup_outcome = match &found {
             Ok(_) => CredentialLookup::Succeeded,
             Err(error) => classify_lookup_error(error),
         };
@@ -171,8 +171,8 @@ impl RegistryAuth {
     }
 
     /// Returns the suggested fix for an authentication failure.
-    pub fn login_fix(&self, registry: &str) -> String {
-        match &self.credential_lookup {
+    pub fn login_failure_hint(&self, registry: &str) -> String {
+        match &self.credential_lookup_outcome {
             CredentialLookup::Succeeded => format!(
                 "the Docker or Podman credentials were not sufficient: run `docker login {registry}` as a \
                  user with access"
@@ -197,7 +197,7 @@ async fn send_token_request(
         // The body is text, so cloning fails only if the request is invalid.
         let request = request.try_clone().unwrap_or_else(|| http.get("")).build()?;
         let response = execute_with_redirects(http, request, &AtomicU64::new(0)).await?;
-        match retries.delay_after_response(response.status(), response.headers()) {
+        match retries.retry_delay_after_response(response.status(), response.headers()) {
             Some(pause) => tokio::time::sleep(pause).await,
             None => return Ok(response),
         }

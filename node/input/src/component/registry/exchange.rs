@@ -12,7 +12,7 @@ use tokio::time::timeout;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Factor by which the idle timeout is extended once an upload has started. The last bytes may still be in
 /// buffers, and the registry needs time to store the blob.
-const UPLOAD_TIMEOUT_FACTOR: u32 = 4;
+const UPLOAD_IDLE_TIMEOUT_MULTIPLIER: u32 = 4;
 const REDIRECTS_MAX: usize = 10;
 
 #[derive(Debug, thiserror::Error)]
@@ -53,15 +53,15 @@ impl RegistryRequestError {
     }
 
     /// Returns whether an established connection broke, so that a retry may succeed.
-    pub fn is_interruption(&self) -> bool {
+    pub fn is_connection_interrupted(&self) -> bool {
         matches!(self, Self::Http(error) if !error.is_connect() && !error.is_builder())
     }
 }
 
 /// Sends a request and follows redirects. `sent` counts the body bytes passed to the connection.
 ///
-/// The HTTP client must not follow redirects itself. It would send the credentials to another host if that
-/// host redirects to one of its own URLs.
+/// Automatic redirects must be disabled in the HTTP client. Otherwise the client would leak the credentials
+/// when a third-party host redirects to one of its own URLs.
 pub async fn execute_with_redirects(
     http: &Client,
     mut request: Request,
@@ -71,7 +71,7 @@ pub async fn execute_with_redirects(
         // A streamed body cannot be sent again.
         let copy = request.try_clone();
         let response = execute_once(http, request, sent).await?;
-        match copy.and_then(|copy| redirect_request(copy, &response)) {
+        match copy.and_then(|copy| build_redirected_request(copy, &response)) {
             Some(next) => request = next,
             None => return Ok(response),
         }
@@ -80,7 +80,7 @@ pub async fn execute_with_redirects(
 }
 
 /// Returns the next request if `response` is a redirect. Credentials are never sent to another origin.
-fn redirect_request(mut request: Request, response: &Response) -> Option<Request> {
+fn build_redirected_request(mut request: Request, response: &Response) -> Option<Request> {
     let target = request.url().join(response.headers().get(LOCATION)?.to_str().ok()?).ok()?;
     match response.status().as_u16() {
         303 if request.method() != Method::HEAD => {
@@ -116,7 +116,7 @@ async fn execute_once(
             return Ok(response?);
         }
         idle_periods = if sent.load(Relaxed) == before { idle_periods + 1 } else { 0 };
-        if idle_periods >= if before > 0 { UPLOAD_TIMEOUT_FACTOR } else { 1 } {
+        if idle_periods >= if before > 0 { UPLOAD_IDLE_TIMEOUT_MULTIPLIER } else { 1 } {
             return Err(RegistryRequestError::IdleTimeout(IDLE_TIMEOUT * idle_periods));
         }
     }

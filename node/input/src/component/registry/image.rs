@@ -21,7 +21,7 @@ const WASM_CONFIG_MEDIA_TYPE: &str = "application/vnd.wasm.config.v0+json";
 /// Media type of a layer that contains a component or a module.
 const WASM_LAYER_MEDIA_TYPE: &str = "application/wasm";
 /// Media types that older tools and runwasi use for WebAssembly layers.
-const OTHER_WASM_LAYER_MEDIA_TYPES: &[&str] = &[
+const ALTERNATIVE_WASM_LAYER_MEDIA_TYPES: &[&str] = &[
     "application/vnd.module.wasm.content.layer.v1+wasm",
     "application/vnd.wasm.content.layer.v1+wasm",
     "application/vnd.bytecodealliance.wasm.component.layer.v0+wasm",
@@ -35,8 +35,8 @@ const GENERIC_LAYER_MEDIA_TYPES: &[&str] =
 const TITLE_ANNOTATION: &str = "org.opencontainers.image.title";
 /// Key of the OCI annotation that holds an image's authors.
 const AUTHORS_ANNOTATION: &str = "org.opencontainers.image.authors";
-/// A component's metadata sections, each with the annotation that it maps to.
-const METADATA_ANNOTATIONS: &[(&str, &str)] = &[
+/// Pairs of a component's metadata section name and the corresponding OCI annotation key.
+const ANNOTATION_BY_METADATA_SECTION: &[(&str, &str)] = &[
     ("authors", AUTHORS_ANNOTATION),
     ("description", "org.opencontainers.image.description"),
     ("homepage", "org.opencontainers.image.url"),
@@ -104,7 +104,7 @@ impl Descriptor {
             .get(TITLE_ANNOTATION)
             .is_some_and(|title| title.to_lowercase().ends_with(".wasm"));
         kind == WASM_LAYER_MEDIA_TYPE
-            || OTHER_WASM_LAYER_MEDIA_TYPES.contains(&kind)
+            || ALTERNATIVE_WASM_LAYER_MEDIA_TYPES.contains(&kind)
             || (has_wasm_extension && GENERIC_LAYER_MEDIA_TYPES.contains(&kind))
     }
 
@@ -118,8 +118,8 @@ impl Descriptor {
 }
 
 impl Manifest {
-    /// Selects the image to use from an index: the single WebAssembly image or, if there are none, the single
-    /// image of any platform. Returns `None` unless exactly one image qualifies.
+    /// Selects the only WebAssembly image in an image index. If the index has no WebAssembly image, selects
+    /// its only image. Returns `None` unless exactly one image qualifies.
     pub fn select_single_image(&self) -> Option<&Descriptor> {
         let has_wasm = self.manifests.iter().any(Descriptor::has_wasm_architecture);
         // Attestations have the architecture `unknown`.
@@ -229,11 +229,11 @@ struct ImageConfig<'a> {
     architecture: &'static str,
     os: &'static str,
     layer_digests: [&'a str; 1],
-    component: ConfigInterfaces<'a>,
+    component: ComponentInterfacesConfig<'a>,
 }
 
 #[derive(Serialize)]
-struct ConfigInterfaces<'a> {
+struct ComponentInterfacesConfig<'a> {
     exports: &'a [String],
     imports: &'a [String],
     target: Option<&'a str>,
@@ -259,7 +259,7 @@ impl Described {
             architecture: "wasm",
             os: "wasip2",
             layer_digests: [&layer.digest],
-            component: ConfigInterfaces {
+            component: ComponentInterfacesConfig {
                 exports: &interfaces.exports,
                 imports: &interfaces.imports,
                 target: None,
@@ -281,7 +281,7 @@ impl Described {
 /// Returns the annotations derived from a component's metadata sections.
 fn metadata_annotations(component: &[u8]) -> BTreeMap<String, String> {
     let annotation = |(name, data): (&str, &[u8])| {
-        let (_, key) = METADATA_ANNOTATIONS.iter().find(|(section, _)| *section == name)?;
+        let (_, key) = ANNOTATION_BY_METADATA_SECTION.iter().find(|(section, _)| *section == name)?;
         let text = std::str::from_utf8(data).ok().filter(|text| text.len() <= METADATA_SECTION_BYTES_MAX)?;
         Some(((*key).to_owned(), text.to_owned()))
     };
@@ -321,7 +321,7 @@ mod tests {
                 .contains("contains no component; it contains application/vnd.cncf.helm.config.v1+json")
         );
         assert!(digest_or_error("{}").contains("contains no component; it contains nothing"));
-        for layer in [&[WASM_LAYER_MEDIA_TYPE], OTHER_WASM_LAYER_MEDIA_TYPES].concat() {
+        for layer in [&[WASM_LAYER_MEDIA_TYPE], ALTERNATIVE_WASM_LAYER_MEDIA_TYPES].concat() {
             let one = format!(r#"{{"mediaType": "{layer}", "digest": "sha256:c", "size": 7}}"#);
             assert_eq!(digest_or_error(&format!(r#"{{"layers": [{one}]}}"#)), "sha256:c");
             assert!(

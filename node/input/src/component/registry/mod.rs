@@ -36,9 +36,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of an error response that is read from a registry.
 const ERROR_BODY_BYTES_MAX: usize = 16 << 10;
 /// Maximum number of characters of a registry's text that are shown to the user.
-const DISPLAYED_TEXT_CHARS_MAX: usize = 200;
+const REGISTRY_MESSAGE_CHARS_MAX: usize = 200;
 
-/// Non-local registries that are contacted over plain HTTP.
+/// The host names of remote registries that are contacted over plain HTTP instead of HTTPS.
 #[derive(Debug, Clone, Default)]
 pub struct PlainHttp(pub Vec<String>);
 
@@ -49,11 +49,11 @@ struct RegistryClient {
     reference: Reference,
     auth: RegistryAuth,
     authorization: Option<HeaderValue>,
-    /// Whether to try HTTPS if a plain HTTP request fails. Set for a registry on this machine until the first
-    /// request.
-    should_probe_tls: bool,
+    /// Whether to retry over HTTPS if a plain HTTP request fails. Only the first request to a registry on
+    /// this machine is retried in this way.
+    should_fall_back_to_https: bool,
     /// Number of bytes of the current upload that have been passed to the connection.
-    bytes_sent: Arc<AtomicU64>,
+    upload_bytes_sent: Arc<AtomicU64>,
 }
 
 impl RegistryClient {
@@ -83,8 +83,8 @@ impl RegistryClient {
             auth: RegistryAuth::new(reference, may_push),
             reference: reference.clone(),
             authorization: None,
-            should_probe_tls: is_local && !plain_http.0.contains(&reference.registry),
-            bytes_sent: Arc::default(),
+            should_fall_back_to_https: is_local && !plain_http.0.contains(&reference.registry),
+            upload_bytes_sent: Arc::default(),
         })
     }
 
@@ -102,24 +102,28 @@ impl RegistryClient {
         let mut retries = RetryCounter::default();
         loop {
             let outcome = self.send_authorized(self.url_for_path(path)?, &request).await?;
-            if let Some(response) = self.finish_or_back_off(outcome, &mut retries).await? {
+            if let Some(response) = self.accept_response_or_wait_for_retry(outcome, &mut retries).await? {
                 return Ok(response);
             }
         }
     }
 
-    /// Returns the response if it is final. Otherwise waits until the next attempt is due and returns `None`.
-    async fn finish_or_back_off(
+    /// Returns the response if the request should not be retried. Otherwise waits for the retry delay and
+    /// returns `None`.
+    async fn accept_response_or_wait_for_retry(
         &self,
         outcome: Result<Response, RegistryRequestError>,
         retries: &mut RetryCounter,
     ) -> Result<Option<Response>, Failure> {
         let (delay, why) = match outcome {
-            Ok(response) => match retries.delay_after_response(response.status(), response.headers()) {
+            Ok(response) => match retries.retry_delay_after_response(response.status(), response.headers()) {
                 Some(delay) => (delay, response.status().to_string()),
                 None => return Ok(Some(response)),
             },
-            Err(error) => match retries.delay_after_interruption().filter(|_| error.is_interruption()) {
+            Err(error) => match retries
+                .retry_delay_after_broken_connection()
+                .filter(|_| error.is_connection_interrupted())
+            {
                 Some(delay) => (delay, error.to_string()),
                 None => return Err(self.connection_failure(&error)),
             },
@@ -139,7 +143,9 @@ impl RegistryClient {
         let mut outcome = self.send_once(request(&self.http_client, url.clone())).await;
         // A server with TLS rejects plain HTTP, or closes the connection.
         let is_rejected = |response: &Response| response.status() == StatusCode::BAD_REQUEST;
-        if std::mem::take(&mut self.should_probe_tls) && outcome.as_ref().ok().is_none_or(is_rejected) {
+        if std::mem::take(&mut self.should_fall_back_to_https)
+            && outcome.as_ref().ok().is_none_or(is_rejected)
+        {
             let secure = |url: &Url| Url::parse(&url.as_str().replacen("http", "https", 1));
             let (base, secure_url) = secure(&self.repository_url)
                 .and_then(|base| Ok((base, secure(&url)?)))
@@ -164,7 +170,8 @@ impl RegistryClient {
         Ok(self.send_once(request(&self.http_client, url)).await)
     }
 
-    /// Returns the origin of a response if it is not the registry's.
+    /// Returns the origin (scheme, host and port) that sent `response`, if the request was redirected away
+    /// from the registry.
     fn redirected_origin(&self, response: &Response) -> Option<String> {
         let origin = response.url().origin();
         (origin != self.repository_url.origin()).then(|| origin.ascii_serialization())
@@ -177,8 +184,8 @@ impl RegistryClient {
         if let Some(authorization) = self.authorization.as_ref().filter(|_| is_registry) {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());
         }
-        self.bytes_sent.store(0, std::sync::atomic::Ordering::Relaxed);
-        exchange::execute_with_redirects(&self.http_client, request, &self.bytes_sent).await
+        self.upload_bytes_sent.store(0, std::sync::atomic::Ordering::Relaxed);
+        exchange::execute_with_redirects(&self.http_client, request, &self.upload_bytes_sent).await
     }
 
     fn invalid_response_failure(&self, why: &dyn Display) -> Failure {
@@ -203,7 +210,7 @@ impl RegistryClient {
     }
 
     /// Converts an error response from the registry into a failure with a suggested fix.
-    async fn rejection_failure(&self, action: &str, response: Response) -> Failure {
+    async fn failure_from_error_response(&self, action: &str, response: Response) -> Failure {
         let (status, registry) = (response.status(), &self.reference.registry);
         let (delay, host) = (
             retry::parse_retry_after(response.headers(), SystemTime::now()),
@@ -217,9 +224,11 @@ impl RegistryClient {
         let failure = Failure::new(format!("{registry} refuses {action}: {reason}"));
         let wait = delay.map_or("wait".to_owned(), |delay| format!("wait {} s", delay.as_secs()));
         match status {
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => failure.fix(self.auth.login_fix(registry)),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+                failure.fix(self.auth.login_failure_hint(registry))
+            }
             StatusCode::TOO_MANY_REQUESTS => {
-                failure.fix(format!("{wait}, or log in: {}", self.auth.login_fix(registry)))
+                failure.fix(format!("{wait}, or log in: {}", self.auth.login_failure_hint(registry)))
             }
             _ if status.is_server_error() => failure.fix(format!("{wait}, and try again")),
             _ => failure.fix("check the name of the image, and whether the registry is working"),
@@ -250,7 +259,7 @@ async fn read_error_message(response: Response) -> String {
 
 /// Truncates untrusted text and removes control characters, so that it is safe to print to a terminal.
 fn sanitize_for_terminal(text: &str) -> String {
-    text.chars().filter(|c| !c.is_control()).take(DISPLAYED_TEXT_CHARS_MAX).collect()
+    text.chars().filter(|c| !c.is_control()).take(REGISTRY_MESSAGE_CHARS_MAX).collect()
 }
 
 /// Returns the message of an error's root cause.

@@ -61,7 +61,11 @@ impl RegistryClient {
             StatusCode::NOT_FOUND if version == reference.version() => {
                 return Err(self.not_found_failure().await);
             }
-            _ => return Err(self.rejection_failure(&format!("to serve {reference}"), response).await),
+            _ => {
+                return Err(self
+                    .failure_from_error_response(&format!("to serve {reference}"), response)
+                    .await);
+            }
         }
         let body = read_body(response, MANIFEST_BYTES_MAX).await.map_err(|e| self.connection_failure(&e))?;
         let body = body.ok_or_else(|| {
@@ -95,12 +99,15 @@ impl RegistryClient {
             let response = self.send(&path, Client::get).await?;
             if response.status() != StatusCode::OK {
                 return Err(self
-                    .rejection_failure(&format!("to serve the component of {}", self.reference), response)
+                    .failure_from_error_response(
+                        &format!("to serve the component of {}", self.reference),
+                        response,
+                    )
                     .await);
             }
             match self.download(response, layer.size).await {
                 Ok(bytes) => break bytes,
-                Err(error) => drop(self.finish_or_back_off(Err(error), &mut retries).await?),
+                Err(error) => drop(self.accept_response_or_wait_for_retry(Err(error), &mut retries).await?),
             }
         };
         if bytes.len() as u64 != layer.size || sha256_digest(&bytes) != layer.digest {

@@ -44,7 +44,7 @@ pub async fn push(
         })
         .await?;
     if !response.status().is_success() {
-        return Err(registry.rejection_failure(&format!("to accept {reference}"), response).await);
+        return Err(registry.failure_from_error_response(&format!("to accept {reference}"), response).await);
     }
     Ok(Pushed { digest })
 }
@@ -58,11 +58,11 @@ impl RegistryClient {
             let mut url = self.start_upload().await?;
             url.query_pairs_mut().append_pair("digest", &digest);
             let outcome = self.send_blob(url, &bytes).await?;
-            match self.finish_or_back_off(outcome, &mut retries).await? {
+            match self.accept_response_or_wait_for_retry(outcome, &mut retries).await? {
                 Some(response) if response.status().is_success() => break,
                 Some(response) => {
                     return Err(self
-                        .rejection_failure(
+                        .failure_from_error_response(
                             &format!("to accept the component of {}", self.reference),
                             response,
                         )
@@ -79,7 +79,9 @@ impl RegistryClient {
         let response =
             self.send("blobs/uploads/", |http, url| http.post(url).header(CONTENT_LENGTH, 0)).await?;
         if response.status() != StatusCode::ACCEPTED {
-            return Err(self.rejection_failure(&format!("to accept {}", self.reference), response).await);
+            return Err(self
+                .failure_from_error_response(&format!("to accept {}", self.reference), response)
+                .await);
         }
         let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
         let location =
@@ -92,7 +94,7 @@ impl RegistryClient {
         url: Url,
         bytes: &Bytes,
     ) -> Result<Result<Response, RegistryRequestError>, Failure> {
-        let sent = Arc::clone(&self.bytes_sent);
+        let sent = Arc::clone(&self.upload_bytes_sent);
         let mut transfer = Transfer::new(format!("pushing {}", self.reference), bytes.len() as u64);
         let put = |http: &Client, url| {
             let request = http.put(url).header(CONTENT_TYPE, "application/octet-stream");

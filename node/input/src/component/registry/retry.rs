@@ -19,18 +19,23 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 pub struct RetryCounter(u32);
 
 impl RetryCounter {
-    /// Returns the delay before the next attempt, or `None` if the response is final.
-    pub fn delay_after_response(&mut self, status: StatusCode, headers: &HeaderMap) -> Option<Duration> {
+    /// Returns the delay before retrying a request that received this response, or `None` if the request
+    /// should not be retried.
+    pub fn retry_delay_after_response(
+        &mut self,
+        status: StatusCode,
+        headers: &HeaderMap,
+    ) -> Option<Duration> {
         if ![429, 502, 503, 504].contains(&status.as_u16()) {
             return None;
         }
-        let backoff = self.delay_after_interruption()?;
+        let backoff = self.retry_delay_after_broken_connection()?;
         Some(parse_retry_after(headers, SystemTime::now()).unwrap_or(backoff))
             .filter(|delay| *delay <= RETRY_DELAY_MAX)
     }
 
     /// Returns the delay before retrying after a broken connection, or `None` if no retries remain.
-    pub fn delay_after_interruption(&mut self) -> Option<Duration> {
+    pub fn retry_delay_after_broken_connection(&mut self) -> Option<Duration> {
         self.0 += 1;
         (self.0 <= RETRIES_MAX).then(|| RETRY_BACKOFF.delay_after_failures(self.0 - 1))
     }
@@ -64,9 +69,12 @@ mod tests {
     #[test]
     fn retries_are_limited_in_number_and_in_length() {
         let (mut retries, busy) = (RetryCounter::default(), StatusCode::SERVICE_UNAVAILABLE);
-        let delays = std::iter::from_fn(|| retries.delay_after_response(busy, &HeaderMap::new()));
+        let delays = std::iter::from_fn(|| retries.retry_delay_after_response(busy, &HeaderMap::new()));
         assert_eq!(delays.map(|pause| pause.as_millis()).collect::<Vec<_>>(), [500, 1_000, 2_000, 4_000]);
-        assert_eq!(RetryCounter::default().delay_after_response(busy, &headers("3600")), None);
-        assert_eq!(RetryCounter::default().delay_after_response(StatusCode::NOT_FOUND, &headers("1")), None);
+        assert_eq!(RetryCounter::default().retry_delay_after_response(busy, &headers("3600")), None);
+        assert_eq!(
+            RetryCounter::default().retry_delay_after_response(StatusCode::NOT_FOUND, &headers("1")),
+            None
+        );
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 /// Delay before the progress bar appears, so that short transfers show none.
 const PROGRESS_BAR_DELAY: Duration = Duration::from_secs(1);
 
-/// The progress display of a running transfer.
+/// The progress bar of an upload to, or a download from, a registry.
 pub struct Transfer {
     label: String,
     total_bytes: u64,

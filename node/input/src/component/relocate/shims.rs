@@ -3,8 +3,8 @@
 use super::{RELOCATION_OFFSET_BYTES, WASM_PAGE_BYTES};
 use wasm_encoder::{BlockType, Function, InstructionSink, MemArg, ValType};
 
-/// Address of the shim variable that holds the page most recently allocated to the adapter. This variable and
-/// the three below are in the first reserved page.
+/// Memory address at which the shims record the last page allocated to the WASI adapter. Like the shims'
+/// other variables, it lies in the first reserved page.
 const LAST_ALLOCATED_PAGE_ADDRESS: i32 = 8;
 const ARGUMENT_COUNT_ADDRESS: i32 = 12;
 const ENV_VAR_COUNT_ADDRESS: i32 = 16;
@@ -37,7 +37,8 @@ fn pointer_param_indices(function: &str) -> &'static [u32] {
     }
 }
 
-/// Builds the shim for the import with the given name, index and number of parameters.
+/// Builds a shim: a function that calls a WASI import with its pointer arguments adjusted for the relocated
+/// memory. `import` is the import's function index, and `params` is its number of parameters.
 pub fn build_shim(name: &str, import: u32, params: u32) -> Function {
     let mut function = Function::new([(1, ValType::I32)]);
     let mut code = function.instructions();
@@ -66,8 +67,8 @@ pub fn build_shim(name: &str, import: u32, params: u32) -> Function {
     function
 }
 
-/// Emits code that replaces a list of `iovec` with its first non-empty buffer, which is the only one that the
-/// adapter uses.
+/// Emits code that replaces an `iovec` list with its first non-empty buffer. The WASI adapter uses only that
+/// buffer.
 fn emit_select_first_buffer(code: &mut InstructionSink<'_>) {
     let (list, len) = (1, 2);
     code.block(BlockType::Empty).loop_(BlockType::Empty);

@@ -16,8 +16,8 @@ use std::str::FromStr;
 
 /// Maximum number of satellite names that an error lists.
 const LISTED_SATELLITES_MAX: usize = 3;
-/// Maximum number of characters quoted from a catalogue's error notice.
-const QUOTED_NOTICE_CHARS_MAX: usize = 100;
+/// Maximum number of characters that are quoted from a satellite catalogue's error response.
+const QUOTED_CATALOGUE_ERROR_CHARS_MAX: usize = 100;
 
 /// A two-line element set (TLE).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl FromStr for TwoLineElementSet {
             }
             let tree = tree::parse(text)
                 .map_err(|error| format!("this OMM is not valid JSON: {}", error.message))?;
-            return from_omm_messages(&omm::messages_from_tree(&tree));
+            return from_omm_messages(&omm::omm_messages_from_tree(&tree));
         }
         match Elements::parse_all(text) {
             Ok(sets) if sets.len() == 1 => {
@@ -53,7 +53,7 @@ impl FromStr for TwoLineElementSet {
             Ok(sets) => {
                 Err(multiple_satellites_error(sets.len(), sets.iter().map(|elements| elements.name.as_str())))
             }
-            Err(_) if !looks_like_orbital_elements(text) => Err(catalogue_notice_error(text)),
+            Err(_) if !looks_like_orbital_elements(text) => Err(format_catalogue_error_response(text)),
             Err(fault) => realign_tle(text).ok_or_else(|| fault.to_string()),
         }
     }
@@ -107,8 +107,8 @@ fn from_omm_messages(messages: &[omm::OmmFields]) -> Result<TwoLineElementSet, S
 
 /// Extracts the orbital elements from a parsed JSON document that contains an orbit mean-elements message
 /// (OMM). Returns `None` for any other document.
-pub(super) fn elements_from_tree(tree: &YamlNode) -> Option<Result<TwoLineElementSet, String>> {
-    let messages = omm::messages_from_tree(tree);
+pub(super) fn orbital_elements_from_tree(tree: &YamlNode) -> Option<Result<TwoLineElementSet, String>> {
+    let messages = omm::omm_messages_from_tree(tree);
     (!messages.is_empty()).then(|| from_omm_messages(&messages))
 }
 
@@ -129,17 +129,17 @@ pub(super) fn looks_like_orbital_elements(text: &str) -> bool {
         || words().zip(words().skip(1)).any(|(digit, next)| matches!(digit, "1" | "2") && is_number(next))
 }
 
-/// Builds the error message for an error notice or web page that a satellite catalogue returned instead of
-/// orbital elements.
-pub(super) fn catalogue_notice_error(text: &str) -> String {
+/// Builds the error message for the case that a satellite catalogue returned an error or a web page instead
+/// of orbital elements.
+pub(super) fn format_catalogue_error_response(text: &str) -> String {
     let text = text.trim();
     if text.starts_with('<') {
         return "this is a web page, not orbital elements: fetch the two-line text or the OMM".to_owned();
     }
     // The first line of JSON may contain only a bracket.
-    let lines = if text.starts_with(['{', '[']) { QUOTED_NOTICE_CHARS_MAX } else { 1 };
+    let lines = if text.starts_with(['{', '[']) { QUOTED_CATALOGUE_ERROR_CHARS_MAX } else { 1 };
     let first_lines: Vec<&str> = text.lines().take(lines).map(str::trim).collect();
-    let shown: String = first_lines.join(" ").chars().take(QUOTED_NOTICE_CHARS_MAX).collect();
+    let shown: String = first_lines.join(" ").chars().take(QUOTED_CATALOGUE_ERROR_CHARS_MAX).collect();
     format!(
         "expected orbital elements, but found {shown:?}: query the catalogue again, later or with another \
          catalogue number"
@@ -155,16 +155,16 @@ const TLE_LINE2_COLUMNS: &TleFieldColumns =
     &[(2, 7), (8, 16), (17, 25), (26, 33), (34, 42), (43, 51), (52, 69)];
 /// The column ranges of the second TLE line when the revolution number is short, so that a space separates it
 /// from the mean motion.
-const TLE_LINE2_COLUMNS_FEW_REVOLUTIONS: &TleFieldColumns =
+const TLE_LINE2_COLUMNS_SHORT_REVOLUTION_NUMBER: &TleFieldColumns =
     &[(2, 7), (8, 16), (17, 25), (26, 33), (34, 42), (43, 51), (52, 63), (63, 69)];
 /// Combined width of the last three fields of the second TLE line (mean motion, revolution number and
 /// checksum), which form one word when no space separates them.
-const MERGED_FIELDS_WIDTH: usize = 17;
+const TLE_LINE2_LAST_THREE_FIELDS_WIDTH: usize = 17;
 /// Maximum number of words in one satellite's TLE, including its name.
 const TLE_WORDS_MAX: usize = 48;
 
-/// Restores the column layout of a TLE whose spaces, line breaks or line order were changed. The checksums,
-/// which ignore spaces, confirm the result.
+/// Restores the column layout of a two-line element set (TLE) whose spaces, line breaks or line order were
+/// changed. The result is verified with the TLE checksums, which ignore spaces.
 fn realign_tle(text: &str) -> Option<TwoLineElementSet> {
     let words: Vec<&str> = text.split_whitespace().take(TLE_WORDS_MAX + 1).collect();
     if words.len() > TLE_WORDS_MAX {
@@ -178,7 +178,7 @@ fn realign_tle(text: &str) -> Option<TwoLineElementSet> {
     };
     let (firsts, seconds) = (
         line("1", TLE_LINE1_COLUMNS),
-        [line("2", TLE_LINE2_COLUMNS), line("2", TLE_LINE2_COLUMNS_FEW_REVOLUTIONS)].concat(),
+        [line("2", TLE_LINE2_COLUMNS), line("2", TLE_LINE2_COLUMNS_SHORT_REVOLUTION_NUMBER)].concat(),
     );
     let mut pairs = firsts.iter().flat_map(|first| seconds.iter().map(move |second| (first, second)));
     let (line1, line2) = pairs.find(|(first, second)| {
@@ -193,7 +193,9 @@ fn align_tle_words(words: &[&str], columns: &TleFieldColumns) -> Option<String> 
     for (word, (start, end)) in words[1..].iter().zip(columns) {
         let is_launch = (*start, *end) == (9, 17);
         // A shorter word is only the mean motion, which would parse as a different number if right-aligned.
-        if end - start == MERGED_FIELDS_WIDTH && word.len() + 1 < MERGED_FIELDS_WIDTH {
+        if end - start == TLE_LINE2_LAST_THREE_FIELDS_WIDTH
+            && word.len() + 1 < TLE_LINE2_LAST_THREE_FIELDS_WIDTH
+        {
             return None;
         }
         let start = if is_launch { *start } else { end.checked_sub(word.len())?.max(*start) };

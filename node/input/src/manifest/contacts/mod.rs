@@ -23,37 +23,37 @@ use std::str::FromStr;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// Sanity limit on the numbers in a contacts file: altitudes and the parameters of a Walker constellation.
-/// `LinkPlan::chart` enforces the real limits.
-const FIELD_VALUE_MAX: u32 = 1_000_000;
+/// Coarse upper limit on the altitudes and Walker constellation parameters in a contacts file.
+/// `LinkPlan::chart` enforces stricter limits.
+const NUMERIC_FIELD_VALUE_MAX: u32 = 1_000_000;
 /// The top-level fields of a contacts file.
 const TOP_LEVEL_FIELDS: [&str; 5] = ["tle", "omm", "walker", "site", "passes"];
 
-/// Reads and validates a contacts file, and returns the contact plan that it describes. The plan has passed
-/// the checks that a node makes at startup.
+/// Reads a contacts file, which describes when a node can be reached, and returns its contact plan. Performs
+/// the same validation as a node does at startup.
 pub fn read(path: &Path) -> Result<LinkPlan, ManifestError> {
     read_and_parse_file(path, parse_contacts_file)
 }
 
 fn parse_contacts_file(text: &str) -> Result<LinkPlan, ManifestError> {
     let parsed = tree::parse(text);
-    if notice::is_catalogue_notice(text, parsed.as_ref().ok()) {
-        return Err(ManifestError::new(elements::catalogue_notice_error(text)));
+    if notice::is_catalogue_error_response(text, parsed.as_ref().ok()) {
+        return Err(ManifestError::new(elements::format_catalogue_error_response(text)));
     }
     let tree = match parsed {
         Ok(tree) => tree,
         Err(error) if has_contacts_fields(text) => return Err(error),
         Err(_) if elements::looks_like_orbital_elements(text) || text.trim_start().starts_with('<') => {
-            return plan_from_elements(text.parse());
+            return plan_from_orbital_elements(text.parse());
         }
         Err(error) => return Err(error),
     };
     // The file is an unmodified download from a satellite catalogue.
-    if let Some(elements) = elements::elements_from_tree(&tree) {
-        return plan_from_elements(elements);
+    if let Some(elements) = elements::orbital_elements_from_tree(&tree) {
+        return plan_from_orbital_elements(elements);
     }
     if tree.text().is_some() {
-        return plan_from_elements(text.parse());
+        return plan_from_orbital_elements(text.parse());
     }
     link_plan_from_tree(&tree)
 }
@@ -66,7 +66,10 @@ pub(super) fn link_plan_from_tree(tree: &YamlNode) -> Result<LinkPlan, ManifestE
         (Some(lines), None) => Some(lines.into()),
         (None, walker) => walker.map(|walker| Orbit::Walker(walker.into())),
     };
-    let passes = file.passes.map(|passes| passes::sort_passes(passes, tree.get("passes"))).transpose()?;
+    let passes = file
+        .passes
+        .map(|passes| passes::sort_passes_and_check_overlap(passes, tree.get("passes")))
+        .transpose()?;
     let site = file.site.map(Site::from);
     let plan = LinkPlan { orbit, site, passes };
     if plan == LinkPlan::default() {
@@ -92,7 +95,9 @@ fn has_contacts_fields(text: &str) -> bool {
     text.lines().any(is_field)
 }
 
-fn plan_from_elements(elements: Result<TwoLineElementSet, String>) -> Result<LinkPlan, ManifestError> {
+fn plan_from_orbital_elements(
+    elements: Result<TwoLineElementSet, String>,
+) -> Result<LinkPlan, ManifestError> {
     let plan = LinkPlan { orbit: Some(elements.map_err(ManifestError::new)?.into()), ..LinkPlan::default() };
     plan.chart("this node").map_err(ManifestError::new)?;
     Ok(plan)
@@ -104,7 +109,7 @@ fn validate_plan(plan: LinkPlan, tree: &YamlNode, fields: &[&str]) -> Result<(),
     let Err(reason) = plan.chart("this node") else { return Ok(()) };
     let field = fields.iter().find_map(|name| Some((name, tree.get(name)?)));
     Err(match field {
-        Some((name, node)) => ManifestError::new(reason).in_field(name, node.place),
+        Some((name, node)) => ManifestError::new(reason).with_field_prefix(name, node.position),
         None => ManifestError::new(reason),
     })
 }
@@ -144,7 +149,7 @@ struct WalkerFields {
 }
 
 fn deserialize_bounded_number<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D::Error> {
-    field::number(d, 0, FIELD_VALUE_MAX)
+    field::number(d, 0, NUMERIC_FIELD_VALUE_MAX)
 }
 
 impl From<WalkerFields> for WalkerSlot {
@@ -182,7 +187,7 @@ struct GroundSiteFields {
 fn deserialize_altitude<'de, D: Deserializer<'de>>(d: D) -> Result<i32, D::Error> {
     let text = String::deserialize(d)?;
     match text.parse::<f64>() {
-        Ok(metres) if metres.abs() <= f64::from(FIELD_VALUE_MAX) => Ok(metres.round() as i32),
+        Ok(metres) if metres.abs() <= f64::from(NUMERIC_FIELD_VALUE_MAX) => Ok(metres.round() as i32),
         _ => Err(serde::de::Error::custom(format!(
             "{text:?} is not a valid altitude in metres: write 408 or 408.5"
         ))),

@@ -12,7 +12,8 @@ pub(super) type OmmFields = BTreeMap<String, String>;
 
 /// Name of the mean motion field, whose presence identifies a text as an orbit mean-elements message (OMM).
 const MEAN_MOTION_FIELD: &str = "MEAN_MOTION";
-/// The fields that specify an OMM's reference system and model, each with its supported values.
+/// The fields of an orbit mean-elements message (OMM) that specify its reference system and model, each with
+/// its supported values.
 const SUPPORTED_VALUES_BY_FIELD: [(&str, &[&str]); 5] = [
     ("CENTER_NAME", &["EARTH"]),
     ("REF_FRAME", &["TEME"]),
@@ -21,13 +22,13 @@ const SUPPORTED_VALUES_BY_FIELD: [(&str, &[&str]); 5] = [
     ("EPHEMERIS_TYPE", &["0", "1", "2", "3"]),
 ];
 
-/// Returns whether `text` appears to contain an OMM.
+/// Returns whether `text` appears to contain an orbit mean-elements message (OMM).
 pub(super) fn is_omm(text: &str) -> bool {
     text.contains(MEAN_MOTION_FIELD)
 }
 
-/// Parses orbit mean-elements messages (OMMs) from XML, CSV or `KEY = VALUE` text. JSON is parsed as YAML and
-/// handled by `messages_from_tree`.
+/// Parses orbit mean-elements messages (OMMs) from XML, CSV or `KEY = VALUE` text. For JSON, use
+/// `omm_messages_from_tree`.
 pub(super) fn parse_messages(text: &str) -> Vec<OmmFields> {
     if text.trim_start().starts_with('<') {
         return parse_xml_messages(text);
@@ -41,7 +42,7 @@ pub(super) fn parse_messages(text: &str) -> Vec<OmmFields> {
 
 /// Extracts the orbit mean-elements messages (OMMs) from a parsed JSON document. The result is empty if the
 /// document contains none.
-pub(super) fn messages_from_tree(tree: &YamlNode) -> Vec<OmmFields> {
+pub(super) fn omm_messages_from_tree(tree: &YamlNode) -> Vec<OmmFields> {
     let message = |node: &YamlNode| {
         let YamlValue::Map(entries) = &node.value else { return None };
         let fields =
@@ -118,7 +119,7 @@ pub(super) fn satellite_name(message: &OmmFields) -> &str {
         .map_or("?", String::as_str)
 }
 
-/// Converts an OMM into the equivalent two-line element set.
+/// Converts an orbit mean-elements message (OMM) into the equivalent two-line element set.
 pub(super) fn to_tle_lines(message: &OmmFields) -> Result<[String; 2], String> {
     for (field, supported) in SUPPORTED_VALUES_BY_FIELD {
         if let Some(value) =

@@ -38,7 +38,7 @@ impl<'de> Deserialize<'de> for ValidatedPass {
 }
 
 /// Sorts passes by start time. Fails if two overlap, and reports the line of the later one.
-pub(super) fn sort_passes(
+pub(super) fn sort_passes_and_check_overlap(
     passes: Vec<ValidatedPass>,
     source_node: Option<&YamlNode>,
 ) -> Result<Vec<PlannedPass>, ManifestError> {
@@ -56,8 +56,8 @@ pub(super) fn sort_passes(
                 ManifestError::new(message).help("merge the two passes, or end the first one earlier");
             return Err(match source_node.map(|node| &node.value) {
                 Some(YamlValue::List(items)) => error
-                    .in_field(&format!("[{index}]"), items[*index].place)
-                    .in_field("passes", items[*index].place),
+                    .with_field_prefix(&format!("[{index}]"), items[*index].position)
+                    .with_field_prefix("passes", items[*index].position),
                 _ => error,
             });
         }

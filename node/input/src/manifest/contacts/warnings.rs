@@ -6,14 +6,15 @@ use orbweave_model::Wall;
 const DAY_MS: u64 = 86_400_000;
 /// Age of orbital elements above which a warning is shown. Positions computed with the SGP4 model drift by
 /// one to three kilometres a day, and faster beyond about this age.
-const ELEMENTS_WARNING_AGE_DAYS: u64 = 30;
+const ORBIT_DATA_WARNING_AGE_DAYS: u64 = 30;
 /// Age above which orbital elements are useless: drag and manoeuvres may have moved a low satellite anywhere
 /// along its orbit.
-const ELEMENTS_UNUSABLE_AGE_DAYS: u64 = 180;
+const ORBIT_DATA_UNUSABLE_AGE_DAYS: u64 = 180;
 /// Age of orbital elements above which no passes are computed.
-const ELEMENTS_COMPUTABLE_AGE_DAYS_MAX: u64 = 3_650;
+const PASS_PREDICTION_ORBIT_AGE_DAYS_MAX: u64 = 3_650;
 
-/// Returns the warnings to show when a node starts with `plan` at the time `now`.
+/// Returns warnings about a node's contact plan at the time `now`, such as outdated orbital elements. They
+/// are shown when the node starts.
 pub fn remarks(plan: &LinkPlan, now: Wall) -> Vec<String> {
     let mut warnings = Vec::new();
     let Ok(chart) = plan.chart("this node") else { return warnings };
@@ -21,11 +22,11 @@ pub fn remarks(plan: &LinkPlan, now: Wall) -> Vec<String> {
     if let (Some(Orbit::Elements { .. }), Some(satellite)) = (&plan.orbit, &chart.satellite) {
         let epoch = satellite.epoch();
         let days = now.0.abs_diff(epoch.0) / DAY_MS;
-        if days > ELEMENTS_WARNING_AGE_DAYS {
+        if days > ORBIT_DATA_WARNING_AGE_DAYS {
             let age = format_days(days);
-            let effect = if days > ELEMENTS_COMPUTABLE_AGE_DAYS_MAX {
+            let effect = if days > PASS_PREDICTION_ORBIT_AGE_DAYS_MAX {
                 "no pass can be computed from them"
-            } else if days > ELEMENTS_UNUSABLE_AGE_DAYS {
+            } else if days > ORBIT_DATA_UNUSABLE_AGE_DAYS {
                 "they are useless, because the real passes occur at very different times"
             } else {
                 "computed passes are off by seconds to minutes"

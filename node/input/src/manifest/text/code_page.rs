@@ -6,9 +6,9 @@
 use encoding_rs::{BIG5, EUC_JP, EUC_KR, Encoding, GBK, KOI8_R, SHIFT_JIS, WINDOWS_1251, WINDOWS_1252};
 
 /// Maximum number of bytes that are examined to guess the code page.
-const SAMPLE_BYTES_MAX: usize = 64 * 1024;
+const CODE_PAGE_SAMPLE_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of characters of the decoded sample line that an error shows.
-const PREVIEW_CHARS_MAX: usize = 60;
+const LINE_PREVIEW_CHARS_MAX: usize = 60;
 
 /// A code page, with its display name and its `iconv` name.
 pub(super) struct CodePage {
@@ -37,7 +37,13 @@ const FREQUENT_KOREAN_SYLLABLES: &str = "이다는의에을가고하를은지기
 impl CodePage {
     /// Decodes the start of a line in this code page, for display.
     pub(super) fn decode_preview(&self, line: &[u8]) -> String {
-        self.encoding.decode_without_bom_handling(line).0.trim().chars().take(PREVIEW_CHARS_MAX).collect()
+        self.encoding
+            .decode_without_bom_handling(line)
+            .0
+            .trim()
+            .chars()
+            .take(LINE_PREVIEW_CHARS_MAX)
+            .collect()
     }
 
     fn decode_non_ascii(&self, bytes: &[u8]) -> Option<String> {
@@ -49,13 +55,13 @@ impl CodePage {
 /// Returns the code page that best fits `bytes`.
 pub(super) fn guess_code_page(bytes: &[u8]) -> CodePage {
     // Sample whole lines, so that no two-byte character is split.
-    let sample = match bytes.get(..SAMPLE_BYTES_MAX) {
+    let sample = match bytes.get(..CODE_PAGE_SAMPLE_BYTES_MAX) {
         Some(sample) => &sample[..sample.iter().rposition(|b| *b == b'\n').unwrap_or(sample.len())],
         None => bytes,
     };
     let kana = |c: char| matches!(c, '\u{3041}'..='\u{30fe}');
     for japanese in [JAPANESE_WINDOWS_CODE_PAGE, JAPANESE_UNIX_CODE_PAGE] {
-        if japanese.decode_non_ascii(sample).is_some_and(|text| is_frequent(text.chars(), 3, kana)) {
+        if japanese.decode_non_ascii(sample).is_some_and(|text| has_min_match_ratio(text.chars(), 3, kana)) {
             return japanese;
         }
     }
@@ -78,7 +84,7 @@ pub(super) fn guess_code_page(bytes: &[u8]) -> CodePage {
     // Chinese text also decodes as Korean, but rarely yields the common Korean syllables.
     if KOREAN_CODE_PAGE
         .decode_non_ascii(sample)
-        .is_some_and(|text| is_frequent(text.chars(), 4, |c| FREQUENT_KOREAN_SYLLABLES.contains(c)))
+        .is_some_and(|text| has_min_match_ratio(text.chars(), 4, |c| FREQUENT_KOREAN_SYLLABLES.contains(c)))
     {
         return KOREAN_CODE_PAGE;
     }
@@ -89,8 +95,13 @@ pub(super) fn guess_code_page(bytes: &[u8]) -> CodePage {
     }
 }
 
-/// Returns whether `characters` is non-empty and at least one in `one_in` of them satisfies `predicate`.
-fn is_frequent(characters: impl Iterator<Item = char>, one_in: usize, predicate: fn(char) -> bool) -> bool {
+/// Returns whether the fraction of `characters` that satisfy `predicate` is at least `1 / one_in`. Returns
+/// `false` if `characters` is empty.
+fn has_min_match_ratio(
+    characters: impl Iterator<Item = char>,
+    one_in: usize,
+    predicate: fn(char) -> bool,
+) -> bool {
     let (mut total, mut matching) = (0, 0);
     for character in characters {
         total += 1;

@@ -14,7 +14,7 @@ use std::time::SystemTime;
 use tokio::runtime::Handle;
 
 /// File name prefix of uploads in progress.
-const UPLOAD_PREFIX: &str = ".orbweave-";
+const UPLOAD_TEMP_FILE_PREFIX: &str = ".orbweave-";
 /// Maximum number of attempts to move an uploaded file into its directory. An attempt can fail because a
 /// concurrent delete removed the directory while it was empty.
 const RENAME_ATTEMPTS_MAX: usize = 8;
@@ -32,7 +32,7 @@ impl RootDir {
         Ok(Self(Arc::new(root)))
     }
 
-    fn open_beneath(&self, path: &str, flags: OFlags) -> Result<OwnedFd, Errno> {
+    fn open_within_root(&self, path: &str, flags: OFlags) -> Result<OwnedFd, Errno> {
         let path = if path.is_empty() { "." } else { path };
         let beneath = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
         rustix::fs::openat2(&*self.0, path, flags | OFlags::CLOEXEC, Mode::empty(), beneath)
@@ -43,11 +43,11 @@ impl RootDir {
     fn open_parent<'p>(&self, path: &'p str, create: bool) -> Result<(OwnedFd, &'p str), Errno> {
         let (parent_path, name) = path.rsplit_once('/').unwrap_or(("", path));
         let flags = OFlags::PATH | OFlags::DIRECTORY;
-        match self.open_beneath(parent_path, flags) {
+        match self.open_within_root(parent_path, flags) {
             Err(Errno::NOENT) if create => {
                 let (parent, new) = self.open_parent(parent_path, true)?;
                 match rustix::fs::mkdirat(parent, new, Mode::from_raw_mode(0o777)) {
-                    Ok(()) | Err(Errno::EXIST) => Ok((self.open_beneath(parent_path, flags)?, name)),
+                    Ok(()) | Err(Errno::EXIST) => Ok((self.open_within_root(parent_path, flags)?, name)),
                     Err(errno) => Err(errno),
                 }
             }
@@ -59,7 +59,7 @@ impl RootDir {
     /// `path`.
     pub fn open_object(&self, path: &str) -> io::Result<Option<(File, u64)>> {
         // Without `NONBLOCK`, opening a FIFO would block.
-        let file = match self.open_beneath(path, OFlags::RDONLY | OFlags::NONBLOCK) {
+        let file = match self.open_within_root(path, OFlags::RDONLY | OFlags::NONBLOCK) {
             Ok(file) => File::from(file),
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NXIO) => return Ok(None),
             Err(errno) => return Err(errno.into()),
@@ -91,10 +91,10 @@ impl RootDir {
 
     /// Deletes temporary files left behind by killed nodes. Uploads in progress hold a lock and are skipped.
     pub fn remove_stale_uploads(&self) -> io::Result<()> {
-        for entry in Dir::new(self.open_beneath("", OFlags::RDONLY | OFlags::DIRECTORY)?)? {
+        for entry in Dir::new(self.open_within_root("", OFlags::RDONLY | OFlags::DIRECTORY)?)? {
             let entry = entry?;
             let name = entry.file_name();
-            if !name.to_bytes().starts_with(UPLOAD_PREFIX.as_bytes()) {
+            if !name.to_bytes().starts_with(UPLOAD_TEMP_FILE_PREFIX.as_bytes()) {
                 continue;
             }
             let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
@@ -123,7 +123,7 @@ impl FileUpload {
         let (count, now) = (UPLOAD_COUNTER.fetch_add(1, Relaxed), SystemTime::now());
         // Include the time, because nodes on other machines may share the directory.
         let now_ns = now.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_nanos());
-        let name = format!("{UPLOAD_PREFIX}{}-{now_ns}-{count}", std::process::id());
+        let name = format!("{UPLOAD_TEMP_FILE_PREFIX}{}-{now_ns}-{count}", std::process::id());
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let file = rustix::fs::openat(&*root.0, &name, flags, Mode::from_raw_mode(0o666))?;
         let upload = Self { root, temp_file_name: name, file: file.into(), is_finished: false };
@@ -197,7 +197,10 @@ impl DirWalk {
         while files.len() < limit::FILES_LISTED_AT_ONCE {
             let Some((prefix, entries)) = &mut self.current_dir else {
                 let Some(dir) = self.pending_dirs.pop() else { break };
-                match self.root.open_beneath(dir.trim_end_matches('/'), OFlags::RDONLY | OFlags::DIRECTORY) {
+                match self
+                    .root
+                    .open_within_root(dir.trim_end_matches('/'), OFlags::RDONLY | OFlags::DIRECTORY)
+                {
                     Ok(entries) => self.current_dir = Some((dir, Dir::new(entries)?)),
                     // The directory was deleted after its parent was read.
                     Err(Errno::NOENT | Errno::NOTDIR) => {}
@@ -216,7 +219,7 @@ impl DirWalk {
             }
             let kind = match entry.file_type() {
                 FileType::Unknown => {
-                    match self.root.open_beneath(&name, OFlags::PATH).and_then(rustix::fs::fstat) {
+                    match self.root.open_within_root(&name, OFlags::PATH).and_then(rustix::fs::fstat) {
                         Ok(metadata) => FileType::from_raw_mode(metadata.st_mode),
                         Err(_) => continue,
                     }

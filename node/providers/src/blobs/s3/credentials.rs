@@ -53,7 +53,7 @@ impl CredentialProvider for S3CredentialProvider {
 /// profile or JSON.
 fn parse_aws_credential(login: &LoginCredentials) -> AwsCredential {
     let field = |name: &str| {
-        login.provider_format_text.split(['\n', ',', '{', '}']).find_map(|line| {
+        login.raw_credentials_text.split(['\n', ',', '{', '}']).find_map(|line| {
             let (key, value) = line.split_once(['=', ':'])?;
             let key: String = key.chars().filter(char::is_ascii_alphanumeric).collect();
             key.to_ascii_lowercase()
@@ -87,7 +87,7 @@ mod tests {
             r#"{"Credentials": {"AccessKeyId": "AKIA", "SecretAccessKey": "a/b", "SessionToken": "t=="}}"#,
         ] {
             let mut login = LoginCredentials::default();
-            login.provider_format_text = text.to_owned();
+            login.raw_credentials_text = text.to_owned();
             let AwsCredential { key_id, secret_key, token } = parse_aws_credential(&login);
             assert_eq!((&*key_id, &*secret_key, token.as_deref()), ("AKIA", "a/b", Some("t==")), "{text}");
         }

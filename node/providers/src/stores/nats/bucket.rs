@@ -6,7 +6,7 @@
 
 use super::connection::{Connection, Dialer};
 use crate::limit;
-use crate::stores::link::{AccessKind, StoreFault, StoreLink};
+use crate::stores::link::{AccessKind, ReconnectingStoreClient, StoreFault};
 use crate::stores::{SizeLimitError, check_key_lengths};
 use async_nats::{HeaderMap, StatusCode};
 use bytes::Bytes;
@@ -17,26 +17,26 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// JetStream error code for "no message found". The constants below are other JetStream error codes.
-const NO_MESSAGE_CODE: u64 = 10_037;
-const NO_STREAM_CODE: u64 = 10_059;
+/// JetStream error code for "no message found".
+const MESSAGE_NOT_FOUND_CODE: u64 = 10_037;
+const STREAM_NOT_FOUND_CODE: u64 = 10_059;
 const STORAGE_FAILED_CODE: u64 = 10_077;
 const OUT_OF_RESOURCES_CODES: [u64; 3] = [10_002, 10_023, 10_047];
 const WRONG_LAST_SEQUENCE_CODE: u64 = 10_071;
-/// JetStream error code that servers since version 2.11 return instead of `WRONG_LAST_SEQUENCE_CODE` while
-/// another write to the key is being replicated.
+/// JetStream error code for a conditional write while another write to the same key is being replicated.
+/// Servers before version 2.11 return `WRONG_LAST_SEQUENCE_CODE` instead.
 const CONCURRENT_WRITE_CODE: u64 = 10_164;
 
 /// The first server version that is safe for conditional writes on replicated buckets. Earlier ones can
 /// accept two writes with the same revision.
-const SAFE_REPLICATION_VERSION_MIN: [u64; 3] = [2, 9, 21];
+const SAFE_CONDITIONAL_WRITE_SERVER_VERSION_MIN: [u64; 3] = [2, 9, 21];
 const OPERATION_HEADER: &str = "KV-Operation";
 /// Maximum number of concurrent reads per operation.
 const CONCURRENT_READS_MAX: usize = 32;
 
 /// A handle for one operation on a bucket, with the operation's deadline.
 pub(super) struct Bucket {
-    pub link: Arc<StoreLink<Dialer>>,
+    pub link: Arc<ReconnectingStoreClient<Dialer>>,
     pub deadline: Instant,
 }
 
@@ -114,7 +114,8 @@ impl Bucket {
     async fn read_entry(&self, key: &str) -> Result<KeyEntry, String> {
         let query = &json!({ "last_by_subj": self.subject_for_key(key) });
         let read = |connection: Arc<Connection>| async move {
-            let response = self.call_stream_api(&connection, "MSG.GET", query, &[NO_MESSAGE_CODE]).await?;
+            let response =
+                self.call_stream_api(&connection, "MSG.GET", query, &[MESSAGE_NOT_FOUND_CODE]).await?;
             let Ok(response) = response else { return Ok(KeyEntry { value: None, revision: 0 }) };
             let message = &response["message"];
             let bytes = |field: &str| {
@@ -180,21 +181,21 @@ impl Bucket {
             .split(['.', '-', '+'])
             .take(3)
             .map(|number| number.parse().unwrap_or(0));
-        if numbers.ge(SAFE_REPLICATION_VERSION_MIN) {
+        if numbers.ge(SAFE_CONDITIONAL_WRITE_SERVER_VERSION_MIN) {
             return Ok(());
         }
-        if connection.is_replicated.get().is_none() {
+        if connection.is_bucket_replicated.get().is_none() {
             let info = self
                 .call_stream_api(connection, "INFO", &json!({}), &[])
                 .await
-                .map_err(StoreFault::into_unsent_write)?;
+                .map_err(StoreFault::into_failure_before_write)?;
             let replicas = info.ok().and_then(|info| info["config"]["num_replicas"].as_u64());
-            let _ = connection.is_replicated.set(replicas.ok_or_else(malformed_response_fault)? > 1);
+            let _ = connection.is_bucket_replicated.set(replicas.ok_or_else(malformed_response_fault)? > 1);
         }
-        if connection.is_replicated.get() == Some(&false) {
+        if connection.is_bucket_replicated.get() == Some(&false) {
             return Ok(());
         }
-        Err(StoreFault::Unusable(format!(
+        Err(StoreFault::ServerUnusable(format!(
             "nats-server {} can lose increments and compare-and-swaps on a bucket with replicas: upgrade to 2.9.21 \
              or later, or use a bucket with one replica",
             connection.server_version
@@ -238,11 +239,11 @@ impl Bucket {
         Err(match error["err_code"].as_u64().unwrap_or_default() {
             code if expected.contains(&code) => return Ok(Err(code)),
             // A server that has just started may not have loaded its streams yet.
-            NO_STREAM_CODE => StoreFault::Unavailable(format!(
+            STREAM_NOT_FOUND_CODE => StoreFault::Unavailable(format!(
                 "the server has no bucket {bucket}: create it with `nats kv add`"
             )),
             code if code == STORAGE_FAILED_CODE || OUT_OF_RESOURCES_CODES.contains(&code) => {
-                StoreFault::Unusable(reason)
+                StoreFault::ServerUnusable(reason)
             }
             _ if error["code"].as_u64().is_some_and(|status| status >= 500) => {
                 StoreFault::Unavailable(reason)

@@ -4,11 +4,11 @@
 //! announces. When the connection is lost, the client is dropped and [`Dialer`] picks one of the listed or
 //! announced servers.
 
-use crate::connect::ConnectionTask;
+use crate::connect::AbortOnDropTask;
 use crate::login::LoginCredentials;
 use crate::share::ConnectionPermit;
 use crate::stores::link::{Dial, StoreFault};
-use crate::stores::servers::{StoreServers, first_success};
+use crate::stores::servers::{StoreServers, race_staggered_attempts};
 use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event, HeaderMap, Message, ServerError};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -21,16 +21,16 @@ use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::{interval, sleep};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(4);
-/// Time after which a request without a response is considered lost, unless a large transfer explains the
-/// delay. JetStream silently drops requests during a leader election.
+/// Time after which a NATS request without a response is considered lost. The wait is extended during a large
+/// transfer. The timeout is needed because JetStream silently drops requests during a leader election.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Minimum number of bytes transferred per `RESPONSE_TIMEOUT` for a transfer to count as large, which extends
-/// the wait for a response.
-const LARGE_TRANSFER_BYTES: u64 = 256 * 1024;
-/// Maximum size of an incoming message; NATS servers send at most 64 MiB. The client would buffer a message
-/// of any length, so the supervisor monitors the bytes received.
+/// Number of bytes that must be transferred within one `RESPONSE_TIMEOUT` for the wait for a response to be
+/// extended.
+const TIMEOUT_EXTENSION_TRANSFER_BYTES_MIN: u64 = 256 * 1024;
+/// Maximum size of an incoming message; NATS servers send at most 64 MiB. The NATS client library has no such
+/// limit, so a background task enforces it by monitoring the bytes received.
 const MESSAGE_BYTES_MAX: u64 = 64 << 20;
-const SUPERVISOR_INTERVAL: Duration = Duration::from_millis(100);
+const CONNECTION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Capacity of the queues for client events and for permission errors.
 const EVENT_QUEUE_CAPACITY: usize = 64;
 
@@ -47,9 +47,12 @@ impl Dial for Dialer {
         let login = login.as_ref();
         let connect = |server: Server| async move {
             let (addresses, server) = (self.servers.resolve_allowed_addresses(&server).await?, &server);
-            first_success(addresses, |ip| self.connect(server, SocketAddr::new(ip, server.port), login)).await
+            race_staggered_attempts(addresses, |ip| {
+                self.connect(server, SocketAddr::new(ip, server.port), login)
+            })
+            .await
         };
-        first_success(self.servers.all_servers(), connect).await
+        race_staggered_attempts(self.servers.all_servers(), connect).await
     }
 
     fn is_open(connection: &Connection) -> bool {
@@ -64,8 +67,9 @@ impl Dialer {
         address: SocketAddr,
         login: Option<&LoginCredentials>,
     ) -> Result<Connection, StoreFault> {
-        let (mut attempts, host) = (login_options(login)?.into_iter().peekable(), server.authority());
-        let permit = self.servers.acquire_permit().await?;
+        let (mut attempts, host) =
+            (connect_options_for_login(login)?.into_iter().peekable(), server.authority());
+        let permit = self.servers.acquire_connection_permit().await?;
         while let Some(options) = attempts.next() {
             let (events, received) = mpsc::channel(EVENT_QUEUE_CAPACITY);
             let options =
@@ -86,18 +90,18 @@ impl Dialer {
                 ConnectErrorKind::AuthorizationViolation if attempts.peek().is_some() => {}
                 ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication => break,
                 _ if error.to_string().contains("require_tls") => {
-                    return Err(StoreFault::Unusable(format!(
+                    return Err(StoreFault::ServerUnusable(format!(
                         "{host} does not offer TLS: enable TLS on the server, or use nats://"
                     )));
                 }
-                ConnectErrorKind::Tls => return Err(StoreFault::Unusable(format!("{host}: {error}"))),
+                ConnectErrorKind::Tls => return Err(StoreFault::ServerUnusable(format!("{host}: {error}"))),
                 ConnectErrorKind::TimedOut => {
                     return Err(StoreFault::Unavailable(format!("{host} did not respond in time")));
                 }
                 _ => return Err(StoreFault::Unavailable(format!("{host} cannot be reached: {error}"))),
             }
         }
-        Err(StoreFault::Unusable(match login {
+        Err(StoreFault::ServerUnusable(match login {
             Some(_) => {
                 format!("{host} rejected the login (Authorization Violation): check the store's `secret`")
             }
@@ -110,23 +114,24 @@ impl Dialer {
     /// Adds the TLS settings to `options`. With `nats://`, TLS is used only if the server requires it.
     fn with_tls(&self, options: ConnectOptions, server: &Server) -> Result<ConnectOptions, StoreFault> {
         // Servers are announced before the TLS handshake, so announced names are not authenticated.
-        let options = options.tls_server_name(self.servers.listed_tls_name(server));
+        let options = options.tls_server_name(self.servers.tls_server_name_from_url(server));
         match (self.servers.tls.config(), server.scheme.is_tls()) {
             (Ok(config), true) => Ok(options.tls_client_config(config).require_tls(true)),
             (Ok(config), false) => Ok(options.tls_client_config(config).tls_optional()),
-            (Err(reason), true) => Err(StoreFault::Unusable(reason)),
+            (Err(reason), true) => Err(StoreFault::ServerUnusable(reason)),
             (Err(_), false) => Ok(options.tls_optional()),
         }
     }
 }
 
 /// Returns the connect options for each possible interpretation of a login, most likely first.
-fn login_options(login: Option<&LoginCredentials>) -> Result<Vec<ConnectOptions>, StoreFault> {
+fn connect_options_for_login(login: Option<&LoginCredentials>) -> Result<Vec<ConnectOptions>, StoreFault> {
     let Some(login) = login else { return Ok(vec![ConnectOptions::new()]) };
-    if login.provider_format_text.contains("-BEGIN NATS USER JWT-") {
-        let unreadable = |_| StoreFault::Unusable("the `secret` is not a complete .creds file".to_owned());
+    if login.raw_credentials_text.contains("-BEGIN NATS USER JWT-") {
+        let unreadable =
+            |_| StoreFault::ServerUnusable("the `secret` is not a complete .creds file".to_owned());
         return Ok(vec![
-            ConnectOptions::with_credentials(&format!("{}\n", login.provider_format_text))
+            ConnectOptions::with_credentials(&format!("{}\n", login.raw_credentials_text))
                 .map_err(unreadable)?,
         ]);
     }
@@ -136,7 +141,7 @@ fn login_options(login: Option<&LoginCredentials>) -> Result<Vec<ConnectOptions>
             && word.bytes().all(|b| matches!(b, b'A'..=b'Z' | b'2'..=b'7'))
     };
     if let Some(seed) =
-        login.provider_format_text.split_whitespace().chain([login.password.as_str()]).find(is_seed)
+        login.raw_credentials_text.split_whitespace().chain([login.password.as_str()]).find(is_seed)
     {
         return Ok(vec![ConnectOptions::with_nkey(seed.to_owned())]);
     }
@@ -151,11 +156,11 @@ pub(super) struct Connection {
     /// The server's version.
     pub server_version: String,
     /// Whether the bucket is replicated. Determined on first use.
-    pub is_replicated: OnceLock<bool>,
-    shared: Arc<ConnectionState>,
+    pub is_bucket_replicated: OnceLock<bool>,
+    shared_state: Arc<ConnectionState>,
     inbox_prefix: String,
     request_count: AtomicU64,
-    _supervisor: ConnectionTask,
+    _supervisor_task: AbortOnDropTask,
 }
 
 struct ConnectionState {
@@ -189,16 +194,16 @@ impl Connection {
         let (is_replicated, requests) = Default::default();
         Self {
             server_version: version,
-            is_replicated,
-            shared,
+            is_bucket_replicated: is_replicated,
+            shared_state: shared,
             inbox_prefix: inbox,
             request_count: requests,
-            _supervisor: ConnectionTask(supervisor.abort_handle()),
+            _supervisor_task: AbortOnDropTask(supervisor.abort_handle()),
         }
     }
 
     fn connected_client(&self) -> Option<Client> {
-        let client = self.shared.client.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let client = self.shared_state.client.lock().unwrap_or_else(PoisonError::into_inner).clone();
         client.filter(|client| client.connection_state() == async_nats::connection::State::Connected)
     }
 
@@ -212,7 +217,7 @@ impl Connection {
         let closed = || StoreFault::Unavailable("the connection was closed".to_owned());
         let client = self.connected_client().ok_or_else(closed)?;
         let (mut denied, mut close_reason) =
-            (self.shared.permission_errors.subscribe(), self.shared.close_reason.subscribe());
+            (self.shared_state.permission_errors.subscribe(), self.shared_state.close_reason.subscribe());
         // Use a dedicated inbox: the client's shared inbox leaks an entry for every request that gets no
         // response.
         let inbox = format!("{}.{}", self.inbox_prefix, self.request_count.fetch_add(1, Relaxed) + 1);
@@ -225,11 +230,12 @@ impl Connection {
             _ => StoreFault::Rejected(error.to_string()),
         })?;
         let response_timeout = async {
-            sleep(RESPONSE_TIMEOUT * u32::try_from(len / LARGE_TRANSFER_BYTES).unwrap_or(0)).await;
+            sleep(RESPONSE_TIMEOUT * u32::try_from(len / TIMEOUT_EXTENSION_TRANSFER_BYTES_MIN).unwrap_or(0))
+                .await;
             loop {
                 let before = statistics.in_bytes.load(Relaxed);
                 sleep(RESPONSE_TIMEOUT).await;
-                if statistics.in_bytes.load(Relaxed) - before < LARGE_TRANSFER_BYTES {
+                if statistics.in_bytes.load(Relaxed) - before < TIMEOUT_EXTENSION_TRANSFER_BYTES_MIN {
                     break;
                 }
             }
@@ -269,7 +275,7 @@ async fn supervise_connection(
     shared: &ConnectionState,
     servers: &StoreServers,
 ) -> String {
-    let (statistics, mut ticks) = (client.statistics(), interval(SUPERVISOR_INTERVAL));
+    let (statistics, mut ticks) = (client.statistics(), interval(CONNECTION_CHECK_INTERVAL));
     let (mut messages, mut bytes_before, mut announced) = (0, 0, Vec::new());
     let mut last_error = String::new();
     loop {
@@ -293,9 +299,9 @@ async fn supervise_connection(
                 if urls != announced && !urls.is_empty() {
                     let server = |url: &String| {
                         let (host, port) = url.rsplit_once(':')?;
-                        Some(servers.announced_server(host, port.parse().ok()?))
+                        Some(servers.server_from_announcement(host, port.parse().ok()?))
                     };
-                    servers.set_announced(urls.iter().filter_map(server));
+                    servers.set_announced_servers(urls.iter().filter_map(server));
                     announced = urls;
                 }
             }

@@ -15,29 +15,30 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// Memory limit for the names of all keys. Each name counts as its length plus `NAME_OVERHEAD_BYTES`.
+/// Memory limit for the list of all key names in a NATS bucket. Each name counts as its length plus
+/// `NAME_OVERHEAD_BYTES`.
 const KEY_NAMES_BYTES_MAX: usize = 128 << 20;
 const NAME_OVERHEAD_BYTES: usize = 48;
-/// Number of subjects by which consecutive pages of the index overlap. Pages are requested by offset, and
-/// keys that expire between requests shift the remaining ones.
-const INDEX_PAGE_OVERLAP: u64 = 1_000;
+/// Number of entries by which consecutive pages of a NATS stream's subject index overlap. Pages are requested
+/// by offset, so without an overlap, entries would be skipped when keys expire between requests.
+const SUBJECT_INDEX_PAGE_OVERLAP: u64 = 1_000;
 
 #[derive(Default)]
-pub(super) struct KeyListings {
+pub(super) struct KeyListingState {
     /// For each cursor, the start time of its listing and the last key of the previous page.
     cursors: Cursors<(Instant, String)>,
-    /// The names of all keys as last fetched from the subject index, and the time when they were requested.
-    /// Reused by every listing that started before that time.
+    /// The time of the last request for the bucket's key names, and the names that it returned. Listings that
+    /// started before that time reuse these names.
     cached_key_names: Option<(Instant, Arc<BTreeSet<String>>)>,
 }
 
-fn lock_listings(listings: &Mutex<KeyListings>) -> MutexGuard<'_, KeyListings> {
+fn lock_listings(listings: &Mutex<KeyListingState>) -> MutexGuard<'_, KeyListingState> {
     listings.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 pub(super) async fn list_page(
     bucket: &Bucket,
-    listings: &Mutex<KeyListings>,
+    listings: &Mutex<KeyListingState>,
     cursor_id: Option<u64>,
 ) -> Result<KeyPage, String> {
     let (started, after) =
@@ -78,9 +79,9 @@ async fn fetch_key_names(bucket: &Bucket) -> Result<BTreeSet<String>, String> {
             return Err(bucket.link.format_error("cannot list the keys: their names exceed 128 MiB"));
         }
         let count = subjects.map_or(0, |all| all.len() as u64);
-        if count <= INDEX_PAGE_OVERLAP || offset + count >= info["total"].as_u64().unwrap_or(0) {
+        if count <= SUBJECT_INDEX_PAGE_OVERLAP || offset + count >= info["total"].as_u64().unwrap_or(0) {
             return Ok(names);
         }
-        offset += count - INDEX_PAGE_OVERLAP;
+        offset += count - SUBJECT_INDEX_PAGE_OVERLAP;
     }
 }

@@ -23,18 +23,19 @@ use tokio::time::timeout;
 
 /// Timeout for connecting to a cluster node. The client blocks all requests while it connects, and the node
 /// may be down.
-const NODE_CONNECT_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// Number of consecutive failed connection attempts after which the client is dropped. While all nodes are
-/// down, the client reconnects without any delay.
-const FAILED_CONNECTS_MAX: u64 = 32;
+const CLUSTER_NODE_CONNECT_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// Number of consecutive failed connection attempts after which the Redis cluster client is dropped. Without
+/// this limit, the client would reconnect in a tight loop while all cluster nodes are down.
+const CONSECUTIVE_CONNECT_FAILURES_MAX: u64 = 32;
 /// Number of low bits of a scan cursor that hold the shard's own cursor. The top 14 bits hold a hash slot
 /// that identifies the shard.
 const SHARD_CURSOR_BITS: u32 = 50;
 
-/// Settings of each open cluster. The `redis` crate's connection hook cannot be given any state, so a
-/// cluster's key in this map is passed to the hook in place of the password.
+/// The settings of each open Redis cluster, by a generated key. The `redis` crate's connection hook cannot
+/// carry state. The key is therefore passed to the hook as the password, and the hook looks the settings up
+/// here.
 static CLUSTER_SETTINGS_BY_KEY: Mutex<BTreeMap<String, Arc<ClusterSettings>>> = Mutex::new(BTreeMap::new());
-static NEXT_CLUSTER_KEY: AtomicU64 = AtomicU64::new(0);
+static NEXT_CLUSTER_SETTINGS_KEY: AtomicU64 = AtomicU64::new(0);
 
 struct ClusterSettings {
     servers: Arc<StoreServers>,
@@ -76,11 +77,11 @@ impl Connect for ServerConnection {
             let (Some(settings), ConnectionAddr::Tcp(host, port)) = (settings, info.addr()) else {
                 return Err((ErrorKind::Client, "the store is closed").into());
             };
-            let server = settings.servers.announced_server(host, *port);
+            let server = settings.servers.server_from_announcement(host, *port);
             let connect = settings.connect(&server);
             let timed_out =
                 |_| Err(StoreFault::Unavailable(format!("{} did not respond in time", server.authority())));
-            timeout(NODE_CONNECT_TIMEOUT, connect).await.unwrap_or_else(timed_out).map_err(|fault| {
+            timeout(CLUSTER_NODE_CONNECT_TIMEOUT, connect).await.unwrap_or_else(timed_out).map_err(|fault| {
                 let error = io::Error::new(io::ErrorKind::ConnectionRefused, fault.reason().to_owned());
                 *lock(&settings.last_connect_fault) = Some(fault);
                 settings.failed_connect_count.fetch_add(1, Relaxed);
@@ -92,41 +93,40 @@ impl Connect for ServerConnection {
 
 /// The primary and replicas that serve a set of hash slots.
 pub(super) struct Shard {
-    first_slot: u16,
+    first_hash_slot: u16,
     primary: Server,
     replicas: Vec<Server>,
 }
 
-pub(super) fn slots_command() -> Cmd {
+pub(super) fn cluster_slots_command() -> Cmd {
     let mut command = cmd("CLUSTER");
     command.arg("SLOTS");
     command
 }
 
-/// Parses the response of `server` to [`slots_command`]. Returns the shards, sorted by their first hash slot.
+/// Parses the `CLUSTER SLOTS` response of `server`. Returns the shards, sorted by their first hash slot.
 pub(super) fn parse_shards(
     response: Result<Vec<Vec<Value>>, StoreFault>,
     servers: &StoreServers,
     server: &Server,
 ) -> Result<Vec<Shard>, StoreFault> {
-    let node =
-        |fields: &Value| {
-            let [host, port, ..] = fields.as_sequence()? else { return None };
-            let host = Option::<String>::from_redis_value_ref(host).ok()?.filter(|host| !host.is_empty());
-            Some(servers.announced_server(
-                host.as_deref().unwrap_or(&server.host),
-                u16::from_redis_value_ref(port).ok()?,
-            ))
-        };
+    let node = |fields: &Value| {
+        let [host, port, ..] = fields.as_sequence()? else { return None };
+        let host = Option::<String>::from_redis_value_ref(host).ok()?.filter(|host| !host.is_empty());
+        Some(servers.server_from_announcement(
+            host.as_deref().unwrap_or(&server.host),
+            u16::from_redis_value_ref(port).ok()?,
+        ))
+    };
     let shard = |range: Vec<Value>| {
         let [first_slot, _, primary, replicas @ ..] = &range[..] else { return None };
         let (primary, replicas) = (node(primary)?, replicas.iter().filter_map(node).collect());
-        Some(Shard { first_slot: u16::from_redis_value_ref(first_slot).ok()?, primary, replicas })
+        Some(Shard { first_hash_slot: u16::from_redis_value_ref(first_slot).ok()?, primary, replicas })
     };
     let shards: Option<Vec<Shard>> = response?.into_iter().map(shard).collect();
     let mut shards =
         shards.ok_or_else(|| StoreFault::Rejected("the cluster's list of slots is malformed".into()))?;
-    shards.sort_by_key(|shard| shard.first_slot);
+    shards.sort_by_key(|shard| shard.first_hash_slot);
     let mut seen = std::collections::BTreeSet::new();
     shards.retain(|shard| seen.insert(shard.primary.authority()));
     Ok(shards)
@@ -135,7 +135,7 @@ pub(super) fn parse_shards(
 pub(super) struct Cluster {
     connection: ClusterConnection<ServerConnection>,
     seed_server: Server,
-    registration: SettingsRegistration,
+    settings_registration: SettingsRegistration,
 }
 
 impl Cluster {
@@ -147,23 +147,27 @@ impl Cluster {
     ) -> Result<Self, StoreFault> {
         // Reject the whole cluster if the policy forbids a shard. Otherwise only some keys would work.
         for Shard { primary, .. } in shards {
-            if let Err(StoreFault::Unusable(reason)) = servers.resolve_allowed_addresses(primary).await {
-                return Err(StoreFault::Unusable(format!(
+            if let Err(StoreFault::ServerUnusable(reason)) = servers.resolve_allowed_addresses(primary).await
+            {
+                return Err(StoreFault::ServerUnusable(format!(
                     "the cluster announces {}: {reason}",
                     primary.authority()
                 )));
             }
         }
         let primaries = shards.iter().map(|shard| shard.primary.clone());
-        servers
-            .set_announced(primaries.clone().chain(shards.iter().flat_map(|shard| shard.replicas.clone())));
+        servers.set_announced_servers(
+            primaries.clone().chain(shards.iter().flat_map(|shard| shard.replicas.clone())),
+        );
         let settings = ClusterSettings {
             servers: Arc::clone(servers),
             failed_connect_count: AtomicU64::new(0),
             last_connect_fault: Mutex::default(),
         };
-        let registration =
-            SettingsRegistration(NEXT_CLUSTER_KEY.fetch_add(1, Relaxed).to_string(), Arc::new(settings));
+        let registration = SettingsRegistration(
+            NEXT_CLUSTER_SETTINGS_KEY.fetch_add(1, Relaxed).to_string(),
+            Arc::new(settings),
+        );
         lock(&CLUSTER_SETTINGS_BY_KEY).insert(registration.0.clone(), Arc::clone(&registration.1));
         let mut initial: Vec<Server> = primaries.filter(|primary| primary != seed).take(2).collect();
         initial.push(seed.clone());
@@ -172,18 +176,18 @@ impl Cluster {
             |error: RedisError| StoreFault::Unavailable(format!("the cluster cannot be used: {error}"));
         let client = ClusterClientBuilder::new(initial).password(&registration.0).retries(0).build();
         let connection = client.map_err(failed)?.get_async_generic_connection().await.map_err(failed)?;
-        Ok(Self { connection, seed_server: seed.clone(), registration })
+        Ok(Self { connection, seed_server: seed.clone(), settings_registration: registration })
     }
 
     pub fn is_open(&self) -> bool {
-        self.registration.1.failed_connect_count.load(Relaxed) < FAILED_CONNECTS_MAX
+        self.settings_registration.1.failed_connect_count.load(Relaxed) < CONSECUTIVE_CONNECT_FAILURES_MAX
     }
 
     pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, StoreFault> {
         let mut connection = self.connection.clone();
         let error = match command.query_async(&mut connection).await {
             Ok(response) => {
-                self.registration.1.failed_connect_count.store(0, Relaxed);
+                self.settings_registration.1.failed_connect_count.store(0, Relaxed);
                 return Ok(response);
             }
             Err(error) => error,
@@ -194,11 +198,11 @@ impl Cluster {
         };
         // The key has already migrated, but its hash slot has not. The client may not know the target yet, so
         // use a separate connection.
-        let settings = &self.registration.1;
+        let settings = &self.settings_registration.1;
         let port = port.parse().map_err(|_| classify_redis_error(error.clone()))?;
         let target = settings
             .servers
-            .announced_server(if host.is_empty() { &self.seed_server.host } else { host }, port);
+            .server_from_announcement(if host.is_empty() { &self.seed_server.host } else { host }, port);
         let node = settings.connect(&target).await?;
         node.query::<()>(&cmd("ASKING")).await?;
         node.query(command).await
@@ -209,12 +213,12 @@ impl Cluster {
     pub async fn scan(&self, cursor: u64) -> Result<(u64, Vec<Vec<u8>>), StoreFault> {
         let (slot, shard_cursor) = (cursor >> SHARD_CURSOR_BITS, cursor & ((1 << SHARD_CURSOR_BITS) - 1));
         let shards = parse_shards(
-            self.query(&slots_command()).await,
-            &self.registration.1.servers,
+            self.query(&cluster_slots_command()).await,
+            &self.settings_registration.1.servers,
             &self.seed_server,
         )?;
-        let mut rest = shards.iter().skip_while(|shard| u64::from(shard.first_slot) < slot);
-        let Some(shard) = rest.next().filter(|shard| cursor == 0 || u64::from(shard.first_slot) == slot)
+        let mut rest = shards.iter().skip_while(|shard| u64::from(shard.first_hash_slot) < slot);
+        let Some(shard) = rest.next().filter(|shard| cursor == 0 || u64::from(shard.first_hash_slot) == slot)
         else {
             return Err(StoreFault::Rejected(
                 "the cluster's slots have moved: list the keys from the start".into(),
@@ -225,7 +229,7 @@ impl Cluster {
         let page = self.connection.clone().route_command(super::scan_command(shard_cursor), route).await;
         let page = page.and_then(Value::extract_error).and_then(|page| Ok(redis::from_redis_value(page)?));
         let (next, keys): (u64, _) = page.map_err(|error| self.classify_error(error))?;
-        let start_of = |shard: &Shard| u64::from(shard.first_slot) << SHARD_CURSOR_BITS;
+        let start_of = |shard: &Shard| u64::from(shard.first_hash_slot) << SHARD_CURSOR_BITS;
         match next {
             0 => Ok((rest.next().map_or(0, start_of), keys)),
             _ if next >> SHARD_CURSOR_BITS == 0 => Ok((start_of(shard) | next, keys)),
@@ -240,7 +244,7 @@ impl Cluster {
     fn classify_error(&self, error: RedisError) -> StoreFault {
         let is_unrouted =
             [ErrorKind::ClusterConnectionNotFound, ServerErrorKind::Moved.into()].contains(&error.kind());
-        match lock(&self.registration.1.last_connect_fault).as_ref().filter(|_| is_unrouted) {
+        match lock(&self.settings_registration.1.last_connect_fault).as_ref().filter(|_| is_unrouted) {
             Some(cause) => StoreFault::Unavailable(cause.reason().to_owned()),
             None => classify_redis_error(error),
         }

@@ -4,37 +4,42 @@
 use super::cluster::{self, Cluster};
 use super::node::ServerConnection;
 use super::sentinel::Sentinel;
-use crate::connect::ConnectionTask;
+use crate::connect::AbortOnDropTask;
 use crate::login::LoginCredentials;
 use crate::stores::link::{Dial, StoreFault};
-use crate::stores::servers::{StoreServers, first_success};
+use crate::stores::servers::{StoreServers, race_staggered_attempts};
 use orbweave_model::Server;
 use redis::{Cmd, FromRedisValue, Value, cmd};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How long a replica is used before searching for the primary again. A replica's data may be stale.
-const REPLICA_USE_DURATION: Duration = Duration::from_secs(5);
+/// How long a connection to a Redis replica is used before searching for the primary again. A replica's data
+/// may be stale.
+const PRIMARY_REDISCOVERY_DELAY: Duration = Duration::from_secs(5);
 
 pub(super) enum Connection {
-    /// A connection to one server. The optional task finishes when it is time to select a server again.
-    Single(ServerConnection, Option<ConnectionTask>),
+    /// A connection to one Redis server. If a task is present, the connection should be replaced when that
+    /// task finishes.
+    SingleServer(ServerConnection, Option<AbortOnDropTask>),
     Cluster(Cluster),
 }
 
 impl Connection {
-    fn single(node: ServerConnection) -> Self {
-        Self::Single(node, None)
+    fn single_server(node: ServerConnection) -> Self {
+        Self::SingleServer(node, None)
     }
 
-    fn single_until_reselect(node: ServerConnection, end: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self::Single(node, Some(ConnectionTask(tokio::spawn(end).abort_handle())))
+    fn single_server_with_expiry(
+        node: ServerConnection,
+        end: impl Future<Output = ()> + Send + 'static,
+    ) -> Self {
+        Self::SingleServer(node, Some(AbortOnDropTask(tokio::spawn(end).abort_handle())))
     }
 
     pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, StoreFault> {
         match self {
-            Self::Single(node, _) => node.query(command).await,
+            Self::SingleServer(node, _) => node.query(command).await,
             Self::Cluster(cluster) => Box::pin(cluster.query(command)).await,
         }
     }
@@ -55,20 +60,23 @@ impl Dial for Dialer {
         let login = self.servers.read_login().await?;
         let (login, all) = (login.as_ref(), self.servers.all_servers());
         if let Some(name) = &self.primary_name {
-            return first_success(all, |sentinel| self.connect_via_sentinel(sentinel, name, login)).await;
+            return race_staggered_attempts(all, |sentinel| self.connect_via_sentinel(sentinel, name, login))
+                .await;
         }
         // Without a primary, a replica still serves reads.
         let replica = Mutex::new(None);
-        let found = first_success(all, |server| self.connect_direct(server, login, &replica)).await;
+        let found = race_staggered_attempts(all, |server| self.connect_direct(server, login, &replica)).await;
         found.or_else(|fault| {
             let replica = replica.into_inner().unwrap_or_else(PoisonError::into_inner).ok_or(fault)?;
-            Ok(Connection::single_until_reselect(replica, sleep(REPLICA_USE_DURATION)))
+            Ok(Connection::single_server_with_expiry(replica, sleep(PRIMARY_REDISCOVERY_DELAY)))
         })
     }
 
     fn is_open(connection: &Connection) -> bool {
         match connection {
-            Connection::Single(node, task) => node.is_open() && task.iter().all(|task| !task.0.is_finished()),
+            Connection::SingleServer(node, task) => {
+                node.is_open() && task.iter().all(|task| !task.0.is_finished())
+            }
             Connection::Cluster(cluster) => cluster.is_open(),
         }
     }
@@ -91,29 +99,33 @@ impl Dialer {
         let node = connect().await?;
         let role = match query_role(&node).await {
             // Some proxies close the connection when they receive an unknown command.
-            Err(StoreFault::Interrupted(_)) => return connect().await.map(Connection::single),
+            Err(StoreFault::Interrupted(_)) => return connect().await.map(Connection::single_server),
             role => role?,
         };
         if role.as_deref() == Some("sentinel") {
             let host = server.authority();
-            return Err(StoreFault::Unusable(format!(
+            return Err(StoreFault::ServerUnusable(format!(
                 "{host} is a sentinel: use redis+sentinel://{host}/NAME"
             )));
         }
-        match cluster::parse_shards(node.query(&cluster::slots_command()).await, &self.servers, &server) {
+        match cluster::parse_shards(
+            node.query(&cluster::cluster_slots_command()).await,
+            &self.servers,
+            &server,
+        ) {
             Ok(shards) => {
                 drop(node);
                 return Cluster::connect(&self.servers, &server, &shards).await.map(Connection::Cluster);
             }
             Err(StoreFault::Rejected(_)) => {}
-            Err(StoreFault::Interrupted(_)) => return connect().await.map(Connection::single),
+            Err(StoreFault::Interrupted(_)) => return connect().await.map(Connection::single_server),
             Err(fault) => return Err(fault),
         }
         if role.as_deref() == Some("slave") {
             replica.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(node);
             return Err(StoreFault::Unavailable(format!("{} is a replica", server.authority())));
         }
-        Ok(Connection::single(node))
+        Ok(Connection::single_server(node))
     }
 
     /// Connects to the primary that the sentinel `sentinel_server` reports.
@@ -125,15 +137,15 @@ impl Dialer {
     ) -> Result<Connection, StoreFault> {
         let (sentinel, (host, port)) =
             Sentinel::connect(&self.servers, &sentinel_server, name, login).await?;
-        let primary = self.servers.announced_server(&host, port);
+        let primary = self.servers.server_from_announcement(&host, port);
         let node = ServerConnection::connect(&self.servers, &primary, login, self.database).await?;
         match query_role(&node).await {
             Ok(role) if role.as_deref() != Some("slave") => {
                 let failover =
                     sentinel.wait_for_failover(Arc::clone(&self.servers), login.cloned(), (host, port));
-                Ok(Connection::single_until_reselect(node, failover))
+                Ok(Connection::single_server_with_expiry(node, failover))
             }
-            Err(StoreFault::Unusable(reason)) => Err(StoreFault::Unusable(reason)),
+            Err(StoreFault::ServerUnusable(reason)) => Err(StoreFault::ServerUnusable(reason)),
             _ => Err(StoreFault::Unavailable(format!(
                 "the sentinel {} reports a server that is not the primary yet",
                 sentinel_server.authority()

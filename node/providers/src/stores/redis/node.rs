@@ -1,7 +1,7 @@
 //! Connection to a single Redis server, and classification of its errors.
 
 use super::reply::ReplyLimitedStream;
-use crate::connect::ConnectionTask;
+use crate::connect::AbortOnDropTask;
 use crate::login::LoginCredentials;
 use crate::share::ConnectionPermit;
 use crate::stores::SizeLimitError;
@@ -31,9 +31,9 @@ pub(super) struct ServerConnection {
 struct ConnectionState {
     /// Whether the server turned out to be a read-only replica or redirected a command to another cluster
     /// node. Reconnecting may reach the right server.
-    is_wrong_server: AtomicBool,
+    is_replica_or_redirecting: AtomicBool,
     is_reply_too_long: Arc<AtomicBool>,
-    driver_task: ConnectionTask,
+    driver_task: AbortOnDropTask,
 }
 
 impl ServerConnection {
@@ -53,7 +53,7 @@ impl ServerConnection {
             }
             let (stream, permit) = servers.connect(server).await?;
             let opened = if server.scheme.is_tls() {
-                let stream = servers.tls.handshake(servers.tls_name(server), stream).await;
+                let stream = servers.tls.handshake(servers.tls_server_name(server), stream).await;
                 let failed = |e: io::Error| {
                     StoreFault::Unavailable(format!("TLS handshake with {} failed: {e}", server.authority()))
                 };
@@ -64,14 +64,16 @@ impl ServerConnection {
             password = passwords.next();
             match opened {
                 Ok(node) => return Ok(node),
-                Err(error) if error.kind() == ErrorKind::Parse => return Err(not_redis_fault(server)),
+                Err(error) if error.kind() == ErrorKind::Parse => {
+                    return Err(not_a_redis_server_error(server));
+                }
                 Err(error) if error.kind() != ErrorKind::AuthenticationFailed => {
                     return Err(StoreFault::Unavailable(format!("{}: {error}", server.authority())));
                 }
                 Err(_) if password.is_some() => {}
                 Err(_) => {
                     let server = server.authority();
-                    return Err(StoreFault::Unusable(format!(
+                    return Err(StoreFault::ServerUnusable(format!(
                         "{server} rejected the login: check the store's `secret`, or use redis+sentinel:// \
                          if the server is a sentinel"
                     )));
@@ -95,15 +97,15 @@ impl ServerConnection {
             driver.await;
         });
         let state = ConnectionState {
-            is_wrong_server: AtomicBool::new(false),
+            is_replica_or_redirecting: AtomicBool::new(false),
             is_reply_too_long: too_long,
-            driver_task: ConnectionTask(driver.abort_handle()),
+            driver_task: AbortOnDropTask(driver.abort_handle()),
         };
         Ok(Self { connection, state: Arc::new(state) })
     }
 
     pub fn is_open(&self) -> bool {
-        !self.state.driver_task.0.is_finished() && !self.state.is_wrong_server.load(Relaxed)
+        !self.state.driver_task.0.is_finished() && !self.state.is_replica_or_redirecting.load(Relaxed)
     }
 
     pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, StoreFault> {
@@ -125,13 +127,18 @@ impl ServerConnection {
 
     /// Performs a compare-and-swap with `WATCH` instead of a script. The caller must have exclusive use of
     /// the connection.
-    pub async fn swap_by_watch(&self, key: &str, expected: &[u8], value: &[u8]) -> Result<bool, StoreFault> {
+    pub async fn compare_and_swap_with_watch(
+        &self,
+        key: &str,
+        expected: &[u8],
+        value: &[u8],
+    ) -> Result<bool, StoreFault> {
         loop {
             // An earlier swap may have left a key watched.
-            self.query::<()>(&cmd("UNWATCH")).await.map_err(StoreFault::into_unsent_write)?;
-            self.query::<()>(cmd("WATCH").arg(key)).await.map_err(StoreFault::into_unsent_write)?;
+            self.query::<()>(&cmd("UNWATCH")).await.map_err(StoreFault::into_failure_before_write)?;
+            self.query::<()>(cmd("WATCH").arg(key)).await.map_err(StoreFault::into_failure_before_write)?;
             let current: Option<Vec<u8>> =
-                self.query(cmd("GET").arg(key)).await.map_err(StoreFault::into_unsent_write)?;
+                self.query(cmd("GET").arg(key)).await.map_err(StoreFault::into_failure_before_write)?;
             if current.as_deref() != Some(expected) {
                 return Ok(false);
             }
@@ -149,15 +156,15 @@ impl ServerConnection {
     }
 
     fn handle_error(&self, error: RedisError) -> StoreFault {
-        if is_read_only(&error) || error.redirect_node().is_some() {
-            self.state.is_wrong_server.store(true, Relaxed);
+        if is_read_only_error(&error) || error.redirect_node().is_some() {
+            self.state.is_replica_or_redirecting.store(true, Relaxed);
         }
-        classify_redis_error(self.explain_error(error))
+        classify_redis_error(self.map_oversized_reply_error(error))
     }
 
     /// Replaces `error` with a specific one if a reply exceeded the size limit. The client's own error does
     /// not report that cause.
-    fn explain_error(&self, error: RedisError) -> RedisError {
+    fn map_oversized_reply_error(&self, error: RedisError) -> RedisError {
         if self.state.is_reply_too_long.load(Relaxed) {
             return (ErrorKind::Client, "too long", SizeLimitError::ResponseTooLarge.to_string()).into();
         }
@@ -170,7 +177,10 @@ impl ConnectionLike for ServerConnection {
     fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
         Box::pin(async move {
             self.ensure_connected()?;
-            self.connection.req_packed_command(command).await.map_err(|error| self.explain_error(error))
+            self.connection
+                .req_packed_command(command)
+                .await
+                .map_err(|error| self.map_oversized_reply_error(error))
         })
     }
 
@@ -183,7 +193,7 @@ impl ConnectionLike for ServerConnection {
         Box::pin(async move {
             self.ensure_connected()?;
             let values = self.connection.req_packed_commands(commands, offset, count).await;
-            values.map_err(|error| self.explain_error(error))
+            values.map_err(|error| self.map_oversized_reply_error(error))
         })
     }
 
@@ -192,39 +202,44 @@ impl ConnectionLike for ServerConnection {
     }
 }
 
-fn not_redis_fault(server: &Server) -> StoreFault {
-    StoreFault::Unusable(format!("{} does not use the Redis protocol: check the port", server.authority()))
+fn not_a_redis_server_error(server: &Server) -> StoreFault {
+    StoreFault::ServerUnusable(format!(
+        "{} does not use the Redis protocol: check the port",
+        server.authority()
+    ))
 }
 
 /// Returns the server's error messages verbatim. A transaction may produce several.
-fn server_errors(error: &RedisError) -> Vec<String> {
+fn server_error_messages(error: &RedisError) -> Vec<String> {
     let all = error.clone().into_server_errors().unwrap_or_default();
     all.iter().map(|(_, error)| format!("{} {}", error.code(), error.details().unwrap_or_default())).collect()
 }
 
 /// Returns whether the server reported `READONLY`. For scripts, Redis 6 nests this error inside another one.
-fn is_read_only(error: &RedisError) -> bool {
-    server_errors(error).iter().any(|text| text.starts_with("READONLY") || text.contains("-READONLY"))
+fn is_read_only_error(error: &RedisError) -> bool {
+    server_error_messages(error).iter().any(|text| text.starts_with("READONLY") || text.contains("-READONLY"))
 }
 
 /// Classifies an error by whether the command may have been applied and whether a retry may succeed.
 pub(super) fn classify_redis_error(error: RedisError) -> StoreFault {
-    let reason = server_errors(&error).into_iter().next().unwrap_or_else(|| error.to_string());
+    let reason = server_error_messages(&error).into_iter().next().unwrap_or_else(|| error.to_string());
     let code = reason.split(' ').next().unwrap_or_default();
     match error.kind() {
-        _ if is_read_only(&error) => StoreFault::Unavailable(format!("the server is a replica: {reason}")),
+        _ if is_read_only_error(&error) => {
+            StoreFault::Unavailable(format!("the server is a replica: {reason}"))
+        }
         _ if ["LOADING", "MASTERDOWN", "CLUSTERDOWN", "TRYAGAIN", "MOVED", "ASK", "BUSY"].contains(&code) => {
             StoreFault::Unavailable(reason)
         }
-        _ if code == "NOAUTH" => {
-            StoreFault::Unusable("the server requires a login: specify the login in `secret`".to_owned())
-        }
-        _ if ["OOM", "MISCONF", "NOREPLICAS", "DENIED"].contains(&code) => StoreFault::Unusable(reason),
+        _ if code == "NOAUTH" => StoreFault::ServerUnusable(
+            "the server requires a login: specify the login in `secret`".to_owned(),
+        ),
+        _ if ["OOM", "MISCONF", "NOREPLICAS", "DENIED"].contains(&code) => StoreFault::ServerUnusable(reason),
         ErrorKind::Server(ServerErrorKind::ExecAbort) => StoreFault::Rejected(reason),
         ErrorKind::Server(_) | ErrorKind::Extension | ErrorKind::UnexpectedReturnType => {
             StoreFault::Rejected(reason)
         }
-        ErrorKind::Client => StoreFault::Aborted(error.detail().map_or(reason, str::to_owned)),
+        ErrorKind::Client => StoreFault::ClosedByClient(error.detail().map_or(reason, str::to_owned)),
         ErrorKind::Io if reason == NOT_SENT_MESSAGE => StoreFault::Unavailable(reason),
         _ => StoreFault::Interrupted(format!("the connection was lost: {reason}")),
     }

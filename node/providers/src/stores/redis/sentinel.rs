@@ -6,16 +6,17 @@
 use super::node::ServerConnection;
 use crate::login::LoginCredentials;
 use crate::stores::link::StoreFault;
-use crate::stores::servers::{StoreServers, first_success};
+use crate::stores::servers::{StoreServers, race_staggered_attempts};
 use orbweave_model::Server;
 use redis::cmd;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Interval between queries for the current primary. After a planned failover the old primary accepts writes
-/// for ten seconds and then discards them, and only the sentinels report the change.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval at which a Redis sentinel is queried for the current primary. Polling is needed because only the
+/// sentinels report a planned failover: the old primary accepts writes for ten more seconds and then discards
+/// them.
+const PRIMARY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
@@ -45,17 +46,19 @@ impl Sentinel {
         };
         // Sentinels often have no password, although the servers have one.
         let found = match lookup(None).await {
-            Err(StoreFault::Unusable(_) | StoreFault::Rejected(_)) if login.is_some() => lookup(login).await,
+            Err(StoreFault::ServerUnusable(_) | StoreFault::Rejected(_)) if login.is_some() => {
+                lookup(login).await
+            }
             found => found,
         };
         let authority = server.authority();
         match found {
             Ok((sentinel, Some(primary))) => Ok((sentinel, primary)),
-            Ok((_, None)) => Err(StoreFault::Unusable(format!(
+            Ok((_, None)) => Err(StoreFault::ServerUnusable(format!(
                 "the sentinel {authority} does not monitor a primary named {name}"
             ))),
             Err(StoreFault::Rejected(reason)) => {
-                Err(StoreFault::Unusable(format!("{authority} is not a sentinel: {reason}")))
+                Err(StoreFault::ServerUnusable(format!("{authority} is not a sentinel: {reason}")))
             }
             Err(StoreFault::Interrupted(reason)) => Err(StoreFault::Unavailable(reason)),
             Err(fault) => Err(fault),
@@ -75,7 +78,7 @@ impl Sentinel {
         current: PrimaryAddress,
     ) {
         loop {
-            sleep(POLL_INTERVAL).await;
+            sleep(PRIMARY_POLL_INTERVAL).await;
             match timeout(RESPONSE_TIMEOUT, self.query_primary()).await {
                 Ok(Ok(Some(primary))) if primary != current => return,
                 Ok(Ok(Some(_))) => continue,
@@ -83,7 +86,12 @@ impl Sentinel {
             }
             let (servers, name, login) = (&*servers, &self.primary_name, login.as_ref());
             let connect = |server| async move { Self::connect(servers, &server, name, login).await };
-            match timeout(crate::limit::STORE_CONNECT, first_success(servers.all_servers(), connect)).await {
+            match timeout(
+                crate::limit::STORE_CONNECT,
+                race_staggered_attempts(servers.all_servers(), connect),
+            )
+            .await
+            {
                 Ok(Ok((sentinel, _))) => self = sentinel,
                 _ => sleep(RECONNECT_DELAY).await,
             }

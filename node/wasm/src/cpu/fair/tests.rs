@@ -21,7 +21,7 @@ fn busy_guest(stop: &Arc<AtomicBool>, slices: &Arc<AtomicU64>) -> Pin<Box<dyn Fu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_with_many_guests_gets_no_more_than_one_with_few() {
-    let pool = FairPool::start(1).unwrap();
+    let pool = FairThreadPool::start(1).unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let (many, few) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let (share_of_many, share_of_few) = (Arc::default(), Arc::default());
@@ -46,7 +46,7 @@ async fn cancelled_guest_is_dropped() {
             self.0.store(true, SeqCst);
         }
     }
-    let pool = FairPool::start(1).unwrap();
+    let pool = FairThreadPool::start(1).unwrap();
     for computing in [false, true] {
         let gone = Arc::new(AtomicBool::new(false));
         let witness = Dropped(Arc::clone(&gone));
@@ -72,7 +72,7 @@ async fn cancelled_guest_is_dropped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guest_that_waits_is_woken() {
-    let pool = FairPool::start(2).unwrap();
+    let pool = FairThreadPool::start(2).unwrap();
     let handle = pool.spawn(
         &Arc::default(),
         Box::pin(async {

@@ -48,7 +48,7 @@ impl IncomingObject {
             description: self.description,
             chunks: self.object.chunks,
             deadline: self.deadline,
-            buffered: None,
+            unread_chunk: None,
             is_finished: false,
         }
     }
@@ -60,7 +60,7 @@ pub(super) struct ObjectReader {
     chunks: Chunks,
     deadline: Instant,
     /// A chunk or error that was received but not yet read by the guest.
-    buffered: Option<Result<Bytes, String>>,
+    unread_chunk: Option<Result<Bytes, String>>,
     is_finished: bool,
 }
 
@@ -84,8 +84,8 @@ impl ObjectReader {
 #[wasmtime_wasi::async_trait]
 impl Pollable for ObjectReader {
     async fn ready(&mut self) {
-        if self.buffered.is_none() {
-            self.buffered = self.next_chunk().await;
+        if self.unread_chunk.is_none() {
+            self.unread_chunk = self.next_chunk().await;
         }
     }
 }
@@ -95,10 +95,10 @@ impl InputStream for ObjectReader {
     fn read(&mut self, size: usize) -> StreamResult<Bytes> {
         // A guest may read without polling for readiness first.
         let _ = self.ready().now_or_never();
-        match self.buffered.take() {
+        match self.unread_chunk.take() {
             Some(Ok(mut chunk)) => {
                 let part = chunk.split_to(size.min(chunk.len()));
-                self.buffered = (!chunk.is_empty()).then_some(Ok(chunk));
+                self.unread_chunk = (!chunk.is_empty()).then_some(Ok(chunk));
                 Ok(part)
             }
             Some(Err(reason)) => Err(StreamError::LastOperationFailed(wasmtime::Error::msg(reason))),

@@ -20,7 +20,7 @@ use wasmtime_wasi::runtime::{AbortOnDropJoinHandle, spawn};
 /// A value that a guest writes (`outgoing-value`).
 pub struct OutgoingValue {
     pipe: Arc<UploadPipe>,
-    has_writer: bool,
+    is_writer_taken: bool,
     upload: Option<Upload>,
 }
 
@@ -32,17 +32,17 @@ struct Upload {
 impl OutgoingValue {
     pub(super) fn new(uploads: &Arc<UploadBudget>) -> Self {
         let pipe = UploadPipe {
-            uploads: Arc::clone(uploads),
+            upload_budget: Arc::clone(uploads),
             state: Mutex::default(),
             readable: Notify::new(),
             writable: Notify::new(),
         };
-        Self { pipe: Arc::new(pipe), has_writer: false, upload: None }
+        Self { pipe: Arc::new(pipe), is_writer_taken: false, upload: None }
     }
 
     /// Returns the value's output stream, or `None` if it was already taken.
     pub(super) fn take_writer(&mut self) -> Option<ObjectWriter> {
-        let is_first = !std::mem::replace(&mut self.has_writer, true);
+        let is_first = !std::mem::replace(&mut self.is_writer_taken, true);
         is_first.then(|| ObjectWriter(Arc::clone(&self.pipe)))
     }
 
@@ -58,14 +58,14 @@ impl OutgoingValue {
                 "this value was already written to an object: create a new value for each object".to_owned()
             );
         }
-        let permit = Arc::clone(&self.pipe.uploads.permits).try_acquire_owned();
+        let permit = Arc::clone(&self.pipe.upload_budget.concurrent_upload_permits).try_acquire_owned();
         let permit = permit.map_err(|_| {
             format!(
                 "{} objects are already being written, which is the limit: finish one of them first",
                 limit::UPLOADS_AT_ONCE_MAX
             )
         })?;
-        self.pipe.lock_state().has_consumer = true;
+        self.pipe.lock_state().has_upload_started = true;
         self.pipe.writable.notify_one();
         let (container, pipe) = (Arc::clone(container), Arc::clone(&self.pipe));
         let result = spawn(async move {
@@ -95,7 +95,7 @@ impl OutgoingValue {
                 "this value was not passed to a container: call `write-data` before `finish`".to_owned()
             );
         };
-        self.pipe.lock_state().is_complete = true;
+        self.pipe.lock_state().is_value_complete = true;
         self.pipe.readable.notify_one();
         timeout(time_limit, upload.task).await.unwrap_or_else(|_| Err(TIMED_OUT_MESSAGE.to_owned()))
     }
@@ -103,7 +103,7 @@ impl OutgoingValue {
 
 /// Buffer between the guest that writes a value and the container that reads it.
 struct UploadPipe {
-    uploads: Arc<UploadBudget>,
+    upload_budget: Arc<UploadBudget>,
     state: Mutex<PipeState>,
     readable: Notify,
     writable: Notify,
@@ -113,8 +113,8 @@ struct UploadPipe {
 struct PipeState {
     /// Bytes that the guest has written and the container has not read yet.
     buffer: BytesMut,
-    has_consumer: bool,
-    is_complete: bool,
+    has_upload_started: bool,
+    is_value_complete: bool,
     /// The reason why the container stopped reading.
     close_reason: Option<String>,
 }
@@ -130,10 +130,10 @@ impl UploadPipe {
             loop {
                 let (chunk, is_complete) = {
                     let mut state = pipe.lock_state();
-                    (std::mem::take(&mut state.buffer).freeze(), state.is_complete)
+                    (std::mem::take(&mut state.buffer).freeze(), state.is_value_complete)
                 };
                 if !chunk.is_empty() {
-                    pipe.uploads.buffered_bytes.fetch_sub(chunk.len(), Relaxed);
+                    pipe.upload_budget.buffered_bytes.fetch_sub(chunk.len(), Relaxed);
                     pipe.writable.notify_one();
                     return Some((Ok(chunk), pipe));
                 }
@@ -154,10 +154,10 @@ impl UploadPipe {
         if let Some(reason) = &state.close_reason {
             return failed(reason.clone());
         }
-        if state.has_consumer {
+        if state.has_upload_started {
             return Ok(limit::WRITTEN_AT_ONCE_MAX.saturating_sub(state.buffer.len()));
         }
-        let waiting = self.uploads.buffered_bytes.load(Relaxed);
+        let waiting = self.upload_budget.buffered_bytes.load(Relaxed);
         match limit::EARLY_OBJECT_BYTES_MAX.saturating_sub(waiting) {
             0 => failed(format!(
                 "more than {} MiB were written before the value was passed to a container: call \
@@ -172,7 +172,7 @@ impl UploadPipe {
 impl Drop for UploadPipe {
     fn drop(&mut self) {
         let bytes = self.lock_state().buffer.len();
-        self.uploads.buffered_bytes.fetch_sub(bytes, Relaxed);
+        self.upload_budget.buffered_bytes.fetch_sub(bytes, Relaxed);
     }
 }
 
@@ -194,7 +194,7 @@ impl OutputStream for ObjectWriter {
         if bytes.len() > self.0.write_capacity()? {
             return Err(StreamError::trap("the write exceeds the size permitted by `check-write`"));
         }
-        self.0.uploads.buffered_bytes.fetch_add(bytes.len(), Relaxed);
+        self.0.upload_budget.buffered_bytes.fetch_add(bytes.len(), Relaxed);
         self.0.lock_state().buffer.extend_from_slice(&bytes);
         self.0.readable.notify_one();
         Ok(())

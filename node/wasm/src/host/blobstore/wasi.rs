@@ -117,16 +117,16 @@ impl InstanceState {
         Ok(OpenContainer { name: name.clone(), container: Arc::clone(container) })
     }
 
-    /// Returns the deadline for an object stream that starts at this moment. It is based on the deadline of
-    /// the whole call, because the stream may continue after the response headers were sent.
-    fn stream_deadline(&self) -> Instant {
-        Instant::now() + self.remaining_total_time() * 3 / 4
+    /// Returns the deadline for reading or writing an object stream. It is based on the deadline of the whole
+    /// call, because the stream may continue after the response headers were sent.
+    fn object_stream_deadline(&self) -> Instant {
+        Instant::now() + self.time_until_call_deadline() * 3 / 4
     }
 
     async fn copy_object_data(&mut self, from: &types::ObjectId, to: &types::ObjectId) -> GuestResult<()> {
         let (source, target) = (self.find_container(&from.container)?, self.find_container(&to.container)?);
         validate_object_name(&to.object)?;
-        let (open_timeout, deadline) = (outbound_timeout(self), self.stream_deadline());
+        let (open_timeout, deadline) = (outbound_timeout(self), self.object_stream_deadline());
         let object = source.get_object(open_timeout, &from.object, 0..u64::MAX).await?;
         let remaining = deadline.saturating_duration_since(Instant::now());
         target.run_with_timeout(remaining, target.container.put(to.object.clone(), object.chunks)).await
@@ -197,7 +197,7 @@ impl container::HostContainer for InstanceState {
         start: u64,
         end: u64,
     ) -> HostResult<Resource<IncomingObject>> {
-        let (open, deadline) = (self.resolve_container_resource(&container)?, self.stream_deadline());
+        let (open, deadline) = (self.resolve_container_resource(&container)?, self.object_stream_deadline());
         // The end is inclusive.
         let object = open.get_object(outbound_timeout(self), &name, start..end.saturating_add(1)).await;
         let description = format!("the object {name:?} of the container {}", open.name);
@@ -215,7 +215,7 @@ impl container::HostContainer for InstanceState {
         name: String,
         data: Resource<OutgoingValue>,
     ) -> HostResult<()> {
-        let (open, deadline) = (self.resolve_container_resource(&container)?, self.stream_deadline());
+        let (open, deadline) = (self.resolve_container_resource(&container)?, self.object_stream_deadline());
         let value = self.resource_table().get_mut(&data)?;
         Ok(validate_object_name(&name).and_then(|()| value.start_upload(&open.container, name, deadline)))
     }
@@ -224,7 +224,7 @@ impl container::HostContainer for InstanceState {
         &mut self,
         container: Resource<OpenContainer>,
     ) -> HostResult<Resource<ObjectListing>> {
-        let (open, deadline) = (self.resolve_container_resource(&container)?, self.stream_deadline());
+        let (open, deadline) = (self.resolve_container_resource(&container)?, self.object_stream_deadline());
         let description = format!("the container {}", open.name);
         Ok(Ok(self.resource_table().push(ObjectListing {
             description,

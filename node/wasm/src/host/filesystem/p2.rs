@@ -1,6 +1,6 @@
 //! Wraps the `wasi:filesystem@0.2` functions that need resource limits.
 
-use super::reserve_entries;
+use super::reserve_dir_entries;
 use super::writer::{FileOutputStream, WriteTarget};
 use crate::instance::state::InstanceState;
 use crate::limit;
@@ -13,8 +13,8 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{
 };
 use wasmtime_wasi::p2::{DynOutputStream, FsResult};
 
-/// Name of the `wasi:filesystem/types` interface whose functions are overridden. Its version must match the
-/// one under which wasmtime-wasi links them, or the tests of the file limits fail.
+/// Name and version of the `wasi:filesystem/types` interface whose functions are overridden. The version must
+/// match the one that wasmtime-wasi links; the file limit tests fail otherwise.
 const TYPES_INTERFACE: &str = "wasi:filesystem/types@0.2.12";
 const PREOPENS_INTERFACE: &str = "wasi:filesystem/preopens@0.2.12";
 
@@ -30,15 +30,15 @@ fn to_guest_result<T>(state: &mut InstanceState, result: FsResult<T>) -> Result<
     }
 }
 
-/// Links a function that may create `$names` directory entries. The wrapper reserves capacity for them, then
-/// calls the original function.
-macro_rules! link_with_entry_limit {
+/// Adds a file system function that may create `$names` directory entries to the linker. The generated
+/// wrapper reserves capacity for the entries, then calls the original function.
+macro_rules! link_with_dir_entry_limit {
     ($linker:ident, $name:literal, $names:literal, $method:ident($($arg:ident: $type:ty),*)) => {
         $linker.func_wrap_async($name, |mut store: StoreCtx<'_>, (fd, $($arg),*): (Fd, $($type),*)| {
             Box::new(async move {
                 let state = store.data_mut();
                 let scratch = state.scratch_for_descriptor(&fd)?;
-                let _turn = match reserve_entries(scratch, $names).await {
+                let _turn = match reserve_dir_entries(scratch, $names).await {
                     Ok(turn) => turn,
                     Err(error) => return Ok((Err(error.into()),)),
                 };
@@ -55,22 +55,22 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
         Box::new(async move { Ok((store.data_mut().preopened_dirs().await?,)) })
     })?;
     let mut types = linker.instance(TYPES_INTERFACE)?;
-    link_with_entry_limit!(types, "[method]descriptor.create-directory-at", 1, create_directory_at(path: String));
-    link_with_entry_limit!(types, "[method]descriptor.symlink-at", 1, symlink_at(to: String, path: String));
-    link_with_entry_limit!(
+    link_with_dir_entry_limit!(types, "[method]descriptor.create-directory-at", 1, create_directory_at(path: String));
+    link_with_dir_entry_limit!(types, "[method]descriptor.symlink-at", 1, symlink_at(to: String, path: String));
+    link_with_dir_entry_limit!(
         types,
         "[method]descriptor.link-at",
         1,
         link_at(flags: PathFlags, path: String, folder: Fd, new: String)
     );
-    link_with_entry_limit!(types, "[method]descriptor.rename-at", 0, rename_at(path: String, folder: Fd, new: String));
+    link_with_dir_entry_limit!(types, "[method]descriptor.rename-at", 0, rename_at(path: String, folder: Fd, new: String));
     types.func_wrap_async("[method]descriptor.open-at", |mut store: StoreCtx<'_>, arguments| {
         let (fd, follow, path, open, flags): (Fd, PathFlags, String, OpenFlags, DescriptorFlags) = arguments;
         Box::new(async move {
             let state = store.data_mut();
             let (scratch, names) =
                 (state.scratch_for_descriptor(&fd)?, open.contains(OpenFlags::CREATE).into());
-            let _permit = match reserve_entries(scratch, names).await {
+            let _permit = match reserve_dir_entries(scratch, names).await {
                 Ok(turn) => turn,
                 Err(error) => return Ok((Err(error.into()),)),
             };

@@ -1,6 +1,6 @@
 //! Wraps the `wasi:filesystem@0.3` functions that need resource limits.
 
-use super::reserve_entries;
+use super::reserve_dir_entries;
 use super::writer::{FileStreamConsumer, WriteTarget};
 use crate::instance::state::InstanceState;
 use rustix::fs::{Dir, FileType};
@@ -41,14 +41,14 @@ fn to_guest_result<T>(
     }
 }
 
-/// Links a function that may create `$names` directory entries. The wrapper reserves capacity for them, then
-/// calls the original function.
-macro_rules! link_with_entry_limit {
+/// Adds a file system function that may create `$names` directory entries to the linker. The generated
+/// wrapper reserves capacity for the entries, then calls the original function.
+macro_rules! link_with_dir_entry_limit {
     ($linker:ident, $name:literal, $names:literal, $method:ident($($arg:ident: $type:ty),*)) => {
         $linker.func_wrap_concurrent($name, |store: &Accessor<InstanceState>, (fd, $($arg),*): (Fd, $($type),*)| {
             Box::pin(async move {
                 let scratch = store.with(|mut store| store.get().scratch_for_descriptor(&fd))?;
-                let _turn = match reserve_entries(scratch, $names).await {
+                let _turn = match reserve_dir_entries(scratch, $names).await {
                     Ok(turn) => turn,
                     Err(error) => return Ok((Err(error.into()),)),
                 };
@@ -66,15 +66,15 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
         Box::new(async move { Ok((store.data_mut().preopened_dirs().await?,)) })
     })?;
     let mut types = linker.instance(TYPES_INTERFACE)?;
-    link_with_entry_limit!(types, "[method]descriptor.create-directory-at", 1, create_directory_at(path: String));
-    link_with_entry_limit!(types, "[method]descriptor.symlink-at", 1, symlink_at(to: String, path: String));
-    link_with_entry_limit!(
+    link_with_dir_entry_limit!(types, "[method]descriptor.create-directory-at", 1, create_directory_at(path: String));
+    link_with_dir_entry_limit!(types, "[method]descriptor.symlink-at", 1, symlink_at(to: String, path: String));
+    link_with_dir_entry_limit!(
         types,
         "[method]descriptor.link-at",
         1,
         link_at(flags: PathFlags, path: String, folder: Fd, new: String)
     );
-    link_with_entry_limit!(types, "[method]descriptor.rename-at", 0, rename_at(path: String, folder: Fd, new: String));
+    link_with_dir_entry_limit!(types, "[method]descriptor.rename-at", 0, rename_at(path: String, folder: Fd, new: String));
     types.func_wrap_concurrent(
         "[method]descriptor.open-at",
         |store: &Accessor<InstanceState>, arguments| {
@@ -82,10 +82,11 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
                 arguments;
             Box::pin(async move {
                 let scratch = store.with(|mut store| store.get().scratch_for_descriptor(&fd))?;
-                let _permit = match reserve_entries(scratch, open.contains(OpenFlags::CREATE).into()).await {
-                    Ok(turn) => turn,
-                    Err(error) => return Ok((Err(error.into()),)),
-                };
+                let _permit =
+                    match reserve_dir_entries(scratch, open.contains(OpenFlags::CREATE).into()).await {
+                        Ok(turn) => turn,
+                        Err(error) => return Ok((Err(error.into()),)),
+                    };
                 let files = store.with_getter::<WasiFilesystem>(InstanceState::filesystem);
                 match WasiFilesystem::open_at(&files, fd, follow, path, open, flags).await {
                     Ok(opened) => {

@@ -14,38 +14,44 @@ mod generated {
         imports: { default: async | trappable },
         with: {
             "wasi:keyvalue/store.bucket": crate::host::keyvalue::Bucket,
-            "wasi:keyvalue/atomics.cas": crate::host::keyvalue::draft2::PendingSwap,
+            "wasi:keyvalue/atomics.cas": crate::host::keyvalue::draft2::PendingCompareAndSwap,
         },
         trappable_error_type: { "wasi:keyvalue/store.error" => crate::host::keyvalue::Error },
     });
 }
 
 /// A pending compare-and-swap operation: a key and the value that it is expected to have.
-pub struct PendingSwap {
+pub struct PendingCompareAndSwap {
     store: std::sync::Arc<dyn crate::providers::keyvalue::Store>,
     key: String,
     expected: Option<Vec<u8>>,
 }
 
-impl PendingSwap {
+impl PendingCompareAndSwap {
     fn size_bytes(&self) -> usize {
         self.key.len() + self.expected.as_ref().map_or(0, Vec::len)
     }
 }
 
 impl InstanceState {
-    fn insert_swap(&mut self, swap: PendingSwap) -> std::result::Result<Resource<PendingSwap>, String> {
+    fn register_compare_and_swap(
+        &mut self,
+        swap: PendingCompareAndSwap,
+    ) -> std::result::Result<Resource<PendingCompareAndSwap>, String> {
         let bytes = swap.size_bytes();
-        self.pending_swap_bytes().reserve(bytes)?;
+        self.compare_and_swap_memory().reserve(bytes)?;
         self.resource_table().push(swap).map_err(|e| {
-            self.pending_swap_bytes().release(bytes);
+            self.compare_and_swap_memory().release(bytes);
             e.to_string()
         })
     }
 
-    fn remove_swap(&mut self, cas: Resource<PendingSwap>) -> Result<PendingSwap> {
+    fn take_compare_and_swap(
+        &mut self,
+        cas: Resource<PendingCompareAndSwap>,
+    ) -> Result<PendingCompareAndSwap> {
         let swap = self.resource_table().delete(cas)?;
-        self.pending_swap_bytes().release(swap.size_bytes());
+        self.compare_and_swap_memory().release(swap.size_bytes());
         Ok(swap)
     }
 }
@@ -78,7 +84,8 @@ pub(crate) fn imports_spin_get_many(component: &Component, engine: &Engine) -> b
     matches!(element(), Some(Type::Tuple(_)))
 }
 
-/// Replaces `get-many` with Spin's variant.
+/// Replaces the standard `wasi:keyvalue` `get-many` function in `linker` with the variant that the Spin
+/// framework uses.
 pub(crate) fn link_spin_get_many(linker: &mut Linker<InstanceState>) -> Result<()> {
     linker.allow_shadowing(true);
     // Reopening a linker instance clears it, so all of its functions must be defined again.
@@ -88,7 +95,7 @@ pub(crate) fn link_spin_get_many(linker: &mut Linker<InstanceState>) -> Result<(
         GET_MANY_FUNCTION,
         |mut store: Context<'_>, (bucket, keys): (Resource<Bucket>, Vec<String>)| {
             Box::new(async move {
-                let pairs = store.data_mut().read_keys_with_values(&bucket, keys).await;
+                let pairs = store.data_mut().read_keys_with_optional_values(&bucket, keys).await;
                 Ok((pairs.map_err(store::Error::from),))
             })
         },
@@ -166,11 +173,11 @@ impl atomics::Host for InstanceState {
 
     async fn swap(
         &mut self,
-        cas: Resource<PendingSwap>,
+        cas: Resource<PendingCompareAndSwap>,
         value: Vec<u8>,
     ) -> Result<std::result::Result<(), atomics::CasError>> {
         let timeout = crate::instance::state::outbound_timeout(self);
-        let PendingSwap { store, key, expected } = self.remove_swap(cas)?;
+        let PendingCompareAndSwap { store, key, expected } = self.take_compare_and_swap(cas)?;
         let failed = |message: String| Ok(Err(atomics::CasError::StoreError(store::Error::Other(message))));
         match store.swap(key.clone(), expected, value, timeout).await {
             Ok(true) => return Ok(Ok(())),
@@ -180,7 +187,7 @@ impl atomics::Host for InstanceState {
         match store.get(vec![key.clone()], timeout).await {
             Ok(mut current) => {
                 let expected = current.pop().flatten();
-                match self.insert_swap(PendingSwap { store, key, expected }) {
+                match self.register_compare_and_swap(PendingCompareAndSwap { store, key, expected }) {
                     Ok(next) => Ok(Err(atomics::CasError::CasFailed(next))),
                     Err(message) => failed(message),
                 }
@@ -191,19 +198,23 @@ impl atomics::Host for InstanceState {
 }
 
 impl atomics::HostCas for InstanceState {
-    async fn new(&mut self, bucket: Resource<Bucket>, key: String) -> StoreResult<Resource<PendingSwap>> {
+    async fn new(
+        &mut self,
+        bucket: Resource<Bucket>,
+        key: String,
+    ) -> StoreResult<Resource<PendingCompareAndSwap>> {
         let expected = self.read_value(&bucket, key.clone()).await?;
         let (store, _) = self.store_and_timeout(&bucket)?;
-        Ok(self.insert_swap(PendingSwap { store, key, expected })?)
+        Ok(self.register_compare_and_swap(PendingCompareAndSwap { store, key, expected })?)
     }
 
-    async fn current(&mut self, cas: Resource<PendingSwap>) -> StoreResult<Option<Vec<u8>>> {
+    async fn current(&mut self, cas: Resource<PendingCompareAndSwap>) -> StoreResult<Option<Vec<u8>>> {
         let swap = self.resource_table().get(&cas).map_err(|e| Error::Other(e.to_string()))?;
         Ok(swap.expected.clone())
     }
 
-    async fn drop(&mut self, cas: Resource<PendingSwap>) -> Result<()> {
-        self.remove_swap(cas)?;
+    async fn drop(&mut self, cas: Resource<PendingCompareAndSwap>) -> Result<()> {
+        self.take_compare_and_swap(cas)?;
         Ok(())
     }
 }

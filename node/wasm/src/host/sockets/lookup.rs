@@ -63,8 +63,8 @@ async fn resolve_name(
     network.ok_or(LookupError::Denied)?.look_up(name, timeout).await
 }
 
-/// Converts a lookup result into a WASI 0.2 address stream that contains only the first address. wasmtime can
-/// create such a stream only from a single name, so that address is passed to it as an IP literal.
+/// Converts a DNS lookup result into a WASI 0.2 address stream. The stream contains only the first address:
+/// wasmtime builds such a stream from a single name, so the address is passed as an IP literal.
 fn to_address_stream(
     state: &mut InstanceState,
     network: Resource<network::Network>,

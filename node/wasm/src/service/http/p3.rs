@@ -6,7 +6,7 @@
 mod body;
 
 use super::{RequestBody, ResponseResult, content_length};
-use crate::instance::state::{GuestRefusal, InstanceState};
+use crate::instance::state::{GuestHttpErrorCode, InstanceState};
 use body::SharedBody;
 use http::uri::{Authority, Scheme};
 use http::{Request, header};
@@ -19,24 +19,25 @@ use wasmtime_wasi_http::p3::bindings::{Service, ServicePre};
 use wasmtime_wasi_http::{FieldMap, WasiHttpView, p3};
 
 /// Handles a request, and calls `respond` as soon as the response head is available.
-pub(super) async fn serve(
+pub(super) async fn serve_request(
     store: &mut Store<InstanceState>,
     service: &ServicePre<InstanceState>,
     request: Request<RequestBody>,
     respond: impl FnOnce(ResponseResult) + Send,
 ) -> wasmtime::Result<()> {
     let service = service.instantiate_async(&mut *store).await?;
-    store.run_concurrent(async |store| handle_exchange(store, &service, request, respond).await).await?
+    store.run_concurrent(async |store| call_request_handler(store, &service, request, respond).await).await?
 }
 
-async fn handle_exchange(
+async fn call_request_handler(
     store: &Accessor<InstanceState>,
     service: &Service,
     request: Request<RequestBody>,
     respond: impl FnOnce(ResponseResult),
 ) -> wasmtime::Result<()> {
     let (request, sent) = store.with(|mut store| to_guest_request(store.data_mut(), request));
-    let response = service.handle(store, request).await?.map_err(|code| GuestRefusal(format!("{code:?}")))?;
+    let response =
+        service.handle(store, request).await?.map_err(|code| GuestHttpErrorCode(format!("{code:?}")))?;
     let response = store.with(|mut store| response.into_http(store.as_context_mut(), sent))?;
     let (reader, read) = oneshot::channel();
     let remaining_bytes = content_length(response.headers());

@@ -23,11 +23,11 @@ use tempfile::TempDir;
 const PORT_SEARCH_RANGE: std::ops::Range<u16> = 12_000..31_000;
 const PORTS_PER_NODE: u16 = 4;
 /// Timeout for each step of starting the mesh, such as waiting for a node to see all members.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
+const MESH_STARTUP_STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Interval between two checks of an awaited condition.
-pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub const CONDITION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of log lines shown for a node that exited unexpectedly.
-const LOG_LINES_SHOWN: usize = 5;
+const CRASH_LOG_LINES_SHOWN: usize = 5;
 /// Maximum number of event lines queued for reading.
 const QUEUED_EVENT_LINES_MAX: usize = 65_536;
 
@@ -44,7 +44,7 @@ struct HostProcess {
 
 /// The processes of all hosts in a scenario.
 pub struct Fleet {
-    program: PathBuf,
+    orbweave_path: PathBuf,
     hosts: Vec<HostProcess>,
     event_line_sender: SyncSender<(usize, String)>,
     event_line_receiver: Receiver<(usize, String)>,
@@ -61,7 +61,7 @@ impl Fleet {
         let root = tempfile::Builder::new().prefix("simnet-").tempdir().map_err(|e| e.to_string())?;
         let (line_sender, line_receiver) = sync_channel(QUEUED_EVENT_LINES_MAX);
         let mut fleet = Self {
-            program,
+            orbweave_path: program,
             hosts: Vec::new(),
             event_line_sender: line_sender,
             event_line_receiver: line_receiver,
@@ -141,14 +141,14 @@ impl Fleet {
         self.root_dir.path().join("links.toml")
     }
 
-    fn base_command(&self, host: usize) -> Command {
-        orbweave_command(&self.program, &self.state_dir(host), self.root_dir.path())
+    fn command_for_host(&self, host: usize) -> Command {
+        orbweave_command(&self.orbweave_path, &self.state_dir(host), self.root_dir.path())
     }
 
     /// Runs a command on a host to completion and returns its standard output.
     pub fn run_command(&self, host: usize, args: &[&str]) -> Result<String, String> {
-        let output = self.base_command(host).args(args).stdin(Stdio::null()).output();
-        let output = output.map_err(|e| format!("cannot run {}: {e}", self.program.display()))?;
+        let output = self.command_for_host(host).args(args).stdin(Stdio::null()).output();
+        let output = output.map_err(|e| format!("cannot run {}: {e}", self.orbweave_path.display()))?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
@@ -166,13 +166,14 @@ impl Fleet {
         let log =
             File::options().create(true).append(true).open(self.root_dir.path().join(format!("{name}.log")));
         let log = log.map_err(|e| format!("cannot write the log of {name}: {e}"))?;
-        let mut command = self.base_command(host);
+        let mut command = self.command_for_host(host);
         command.args(args).args(flags).arg(format!("--port={port}")).arg("--links").arg(self.links_file());
         command.args(["--listen", "127.0.0.1", "--no-mdns"]);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        let child = command.spawn().map_err(|e| format!("cannot run {}: {e}", self.program.display()))?;
+        let child =
+            command.spawn().map_err(|e| format!("cannot run {}: {e}", self.orbweave_path.display()))?;
         let is_up = Arc::new(AtomicBool::new(true));
-        let follower = self.base_command(host);
+        let follower = self.command_for_host(host);
         let (lines, follower_is_up) = (self.event_line_sender.clone(), is_up.clone());
         let follow = move || follow_events(follower, host, &lines, &follower_is_up);
         thread::Builder::new()
@@ -254,13 +255,13 @@ impl Fleet {
             if let Some(ended) = self.describe_unexpected_exit() {
                 return Err(ended);
             }
-            if wall_clock::seconds_since(start) > STARTUP_TIMEOUT.as_secs_f64() {
+            if wall_clock::seconds_since(start) > MESH_STARTUP_STEP_TIMEOUT.as_secs_f64() {
                 return Err(format!(
                     "timed out waiting for {description} after {} s",
-                    STARTUP_TIMEOUT.as_secs()
+                    MESH_STARTUP_STEP_TIMEOUT.as_secs()
                 ));
             }
-            wall_clock::sleep(POLL_INTERVAL);
+            wall_clock::sleep(CONDITION_POLL_INTERVAL);
         }
         Ok(())
     }
@@ -272,7 +273,7 @@ impl Fleet {
         let name = &self.hosts[index].name;
         let log = fs::read_to_string(self.root_dir.path().join(format!("{name}.log"))).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
-        let last = &lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..];
+        let last = &lines[lines.len().saturating_sub(CRASH_LOG_LINES_SHOWN)..];
         Some(format!("{name} exited unexpectedly:\n{}", last.join("\n")))
     }
 }
@@ -321,7 +322,7 @@ fn follow_events(
         if received_any {
             return;
         }
-        wall_clock::sleep(POLL_INTERVAL);
+        wall_clock::sleep(CONDITION_POLL_INTERVAL);
     }
 }
 

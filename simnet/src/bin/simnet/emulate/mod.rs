@@ -3,7 +3,7 @@
 mod fleet;
 
 use crate::{read, wall_clock};
-use fleet::{Fleet, POLL_INTERVAL};
+use fleet::{CONDITION_POLL_INTERVAL, Fleet};
 use orbweave_simnet::Run;
 use orbweave_simnet::dice::Dice;
 use orbweave_simnet::emulate::{Component, Script, Step, Times, TimesOfRun, manifest};
@@ -22,9 +22,9 @@ const KILL_RNG_STREAM: u64 = 21;
 /// Number of simulated runs whose timings are combined for the comparison with real processes. Several seeds
 /// are needed because a single run has few node failures.
 const SIMULATED_RUN_COUNT: u64 = 20;
-/// Extra time allowed for a scenario's timed expectation to hold, because on real processes each `orbweave`
-/// command also takes time to run.
-const EXPECT_GRACE_PERIOD: Duration = Duration::from_secs(2);
+/// Extra time allowed for a scenario's timed expectation to hold. It is needed because, with real processes,
+/// each `orbweave` command takes time to run.
+const EXPECTATION_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 #[derive(clap::Args)]
 pub struct EmulateArguments {
@@ -88,7 +88,7 @@ pub fn run(arguments: &EmulateArguments) -> Result<bool, String> {
         .left_out
         .iter()
         .for_each(|name| print_progress(&format!("skipped, not supported on real processes: {name}")));
-    let program = arguments.program.clone().unwrap_or_else(default_program);
+    let program = arguments.program.clone().unwrap_or_else(default_orbweave_path);
     let fleet = Fleet::start(program, &schedule, &script.links, seed)?;
     print_progress(&format!(
         "{} nodes are running and see one another after {:.1} s",
@@ -96,7 +96,7 @@ pub fn run(arguments: &EmulateArguments) -> Result<bool, String> {
         wall_clock::seconds_since(start)
     ));
     let mut emulation = Emulation {
-        fleet,
+        node_processes: fleet,
         start_unix_ms: wall_clock::unix_time_ms(),
         violations: Vec::new(),
         pending_restarts: VecDeque::new(),
@@ -126,7 +126,7 @@ pub fn run(arguments: &EmulateArguments) -> Result<bool, String> {
 
 /// Returns the path of the `orbweave` program next to this executable, or else its bare name for lookup on
 /// the `PATH`.
-fn default_program() -> PathBuf {
+fn default_orbweave_path() -> PathBuf {
     let here = std::env::current_exe().ok().map(|path| path.with_file_name("orbweave"));
     here.filter(|path| path.is_file()).unwrap_or_else(|| "orbweave".into())
 }
@@ -144,7 +144,7 @@ fn simulate_timings(schedule: &Schedule, seed: u64) -> Times {
 
 /// The state of an emulation in progress.
 struct Emulation {
-    fleet: Fleet,
+    node_processes: Fleet,
     start_unix_ms: u64,
     violations: Vec<String>,
     /// Scheduled restarts, as pairs of the time in milliseconds since the start and the host index.
@@ -159,8 +159,8 @@ impl Emulation {
     /// Returns the timings measured so far. Node events are first sorted by time, because they are stored in
     /// the order in which they were read.
     fn measured_timings(&mut self) -> Times {
-        self.fleet.collect_events();
-        let mut events: Vec<_> = self.fleet.events.iter().collect();
+        self.node_processes.collect_events();
+        let mut events: Vec<_> = self.node_processes.events.iter().collect();
         events.sort_by_key(|(at_ms, ..)| *at_ms);
         let mut times = Times::default();
         events.into_iter().for_each(|(at_ms, host, events)| times.hear(*at_ms, *host, events.clone()));
@@ -173,9 +173,9 @@ impl Emulation {
         loop {
             let next = self.pending_restarts.front().map_or(at_ms, |(when, _)| at_ms.min(*when));
             wall_clock::sleep(Duration::from_millis(next.saturating_sub(self.elapsed_ms())));
-            self.fleet.collect_events();
+            self.node_processes.collect_events();
             match self.pending_restarts.pop_front_if(|(when, _)| *when <= at_ms) {
-                Some((_, host)) => self.fleet.restart(host)?,
+                Some((_, host)) => self.node_processes.restart(host)?,
                 None => return Ok(()),
             }
         }
@@ -192,28 +192,28 @@ impl Emulation {
         for (at_ms, step) in &script.steps {
             self.wait_until(*at_ms)?;
             match step {
-                Step::Kill(host) => self.fleet.kill(*host),
-                Step::Start(host) => self.fleet.restart(*host)?,
-                Step::Leave(host) => self.fleet.stop_gracefully(*host)?,
-                Step::Freeze(host) => self.fleet.set_frozen(*host, true),
-                Step::Thaw(host) => self.fleet.set_frozen(*host, false),
+                Step::Kill(host) => self.node_processes.kill(*host),
+                Step::Start(host) => self.node_processes.restart(*host)?,
+                Step::Leave(host) => self.node_processes.stop_gracefully(*host)?,
+                Step::Freeze(host) => self.node_processes.set_frozen(*host, true),
+                Step::Thaw(host) => self.node_processes.set_frozen(*host, false),
                 Step::KillSomebody(restart_after_ms) => {
                     let holders: Vec<usize> = self.measured_timings().holders().into_iter().collect();
                     if let Some(victim) = victims.pick(&holders) {
-                        self.fleet.kill(*victim);
+                        self.node_processes.kill(*victim);
                         self.pending_restarts.push_back((at_ms + restart_after_ms, *victim));
                     }
                 }
-                Step::Links(links) => self.fleet.apply_links(links)?,
+                Step::Links(links) => self.node_processes.apply_links(links)?,
                 Step::Deploy(host, deploy) => self.deploy(*host, deploy)?,
                 Step::Command(host, args) => {
                     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-                    if let Some(host) = self.fleet.next_running_host(*host) {
-                        self.fleet.run_command(host, &args)?;
+                    if let Some(host) = self.node_processes.next_running_host(*host) {
+                        self.node_processes.run_command(host, &args)?;
                     }
                 }
                 Step::Expect(expectation) => {
-                    self.check_expectation(expectation, EXPECT_GRACE_PERIOD, skipped)
+                    self.check_expectation(expectation, EXPECTATION_GRACE_PERIOD, skipped)
                 }
             }
         }
@@ -221,17 +221,17 @@ impl Emulation {
     }
 
     fn deploy(&mut self, host: usize, deploy: &Deploy) -> Result<(), String> {
-        let (Some(host), Some(text)) = (self.fleet.next_running_host(host), manifest(deploy)) else {
+        let (Some(host), Some(text)) = (self.node_processes.next_running_host(host), manifest(deploy)) else {
             return Ok(());
         };
         let file = |extension: &str| format!("{}.{extension}", deploy.workload);
-        let root = self.fleet.root_dir().to_owned();
+        let root = self.node_processes.root_dir().to_owned();
         let write = |name: String, bytes: &[u8]| {
             fs::write(root.join(&name), bytes).map_err(|e| format!("cannot write {name}: {e}"))
         };
         write(file("wasm"), &Component::of(deploy).0)?;
         write(file("yaml"), text.as_bytes())?;
-        self.fleet.run_command(host, &["deploy", "-f", &file("yaml")]).map(drop)
+        self.node_processes.run_command(host, &["deploy", "-f", &file("yaml")]).map(drop)
     }
 
     /// Clears all faults, and checks that the final expectations are met within `limit`.
@@ -241,9 +241,9 @@ impl Emulation {
         limit: Duration,
         skipped: &mut Vec<String>,
     ) -> Result<(), String> {
-        self.fleet.apply_links(&script.links)?;
-        for host in self.fleet.stopped_hosts() {
-            self.fleet.restart(host)?;
+        self.node_processes.apply_links(&script.links)?;
+        for host in self.node_processes.stopped_hosts() {
+            self.node_processes.restart(host)?;
         }
         let start = wall_clock::now();
         for expectation in &script.at_end {
@@ -262,7 +262,7 @@ impl Emulation {
                 Some(Err(reason)) if wall_clock::seconds_since(start) >= timeout.as_secs_f64() => {
                     return self.violations.push(format!("{at_ms} ms: {reason}"));
                 }
-                Some(Err(_)) => wall_clock::sleep(POLL_INTERVAL),
+                Some(Err(_)) => wall_clock::sleep(CONDITION_POLL_INTERVAL),
             }
         }
     }

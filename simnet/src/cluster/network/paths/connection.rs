@@ -16,16 +16,16 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 const PROBE_PACKET_COUNT: usize = 2;
 const BACKOFF_DOUBLINGS_MAX: u32 = 16;
 
-/// The unit that a simulated QUIC connection transmits. It carries one message of the node with its length, a
-/// ping, or only an acknowledgement.
+/// A segment of a simulated QUIC connection. It carries one message from the node, a ping, or only an
+/// acknowledgement.
 #[derive(Debug, Clone)]
 pub(super) struct Segment {
     pub connection_id: u64,
     sequence_number: u64,
     /// The highest segment number that the sender has received.
-    largest_received: u64,
-    /// The next stream position that the sender of this segment expects. The sender has received all messages
-    /// before this position, and those in `out_of_order_positions`.
+    largest_received_number: u64,
+    /// The next stream position that this segment's sender expects to receive. It acknowledges all messages
+    /// before this position. Later messages are acknowledged in `out_of_order_positions`.
     next_expected_position: u64,
     out_of_order_positions: Vec<u64>,
     content: SegmentContent,
@@ -64,14 +64,14 @@ pub(super) struct Connection {
     /// The peer's address. Segments are sent to it and accepted only from it.
     pub remote_address: SocketAddr,
     rtt: Duration,
-    last_sent_number: u64,
+    last_sent_segment_number: u64,
     last_sent_at: Mono,
     /// Number and send time of the last segment that is still awaiting an acknowledgement.
-    in_flight: Option<(u64, Mono)>,
+    last_in_flight_segment: Option<(u64, Mono)>,
     backoff_doublings: u32,
     next_write_position: u64,
     unacknowledged_messages: BTreeMap<u64, UnacknowledgedMessage>,
-    largest_received: u64,
+    largest_received_number: u64,
     last_received_at: Mono,
     next_read_position: u64,
     out_of_order_packets: BTreeMap<u64, Packet>,
@@ -84,13 +84,13 @@ impl Connection {
             id,
             remote_address: remote,
             rtt,
-            last_sent_number: 0,
+            last_sent_segment_number: 0,
             last_sent_at: now,
-            in_flight: None,
+            last_in_flight_segment: None,
             backoff_doublings: 0,
             next_write_position: 0,
             unacknowledged_messages: BTreeMap::new(),
-            largest_received: 0,
+            largest_received_number: 0,
             last_received_at: now,
             next_read_position: 0,
             out_of_order_packets: BTreeMap::new(),
@@ -115,12 +115,13 @@ impl Connection {
 
     /// Processes a segment. Returns the messages for the node, and the segments to retransmit.
     pub fn receive(&mut self, now: Mono, segment: Segment) -> (Vec<Packet>, Vec<Segment>) {
-        (self.last_received_at, self.largest_received) =
-            (now, self.largest_received.max(segment.sequence_number));
-        if let Some((number, at)) = self.in_flight.take_if(|(number, _)| *number <= segment.largest_received)
+        (self.last_received_at, self.largest_received_number) =
+            (now, self.largest_received_number.max(segment.sequence_number));
+        if let Some((number, at)) =
+            self.last_in_flight_segment.take_if(|(number, _)| *number <= segment.largest_received_number)
         {
             self.backoff_doublings = 0;
-            if number == segment.largest_received {
+            if number == segment.largest_received_number {
                 self.rtt = (self.rtt * 7 + now.since(at).saturating_sub(ACK_DELAY)) / 8;
             }
         }
@@ -145,17 +146,17 @@ impl Connection {
         let lost = self
             .unacknowledged_messages
             .iter()
-            .filter(|(_, message)| message.segment_number < segment.largest_received);
+            .filter(|(_, message)| message.segment_number < segment.largest_received_number);
         let lost: Vec<u64> = lost.map(|(position, _)| *position).collect();
         (delivered, lost.into_iter().filter_map(|position| self.retransmit(now, position)).collect())
     }
 
     /// Sets the round-trip time and resets the backoff after a path change.
-    pub fn reset_path(&mut self, rtt: Duration) {
+    pub fn reset_after_path_change(&mut self, rtt: Duration) {
         (self.rtt, self.backoff_doublings) = (rtt, 0);
     }
 
-    pub fn is_idle(&self, now: Mono) -> bool {
+    pub fn has_idle_timeout_expired(&self, now: Mono) -> bool {
         now >= self.last_received_at + IDLE_TIMEOUT
     }
 
@@ -184,27 +185,28 @@ impl Connection {
     fn probe_deadline(&self) -> Option<Mono> {
         let timeout = self.rtt * 3 / 2 + ACK_DELAY + Duration::from_millis(1);
         let timeouts = Backoff { initial: timeout, max: Duration::MAX };
-        self.in_flight.map(|(_, at)| at + timeouts.delay_after_failures(self.backoff_doublings))
+        self.last_in_flight_segment.map(|(_, at)| at + timeouts.delay_after_failures(self.backoff_doublings))
     }
 
     fn retransmit(&mut self, now: Mono, position: u64) -> Option<Segment> {
         let message = self.unacknowledged_messages.get_mut(&position)?;
-        message.segment_number = self.last_sent_number + 1;
+        message.segment_number = self.last_sent_segment_number + 1;
         let content = SegmentContent::Stream(message.size_bytes, position, message.packet.clone());
         Some(self.build_segment(now, content))
     }
 
     fn build_segment(&mut self, now: Mono, content: SegmentContent) -> Segment {
-        (self.last_sent_number, self.last_sent_at, self.ack_due_at) = (self.last_sent_number + 1, now, None);
+        (self.last_sent_segment_number, self.last_sent_at, self.ack_due_at) =
+            (self.last_sent_segment_number + 1, now, None);
         if !matches!(content, SegmentContent::Ack) {
-            self.in_flight = Some((self.last_sent_number, now));
+            self.last_in_flight_segment = Some((self.last_sent_segment_number, now));
         }
         let (connection, number, largest, expected) =
-            (self.id, self.last_sent_number, self.largest_received, self.next_read_position);
+            (self.id, self.last_sent_segment_number, self.largest_received_number, self.next_read_position);
         Segment {
             connection_id: connection,
             sequence_number: number,
-            largest_received: largest,
+            largest_received_number: largest,
             next_expected_position: expected,
             out_of_order_positions: self.out_of_order_packets.keys().copied().collect(),
             content,

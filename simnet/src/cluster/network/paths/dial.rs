@@ -5,7 +5,7 @@ use super::connection::Connection;
 use super::driver::QuicContent;
 use crate::cluster::Cluster;
 use orbweave_model::{Hash, Mono};
-use orbweave_paths::{LinkInfo, SessionInfo, is_placeholder, peer_address};
+use orbweave_paths::{FrameSessionInfo, LinkInfo, is_placeholder, peer_address};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ enum HandshakeStep {
 
 impl Cluster {
     /// Handles a node's request to dial a peer at `addresses`.
-    pub(crate) fn dial_over_paths(&mut self, i: usize, peer: usize, addresses: &[SocketAddr]) {
+    pub(crate) fn dial_with_path_selection(&mut self, i: usize, peer: usize, addresses: &[SocketAddr]) {
         self.set_known_addresses(i, peer, addresses.to_vec());
         self.begin_dial(i, peer);
     }
@@ -141,13 +141,13 @@ impl Cluster {
     /// own address as seen by the other side.
     fn complete_dial(&mut self, id: u64, ends: [(usize, SocketAddr); 2], rtt: Duration) {
         let [(client, _), (server, _)] = ends;
-        if !self.admit_each_other(client, server) {
+        if !self.check_mutual_admission(client, server) {
             self.endpoint_mut(client).map(|endpoint| endpoint.dials.remove(&server));
             return;
         }
         let Some(network) = &mut self.path_network else { return };
         for [(me, observed), (peer, home)] in [ends, [ends[1], ends[0]]] {
-            let session = network.is_path_selection_enabled.then(|| SessionInfo {
+            let session = network.is_path_selection_enabled.then(|| FrameSessionInfo {
                 secret: Hash::of(&id.to_be_bytes()).0,
                 is_relay: !network.non_relaying_hosts.contains(&peer),
                 is_in_other_zone: self.hosts[me].options.zone != self.hosts[peer].options.zone,
@@ -158,10 +158,10 @@ impl Cluster {
             let link = LinkInfo {
                 peer: host.id,
                 boot_id: host.life.into(),
-                home_address: home,
+                handshake_address: home,
                 rtt,
                 is_incoming: me == server,
-                session,
+                frame_session: session,
             };
             endpoint.path_selection.handle_link_up(self.time, link);
             let known = network.known_addresses[me].get(&peer).map(Vec::as_slice).unwrap_or_default();

@@ -21,8 +21,8 @@ const QUIC_HEADER_BYTES: usize = 30;
 pub(crate) struct UdpPacket {
     from: SocketAddr,
     to: SocketAddr,
-    /// The encoded path selection frame, or `None` if the packet is plain QUIC. A QUIC packet inside the
-    /// frame is represented by zero bytes.
+    /// The encoded path selection frame, or `None` if the packet is plain QUIC. Within the frame, zero-filled
+    /// padding stands in for the QUIC packet.
     frame: Option<Vec<u8>>,
     quic_content: Option<QuicContent>,
 }
@@ -45,7 +45,14 @@ impl QuicContent {
 
 impl Cluster {
     /// Sends a node's message over the simulated QUIC connection from host `i` to `peer`.
-    pub(crate) fn send_over_paths(&mut self, i: usize, peer: usize, care: Care, bytes: u32, packet: Packet) {
+    pub(crate) fn send_over_quic_connection(
+        &mut self,
+        i: usize,
+        peer: usize,
+        care: Care,
+        bytes: u32,
+        packet: Packet,
+    ) {
         let now = self.time;
         let Some(connection) = self.connection_mut(i, peer) else { return };
         let segment = match care {
@@ -61,7 +68,7 @@ impl Cluster {
         for segment in segments {
             self.send_quic(i, to, QuicContent::Segment { sender: i, segment });
         }
-        self.arm_endpoint_timer_by(i, Some(due));
+        self.arm_endpoint_timer_no_later_than(i, Some(due));
     }
 
     pub(super) fn send_quic(&mut self, i: usize, to: SocketAddr, quic: QuicContent) {
@@ -70,12 +77,12 @@ impl Cluster {
         let packets = quic.size_bytes().div_ceil(PACKET_BYTES_MAX).max(1);
         match endpoint.path_selection.route(now, to, packets, matches!(quic, QuicContent::Handshake(_))) {
             Route::Unframed => self.send_udp(i, to, None, Some(quic)),
-            Route::Framed(hop) => self.send_framed(i, &hop, quic),
+            Route::Framed(hop) => self.send_in_path_frame(i, &hop, quic),
             Route::Drop => {}
         }
     }
 
-    fn send_framed(&mut self, i: usize, hop: &Hop, quic: QuicContent) {
+    fn send_in_path_frame(&mut self, i: usize, hop: &Hop, quic: QuicContent) {
         let Some(endpoint) = self.endpoint_mut(i) else { return };
         let mut frame = Vec::new();
         let length = (QUIC_HEADER_BYTES + quic.size_bytes()).min(PACKET_BYTES_MAX);
@@ -85,10 +92,10 @@ impl Cluster {
 
     fn send_udp(&mut self, i: usize, to: SocketAddr, frame: Option<Vec<u8>>, quic: Option<QuicContent>) {
         let Some(network) = &mut self.path_network else { return };
-        let Some((owner, from)) = network.internet.send(self.time, i, to) else { return };
+        let Some((owner, from)) = network.internet.route_packet(self.time, i, to) else { return };
         let bytes = frame.as_ref().map_or(0, Vec::len).max(quic.as_ref().map_or(0, QuicContent::size_bytes));
         let udp = Packet::Udp(Box::new(UdpPacket { from, to, frame, quic_content: quic }));
-        self.put_on_link(i, owner as u32, Care::Lossy, bytes as u32, udp);
+        self.transmit_on_link(i, owner as u32, Care::Lossy, bytes as u32, udp);
     }
 
     /// Handles a UDP packet that arrives at a host's network, before any NAT. The packet is dropped if the
@@ -101,12 +108,12 @@ impl Cluster {
         let received = match &frame {
             Some(frame) => endpoint.path_selection.handle_frame(now, from, frame),
             None => {
-                endpoint.path_selection.handle_unframed_packets(now, from);
+                endpoint.path_selection.handle_plain_quic_packets(now, from);
                 FrameAction::Deliver { from, packet: &[] }
             }
         };
         match (received, quic) {
-            (FrameAction::Forward { hop, .. }, Some(quic)) => self.send_framed(i, &hop, quic),
+            (FrameAction::Forward { hop, .. }, Some(quic)) => self.send_in_path_frame(i, &hop, quic),
             (FrameAction::Deliver { from, .. }, Some(QuicContent::Handshake(step))) => {
                 self.handle_handshake(i, from, step)
             }
@@ -115,7 +122,7 @@ impl Cluster {
             }
             _ => {}
         }
-        self.drain_paths_outputs(i);
+        self.drain_path_selection_outputs(i);
     }
 
     fn receive_segment(&mut self, i: usize, (peer, from): (usize, SocketAddr), segment: Segment) {
@@ -149,7 +156,7 @@ impl Cluster {
         let dials: Vec<usize> = endpoint.dials.keys().copied().collect();
         for peer in connections {
             match self.connection_mut(i, peer) {
-                Some(connection) if connection.is_idle(now) => self.close_link(i, peer),
+                Some(connection) if connection.has_idle_timeout_expired(now) => self.close_link(i, peer),
                 Some(connection) => {
                     let segments = connection.handle_timeout(now);
                     self.send_segments(i, peer, segments);
@@ -158,7 +165,7 @@ impl Cluster {
             }
         }
         dials.into_iter().for_each(|peer| self.advance_dial(i, peer));
-        self.drain_paths_outputs(i);
+        self.drain_path_selection_outputs(i);
         if let Some(endpoint) = self.endpoint_mut(i) {
             endpoint.timer_deadline = None;
         }
@@ -170,12 +177,12 @@ impl Cluster {
         let Some(endpoint) = self.endpoint_mut(i) else { return };
         let connections = endpoint.connections.values().map(Connection::next_timeout);
         let due = connections.chain(endpoint.dials.values().map(Dial::next_timeout)).min();
-        self.arm_endpoint_timer_by(i, due);
+        self.arm_endpoint_timer_no_later_than(i, due);
     }
 
-    /// Moves a host's transport timer earlier if `due` or the next timeout of `Paths` precedes it. If `Paths`
-    /// has pending outputs, the timer is due immediately.
-    fn arm_endpoint_timer_by(&mut self, i: usize, due: Option<Mono>) {
+    /// Moves a host's transport timer earlier if necessary, so that it fires no later than `due` and the next
+    /// timeout of path selection. If path selection has pending outputs, the timer fires immediately.
+    fn arm_endpoint_timer_no_later_than(&mut self, i: usize, due: Option<Mono>) {
         let now = self.time;
         let Some(endpoint) = self.endpoint_mut(i) else { return };
         let paths_deadline = if endpoint.path_selection.has_output() {
@@ -186,7 +193,7 @@ impl Cluster {
         let Some(at) = due.into_iter().chain(paths_deadline).min().map(|at| at.max(now)) else { return };
         if endpoint.timer_deadline.is_none_or(|armed| at < armed) {
             endpoint.timer_deadline = Some(at);
-            self.schedule_after(i, at.since(now), HostEvent::EndpointTimer);
+            self.schedule_host_event(i, at.since(now), HostEvent::TransportTimer);
         }
     }
 
@@ -199,19 +206,19 @@ impl Cluster {
         self.arm_endpoint_timer(i);
     }
 
-    fn drain_paths_outputs(&mut self, i: usize) {
+    fn drain_path_selection_outputs(&mut self, i: usize) {
         let is_enabled = self.path_network.as_ref().is_some_and(|network| network.is_path_selection_enabled);
         while let Some(output) =
             self.endpoint_mut(i).and_then(|endpoint| endpoint.path_selection.poll_output())
         {
             if is_enabled {
-                self.handle_paths_output(i, output);
+                self.handle_path_selection_output(i, output);
             }
         }
-        self.arm_endpoint_timer_by(i, None);
+        self.arm_endpoint_timer_no_later_than(i, None);
     }
 
-    fn handle_paths_output(&mut self, i: usize, output: Output) {
+    fn handle_path_selection_output(&mut self, i: usize, output: Output) {
         match output {
             Output::Send { to, frame } => self.send_udp(i, to, Some(frame), None),
             Output::Dial(peer) => self.host_of(&peer).into_iter().for_each(|peer| self.begin_dial(i, peer)),
@@ -219,13 +226,13 @@ impl Cluster {
                 self.host_of(&peer).into_iter().for_each(|peer| self.close_link(i, peer))
             }
             Output::PathChanged(peer) => self.handle_path_change(i, peer),
-            Output::AliveWithoutPath { peer } => {
+            Output::PeerAliveWithoutDataPath { peer } => {
                 self.count_path_event("heard-only");
                 let now = self.hosts[i].now(self.time);
                 self.hosts[i].node.iter_mut().for_each(|node| node.heard_indirectly(now, peer));
                 self.drain_outputs(i);
             }
-            Output::ObservedAddressesChanged => self.publish_addresses(i),
+            Output::ObservedAddressesChanged => self.report_addresses_to_node(i),
             Output::OpenTunnel(_) => {}
         }
     }
@@ -241,7 +248,7 @@ impl Cluster {
             _ => {}
         }
         if let Some(connection) = self.host_of(&peer).and_then(|peer| self.connection_mut(i, peer)) {
-            connection.reset_path(rtt);
+            connection.reset_after_path_change(rtt);
             self.arm_endpoint_timer(i);
         }
         self.feed(i, Input::Rtt { peer, rtt });
@@ -249,7 +256,7 @@ impl Cluster {
 
     /// Passes the address of a host's interface, and the public addresses that its peers observe, to the
     /// host's node.
-    pub(crate) fn publish_addresses(&mut self, i: usize) {
+    pub(crate) fn report_addresses_to_node(&mut self, i: usize) {
         let Some(local) = self.local_address(i).filter(|_| self.hosts[i].is_up()) else { return };
         let public =
             self.endpoint_mut(i).map(|e| e.path_selection.public_addresses(&[local])).unwrap_or_default();

@@ -13,8 +13,8 @@ use orbweave_model::Mono;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Time allowed for the mesh to recover after the link graph was really partitioned. It exceeds one minute
-/// because nodes redial each other at least once a minute.
+/// Time allowed for the mesh to recover after a partition of the link graph. It exceeds one minute because
+/// nodes may wait up to a minute before redialling each other.
 const PARTITION_GRACE: Duration = Duration::from_secs(75);
 /// Interval at which the link graph is recomputed. Polling is needed because gateways and known addresses can
 /// change without an event.
@@ -25,7 +25,7 @@ pub(super) struct LinkGraph {
     next_update_at: Mono,
     /// Virtual time of the last update, in whole seconds.
     last_update_s: u64,
-    /// The last time at which the link graph was partitioned or links lost more packets than usual.
+    /// The last time at which the link graph was partitioned, or packet loss was above its usual level.
     last_partitioned_at: Option<Mono>,
     /// Whether relays give every pair of hosts a path for data.
     all_pairs_have_data_path: bool,
@@ -86,13 +86,13 @@ impl Cluster {
         self.path_network.as_ref().is_some_and(|network| !network.link_graph.all_pairs_have_data_path)
     }
 
-    pub(crate) fn invalidate_graph(&mut self) {
+    pub(crate) fn invalidate_link_graph(&mut self) {
         if let Some(network) = &mut self.path_network {
             network.link_graph.next_update_at = Mono(0);
         }
     }
 
-    pub(crate) fn update_graph_if_due(&mut self) {
+    pub(crate) fn update_link_graph_if_due(&mut self) {
         let Some(network) =
             self.path_network.as_deref().filter(|network| network.link_graph.next_update_at <= self.time)
         else {
@@ -138,8 +138,8 @@ impl Cluster {
         })
     }
 
-    /// Returns the link graph as the neighbours of each host. Two hosts are neighbours if `may_dial` is true
-    /// for a direction in which the network allows a dial.
+    /// Returns the link graph as a list of neighbours for each host. Two hosts are neighbours if one can dial
+    /// the other, according to both the network and `may_dial`.
     fn build_adjacency_lists(
         &self,
         network: &PathNetwork,

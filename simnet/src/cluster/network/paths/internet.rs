@@ -27,7 +27,7 @@ struct HostNetwork {
     address_change_count: u8,
     /// The public port for each destination, and when it was last used.
     nat_mappings: BTreeMap<SocketAddr, (u16, Mono)>,
-    last_port_offset: u16,
+    last_nat_port_offset: u16,
 }
 
 #[derive(Debug)]
@@ -87,15 +87,15 @@ impl Internet {
 
     /// Routes a packet from `host` to the address `to`. Returns the destination host and the source address
     /// that it sees, or `None` if the packet is blocked or has no valid destination.
-    pub fn send(&mut self, now: Mono, host: usize, to: SocketAddr) -> Option<(usize, SocketAddr)> {
+    pub fn route_packet(&mut self, now: Mono, host: usize, to: SocketAddr) -> Option<(usize, SocketAddr)> {
         let site = &mut self.host_networks[host];
         let live = site.nat_mappings.get(&to).filter(|(_, used)| now.since(*used) < NAT_MAPPING_TTL);
         let port = match (site.nat, live) {
             (None | Some(Nat::Cone), _) => NODE_PORT,
             (Some(Nat::Symmetric), Some((port, _))) => *port,
             (Some(Nat::Symmetric), None) => {
-                site.last_port_offset = (site.last_port_offset + 1) % (u16::MAX - FIRST_MAPPED_PORT);
-                FIRST_MAPPED_PORT + site.last_port_offset
+                site.last_nat_port_offset = (site.last_nat_port_offset + 1) % (u16::MAX - FIRST_MAPPED_PORT);
+                FIRST_MAPPED_PORT + site.last_nat_port_offset
             }
         };
         if site.nat.is_some() {
@@ -109,8 +109,7 @@ impl Internet {
         passes.then(|| (owner, self.public_address(host, port)))
     }
 
-    /// Returns whether a packet that arrives at a host's network passes the NAT, if any, and reaches the
-    /// host's socket.
+    /// Returns whether an incoming packet passes the host's NAT, if any, and reaches the host's socket.
     pub fn accepts_packet(&self, now: Mono, host: usize, from: SocketAddr, to: SocketAddr) -> bool {
         let site = &self.host_networks[host];
         let live = site.nat_mappings.get(&from).filter(|(_, used)| now.since(*used) < NAT_MAPPING_TTL);
@@ -130,7 +129,7 @@ mod tests {
 
     /// Sends a packet, and returns its source address if it arrives.
     fn deliver(internet: &mut Internet, now: Mono, host: usize, to: SocketAddr) -> Option<SocketAddr> {
-        let (owner, from) = internet.send(now, host, to)?;
+        let (owner, from) = internet.route_packet(now, host, to)?;
         internet.accepts_packet(now, owner, from, to).then_some(from)
     }
 

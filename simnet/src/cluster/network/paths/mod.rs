@@ -40,13 +40,13 @@ pub(crate) struct PathNetwork {
     /// The peer addresses known to each host, by host and peer index. They survive a restart, as the host's
     /// records do.
     known_addresses: Vec<BTreeMap<usize, Vec<SocketAddr>>>,
-    /// The seed peers (`--peer` flags) of each host. They are chosen so that, taken together, they connect
-    /// the network.
+    /// The seed peers (`--peer` flags) of each host. They are chosen so that the graph of hosts and their
+    /// seed peers is connected.
     seed_peers: Vec<Vec<usize>>,
     link_graph: LinkGraph,
     last_dial_id: u64,
     /// How often each kind of path and fault occurred.
-    pub coverage: BTreeMap<&'static str, u64>,
+    pub path_and_fault_counts: BTreeMap<&'static str, u64>,
 }
 
 /// The transport state of one node process: its path selection, connections and dials.
@@ -60,7 +60,7 @@ struct Endpoint {
 
 impl Cluster {
     /// Enables the simulation of NAT, relays and path selection. All hosts must be off.
-    pub(crate) fn enable_paths(&mut self, plan: &PathsPlan) {
+    pub(crate) fn enable_path_simulation(&mut self, plan: &PathsPlan) {
         let hosts = |names: &[String]| names.iter().filter_map(|n| self.host_named(n)).collect::<Vec<_>>();
         let mut internet = Internet::new(self.hosts.len());
         hosts(&plan.symmetric_nat).into_iter().for_each(|i| internet.set_nat(i, Nat::Symmetric));
@@ -80,7 +80,7 @@ impl Cluster {
             known_addresses: vec![BTreeMap::new(); self.hosts.len()],
             link_graph: LinkGraph::default(),
             last_dial_id: 0,
-            coverage: BTreeMap::new(),
+            path_and_fault_counts: BTreeMap::new(),
         }));
     }
 
@@ -91,7 +91,7 @@ impl Cluster {
         let mut paths = Paths::new(Config {
             key: host.key.clone(),
             boot_id: u64::from(host.life),
-            seed: self.rng.child(rng_stream::PATHS_STREAM).child(i as u64).child(host.life.into()).seed(),
+            seed: self.rng.child(rng_stream::PATHS_RNG_STREAM).child(i as u64).child(host.life.into()).seed(),
             relay_bytes_per_s: (!network.non_relaying_hosts.contains(&i)).then_some(RELAY_BYTES_PER_S),
         });
         paths.set_own_addresses(&[network.internet.local_address(i)]);
@@ -110,7 +110,7 @@ impl Cluster {
     }
 
     /// Gives host `i` the current addresses of its seed peers (`--peer` flags).
-    pub(crate) fn introduce_seeds(&mut self, i: usize) {
+    pub(crate) fn introduce_seed_peers(&mut self, i: usize) {
         for seed in
             self.path_network.as_ref().map(|network| network.seed_peers[i].clone()).unwrap_or_default()
         {
@@ -174,9 +174,9 @@ impl Cluster {
         self.handle_interface_change(i, before);
     }
 
-    /// Prepares the network for the recovery phase: removes every NAT and firewall if some hosts could not
-    /// link otherwise, and gives each host the addresses of its seed peers again.
-    pub(crate) fn heal_paths(&mut self) {
+    /// Prepares the network for the recovery phase. If NAT or firewalls leave some hosts unable to link, all
+    /// NATs and firewalls are removed. Each host is also given the addresses of its seed peers again.
+    pub(crate) fn restore_connectivity(&mut self) {
         if self.path_network.is_some() && !self.could_connect_all_hosts() {
             for i in 0..self.hosts.len() {
                 let Some(network) = &mut self.path_network else { return };
@@ -186,20 +186,20 @@ impl Cluster {
             }
             self.count_path_event("opened-after-healing");
         }
-        (0..self.hosts.len()).for_each(|i| self.introduce_seeds(i));
+        (0..self.hosts.len()).for_each(|i| self.introduce_seed_peers(i));
     }
 
     /// Notifies a host if the address of its interface changed.
     fn handle_interface_change(&mut self, i: usize, before: SocketAddr) {
         self.disturb();
-        self.invalidate_graph();
+        self.invalidate_link_graph();
         let (now, Some(local)) = (self.time, self.local_address(i).filter(|local| *local != before)) else {
             return;
         };
         if let Some(endpoint) = self.endpoint_mut(i) {
             endpoint.path_selection.set_own_addresses(&[local]);
             endpoint.path_selection.handle_network_change(now);
-            self.publish_addresses(i);
+            self.report_addresses_to_node(i);
             self.arm_endpoint_timer(i);
         }
     }
@@ -218,8 +218,8 @@ impl Cluster {
         }
     }
 
-    /// Passes a peer's address, from `--peer` or discovery, to the path selection of host `i`. This is needed
-    /// because the node itself ignores the address while it has a link to the peer, even an unresponsive one.
+    /// Passes a peer's address, from `--peer` or discovery, to the path selection of host `i`. This bypasses
+    /// the node, which ignores new addresses while it has a link to the peer, even an unresponsive link.
     pub(crate) fn learn_address(&mut self, i: usize, peer: usize, address: SocketAddr) {
         let Some(network) = &self.path_network else { return };
         let others =
@@ -250,6 +250,6 @@ impl Cluster {
 
 impl PathNetwork {
     fn count_event(&mut self, name: &'static str) {
-        *self.coverage.entry(name).or_default() += 1;
+        *self.path_and_fault_counts.entry(name).or_default() += 1;
     }
 }

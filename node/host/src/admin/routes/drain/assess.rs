@@ -1,9 +1,9 @@
 //! Decides whether a drained node can be stopped, and formats the reasons.
 
-use super::StopReport;
+use super::DrainReport;
 use orbweave_api::drain::{Blocker, DrainView};
 use orbweave_core::durability::{
-    GroupKind, GroupReport, NodeStopRisk, RiskKind, VoterChangeObstacle, VoterState,
+    GroupKind, GroupReport, NodeStopRisk, NodeStopRiskKind, VoterChangeObstacle, VoterState,
 };
 use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{Hash, NodeId, WorkloadName};
@@ -14,7 +14,7 @@ const LISTED_NAMES_MAX: usize = 5;
 /// The result of querying a node about a drain.
 #[derive(Debug, Clone)]
 pub enum Reply {
-    Report(StopReport),
+    Report(DrainReport),
     /// The node runs an older release of Orbweave that does not support the drain query.
     UnsupportedVersion,
     /// The node is listed as alive, but did not respond.
@@ -31,25 +31,25 @@ pub struct DrainFacts {
     /// The generation of the drained node's cordon record.
     pub cordon_generation: u64,
     pub is_drained: bool,
-    pub keeps_data: bool,
-    pub risks: Vec<NodeStopRisk>,
-    /// The voter groups in which the drained node votes, or which it puts at risk.
+    pub is_drained_with_keep_data: bool,
+    pub stop_risks: Vec<NodeStopRisk>,
+    /// The voter groups that include the drained node, or that would be at risk if it stopped.
     pub voter_groups: Vec<GroupReport>,
     /// The drained node's secrets that have too few copies on other nodes. Each entry is the secret's name,
     /// the number of other copies, and whether waiting will produce more copies.
     pub secrets_at_risk: Vec<(String, u32, bool)>,
-    /// The hashes of the components stored on the nodes that accept new work, or `None` unless all those
-    /// nodes reported.
+    /// The hashes of the components stored on the schedulable nodes, or `None` if any of those nodes did not
+    /// report.
     pub components_on_other_nodes: Option<Vec<Hash>>,
     /// The nodes that are alive, accept new work and are not on scheduled links, each with its zone.
     pub schedulable_nodes: Vec<(NodeId, String)>,
-    /// Whether another node reports a live node that this node does not see. That node could be a spare that
-    /// takes over the drained node's data.
-    pub has_unseen_nodes: bool,
+    /// Whether another node reports a live member that is missing from this node's view. Such a member might
+    /// be able to take over the drained node's data.
+    pub has_members_known_only_to_peers: bool,
     /// The reply from the drained node.
-    pub drained_reply: Reply,
-    /// The replies from the other nodes that must confirm that they have received the drain record, each with
-    /// the node's name.
+    pub drained_node_reply: Reply,
+    /// The other nodes' replies, each with the node's name. Each of these nodes must confirm receipt of the
+    /// drain record.
     pub confirmation_replies: Vec<(String, Reply)>,
 }
 
@@ -61,47 +61,48 @@ impl DrainFacts {
             view.blockers.push(Blocker { text: format!("{name} is not drained"), fix });
             return view;
         }
-        self.assess_groups(&mut view);
+        self.assess_voter_groups(&mut view);
         self.assess_secrets(&mut view);
-        self.assess_drained_reply(&mut view);
+        self.assess_drained_node_reply(&mut view);
         for (witness, reply) in &self.confirmation_replies {
-            view.blockers.extend(self.check_confirmation(witness, reply));
+            view.blockers.extend(self.check_drain_record_received(witness, reply));
         }
         view
     }
 
-    fn check_confirmation(&self, node: &str, reply: &Reply) -> Option<Blocker> {
+    fn check_drain_record_received(&self, node: &str, reply: &Reply) -> Option<Blocker> {
         match reply {
             Reply::Report(report) if report.cordon_generation < self.cordon_generation => {
-                Some(Blocker::self_resolving(format!("{node} has not received the drain record yet")))
+                Some(Blocker::new_self_resolving(format!("{node} has not received the drain record yet")))
             }
-            Reply::Unresponsive => Some(Blocker::self_resolving(format!("{node} does not respond"))),
+            Reply::Unresponsive => Some(Blocker::new_self_resolving(format!("{node} does not respond"))),
             Reply::Report(_) | Reply::UnsupportedVersion | Reply::NotRunning => None,
         }
     }
 
-    fn assess_groups(&self, view: &mut DrainView) {
+    fn assess_voter_groups(&self, view: &mut DrainView) {
         // The groups whose copy stays on the node, by the copies that remain elsewhere and the reason.
         let mut staying: Vec<((usize, VoterChangeObstacle), Vec<String>)> = Vec::new();
         for group in &self.voter_groups {
-            let risk = self.risks.iter().find(|risk| risk.workload == group.workload);
-            let maintenance = self.keeps_data.then_some(VoterChangeObstacle::Maintenance);
+            let risk = self.stop_risks.iter().find(|risk| risk.workload == group.workload);
+            let maintenance =
+                self.is_drained_with_keep_data.then_some(VoterChangeObstacle::VoterInMaintenance);
             let (kind, obstacle) = match risk {
                 Some(risk) => (risk.kind, risk.obstacle),
-                None => (RiskKind::CopyBeingMoved, maintenance.or(group.obstacle)),
+                None => (NodeStopRiskKind::CopyBeingMoved, maintenance.or(group.obstacle)),
             };
             // A previous voter is needed until its successors have copied everything, whatever else is wrong.
             let is_voter = group.voters.iter().any(|voter| voter.node == self.drained_node);
-            let obstacle = obstacle.filter(|_| is_voter || kind == RiskKind::Unknown);
-            let Some(obstacle) = obstacle.filter(|_| kind == RiskKind::CopyBeingMoved) else {
-                view.blockers.push(self.build_blocker(group, kind, obstacle));
+            let obstacle = obstacle.filter(|_| is_voter || kind == NodeStopRiskKind::Unknown);
+            let Some(obstacle) = obstacle.filter(|_| kind == NodeStopRiskKind::CopyBeingMoved) else {
+                view.blockers.push(self.build_drain_blocker(group, kind, obstacle));
                 continue;
             };
             view.may_improve |= obstacle == VoterChangeObstacle::NoSpareNode
-                && (self.has_unseen_nodes || self.has_spare_node(group));
+                && (self.has_members_known_only_to_peers || self.has_spare_node(group));
             let others = group.voters.iter().filter(|voter| voter.node != self.drained_node);
             let key = (others.filter(|voter| voter.state == VoterState::Ready).count(), obstacle);
-            let workload = SharedStoreName::display_owner(&group.workload);
+            let workload = SharedStoreName::format_workload_or_store_name(&group.workload);
             match staying.iter_mut().find(|(known, _)| *known == key) {
                 Some((_, workloads)) => workloads.push(workload),
                 None => staying.push((key, vec![workload])),
@@ -113,7 +114,7 @@ impl DrainFacts {
                     "there is no spare node; restart the drained node, or join another node, before you \
                      stop the next one"
                 }
-                VoterChangeObstacle::Maintenance => {
+                VoterChangeObstacle::VoterInMaintenance => {
                     "the node was drained with --keep-data; its copies are replaced once it has been down \
                      for an hour"
                 }
@@ -121,7 +122,9 @@ impl DrainFacts {
                     "the voters run a release that is too old to replace the node; to remove the node for \
                      good, first run `orbweave voters WORKLOAD --replace`"
                 }
-                VoterChangeObstacle::HistoryFull => "deploy the workload again to have the voter replaced",
+                VoterChangeObstacle::VoterHistoryFull => {
+                    "deploy the workload again to have the voter replaced"
+                }
                 VoterChangeObstacle::WaitingForVoter | VoterChangeObstacle::NoQuorum => {
                     "another voter is unreachable"
                 }
@@ -141,22 +144,26 @@ impl DrainFacts {
         })
     }
 
-    fn build_blocker(
+    fn build_drain_blocker(
         &self,
         group: &GroupReport,
-        kind: RiskKind,
+        kind: NodeStopRiskKind,
         obstacle: Option<VoterChangeObstacle>,
     ) -> Blocker {
-        let (name, workload) = (&self.drained_node_name, SharedStoreName::display_owner(&group.workload));
+        let (name, workload) =
+            (&self.drained_node_name, SharedStoreName::format_workload_or_store_name(&group.workload));
         let unreachable = group.voters.iter().filter(|voter| voter.state == VoterState::Unreachable);
         let unreachable: Vec<String> = unreachable.map(|voter| voter.name.clone()).collect();
         let mut text = match kind {
-            RiskKind::OnlyCopy => format!("{workload}: {name} has the only reachable copy"),
-            RiskKind::QuorumLost => format!("{workload}: the voters have no quorum without {name}"),
-            RiskKind::Unknown => {
-                format!("{workload}: no quorum is reachable from here, so {name} may hold a copy by now")
+            NodeStopRiskKind::OnlyCopy => format!("{workload}: {name} has the only reachable copy"),
+            NodeStopRiskKind::QuorumLost => format!("{workload}: the voters have no quorum without {name}"),
+            NodeStopRiskKind::Unknown => {
+                format!(
+                    "{workload}: no quorum of its voters is reachable from this node, so it is unknown \
+                     whether {name} holds a copy"
+                )
             }
-            RiskKind::CopyBeingMoved => format!("{workload}: moving the copy off {name}"),
+            NodeStopRiskKind::CopyBeingMoved => format!("{workload}: moving the copy off {name}"),
         };
         if !unreachable.is_empty() {
             text.push_str(&format!("; unreachable: {}", format_name_list(&unreachable)));
@@ -177,10 +184,10 @@ impl DrainFacts {
                     "{restart}, or have the voter replaced now: orbweave voters {workload} --replace --wait"
                 )
             }
-            VoterChangeObstacle::Maintenance if self.keeps_data => {
+            VoterChangeObstacle::VoterInMaintenance if self.is_drained_with_keep_data => {
                 format!("move the data: orbweave drain {name} --wait")
             }
-            VoterChangeObstacle::Maintenance => {
+            VoterChangeObstacle::VoterInMaintenance => {
                 "finish the maintenance of the other voter and uncordon it, or drain it without --keep-data"
                     .to_owned()
             }
@@ -190,7 +197,7 @@ impl DrainFacts {
             VoterChangeObstacle::NoQuorum => {
                 format!("{restart}; if those voters are lost for good: orbweave store recover {workload}")
             }
-            VoterChangeObstacle::HistoryFull => {
+            VoterChangeObstacle::VoterHistoryFull => {
                 format!("deploy {workload} again, which resets its history of voters")
             }
         });
@@ -204,17 +211,18 @@ impl DrainFacts {
                 let fix = "add a node to the mesh, or uncordon one; the secret is then copied to it";
                 let text = format!("secret {secret}: {name} has the only reachable copy");
                 view.blockers.push(Blocker { text, fix: (!waiting_helps).then(|| fix.to_owned()) });
-            } else if *waiting_helps && !self.keeps_data {
-                view.blockers
-                    .push(Blocker::self_resolving(format!("secret {secret}: copying it to another node")));
+            } else if *waiting_helps && !self.is_drained_with_keep_data {
+                view.blockers.push(Blocker::new_self_resolving(format!(
+                    "secret {secret}: copying it to another node"
+                )));
             }
         }
     }
 
-    fn assess_drained_reply(&self, view: &mut DrainView) {
+    fn assess_drained_node_reply(&self, view: &mut DrainView) {
         let name = &self.drained_node_name;
-        view.blockers.extend(self.check_confirmation(name, &self.drained_reply));
-        let report = match &self.drained_reply {
+        view.blockers.extend(self.check_drain_record_received(name, &self.drained_node_reply));
+        let report = match &self.drained_node_reply {
             Reply::Report(report) => report,
             Reply::Unresponsive => return,
             Reply::UnsupportedVersion => {
@@ -229,12 +237,17 @@ impl DrainFacts {
                 ));
             }
         };
-        let needed: Vec<String> =
-            report.dependent_workloads.iter().flatten().map(SharedStoreName::display_owner).collect();
+        let needed: Vec<String> = report
+            .dependent_workloads
+            .iter()
+            .flatten()
+            .map(SharedStoreName::format_workload_or_store_name)
+            .collect();
         if !needed.is_empty() && view.blockers.is_empty() {
             let needed = format_name_list(&needed);
-            view.blockers
-                .push(Blocker::self_resolving(format!("{name} reports that {needed} still needs its copy")));
+            view.blockers.push(Blocker::new_self_resolving(format!(
+                "{name} reports that {needed} still needs its copy"
+            )));
         }
         if report.replica_count > 0 {
             view.blockers.push(Blocker::for_held_replicas(name, report.replica_count as usize));
@@ -249,7 +262,7 @@ impl DrainFacts {
             |hash: &&Hash| self.components_on_other_nodes.as_ref().is_some_and(|all| !all.contains(hash));
         let lone: Vec<String> = report.components.iter().filter(is_lone).map(|hash| hash.short()).collect();
         if !lone.is_empty() {
-            view.may_improve |= !self.keeps_data && !self.schedulable_nodes.is_empty();
+            view.may_improve |= !self.is_drained_with_keep_data && !self.schedulable_nodes.is_empty();
             view.notes.push(format!(
                 "no node in service has the components {}: if you discard the disk of {name}, deploy them again before they are needed",
                 format_name_list(&lone)
@@ -258,16 +271,16 @@ impl DrainFacts {
         let texts = |jobs: &[WorkloadName]| {
             format_name_list(&jobs.iter().map(ToString::to_string).collect::<Vec<_>>())
         };
-        if !report.running_jobs.is_empty() {
-            view.blockers.push(Blocker::self_resolving(format!(
+        if !report.dependent_unfinished_jobs.is_empty() {
+            view.blockers.push(Blocker::new_self_resolving(format!(
                 "unfinished jobs need {name} as a coordinator: {}; wait for them, or use `orbweave job cancel`",
-                texts(&report.running_jobs)
+                texts(&report.dependent_unfinished_jobs)
             )));
         }
-        if !report.finished_jobs.is_empty() {
+        if !report.dependent_finished_jobs.is_empty() {
             view.notes.push(format!(
                 "the results of these finished jobs cannot be read while {name} is down: {}",
-                texts(&report.finished_jobs)
+                texts(&report.dependent_finished_jobs)
             ));
         }
     }
@@ -285,20 +298,20 @@ mod tests {
     use super::*;
     use orbweave_core::durability::{GroupHealth, VoterReport};
 
-    fn facts(own: StopReport) -> DrainFacts {
+    fn facts(own: DrainReport) -> DrainFacts {
         DrainFacts {
             drained_node: NodeId([1; 32]),
             drained_node_name: "a".to_owned(),
             cordon_generation: 2,
             is_drained: true,
-            keeps_data: false,
-            risks: Vec::new(),
+            is_drained_with_keep_data: false,
+            stop_risks: Vec::new(),
             voter_groups: Vec::new(),
             secrets_at_risk: Vec::new(),
             components_on_other_nodes: None,
             schedulable_nodes: Vec::new(),
-            has_unseen_nodes: false,
-            drained_reply: Reply::Report(own),
+            has_members_known_only_to_peers: false,
+            drained_node_reply: Reply::Report(own),
             confirmation_replies: Vec::new(),
         }
     }
@@ -309,7 +322,7 @@ mod tests {
 
     #[test]
     fn the_drained_node_and_its_fellow_voters_must_have_the_record() {
-        let seen = |generation| StopReport { cordon_generation: generation, ..StopReport::default() };
+        let seen = |generation| DrainReport { cordon_generation: generation, ..DrainReport::default() };
         assert_eq!(blockers(&facts(seen(1))), ["a has not received the drain record yet"]);
         let mut facts = facts(seen(2));
         assert_eq!(facts.assess_drain(), DrainView::default());
@@ -323,17 +336,17 @@ mod tests {
     #[test]
     fn drained_node_blocks_if_it_reports_that_its_copy_is_needed() {
         let needed_by = Some(vec!["shop".parse().unwrap()]);
-        let facts = facts(StopReport {
+        let facts = facts(DrainReport {
             cordon_generation: 2,
             dependent_workloads: needed_by,
-            ..StopReport::default()
+            ..DrainReport::default()
         });
         assert_eq!(blockers(&facts), ["a reports that shop still needs its copy"]);
     }
 
     #[test]
     fn a_node_that_only_others_see_may_be_the_missing_spare() {
-        let mut facts = facts(StopReport { cordon_generation: 2, ..StopReport::default() });
+        let mut facts = facts(DrainReport { cordon_generation: 2, ..DrainReport::default() });
         let (name, state) = (facts.drained_node_name.clone(), VoterState::Ready);
         facts.voter_groups.push(GroupReport {
             workload: "shop".parse().unwrap(),
@@ -358,14 +371,14 @@ mod tests {
             lost_object_count: 0,
         });
         assert!(!facts.assess_drain().may_improve);
-        facts.has_unseen_nodes = true;
+        facts.has_members_known_only_to_peers = true;
         assert!(facts.assess_drain().may_improve);
     }
 
     #[test]
     fn a_component_that_no_other_node_has_is_noted() {
         let components = vec![Hash::of(b"shared"), Hash::of(b"lone")];
-        let mut facts = facts(StopReport { cordon_generation: 2, components, ..StopReport::default() });
+        let mut facts = facts(DrainReport { cordon_generation: 2, components, ..DrainReport::default() });
         facts.components_on_other_nodes = Some(vec![Hash::of(b"shared")]);
         let expected = format!("components {}:", Hash::of(b"lone").short());
         assert!(matches!(&facts.assess_drain().notes[..], [note] if note.contains(&expected)));
@@ -374,8 +387,12 @@ mod tests {
     #[test]
     fn an_unfinished_job_blocks_and_a_finished_one_is_noted() {
         let (running_jobs, finished_jobs) = (vec!["x".parse().unwrap()], vec!["y".parse().unwrap()]);
-        let report =
-            StopReport { cordon_generation: 2, running_jobs, finished_jobs, ..StopReport::default() };
+        let report = DrainReport {
+            cordon_generation: 2,
+            dependent_unfinished_jobs: running_jobs,
+            dependent_finished_jobs: finished_jobs,
+            ..DrainReport::default()
+        };
         // The bytes that other versions read and write.
         let bytes = data_encoding::HEXLOWER.encode(&minicbor::to_vec(&report).unwrap());
         assert_eq!(bytes, "a80002010002000300048161780581617906800780");

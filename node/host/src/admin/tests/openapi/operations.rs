@@ -4,7 +4,7 @@ use super::Body::{Bytes, Gzip, Lines, Text};
 use super::Token::{self, Admin, Read};
 use super::{Operation, Parameter, schema};
 use crate::admin::dashboard::{ASSETS, CodeRequest, TokenResponse};
-use orbweave_api::backend::StopReasons;
+use orbweave_api::backend::RevocationStopReasons;
 use orbweave_api::dashboard::{DashboardRequest, DashboardResponse};
 use orbweave_api::drain::{CordonView, DrainView};
 use orbweave_api::event::Event;
@@ -184,7 +184,7 @@ fn secrets() -> Vec<Operation> {
             .with(&[Parameter::new::<PublicKey>("key", "The public key.")])
             .json::<KeyReport>(),
         get("/v1/stopped", Read, "Map each workload stopped by a revocation to the reason")
-            .json::<StopReasons>(),
+            .json::<RevocationStopReasons>(),
     ]
 }
 

@@ -22,9 +22,9 @@ const BUFFERED_FRAMES_MAX: usize = 3;
 /// The reader's handle to a response body that a WASI 0.3 guest writes.
 pub(super) struct SharedBody(Arc<Mutex<BodyState>>);
 
-/// A guard held on the guest's side of a response body. When dropped, it saves the buffered frames for the
-/// reader. It must be dropped before the wasmtime store.
-pub(super) struct FlushGuard(Weak<Mutex<BodyState>>);
+/// A guard that is held on the guest's side of a response body. When dropped, the guard saves the body's
+/// buffered frames for the reader. The guard must be dropped before the wasmtime store.
+pub(super) struct FlushBodyOnDrop(Weak<Mutex<BodyState>>);
 
 struct BodyState {
     inner: WasiBody,
@@ -46,8 +46,8 @@ impl SharedBody {
         Self(Arc::new(Mutex::new(state)))
     }
 
-    pub(super) fn flush_guard(&self) -> FlushGuard {
-        FlushGuard(Arc::downgrade(&self.0))
+    pub(super) fn flush_guard(&self) -> FlushBodyOnDrop {
+        FlushBodyOnDrop(Arc::downgrade(&self.0))
     }
 }
 
@@ -75,9 +75,9 @@ impl BodyState {
     }
 }
 
-/// Replaces the body's stream with its buffered frames. This discards the waker of a waiting reader, which is
-/// safe because the reader also waits for the guest's exit, and that exit follows.
-impl Drop for FlushGuard {
+/// Replaces the body's stream with its buffered frames. This discards the waker of a waiting reader. That is
+/// safe, because the reader is also woken when the guest exits, which happens next.
+impl Drop for FlushBodyOnDrop {
     fn drop(&mut self) {
         let Some(state) = self.0.upgrade() else { return };
         let mut state = lock(&state);
