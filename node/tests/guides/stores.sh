@@ -7,13 +7,17 @@ request shop /key -X PUT -d value
 doc 'orbweave ticket create'
 placeholders[TICKET]=$(<"$work/output")
 on c; doc 'orbweave join'
-on a; doc 'orbweave drain old'
+on a; eventually is_alive c
+doc 'orbweave drain old'
 on old; doc 'orbweave down'
 
 on a
 for prefix in 'orbweave drain a' 'orbweave down' 'orbweave up' 'orbweave uncordon'; do
     doc "$prefix"
 done
+eventually is_alive b
+eventually is_alive c
+eventually expect 3/3 orbweave store ls
 
 on d; orbweave join "$ticket" -d
 on a; eventually is_alive d

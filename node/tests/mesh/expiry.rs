@@ -93,7 +93,13 @@ async fn a_workload_scales_and_fails_over_to_a_new_node_after_its_release_and_it
     let keys = Keys::load(&mesh.nodes[0]).await;
     let stopped =
         keys.spec(9, std::fs::read(&release).unwrap()).to_stopped_by_revocation(keys.operator.public());
-    assert!(mesh.nodes[0].submit(keys.record("web", &stopped)).await.unwrap_err().contains("not deployed"));
+    assert!(
+        mesh.nodes[0]
+            .submit(keys.record("web", &stopped))
+            .await
+            .unwrap_err()
+            .contains("not the deployed one")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
