@@ -38,9 +38,12 @@ fn a_store_moves_only_with_all_its_writers_and_no_freeze_lasts_a_second() {
     let mut two_zones = ready_state(1);
     two_zones.writers.zones.insert("south".into());
     for (locals, why) in [
-        (vec![ready_state(3), ready_state(3)], "n2 did not take part"),
-        (vec![two_zones], "the zone south did not take part"),
-        (vec![ready_state(2), Local { is_prepared: false, ..ready_state(2) }], "n1 did not take part"),
+        (vec![ready_state(3), ready_state(3)], "n2 did not take part in the migration"),
+        (vec![two_zones], "the zone south did not take part in the migration"),
+        (
+            vec![ready_state(2), Local { is_prepared: false, ..ready_state(2) }],
+            "n1 did not take part in the migration",
+        ),
         (vec![Local { has_copied_all: false, ..ready_state(2) }, ready_state(2)], "n0 stopped copying"),
         (
             vec![ready_state(2), Local { is_drained: false, ..ready_state(2) }],

@@ -377,7 +377,7 @@ fn unsupported_yaml_features_are_rejected() {
     assert_eq!(parse_error("# nothing\n"), "manifest: the manifest is empty");
     assert!(parse_error("a: [1, 2").starts_with("manifest:"), "invalid YAML does not cause a panic");
     let deep = format!("{}{}", "[".repeat(20), "]".repeat(20));
-    assert_eq!(parse_error(&deep), "manifest:1:18: nested deeper than 16 levels");
+    assert_eq!(parse_error(&deep), "manifest:1:18: the manifest is nested deeper than 16 levels");
     assert!(
         parse_error(&"[".repeat(10_000)).starts_with("manifest:"),
         "deep nesting does not overflow the stack"
