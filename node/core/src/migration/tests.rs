@@ -44,7 +44,10 @@ fn a_store_moves_only_with_all_its_writers_and_no_freeze_lasts_a_second() {
             vec![ready_state(2), Local { is_prepared: false, ..ready_state(2) }],
             "n1 did not take part in the migration",
         ),
-        (vec![Local { has_copied_all: false, ..ready_state(2) }, ready_state(2)], "n0 stopped copying"),
+        (
+            vec![Local { has_copied_all: false, ..ready_state(2) }, ready_state(2)],
+            "n0 stopped copying the keys",
+        ),
         (
             vec![ready_state(2), Local { is_drained: false, ..ready_state(2) }],
             "n1 did not copy the last writes in time",
