@@ -23,12 +23,19 @@
 //! use orbweave_trust::SecretKey;
 //!
 //! let key = SecretKey::from_bytes([1; 32]);
-//! let mut paths = Paths::new(Config { key, boot: 1, seed: [0; 32], relay_bytes_per_s: None });
-//! let home = "192.0.2.7:8081".parse().expect("an address");
+//! let mut paths = Paths::new(Config { key, boot_id: 1, seed: [0; 32], relay_bytes_per_s: None });
+//! let address = "192.0.2.7:8081".parse().expect("an address");
 //! let rtt = std::time::Duration::from_millis(20);
-//! let link = LinkInfo { peer: NodeId([2; 32]), boot: 7, home, rtt, accepted: false, session: None };
+//! let link = LinkInfo {
+//!     peer: NodeId([2; 32]),
+//!     boot_id: 7,
+//!     handshake_address: address,
+//!     rtt,
+//!     is_incoming: false,
+//!     frame_session: None,
+//! };
 //! paths.handle_link_up(Mono(0), link);
-//! assert_eq!(paths.route(Mono(0), home, 1, false), Route::Plain);
+//! assert_eq!(paths.route(Mono(0), address, 1, false), Route::Unframed);
 //! ```
 
 #![doc(hidden)]
