@@ -108,7 +108,8 @@ async fn run_and_check_memory(mesh: &Mesh, node: usize, verb: &str, name: &str, 
     assert!(peak < 160, "{peak} MiB");
     // Voters hold keys and values in memory, but no objects.
     let growth_max = if verb == "import" { 512 } else { 192 };
-    assert!(before.iter().zip(&after).all(|(before, after)| after - before < growth_max));
+    // The kernel counts pages approximately, so the reported peak can also fall.
+    assert!(before.iter().zip(&after).all(|(before, after)| *after < before + growth_max));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
